@@ -75,5 +75,6 @@ async fn main() -> anyhow::Result<()> {
     let http = ureq::Agent::config_builder().proxy(None).timeout_global(timeout).build().new_agent();
     let handler = leased(move |order, lease| charge(http.clone(), args.provider.clone(), order, lease))
         .commit_with(|db, charge, _| Box::pin(record(db, charge)));
-    Ok(Consumer::leased(inbox, handler).run(broker, orders, shutdown_signal()).await?)
+    // While the provider is unavailable, the orders wait instead of becoming dead letters.
+    Ok(Consumer::leased(inbox, handler).circuit_breaker().run(broker, orders, shutdown_signal()).await?)
 }

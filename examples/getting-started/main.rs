@@ -66,7 +66,7 @@ async fn main() -> anyhow::Result<()> {
     let outbox = inbox.outbox();
     let relay = Relay::new(outbox.clone());
     let handler = typed(move |db, order, _| Box::pin(ship(db, outbox.clone(), order)));
-    let shipping = Consumer::new(inbox.clone(), handler);
+    let shipping = Consumer::new(inbox.clone(), handler).circuit_breaker();
     let notifier = Consumer::new(inbox, typed(|db, order, _| Box::pin(notify(db, order))));
 
     println!("waiting for orders; stop with Ctrl-C");

@@ -1,6 +1,7 @@
 //! The command-line arguments. The doc comments on commands and fields are the `--help` texts.
 
 mod consume;
+pub(crate) mod consumer;
 mod dlq;
 mod doctor;
 mod duration;
@@ -35,7 +36,8 @@ const EXIT_CODES: &str = "\
 Exit codes:
   0    success
   1    the guarantee was broken or an assertion failed (expected with --counter); `dlq` or `outbox` did not process every
-       selected message; `inbox reconcile` found a difference; `show` found no such message; `doctor` found a risk of loss
+       selected message; `inbox reconcile` found a difference; `show` found no such message; `doctor` found a risk of loss;
+       `consumer pause --wait` timed out
   2    invalid arguments, environment variables, config file or input
   3    the command could not run: a server, file or build feature is unavailable
   4    a counter-experiment passed, so the experiment proves nothing
@@ -59,6 +61,8 @@ pub(crate) enum Command {
     Migrate(MigrateArgs),
     /// Apply messages to a database with the SQL of a config file, each exactly once, until stopped
     Consume(ConsumeArgs),
+    /// List running consumers, and pause or resume them
+    Consumer(Box<consumer::ConsumerArgs>),
     /// Publish each line of a JSON Lines file as a message, and wait for the broker's confirmations
     Publish(PublishArgs),
     /// Check a broker, a database and a retention for settings that can lose messages, without changing anything
@@ -90,6 +94,7 @@ impl Command {
         match self {
             Self::Demo(args) => args.run.json,
             Self::Lab(args) => args.run.json,
+            Self::Consumer(args) => args.command.target().json,
             Self::Publish(args) => args.json,
             Self::Doctor(args) => args.json,
             Self::Dlq(args) => args.command.letters().json,

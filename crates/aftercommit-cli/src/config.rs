@@ -39,6 +39,9 @@ pub(crate) struct Config {
     /// Where the event type is, if it is in the body.
     pub(crate) event_type: Option<Pointer>,
     pub(crate) retention: Option<Duration>,
+    pub(crate) circuit_breaker: bool,
+    /// Messages per period.
+    pub(crate) rate_limit: Option<(u32, Duration)>,
     pub(crate) lanes: Option<(usize, Location)>,
     pub(crate) max_batch: usize,
     pub(crate) declare: bool,

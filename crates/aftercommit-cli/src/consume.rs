@@ -1,6 +1,7 @@
 //! The `consume` command.
 
 mod handler;
+mod insert;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod progress;
@@ -126,7 +127,14 @@ impl Job<'_> {
         let mut consumer = Consumer::new(store.clone(), handler)
             .ids(config.ids.clone())
             .max_batch(config.max_batch)
-            .lag_every(self.service.is_listening().then_some(LAG_INTERVAL));
+            .lag_every(Some(LAG_INTERVAL))
+            .circuit_breaker_if(handler::may_fail_every_message);
+        if config.circuit_breaker {
+            consumer = consumer.circuit_breaker();
+        }
+        if let Some((messages, per)) = config.rate_limit {
+            consumer = consumer.rate_limit(messages, per);
+        }
         if let Some((lanes, _)) = config.lanes {
             consumer = consumer.lanes(lanes);
         }

@@ -2,10 +2,14 @@
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::inbox::InboxAdmin;
+use aftercommit::core::{ConsumerName, StoreError};
+use aftercommit::inbox::control::ConsumerControl;
 use aftercommit::inbox::failures::StoredFailures;
+use aftercommit::inbox::retention::ProgressStore;
+use aftercommit::inbox::{InboxAdmin, InboxStore as _};
 use aftercommit::outbox::OutboxAdmin;
 #[cfg(feature = "postgres")]
 use aftercommit::sql::PgInbox;
@@ -89,6 +93,33 @@ impl Database {
         }
     }
 
+    pub(crate) fn control(&self) -> Result<Arc<dyn ConsumerControl>, CliError> {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(ref inbox) => inbox.consumer_control().ok_or_else(unsupported),
+            #[cfg(feature = "sqlite")]
+            Self::Sqlite(ref inbox) => inbox.consumer_control().ok_or_else(unsupported),
+        }
+    }
+
+    pub(crate) fn progress(&self) -> Result<Arc<dyn ProgressStore>, CliError> {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(ref inbox) => inbox.progress_store().ok_or_else(unsupported),
+            #[cfg(feature = "sqlite")]
+            Self::Sqlite(ref inbox) => inbox.progress_store().ok_or_else(unsupported),
+        }
+    }
+
+    pub(crate) async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(ref inbox) => inbox.is_empty_for(consumer).await,
+            #[cfg(feature = "sqlite")]
+            Self::Sqlite(ref inbox) => inbox.is_empty_for(consumer).await,
+        }
+    }
+
     pub(crate) fn outbox(&self) -> Box<dyn OutboxAdmin> {
         match *self {
             #[cfg(feature = "postgres")]
@@ -112,6 +143,10 @@ impl Database {
             Self::Sqlite(inbox) => inbox.pool().close().await,
         }
     }
+}
+
+fn unsupported() -> CliError {
+    CliError::failed("this database does not support the command", "check the database URL")
 }
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]

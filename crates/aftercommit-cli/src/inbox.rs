@@ -1,6 +1,7 @@
-//! `inbox list`, `show`, `stats` and `prune`.
+//! `inbox list`, `show`, `stats`, `prune` and `forget`.
 
 mod entries;
+mod forget;
 mod prune;
 mod show;
 mod stats;
@@ -15,7 +16,8 @@ use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
 
 const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
-const LABEL: DatabaseLabel = DatabaseLabel { name: "the consumer's database", advice: TABLES_ADVICE };
+pub(crate) const LABEL: DatabaseLabel =
+    DatabaseLabel { name: "the consumer's database", advice: TABLES_ADVICE };
 
 pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
     stoppable("finishing the current batch", async |stop| {
@@ -29,6 +31,9 @@ pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
             RecordsCommand::Show(args) => show::run(args, &database, stop).await,
             RecordsCommand::Stats(args) => stats::run(args, inbox, stop).await,
             RecordsCommand::Prune(args) => prune::run(args, inbox, stop).await,
+            RecordsCommand::Forget(args) => {
+                unless_stopped(stop, "the database", forget::run(args, &database)).await
+            }
         };
         database.close().await;
         done
@@ -44,12 +49,12 @@ async fn read<T>(
     unless_stopped(stop, "the database to read the inbox", async { query.await.map_err(failed) }).await
 }
 
-fn failed(error: StoreError) -> CliError {
+pub(crate) fn failed(error: StoreError) -> CliError {
     let advice = if error.is_retryable() { "run the command again" } else { TABLES_ADVICE };
     CliError::new(error, Some(advice))
 }
 
 /// Stored text, without control characters that a terminal would obey.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     readable(text, MAX_ERROR)
 }

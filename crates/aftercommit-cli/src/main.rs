@@ -9,6 +9,7 @@ mod args;
 mod config;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod consume;
+mod consumer;
 mod database;
 mod demo;
 mod dlq;
@@ -74,6 +75,7 @@ async fn run(command: Command) -> ExitCode {
         Command::Consume(args) => consume::run(&args).await,
         #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
         Command::Consume(_) => Err(CliError::NotCompiled(vec!["postgres", "sqlite"])),
+        Command::Consumer(args) => consumer::run(&args.command).await,
         Command::Publish(args) => publish::run(&args).await,
         Command::Doctor(args) => doctor::run(&args).await,
         Command::Relay(args) => relay::run(&args).await,

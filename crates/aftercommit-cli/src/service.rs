@@ -39,10 +39,6 @@ impl Service {
         Ok(Self { endpoints, began: Instant::now(), wait: args.wait.unwrap_or_default(), startup })
     }
 
-    pub(crate) const fn is_listening(&self) -> bool {
-        self.endpoints.is_some()
-    }
-
     pub(crate) fn watch_consumer(&self, health: aftercommit::Health) {
         if let Some(endpoints) = &self.endpoints {
             endpoints.watch_consumer(health);

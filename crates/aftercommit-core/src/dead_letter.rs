@@ -49,6 +49,8 @@ pub mod header {
     pub const FIRST_FAILED_AT: &str = "aftercommit-first-failed-at";
     /// The time of the last failure.
     pub const LAST_FAILED_AT: &str = "aftercommit-last-failed-at";
+    /// When a retry is due whose failure [named its delay](crate::Failure::retry_after) (RFC 3339, the consumer's clock).
+    pub const NOT_BEFORE: &str = "aftercommit-not-before";
     /// [`Message::commands`](crate::Message::commands) as text. They are not resent, because the broker would act on
     /// them.
     pub const COMMANDS: &str = "aftercommit-broker-commands";
@@ -77,6 +79,8 @@ pub struct Diagnostics {
     pub first_failed_at: Option<OffsetDateTime>,
     /// When the last attempt failed.
     pub last_failed_at: Option<OffsetDateTime>,
+    /// When the retry is due, if that is later than its return from the retry tier.
+    pub not_before: Option<OffsetDateTime>,
     /// Which headers are written. Fewer are written if the message would otherwise be too large.
     pub detail: Detail,
 }
@@ -118,6 +122,7 @@ impl Diagnostics {
             attempts: 1,
             first_failed_at: None,
             last_failed_at: None,
+            not_before: None,
             detail: Detail::Full,
         }
     }
@@ -149,6 +154,7 @@ impl Diagnostics {
         headers.set(header::ATTEMPTS, i64::from(self.attempts));
         set_text(headers, header::MESSAGE_ID, self.message_id.as_deref());
         set_time(headers, header::FIRST_FAILED_AT, self.first_failed_at);
+        set_time(headers, header::NOT_BEFORE, self.not_before);
         if self.detail == Detail::Full {
             self.write_rest(message, headers);
         }

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fmt;
+use std::time::Duration;
 
 use crate::BoxError;
 use crate::chain::with_sources;
@@ -21,7 +22,7 @@ pub enum FailureClass {
     /// The process repeatedly died while handling the message. Not returned by handlers: unfinished starts are counted,
     /// and the message is dead-lettered after too many.
     Crash,
-    /// The consumer's own database or broker is unavailable. Costs no attempt; consumption pauses until it recovers.
+    /// Something that every message needs is unavailable. Costs no attempt; consumption pauses until it recovers.
     Infrastructure,
 }
 
@@ -61,6 +62,7 @@ pub struct Failure {
     stated: bool,
     reason: String,
     source: Option<BoxError>,
+    retry_delay: Option<Duration>,
 }
 
 impl Failure {
@@ -95,13 +97,14 @@ impl Failure {
         Self {
             class: FailureClass::Transient,
             stated: false,
+            retry_delay: None,
             reason: reason.into(),
             source: Some(source.into()),
         }
     }
 
     fn stated(class: FailureClass, reason: impl Into<String>) -> Self {
-        Self { class, stated: true, reason: reason.into(), source: None }
+        Self { class, stated: true, reason: reason.into(), source: None, retry_delay: None }
     }
 
     /// Sets the underlying error.
@@ -109,6 +112,27 @@ impl Failure {
     pub fn with_source(mut self, source: impl Into<BoxError>) -> Self {
         self.source = Some(source.into());
         self
+    }
+
+    /// Replaces the retry policy's next delay, as an HTTP `Retry-After` header asks for. The class still decides whether the message
+    /// spends an attempt and is retried. The consumer limits the delay to 24 hours, and to half of its inbox retention.
+    ///
+    /// ```
+    /// # use aftercommit_core::Failure;
+    /// # use std::time::Duration;
+    /// let failure = Failure::transient("429 Too Many Requests").retry_after(Duration::from_secs(120));
+    /// assert_eq!(failure.retry_delay(), Some(Duration::from_secs(120)));
+    /// ```
+    #[must_use]
+    pub const fn retry_after(mut self, delay: Duration) -> Self {
+        self.retry_delay = Some(delay);
+        self
+    }
+
+    /// Returns the delay set by [`retry_after`](Self::retry_after).
+    #[must_use]
+    pub const fn retry_delay(&self) -> Option<Duration> {
+        self.retry_delay
     }
 
     /// Returns the class.
@@ -147,6 +171,7 @@ impl<E: Error + Send + Sync + 'static> From<E> for Failure {
         Self {
             class: FailureClass::Transient,
             stated: false,
+            retry_delay: None,
             reason: error.to_string(),
             source: Some(Box::new(error)),
         }
@@ -167,6 +192,7 @@ impl fmt::Debug for Failure {
             .field("stated", &self.stated)
             .field("reason", &self.reason)
             .field("source", &self.source)
+            .field("retry_delay", &self.retry_delay)
             .finish()
     }
 }

@@ -6,7 +6,7 @@ use aftercommit_core::StoreError;
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use crate::retention::{MAX_AGE, RetentionStore};
+use crate::retention::{MAX_AGE, RetentionStore, SourceProgress};
 
 /// Queries for operators. They block no consumer, and read the whole inbox unless both consumer and id are given.
 ///
@@ -25,6 +25,15 @@ pub trait InboxAdmin: RetentionStore {
     /// # Errors
     /// [`StoreError`] if the query fails.
     async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError>;
+
+    /// Like [`stats`](Self::stats), which it calls by default, with only what [`Summary::cutoff`] needs. The counts may be zero, and
+    /// `oldest` and `newest` unset, so that the records need not be read.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
+        self.stats(consumer).await
+    }
 }
 
 /// The processing state of a message.
@@ -134,14 +143,16 @@ pub struct Summary {
     pub oldest: Option<OffsetDateTime>,
     /// When the newest inbox record was written.
     pub newest: Option<OffsetDateTime>,
-    /// The retention that an instance last ran with.
+    /// The longest retention of its instances.
     pub retention: Option<Duration>,
     /// Whether that retention archives.
     pub archives: bool,
-    /// When all instances had last caught up with the broker. Known only with a retention.
+    /// The time through which all of its sources are known to be consumed.
     pub caught_up_at: Option<OffsetDateTime>,
     /// When the newest pruned record was written.
     pub pruned_through: Option<OffsetDateTime>,
+    /// The sources that its instances have reported.
+    pub sources: Vec<SourceProgress>,
 }
 
 impl Summary {
@@ -161,16 +172,23 @@ impl Summary {
             archives: false,
             caught_up_at: None,
             pruned_through: None,
+            sources: Vec::new(),
         }
+    }
+
+    /// Whether the consumer reports how far it has consumed.
+    #[must_use]
+    pub const fn reports_progress(&self) -> bool {
+        self.retention.is_some() || !self.sources.is_empty()
     }
 
     /// The cutoff for pruning records older than `age` without counting downtime, or `None` if no record is safe to delete.
     ///
-    /// The age is at least the consumer's retention, and is measured from when the consumer had last caught up. Without a
-    /// retention it is measured from the newest record.
+    /// The age is at least the consumer's retention, and is measured from `caught_up_at`. For a consumer that has never
+    /// [reported](Self::reports_progress), it is measured from the newest record.
     #[must_use]
     pub fn cutoff(&self, age: Duration) -> Option<OffsetDateTime> {
-        let active_at = if self.retention.is_some() { self.caught_up_at } else { self.newest };
+        let active_at = if self.reports_progress() { self.caught_up_at } else { self.newest };
         let age = age.max(self.retention.unwrap_or_default()).min(MAX_AGE);
         active_at?.min(self.now).checked_sub(age.try_into().ok()?)
     }

@@ -1,24 +1,28 @@
 //! The consumer: its builder, startup and shutdown.
 
 mod lag;
+mod run;
 pub(crate) mod running;
 pub(crate) mod settings;
 pub(crate) mod shutdown;
 mod start;
 pub(crate) mod supervisor;
 mod topology;
+pub(crate) mod worker;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, IdPolicy, Subscription};
+use aftercommit_core::{Broker, Failure, IdPolicy, Subscription};
 
 use self::running::Running;
 use self::settings::Settings;
+use crate::breaker::Selection;
 use crate::error::ConsumerError;
 use crate::handler::call::{AnyHandler, Mode};
 use crate::handler::{BatchHandler, Handler};
 use crate::lease::{LeaseHandler, LeaseStore, Leasing};
+use crate::rate_limit::RateLimit;
 use crate::retention::{Retention, RetentionStore};
 use crate::settle::parked::{OnParked, Parked};
 use crate::store::InboxStore;
@@ -139,6 +143,52 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
+    /// Keeps the backlog through an outage of what the handler calls. Default: off.
+    ///
+    /// The breaker opens when five different messages fail transiently with no success in between. The consumer is then not ready,
+    /// and probes with one message at a time, with backoff, until one succeeds. The other messages wait in order.
+    ///
+    /// A failed probe is retried without spending an attempt, and the next probe takes the next message, so that bad messages do not
+    /// block good ones. With [blocking keys](aftercommit_core::RetryPolicy::blocking_keys), one key at a time does spend attempts,
+    /// because only a dead letter lets its later messages run.
+    ///
+    /// ```no_run
+    /// # use aftercommit_inbox::{Consumer, InboxStore};
+    /// # fn example<S: InboxStore>(consumer: Consumer<S>) -> Consumer<S> {
+    /// consumer.circuit_breaker().rate_limit(100, std::time::Duration::from_secs(1))
+    /// # }
+    /// ```
+    #[must_use]
+    pub const fn circuit_breaker(mut self) -> Self {
+        self.settings.breaker.selection = Selection::All;
+        self
+    }
+
+    /// Like [`circuit_breaker`](Self::circuit_breaker), for only those transient failures that the handler returns and `is_outage`
+    /// selects. The others follow the retry policy.
+    #[must_use]
+    pub const fn circuit_breaker_if(mut self, is_outage: fn(&Failure) -> bool) -> Self {
+        self.settings.breaker.selection = Selection::If(is_outage);
+        self
+    }
+
+    /// How many different messages must fail in a row to open the [circuit breaker](Self::circuit_breaker). Default: 5.
+    #[must_use]
+    pub const fn circuit_breaker_threshold(mut self, messages: u32) -> Self {
+        self.settings.breaker.threshold = messages;
+        self
+    }
+
+    /// Limits this instance to `messages` per period, evenly spaced, over all its lanes and subscriptions. Default: no limit.
+    ///
+    /// Retries, reruns and duplicates count. A lane waits before it begins a transaction or takes a lease. Batches are limited to
+    /// one second's messages, and the default prefetch to one minute's.
+    #[must_use]
+    pub const fn rate_limit(mut self, messages: u32, per: Duration) -> Self {
+        self.settings.rate_limit = Some(RateLimit { messages, per });
+        self
+    }
+
     /// How many handlers run concurrently.
     ///
     /// In transactional mode each has its own connection. Default: 4, or the pool's size less two if that is smaller. In lease
@@ -183,10 +233,12 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// How long a graceful shutdown waits for work in flight. Default: 30 s.
+    /// How long a graceful shutdown waits for work in flight. Default: 30 s; in lease mode, at least the
+    /// [deadline](Self::deadline) plus 5 s.
     #[must_use]
     pub const fn shutdown_within(mut self, time: Duration) -> Self {
         self.settings.shutdown = time;
+        self.settings.is_shutdown_set = true;
         self
     }
 
@@ -198,10 +250,18 @@ impl<S: InboxStore> Consumer<S> {
     }
 
     /// How often the [lag](crate::metric::LAG) is measured, or `None` for never. Each measurement opens a connection to
-    /// the broker. Default: 30 s.
+    /// the broker. With `None` and no retention, the source's [progress](crate::retention) is not recorded either. Default: 30 s.
     #[must_use]
     pub const fn lag_every(mut self, time: Option<Duration>) -> Self {
         self.settings.lag_every = time;
+        self
+    }
+
+    /// Whether operators can [list and pause](crate::control) this instance. That takes a query every second, which keeps an idle
+    /// database from suspending. Default: `true`.
+    #[must_use]
+    pub const fn operator_control(mut self, is_enabled: bool) -> Self {
+        self.settings.operator_control = is_enabled;
         self
     }
 

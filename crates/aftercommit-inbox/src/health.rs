@@ -2,13 +2,16 @@
 
 pub(crate) mod gate;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::Signal;
+use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use time::OffsetDateTime;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::control::PauseRequests;
 use crate::settle::waiting::Waiting;
 
 /// The health of a running consumer. Clones observe the same consumer, and no method waits.
@@ -20,20 +23,38 @@ pub struct Health(pub(crate) Vec<SubscriptionHealth>);
 #[derive(Clone, Debug)]
 pub(crate) struct SubscriptionHealth {
     /// The consumer and the source.
-    pub(crate) name: String,
-    pub(crate) signals: Vec<Signal>,
-    pub(crate) lanes: Vec<Busy>,
-    pub(crate) waiting: Waiting,
-    pub(crate) stuck_after: Duration,
+    name: String,
+    /// Those that outlast a pause.
+    signals: Vec<Signal>,
+    status: Arc<Mutex<Status>>,
+    stuck_after: Duration,
+    pub(crate) pause: PauseRequests,
     pub(crate) stop: CancellationToken,
     pub(crate) ended: CancellationToken,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Status {
+    /// `None` while the subscription is paused.
+    pub(crate) run: Option<RunHealth>,
+    pub(crate) lag: Option<u64>,
+    pub(crate) last_error: Option<(String, OffsetDateTime)>,
+}
+
+/// The parts that a pause stops.
+#[derive(Debug, Default)]
+pub(crate) struct RunHealth {
+    pub(crate) signals: Vec<Signal>,
+    pub(crate) lanes: Vec<Busy>,
+    pub(crate) waiting: Option<Waiting>,
 }
 
 /// One reason that a consumer is not ready or not alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Complaint {
-    /// The component: `source`, `prefetch`, `database`, `dead letters`, `tiers`, `topology`, `consumer` or `lane`.
+    /// The component: `source`, `prefetch`, `database`, `handler`, `circuit breaker`, `lease completion`, `stored failures`,
+    /// `dead letters`, `tiers`, `topology`, `consumer` or `lane`.
     pub part: &'static str,
     /// The reason, without secrets.
     pub reason: String,
@@ -42,9 +63,9 @@ pub struct Complaint {
 impl Health {
     /// Returns the reasons that the consumer is not ready; empty if it is receiving and handling messages.
     ///
-    /// It is not ready while the source is not subscribed, waiting retries fill the prefetch, the database is
-    /// unavailable, a dead letter or retry cannot be published, the topology breaks the delivery guarantee, or it is
-    /// shutting down.
+    /// It is not ready while the source is not subscribed, waiting retries fill the prefetch, the database or what the handler
+    /// needs is unavailable, a dead letter or retry cannot be published, the topology breaks the delivery guarantee, or it is
+    /// shutting down. A [paused](Self::is_paused) consumer is ready, so that it can be deployed.
     #[must_use]
     pub fn not_ready(&self) -> Vec<Complaint> {
         self.collect(SubscriptionHealth::not_ready)
@@ -70,6 +91,12 @@ impl Health {
         self.not_alive().is_empty()
     }
 
+    /// Whether a [pause](crate::control) has taken effect: no handler runs, and no delivery is held.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.0.iter().all(SubscriptionHealth::is_paused)
+    }
+
     fn collect(&self, check: fn(&SubscriptionHealth) -> Vec<Complaint>) -> Vec<Complaint> {
         let named = |subscription: &SubscriptionHealth| {
             let mut complaints = check(subscription);
@@ -85,17 +112,43 @@ impl Health {
 }
 
 impl SubscriptionHealth {
+    pub(crate) fn new(name: String, signals: Vec<Signal>, stuck_after: Duration) -> Self {
+        let (stop, ended) = (CancellationToken::new(), CancellationToken::new());
+        Self {
+            name,
+            signals,
+            status: Arc::default(),
+            stuck_after,
+            pause: PauseRequests::default(),
+            stop,
+            ended,
+        }
+    }
+
+    pub(crate) fn status(&self) -> MutexGuard<'_, Status> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn record_error(&self, error: &str) {
+        self.status().last_error = Some((readable(error, MAX_ERROR), OffsetDateTime::now_utc()));
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.pause.any() && self.status().run.is_none()
+    }
+
     pub(crate) fn not_ready(&self) -> Vec<Complaint> {
         let mut complaints = self.not_alive();
         if complaints.is_empty() && self.stop.is_cancelled() {
             complaints.push(Complaint { part: "consumer", reason: "shutting down".into() });
         }
-        let down = self
-            .signals
-            .iter()
-            .filter_map(|signal| signal.reason().map(|reason| Complaint { part: signal.part(), reason }));
-        complaints.extend(down);
-        let full = self.waiting.full_reason();
+        let (is_pausing, status) = (self.pause.any(), self.status());
+        let run = status.run.as_ref().filter(|_| !is_pausing);
+        let signals = run.iter().flat_map(|run| &run.signals).chain(&self.signals);
+        complaints.extend(
+            signals.filter_map(|signal| Some(Complaint { part: signal.part(), reason: signal.reason()? })),
+        );
+        let full = run.and_then(|run| run.waiting.as_ref()?.full_reason());
         complaints.extend(full.map(|reason| Complaint { part: "prefetch", reason }));
         complaints
     }
@@ -104,17 +157,14 @@ impl SubscriptionHealth {
         if self.ended.is_cancelled() {
             return vec![Complaint { part: "consumer", reason: "stopped".into() }];
         }
-        let database_unavailable = self.signals.iter().any(|s| s.part() == "database" && !s.is_up());
-        let stuck = self.lanes.iter().filter_map(Busy::busy_for).filter(|busy| *busy > self.stuck_after);
+        let status = self.status();
+        let Some(run) = &status.run else { return Vec::new() };
+        let database_unavailable = run.signals.iter().any(|s| s.part() == "database" && !s.is_up());
+        let stuck = run.lanes.iter().filter_map(Busy::busy_for).filter(|busy| *busy > self.stuck_after);
         stuck
             .filter(|_| !database_unavailable)
             .map(|busy| Complaint { part: "lane", reason: format!("no progress for {busy:?}") })
             .collect()
-    }
-
-    /// Whether a delivery stays unsettled for long, in a handler or waiting for its next attempt.
-    pub(crate) fn has_slow_delivery(&self, time: Duration) -> bool {
-        self.waiting.is_long(time) || self.lanes.iter().filter_map(Busy::busy_for).any(|busy| busy > time)
     }
 }
 
@@ -153,28 +203,20 @@ impl Drop for BusyGuard {
 
 #[cfg(test)]
 mod tests {
-    use aftercommit_core::Capabilities;
-
     use super::*;
-    use crate::dispatch::Dispatch;
 
     fn health(signal: &Signal) -> Health {
-        Health(vec![SubscriptionHealth {
-            name: "billing on orders".into(),
-            signals: vec![signal.clone()],
-            lanes: vec![Busy::default()],
-            waiting: Waiting::new(&Capabilities::new("any", 1), Arc::new(Dispatch::new(1))),
-            stuck_after: Duration::from_secs(60),
-            stop: CancellationToken::new(),
-            ended: CancellationToken::new(),
-        }])
+        let health = SubscriptionHealth::new("billing on orders".into(), Vec::new(), Duration::from_secs(60));
+        health.status().run =
+            Some(RunHealth { signals: vec![signal.clone()], lanes: vec![Busy::default()], waiting: None });
+        Health(vec![health])
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_stuck_lane_is_not_alive_unless_the_database_is_unavailable() {
         let database = Signal::new("database", "unavailable");
         let health = health(&database);
-        let _busy = health.0[0].lanes[0].enter();
+        let _busy = health.0[0].status().run.as_ref().unwrap().lanes[0].enter();
         tokio::time::advance(Duration::from_secs(61)).await;
         assert!(health.is_alive(), "an outage needs no restart");
         database.set_up();

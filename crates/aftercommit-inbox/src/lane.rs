@@ -1,10 +1,13 @@
 //! A lane: a task that processes one batch at a time on one connection.
 //!
-//! [`job`] groups the deliveries by id and [`crash_loop`] guards the redelivered ones. [`execute`] runs each
-//! [`transaction`] that the [`plan`] yields, [`disposition`] settles the jobs, and [`failure`] retries or dead-letters the failed ones.
+//! [`job`] groups the deliveries by id, [`admission`] decides when they start, and [`crash_loop`] guards the redelivered ones.
+//! [`execute`] runs each [`transaction`] that the [`plan`] yields, [`disposition`] settles the jobs, and [`failure`] retries or
+//! dead-letters the failed ones.
 
+pub(crate) mod admission;
 pub(crate) mod batch_size;
 mod crash_loop;
+mod deferral;
 mod disposition;
 mod execute;
 mod failure;
@@ -19,7 +22,7 @@ pub(crate) mod transaction;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Delivery, RetryPolicy, backoff, chain, inert};
+use aftercommit_core::{ConsumerName, Delivery, RetryPolicy, chain, inert};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -27,16 +30,18 @@ use self::batch_size::BatchSize;
 use self::job::Job;
 use self::sessions::Sessions;
 use self::transaction::BATCH_BUDGET;
+use crate::breaker::{Breaker, Probe};
 use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::early::EarlyEvents;
 use crate::failures::Storage;
 use crate::handler::call::{Mode, Spans};
-use crate::health::Busy;
 use crate::health::gate::{Gate, Paused};
-use crate::lease::Held;
+use crate::health::{Busy, SubscriptionHealth};
+use crate::lease::{Completions, Held};
 use crate::metrics::Metrics;
+use crate::rate_limit::Limiter;
 use crate::settle::Settler;
 use crate::store::{InboxStore, Session, StoreError};
 
@@ -64,10 +69,21 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) max_delay: Duration,
     pub(crate) metrics: Metrics,
     pub(crate) spans: Arc<Spans>,
+    /// Closed while the database is unavailable.
     pub(crate) gate: Gate,
+    /// Closed while a handler reports an infrastructure failure.
+    pub(crate) handler_gate: Gate,
+    /// Set from such a failure until its message has another result, with the number of reruns.
+    pub(crate) outage: Option<(Paused, u32)>,
+    pub(crate) breaker: Arc<Breaker>,
+    pub(crate) probe: Option<Probe>,
+    pub(crate) limiter: Option<Arc<Limiter>>,
+    /// The jobs of the current batch that have to start again, in order.
+    pub(crate) returned: Vec<Job>,
+    pub(crate) completions: Arc<Completions>,
+    /// Cancelled by a pause or the shutdown.
     pub(crate) stop: CancellationToken,
-    /// Cancelled when the shutdown has finished or timed out.
-    pub(crate) ended: CancellationToken,
+    pub(crate) health: SubscriptionHealth,
     /// The lane's connection, while it has one that is in a known state.
     pub(crate) session: Option<S::Session>,
     /// Where the lane borrows its connection, if it has none of its own.
@@ -96,7 +112,7 @@ impl<S: InboxStore> Lane<S> {
             let _busy = self.busy.enter();
             self.process(deliveries).await;
             // Resume receiving: only the next batch can show whether the database is still unavailable.
-            self.paused = None;
+            (self.paused, self.outage, self.probe) = (None, None, None);
             if self.stop.is_cancelled() {
                 return;
             }
@@ -106,6 +122,7 @@ impl<S: InboxStore> Lane<S> {
     /// Waits for deliveries, and drops the session when it expires.
     async fn take(&mut self) -> Option<Vec<Delivery>> {
         let max = self.batch_size.get().max(self.lookahead).min(self.take_limit);
+        let max = if self.breaker.is_open() { 1 } else { max };
         self.take_limit = self.take_limit.saturating_mul(2);
         let mut take = std::pin::pin!(self.dispatch.take(self.index, max, self.settings.max_wait));
         if let Some(expiry) = self.session.as_ref().and_then(Session::expires_at) {
@@ -127,9 +144,10 @@ impl<S: InboxStore> Lane<S> {
             batch.lost += self.dispatch.drop_lost();
         }
         self.metrics.prepared(&batch);
-        if !batch.jobs.is_empty() {
+        let jobs = self.admit(batch.jobs).await;
+        if !jobs.is_empty() {
             let started = Instant::now();
-            let jobs = self.skip_former_ids(batch.jobs).await;
+            let jobs = self.skip_former_ids(jobs).await;
             if let Mode::Leased(leasing) = self.mode.clone() {
                 for job in jobs {
                     self.process_leased(&leasing, job).await;
@@ -137,9 +155,12 @@ impl<S: InboxStore> Lane<S> {
                 }
             } else {
                 self.process_jobs(jobs).await;
-                self.return_session(true);
             }
             self.metrics.decided(started.elapsed());
+        }
+        self.return_session(true);
+        if !self.returned.is_empty() {
+            self.dispatch.put_back(self.returned.drain(..).flat_map(|job| job.deliveries).collect());
         }
         if !self.blocked.is_empty() {
             self.dispatch.block(self.index, &mut self.blocked);
@@ -210,8 +231,7 @@ impl<S: InboxStore> Lane<S> {
             self.busy.touch();
             // The first reconnect is immediate.
             if self.consecutive_failures > 0 {
-                let (initial, max) = (Duration::from_millis(100), Duration::from_secs(5));
-                let wait = tokio::time::sleep(backoff::delay(self.consecutive_failures - 1, initial, max));
+                let wait = tokio::time::sleep(admission::outage_backoff(self.consecutive_failures - 1));
                 if self.stop.run_until_cancelled(wait).await.is_none() {
                     return false;
                 }

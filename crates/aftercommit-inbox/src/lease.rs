@@ -12,6 +12,8 @@ mod group;
 mod handler;
 mod heartbeat;
 mod lane;
+mod offload;
+mod stalled;
 mod store;
 
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use tokio::time::{Instant, timeout_at};
 pub(crate) use completion::Leasing;
 pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
 pub(crate) use heartbeat::Held;
+pub(crate) use stalled::Completions;
 pub(crate) use store::new_token;
 pub use store::{Acquisition, LeaseKey, LeaseStore, NotHeld};
 
@@ -68,8 +71,8 @@ impl Lease {
 
     /// Whether another instance has taken over, or could have because no renewal succeeded in time. Once true, it stays true.
     ///
-    /// The handler should then start no further effect and return. An error spends no attempt, and a success is committed only
-    /// if no instance has taken over.
+    /// The handler should then start no further effect and return. A transient error then spends no attempt, unless the
+    /// process was merely too busy to renew. A success is committed only if no instance has taken over.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         Instant::now() >= *self.valid_until.borrow()

@@ -12,9 +12,12 @@
 //! - [`DeadLetters`] inspects, replays and discards the messages that failed permanently.
 //! - Each message has its own transaction unless [`Consumer::max_batch`] or [`Consumer::batch`] enables batching.
 //! - [`Consumer::leased`] is for effects outside the database, and [`Consumer::retention`] deletes old inbox records.
+//! - [`Consumer::circuit_breaker`] keeps the backlog through an outage, and [`control`] pauses consumers.
 
 pub mod admin;
+mod breaker;
 mod consumer;
+pub mod control;
 mod dispatch;
 mod early;
 mod error;
@@ -26,6 +29,7 @@ mod lane;
 pub mod lease;
 pub mod letters;
 mod metrics;
+mod rate_limit;
 pub mod retention;
 mod settle;
 pub mod store;

@@ -3,11 +3,10 @@
 pub(crate) mod outcome;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{
-    Capabilities, ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled, Subscription,
+    ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled, Subscription,
 };
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
@@ -49,7 +48,8 @@ pub mod name {
     pub const TAKEOVERS: &str = "aftercommit_lease_takeovers_total";
     /// Attempts that were discarded because they had lost their lease.
     pub const LEASES_LOST: &str = "aftercommit_leases_lost_total";
-    /// Messages that were made to wait without spending an attempt: early events, and those stored behind a blocked key.
+    /// Messages that were made to wait without spending an attempt: early events, those stored behind a blocked key, and
+    /// the failed probes of a circuit breaker.
     pub const DEFERRED: &str = "aftercommit_deferred_total";
     /// Rows in the failure table by [`state`](crate::failures::State). Every instance reports the consumer's total.
     pub const STORED: &str = "aftercommit_stored_messages";
@@ -57,6 +57,14 @@ pub mod name {
     pub const STORED_OVERDUE: &str = "aftercommit_stored_overdue_seconds";
     /// Inbox records that retention deleted.
     pub const PRUNED: &str = "aftercommit_inbox_pruned_total";
+    /// Seconds since the time through which all of the consumer's sources are consumed, by the reporting `source`; NaN while unknown.
+    pub const RETENTION_LAG: &str = "aftercommit_retention_lag_seconds";
+    /// 1 while that time is unknown or older than the retention, so that the inbox grows; by the reporting `source`.
+    pub const RETENTION_BLOCKED: &str = "aftercommit_retention_blocked";
+    /// 1 while the application or an operator has paused the instance, by `source`.
+    pub const PAUSED: &str = "aftercommit_consumer_paused";
+    /// 1 while the circuit breaker is open, by `source`.
+    pub const CIRCUIT_OPEN: &str = "aftercommit_circuit_breaker_open";
 }
 
 /// One consumer's metric handles, registered once.
@@ -78,10 +86,6 @@ struct Instruments {
     batch: Histogram,
     seconds: Histogram,
     in_flight: Gauge,
-    /// The value of `in_flight`, which a gauge does not expose.
-    unsettled: AtomicUsize,
-    /// A decaying maximum of the recent messages' sizes.
-    recent_size: AtomicUsize,
     blocked_keys: Gauge,
     takeovers: Counter,
     leases_lost: Counter,
@@ -142,8 +146,6 @@ impl Metrics {
             batch: histogram!(name::BATCH, &labels),
             seconds: histogram!(name::SECONDS, &labels),
             in_flight: gauge!(name::IN_FLIGHT, &labels),
-            unsettled: AtomicUsize::new(0),
-            recent_size: AtomicUsize::new(0),
             blocked_keys: gauge!(name::BLOCKED_KEYS, &labels),
             takeovers: counter!(name::TAKEOVERS, &labels),
             leases_lost: counter!(name::LEASES_LOST, &labels),
@@ -154,9 +156,6 @@ impl Metrics {
 
     pub(crate) fn received(&self, delivery: &Delivery) {
         self.0.in_flight.increment(1.0);
-        self.0.unsettled.fetch_add(1, Ordering::Relaxed);
-        let recent = self.0.recent_size.load(Ordering::Relaxed);
-        self.0.recent_size.store(delivery.message.size().max(recent - recent / 64), Ordering::Relaxed);
         if delivery.redelivered == Redelivered::Yes {
             self.0.redelivered.increment(1);
         }
@@ -164,15 +163,6 @@ impl Metrics {
 
     fn dropped(&self, deliveries: usize) {
         self.0.in_flight.decrement(count(deliveries));
-        self.0.unsettled.fetch_sub(deliveries, Ordering::Relaxed);
-    }
-
-    /// Whether unsettled deliveries use half of what the source allows, by number or by size. Their size is overestimated.
-    pub(crate) fn is_saturated(&self, capabilities: &Capabilities) -> bool {
-        let unsettled = self.0.unsettled.load(Ordering::Relaxed);
-        let bytes = unsettled.saturating_mul(self.0.recent_size.load(Ordering::Relaxed));
-        unsettled * 2 >= capabilities.prefetch
-            || capabilities.memory_budget.is_some_and(|budget| bytes >= budget / 4)
     }
 
     pub(crate) fn takeover(&self) {
@@ -259,10 +249,10 @@ impl Metrics {
     }
 }
 
-/// Unlike the other metrics it names the source, because the lags of one consumer's subscriptions would overwrite each other.
-pub(crate) fn lag_gauge(subscription: &Subscription, product: &'static str) -> Gauge {
+/// A gauge that names the source, because one consumer's subscriptions would overwrite each other's values.
+pub(crate) fn source_gauge(name: &'static str, subscription: &Subscription, product: &'static str) -> Gauge {
     let (consumer, source) = (subscription.consumer.to_string(), subscription.source.clone());
-    gauge!(name::LAG, "consumer" => consumer, "product" => product, "source" => source)
+    gauge!(name, "consumer" => consumer, "product" => product, "source" => source)
 }
 
 fn add<K: PartialEq>(counters: &[(K, Counter)], key: &K) {
@@ -274,25 +264,4 @@ fn add<K: PartialEq>(counters: &[(K, Counter)], key: &K) {
 #[expect(clippy::cast_precision_loss, reason = "a batch has far fewer than 2^52 messages")]
 const fn count(messages: usize) -> f64 {
     messages as f64
-}
-
-#[cfg(test)]
-mod tests {
-    use aftercommit_core::Message;
-
-    use super::*;
-
-    #[test]
-    fn a_few_large_deliveries_saturate_a_consumer() {
-        let mut capabilities = Capabilities::new("any", 100);
-        capabilities.memory_budget = Some(4000);
-        let metrics = Metrics::new(&ConsumerName::new("c").unwrap(), "any");
-        let mut delivery = crate::testing::delivery("1", None);
-        delivery.message = Arc::new(Message::new(vec![0; 600]));
-        let after_each = [(); 2].map(|()| {
-            metrics.received(&delivery);
-            metrics.is_saturated(&capabilities)
-        });
-        assert_eq!(after_each, [false, true]);
-    }
 }

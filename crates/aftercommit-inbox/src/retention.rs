@@ -1,7 +1,7 @@
 //! Deletes old inbox records. A message whose record is gone is handled again if it is redelivered.
 //!
-//! Age alone does not make a record safe to delete: after downtime, the broker still holds what was committed and not
-//! acknowledged. So a consumer prunes only after all its instances have caught up with the broker.
+//! Age alone does not make a record safe to delete: a backlog can hold a duplicate of any age. So each instance records the time
+//! through which its source is known to be consumed, and a record's age is measured from the earliest such time of its consumer.
 //!
 //! ```no_run
 //! # use aftercommit_inbox::{Consumer, InboxStore, Retention, RetentionStore};
@@ -10,16 +10,22 @@
 //! # }
 //! ```
 
+mod intake;
+mod progress;
 mod prune;
 mod pruner;
+mod reporter;
 mod store;
+mod watermark;
 
 use std::time::Duration;
 
 use aftercommit_core::{ConfigError, Subscription};
 
+pub(crate) use intake::Intake;
+pub use progress::{ProgressReport, ProgressStore, Recorded, SourceProgress};
 pub use prune::{Prune, Pruned};
-pub(crate) use pruner::Pruner;
+pub(crate) use reporter::Reporter;
 pub use store::{Report, RetentionStore};
 
 /// The longest age that is subtracted from a timestamp: 100 years.
@@ -32,7 +38,7 @@ const REDELIVERY_TIME: Duration = Duration::from_hours(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retention {
-    age: Duration,
+    pub(crate) age: Duration,
     archive: bool,
     ignores_broker: bool,
 }

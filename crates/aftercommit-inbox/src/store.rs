@@ -9,7 +9,9 @@ pub use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
+use crate::control::ConsumerControl;
 use crate::failures::{FailureAdmin, FailureSession, FailureStore};
+use crate::retention::ProgressStore;
 
 /// How long a handler may wait for a lock in a transaction of several messages. Batches can deadlock where single
 /// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
@@ -71,6 +73,16 @@ pub trait InboxStore: Send + Sync + 'static {
 
     /// Returns the calls behind [`StoredFailures`](crate::failures::StoredFailures). Default: `None`.
     fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
+        None
+    }
+
+    /// Returns the store of [pauses and instances](crate::control). Default: `None`, and only the application can pause.
+    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
+        None
+    }
+
+    /// Returns the store of how far each source is consumed. Default: `None`, and [retention](crate::retention) prunes nothing.
+    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
         None
     }
 

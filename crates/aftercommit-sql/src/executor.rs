@@ -4,13 +4,16 @@
 
 use std::fmt::Display;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use sqlx::query::Query;
 use sqlx::{ColumnIndex, Decode, Encode, Type, TypeInfo as _, ValueRef as _};
+use time::OffsetDateTime;
 
 use crate::clock::Clock;
+
+pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 
 /// The SQL in which the databases differ.
 pub(crate) struct Dialect {
@@ -30,10 +33,42 @@ pub(crate) trait Database: Send + Sync {
 
     async fn check_failure_tables(&self) -> Result<(), StoreError>;
 
+    /// Whether the table of this placeholder exists, and the role has all of the privileges on it.
+    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError>;
+
+    /// Fails unless the table of this placeholder is [allowed](Self::allows).
+    async fn require(&self, table: &str, privileges: &[&str]) -> Result<(), StoreError> {
+        if self.allows(table, privileges).await? {
+            return Ok(());
+        }
+        let (name, privileges) = (table.trim_matches(['{', '}']), privileges.join(", "));
+        let what = format!(
+            "table inbox_{name} is missing or not accessible; run migrate(), and on PostgreSQL grant {privileges} on it"
+        );
+        Err(StoreError::new(Fault::Schema, what))
+    }
+
+    /// Runs SQL in a write transaction of its own.
+    async fn change(
+        &self,
+        call: &'static str,
+        sql: &str,
+        durability: Durability,
+    ) -> Result<Vec<Row>, StoreError> {
+        let mut db = self.writer().await?;
+        let rows = db.write(call, sql, &[]).await?;
+        db.commit(call, durability).await.map(|()| rows)
+    }
+
     /// As [`Executor::read`], on any connection.
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError>;
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError>;
+
+    /// An executor for a write that may have to wait for a handler, which may itself need a connection.
+    async fn writer(&self) -> Result<Box<dyn Executor>, StoreError> {
+        self.executor().await
+    }
 }
 
 /// An idle session. After an error it must be dropped, which rolls back.
@@ -127,6 +162,15 @@ impl Row {
         if let Value::Int(value) = self.0.get(index)? { *value } else { None }
     }
 
+    pub(crate) fn time(&self, index: usize) -> Option<OffsetDateTime> {
+        OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.int(index)?) * 1000).ok()
+    }
+
+    /// Empty for NULL.
+    pub(crate) fn string(&self, index: usize) -> String {
+        self.text(index).unwrap_or_default().to_owned()
+    }
+
     pub(crate) fn is_true(&self, index: usize) -> bool {
         self.int(index) == Some(1)
     }
@@ -144,4 +188,8 @@ impl Row {
 pub(crate) fn list(expressions: impl IntoIterator<Item = impl Display>) -> String {
     let all = Vec::from_iter(expressions.into_iter().map(|expression| expression.to_string()));
     if all.is_empty() { "NULL".to_owned() } else { all.join(", ") }
+}
+
+pub(crate) fn or_null(expression: Option<impl Display>) -> String {
+    list(expression)
 }

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use aftercommit_core::StoreError;
 use aftercommit_inbox::admin::{Entry, Filter, State, Summary};
 use time::OffsetDateTime;
 
 use crate::clock::Clock;
+use crate::executor::{Database, Dialect, Row};
+use crate::progress;
 
 type Time = Option<OffsetDateTime>;
 type Text = Option<String>;
@@ -104,4 +107,56 @@ pub(crate) fn summary(row: SummaryRow) -> Summary {
     (summary.caught_up_at, summary.pruned_through) = (row.9, row.10);
     summary.archives = row.11.unwrap_or_default();
     summary
+}
+
+pub(crate) async fn with_sources(
+    db: &dyn Database,
+    mut summaries: Vec<Summary>,
+) -> Result<Vec<Summary>, StoreError> {
+    if db.allows("{sources}", &["SELECT"]).await? {
+        for summary in &mut summaries {
+            summary.sources = progress::sources(db, &summary.consumer).await?;
+        }
+    }
+    Ok(summaries)
+}
+
+/// Finds the consumers with one index lookup each, and reads records only for those that do not report their progress.
+pub(crate) async fn retention_states(
+    db: &dyn Database,
+    consumer: Option<&str>,
+) -> Result<Vec<Summary>, StoreError> {
+    const CALL: &str = "reading the retention state";
+    let Dialect { clock, text, .. } = db.dialect();
+    let condition =
+        consumer.map_or_else(|| "IS NOT NULL".to_owned(), |consumer| format!("= {}", text(consumer)));
+    let times = [clock.now, "caught_up_at", "pruned_through"].map(clock.micros_of).join(", ");
+    let sql = format!(
+        "WITH RECURSIVE m (name) AS (SELECT min(consumer_name) FROM {{messages}} UNION ALL \
+         SELECT (SELECT min(consumer_name) FROM {{messages}} WHERE consumer_name > m.name) FROM m WHERE m.name IS NOT NULL) \
+         SELECT name, {times}, CAST(retention_seconds * 1000 AS bigint), archives \
+         FROM (SELECT name FROM m UNION SELECT consumer_name FROM {{attempts}} UNION SELECT consumer_name FROM {{retention}}) AS c \
+         LEFT JOIN {{retention}} AS r ON r.consumer_name = c.name WHERE name {condition} ORDER BY 1"
+    );
+    let state = |row: &Row| {
+        let mut summary = Summary::new(row.string(0), row.time(1)?);
+        (summary.caught_up_at, summary.pruned_through, summary.archives) =
+            (row.time(2), row.time(3), row.is_true(5));
+        summary.retention = row.int(4).map(|millis| Duration::from_millis(millis.unsigned_abs()));
+        Some(summary)
+    };
+    let mut summaries =
+        with_sources(db, db.select(CALL, &sql, &[]).await?.iter().filter_map(state).collect()).await?;
+    for summary in summaries.iter_mut().filter(|summary| !summary.reports_progress()) {
+        let range = ["min(processed_at)", "max(processed_at)"].map(clock.micros_of).join(", ");
+        // The concatenation selects a sequential scan.
+        let sql = format!(
+            "SELECT {range} FROM {{messages}} WHERE consumer_name || '' = {}",
+            text(&summary.consumer)
+        );
+        if let Some(row) = db.select(CALL, &sql, &[]).await?.first() {
+            (summary.oldest, summary.newest) = (row.time(0), row.time(1));
+        }
+    }
+    Ok(summaries)
 }

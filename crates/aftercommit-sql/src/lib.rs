@@ -4,7 +4,7 @@
 //! your pool or opens its own. Its migrations are separate from `sqlx::migrate!` and create ordinary tables that you
 //! can query: `inbox_messages` (handled messages), `inbox_attempts` (failure and start counters), `inbox_sequences`
 //! (the position of each aggregate), `inbox_failures` (retries and dead letters), `inbox_failure_keys`, `inbox_aggregates`,
-//! `inbox_leases`, `inbox_retention`, `inbox_archive` and `outbox_events`.
+//! `inbox_leases`, `inbox_retention`, `inbox_sources`, `inbox_archive`, `inbox_pauses`, `inbox_instances` and `outbox_events`.
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
@@ -39,6 +39,8 @@
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod clock;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod control;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod counters;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod dialect;
@@ -58,6 +60,8 @@ mod migration;
 mod names;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod outbox_admin;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod progress;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod retention;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]

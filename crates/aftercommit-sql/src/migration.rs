@@ -26,7 +26,8 @@ pub(crate) struct Addition {
 /// The [`Addition`]s of a dialect.
 macro_rules! additions {
     ($dialect:literal) => {
-        $crate::migration::additions!($dialect: "leases", "retention", "archive", "failures", "failure_keys", "aggregates")
+        $crate::migration::additions!($dialect: "leases", "retention", "archive", "failures", "failure_keys", "aggregates",
+            "sources", "pauses", "instances")
     };
     ($dialect:literal: $($name:literal),+) => {
         &[$($crate::migration::Addition {

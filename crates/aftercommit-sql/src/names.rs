@@ -21,6 +21,9 @@ pub(crate) struct Tables {
     pub(crate) failures: String,
     pub(crate) failure_keys: String,
     pub(crate) aggregates: String,
+    instances: String,
+    pauses: String,
+    sources: String,
 }
 
 impl Tables {
@@ -45,6 +48,9 @@ impl Tables {
             failures: table("inbox_failures"),
             failure_keys: table("inbox_failure_keys"),
             aggregates: table("inbox_aggregates"),
+            instances: table("inbox_instances"),
+            pauses: table("inbox_pauses"),
+            sources: table("inbox_sources"),
         }
     }
 
@@ -63,6 +69,9 @@ impl Tables {
             .replace("{failures}", &self.failures)
             .replace("{failure_keys}", &self.failure_keys)
             .replace("{aggregates}", &self.aggregates)
+            .replace("{instances}", &self.instances)
+            .replace("{pauses}", &self.pauses)
+            .replace("{sources}", &self.sources)
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.

@@ -1,8 +1,10 @@
 //! The SQL of retention that the dialects share. `$1` is the consumer.
 
+use aftercommit_core::StoreError;
 use aftercommit_inbox::retention::Report;
 
 use crate::clock::Clock;
+use crate::executor::Database;
 
 pub(crate) const PRUNED_THROUGH: &str = "SELECT pruned_through FROM {retention} WHERE consumer_name = $1";
 
@@ -27,6 +29,18 @@ pub(crate) fn report(clock: &Clock, report: &Report) -> String {
          ON CONFLICT (consumer_name) DO UPDATE SET retention_seconds = excluded.retention_seconds, archives = {archives}, {changes} \
          RETURNING CASE WHEN prune_started_at = {now} AND behind_at < {now} THEN prune_started_at END"
     )
+}
+
+/// A condition on record `m`: no stored message waits to be checked against it. The scalar subquery is one index lookup per record.
+///
+/// A role that cannot read the table belongs to a consumer that stores no failures.
+pub(crate) async fn is_not_needed(db: &dyn Database) -> Result<&'static str, StoreError> {
+    Ok(if db.allows("{failures}", &["SELECT"]).await? {
+        "(SELECT 1 FROM {failures} AS f WHERE f.message_id = m.message_id AND f.consumer_name = m.consumer_name \
+         AND f.state <> 'dead' LIMIT 1) IS NULL"
+    } else {
+        "true"
+    })
 }
 
 /// Raises `pruned_through` to the newest of the `records` that are being deleted.

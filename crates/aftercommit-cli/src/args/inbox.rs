@@ -32,8 +32,13 @@ Examples:
   aftercommit inbox prune --database sqlite:stock.db --older-than 7d --dry-run
   aftercommit inbox prune --database sqlite:stock.db --consumer billing --older-than 30d --archive
 
-A pruned message is handled again if it is redelivered. Downtime does not count toward a record's age: it is measured from when the
-consumer last caught up with its broker or, without a configured retention, from its newest record.";
+A pruned message is handled again if it is redelivered. Downtime and backlogs do not count toward a record's age: it is measured from
+the time through which all sources are consumed or, if the consumer has never reported that, from its newest record.";
+const FORGET_EXAMPLES: &str = "\
+Examples:
+  aftercommit inbox forget --database sqlite:stock.db --consumer billing --source refunds
+
+If the source is consumed again later, duplicates in its backlog may be handled twice.";
 const RECONCILE_EXAMPLES: &str = "\
 Examples:
   aftercommit inbox reconcile --database postgres://shop@localhost/shop --keys \"SELECT id FROM orders WHERE created_at < now() - interval '1 hour'\" --with postgres://stock@localhost/stock --with-keys \"SELECT order_id FROM reservations UNION ALL SELECT order_id FROM rejections\"
@@ -67,12 +72,27 @@ pub(crate) enum RecordsCommand {
     /// Show what happened to one message
     #[command(after_help = SHOW_EXAMPLES)]
     Show(ShowArgs),
-    /// Count each consumer's messages, and show its retention
+    /// Count each consumer's messages, and show its retention and sources
     #[command(after_help = STATS_EXAMPLES)]
     Stats(RecordsArgs),
     /// Delete old records and stale attempt counters, in small batches
     #[command(after_help = PRUNE_EXAMPLES)]
     Prune(PruneArgs),
+    /// Forget a retired source, so that it no longer prevents pruning
+    #[command(after_help = FORGET_EXAMPLES, mut_arg("consumer", |arg| arg.required(true).help("The consumer")))]
+    Forget(ForgetArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ForgetArgs {
+    #[command(flatten)]
+    pub(crate) records: RecordsArgs,
+    /// The queue or topic, as `inbox stats` lists it
+    #[arg(long, value_name = "NAME")]
+    pub(crate) source: String,
+    /// Forget it even if an instance has reported on it recently
+    #[arg(long)]
+    pub(crate) force: bool,
 }
 
 impl RecordsCommand {
@@ -82,6 +102,7 @@ impl RecordsCommand {
             Self::Show(args) => &args.records,
             Self::Stats(args) => args,
             Self::Prune(args) => &args.records,
+            Self::Forget(args) => &args.records,
         }
     }
 }

@@ -33,6 +33,8 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         blocking_keys,
         blocking_dead_letters,
         retention,
+        circuit_breaker,
+        rate_limit,
         lanes,
         max_batch,
         declare,
@@ -51,6 +53,8 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         "blocking_keys",
         "blocking_dead_letters",
         "retention",
+        "circuit_breaker",
+        "rate_limit",
         "lanes",
         "max_batch",
         "declare",
@@ -69,7 +73,10 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
     subscription.retry = with_blocking(&subscription, blocking_keys, blocking_dead_letters)?;
     let lanes = lanes.map(|lanes| lanes.count(MAX_LANES).map(|count| (count, lanes.at))).transpose()?;
     let max_batch = max_batch.map_or(Ok(1), |batch| batch.count(MAX_BATCH))?;
-    subscription.prefetch = Some(default_prefetch(lanes.as_ref().map(|(count, _)| *count), max_batch));
+    let rate_limit = rate_limit.as_ref().map(rate).transpose()?;
+    // With a rate limit, the library chooses a smaller one.
+    subscription.prefetch =
+        rate_limit.is_none().then(|| default_prefetch(lanes.as_ref().map(|(count, _)| *count), max_batch));
     let routes = on.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
     if routes.is_empty() {
         return Err(root.at.error(
@@ -85,6 +92,8 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         subscription,
         lanes,
         max_batch,
+        circuit_breaker: flag(circuit_breaker, false)?,
+        rate_limit,
         declare: flag(declare, true)?,
         migrate: flag(migrate, true)?,
         routes: routes.iter().map(route).collect::<Result<_, _>>()?,
@@ -102,6 +111,24 @@ fn url(entry: Entry<'_>) -> Result<(super::SecretUrl, super::Location), CliError
 fn retry_policy(entry: &Entry<'_>) -> Result<RetryPolicy, CliError> {
     let delays: Result<Vec<_>, _> = entry.items().iter().map(|delay| delay.parse(parse_duration)).collect();
     RetryPolicy::new(delays?).map_err(|error| entry.at.error(error))
+}
+
+/// A number per second, or a text such as `600/m` or `5/10s`.
+fn rate(entry: &Entry<'_>) -> Result<(u32, Duration), CliError> {
+    const EXPECTED: &str = "expected a whole number of messages per second, or a rate such as \"600/m\" or \"5/10s\", \
+        from one per minute to a million per second";
+    let parse = |text: &str| {
+        let (messages, per) = text.split_once('/').unwrap_or((text, "s"));
+        let per = parse_duration(per.trim()).or_else(|_| parse_duration(&format!("1{}", per.trim())));
+        messages.trim().parse().ok().zip(per.ok())
+    };
+    let per_second = || Some((entry.count(usize::MAX).ok()?.try_into().ok()?, Duration::from_secs(1)));
+    let intervals = Duration::from_micros(1)..=Duration::from_mins(1);
+    let rate = entry.text().ok().map_or_else(per_second, parse);
+    rate.filter(|(messages, per)| {
+        per.checked_div(*messages).is_some_and(|interval| intervals.contains(&interval))
+    })
+    .ok_or_else(|| entry.at.error(EXPECTED))
 }
 
 fn with_blocking(

@@ -96,6 +96,16 @@ pub(super) fn parse(sql: &str, names: &[&str], start: &Location) -> Result<Vec<S
     Ok(statements)
 }
 
+/// The words, quoted texts and symbols of a statement that [`parse`] has accepted.
+pub(crate) fn tokens(sql: &str) -> Vec<&str> {
+    let (mut tokens, mut offset) = (Vec::new(), 0);
+    while let Some((token, length)) = next_token(&sql[..offset], &sql[offset..]) {
+        tokens.extend((token != Token::Blank).then(|| &sql[offset..offset + length]));
+        offset += length;
+    }
+    tokens
+}
+
 /// The token at the start of `rest`, and its length. `None` if it is not closed.
 fn next_token(before: &str, rest: &str) -> Option<(Token, usize)> {
     let is_word = |character: char| character.is_alphanumeric() || character == '_';

@@ -132,3 +132,19 @@ fn no_error_or_debug_output_quotes_a_url() {
     }
     assert!(!format!("{config:?}").contains("hunter2"));
 }
+
+#[test]
+fn rate_limit_is_a_number_per_second_or_a_rate() {
+    let read = |value: &str| Config::parse("stock.toml", format!("rate_limit = {value}\n{FILE}").as_bytes());
+    for (value, messages, seconds) in
+        [("50", 50, 1), ("'50'", 50, 1), ("'600/m'", 600, 60), ("'5 / 10s'", 5, 10)]
+    {
+        assert_eq!(read(value).unwrap().rate_limit, Some((messages, Duration::from_secs(seconds))));
+    }
+    for value in ["0", "-1", "0.5", "true", "'0/s'", "'1/h'", "'5/0s'", "'5/'", "'fast'", "99999999999"] {
+        assert!(
+            read(value).unwrap_err().to_string().starts_with("stock.toml:1: rate_limit: expected"),
+            "{value}"
+        );
+    }
+}

@@ -29,8 +29,33 @@ pub(super) trait Dialect: InboxStore + Clone {
 
     async fn execute(db: &mut Self::Connection, sql: SqlStr, values: Vec<&Value>) -> Result<(), sqlx::Error>;
 
-    /// Whether the database refused a value, which a retry would not change.
-    fn is_invalid_value(error: &sqlx::Error) -> bool;
+    /// Finds out why a statement failed on `db`.
+    async fn diagnose(
+        &self,
+        db: &mut Self::Connection,
+        sql: &str,
+        error: &sqlx::Error,
+    ) -> Result<Cause, sqlx::Error>;
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The statement cannot succeed for any message.
+    Statement,
+    /// An object, privilege or value is missing at run time, as in a trigger. Only other messages show whether all are affected.
+    Schema,
+    /// The database refused a value, which a retry would not change.
+    Value,
+    Other,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("check the database's schema and privileges")]
+struct SchemaFailure;
+
+/// Selects the failures for which the circuit breaker is always on.
+pub(super) fn may_fail_every_message(failure: &Failure) -> bool {
+    failure.source().is_some_and(|source| source.is::<SchemaFailure>())
 }
 
 pub(super) struct SqlHandler<S> {
@@ -84,15 +109,29 @@ impl<S: Dialect> SqlHandler<S> {
     }
 
     /// The database's words come first, because `dlq list` shows only the start of a reason.
-    fn failure(&self, bound: &Bound, statement: &Statement, error: sqlx::Error) -> Failure {
+    async fn failure(
+        &self,
+        db: &mut S::Connection,
+        bound: &Bound,
+        statement: &Statement,
+        sql: &str,
+        error: sqlx::Error,
+    ) -> Failure {
         let at = &statement.at;
         if self.store.classify(&error).is_some() {
             // Without a stated class, so that the consumer treats it as the deadlock or outage that it is.
             return Failure::caused_by(format!("the statement at {at} failed"), error);
         }
         let reason = format!("{} (the statement at {at}", describe(&error));
-        if !S::is_invalid_value(&error) || statement.parameters.is_empty() {
-            return Failure::transient(format!("{reason})"));
+        match self.store.diagnose(db, sql, &error).await.unwrap_or(Cause::Schema) {
+            Cause::Statement => {
+                return Failure::infrastructure(format!(
+                    "{reason}, which fails for every message; repair the database or the statement)"
+                ));
+            }
+            Cause::Schema => return Failure::transient(format!("{reason})")).with_source(SchemaFailure),
+            Cause::Value if !statement.parameters.is_empty() => {}
+            Cause::Value | Cause::Other => return Failure::transient(format!("{reason})")),
         }
         // Neither database says which parameter it means.
         let parameters = self.routes[bound.route].parameters.iter().enumerate();
@@ -112,9 +151,9 @@ impl<S: Dialect> Handler<S> for SqlHandler<S> {
         let bound = self.bind(message)?;
         for (statement, sql) in self.routes[bound.route].statements.iter().zip(&self.sql[bound.route]) {
             let values = statement.parameters.iter().map(|index| &bound.values[*index]).collect();
-            S::execute(db, sql.clone(), values)
-                .await
-                .map_err(|error| self.failure(&bound, statement, error))?;
+            if let Err(error) = S::execute(db, sql.clone(), values).await {
+                return Err(self.failure(db, &bound, statement, sql.as_str(), error).await);
+            }
         }
         Ok(Handled::Applied)
     }

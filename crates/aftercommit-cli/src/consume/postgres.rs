@@ -4,13 +4,14 @@
 
 use aftercommit::core::StoreError;
 use aftercommit::sql::PgInbox;
-use aftercommit::sql::sqlx::postgres::{PgConnection, PgStatement};
+use aftercommit::sql::sqlx::postgres::{PgConnection, PgDatabaseError, PgStatement};
 use aftercommit::sql::sqlx::{
     self, AssertSqlSafe, Connection as _, Executor as _, SqlSafeStr as _, SqlStr, Statement as _,
 };
 use async_trait::async_trait;
 
-use super::handler::Dialect;
+use super::handler::{Cause, Dialect};
+use super::insert::Insert;
 use super::value::Value;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
@@ -20,6 +21,15 @@ use crate::config::statement::Statement;
 const BASE_TYPE: &str = "WITH RECURSIVE types (id, depth) AS (SELECT $1::oid, 0 UNION ALL \
     SELECT typbasetype, depth + 1 FROM types JOIN pg_type ON oid = id AND typtype = 'd') \
     SELECT format_type(id, -1) FROM types ORDER BY depth DESC LIMIT 1";
+
+/// For a schema, table and column: the table at the root of its partitions, the column's index there, and whether a default or a
+/// BEFORE INSERT row trigger could have computed it.
+const COLUMN: &str = "SELECT root.relname::text, \
+    (SELECT count(*) FROM pg_attribute WHERE attrelid = root.oid AND attnum BETWEEN 1 AND a.attnum - 1 AND NOT attisdropped), \
+    a.atthasdef OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t.oid AND tgtype & 7 = 7) \
+    FROM pg_class AS t JOIN pg_namespace AS n ON n.oid = t.relnamespace \
+    JOIN pg_class AS root ON root.oid = coalesce(pg_partition_root(t.oid), t.oid) JOIN pg_attribute AS a ON a.attrelid = root.oid \
+    WHERE n.nspname = $1 AND t.relname = $2 AND a.attname = $3";
 
 #[async_trait]
 impl Dialect for PgInbox {
@@ -55,10 +65,60 @@ impl Dialect for PgInbox {
         query.execute(db).await.map(drop)
     }
 
-    /// A data exception, or NULL in a column that forbids it.
-    fn is_invalid_value(error: &sqlx::Error) -> bool {
-        code(error).is_some_and(|code| code.starts_with("22") || code == "23502")
+    async fn diagnose(
+        &self,
+        _: &mut PgConnection,
+        sql: &str,
+        error: &sqlx::Error,
+    ) -> Result<Cause, sqlx::Error> {
+        let Some(error) =
+            error.as_database_error().and_then(|error| error.try_downcast_ref::<PgDatabaseError>())
+        else {
+            return Ok(Cause::Other);
+        };
+        // An error with a context is from a function or trigger, and one with a position is from parsing, before any value is bound.
+        let (code, is_direct) = (error.code(), error.r#where().is_none());
+        Ok(match code {
+            _ if is_direct && error.position().is_some() => Cause::Statement,
+            // No index for ON CONFLICT; a value for a generated column.
+            "42P10" | "428C9" if is_direct => Cause::Statement,
+            "42501"
+                if is_direct
+                    && error.routine().is_some_and(|routine| routine.starts_with("aclcheck_error")) =>
+            {
+                Cause::Statement
+            }
+            "23502" if is_direct => null_cause(self, sql, error).await?,
+            // The last is an exhausted sequence.
+            "23502" | "3F000" | "0A000" | "55000" | "2200H" => Cause::Schema,
+            _ if code.starts_with("42") => Cause::Schema,
+            _ if code.starts_with("22") => Cause::Value,
+            _ => Cause::Other,
+        })
     }
+}
+
+/// Why a NOT NULL column had no value. It needs another connection, because the handler's transaction is aborted.
+async fn null_cause(store: &PgInbox, sql: &str, error: &PgDatabaseError) -> Result<Cause, sqlx::Error> {
+    let mut tx = store.pool().begin().await?;
+    let query = sqlx::query_as(COLUMN)
+        .persistent(false)
+        .bind(error.schema())
+        .bind(error.table())
+        .bind(error.column());
+    let found: Option<(String, i64, bool)> = query.fetch_optional(&mut *tx).await?;
+    tx.rollback().await?;
+    let Some(((table, index, is_computed), column)) = found.zip(error.column()) else {
+        return Ok(Cause::Value);
+    };
+    let omits = |insert: &Insert<'_>| {
+        insert.table.eq_ignore_ascii_case(&table) && insert.omits(column, index.try_into().unwrap_or(0))
+    };
+    Ok(match Insert::find_all(sql).iter().any(omits) {
+        true if is_computed => Cause::Schema,
+        true => Cause::Statement,
+        false => Cause::Value,
+    })
 }
 
 /// `None` for text, which takes the type that its place needs.

@@ -7,13 +7,21 @@ use aftercommit::sql::sqlx::{
 };
 use async_trait::async_trait;
 
-use super::handler::Dialect;
+use super::handler::{Cause, Dialect};
+use super::insert::Insert;
 use super::value::Value;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 
-/// The result codes TOOBIG, MISMATCH, CONSTRAINT_NOTNULL and CONSTRAINT_DATATYPE.
-const INVALID_VALUE: [&str; 4] = ["18", "20", "1299", "3091"];
+/// The result codes TOOBIG, MISMATCH and CONSTRAINT_DATATYPE.
+const INVALID_VALUE: [&str; 3] = ["18", "20", "3091"];
+const CONSTRAINT_NOTNULL: &str = "1299";
+/// The code of a statement that does not compile, and also of a function that refuses its argument.
+const ERROR: &str = "1";
+
+/// The columns of a table that an insert must supply. An integer primary key gets the row id.
+const REQUIRED: &str = "SELECT name, cid FROM pragma_table_info(?) \
+    WHERE \"notnull\" AND dflt_value IS NULL AND NOT (pk AND upper(type) = 'INTEGER')";
 
 #[async_trait]
 impl Dialect for SqliteInbox {
@@ -52,10 +60,36 @@ impl Dialect for SqliteInbox {
         query.execute(db).await.map(drop)
     }
 
-    fn is_invalid_value(error: &sqlx::Error) -> bool {
-        error
-            .as_database_error()
-            .and_then(|error| error.code())
-            .is_some_and(|code| INVALID_VALUE.contains(&&*code))
+    async fn diagnose(
+        &self,
+        db: &mut SqliteConnection,
+        sql: &str,
+        error: &sqlx::Error,
+    ) -> Result<Cause, sqlx::Error> {
+        match code(error).as_deref() {
+            Some(ERROR) => {
+                match sqlx::query(AssertSqlSafe(format!("EXPLAIN {sql}"))).persistent(false).execute(db).await
+                {
+                    Err(error) if code(&error).as_deref() == Some(ERROR) => Ok(Cause::Statement),
+                    compiled => compiled.map(|_| Cause::Other),
+                }
+            }
+            Some(CONSTRAINT_NOTNULL) => {
+                for insert in Insert::find_all(sql) {
+                    let required: Vec<(String, u16)> =
+                        sqlx::query_as(REQUIRED).bind(insert.table).fetch_all(&mut *db).await?;
+                    if required.iter().any(|(column, index)| insert.omits(column, (*index).into())) {
+                        return Ok(Cause::Statement);
+                    }
+                }
+                Ok(Cause::Value)
+            }
+            Some(code) if INVALID_VALUE.contains(&code) => Ok(Cause::Value),
+            _ => Ok(Cause::Other),
+        }
     }
+}
+
+fn code(error: &sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {
+    error.as_database_error()?.code()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::InboxAdmin;
 use aftercommit::inbox::admin::Summary;
-use aftercommit::inbox::retention::{MAX_AGE, Prune, Pruned};
+use aftercommit::inbox::retention::{MAX_AGE, Prune, Pruned, SourceProgress};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
@@ -24,7 +24,7 @@ pub(super) async fn run(
     inbox: &dyn InboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
-    let summaries = read(stop, inbox.stats(args.records.consumer())).await?;
+    let summaries = read(stop, inbox.retention_states(args.records.consumer())).await?;
     if summaries.is_empty() {
         output::err("no inbox records");
     }
@@ -69,7 +69,7 @@ impl Job<'_> {
             self.pruned = pruned;
             if last_progress.elapsed() >= PROGRESS_INTERVAL {
                 last_progress = Instant::now();
-                output::err(format!("{} so far, of {}", self.counted(), self.summary.done));
+                output::err(format!("{} so far", self.counted()));
             }
         };
         self.pruned = prune.run(inbox, stop, progress).await.map_err(failed)?;
@@ -118,16 +118,22 @@ impl Job<'_> {
     fn held_back(&self, requested: OffsetDateTime) -> Option<String> {
         let Summary { oldest, newest, retention, caught_up_at, .. } = *self.summary;
         let is_close = self.cutoff.is_some_and(|cutoff| requested - cutoff <= self.args.older_than / 100);
-        if is_close || oldest.is_none_or(|oldest| oldest >= requested) {
+        if is_close || !self.summary.reports_progress() && oldest.is_none_or(|oldest| oldest >= requested) {
             return None;
         }
+        let source = SourceProgress::slowest(&self.summary.sources).map_or_else(
+            || "its broker".to_owned(),
+            |slowest| format!("source {}", printable(&slowest.source)),
+        );
         Some(match (retention, to_the_second(caught_up_at)) {
             (Some(retention), _) if retention > self.args.older_than => {
                 format!("its retention is {}", format_duration(retention))
             }
-            (Some(_), Some(time)) => format!("it last caught up with its broker at {time}"),
-            (Some(_), None) => "it has not caught up with its broker yet".to_owned(),
-            (None, _) => format!("it has handled nothing since {}", or_dash(to_the_second(newest))),
+            _ if !self.summary.reports_progress() => {
+                format!("it has handled nothing since {}", or_dash(to_the_second(newest)))
+            }
+            (_, Some(time)) => format!("it last caught up with {source} at {time}"),
+            (_, None) => format!("it has not caught up with {source} yet"),
         })
     }
 }

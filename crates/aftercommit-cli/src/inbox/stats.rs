@@ -37,8 +37,25 @@ pub(super) async fn run(
         output::err("no inbox records");
     } else {
         aligned(HEAD, summaries.iter().map(row)).iter().for_each(output::out);
+        print_sources(&summaries);
     }
     Ok(exit::OK)
+}
+
+fn print_sources(summaries: &[Summary]) {
+    let rows = Vec::from_iter(summaries.iter().flat_map(|summary| {
+        summary.sources.iter().map(|source| {
+            let through = to_the_second(source.consumed_through).unwrap_or_else(|| "unknown".to_owned());
+            let state = if source.is_active { "active" } else { "stopped" };
+            [&*summary.consumer, &source.source, &source.broker, state, &through].map(printable)
+        })
+    }));
+    if !rows.is_empty() {
+        output::out("");
+        aligned(["CONSUMER", "SOURCE", "BROKER", "STATE", "CONSUMED THROUGH"], rows.into_iter())
+            .iter()
+            .for_each(output::out);
+    }
 }
 
 fn row(summary: &Summary) -> [String; HEAD.len()] {
@@ -58,6 +75,14 @@ fn row(summary: &Summary) -> [String; HEAD.len()] {
 }
 
 fn object(summary: &Summary) -> Value {
+    let sources = summary.sources.iter().map(|source| {
+        json!({
+            "source": source.source,
+            "broker": source.broker,
+            "active": source.is_active,
+            "consumedThrough": at(source.consumed_through),
+        })
+    });
     json!({
         "consumer": summary.consumer,
         "done": summary.done,
@@ -70,5 +95,6 @@ fn object(summary: &Summary) -> Value {
         "archives": summary.archives,
         "caughtUpAt": at(summary.caught_up_at),
         "prunedThrough": at(summary.pruned_through),
+        "sources": Value::from_iter(sources),
     })
 }

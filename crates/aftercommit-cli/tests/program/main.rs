@@ -49,6 +49,8 @@ mod migrate;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "rabbitmq", feature = "postgres"))]
 mod outages;
 mod outbox;
+#[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
+mod pauses;
 #[cfg(all(feature = "config", feature = "postgres", feature = "sqlqueue"))]
 mod pooler;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "kafka", feature = "sqlite"))]

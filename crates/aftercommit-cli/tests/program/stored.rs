@@ -194,7 +194,8 @@ fn works_without_the_failure_tables(ledger: &Ledger) {
     ledger.run("migrate --database DB", 0);
 }
 
-const DROP: &str = "DROP TABLE inbox_failures; DROP TABLE inbox_failure_keys; DROP TABLE inbox_aggregates";
+const DROP: &str = "DROP TABLE inbox_failures; DROP TABLE inbox_failure_keys; DROP TABLE inbox_aggregates; \
+    DROP TABLE inbox_sources; DROP TABLE inbox_pauses; DROP TABLE inbox_instances";
 
 #[test]
 fn commands_work_on_a_file_of_the_previous_release() {

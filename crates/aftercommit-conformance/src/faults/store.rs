@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use async_trait::async_trait;
 
 use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureSession, FailureStore};
+use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::{Failures, Fault, InboxStore, Session, StoreError};
 
 use super::script::{Injected, Script, Seam};
@@ -125,6 +127,14 @@ impl<S: InboxStore> InboxStore for FaultyStore<S> {
 
     fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
         self.inner.failure_admin()
+    }
+
+    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
+        self.inner.consumer_control()
+    }
+
+    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
+        self.inner.progress_store()
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {

@@ -121,10 +121,21 @@ impl<S: InboxStore> TestContext<S> {
         broker: Arc<dyn Broker>,
         subscription: Subscription,
     ) -> Result<TestConsumer, BoxError> {
+        let consumer = self.spawn(setup, broker, subscription).await?;
+        self.within("the consumer to be ready", until(|| consumer.health.is_ready())).await?;
+        Ok(consumer)
+    }
+
+    /// Starts a consumer that may not become ready.
+    pub(crate) async fn spawn(
+        &self,
+        setup: ConsumerSetup<S>,
+        broker: Arc<dyn Broker>,
+        subscription: Subscription,
+    ) -> Result<TestConsumer, BoxError> {
         let metrics = TestRecorder::default();
         let running = metrics.of(setup.consumer.start(broker, subscription)).await?;
         let health = running.health();
-        self.within("the consumer to be ready", until(|| health.is_ready())).await?;
         Ok(TestConsumer { running, health, metrics, outage: setup.outage, starts: setup.starts })
     }
 
@@ -175,6 +186,27 @@ impl<S: InboxStore> TestContext<S> {
     pub(crate) async fn send_ids(&self, range: Range<usize>) -> TestResult {
         for number in range {
             self.send(message(&id(number))).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes the messages of `range` over `keys` keys, each key's in order.
+    pub(crate) async fn send_keyed(&self, range: Range<usize>, keys: usize) -> TestResult {
+        for numbers in Vec::from_iter(range).chunks(keys) {
+            let keyed =
+                |number: &usize| self.send(message(&id(*number)).with_key(format!("key-{}", number % keys)));
+            futures_util::future::try_join_all(numbers.iter().map(keyed)).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the effects of [`send_keyed`](Self::send_keyed) are in order, with none repeated.
+    pub(crate) async fn in_key_order(&self, keys: usize) -> TestResult {
+        let mut last = vec![None; keys];
+        for effect in self.ledger.effects().await? {
+            let number: usize = String::from_utf8(effect.id)?.trim_start_matches("evt-").parse()?;
+            let previous = last[number % keys].replace(number);
+            ensure!(previous < Some(number), "message {number} was applied after {previous:?}");
         }
         Ok(())
     }

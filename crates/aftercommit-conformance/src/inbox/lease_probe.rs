@@ -1,5 +1,6 @@
 //! A scripted lease handler, and direct access to leases for tests.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -33,10 +34,12 @@ impl Calls {
     }
 }
 
-/// Its completion writes an effect whose note is the attempt, and then fails if the body is `refused`.
+/// Its completion writes an effect whose note is the attempt, and then fails if the body is `refused`, or the
+/// first four times if it is `locked`.
 struct LeaseProbe<S: InboxStore> {
     ledger: Arc<dyn Ledger<S>>,
     calls: Calls,
+    locked: AtomicU32,
     effect: Box<dyn Fn(Lease) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>,
 }
 
@@ -63,6 +66,9 @@ impl<S: InboxStore> LeaseHandler<FaultyStore<S>> for LeaseProbe<S> {
         self.ledger.record(db, &effect).await?;
         match message.body.as_deref() {
             Some(b"refused") => Err(Failure::invariant("no such order")),
+            Some(b"locked") if self.locked.fetch_add(1, Ordering::SeqCst) < 4 => {
+                Err(Failure::transient("lock timeout"))
+            }
             _ => Ok(Handled::Applied),
         }
     }
@@ -98,6 +104,7 @@ impl<S: FullStore> TestContext<S> {
         let handler = LeaseProbe {
             ledger: Arc::clone(&self.ledger),
             calls: calls.clone(),
+            locked: AtomicU32::new(0),
             effect: Box::new(move |lease| Box::pin(effect(lease))),
         };
         let consumer = |store| Consumer::leased(store, handler).lease_duration(HOUR).deadline(None);

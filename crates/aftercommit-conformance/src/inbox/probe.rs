@@ -22,6 +22,8 @@ pub(crate) enum Step {
     Reject,
     /// Fails transiently.
     Fail,
+    /// Fails transiently, and names its delay.
+    RetryAfter(Duration),
     /// Fails with a poison error.
     Poison,
     /// Fails with an invariant error.
@@ -159,6 +161,7 @@ impl<S: InboxStore> Probe<S> {
             Step::Apply | Step::Swallow => Ok(Handled::Applied),
             Step::Reject => Ok(Handled::Rejected),
             Step::Fail => Err(Failure::transient("downstream\0 said 503")),
+            Step::RetryAfter(delay) => Err(Failure::transient("429").retry_after(delay)),
             Step::Poison => Err(Failure::poison("no such field")),
             Step::Invariant => Err(Failure::invariant("no such order")),
             Step::Infrastructure => Err(Failure::infrastructure("the cache is unavailable")),

@@ -1,6 +1,7 @@
 //! The inbox tests, by topic.
 
 mod batch;
+mod breaker;
 mod crash;
 mod existing;
 mod failure;
@@ -10,7 +11,9 @@ mod keys;
 mod lease;
 mod once;
 mod outage;
+mod pacing;
 mod parallel;
+mod pause;
 mod retention;
 mod retry;
 mod shutdown;
@@ -68,6 +71,8 @@ pub(super) fn all<S: InboxStore>() -> Vec<Case<S>> {
         parallel::cases(),
         outage::cases(),
         shutdown::cases(),
+        breaker::cases(),
+        pacing::cases(),
     ];
     topics.into_iter().flatten().collect()
 }
@@ -78,7 +83,7 @@ pub(crate) trait FullStore: LeaseStore + InboxAdmin + Clone {}
 impl<S: LeaseStore + InboxAdmin + Clone> FullStore for S {}
 
 pub(super) fn lease_and_retention<S: FullStore>() -> Vec<Case<S>> {
-    [lease::cases(), takeover::cases(), retention::cases()].into_iter().flatten().collect()
+    [lease::cases(), takeover::cases(), retention::cases(), pause::cases()].into_iter().flatten().collect()
 }
 
 pub(super) fn with_stored_failures<S: FullStore>() -> Vec<Case<S>> {

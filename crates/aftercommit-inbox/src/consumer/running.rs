@@ -4,6 +4,7 @@ use aftercommit_core::{chain, inert};
 use futures_util::future::{join_all, select_all};
 use tokio::task::JoinHandle;
 
+use crate::control::PauseHandle;
 use crate::error::ConsumerError;
 use crate::health::{Health, SubscriptionHealth};
 use crate::metrics::outcome::Counts;
@@ -55,6 +56,23 @@ impl Running {
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.counts.clone()
+    }
+
+    /// [Pauses](crate::control) this instance until [`resume`](Self::resume) or a restart. Returns at once;
+    /// [`Health::is_paused`] shows when the messages in flight have finished. Other instances take its messages over.
+    pub fn pause(&self) {
+        self.pause_handle().pause();
+    }
+
+    /// Ends the pause that [`pause`](Self::pause) began. An operator's pause continues.
+    pub fn resume(&self) {
+        self.pause_handle().resume();
+    }
+
+    /// Returns a handle that pauses and resumes while [`until`](Self::until) runs.
+    #[must_use]
+    pub fn pause_handle(&self) -> PauseHandle {
+        PauseHandle(self.health.0.iter().map(|subscription| subscription.pause.clone()).collect())
     }
 
     /// Begins a graceful shutdown; [`ended`](Self::ended) waits for it to finish.

@@ -6,6 +6,10 @@ use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit_core::message::UNREADABLE;
 use aftercommit_core::{ConfigError, HeaderValue, IdPolicy, Message, MissingId};
 
+use crate::breaker;
+use crate::rate_limit::RateLimit;
+use crate::retention::Retention;
+
 /// Settings of a consumer. The defaults suit a service that writes a few rows per message.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -14,6 +18,7 @@ pub(crate) struct Settings {
     pub(crate) max_wait: Duration,
     pub(crate) deadline: Option<Duration>,
     pub(crate) shutdown: Duration,
+    pub(crate) is_shutdown_set: bool,
     pub(crate) check_every: Duration,
     pub(crate) lag_every: Option<Duration>,
     pub(crate) stuck_after: Duration,
@@ -21,6 +26,11 @@ pub(crate) struct Settings {
     pub(crate) lease: Duration,
     pub(crate) memory_budget: usize,
     pub(crate) max_body_size: usize,
+    pub(crate) operator_control: bool,
+    pub(crate) breaker: breaker::Settings,
+    pub(crate) rate_limit: Option<RateLimit>,
+    /// The limit of the delay that a failure names.
+    pub(crate) max_retry_after: Duration,
 }
 
 impl Default for Settings {
@@ -39,6 +49,11 @@ impl Default for Settings {
             memory_budget: DEFAULT_MEMORY_BUDGET,
             // The highest default limit among the brokers, that of RabbitMQ 3.
             max_body_size: 128 << 20,
+            is_shutdown_set: false,
+            breaker: breaker::Settings::default(),
+            rate_limit: None,
+            operator_control: true,
+            max_retry_after: Duration::from_hours(24),
         }
     }
 }
@@ -68,6 +83,9 @@ const MIN_MEMORY_BUDGET: usize = 1 << 20;
 
 const MAX_BATCH_WAIT: Duration = Duration::from_secs(3600);
 
+/// The time that a shutdown allows for completing a call that ended at its deadline.
+const COMPLETION_TIME: Duration = Duration::from_secs(5);
+
 /// The validated number of lanes and prefetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Sizes {
@@ -76,6 +94,21 @@ pub(crate) struct Sizes {
 }
 
 impl Settings {
+    /// Sets the values that depend on other settings.
+    pub(crate) fn resolve(&mut self, is_leased: bool, retention: Option<&Retention>) {
+        // An abandoned transaction is rolled back, but an abandoned call is repeated.
+        if let Some(deadline) = self.deadline.filter(|_| is_leased && !self.is_shutdown_set) {
+            self.shutdown = self.shutdown.max(deadline.min(MAX_LEASE) + COMPLETION_TIME);
+        }
+        if let Some(limit) = self.rate_limit.filter(|_| !is_leased) {
+            self.max_batch = self.max_batch.min(limit.messages_in(Duration::from_secs(1)));
+        }
+        // A duplicate may be applied while its original waits.
+        if let Some(retention) = retention {
+            self.max_retry_after = self.max_retry_after.min(retention.age / 2);
+        }
+    }
+
     /// Fails with a dead letter's reason if the body is unreadable or exceeds the limit.
     pub(crate) fn check_body(&self, message: &Message) -> Result<(), String> {
         if let Some(reason) = message.native.get(UNREADABLE).and_then(HeaderValue::as_str) {
@@ -110,6 +143,10 @@ impl Settings {
     ) -> Result<Sizes, ConfigError> {
         let least = lanes.saturating_mul(self.max_batch);
         let default = least.saturating_mul(BATCHES_PER_LANE).max(lanes.saturating_mul(per_lane));
+        // Deliveries must not wait for the rate limit until the broker times them out.
+        let default = self
+            .rate_limit
+            .map_or(default, |limit| limit.messages_in(Duration::from_mins(1)).clamp(least, default));
         let prefetch = prefetch.unwrap_or_else(|| u16::try_from(default).unwrap_or(u16::MAX));
         if usize::from(prefetch) < least {
             return Err(ConfigError::TooSmall {
@@ -155,6 +192,7 @@ impl Settings {
             ("the topology check interval", self.check_every.is_zero()),
             ("the lag interval", self.lag_every == Some(Duration::ZERO)),
             ("stuck_after", self.stuck_after.is_zero()),
+            ("the circuit breaker threshold", self.breaker.threshold == 0),
             ("the maximum body size", self.max_body_size == 0),
         ] {
             if zero {
@@ -243,6 +281,24 @@ mod tests {
     fn a_memory_budget_in_another_unit_is_refused() {
         let settings = Settings { memory_budget: 256, ..Settings::default() };
         assert!(matches!(settings.sizes(8, None), Err(ConfigError::TooSmall { found: 256, .. })));
+    }
+
+    #[test]
+    fn default_shutdown_timeout_outlasts_a_lease_handlers_deadline() {
+        let resolved = |is_leased, is_shutdown_set| {
+            let mut settings = Settings { is_shutdown_set, ..Settings::default() };
+            settings.resolve(is_leased, None);
+            settings.shutdown.as_secs()
+        };
+        assert_eq!([resolved(true, false), resolved(true, true), resolved(false, false)], [65, 30, 30]);
+    }
+
+    #[test]
+    fn rate_limit_bounds_the_batch_and_the_default_prefetch() {
+        let rate_limit = Some(RateLimit { messages: 10, per: Duration::from_mins(1) });
+        let mut settings = Settings { rate_limit, max_batch: 50, ..Settings::default() };
+        settings.resolve(false, None);
+        assert_eq!((settings.max_batch, settings.sizes(8, None)), (1, Ok(Sizes { lanes: 4, prefetch: 10 })));
     }
 
     #[test]

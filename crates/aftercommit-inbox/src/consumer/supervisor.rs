@@ -1,11 +1,10 @@
-//! One subscription's receive loop and graceful shutdown.
+//! The receive loop of a run, and its graceful end for a pause or the shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{Delivery, Redelivered, Redelivery, Source, SourceError};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -14,8 +13,10 @@ use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
 use crate::failures::Storage;
+use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
 use crate::metrics::Metrics;
+use crate::retention::Intake;
 use crate::settle::waiting::Waiting;
 use crate::settle::{Action, Settler};
 
@@ -27,32 +28,32 @@ pub(crate) struct Supervisor {
     /// The tasks that hold deliveries outside the lanes. They end after the lanes.
     pub(crate) background: TaskTracker,
     pub(crate) settler: Settler,
-    pub(crate) gate: Gate,
+    /// Receiving waits while one of them is closed.
+    pub(crate) gates: [Gate; 2],
+    pub(crate) intake: Arc<Intake>,
     pub(crate) metrics: Metrics,
     pub(crate) lane_failure: LaneFailure,
     pub(crate) waiting: Waiting,
+    /// Ends this run only.
     pub(crate) stop: CancellationToken,
-    pub(crate) ended: CancellationToken,
+    pub(crate) health: SubscriptionHealth,
     pub(crate) storage: Option<Arc<Storage>>,
     pub(crate) settings: Arc<Settings>,
 }
 
 impl Supervisor {
-    pub(crate) fn spawn(self, prefetch: usize) -> JoinHandle<Result<(), ConsumerError>> {
-        tokio::spawn(async move {
-            let _ended = self.ended.clone().drop_guard();
-            self.supervise(prefetch).await
-        })
-    }
-
-    async fn supervise(mut self, prefetch: usize) -> Result<(), ConsumerError> {
+    pub(super) async fn supervise(mut self, prefetch: usize) -> Result<(), ConsumerError> {
         // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
         let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
         let taken = self.receive(prefetch).await;
+        if taken.is_err() {
+            self.health.stop.cancel();
+        }
         self.stop.cancel();
         let limit = Instant::now() + self.settings.shutdown;
         let left = self.dispatch.close();
-        tracing::info!(not_started = left.len(), "shutting down; finishing messages in flight");
+        let action = if self.health.stop.is_cancelled() { "shutting down" } else { "pausing" };
+        tracing::info!(not_started = left.len(), "{action}; finishing messages in flight");
         self.settler.submit(released(left));
         let open = async {
             self.lanes.wait().await;
@@ -74,22 +75,22 @@ impl Supervisor {
             return Err(ConsumerError::LaneEnded);
         }
         match closed {
-            Ok(closed) if in_time => closed?,
-            _ => return Err(ConsumerError::ShutdownTimedOut(self.settings.shutdown)),
+            Ok(closed) if in_time => Ok(closed?),
+            _ => Err(ConsumerError::ShutdownTimedOut(self.settings.shutdown)),
         }
-        tracing::info!("the consumer has stopped; all finished messages are settled");
-        Ok(())
     }
 
     async fn receive(&mut self, prefetch: usize) -> Result<(), SourceError> {
+        self.intake.set_capabilities(&self.source.capabilities());
         loop {
-            if self.stop.run_until_cancelled(self.gate.opened()).await.is_none() {
-                return Ok(());
-            }
-            let Some(received) = self.stop.run_until_cancelled(self.source.recv(prefetch)).await else {
-                return Ok(());
+            let receiving = async {
+                for gate in &self.gates {
+                    gate.opened().await;
+                }
+                self.source.recv(prefetch).await
             };
-            let mut deliveries = received?.into_vec();
+            let Some(received) = self.stop.run_until_cancelled(receiving).await else { return Ok(()) };
+            let mut deliveries = self.intake.track(received?.into_vec());
             for delivery in &deliveries {
                 self.metrics.received(delivery);
                 if delivery.redelivered == Redelivered::Yes {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{chain, inert};
+use aftercommit_core::{ConsumerName, chain, inert};
 use metrics::gauge;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{State, Storage};
+use super::{FailureStore, State};
 use crate::metrics::name;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -18,12 +18,16 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 const IDLE_FACTOR: u32 = 200;
 
 /// Runs until the shutdown. The gauges are NaN while the counts are unknown.
-pub(crate) async fn monitor_totals(storage: Arc<Storage>, product: &'static str, stop: CancellationToken) {
-    let consumer = &storage.scope.consumer;
+pub(crate) async fn monitor_totals(
+    store: Arc<dyn FailureStore>,
+    consumer: ConsumerName,
+    product: &'static str,
+    stop: CancellationToken,
+) {
     while !stop.is_cancelled() {
         let began = Instant::now();
         // The poller's health already reports an unavailable database.
-        let totals = storage.store.totals(consumer).await;
+        let totals = store.totals(&consumer).await;
         let totals = totals
             .inspect_err(
                 |error| tracing::debug!(error = %inert(chain(error)), "failed to count the stored messages"),

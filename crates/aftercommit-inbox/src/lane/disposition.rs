@@ -96,6 +96,9 @@ impl<S: InboxStore> Lane<S> {
     pub(super) fn acknowledge(&mut self, job: Job, outcome: Outcome, actions: &mut Vec<(Delivery, Action)>) {
         // The inbox record supersedes the lease, so there is nothing to release.
         self.held = None;
+        if outcome != Outcome::Duplicate {
+            self.breaker.record_success();
+        }
         tracing::debug!(consumer = %self.consumer, message_id = %inert(&job.id), outcome = outcome.as_str(), "handled");
         stored_rows(&job.deliveries).for_each(StoredRow::mark_handled);
         let mut outcome = outcome;

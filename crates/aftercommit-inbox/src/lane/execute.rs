@@ -44,11 +44,16 @@ impl<S: InboxStore> Lane<S> {
             if group.jobs.is_empty() {
                 continue;
             }
+            if !self.mode.is_leased() && !self.wait_for_rate_limit(&group.jobs).await {
+                plan.rerun(group);
+                continue;
+            }
             self.busy.touch();
             let started = Instant::now();
             match self.transact(handler, &group).await {
                 TransactionEnd::Committed { verdicts, wrote } => {
                     self.mark_available();
+                    self.outage = None;
                     if wrote {
                         self.metrics.committed(verdicts.len());
                         self.batch_size.committed(verdicts.len(), started.elapsed());
@@ -69,6 +74,10 @@ impl<S: InboxStore> Lane<S> {
                         Err(error) => self.after_fault(&mut plan, group, error, false).await,
                     }
                 }
+                TransactionEnd::Infrastructure(failed) => {
+                    self.wait_for_infrastructure(&group.jobs, &failed).await;
+                    plan.after_outage(group, true, &StoreError::new(Fault::Unavailable, failed.error));
+                }
                 TransactionEnd::Unavailable { explicit, error } => {
                     self.metrics.fault(error.fault());
                     if self.wait_for_database(&error).await {
@@ -81,7 +90,10 @@ impl<S: InboxStore> Lane<S> {
                     self.after_fault(&mut plan, group, error, handled).await;
                 }
             }
-            let done = plan.take_done();
+            let mut done = plan.take_done();
+            if let Some(job) = self.retry_completion(&mut done).await {
+                plan = BatchPlan::new(vec![job]);
+            }
             self.settle_jobs(done).await;
         }
         // Jobs that `next` found to be lost, or that the shutdown prevented from starting.
@@ -150,11 +162,19 @@ impl<S: InboxStore> Lane<S> {
 
     /// Whether later messages of its key have to wait for this one.
     pub(crate) fn keeps_order(&self, job: &Job) -> bool {
-        self.retry.blocks_keys() && job.message.key.is_some()
+        self.blocked_key(job).is_some()
     }
 
-    /// Holds back the jobs whose key is blocked, and returns the others.
-    pub(crate) fn hold_blocked(&mut self, jobs: Vec<Job>) -> Vec<Job> {
+    /// The key that a failure of this job blocks.
+    pub(super) fn blocked_key<'a>(&self, job: &'a Job) -> Option<&'a [u8]> {
+        job.message.key.as_deref().filter(|_| self.retry.blocks_keys())
+    }
+
+    /// Holds back the jobs that wait for their key or for the circuit breaker, and returns the others.
+    pub(crate) fn hold_blocked(&mut self, mut jobs: Vec<Job>) -> Vec<Job> {
+        if self.must_return_jobs() {
+            self.returned.append(&mut jobs);
+        }
         if self.blocked.is_empty() {
             return jobs;
         }
@@ -176,7 +196,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Blocks the key of a message being dead-lettered, until the returned guard is dropped.
     pub(crate) fn block_until_dead_lettered(&mut self, job: &Job) -> Option<Arc<DeadLetterGuard>> {
-        let key = job.message.key.as_deref().filter(|_| self.retry.blocks_keys())?;
+        let key = self.blocked_key(job)?;
         let (key_guard, until) = self.dispatch.dead_letter_guard(self.index);
         self.blocked.block(key, until, Vec::new(), &self.metrics);
         Some(key_guard)

@@ -18,10 +18,17 @@ const PARTLY_APPLIED: &str =
 impl<S: InboxStore> Lane<S> {
     pub(super) async fn fail(&mut self, job: Job, failed: Failed) {
         let Some(job) = self.defer_if_early(job, &failed).await else { return };
+        self.health.record_error(&failed.error);
+        if !self.breaker.record_failure(job.counter_key(), self.blocked_key(&job), &failed) {
+            tracing::debug!(consumer = %self.consumer, message_id = %inert(&job.id), error = %inert(&failed.error), "a probe failed");
+            self.metrics.deferred(1);
+            return self.defer(job, &failed).await;
+        }
         let Some(failures) = self.record_failure(&job, &failed.error).await else {
             return self.release_at_shutdown(job);
         };
-        let next = self.retry.next(failed.class, failures.count);
+        let next =
+            if failed.is_final { Next::Exhausted } else { self.retry.next(failed.class, failures.count) };
         if failed.broke_transaction || matches!(next, Next::Exhausted) {
             match self.is_recorded(&job).await {
                 // A retry would skip the message as a duplicate and hide what its handler left undone.
@@ -63,6 +70,8 @@ impl<S: InboxStore> Lane<S> {
     }
 
     async fn retry_after(&mut self, job: Job, failed: Failed, failures: Failures, delay: Duration) {
+        let named = self.named_delay(&failed).filter(|_| failed.early.is_none());
+        let delay = named.unwrap_or(delay);
         // An early event would block the missing one.
         let blocks_key = self.keeps_order(&job) && failed.early.is_none();
         tracing::warn!(
@@ -74,12 +83,12 @@ impl<S: InboxStore> Lane<S> {
             let retry = Transition::failed(Attempt::new(failed.class, &failed.error, failures), Some(delay));
             let retry = Transition { gap: failed.early.map(|early| early.gap), ..retry };
             self.store_job(&storage, job, &retry, |lane| lane.metrics.outcome(Outcome::Retried)).await;
-        } else if self.has_tiers && self.retry.is_tier(delay) {
-            // Every delivery is moved. The inbox deduplicates the copies when they return.
+        } else if named.is_some() {
             let diagnostics = self.diagnostics(&job, &failed, failures);
-            let action =
-                |delivery| (delivery, Action::MoveToTier { diagnostics: diagnostics.clone(), delay });
-            self.settler.submit(job.deliveries.into_iter().map(action).collect());
+            self.wait_at_broker(job, diagnostics, delay);
+        } else if self.has_tiers && self.retry.is_tier(delay) {
+            let diagnostics = self.diagnostics(&job, &failed, failures);
+            self.move_to_tier(job, &diagnostics, delay);
         } else {
             self.settle_with(|lane, actions| {
                 lane.requeue(job, Redelivery::After(delay), Outcome::Retried, blocks_key, actions)
@@ -89,6 +98,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Dead-letters a message without a usable id, which can be neither claimed nor counted.
     pub(super) async fn dead_letter_unidentified(&mut self, job: Job, failed: Failed) {
+        self.health.record_error(&failed.error);
         self.dead_letter(job, failed, uncounted(1)).await;
     }
 
@@ -118,7 +128,7 @@ impl<S: InboxStore> Lane<S> {
         self.settler.submit(job.deliveries.into_iter().map(|delivery| (delivery, action())).collect());
     }
 
-    fn diagnostics(&self, job: &Job, failed: &Failed, failures: Failures) -> Box<Diagnostics> {
+    pub(super) fn diagnostics(&self, job: &Job, failed: &Failed, failures: Failures) -> Box<Diagnostics> {
         let mut diagnostics = Diagnostics::new(self.consumer.clone(), failed.class, &failed.error);
         if job.id_error.is_none() {
             diagnostics.message_id = Some(job.counter_key().as_str().to_owned());
@@ -142,7 +152,7 @@ impl<S: InboxStore> Lane<S> {
 }
 
 /// For a message that has no counter in the database, so the local clock is used.
-fn uncounted(count: u32) -> Failures {
+pub(super) fn uncounted(count: u32) -> Failures {
     let now = OffsetDateTime::now_utc();
     Failures::new(count, now, now)
 }

@@ -64,11 +64,26 @@ pub(crate) struct Failed {
     pub(crate) broke_transaction: bool,
     /// Set if the event is only ahead of its sequence. It spends an attempt only if the gap does not close.
     pub(crate) early: Option<Box<Early>>,
+    /// It is dead-lettered whatever attempts remain, because a retry would repeat a successful call.
+    pub(crate) is_final: bool,
+    /// What the handler returned, if that is the cause.
+    pub(crate) returned: Option<Box<Failure>>,
 }
 
 impl Failed {
     pub(crate) fn new(class: FailureClass, error: impl Into<String>) -> Self {
-        Self { class, error: error.into(), broke_transaction: false, early: None }
+        Self {
+            class,
+            error: error.into(),
+            broke_transaction: false,
+            early: None,
+            is_final: false,
+            returned: None,
+        }
+    }
+
+    pub(crate) fn is_caused_by<E: std::error::Error + 'static>(&self) -> bool {
+        self.returned.as_ref().and_then(|failure| failure.source()).is_some_and(|source| source.is::<E>())
     }
 
     pub(crate) fn transient(error: impl Into<String>) -> Self {
@@ -79,7 +94,8 @@ impl Failed {
 impl From<Failure> for Failed {
     fn from(failure: Failure) -> Self {
         let early = failure.source().and_then(|source| source.downcast_ref()).cloned().map(Box::new);
-        Self { early, ..Self::new(failure.class(), failure.chain()) }
+        let failed = Self::new(failure.class(), failure.chain());
+        Self { early, returned: Some(Box::new(failure)), ..failed }
     }
 }
 

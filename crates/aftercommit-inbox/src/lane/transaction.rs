@@ -25,7 +25,9 @@ pub(crate) enum TransactionEnd {
     /// A handler failed; the index is of its job, where that is known. `slow`: the call lasted long enough to have hit
     /// the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
     Failed { job: Option<usize>, failed: Failed, slow: bool },
-    /// A handler found the infrastructure unavailable. `explicit`: it stated so itself, or the disk is full.
+    /// A handler returned an infrastructure failure that is not the store's.
+    Infrastructure(Failed),
+    /// A handler found the database unavailable. `explicit`: an inbox statement was refused, or the disk is full.
     Unavailable { explicit: bool, error: StoreError },
     /// An inbox statement failed, or a handler's statement conflicted. `handled`: a handler had run and may be the
     /// cause.
@@ -156,7 +158,9 @@ impl<S: InboxStore> Transaction<'_, S> {
             TransactionEnd::Failed { .. } => !interrupted,
             // After an abort, the handler may have left the connection in any state.
             TransactionEnd::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
-            TransactionEnd::Committed { .. } | TransactionEnd::Unavailable { .. } => false,
+            TransactionEnd::Committed { .. }
+            | TransactionEnd::Unavailable { .. }
+            | TransactionEnd::Infrastructure(_) => false,
         };
         if !usable {
             session.discard();
@@ -178,6 +182,12 @@ impl<S: InboxStore> Transaction<'_, S> {
 
     fn ended(&self, abort: Abort) -> TransactionEnd {
         match abort {
+            Abort::Call { error: CallError::Failed(failure), .. }
+                if failure.class() == FailureClass::Infrastructure
+                    && !failure.source().is_some_and(|source| source.is::<StoreError>()) =>
+            {
+                TransactionEnd::Infrastructure(failure.into())
+            }
             Abort::Call { job, error: CallError::Failed(failure), slow } => match self.fault_of(&failure) {
                 Some(error) if error.fault() == Fault::Conflict => {
                     TransactionEnd::Store { error, handled: true }

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 use super::group::Groups;
-use super::{Lease, LeaseHandler, LeaseKey, LeaseStore};
+use super::heartbeat::Renewal;
+use super::{Held, Lease, LeaseHandler, LeaseKey, LeaseStore};
 use crate::handler::call::{AnyHandler, store_failure};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
@@ -33,8 +35,8 @@ impl<S: InboxStore> Leasing<S> {
     }
 
     /// Calls the lease handler, and returns the transactional handler that completes its lease.
-    pub(super) async fn call(&self, lease: &Lease) -> Result<AnyHandler<S>, Failure> {
-        Arc::clone(&self.handler).call(Arc::clone(&self.store), lease).await
+    pub(super) fn call(&self, held: &Held) -> BoxFuture<'static, Result<AnyHandler<S>, Failure>> {
+        Arc::clone(&self.handler).call(Arc::clone(&self.store), held.lease.clone(), Arc::clone(&held.renewal))
     }
 }
 
@@ -45,7 +47,8 @@ trait AnyLeaseHandler<S: InboxStore>: Send + Sync {
     async fn call(
         self: Arc<Self>,
         store: Arc<AnyLeaseStore<S>>,
-        lease: &Lease,
+        lease: Lease,
+        renewal: Arc<Renewal>,
     ) -> Result<AnyHandler<S>, Failure>;
 }
 
@@ -58,13 +61,15 @@ impl<S: InboxStore, H: LeaseHandler<S>> AnyLeaseHandler<S> for H {
     async fn call(
         self: Arc<Self>,
         store: Arc<AnyLeaseStore<S>>,
-        lease: &Lease,
+        lease: Lease,
+        renewal: Arc<Renewal>,
     ) -> Result<AnyHandler<S>, Failure> {
-        let output = self.handle(lease).await?;
+        let output = self.handle(&lease).await?;
         Ok(AnyHandler::Single(Arc::new(Completion {
             store,
             handler: self,
             key: Arc::clone(&lease.key),
+            renewal,
             output,
         })))
     }
@@ -74,6 +79,7 @@ struct Completion<S: InboxStore, H: LeaseHandler<S>> {
     store: Arc<AnyLeaseStore<S>>,
     handler: Arc<H>,
     key: Arc<LeaseKey>,
+    renewal: Arc<Renewal>,
     output: H::Output,
 }
 
@@ -82,6 +88,7 @@ impl<S: InboxStore, H: LeaseHandler<S>> Handler<S> for Completion<S, H> {
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         // A stale holder fails here. The lane then finds that it cannot release the lease either, and spends no attempt.
         self.store.complete_lease(db, &self.key).await.map_err(store_failure)??;
+        let _row_lock = self.renewal.row_lock.lock().await;
         self.handler.complete(db, &self.output, message).await
     }
 }

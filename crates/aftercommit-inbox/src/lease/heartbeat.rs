@@ -1,13 +1,15 @@
 //! Renews a lease while a lane holds it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{Message, StoreError, chain, inert};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::stalled::Stalled;
 use super::{Lease, LeaseKey};
 
 /// A lease that a lane holds. Dropping it stops the heartbeat.
@@ -15,7 +17,16 @@ pub(crate) struct Held {
     pub(super) lease: Lease,
     /// How long the next attempt must wait after this one is released.
     pub(super) cooldown: Duration,
+    pub(super) stalled: Option<Stalled>,
+    pub(super) renewal: Arc<Renewal>,
     _heartbeat: DropGuard,
+}
+
+#[derive(Default)]
+pub(super) struct Renewal {
+    /// Held while a completion has locked the lease's row. A renewal would wait for it, on a connection that other leases need.
+    pub(super) row_lock: Mutex<()>,
+    is_outstanding: AtomicBool,
 }
 
 /// A granted lease.
@@ -28,6 +39,11 @@ pub(super) struct Grant {
 }
 
 impl Held {
+    /// Whether the lease was lost although its renewal was requested in time, so that the process did not cause it.
+    pub(super) fn is_lost_to_outage(&self) -> bool {
+        self.lease.is_lost() && self.renewal.is_outstanding.load(Ordering::Acquire)
+    }
+
     /// Starts the heartbeat in a task of its own, so that no renewal is dropped half-way.
     pub(super) fn start<Fut>(
         grant: Grant,
@@ -41,17 +57,27 @@ impl Held {
         let (valid_until, receiver) = watch::channel(requested_at + duration);
         let lease = Lease { key: Arc::clone(&key), attempt, message, valid_until: receiver };
         let ended = CancellationToken::new();
-        let guard = ended.clone().drop_guard();
+        let renewal = Arc::<Renewal>::default();
+        let held = Self {
+            lease,
+            cooldown: Duration::ZERO,
+            stalled: None,
+            renewal: Arc::clone(&renewal),
+            _heartbeat: ended.clone().drop_guard(),
+        };
         tokio::spawn(async move {
             let mut next = requested_at + duration / 3;
             while ended.run_until_cancelled(sleep_until(next)).await.is_some() {
+                drop(renewal.row_lock.lock().await);
                 let requested_at = Instant::now();
+                renewal.is_outstanding.fetch_or(requested_at < *valid_until.borrow(), Ordering::AcqRel);
                 match renew().await {
                     Ok(true) => {
                         valid_until.send_modify(|until| {
                             // A handler that has seen the loss must keep seeing it.
                             if Instant::now() < *until {
                                 *until = requested_at + duration;
+                                renewal.is_outstanding.store(false, Ordering::Release);
                             }
                         });
                         next = requested_at + duration / 3;
@@ -67,13 +93,13 @@ impl Held {
                 }
             }
         });
-        Self { lease, cooldown: Duration::ZERO, _heartbeat: guard }
+        held
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::sync::atomic::AtomicU32;
 
     use aftercommit_core::{ConsumerName, Fault, MessageId};
     use tokio::time::sleep;
@@ -125,6 +151,25 @@ mod tests {
         held.lease.lost().await;
         assert_eq!(start.elapsed(), LEASE);
         sleep(LEASE).await;
-        assert!(renewals.load(Ordering::SeqCst) > 10 && held.lease.is_lost());
+        assert!(renewals.load(Ordering::SeqCst) > 10 && held.is_lost_to_outage());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn starved_heartbeat_is_not_an_outage() {
+        let (held, _) = hold(|_| Some(true));
+        tokio::time::advance(LEASE * 2).await;
+        sleep(LEASE).await;
+        assert!(held.lease.is_lost() && !held.is_lost_to_outage());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renewal_waits_for_a_completion_without_a_connection() {
+        let (held, renewals) = hold(|_| Some(true));
+        let completing = held.renewal.row_lock.lock().await;
+        sleep(LEASE * 2).await;
+        assert_eq!(renewals.load(Ordering::SeqCst), 0);
+        drop(completing);
+        sleep(Duration::from_millis(1)).await;
+        assert_eq!(renewals.load(Ordering::SeqCst), 1);
     }
 }

@@ -12,6 +12,7 @@ use tracing::Instrument as _;
 
 use super::group::{Group, Reply};
 use super::heartbeat::Grant;
+use super::offload::offload;
 use super::{Acquisition, Held, LeaseKey, Leasing};
 use crate::handler::call::{CallError, Mode, call_with_deadline, in_span};
 use crate::lane::Lane;
@@ -23,27 +24,34 @@ use crate::store::InboxStore;
 const MIN_RECHECK: Duration = Duration::from_millis(200);
 const MAX_RECHECK: Duration = Duration::from_secs(1);
 
-/// How long a lane pauses after its handler reported an infrastructure failure.
-const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
-
 impl<S: InboxStore> Lane<S> {
     pub(crate) async fn process_leased(&mut self, leasing: &Leasing<S>, job: Job) {
         if job.id_error.is_some() {
             return self.process_jobs(vec![job]).await;
         }
-        match self.acquire(leasing, &job).await {
-            Ok(held) => {
-                self.held = Some(held);
-                self.process_jobs(vec![job]).await;
-                self.release_lease().await;
+        let mut next = Some(job);
+        while let Some(job) = next {
+            match self.acquire(leasing, &job).await {
+                Ok(held) => {
+                    self.held = Some(held);
+                    self.process_jobs(vec![job]).await;
+                    self.release_lease().await;
+                }
+                Err(verdict) => self.settle_jobs(vec![(job, verdict)]).await,
             }
-            Err(verdict) => self.settle_jobs(vec![(job, verdict)]).await,
+            next = self.returned.pop();
         }
     }
 
+    /// A grant counts as an attempt that may have run, so every reason not to call the handler is checked first.
     async fn acquire(&mut self, leasing: &Leasing<S>, job: &Job) -> Result<Held, Verdict> {
+        if !self.wait_for_rate_limit(std::slice::from_ref(job)).await
+            || self.stop.is_cancelled()
+            || job.is_lost()
+        {
+            return Err(Verdict::Stopped);
+        }
         let key = Arc::new(LeaseKey::new(self.consumer.clone(), job.id.clone()));
-        let (store, duration) = (Arc::clone(&leasing.store), self.settings.lease);
         let (requested_at, acquisition) = self.request(leasing, &key).await.ok_or(Verdict::Stopped)?;
         match acquisition {
             Acquisition::Done => Err(Verdict::Duplicate),
@@ -53,13 +61,31 @@ impl<S: InboxStore> Lane<S> {
                     tracing::warn!(consumer = %self.consumer, message_id = %inert(&job.id), attempt, holder, "took over an expired lease");
                     self.metrics.takeover();
                 }
-                let grant = Grant { key: Arc::clone(&key), attempt, duration, requested_at };
-                Ok(Held::start(grant, Arc::clone(&job.message), move || {
-                    let (store, key) = (Arc::clone(&store), Arc::clone(&key));
-                    async move { store.renew_lease(&key, duration).await }
-                }))
+                Ok(hold(leasing, Grant { key, attempt, duration: self.settings.lease, requested_at }, job))
             }
         }
+    }
+
+    /// Renews a lease that expired before its handler was called. A new grant would report an attempt that never ran.
+    async fn renew_if_expired(&mut self, leasing: &Leasing<S>, job: &Job) -> Result<&Held, Verdict> {
+        while let Some(Held { lease, .. }) = self.held.as_ref().filter(|held| held.lease.is_lost()) {
+            if self.stop.is_cancelled() {
+                return Err(Verdict::Stopped);
+            }
+            let (key, attempt, duration) = (Arc::clone(&lease.key), lease.attempt, self.settings.lease);
+            let grant = Grant { key, attempt, duration, requested_at: Instant::now() };
+            match leasing.store.renew_lease(&grant.key, duration).await {
+                Ok(is_held) => {
+                    self.mark_available();
+                    self.held = is_held.then(|| hold(leasing, grant, job));
+                }
+                Err(error) => {
+                    self.wait_for_database(&error).await;
+                    self.return_session(false);
+                }
+            }
+        }
+        self.held.as_ref().ok_or_else(|| in_flight(Duration::ZERO))
     }
 
     /// Requests a lease in a group, and alone if that fails. Returns `None` on shutdown.
@@ -104,32 +130,28 @@ impl<S: InboxStore> Lane<S> {
     /// Calls the handler without a connection, and commits the completion.
     pub(crate) async fn run_leased(&mut self, leasing: &Leasing<S>, mut job: Job) {
         self.return_session(false);
-        let lease = self.held.as_ref().map(|held| held.lease.clone());
-        let verdict = match lease.filter(|lease| !lease.is_lost()) {
-            None => in_flight(Duration::ZERO),
-            Some(_) if self.stop.is_cancelled() || job.is_lost() => Verdict::Stopped,
-            Some(lease) => {
-                self.busy.touch();
-                let span = self.spans.process(&[&job.message]);
-                let call = Box::pin(async { leasing.call(&lease).await });
-                match in_span(&span, call_with_deadline(call, self.settings.deadline)).await {
-                    Ok(completion) => {
-                        // Unless the completion commits, the effect is repeated. So it continues through a graceful
-                        // shutdown, and without its delivery.
-                        job.has_effect = true;
-                        let stop = std::mem::replace(&mut self.stop, self.ended.clone());
-                        self.run_transactions(&completion, vec![job]).instrument(span).await;
-                        self.stop = stop;
-                        return;
-                    }
-                    Err(error) => self.verdict_for(error, lease.is_lost()).await,
-                }
-            }
+        let call = match self.renew_if_expired(leasing, &job).await {
+            Ok(held) => leasing.call(held),
+            Err(verdict) => return self.settle_jobs(vec![(job, verdict)]).await,
         };
-        self.settle_jobs(vec![(job, verdict)]).await;
+        self.busy.touch();
+        let span = self.spans.process(&[&job.message]);
+        let (call, call_span) = (call_with_deadline(call, self.settings.deadline), span.clone());
+        let result = offload(async move { in_span(&call_span, call).await }).await;
+        match result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error)))) {
+            Ok(completion) => {
+                // Unless the completion commits, the effect is repeated. So it continues through a pause or a graceful
+                // shutdown, and without its delivery.
+                (job.has_effect, self.outage) = (true, None);
+                let stop = std::mem::replace(&mut self.stop, self.health.ended.clone());
+                self.run_transactions(&completion, vec![job]).instrument(span).await;
+                self.stop = stop;
+            }
+            Err(error) => self.after_failed_call(job, error).await,
+        }
     }
 
-    async fn verdict_for(&mut self, error: CallError, is_lost: bool) -> Verdict {
+    async fn after_failed_call(&mut self, job: Job, error: CallError) {
         if let (CallError::Interrupted(_), Some(held)) = (&error, &mut self.held) {
             // The external system may still be working on the abandoned request.
             held.cooldown = self.settings.lease;
@@ -138,17 +160,19 @@ impl<S: InboxStore> Lane<S> {
             CallError::Failed(failure) => Failed::from(failure),
             CallError::Interrupted(error) => Failed::transient(error),
         };
-        if is_lost {
-            return self.lease_lost(&failed);
-        }
-        if failed.class != FailureClass::Infrastructure {
-            return Verdict::Failed(failed);
-        }
-        tracing::warn!(consumer = %self.consumer, error = %inert(&failed.error), "infrastructure is unavailable; pausing consumption");
-        self.metrics.paused();
-        let _paused = self.gate.pause(&failed.error);
-        self.stop.run_until_cancelled(tokio::time::sleep(OUTAGE_PAUSE)).await;
-        Verdict::Busy
+        let verdict = match failed.class {
+            FailureClass::Infrastructure => {
+                self.release_lease().await;
+                self.wait_for_infrastructure(std::slice::from_ref(&job), &failed).await;
+                return self.returned.push(job);
+            }
+            FailureClass::Transient if self.held.as_ref().is_some_and(Held::is_lost_to_outage) => {
+                self.lease_lost(&failed)
+            }
+            // Releasing the lease shows whether it was taken over.
+            _ => Verdict::Failed(failed),
+        };
+        self.settle_jobs(vec![(job, verdict)]).await;
     }
 
     /// Releases the lease after a failure. Returns another verdict if the failure must not count.
@@ -179,6 +203,14 @@ impl<S: InboxStore> Lane<S> {
         self.metrics.lease_lost();
         in_flight(Duration::ZERO)
     }
+}
+
+fn hold<S: InboxStore>(leasing: &Leasing<S>, grant: Grant, job: &Job) -> Held {
+    let (store, key, duration) = (Arc::clone(&leasing.store), Arc::clone(&grant.key), grant.duration);
+    Held::start(grant, Arc::clone(&job.message), move || {
+        let (store, key) = (Arc::clone(&store), Arc::clone(&key));
+        async move { store.renew_lease(&key, duration).await }
+    })
 }
 
 fn in_flight(remaining: Duration) -> Verdict {

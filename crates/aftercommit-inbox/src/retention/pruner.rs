@@ -1,195 +1,120 @@
-//! Prunes in the background, once the consumer has caught up with the broker.
+//! Prunes in the background when it is this instance's turn, and reports what prevents pruning.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use aftercommit_core::{Capabilities, ConsumerName, Settlement, chain, inert};
+use aftercommit_core::{chain, inert};
+use metrics::Gauge;
 use time::OffsetDateTime;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{Prune, Report, Retention, RetentionStore};
-use crate::health::SubscriptionHealth;
-use crate::metrics::Metrics;
+use super::{Prune, Pruned, Recorded, Report, RetentionStore, SourceProgress};
+use crate::consumer::worker::Worker;
+use crate::metrics::{Metrics, name, source_gauge};
+use crate::store::InboxStore;
 
-/// Samples per report.
-const SAMPLES: u32 = 20;
+const MIN_WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
-/// An instance's state at one moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sample {
-    NotReady,
-    /// The broker may have more messages than the instance takes.
-    Saturated,
-    KeepingUp,
-}
-
-#[derive(Clone)]
-pub(crate) struct Pruner {
-    pub(crate) store: Arc<dyn RetentionStore>,
-    pub(crate) consumer: ConsumerName,
-    pub(crate) retention: Retention,
-    pub(crate) metrics: Metrics,
+pub(super) struct Pruner {
+    store: Arc<dyn RetentionStore>,
+    settings: Report,
+    metrics: Metrics,
+    lag: Gauge,
+    blocked: Gauge,
+    stop: CancellationToken,
+    /// By then, the other sources of a first deploy have reported.
+    first_prune_at: Instant,
+    warn_at: Instant,
+    pruning: Option<JoinHandle<()>>,
 }
 
 impl Pruner {
-    pub(crate) fn spawn(self, health: SubscriptionHealth, capabilities: Capabilities) {
-        // One unsettled delivery then makes the broker redeliver those after it.
-        let has_offsets = capabilities.settlement == Settlement::UpTo;
-        let (stop, metrics) = (health.stop.clone(), self.metrics.clone());
-        let sample = move |window| {
-            if !health.not_ready().is_empty() {
-                Sample::NotReady
-            } else if metrics.is_saturated(&capabilities) || has_offsets && health.has_slow_delivery(window) {
-                Sample::Saturated
-            } else {
-                Sample::KeepingUp
-            }
+    pub(super) fn new<S: InboxStore>(worker: &Worker<S>) -> Option<Self> {
+        let Worker { shared, subscription, health, metrics, .. } = worker;
+        let (retention, store) = shared.consumer.retention.clone()?;
+        let settings = Report {
+            archives: retention.archive,
+            ..Report::new(subscription.consumer.clone(), retention.age)
         };
-        tokio::spawn(self.run(sample, stop));
+        let [lag, blocked] = [name::RETENTION_LAG, name::RETENTION_BLOCKED]
+            .map(|name| source_gauge(name, subscription, shared.broker.product()));
+        lag.set(f64::NAN);
+        Some(Self {
+            first_prune_at: Instant::now() + settings.quiet,
+            warn_at: Instant::now(),
+            store,
+            settings,
+            metrics: metrics.clone(),
+            lag,
+            blocked,
+            stop: health.stop.clone(),
+            pruning: None,
+        })
     }
 
-    async fn run(self, sample: impl Fn(Duration) -> Sample + Send + Sync, stop: CancellationToken) {
-        let mut report = Report {
-            archives: self.retention.archive,
-            ..Report::new(self.consumer.clone(), self.retention.age)
+    /// Returns the interval between prunes if this instance can start one.
+    pub(super) fn request(&self) -> Option<Duration> {
+        let is_free = self.pruning.as_ref().is_none_or(JoinHandle::is_finished);
+        (is_free && Instant::now() >= self.first_prune_at).then_some(self.settings.interval)
+    }
+
+    /// `obstacle` is why this instance's own watermark did not advance.
+    pub(super) fn update(&mut self, recorded: &Result<Recorded, String>, obstacle: Option<String>) {
+        let recorded = match recorded {
+            Ok(recorded) => recorded,
+            Err(error) => return self.report(None, Some(error.clone())),
         };
-        // Two reports per quiet period, so that an instance that stays behind never looks quiet.
-        let window = report.quiet / 2;
-        let mut pruning: Option<JoinHandle<()>> = None;
-        let mut warn_at = Instant::now() + report.interval;
-        loop {
-            let mut is_unreported = false;
-            match self.store.report(&report).await {
-                Ok(Some(now)) if pruning.as_ref().is_none_or(JoinHandle::is_finished) => {
-                    pruning = Some(tokio::spawn(self.clone().prune(now, stop.clone())));
+        if let Some(cutoff) = recorded.cutoff().filter(|_| recorded.may_prune) {
+            self.start(cutoff);
+        }
+        let Some(SourceProgress { source, consumed_through, is_active, .. }) =
+            SourceProgress::slowest(&recorded.sources)
+        else {
+            return;
+        };
+        let reason = if *is_active {
+            let is_starting = Instant::now() < self.first_prune_at;
+            obstacle.or_else(|| {
+                (!is_starting)
+                    .then(|| format!("{source} has an old backlog, or an instance that is not ready"))
+            })
+        } else {
+            Some(format!("no instance consumes {source}; if it is retired, run `aftercommit inbox forget`"))
+        };
+        self.report(consumed_through.map(|through| recorded.now - through), reason);
+    }
+
+    fn report(&mut self, lag: Option<time::Duration>, reason: Option<String>) {
+        let is_blocked = lag.is_none_or(|lag| lag > self.settings.retention);
+        self.lag.set(lag.map_or(f64::NAN, time::Duration::as_seconds_f64));
+        self.blocked.set(u8::from(is_blocked));
+        if let Some(reason) = reason.filter(|_| is_blocked && Instant::now() >= self.warn_at) {
+            self.warn_at = Instant::now() + self.settings.interval.max(MIN_WARNING_INTERVAL);
+            tracing::warn!(
+                consumer = %self.settings.consumer, reason = %inert(&reason),
+                "the inbox is not pruned, because a source is not known to be consumed"
+            );
+        }
+    }
+
+    fn start(&mut self, cutoff: OffsetDateTime) {
+        let prune =
+            Prune { archive: self.settings.archives, ..Prune::new(self.settings.consumer.clone(), cutoff) };
+        let (store, metrics, stop) = (Arc::clone(&self.store), self.metrics.clone(), self.stop.clone());
+        self.pruning = Some(tokio::spawn(async move {
+            let (consumer, mut counted) = (&prune.consumer, 0);
+            let count = |total: Pruned| {
+                metrics.pruned(total.records - std::mem::replace(&mut counted, total.records))
+            };
+            match prune.run(&*store, &stop, count).await {
+                Ok(pruned) => {
+                    tracing::info!(%consumer, records = pruned.records, attempts = pruned.attempts, "pruned the inbox");
                 }
-                Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(consumer = %self.consumer, error = %inert(chain(&error)), "failed to update the retention state");
-                    is_unreported = report.is_behind;
+                    tracing::warn!(%consumer, error = %inert(chain(&error)), "failed to prune the inbox; retrying later");
                 }
             }
-            let Some(is_behind) = stop.run_until_cancelled(is_behind(&sample, window)).await else { return };
-            report.is_behind = is_behind || is_unreported;
-            if is_behind && Instant::now() >= warn_at {
-                tracing::warn!(consumer = %self.consumer, "the inbox is not pruned while the consumer is not ready or has a backlog");
-            } else if is_behind {
-                continue;
-            }
-            warn_at = Instant::now() + report.interval;
-        }
-    }
-
-    async fn prune(self, now: OffsetDateTime, stop: CancellationToken) {
-        let Self { store, consumer, retention, metrics } = self;
-        let prune = Prune { archive: retention.archive, ..Prune::new(consumer.clone(), now - retention.age) };
-        let mut counted = 0;
-        let count = |total: super::Pruned| {
-            metrics.pruned(total.records - std::mem::replace(&mut counted, total.records))
-        };
-        match prune.run(&*store, &stop, count).await {
-            Ok(pruned) => {
-                tracing::info!(%consumer, records = pruned.records, attempts = pruned.attempts, "pruned the inbox");
-            }
-            Err(error) => {
-                tracing::warn!(%consumer, error = %inert(chain(&error)), "failed to prune the inbox; retrying later")
-            }
-        }
-    }
-}
-
-/// Watches for one window. Short bursts do not count as a backlog.
-async fn is_behind(sample: &(impl Fn(Duration) -> Sample + Sync), window: Duration) -> bool {
-    let (mut was_not_ready, mut saturated) = (false, 0);
-    for _ in 0..SAMPLES {
-        sleep(window / SAMPLES).await;
-        match sample(window) {
-            Sample::NotReady => was_not_ready = true,
-            Sample::Saturated => saturated += 1,
-            Sample::KeepingUp => {}
-        }
-    }
-    was_not_ready || saturated * 4 > SAMPLES
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Mutex;
-
-    use aftercommit_core::{Fault, StoreError};
-    use async_trait::async_trait;
-
-    use super::*;
-
-    /// Keeps the reports. Allows a prune whenever the instance is not behind.
-    #[derive(Default)]
-    struct Store {
-        reports: Mutex<Vec<bool>>,
-        failing_reports: Vec<usize>,
-        cutoffs: Mutex<Vec<OffsetDateTime>>,
-    }
-
-    #[async_trait]
-    impl RetentionStore for Store {
-        async fn check_retention(&self) -> Result<(), StoreError> {
-            Ok(())
-        }
-
-        async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
-            let mut reports = self.reports.lock().unwrap();
-            reports.push(report.is_behind);
-            if self.failing_reports.contains(&(reports.len() - 1)) {
-                return Err(StoreError::new(Fault::Unavailable, "unavailable"));
-            }
-            Ok((!report.is_behind).then_some(OffsetDateTime::UNIX_EPOCH))
-        }
-
-        async fn prune_records(&self, prune: &Prune, _: &mut Option<String>) -> Result<u64, StoreError> {
-            self.cutoffs.lock().unwrap().push(prune.before);
-            Ok(0)
-        }
-
-        async fn prune_attempts(&self, _: &Prune) -> Result<u64, StoreError> {
-            Ok(0)
-        }
-    }
-
-    /// Runs for three and a half minutes; `sample` takes the seconds since the start.
-    async fn run(store: Store, sample: fn(u64) -> Sample) -> (Vec<bool>, Vec<OffsetDateTime>) {
-        let (store, consumer) = (Arc::new(store), ConsumerName::new("billing").unwrap());
-        let metrics = Metrics::new(&consumer, "any");
-        let pruner = Pruner { store: store.clone(), consumer, retention: Retention::days(7), metrics };
-        let (stop, start) = (CancellationToken::new(), Instant::now());
-        let running = tokio::spawn(pruner.run(move |_| sample(start.elapsed().as_secs()), stop.clone()));
-        sleep(Duration::from_secs(210)).await;
-        stop.cancel();
-        running.await.unwrap();
-        (store.reports.lock().unwrap().clone(), store.cutoffs.lock().unwrap().clone())
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_start_and_a_backlog_count_as_behind() {
-        let sample = |second| if second < 100 { Sample::Saturated } else { Sample::KeepingUp };
-        let (reports, cutoffs) = run(Store::default(), sample).await;
-        assert_eq!(reports, [true, true, true, false]);
-        assert_eq!(cutoffs, [OffsetDateTime::UNIX_EPOCH - time::Duration::days(7)]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_short_outage_counts_as_behind_and_a_short_burst_does_not() {
-        let sample = |second| match second {
-            10..20 => Sample::Saturated,
-            90..93 => Sample::NotReady,
-            _ => Sample::KeepingUp,
-        };
-        assert_eq!(run(Store::default(), sample).await.0, [true, false, true, false]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn being_behind_is_reported_until_the_database_has_recorded_it() {
-        let store = Store { failing_reports: vec![0, 1], ..Store::default() };
-        assert_eq!(run(store, |_| Sample::KeepingUp).await.0, [true, true, true, false]);
+        }));
     }
 }

@@ -10,7 +10,8 @@ use super::Prune;
 
 /// An inbox that can delete old records. Any number of instances may call it concurrently.
 ///
-/// It also implements [`InboxStore::pruned_through`](crate::InboxStore::pruned_through).
+/// It also implements [`InboxStore::pruned_through`](crate::InboxStore::pruned_through) and
+/// [`InboxStore::progress_store`](crate::InboxStore::progress_store).
 ///
 /// # Cancel safety
 /// All methods are cancel safe: each change is atomic.
@@ -25,12 +26,15 @@ pub trait RetentionStore: Send + Sync + 'static {
     /// Records one instance's report. Returns the database's time if the caller is to prune now: no instance has been behind
     /// for [`Report::quiet`], and none was told to prune within [`Report::interval`].
     ///
+    /// This is for programs that schedule their own prunes. Consumers use [`ProgressStore`](super::ProgressStore).
+    ///
     /// # Errors
     /// [`StoreError`]: the report may or may not have been recorded.
     async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError>;
 
     /// Deletes one small batch of records, with their leases, in one transaction, and returns how many. `cursor` is `None` for
-    /// the first batch, and is `None` again after the last. An error leaves it unchanged.
+    /// the first batch, and is `None` again after the last. An error leaves it unchanged. It keeps the record of a message that
+    /// waits in the [failure table](crate::failures).
     ///
     /// # Errors
     /// [`StoreError`]: the batch may or may not have been deleted.

@@ -53,12 +53,6 @@ impl Waiting {
         }
     }
 
-    /// Whether a key is blocked, or a message will wait in the client for longer than `time`.
-    pub(crate) fn is_long(&self, time: Duration) -> bool {
-        let limit = Instant::now() + time;
-        self.0.dispatch.blocked_deliveries().0 > 0 || self.due().iter().any(|(due, _)| *due > limit)
-    }
-
     /// Returns the health reason if waiting messages occupy every prefetch slot, or the memory budget's half for deliveries.
     pub(crate) fn full_reason(&self) -> Option<String> {
         let (prefetch, now) = (self.0.prefetch, Instant::now());

@@ -33,9 +33,6 @@ pub(crate) struct Syntax {
 pub(crate) trait AdminDatabase: Database {
     fn syntax(&self) -> &'static Syntax;
 
-    /// Whether the table of this placeholder exists, and the role has all of the privileges on it.
-    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError>;
-
     async fn newest_pruned_record(
         &self,
         consumer: &ConsumerName,

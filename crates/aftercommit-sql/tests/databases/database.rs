@@ -92,7 +92,8 @@ impl<S: Store> Database<S> {
 
     /// Lets time pass, by moving every stored time into the past.
     pub(crate) async fn pass(&self, time: Duration) {
-        let tables: [(_, &[_]); 4] = [
+        let tables: [(_, &[_]); 5] = [
+            ("inbox_instances", &["seen_at"]),
             ("inbox_messages", &["processed_at"]),
             ("inbox_attempts", &["first_failed_at", "last_failed_at"]),
             ("inbox_leases", &["acquired_at", "expires_at"]),

@@ -9,6 +9,7 @@ mod harness;
 mod leases;
 mod postgres;
 mod producer;
+mod progress;
 mod retention;
 mod sequences;
 mod sqlite;

@@ -1,8 +1,11 @@
 //! Pruning, and what operators read of the inbox.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::{MessageId, Subscription};
 use aftercommit_inbox::admin::{Entry, Filter, State};
+use aftercommit_inbox::failures::{Record, Scope};
 use aftercommit_inbox::retention::{Prune, Pruned, Report};
 use aftercommit_inbox::{InboxAdmin as _, Session};
 use tokio_util::sync::CancellationToken;
@@ -15,6 +18,7 @@ on_both!(
     a_prune_clears_stale_attempts_and_keeps_unfinished_leases,
     one_instance_prunes_once_all_have_caught_up,
     every_state_is_listed_and_counted,
+    prune_keeps_the_record_of_a_stored_message,
 );
 
 const DAY: Duration = Duration::from_hours(24);
@@ -195,4 +199,16 @@ async fn every_state_is_listed_and_counted<S: Store>(db: &Database<S>) {
     let counts: Vec<_> =
         stats.iter().map(|it| (&*it.consumer, it.done, it.processing, it.unfinished)).collect();
     assert_eq!(counts, [("billing", 0, 1, 2), ("shipping", 1, 0, 0)]);
+}
+
+async fn prune_keeps_the_record_of_a_stored_message<S: Store>(db: &Database<S>) {
+    for (consumer, id) in [("billing", "2-old"), ("shipping", "3-old")] {
+        let scope = Scope::of(&Subscription::new(consumer, "orders").unwrap());
+        let record = Record::new(&scope, Arc::default(), MessageId::new(id).ok());
+        db.store.failure_store().unwrap().enqueue(&scope, &[record]).await.unwrap();
+    }
+    fill(db, "billing", "old", 3).await;
+    db.pass(8 * DAY).await;
+    assert_eq!(run(db, &older_than_a_week(db).await).await.records, 2);
+    assert_eq!(db.entries(|_| {}).await[0].id, "2-old");
 }

@@ -9,13 +9,16 @@ use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 use crate::database::{HOUR, Store, billing, key};
 use crate::stage::postgres;
 
-const ADDED: [&str; 6] = [
+const ADDED: [&str; 9] = [
     "inbox_leases",
     "inbox_retention",
     "inbox_archive",
     "inbox_failures",
     "inbox_failure_keys",
     "inbox_aggregates",
+    "inbox_sources",
+    "inbox_pauses",
+    "inbox_instances",
 ];
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.

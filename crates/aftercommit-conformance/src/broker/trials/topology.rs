@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    BoxError, BrokerError, Diagnostics, FailureClass, Finding, Message, RetryPolicy, Severity,
+    BoxError, BrokerError, Diagnostics, FailureClass, Finding, Message, Progress, RetryPolicy, Severity,
 };
 
 use super::cases;
@@ -24,6 +24,7 @@ cases! { "topology":
     retries_and_dead_letters_accept_what_the_source_accepts,
     the_product_is_named_alike,
     the_lag_counts_what_is_not_handled,
+    progress_reaches_the_end_only_after_consumption,
 }
 
 async fn declaring_again_keeps_everything(stage: Arc<dyn Stage>) -> TestResult {
@@ -52,6 +53,34 @@ async fn the_lag_counts_what_is_not_handled(stage: Arc<dyn Stage>) -> TestResult
     until_lag(3).await?;
     ctx.drain(ctx.source().await?).await?;
     until_lag(0).await
+}
+
+async fn progress_reaches_the_end_only_after_consumption(stage: Arc<dyn Stage>) -> TestResult {
+    let ctx = TestContext::open(stage).await?;
+    let until_at_end = async |expected: bool| {
+        let polling = async {
+            let mut pacer = Pacer::start();
+            loop {
+                let is_at_end = match ctx.broker.progress(&ctx.subscription).await? {
+                    Progress::Acknowledged(positions) | Progress::Delivered { positions, .. } => {
+                        positions.iter().all(|at| at.lag() == 0)
+                    }
+                    Progress::Depth(depth) => depth == 0,
+                    _ => expected,
+                };
+                if is_at_end == expected {
+                    return TestResult::Ok(());
+                }
+                pacer.pause().await;
+            }
+        };
+        ctx.within(if expected { "no backlog" } else { "a backlog" }, polling).await?
+    };
+    until_at_end(true).await?;
+    ctx.send_numbers(0..1).await?;
+    until_at_end(false).await?;
+    ctx.drain(ctx.source().await?).await?;
+    until_at_end(true).await
 }
 
 async fn declaring_over_other_settings_is_an_error(stage: Arc<dyn Stage>) -> TestResult {

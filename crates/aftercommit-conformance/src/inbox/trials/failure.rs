@@ -312,7 +312,7 @@ async fn infrastructure_costs_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> 
     });
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
     ctx.send(message(&id(1))).await?;
-    ctx.until_not_ready(&consumer, "database").await?;
+    ctx.until_not_ready(&consumer, "handler").await?;
     unavailable.store(false, Ordering::SeqCst);
     ctx.until_empty().await?;
     consumer.counted(Outcome::Applied, 1)?;

@@ -1,18 +1,19 @@
 //! Lease mode without takeovers.
 
 use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy};
 use aftercommit_inbox::lease::Acquisition;
-use aftercommit_inbox::{Lease, Outcome, Session as _, metric};
+use aftercommit_inbox::{Consumer, Lease, Outcome, Session as _, metric};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::FullStore;
 use crate::faults::{Fault, Script, Seam, Side};
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, until};
-use crate::inbox::lease_probe::{HOUR, acquire, entry, key, succeed};
+use crate::inbox::lease_probe::{Calls, HOUR, acquire, entry, key, succeed};
 use crate::inbox::probe::Step;
 
 super::cases! { "lease" where FullStore:
@@ -27,10 +28,15 @@ super::cases! { "lease" where FullStore:
     a_dead_letter_leaves_no_row_and_no_live_lease,
     an_abandoned_call_delays_the_next_attempt,
     changing_the_mode_keeps_the_history,
+    failing_completion_does_not_repeat_the_call,
+    handlers_that_block_every_thread_keep_their_leases_and_attempt_limits,
+    infrastructure_failure_keeps_key_order [Order],
+    open_breaker_leases_only_its_probes,
 }
 
 /// An effect that blocks until the sender sends `true`.
-fn gated() -> (watch::Sender<bool>, impl Fn(Lease) -> BoxFuture<'static, Result<(), Failure>> + Clone) {
+pub(super) fn gated()
+-> (watch::Sender<bool>, impl Fn(Lease) -> BoxFuture<'static, Result<(), Failure>> + Clone) {
     let (open, opened) = watch::channel(false);
     let effect = move |_| -> BoxFuture<'static, _> {
         let mut opened = opened.clone();
@@ -233,4 +239,93 @@ async fn changing_the_mode_keeps_the_history<S: FullStore>(ctx: TestContext<S>) 
     }
     ensure!(probe.calls().len() == 2 && calls.all().len() == 1, "{:?} and {:?}", probe.calls(), calls.all());
     ctx.each_once(ids(0..3)).await
+}
+
+async fn failing_completion_does_not_repeat_the_call<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+    let (setup, calls) = ctx.leased(succeed).await?;
+    let consumer = ctx.start(setup).await?;
+    ctx.send(Message::new("locked").with_id(id(1))).await?;
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
+    ensure!(calls.attempts() == [1], "{:?}", calls.all());
+    ctx.each_once(ids(1..2)).await
+}
+
+async fn handlers_that_block_every_thread_keep_their_leases_and_attempt_limits<S: FullStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    const LEASE: Duration = Duration::from_millis(600);
+    let (store, released) = (ctx.ledger.store().await?, Arc::new(OnceLock::new()));
+    let (handlers, gate) =
+        (tokio::runtime::Handle::current().metrics().num_workers() + 1, Arc::clone(&released));
+    let effect = move |_| {
+        gate.wait();
+        std::future::ready(Err(Failure::transient("503")))
+    };
+    let (setup, calls) = ctx.leased(effect).await?;
+    let consumer = ctx.start(setup.set(|consumer| consumer.lanes(handlers).lease_duration(LEASE))).await?;
+    let renewed = async {
+        ctx.send_ids(0..handlers).await?;
+        ctx.within("all handlers to start", until(|| calls.all().len() == handlers)).await?;
+        let has_doubled = || async {
+            let entry = entry(&store, &id(0)).await?;
+            Ok(entry.lease_expires_at > entry.at.map(|acquired| acquired + 2 * LEASE))
+        };
+        ctx.poll("the lease to be renewed", has_doubled).await
+    };
+    let renewed = renewed.await;
+    released.get_or_init(|| ());
+    renewed?;
+    ctx.within("the dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == handlers as u64))
+        .await?;
+    // A database that was too slow for a renewal costs no attempt.
+    let uncounted = usize::try_from(consumer.metrics.count(metric::LEASES_LOST, ""))?;
+    ensure!(calls.all().len() == 3 * handlers + uncounted, "{:?}", calls.all());
+    ctx.stop(consumer).await?;
+    attempts_count_calls(&calls)
+}
+
+fn attempts_count_calls(calls: &Calls) -> TestResult {
+    let mut counts = std::collections::HashMap::new();
+    for lease in calls.all() {
+        let count =
+            counts.entry(lease.idempotency_key().to_owned()).and_modify(|count| *count += 1).or_insert(1);
+        ensure!(lease.attempt() == *count, "call {count} has {lease:?}");
+    }
+    Ok(())
+}
+
+async fn infrastructure_failure_keeps_key_order<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+    service_outage(&ctx, || Failure::infrastructure("503"), "handler").await?;
+    ctx.in_key_order(5).await
+}
+
+async fn open_breaker_leases_only_its_probes<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+    service_outage(&ctx, || Failure::transient("503"), "circuit breaker").await
+}
+
+/// The service is unavailable until a message has had more calls than it has attempts.
+async fn service_outage<S: FullStore>(
+    ctx: &TestContext<S>,
+    failure: fn() -> Failure,
+    part: &str,
+) -> TestResult {
+    let (is_up, service) = watch::channel(false);
+    let (setup, calls) = ctx
+        .leased(move |_| std::future::ready(if *service.borrow() { Ok(()) } else { Err(failure()) }))
+        .await?;
+    let consumer = ctx.start(setup.set(Consumer::circuit_breaker)).await?;
+    ctx.send_keyed(0..10, 5).await?;
+    ctx.within("a fourth call", until(|| calls.attempts().contains(&4))).await?;
+    let issues = consumer.health.not_ready();
+    ensure!(
+        issues.iter().any(|it| it.part == part) && issues.iter().all(|it| it.part != "database"),
+        "{issues:?}"
+    );
+    is_up.send(true)?;
+    ctx.until_effects(10).await?;
+    ctx.until_ready(&consumer).await?;
+    ctx.stop(consumer).await?;
+    attempts_count_calls(&calls)?;
+    ctx.each_once(ids(0..10)).await
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, RetryPolicy};
 use aftercommit_inbox::admin::{State, Summary};
 use aftercommit_inbox::letters::{Filter, Objection, Replayed};
-use aftercommit_inbox::retention::Prune;
+use aftercommit_inbox::retention::{ProgressReport, Prune};
 use aftercommit_inbox::{ConsumerError, DeadLetters, Outcome, Retention, metric};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +19,8 @@ use crate::inbox::probe::Step;
 super::cases! { "retention" where FullStore:
     a_pruned_message_is_applied_again,
     a_record_outlives_downtime_and_a_backlog,
+    stopped_source_prevents_pruning_until_it_is_forgotten,
+    consumer_that_is_never_idle_prunes,
     h27_a_replay_after_a_prune_is_refused,
     h27_a_retention_within_the_retry_delays_is_refused,
 }
@@ -74,6 +76,53 @@ async fn a_record_outlives_downtime_and_a_backlog<S: FullStore>(ctx: TestContext
     ctx.poll("all records to be pruned", || async { Ok(summary(&store).await?.done == 0) }).await?;
     ctx.stop(consumer).await?;
     ctx.each_once(ids(0..6).into_iter().chain(["old".to_owned()])).await
+}
+
+async fn stopped_source_prevents_pruning_until_it_is_forgotten<S: FullStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    let (store, name) = (ctx.ledger.store().await?, &ctx.subscription.consumer);
+    let progress = store.progress_store().ok_or("the store has no progress_store")?;
+    progress.record(&ProgressReport::new(name.clone(), "any", "stopped", "1")).await?;
+    let consumer = ctx.start(ctx.leased(succeed).await?.0.set(|consumer| consumer.retention(AGE))).await?;
+    ctx.send(message("old")).await?;
+    ctx.until_effects(1).await?;
+    // Alone, this source would have pruned a second earlier.
+    let due = summary(&store).await?.now + Duration::from_secs(3);
+    let is_due = || async {
+        Ok(progress.sources(name).await?.iter().any(|source| source.consumed_through > Some(due)))
+    };
+    ctx.poll("the running source to pass the retention", is_due).await?;
+    let is_blocked = || consumer.metrics.count(metric::RETENTION_BLOCKED, "") == 1_f64.to_bits();
+    ensure!(summary(&store).await?.done == 1 && is_blocked(), "{:?}", summary(&store).await?);
+    progress.forget(name, "any", "stopped").await?;
+    ctx.poll("the prune", || async { Ok(summary(&store).await?.done == 0) }).await?;
+    ctx.stop(consumer).await
+}
+
+/// Each message is handled only after another was published, so the prefetch is always full and the source never empty.
+async fn consumer_that_is_never_idle_prunes<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+    let permits = Arc::new(Semaphore::new(0));
+    let gate = Arc::clone(&permits);
+    let effect = move |_| {
+        let gate = Arc::clone(&gate);
+        async move { Ok(gate.acquire().await.map(|permit| permit.forget())?) }
+    };
+    ctx.send_keyed(0..10, 1).await?;
+    let setup = ctx.leased(effect).await?.0.set(|consumer| consumer.lanes(1).retention(AGE));
+    let consumer =
+        ctx.start_on(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_prefetch(2)?).await?;
+    let load = async {
+        for number in (10..).take_while(|_| consumer.metrics.count(metric::PRUNED, "") == 0) {
+            ctx.send_keyed(number..number + 1, 1).await?;
+            permits.add_permits(1);
+            ctx.until_effects(number - 9).await?;
+        }
+        TestResult::Ok(())
+    };
+    ctx.within("a prune", load).await??;
+    permits.add_permits(10);
+    ctx.stop(consumer).await
 }
 
 /// `pruned` is dead-lettered, then handled from a second copy, then pruned. `failed` is dead-lettered after that.

@@ -31,6 +31,8 @@ CREATE INDEX ON {failures} (key_id, sequence, id) WHERE state <> 'dead';
 CREATE INDEX ON {failures} (key_id, due_at, id) WHERE state <> 'dead';
 CREATE INDEX ON {failures} (key_id, id) WHERE state = 'dead';
 CREATE INDEX ON {failures} (consumer_name, state, id);
+-- For pruning, which keeps the inbox records of these messages.
+CREATE INDEX ON {failures} (message_id, consumer_name) WHERE state <> 'dead';
 -- For searching dead letters. Queries repeat these expressions exactly.
 CREATE INDEX ON {failures} (message_id, coalesce(last_failed_at, stored_at), id)
     WHERE state = 'dead' AND message_id IS NOT NULL;

@@ -32,6 +32,8 @@ CREATE INDEX "{prefix}inbox_failures_order" ON {failures} (key_id, sequence, id)
 CREATE INDEX "{prefix}inbox_failures_due" ON {failures} (key_id, due_at, id) WHERE state <> 'dead';
 CREATE INDEX "{prefix}inbox_failures_dead_key" ON {failures} (key_id, id) WHERE state = 'dead';
 CREATE INDEX "{prefix}inbox_failures_state" ON {failures} (consumer_name, state, id);
+-- For pruning, which keeps the inbox records of these messages.
+CREATE INDEX "{prefix}inbox_failures_waiting_id" ON {failures} (message_id, consumer_name) WHERE state <> 'dead';
 -- For searching dead letters. Queries repeat these expressions exactly.
 CREATE INDEX "{prefix}inbox_failures_by_id" ON {failures} (message_id, coalesce(last_failed_at, stored_at), id)
     WHERE state = 'dead' AND message_id IS NOT NULL;

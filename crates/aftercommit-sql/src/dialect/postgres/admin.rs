@@ -8,7 +8,6 @@ use time::OffsetDateTime;
 
 use super::store::PgInbox;
 use crate::clock::Clock;
-use crate::executor::Database as _;
 use crate::failures::admin::{AdminDatabase, Syntax};
 use crate::inbox_admin;
 
@@ -25,7 +24,11 @@ impl InboxAdmin for PgInbox {
     async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
         let sql = inbox_admin::stats(&Clock::POSTGRES, consumer);
         let rows = self.fetch("counting the inbox", &sql, |query| query.bind(consumer)).await?;
-        Ok(rows.into_iter().map(inbox_admin::summary).collect())
+        inbox_admin::with_sources(self, rows.into_iter().map(inbox_admin::summary).collect()).await
+    }
+
+    async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
+        inbox_admin::retention_states(self, consumer).await
     }
 }
 
@@ -39,16 +42,6 @@ const SYNTAX: Syntax = Syntax {
 impl AdminDatabase for PgInbox {
     fn syntax(&self) -> &'static Syntax {
         &SYNTAX
-    }
-
-    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {
-        let table = (self.dialect().text)(&self.installation().await?.tables.fill(table));
-        let held = Vec::from_iter(
-            privileges.iter().map(|name| format!("has_table_privilege(to_regclass({table}), '{name}')")),
-        );
-        let found =
-            self.select("checking privileges", &format!("SELECT {}", held.join(" AND ")), &[]).await?;
-        Ok(found.iter().any(|row| row.is_true(0)))
     }
 
     async fn newest_pruned_record(

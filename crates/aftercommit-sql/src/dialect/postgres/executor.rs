@@ -108,6 +108,16 @@ impl Database for PgInbox {
         self.check_feature(Feature::Failures).await
     }
 
+    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {
+        let table = (self.dialect().text)(&self.installation().await?.tables.fill(table));
+        let held = Vec::from_iter(
+            privileges.iter().map(|name| format!("has_table_privilege(to_regclass({table}), '{name}')")),
+        );
+        let found =
+            self.select("checking privileges", &format!("SELECT {}", held.join(" AND ")), &[]).await?;
+        Ok(found.iter().any(|row| row.is_true(0)))
+    }
+
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
         self.open().await?.read(call, sql, values).await
     }

@@ -101,7 +101,11 @@ impl RetentionStore for PgInbox {
         };
         let (pages, scans_ranges): (i64, bool) =
             self.fetch(CALL, EXTENT, |query| query).await?.pop().unwrap_or_default();
-        let expired = format!("{{messages}} WHERE {} AND {EXPIRED}", window(first, scans_ranges));
+        let is_not_needed = retention::is_not_needed(self).await?;
+        let expired = format!(
+            "{{messages}} AS m WHERE {} AND {EXPIRED} AND {is_not_needed}",
+            window(first, scans_ranges)
+        );
         let sql = if prune.dry_run {
             format!("SELECT count(*) FROM {expired}")
         } else {

@@ -2,7 +2,9 @@ use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::{ConfigError, ConsumerName, Finding};
+use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -20,9 +22,11 @@ use super::protocol::Protocol;
 use super::servers::{Servers, address};
 use super::session::PgSession;
 use super::{check, fault, migrate, pooler};
+use crate::control::ControlTables;
 use crate::failures::FailureTables;
 use crate::failures::admin::Admin;
 use crate::fault::classify_chain;
+use crate::progress::ProgressTables;
 use crate::url::PgUrl;
 
 /// A transactional inbox in PostgreSQL. Cheap to clone.
@@ -338,6 +342,14 @@ impl InboxStore for PgInbox {
 
     fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
         Some(Arc::new(Admin(Box::new(self.clone()))))
+    }
+
+    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
+        Some(Arc::new(ControlTables(Box::new(self.clone()))))
+    }
+
+    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
+        Some(Arc::new(ProgressTables(Box::new(self.clone()))))
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {

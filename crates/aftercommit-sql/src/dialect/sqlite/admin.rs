@@ -23,7 +23,13 @@ impl InboxAdmin for SqliteInbox {
     async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
         self.check_additions().await?;
         let query = self.query(&inbox_admin::stats(&Clock::SQLITE, consumer)).bind(consumer);
-        Ok(self.read("counting the inbox", query).await?.into_iter().map(inbox_admin::summary).collect())
+        let rows = self.read("counting the inbox", query).await?;
+        inbox_admin::with_sources(self, rows.into_iter().map(inbox_admin::summary).collect()).await
+    }
+
+    async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
+        self.check_additions().await?;
+        inbox_admin::retention_states(self, consumer).await
     }
 }
 
@@ -37,11 +43,6 @@ const SYNTAX: Syntax = Syntax {
 impl AdminDatabase for SqliteInbox {
     fn syntax(&self) -> &'static Syntax {
         &SYNTAX
-    }
-
-    async fn allows(&self, table: &str, _: &[&str]) -> Result<bool, StoreError> {
-        let found = super::migrate::exists(&mut *self.acquire().await?, &self.tables().fill(table)).await;
-        found.map_err(|source| self.error("checking the tables", source))
     }
 
     async fn newest_pruned_record(

@@ -19,6 +19,9 @@ const DIALECT: Dialect = Dialect {
     for_update_skip_locked: "",
 };
 
+/// How long the holder of the write lock waits for a connection. All of them may be waiting for that lock.
+const CONNECTION_WAIT: std::time::Duration = std::time::Duration::from_millis(50);
+
 async fn fetch(conn: &mut SqliteConnection, sql: String, values: &[Value]) -> Result<Vec<Row>, sqlx::Error> {
     Row::decode_all(bind(sqlx::query(AssertSqlSafe(sql)), values).persistent(false).fetch_all(conn).await?)
 }
@@ -83,6 +86,11 @@ impl Database for SqliteInbox {
         self.require_tables(&["inbox_failures", "inbox_failure_keys"]).await
     }
 
+    async fn allows(&self, table: &str, _: &[&str]) -> Result<bool, StoreError> {
+        let found = super::migrate::exists(&mut *self.acquire().await?, &self.tables().fill(table)).await;
+        found.map_err(|source| self.error("checking the tables", source))
+    }
+
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
         fetch(&mut *self.acquire().await?, self.tables().fill(sql), values)
             .await
@@ -91,5 +99,16 @@ impl Database for SqliteInbox {
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
         Ok(Box::new(self.open().await?))
+    }
+
+    /// Waits for the write lock without a connection.
+    async fn writer(&self) -> Result<Box<dyn Executor>, StoreError> {
+        let lock = self.open().await?.write_lock();
+        let guard = lock.lock_owned().await;
+        if let Ok(session) = tokio::time::timeout(CONNECTION_WAIT, self.open()).await {
+            return Ok(Box::new(session?.with_write_guard(guard)));
+        }
+        drop(guard);
+        self.executor().await
     }
 }

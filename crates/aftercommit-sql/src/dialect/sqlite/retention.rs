@@ -55,15 +55,16 @@ impl RetentionStore for SqliteInbox {
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
         const CALL: &str = "pruning inbox records";
         let after = cursor.clone().unwrap_or_default();
+        let is_expired = format!("processed_at < {CUTOFF} AND {}", retention::is_not_needed(self).await?);
         let scan = format!(
-            "SELECT max(message_id), count(*) FILTER (WHERE processed_at < {CUTOFF}) FROM (SELECT message_id, processed_at \
-             FROM {{messages}} WHERE consumer_name = $1 AND message_id > $3 ORDER BY message_id LIMIT {WINDOW})"
+            "SELECT max(message_id), count(*) FILTER (WHERE {is_expired}) FROM (SELECT consumer_name, message_id, processed_at \
+             FROM {{messages}} WHERE consumer_name = $1 AND message_id > $3 ORDER BY message_id LIMIT {WINDOW}) AS m"
         );
         let scanned = self.read(CALL, self.prune_query(&scan, prune).bind(&after)).await?.pop();
         let (last, mut count): (Option<String>, u64) = scanned.unwrap_or_default();
         if count > 0 && !prune.dry_run {
             let expired = format!(
-                "{{messages}} WHERE consumer_name = $1 AND processed_at < {CUTOFF} AND message_id > $3 AND message_id <= $4"
+                "{{messages}} AS m WHERE consumer_name = $1 AND {is_expired} AND message_id > $3 AND message_id <= $4"
             );
             let statements = prune.archive.then(|| retention::archive(&expired)).into_iter().chain([
                 retention::mark_pruned(&expired),

@@ -57,6 +57,16 @@ impl SqliteSession {
         self.conn.as_mut().expect("a session has its connection until it ends")
     }
 
+    pub(super) fn write_lock(&self) -> super::write_lock::WriteLock {
+        Arc::clone(&self.db_file.write_lock)
+    }
+
+    /// Takes over the [lock](Self::write_lock) for the next transaction.
+    pub(super) fn with_write_guard(mut self, guard: OwnedMutexGuard<()>) -> Self {
+        self.write_guard = Some(guard);
+        self
+    }
+
     /// Waits for the other writers of this process.
     pub(super) async fn lock_for_write(&mut self) {
         if self.write_guard.is_none() {

@@ -3,7 +3,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::ConsumerName;
+use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -22,12 +24,14 @@ use super::session::SqliteSession;
 use super::statements::Statements;
 use super::{check, fault, migrate, sequences};
 use crate::clock::Clock;
+use crate::control::ControlTables;
 use crate::failures::FailureTables;
 use crate::failures::admin::Admin;
 use crate::fault::classify_chain;
 use crate::lease;
 use crate::migration::missing_table;
 use crate::names::Tables;
+use crate::progress::ProgressTables;
 
 pub(super) type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
 
@@ -293,6 +297,14 @@ impl InboxStore for SqliteInbox {
 
     fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
         Some(Arc::new(Admin(Box::new(self.clone()))))
+    }
+
+    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
+        Some(Arc::new(ControlTables(Box::new(self.clone()))))
+    }
+
+    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
+        Some(Arc::new(ProgressTables(Box::new(self.clone()))))
     }
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {

@@ -7,7 +7,6 @@ use aftercommit_core::{ConsumerName, Diagnostics, FailureClass, HeaderValue, Mes
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::{Detail, Entry};
 use aftercommit_inbox::letters::Letter;
-use time::OffsetDateTime;
 
 use crate::executor::{Dialect, Row, list};
 
@@ -25,10 +24,10 @@ pub(super) fn entry(row: &Row) -> Entry {
     letter.message_id = row.text(4).and_then(|id| MessageId::new(id).ok());
     (letter.event_type, letter.error, letter.attempts) = (text(row, 5), text(row, 7), row.int(8));
     letter.size = row.int(11).and_then(|size| size.try_into().ok());
-    (letter.first_failed_at, letter.last_failed_at) = (time(row, 12), time(row, 13));
+    (letter.first_failed_at, letter.last_failed_at) = (row.time(12), row.time(13));
     let mut entry = Entry::new(letter, row.text(2).unwrap_or_default());
     (entry.row, entry.state) = (id, row.text(3).and_then(State::parse).unwrap_or(State::Dead));
-    (entry.stored_at, entry.due_at) = (time(row, 14), time(row, 15).filter(|_| entry.state != State::Dead));
+    (entry.stored_at, entry.due_at) = (row.time(14), row.time(15).filter(|_| entry.state != State::Dead));
     entry
 }
 
@@ -65,10 +64,6 @@ pub(super) fn ids(rows: &[Row]) -> Vec<i64> {
 
 pub(super) fn text(row: &Row, column: usize) -> Option<String> {
     row.text(column).map(str::to_owned)
-}
-
-pub(super) fn time(row: &Row, column: usize) -> Option<OffsetDateTime> {
-    OffsetDateTime::from_unix_timestamp_nanos(i128::from(row.int(column)?) * 1000).ok()
 }
 
 /// NULL and negative numbers become 0.

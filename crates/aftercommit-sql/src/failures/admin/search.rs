@@ -9,7 +9,7 @@ use aftercommit_inbox::failures::admin::{Cursor, Query};
 use aftercommit_inbox::failures::{State, may_contain};
 
 use super::conditions::{self, TIME};
-use super::{Admin, AdminDatabase, rows};
+use super::{Admin, AdminDatabase};
 use crate::executor::{Row, list};
 
 /// The columns of a group's name, which tabs separate. The migration has the same expressions.
@@ -165,5 +165,5 @@ async fn merge(
 }
 
 fn cursor(row: &Row) -> Option<Cursor> {
-    Some(Cursor::new(rows::time(row, 0)?, row.int(1)?))
+    Some(Cursor::new(row.time(0)?, row.int(1)?))
 }

@@ -3,7 +3,7 @@
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::{Backlog, Cause, Matches, Query, Span, Stats};
 
-use super::rows::{count, text, time};
+use super::rows::{count, text};
 use super::{Admin, conditions};
 use crate::executor::{Row, list};
 
@@ -15,7 +15,7 @@ pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, Sto
     );
     let (rows, mut matches) = (admin.read(&sql).await?, Matches::default());
     matches.consumers = rows.iter().filter_map(|row| Some((text(row, 0)?, count(row, 1)))).collect();
-    let spans = rows.iter().filter_map(|row| Some(Span::new(row.int(2)?, row.int(3)?, time(row, 4)?)));
+    let spans = rows.iter().filter_map(|row| Some(Span::new(row.int(2)?, row.int(3)?, row.time(4)?)));
     matches.span =
         spans.reduce(|a, b| Span::new(a.first.min(b.first), a.last.max(b.last), a.due_by.max(b.due_by)));
     Ok(matches)
@@ -34,7 +34,7 @@ pub(super) async fn causes(admin: &Admin, query: &Query, limit: usize) -> Result
         (cause.consumer, cause.count, stats.total) =
             (text(row, 0).unwrap_or_default(), count(row, 3), count(row, 7));
         [cause.failure_class, cause.cause, cause.example] = [1, 2, 4].map(|column| text(row, column));
-        (cause.oldest, cause.newest) = (time(row, 5), time(row, 6));
+        (cause.oldest, cause.newest) = (row.time(5), row.time(6));
         stats.causes.push(cause);
     }
     Ok(stats)

@@ -1,0 +1,140 @@
+//! `consumer list`, `pause` and `resume`.
+
+mod list;
+
+use std::time::{Duration, Instant};
+
+use aftercommit::core::ConsumerName;
+use aftercommit::inbox::control::{ConsumerControl, InstanceState};
+use serde_json::json;
+
+use crate::args::consumer::{ConsumerCommand, PauseArgs, TargetArgs};
+use crate::config::{Config, database_url, missing_url};
+use crate::database::Database;
+use crate::error::CliError;
+use crate::inbox::{LABEL, failed, printable};
+use crate::interrupt::{stoppable, unless_stopped};
+use crate::{exit, output};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CliError> {
+    let target = command.target();
+    let config = target.config.as_deref().map(Config::load).transpose()?;
+    let url =
+        database_url(target.database.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("database"))?;
+    let consumer = target.consumer.clone().or(config.map(|config| config.subscription.consumer));
+    stoppable("closing the database", async |stop| {
+        let database =
+            unless_stopped(stop, "the database", Database::open(&url, &target.store, LABEL)).await?;
+        let done = stop.run_until_cancelled(execute(command, consumer.as_ref(), &database)).await;
+        database.close().await;
+        done.unwrap_or(Err(CliError::Interrupted))
+    })
+    .await
+}
+
+async fn execute(
+    command: &ConsumerCommand,
+    consumer: Option<&ConsumerName>,
+    database: &Database,
+) -> Result<u8, CliError> {
+    match (command, consumer) {
+        (ConsumerCommand::List(target), _) => list::run(&*database.control()?, consumer, target.json).await,
+        (ConsumerCommand::Pause(args), Some(consumer)) => pause(args, consumer, database).await,
+        (ConsumerCommand::Resume(target), Some(consumer)) => resume(target, consumer, database).await,
+        (_, None) => {
+            Err(CliError::Usage("no consumer is named; pass --consumer NAME or --config FILE".to_owned()))
+        }
+    }
+}
+
+/// A mistyped name must not look like a success during an incident.
+async fn require_known(
+    target: &TargetArgs,
+    consumer: &ConsumerName,
+    database: &Database,
+    hint: &str,
+) -> Result<(), CliError> {
+    let control = database.control()?;
+    if target.consumer.is_none()
+        || !control.instances(Some(consumer)).await.map_err(failed)?.is_empty()
+        || !control.pauses(Some(consumer)).await.map_err(failed)?.is_empty()
+        || !database.is_empty_for(consumer).await.map_err(failed)?
+    {
+        return Ok(());
+    }
+    let name = printable(consumer.as_str());
+    Err(CliError::Usage(format!(
+        "consumer {name} has neither instances nor inbox records; check the name with `consumer list`{hint}"
+    )))
+}
+
+async fn pause(args: &PauseArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CliError> {
+    if !args.force {
+        require_known(&args.target, consumer, database, ", or pass --force").await?;
+    }
+    let (control, name) = (database.control()?, printable(consumer.as_str()));
+    let earlier = control.pauses(Some(consumer)).await.map_err(failed)?.pop();
+    let reason = args.reason.clone().or(earlier.map(|pause| pause.reason)).unwrap_or_default();
+    control.pause(consumer, &reason).await.map_err(failed)?;
+    let [paused, pending, unresponsive] = wait(&*control, consumer, args.wait.unwrap_or_default()).await?;
+    if args.target.json {
+        let instances = json!({ "paused": paused, "pausing": pending, "unresponsive": unresponsive });
+        output::out(
+            json!({ "consumer": consumer.as_str(), "paused": true, "reason": reason, "instances": instances }),
+        );
+    } else {
+        output::out(format!(
+            "paused {name}; instances: {paused} paused, {pending} pausing, {unresponsive} unresponsive"
+        ));
+    }
+    if paused + pending == 0 {
+        output::err(
+            "no running instance is listed; one of an earlier release, or without access to inbox_pauses, does not pause",
+        );
+    }
+    if args.wait.is_some() && pending > 0 {
+        output::err(
+            "timed out waiting for the messages in flight; the pause remains, and `consumer list` shows when it is complete",
+        );
+        return Ok(exit::FAILED);
+    }
+    Ok(exit::OK)
+}
+
+/// Returns the numbers of paused, other and unresponsive instances.
+async fn wait(
+    control: &dyn ConsumerControl,
+    consumer: &ConsumerName,
+    limit: Duration,
+) -> Result<[usize; 3], CliError> {
+    let (began, mut shown) = (Instant::now(), 0);
+    loop {
+        let instances = control.instances(Some(consumer)).await.map_err(failed)?;
+        let count = |state| instances.iter().filter(|instance| instance.state == state).count();
+        let [paused, unresponsive] = [InstanceState::Paused, InstanceState::Unresponsive].map(count);
+        let pending = instances.len() - paused - unresponsive;
+        if pending == 0 || began.elapsed() >= limit {
+            return Ok([paused, pending, unresponsive]);
+        }
+        if std::mem::replace(&mut shown, pending) != pending {
+            output::err(format!("waiting for {pending} of {} instances", instances.len()));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn resume(target: &TargetArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CliError> {
+    require_known(target, consumer, database, "").await?;
+    let (was_paused, name) =
+        (database.control()?.resume(consumer).await.map_err(failed)?, printable(consumer.as_str()));
+    if target.json {
+        output::out(json!({ "consumer": consumer.as_str(), "paused": false, "wasPaused": was_paused }));
+    } else if was_paused {
+        output::out(format!("resumed {name}"));
+    } else {
+        output::out(format!("{name} was not paused by an operator"));
+    }
+    Ok(exit::OK)
+}

@@ -1,0 +1,181 @@
+//! `consume` through broken deployments, and the commands that pause it and forget its sources.
+
+use std::fs;
+
+use crate::run::{Ended, Home};
+use crate::service::{Service, get, query};
+
+const CONFIG: &str = r#"consumer = "billing"
+broker = "sqlqueue:queue.db"
+source = "orders"
+id = "/id"
+retry = ["100ms", "100ms"]
+
+[on."*"]
+sql = "INSERT INTO orders (id, qty) VALUES (:id, :qty)"
+params = { id.integer = "/id", qty = { integer = "/qty", optional = true } }
+"#;
+
+struct Deployment {
+    home: Home,
+    database: String,
+    published: usize,
+}
+
+impl Deployment {
+    fn new(database: Option<String>, settings: &str) -> Self {
+        let home = Home::new();
+        let database = database.unwrap_or_else(|| format!("sqlite:{}", home.path("shop.db").display()));
+        fs::write(home.path("c.toml"), format!("database = '{database}'\n{settings}\n{CONFIG}")).unwrap();
+        query(&database, "CREATE TABLE orders (id int, qty int NOT NULL)");
+        Self { home, database, published: 0 }
+    }
+
+    fn start(&self) -> Service {
+        let mut service =
+            Service::start(&self.home, &["consume", "--config", "c.toml", "--listen", "127.0.0.1:0"]);
+        service.until_logged("consuming from orders");
+        service
+    }
+
+    fn run(&self, command: &str) -> Ended {
+        self.home.run(&Vec::from_iter(command.split(' ').chain(["--database", &self.database])))
+    }
+
+    fn publish(&mut self, count: usize, qty: &str) {
+        let lines = (self.published..).take(count).map(|id| format!("{{\"id\":{id},\"qty\":{qty}}}\n"));
+        fs::write(self.home.path("lines"), lines.collect::<String>()).unwrap();
+        self.home.run(&["publish", "lines", "--config", "c.toml"]).expect(0);
+        self.published += count;
+    }
+
+    fn rows(&self) -> usize {
+        query(&self.database, "SELECT CAST(count(*) AS text) FROM orders")[0].parse().unwrap()
+    }
+
+    /// Each step has the damage, the health check's part, and the repair.
+    fn survives(mut self, steps: &[[&str; 3]]) {
+        let mut service = self.start();
+        let address = service.address();
+        for [damage, part, repair] in steps {
+            query(&self.database, damage);
+            self.publish(20, "1");
+            service.until(
+                damage,
+                |_| matches!(get(&address, "/readyz"), (503, reasons) if reasons.contains(part)),
+            );
+            query(&self.database, repair);
+            service.until(repair, |_| self.rows() == self.published && get(&address, "/readyz").0 == 200);
+        }
+        // A missing value is still the fault of its message.
+        self.publish(10, "null");
+        service.until_logged("dead-lettered 10");
+        service.stop();
+    }
+}
+
+const RENAMES: [[&str; 3]; 2] = [
+    ["ALTER TABLE orders RENAME TO old", "handler", "ALTER TABLE old RENAME TO orders"],
+    ["ALTER TABLE orders RENAME qty TO n", "handler", "ALTER TABLE orders RENAME n TO qty"],
+];
+
+#[test]
+fn broken_statement_keeps_the_backlog_on_sqlite() {
+    let required = "DROP TABLE orders; CREATE TABLE orders (id int, qty int NOT NULL, region text NOT NULL)";
+    Deployment::new(None, "").survives(&[
+        [required, "handler", "ALTER TABLE orders DROP region"],
+        RENAMES[0],
+        RENAMES[1],
+    ]);
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn broken_statement_keeps_the_backlog_on_postgres() {
+    let database = crate::database::Database::new();
+    let trigger = "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit VALUES (1); RETURN NEW; END'; \
+        CREATE TRIGGER t AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION f()";
+    Deployment::new(Some(database.url()), "").survives(&[
+        [
+            "ALTER TABLE orders ADD region text NOT NULL",
+            "handler",
+            "ALTER TABLE orders ALTER region SET DEFAULT 'eu'",
+        ],
+        RENAMES[0],
+        RENAMES[1],
+        [trigger, "circuit breaker", "CREATE TABLE audit (n int)"],
+    ]);
+}
+
+#[test]
+fn circuit_breaker_covers_any_transient_failure() {
+    let trigger = "CREATE TRIGGER t BEFORE INSERT ON orders BEGIN SELECT raise(ABORT, 'closed'); END";
+    Deployment::new(None, "circuit_breaker = true").survives(&[[
+        trigger,
+        "circuit breaker",
+        "DROP TRIGGER t",
+    ]]);
+}
+
+#[test]
+fn pause_applies_to_every_instance_until_resume() {
+    let mut deployment = Deployment::new(None, "");
+    let mut first = deployment.start();
+    first.until("a heartbeat", |_| deployment.run("consumer list").out.contains("running"));
+    assert!(deployment.run("consumer pause --consumer biling").expect(2).err.contains("check the name"));
+    let paused = deployment.run("consumer pause --consumer billing --reason upgrade\x1b --wait 2m").expect(0);
+    assert_eq!(paused.out, "paused billing; instances: 1 paused, 0 pausing, 0 unresponsive\n");
+    first.stop();
+    deployment.publish(5, "1");
+    let mut second = deployment.start();
+    let instances =
+        || deployment.run("consumer list --json").expect(0).json().at("/consumers/0/instances").clone();
+    second.until("the lag", |_| {
+        instances().as_array().unwrap().iter().any(|it| it["lag"] == 5 && it["state"] == "paused")
+    });
+    assert!(deployment.run("consumer list").out.ends_with(": upgrade\\u{1b}\n"));
+    assert_eq!((deployment.rows(), get(&second.address(), "/readyz").0), (0, 200));
+    assert_eq!(deployment.run("consumer resume --config c.toml").expect(0).out, "resumed billing\n");
+    second.until("the backlog", |_| deployment.rows() == 5);
+    assert_eq!(
+        deployment.run("consumer resume --config c.toml --json").expect(0).json().at("/wasPaused"),
+        false
+    );
+    second.stop();
+}
+
+#[test]
+fn unmigrated_database_consumes_and_gains_the_features_without_a_restart() {
+    let mut deployment = Deployment::new(None, "migrate = false\nretention = '1s'");
+    deployment.run("migrate").expect(0);
+    query(
+        &deployment.database,
+        "DROP TABLE inbox_sources; DROP TABLE inbox_pauses; DROP TABLE inbox_instances",
+    );
+    deployment.publish(3, "1");
+    let mut service = deployment.start();
+    service.until("the orders", |_| deployment.rows() == 3);
+    service.until_logged("table inbox_sources is missing");
+    assert!(deployment.run("consumer pause --consumer billing").expect(3).err.contains("migrate"));
+    deployment.run("migrate").expect(0);
+    service.until("a prune", |_| {
+        query(&deployment.database, "SELECT message_id FROM inbox_messages").is_empty()
+    });
+    service.until("a heartbeat", |_| deployment.run("consumer list").out.contains("running"));
+    service.stop();
+}
+
+#[test]
+fn source_in_use_is_not_forgotten() {
+    const FORGET: &str = "inbox forget --consumer billing --source orders";
+    let deployment = Deployment::new(None, "retention = '7d'");
+    let mut service = deployment.start();
+    service.until("a report", |_| deployment.run("inbox stats").out.contains("active"));
+    assert!(deployment.run(FORGET).expect(3).err.contains("may still be consuming"));
+    drop(service);
+    assert_eq!(
+        deployment.run(&format!("{FORGET} --force")).expect(0).out,
+        "billing: forgot orders on sqlqueue\n"
+    );
+    assert!(deployment.run(FORGET).expect(2).err.contains("has no source orders"));
+}

@@ -1,0 +1,101 @@
+use aftercommit_core::RetryPolicy;
+
+use super::*;
+
+fn breaker(selection: Selection, retry: RetryPolicy) -> Arc<Breaker> {
+    let subscription = Subscription::new("billing", "orders").unwrap().with_retry(retry);
+    Arc::new(Breaker::new(Settings { selection, ..Settings::default() }, &subscription, "any"))
+}
+
+fn id(number: u32) -> MessageId {
+    MessageId::new(number.to_string()).unwrap()
+}
+
+/// Returns whether the failure spends an attempt.
+fn fail(breaker: &Breaker, number: u32, key: Option<&str>) -> bool {
+    breaker.record_failure(&id(number), key.map(str::as_bytes), &Failure::transient("503").into())
+}
+
+fn opened(retry: RetryPolicy) -> Arc<Breaker> {
+    let breaker = breaker(Selection::All, retry);
+    assert_eq!([0, 1, 2, 3, 4].map(|number| fail(&breaker, number, None)), [true, true, true, true, false]);
+    assert_eq!(breaker.signal.reason().unwrap(), "5 messages failed in a row: 503");
+    breaker
+}
+
+#[test]
+fn failures_between_successes_and_retries_of_bad_messages_keep_it_closed() {
+    let breaker = opened(RetryPolicy::default());
+    for number in 0..100 {
+        if number % 4 == 0 {
+            breaker.record_success();
+        }
+        assert!(fail(&breaker, number, None));
+    }
+    assert!((0..100).all(|number| fail(&breaker, number, None)) && breaker.signal.is_up());
+    assert!(!fail(&breaker, 100, None), "earlier successes do not delay it");
+}
+
+#[test]
+fn unselected_failures_spend_attempts() {
+    for selection in [Selection::None, Selection::If(|failure| failure.reason() == "429")] {
+        let breaker = breaker(selection, RetryPolicy::default());
+        assert!((0..100).all(|number| fail(&breaker, number, None)) && !breaker.is_open());
+    }
+    assert!(opened(RetryPolicy::default()).record_failure(&id(9), None, &Failure::poison("not JSON").into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_messages_are_probed_with_a_growing_backoff() {
+    let (breaker, start, mut seconds) = (opened(RetryPolicy::default()), Instant::now(), Vec::new());
+    for number in 5..=6000 {
+        let admission = breaker.admit(&id(number), None).await;
+        assert!(matches!(admission, Admission::Handle(Some(_))) && !fail(&breaker, number, None));
+        seconds.extend([100, 1000, 5000, 6000].contains(&number).then(|| start.elapsed().as_secs()));
+    }
+    assert_eq!(seconds, [5, 500, 12_502, 17_502]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_messages_make_way_and_are_probed_rarely() {
+    let (breaker, start, mut probes) = (opened(RetryPolicy::default()), Instant::now(), 0);
+    while start.elapsed() < Duration::from_mins(2) {
+        let asked = Instant::now();
+        if let Admission::Handle(_probe) = breaker.admit(&id(0), None).await {
+            probes += usize::from(!fail(&breaker, 0, None));
+        }
+        assert!(asked.elapsed() <= DEFERRAL_INTERVAL);
+    }
+    assert!((24..50).contains(&probes), "{probes}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn probe_without_a_result_does_not_keep_it_open() {
+    let breaker = opened(RetryPolicy::default());
+    let (_hanging, start) = (breaker.admit(&id(5), None).await, Instant::now());
+    for duplicate in 6..100 {
+        drop(breaker.admit(&id(duplicate), None).await);
+    }
+    assert_eq!(start.elapsed(), MAX_BACKOFF);
+}
+
+#[tokio::test(start_paused = true)]
+async fn success_admits_all_waiting_lanes() {
+    let (breaker, [a, b, c]) = (opened(RetryPolicy::default()), [5, 6, 7].map(id));
+    let (_probe, start) = (breaker.admit(&a, None).await, Instant::now());
+    let admitted = tokio::join!(biased; breaker.admit(&b, None), breaker.admit(&c, None), async { breaker.record_success() });
+    assert!(
+        matches!(admitted, (Admission::Handle(None), Admission::Handle(None), ()))
+            && start.elapsed().is_zero()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_blocked_key_at_a_time_spends_attempts() {
+    for (retry, again) in [(RetryPolicy::default(), true), (RetryPolicy::new([]).unwrap(), false)] {
+        let breaker = opened(retry);
+        assert_eq!(["a", "b", "a"].map(|key| fail(&breaker, 9, Some(key))), [true, false, again]);
+        sleep(Duration::from_hours(1)).await;
+        assert_eq!(["b", "a"].map(|key| fail(&breaker, 9, Some(key))), [true, false]);
+    }
+}

@@ -1,0 +1,238 @@
+//! A run: one subscription's source, lanes and settler, from a start or resume until a pause or the shutdown.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{
+    Broker, ConfigError, ConsumerName, Hint, IdSource, Message, MessageId, Publisher, RetryPolicy, Source,
+    Subscription, inert,
+};
+use tokio_util::task::TaskTracker;
+
+use crate::consumer::Consumer;
+use crate::consumer::supervisor::{LaneFailure, Supervisor};
+use crate::consumer::worker::{Shared, Worker};
+use crate::dispatch::Dispatch;
+use crate::dispatch::blocked::Blocked;
+use crate::early::EarlyEvents;
+use crate::error::ConsumerError;
+use crate::failures::{Poller, Scope, Storage};
+use crate::handler::call::Spans;
+use crate::handler::sequence::CurrentSource;
+use crate::health::gate::Gate;
+use crate::health::{Busy, RunHealth};
+use crate::lane::Lane;
+use crate::lane::batch_size::BatchSize;
+use crate::lane::sessions::Sessions;
+use crate::lease::Completions;
+use crate::settle::waiting::Waiting;
+use crate::settle::{Dependencies, ResetAttempts, Settler};
+use crate::store::{InboxStore, Session as _};
+
+/// The connections of a run that has consumed nothing yet.
+pub(super) struct Opened<S: InboxStore> {
+    publisher: Option<Box<dyn Publisher>>,
+    source: Box<dyn Source>,
+    /// One for each lane, unless the lanes share theirs.
+    sessions: Vec<S::Session>,
+}
+
+impl<S: InboxStore> Worker<S> {
+    /// Cancel safe.
+    pub(super) async fn open(&mut self) -> Result<Opened<S>, ConsumerError> {
+        let Shared { consumer: Consumer { store, settings, .. }, broker, .. } = &*self.shared;
+        // Opened now, so that a pool that is too small fails at startup, and first, because dropping a source counts deliveries.
+        let mut sessions = Vec::new();
+        while self.shared.sessions.is_none() && sessions.len() < self.sizes.lanes {
+            sessions.push(store.open().await?);
+        }
+        let publisher = if self.failures.is_none() { Some(broker.publisher().await?) } else { None };
+        self.subscription.is_new_consumer &= !self.has_opened;
+        let source = broker.source(&self.subscription).await?;
+        self.has_opened = true;
+        if settings.ids.source == IdSource::Position && !source.capabilities().has_positions {
+            let reason =
+                format!("messages on {} have no unique position; choose another IdSource", broker.product());
+            return Err(ConfigError::Invalid { what: "IdSource::Position", reason }.into());
+        }
+        Ok(Opened { publisher, source, sessions })
+    }
+
+    /// Spawns the lanes, which are idle until the supervisor runs.
+    pub(super) fn start_run(&self, opened: Opened<S>) -> Supervisor {
+        let Self { shared, subscription, health, metrics, breaker, .. } = self;
+        let Shared { consumer: Consumer { store, mode, settings, on_parked, .. }, broker, .. } = &**shared;
+        let (Opened { publisher, source, mut sessions }, sizes) = (opened, self.sizes);
+        let storage =
+            self.failures.clone().map(|(store, bytes)| (Storage::new(store, Scope::of(subscription)), bytes));
+        let capabilities = source.capabilities();
+        let max_delay = capabilities.delay.longest();
+        let dispatch = Arc::new(Dispatch::new(sizes.lanes));
+        let waiting = Waiting::new(&capabilities, Arc::clone(&dispatch));
+        let has_tiers = storage.is_none() && has_tiers(&**broker, subscription);
+        if storage.is_none() {
+            warn_of_shortened_delays(&subscription.retry, has_tiers, max_delay);
+        }
+
+        let stop = health.stop.child_token();
+        health.pause.attach(stop.clone());
+        let (gate, handler_gate) = (Gate::new("database"), Gate::new("handler"));
+        let completions = Arc::new(Completions::new(sizes.lanes, &subscription.retry));
+        let name = subscription.consumer.clone();
+        let reset_attempts = reset_attempts(Arc::clone(store), name.clone());
+        let retry = subscription.retry.clone();
+        let settler = Settler::new(Dependencies {
+            broker: Arc::clone(broker),
+            publisher,
+            subscription: subscription.clone(),
+            metrics: metrics.clone(),
+            stop: stop.clone(),
+            reset_attempts,
+            max_delay,
+            waiting: waiting.clone(),
+            on_parked: on_parked.clone(),
+        });
+        let poller = storage.clone().map(|(storage, bytes)| {
+            Poller::new(storage, Arc::clone(&dispatch), metrics.clone(), settings, sizes, bytes)
+        });
+        let storage = storage.map(|(storage, _)| storage);
+        let early = EarlyEvents::new(&capabilities, &retry);
+        let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
+        health.status().run = Some(RunHealth {
+            signals: [
+                breaker.signal(),
+                source.health(),
+                gate.signal(),
+                handler_gate.signal(),
+                completions.signal(),
+            ]
+            .into_iter()
+            .chain(settler.signals())
+            .chain(poller.as_ref().map(Poller::health))
+            .collect(),
+            lanes: busy.clone(),
+            waiting: Some(waiting.clone()),
+        });
+
+        let batch_size = Arc::new(BatchSize::new(settings.max_batch));
+        let settings = Arc::new(settings.clone());
+        let spans = Arc::new(Spans { system: broker.product(), subscription: subscription.clone() });
+        let lanes = TaskTracker::new();
+        let lane_failure = LaneFailure::new(health.stop.clone());
+        for (index, busy) in busy.into_iter().enumerate() {
+            let lane = Lane {
+                index,
+                dispatch: Arc::clone(&dispatch),
+                store: Arc::clone(store),
+                mode: mode.clone(),
+                consumer: name.clone(),
+                settings: Arc::clone(&settings),
+                retry: retry.clone(),
+                storage: storage.clone(),
+                early: early.clone(),
+                has_tiers,
+                has_redelivery_hint: capabilities.hint != Hint::Never,
+                max_delay,
+                metrics: metrics.clone(),
+                spans: Arc::clone(&spans),
+                gate: gate.clone(),
+                stop: stop.clone(),
+                health: health.clone(),
+                handler_gate: handler_gate.clone(),
+                outage: None,
+                breaker: Arc::clone(breaker),
+                probe: None,
+                limiter: shared.limiter.clone(),
+                returned: Vec::new(),
+                completions: Arc::clone(&completions),
+                session: sessions.pop(),
+                sessions: shared.sessions.as_ref().map(Sessions::for_lane),
+                held: None,
+                consecutive_failures: 0,
+                paused: None,
+                settler: settler.clone(),
+                busy,
+                blocked: Blocked::default(),
+                batch_size: Arc::clone(&batch_size),
+                lookahead: 0,
+                take_limit: usize::MAX,
+            };
+            let source =
+                CurrentSource { name: subscription.source.as_str().into(), shares_inbox: self.shares_inbox };
+            lanes.spawn(lane_failure.watch(source.scope(Box::pin(lane.run()))));
+        }
+        lanes.close();
+        let background = TaskTracker::new();
+        if let Some(poller) = poller {
+            background.spawn(lane_failure.watch(poller.run(stop.clone(), lanes.clone())));
+        } else {
+            background.spawn(lane_failure.watch(early.run(
+                Arc::clone(&dispatch),
+                settler.clone(),
+                metrics.clone(),
+                lanes.clone(),
+            )));
+        }
+        background.close();
+        tracing::info!(
+            consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,
+            "the consumer is running"
+        );
+
+        Supervisor {
+            source,
+            dispatch,
+            lanes,
+            background,
+            settler,
+            gates: [gate, handler_gate],
+            metrics: metrics.clone(),
+            intake: Arc::clone(&self.intake),
+            lane_failure,
+            waiting,
+            stop,
+            health: health.clone(),
+            storage,
+            settings,
+        }
+    }
+}
+
+/// Whether the broker has retry tiers. A broker that delays redeliveries in the source itself has none.
+fn has_tiers(broker: &dyn Broker, subscription: &Subscription) -> bool {
+    let has = |tier: &Duration| broker.again(subscription, Message::default(), *tier).is_some();
+    subscription.retry.tiers().iter().all(has)
+}
+
+fn warn_of_shortened_delays(retry: &RetryPolicy, has_tiers: bool, longest: Duration) {
+    let tiers = if has_tiers { None } else { retry.tiers().last().copied() };
+    let wanted = retry.longest_held().max(tiers.unwrap_or_default());
+    if wanted > longest {
+        tracing::warn!(
+            ?wanted,
+            ?longest,
+            "the broker cannot delay a retry as long as the retry policy specifies; it will be redelivered earlier"
+        );
+    }
+}
+
+/// Returns the callback that resets a dead-lettered message's counters. It runs outside the lanes, on its own
+/// connection.
+fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> ResetAttempts {
+    // One at a time, so that a stream of poison messages cannot exhaust the application's pool.
+    let lock = Arc::new(tokio::sync::Mutex::new(()));
+    Arc::new(move |id: MessageId| {
+        let (store, consumer, lock) = (Arc::clone(&store), consumer.clone(), Arc::clone(&lock));
+        Box::pin(async move {
+            let _guard = lock.lock().await;
+            let result = match store.open().await {
+                Ok(mut session) => session.record_dead_letter(&consumer, &id).await,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = result {
+                // Harmless: a replay resets the counters too.
+                tracing::warn!(message_id = %inert(&id), error = %inert(&error), "failed to reset the attempts of a dead-lettered message");
+            }
+        })
+    })
+}

@@ -1,0 +1,171 @@
+//! One subscription from its start to its shutdown: its background tasks, and the [runs](super::run) between its pauses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{Broker, Signal, Subscription, chain, inert};
+use metrics::Gauge;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::TaskTracker;
+
+use crate::breaker::Breaker;
+use crate::consumer::Consumer;
+use crate::consumer::lag::monitor_lag;
+use crate::consumer::run::Opened;
+use crate::consumer::running::Running;
+use crate::consumer::settings::Sizes;
+use crate::consumer::supervisor::Supervisor;
+use crate::consumer::topology::monitor_topology;
+use crate::control::Agent;
+use crate::error::ConsumerError;
+use crate::failures::{FailureStore, monitor_totals};
+use crate::health::{RunHealth, SubscriptionHealth};
+use crate::lane::admission::outage_backoff;
+use crate::lane::sessions::Sessions;
+use crate::metrics::{Metrics, name, source_gauge};
+use crate::rate_limit::Limiter;
+use crate::retention::{Intake, Reporter};
+use crate::store::InboxStore;
+
+/// How long the last reports to the database may delay a shutdown. Without them, the instance's rows expire.
+const DEREGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What the subscriptions of one [`Consumer`] share.
+pub(crate) struct Shared<S: InboxStore> {
+    pub(crate) consumer: Consumer<S>,
+    pub(crate) broker: Arc<dyn Broker>,
+    /// The id in the database.
+    pub(crate) instance: String,
+    /// Set if lanes borrow their connections.
+    pub(super) sessions: Option<Sessions<S::Session>>,
+    pub(super) limiter: Option<Arc<Limiter>>,
+}
+
+/// A subscription that has passed its checks.
+pub(crate) struct Worker<S: InboxStore> {
+    pub(crate) shared: Arc<Shared<S>>,
+    pub(crate) subscription: Subscription,
+    pub(crate) health: SubscriptionHealth,
+    pub(crate) metrics: Metrics,
+    pub(crate) intake: Arc<Intake>,
+    pub(super) sizes: Sizes,
+    /// Whether another subscription has the same consumer name.
+    pub(super) shares_inbox: bool,
+    /// With the part of the memory budget that is for its rows.
+    pub(super) failures: Option<(Arc<dyn FailureStore>, usize)>,
+    pub(super) topology: Signal,
+    pub(super) breaker: Arc<Breaker>,
+    pub(super) has_opened: bool,
+}
+
+impl<S: InboxStore> Worker<S> {
+    /// `opened` is `None` if the subscription starts paused.
+    pub(super) fn spawn(mut self, agent: Option<Agent>, opened: Option<Opened<S>>) -> Running {
+        let first = opened.map(|opened| self.start_run(opened));
+        self.spawn_monitors();
+        let reports = TaskTracker::new();
+        if let Some(agent) = agent {
+            reports.spawn(agent.run());
+        }
+        if let Some(reporter) = Reporter::new(&self) {
+            reports.spawn(reporter.run());
+        }
+        reports.close();
+        let paused = source_gauge(name::PAUSED, &self.subscription, self.shared.broker.product());
+        let (health, counts) = (self.health.clone(), self.metrics.counts());
+        let task = tokio::spawn(async move {
+            let guards = [&self.health.stop, &self.health.ended].map(|token| token.clone().drop_guard());
+            let result = self.run(first, &paused).await;
+            drop((guards, self));
+            let _ = timeout(DEREGISTRATION_TIMEOUT, reports.wait()).await;
+            result.inspect(|()| tracing::info!("the consumer has stopped; all finished messages are settled"))
+        });
+        Running::new(health, counts, task)
+    }
+
+    fn spawn_monitors(&self) {
+        let Self { shared, subscription, health, topology, .. } = self;
+        let (broker, settings, stop) = (&shared.broker, &shared.consumer.settings, &health.stop);
+        if let Some((store, _)) = self.failures.clone() {
+            tokio::spawn(monitor_totals(
+                store,
+                subscription.consumer.clone(),
+                broker.product(),
+                stop.clone(),
+            ));
+        }
+        tokio::spawn(monitor_lag(
+            Arc::clone(broker),
+            subscription.clone(),
+            settings.lag_every,
+            health.clone(),
+        ));
+        tokio::spawn(monitor_topology(
+            Arc::clone(broker),
+            subscription.clone(),
+            topology.clone(),
+            settings.check_every,
+            stop.clone(),
+        ));
+    }
+
+    async fn run(&mut self, mut next: Option<Supervisor>, paused: &Gauge) -> Result<(), ConsumerError> {
+        let SubscriptionHealth { stop, pause, .. } = self.health.clone();
+        loop {
+            if let Some(supervisor) = next {
+                self.supervise(supervisor).await?;
+            }
+            if stop.is_cancelled() {
+                return Ok(());
+            }
+            self.health.status().run = None;
+            tracing::info!(consumer = %self.subscription.consumer, "the consumer is paused");
+            paused.set(1);
+            stop.run_until_cancelled(pause.until(false)).await;
+            paused.set(0);
+            let opened = tokio::select! {
+                biased;
+                () = stop.cancelled() => None,
+                () = pause.until(true) => None,
+                opened = self.reopen() => Some(opened?),
+            };
+            next = opened.map(|opened| self.start_run(opened));
+        }
+    }
+
+    /// Returns when the run has ended. Only a shutdown leaves handlers running.
+    async fn supervise(&self, supervisor: Supervisor) -> Result<(), ConsumerError> {
+        let (lanes, dispatch) = (supervisor.lanes.clone(), Arc::clone(&supervisor.dispatch));
+        let result = supervisor.supervise(self.sizes.prefetch.into()).await;
+        if self.health.stop.is_cancelled() {
+            return result;
+        }
+        if let Err(error) = result {
+            tracing::warn!(error = %inert(chain(&error)), "failed to settle all messages before the pause; the broker will redeliver them");
+        }
+        self.intake.record_loss();
+        if self.health.stop.run_until_cancelled(lanes.wait()).await.is_none() {
+            let limit = self.shared.consumer.settings.shutdown;
+            timeout(limit, lanes.wait()).await.map_err(|_| ConsumerError::ShutdownTimedOut(limit))?;
+        }
+        self.metrics.lost(dispatch.close().len());
+        Ok(())
+    }
+
+    /// Retries as an open source would. Cancel safe.
+    async fn reopen(&mut self) -> Result<Opened<S>, ConsumerError> {
+        let signal = Signal::new("consumer", "resuming");
+        self.health.status().run = Some(RunHealth { signals: vec![signal.clone()], ..RunHealth::default() });
+        let mut failures = 0;
+        loop {
+            let error = match self.open().await {
+                result @ (Ok(_) | Err(ConsumerError::Config(_))) => return result,
+                Err(error) => chain(&error),
+            };
+            tracing::warn!(consumer = %self.subscription.consumer, error = %inert(&error), "failed to resume; retrying");
+            signal.set_down(format!("failed to resume: {error}"));
+            sleep(outage_backoff(failures)).await;
+            failures = failures.saturating_add(1);
+        }
+    }
+}

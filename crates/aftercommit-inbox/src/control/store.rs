@@ -1,0 +1,119 @@
+//! The database interface of pauses and of the list of instances.
+
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, StoreError};
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+/// Pauses and instances in the database; see [`InboxStore::consumer_control`](crate::InboxStore::consumer_control).
+///
+/// # Errors
+/// Every method returns a [`StoreError`] if its statement fails. A change may then have been committed, and can be repeated.
+///
+/// # Cancel safety
+/// All methods are cancel safe: each change is atomic.
+#[async_trait]
+pub trait ConsumerControl: Send + Sync {
+    /// Fails with [`Fault::Schema`](crate::Fault::Schema) if an instance lacks a table or a privilege.
+    async fn check(&self) -> Result<(), StoreError>;
+
+    /// Pauses all instances of a consumer, including those that start later. Pausing again replaces the reason.
+    async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError>;
+
+    /// Ends that pause. Returns `false` if there was none.
+    async fn resume(&self, consumer: &ConsumerName) -> Result<bool, StoreError>;
+
+    /// Returns the pause of one consumer or those of all, sorted by consumer.
+    async fn pauses(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Pause>, StoreError>;
+
+    /// Returns the instances of one consumer or of all, sorted by consumer, source and id.
+    async fn instances(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Instance>, StoreError>;
+
+    /// Records an instance's heartbeat, and deletes the consumer's [expired](Instance::EXPIRES_AFTER) instances.
+    async fn heartbeat(&self, instance: &Instance) -> Result<(), StoreError>;
+
+    /// Deletes an instance that has stopped.
+    async fn deregister(&self, instance: &Instance) -> Result<(), StoreError>;
+}
+
+/// An operator's pause of a consumer.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pause {
+    /// The consumer.
+    pub consumer: String,
+    /// The operator's reason, which may be empty.
+    pub reason: String,
+    /// When it began.
+    pub since: Option<OffsetDateTime>,
+}
+
+/// One subscription of a running process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Instance {
+    /// The consumer.
+    pub consumer: String,
+    /// The queue or topic.
+    pub source: String,
+    /// `HOSTNAME:pid:uuid`. The first part is left out if the variable is not set.
+    pub id: String,
+    /// Its state at its last heartbeat, unless that is overdue.
+    pub state: InstanceState,
+    /// The [lag](crate::metric::LAG) of the whole source, if it is known.
+    pub lag: Option<u64>,
+    /// The latest handler failure, or reason for not being ready.
+    pub last_error: Option<String>,
+    /// When that occurred, on the instance's clock.
+    pub last_error_at: Option<OffsetDateTime>,
+    /// Its first heartbeat. The store sets it.
+    pub started_at: Option<OffsetDateTime>,
+    /// Its last heartbeat. The store sets it.
+    pub seen_at: Option<OffsetDateTime>,
+}
+
+impl Instance {
+    /// Without a heartbeat for this long, an instance is [`InstanceState::Unresponsive`].
+    pub const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(20);
+    /// Without a heartbeat for this long, it is no longer listed.
+    pub const EXPIRES_AFTER: Duration = Duration::from_mins(10);
+}
+
+/// What an [`Instance`] is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum InstanceState {
+    /// It is ready.
+    Running,
+    /// It is [not ready](crate::Health::not_ready) for a reason other than its circuit breaker.
+    #[default]
+    NotReady,
+    /// Its circuit breaker is open.
+    CircuitOpen,
+    /// It is finishing its messages in flight before a pause.
+    Pausing,
+    /// It runs no handler and holds no delivery.
+    Paused,
+    /// It was killed, or cannot write to the database.
+    Unresponsive,
+}
+
+impl InstanceState {
+    /// Every state.
+    pub const ALL: &[Self] =
+        &[Self::Running, Self::NotReady, Self::CircuitOpen, Self::Pausing, Self::Paused, Self::Unresponsive];
+
+    /// The state's name.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::NotReady => "not_ready",
+            Self::CircuitOpen => "circuit_open",
+            Self::Pausing => "pausing",
+            Self::Paused => "paused",
+            Self::Unresponsive => "unresponsive",
+        }
+    }
+}

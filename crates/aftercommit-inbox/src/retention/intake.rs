@@ -1,0 +1,128 @@
+//! Counts what one instance has received and settled, which not every broker reports.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use aftercommit_core::{
+    Acker, Capabilities, Delivery, HeaderValue, Order, Redelivered, Redelivery, SettleError, Settled,
+};
+use async_trait::async_trait;
+
+/// A source passes on what it has buffered well within this time, once nothing is unsettled.
+const IDLE_TIME: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(crate) struct Intake(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    counts: Counts,
+    is_fifo: bool,
+    /// Numbered in the order of receipt.
+    unsettled: BTreeSet<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    /// The limit of what the source has taken from the broker and not yet passed on.
+    pub(super) prefetch: u64,
+    pub(super) received: u64,
+    /// Those that left the queue after all older messages.
+    pub(super) received_in_order: u64,
+    /// The first this many deliveries are settled or lost.
+    pub(super) settled: u64,
+    /// Increases when deliveries may have returned to the broker unhandled.
+    pub(super) losses: u64,
+    /// Whether neither the consumer nor its source holds a delivery.
+    pub(super) is_idle: bool,
+}
+
+impl Intake {
+    pub(crate) fn set_capabilities(&self, capabilities: &Capabilities) {
+        let mut state = self.state();
+        (state.counts.prefetch, state.is_fifo) =
+            (capabilities.prefetch as u64, capabilities.order == Order::PerSource);
+    }
+
+    pub(crate) fn track(self: &Arc<Self>, deliveries: Vec<Delivery>) -> Vec<Delivery> {
+        let track = |delivery: Delivery| {
+            let has_priority =
+                delivery.message.native.get("priority").and_then(HeaderValue::as_i64) > Some(0);
+            let State { counts, is_fifo, unsettled } = &mut *self.state();
+            let guard = Unsettled { intake: Arc::clone(self), number: counts.received, is_lost: true };
+            unsettled.insert(guard.number);
+            counts.received += 1;
+            counts.received_in_order +=
+                u64::from(*is_fifo && !has_priority && delivery.redelivered == Redelivered::No);
+            delivery.map_acker(|acker| Box::new(Tracked(acker, guard)))
+        };
+        deliveries.into_iter().map(track).collect()
+    }
+
+    pub(crate) fn record_loss(&self) {
+        self.state().counts.losses += 1;
+    }
+
+    pub(super) async fn counts(&self) -> Counts {
+        let before = self.snapshot();
+        if before.settled < before.received {
+            return before;
+        }
+        tokio::time::sleep(IDLE_TIME).await;
+        let after = self.snapshot();
+        Counts { is_idle: after.received == before.received, ..after }
+    }
+
+    fn snapshot(&self) -> Counts {
+        let State { counts, unsettled, .. } = &*self.state();
+        Counts { settled: unsettled.first().copied().unwrap_or(counts.received), ..*counts }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Unsettled {
+    intake: Arc<Intake>,
+    number: u64,
+    is_lost: bool,
+}
+
+impl Unsettled {
+    fn finish(mut self, is_lost: bool) {
+        self.is_lost = is_lost;
+    }
+}
+
+impl Drop for Unsettled {
+    fn drop(&mut self) {
+        let mut state = self.intake.state();
+        state.unsettled.remove(&self.number);
+        state.counts.losses += u64::from(self.is_lost);
+    }
+}
+
+struct Tracked(Box<dyn Acker>, Unsettled);
+
+#[async_trait]
+impl Acker for Tracked {
+    #[expect(clippy::disallowed_methods, reason = "a decorator only forwards the caller's ack")]
+    async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
+        let result = self.0.ack().await;
+        self.1.finish(result.is_err());
+        result
+    }
+
+    /// A delayed message had no inbox record a moment ago, and the retention exceeds its delay.
+    async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
+        let result = self.0.give_back(when).await;
+        self.1.finish(result.is_err() || when == Redelivery::Now);
+        result
+    }
+
+    fn is_lost(&self) -> bool {
+        self.0.is_lost()
+    }
+}

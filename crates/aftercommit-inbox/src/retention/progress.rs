@@ -1,0 +1,132 @@
+//! The database interface for how far each source is consumed.
+
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, StoreError};
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+/// Keeps the latest [`ProgressReport`] of each instance. All times are on the database's clock.
+///
+/// # Errors
+/// Every method returns a [`StoreError`] if its statement fails. A change may then have been committed, and can be repeated.
+///
+/// # Cancel safety
+/// All methods are cancel safe: each change is atomic.
+#[async_trait]
+pub trait ProgressStore: Send + Sync {
+    /// Fails with [`Fault::Schema`](crate::Fault::Schema) if an instance lacks a table or a privilege.
+    async fn check(&self) -> Result<(), StoreError>;
+
+    /// Stores a report. An instance that knows no `consumed_through` yet takes that of its source. The source's other reports are
+    /// deleted if they expired before this one's `consumed_through`, which then covers what their instances left unsettled.
+    async fn record(&self, report: &ProgressReport) -> Result<Recorded, StoreError>;
+
+    /// Returns a consumer's sources, sorted by name.
+    async fn sources(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError>;
+
+    /// Deletes the reports of a retired source, so that it no longer prevents pruning. `broker` is a
+    /// [name](aftercommit_core::Broker::product). If the source is consumed again, its duplicates may be handled twice.
+    async fn forget(&self, consumer: &ConsumerName, broker: &str, source: &str) -> Result<(), StoreError>;
+}
+
+/// What one instance knows about its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProgressReport {
+    /// The consumer.
+    pub consumer: ConsumerName,
+    /// The broker's name.
+    pub broker: String,
+    /// The queue or topic.
+    pub source: String,
+    /// The [instance's id](crate::control::Instance::id).
+    pub instance: String,
+    /// Its retention.
+    pub retention: Option<Duration>,
+    /// Whether that archives.
+    pub archives: bool,
+    /// Every message that the broker stored before this time was delivered to some instance.
+    pub delivered_through: Option<OffsetDateTime>,
+    /// The same, and this instance has settled those that it received.
+    pub consumed_through: Option<OffsetDateTime>,
+    /// Without another report, the broker has taken this instance's deliveries back after this long.
+    pub expires_in: Duration,
+    /// Set if the instance asks for the turn to prune: the minimum time since the last turn.
+    pub prune_interval: Option<Duration>,
+}
+
+impl ProgressReport {
+    /// Creates the report of an instance that knows nothing and has no retention.
+    #[must_use]
+    pub fn new(consumer: ConsumerName, broker: &str, source: &str, instance: &str) -> Self {
+        Self {
+            consumer,
+            broker: broker.to_owned(),
+            source: source.to_owned(),
+            instance: instance.to_owned(),
+            retention: None,
+            archives: false,
+            delivered_through: None,
+            consumed_through: None,
+            expires_in: Duration::ZERO,
+            prune_interval: None,
+        }
+    }
+}
+
+/// The result of [`ProgressStore::record`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recorded {
+    /// The database's time.
+    pub now: OffsetDateTime,
+    /// All sources of the consumer.
+    pub sources: Vec<SourceProgress>,
+    /// Whether the caller has the turn to prune. No instance gets it while a source's progress is unknown.
+    pub may_prune: bool,
+}
+
+impl Recorded {
+    /// Creates a result.
+    #[must_use]
+    pub const fn new(now: OffsetDateTime, sources: Vec<SourceProgress>, may_prune: bool) -> Self {
+        Self { now, sources, may_prune }
+    }
+
+    /// The time before which records may be pruned, if it is known: the earliest progress less the longest retention.
+    #[must_use]
+    pub fn cutoff(&self) -> Option<OffsetDateTime> {
+        let retention = self.sources.iter().filter_map(|source| source.retention).max()?;
+        SourceProgress::slowest(&self.sources)?
+            .consumed_through?
+            .min(self.now)
+            .checked_sub(retention.try_into().ok()?)
+    }
+}
+
+/// The reports of one source, combined.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SourceProgress {
+    /// The broker's name.
+    pub broker: String,
+    /// The queue or topic.
+    pub source: String,
+    /// The longest retention.
+    pub retention: Option<Duration>,
+    /// The latest [`ProgressReport::delivered_through`].
+    pub delivered_through: Option<OffsetDateTime>,
+    /// The earliest [`ProgressReport::consumed_through`], or `None` if one is unknown.
+    pub consumed_through: Option<OffsetDateTime>,
+    /// Whether a report has not expired, so that an instance may be running.
+    pub is_active: bool,
+}
+
+impl SourceProgress {
+    /// Returns the source that limits pruning.
+    #[must_use]
+    pub fn slowest(sources: &[Self]) -> Option<&Self> {
+        sources.iter().min_by_key(|source| source.consumed_through)
+    }
+}

@@ -1,0 +1,156 @@
+//! Samples the broker's progress, and records one subscription's [watermark](super::watermark).
+//!
+//! An instance without a retention reports too, for `inbox prune` and for other sources of the same consumer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{Broker, Progress, Subscription, chain};
+use tokio::time::{sleep, timeout};
+
+use super::pruner::Pruner;
+use super::watermark::Watermark;
+use super::{Intake, ProgressReport, ProgressStore, REDELIVERY_TIME, Recorded};
+use crate::consumer::worker::{Shared, Worker};
+use crate::health::SubscriptionHealth;
+use crate::store::InboxStore;
+
+const MIN_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The interval grows from this, so that an instance that lives for a minute records progress too.
+const FIRST_INTERVAL: Duration = Duration::from_secs(3);
+
+const BROKER_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) struct Reporter {
+    store: Option<Arc<dyn ProgressStore>>,
+    broker: Arc<dyn Broker>,
+    subscription: Subscription,
+    health: SubscriptionHealth,
+    intake: Arc<Intake>,
+    pruner: Option<Pruner>,
+    interval: Duration,
+    watermark: Watermark,
+    report: ProgressReport,
+    has_tables: bool,
+}
+
+impl Reporter {
+    /// Returns `None` if the consumer has no retention and does not measure its lag.
+    pub(crate) fn new<S: InboxStore>(worker: &Worker<S>) -> Option<Self> {
+        let Worker { shared, subscription, health, intake, .. } = worker;
+        let Shared { consumer, broker, instance, .. } = &**shared;
+        let retention = consumer.retention.as_ref().map(|(retention, _)| *retention);
+        let interval = match retention {
+            Some(retention) => (retention.age / 30).clamp(MIN_INTERVAL, MAX_INTERVAL),
+            None => consumer.settings.lag_every.map(|_| MAX_INTERVAL)?,
+        };
+        Some(Self {
+            store: consumer.store.progress_store(),
+            broker: Arc::clone(broker),
+            subscription: subscription.clone(),
+            health: health.clone(),
+            intake: Arc::clone(intake),
+            pruner: Pruner::new(worker),
+            interval,
+            watermark: Watermark::default(),
+            report: ProgressReport {
+                retention: retention.map(|retention| retention.age),
+                archives: retention.is_some_and(|retention| retention.archive),
+                ..ProgressReport::new(
+                    subscription.consumer.clone(),
+                    broker.product(),
+                    &subscription.source,
+                    instance,
+                )
+            },
+            has_tables: false,
+        })
+    }
+
+    /// Runs until the subscription has ended.
+    pub(crate) async fn run(mut self) {
+        let (stop, mut wait) = (self.health.stop.clone(), FIRST_INTERVAL.min(self.interval));
+        // A new source must prevent pruning at once.
+        let mut recorded = if self.pruner.is_some() { self.record().await.ok() } else { None };
+        while stop.run_until_cancelled(sleep(wait)).await.is_some() {
+            wait = (wait + wait / 4).min(self.interval);
+            if recorded.is_none() {
+                recorded = self.record().await.ok();
+            }
+            let Some(sampled) = stop.run_until_cancelled(self.sample(recorded.as_ref())).await else { break };
+            self.report.prune_interval = self.pruner.as_ref().and_then(Pruner::request);
+            let result = self.record().await;
+            self.report.prune_interval = None;
+            if let Some(pruner) = &mut self.pruner {
+                pruner.update(&result, sampled.err());
+            }
+            recorded = result.ok();
+        }
+        self.health.ended.cancelled().await;
+        if self.has_tables {
+            // If this fails, the previous report only expires later.
+            let _ = self.record().await;
+        }
+    }
+
+    /// Fails with the reason why the watermark cannot advance. Cancel safe.
+    async fn sample(&mut self, previous: Option<&Recorded>) -> Result<(), String> {
+        let Some(Recorded { now, sources, .. }) = previous else { return Ok(()) };
+        self.require_ready()?;
+        let progress = match timeout(BROKER_TIMEOUT, self.broker.progress(&self.subscription)).await {
+            Ok(Ok(Progress::Unknown(reason))) => return Err(reason),
+            Ok(progress) => progress.map_err(|error| chain(&error))?,
+            Err(_) => {
+                return Err(format!("the broker did not report its progress within {BROKER_TIMEOUT:?}"));
+            }
+        };
+        let counts = self.intake.counts().await;
+        self.require_ready()?;
+        let own =
+            sources.iter().find(|it| it.broker == self.report.broker && it.source == self.report.source);
+        self.watermark.observe(*now, progress, counts, own.and_then(|own| own.delivered_through));
+        Ok(())
+    }
+
+    fn require_ready(&mut self) -> Result<(), String> {
+        let reason = match self.health.not_ready().first() {
+            Some(issue) => format!("this instance is not ready: {}: {}", issue.part, issue.reason),
+            None if self.health.pause.any() && !self.health.is_paused() => {
+                "this instance is pausing".to_owned()
+            }
+            None => return Ok(()),
+        };
+        self.watermark.interrupt();
+        Err(reason)
+    }
+
+    async fn record(&mut self) -> Result<Recorded, String> {
+        let store = self
+            .store
+            .as_ref()
+            .ok_or("the store cannot record progress; implement InboxStore::progress_store")?;
+        if !self.has_tables {
+            store.check().await.map_err(|error| chain(&error))?;
+            self.has_tables = true;
+        }
+        self.report.expires_in = self.holding_time() + self.watermark.redelivery_delay;
+        self.report.delivered_through = self.watermark.delivered_through;
+        self.report.consumed_through = self.watermark.consumed_through;
+        store.record(&self.report).await.map_err(|error| chain(&error))
+    }
+
+    /// How long the other instances must assume that this one is running.
+    fn holding_time(&self) -> Duration {
+        if self.health.ended.is_cancelled() {
+            return Duration::ZERO;
+        }
+        let unnoticed = match self.report.retention {
+            _ if self.watermark.is_acknowledged => Duration::ZERO,
+            Some(retention) => REDELIVERY_TIME.min(retention / 4),
+            None => REDELIVERY_TIME,
+        };
+        unnoticed.max(self.interval * 3)
+    }
+}

@@ -1,0 +1,140 @@
+//! Derives the time through which a source is consumed.
+//!
+//! Each sample notes where the source ended at some time. Once the subscription has passed that end, everything stored before that
+//! time was delivered. Where the broker does not count unsettled deliveries, each instance then waits for those that it holds.
+//! Only the database's clock is used, so the clocks of producers, brokers and instances do not matter.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use aftercommit_core::Progress;
+use aftercommit_core::progress::Position;
+use time::OffsetDateTime;
+
+use super::intake::Counts;
+
+const MAX_SAMPLES: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct Watermark {
+    pub(super) delivered_through: Option<OffsetDateTime>,
+    pub(super) consumed_through: Option<OffsetDateTime>,
+    /// Whether the broker's progress counts unsettled deliveries as not consumed.
+    pub(super) is_acknowledged: bool,
+    pub(super) redelivery_delay: Duration,
+    /// Those that the subscription has not passed, the oldest first.
+    samples: VecDeque<(OffsetDateTime, End)>,
+    /// The last known position of each partition with a backlog. An unavailable one may be missing from a sample.
+    behind: BTreeMap<String, Position>,
+    settling: Option<Settling>,
+    losses: u64,
+    is_interrupted: bool,
+    /// Earlier samples do not include the deliveries that this instance has lost.
+    not_before: Option<OffsetDateTime>,
+}
+
+#[derive(Debug)]
+enum End {
+    Positions(Vec<Position>),
+    /// In a FIFO queue, the value of [`Counts::received_in_order`] at which the last message has left.
+    Count(u64),
+}
+
+/// A delivered time that waits for this instance's deliveries.
+#[derive(Debug)]
+struct Settling {
+    through: OffsetDateTime,
+    deliveries: u64,
+    /// It counts one sample later, because a connection that fails can lose its last acknowledgements.
+    is_settled: bool,
+}
+
+impl Watermark {
+    /// Notes that the instance is not ready, and so may be losing deliveries that it has not seen.
+    pub(super) const fn interrupt(&mut self) {
+        (self.is_interrupted, self.settling) = (true, None);
+    }
+
+    /// `at` is a time between the previous call and the broker's `progress`, which in turn precedes `counts`. `delivered` is the
+    /// latest time that any instance has reported.
+    pub(super) fn observe(
+        &mut self,
+        at: OffsetDateTime,
+        progress: Progress,
+        counts: Counts,
+        delivered: Option<OffsetDateTime>,
+    ) {
+        self.is_acknowledged = matches!(progress, Progress::Acknowledged(_));
+        let end = match progress {
+            Progress::Acknowledged(positions) => self.move_to(positions),
+            Progress::Delivered { positions, redelivery_delay } => {
+                self.redelivery_delay = redelivery_delay;
+                self.move_to(positions)
+            }
+            Progress::Depth(0) => End::Count(0),
+            Progress::Depth(depth) => {
+                End::Count(depth.saturating_add(counts.received_in_order + counts.prefetch))
+            }
+            _ => return,
+        };
+        self.add_sample(at, end);
+        if let Some(newest) = self.samples.iter().rposition(|(_, end)| self.has_passed(end, counts)) {
+            self.delivered_through = self.samples.drain(..=newest).next_back().map(|(at, _)| at);
+        }
+        // A standby instance receives nothing that it could count. A later time is from a clock that has since been set back.
+        let delivered = self.delivered_through.max(delivered.filter(|delivered| *delivered <= at));
+        if self.is_acknowledged {
+            self.consumed_through = delivered;
+        } else {
+            self.settle(at, counts, delivered);
+        }
+    }
+
+    fn move_to(&mut self, positions: Vec<Position>) -> End {
+        self.behind.extend(positions.into_iter().map(|position| (position.partition.clone(), position)));
+        self.behind.retain(|_, position| position.lag() > 0);
+        End::Positions(self.behind.values().cloned().collect())
+    }
+
+    fn add_sample(&mut self, at: OffsetDateTime, end: End) {
+        self.samples.push_back((at, end));
+        // Thins out the densest place, so that a long backlog is still passed in even steps.
+        if self.samples.len() > MAX_SAMPLES
+            && let Some(index) =
+                (1..MAX_SAMPLES).min_by_key(|index| self.samples[index + 1].0 - self.samples[index - 1].0)
+        {
+            self.samples.remove(index);
+        }
+    }
+
+    fn has_passed(&self, end: &End, counts: Counts) -> bool {
+        match end {
+            End::Positions(sampled) => sampled
+                .iter()
+                .all(|then| self.behind.get(&then.partition).is_none_or(|now| now.next >= then.end)),
+            End::Count(count) => counts.received_in_order >= *count,
+        }
+    }
+
+    fn settle(&mut self, at: OffsetDateTime, counts: Counts, delivered: Option<OffsetDateTime>) {
+        if std::mem::replace(&mut self.losses, counts.losses) != counts.losses {
+            return self.interrupt();
+        }
+        if std::mem::take(&mut self.is_interrupted) {
+            self.not_before = Some(at + self.redelivery_delay);
+        }
+        if let Some(settled) = self.settling.take_if(|settling| settling.is_settled) {
+            self.consumed_through = Some(settled.through);
+        }
+        if self.settling.is_none() && delivered >= self.not_before && delivered != self.consumed_through {
+            let deliveries = counts.received + counts.prefetch;
+            self.settling = delivered.map(|through| Settling { through, deliveries, is_settled: false });
+        }
+        if let Some(settling) = &mut self.settling {
+            settling.is_settled = counts.is_idle || counts.settled >= settling.deliveries;
+        }
+    }
+}
+
+#[cfg(test)]
+mod model;

@@ -1,0 +1,115 @@
+//! Pauses in `inbox_pauses`, and heartbeats in `inbox_instances`.
+
+use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::control::{ConsumerControl, Instance, InstanceState, Pause};
+use async_trait::async_trait;
+
+use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, or_null};
+
+pub(crate) struct ControlTables(pub(crate) Box<dyn Database>);
+
+impl ControlTables {
+    fn of(&self, consumer: Option<&ConsumerName>) -> String {
+        consumer.map_or_else(
+            || "true".to_owned(),
+            |name| format!("consumer_name = {}", (self.0.dialect().text)(name.as_str())),
+        )
+    }
+
+    fn key(&self, instance: &Instance) -> [String; 3] {
+        [&*instance.consumer, &instance.source, &instance.id].map(self.0.dialect().text)
+    }
+}
+
+#[async_trait]
+impl ConsumerControl for ControlTables {
+    async fn check(&self) -> Result<(), StoreError> {
+        self.0.require("{pauses}", &["SELECT"]).await?;
+        self.0.require("{instances}", READ_WRITE).await
+    }
+
+    async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError> {
+        let Dialect { clock, text, .. } = self.0.dialect();
+        let (consumer, reason, now) =
+            (text(consumer.as_str()), text(&readable(reason, MAX_ERROR)), clock.now);
+        let sql = format!(
+            "INSERT INTO {{pauses}} (consumer_name, reason, paused_at) VALUES ({consumer}, {reason}, {now}) \
+             ON CONFLICT (consumer_name) DO UPDATE SET reason = excluded.reason"
+        );
+        self.0.change("pausing a consumer", &sql, Durability::Full).await.map(drop)
+    }
+
+    async fn resume(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        let sql = format!("DELETE FROM {{pauses}} WHERE {} RETURNING 1", self.of(Some(consumer)));
+        Ok(!self.0.change("resuming a consumer", &sql, Durability::Full).await?.is_empty())
+    }
+
+    async fn pauses(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Pause>, StoreError> {
+        let since = (self.0.dialect().clock.micros_of)("paused_at");
+        let sql = format!(
+            "SELECT consumer_name, reason, {since} FROM {{pauses}} WHERE {} ORDER BY 1",
+            self.of(consumer)
+        );
+        let decode = |row: &Row| {
+            let mut pause = Pause::default();
+            (pause.consumer, pause.reason, pause.since) = (row.string(0), row.string(1), row.time(2));
+            pause
+        };
+        Ok(self.0.select("reading pauses", &sql, &[]).await?.iter().map(decode).collect())
+    }
+
+    async fn instances(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Instance>, StoreError> {
+        let (clock, selected) = (&self.0.dialect().clock, self.of(consumer));
+        let times = ["last_error_at", "started_at", "seen_at"].map(clock.micros_of).join(", ");
+        let [overdue, expired] =
+            [Instance::UNRESPONSIVE_AFTER, Instance::EXPIRES_AFTER].map(|age| clock.ago(age));
+        let sql = format!(
+            "SELECT consumer_name, source, instance, CASE WHEN seen_at < {overdue} THEN '{}' ELSE state END, lag, last_error, {times} \
+             FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
+            InstanceState::Unresponsive.as_str()
+        );
+        Ok(self.0.select("listing instances", &sql, &[]).await?.iter().map(decode_instance).collect())
+    }
+
+    async fn heartbeat(&self, instance: &Instance) -> Result<(), StoreError> {
+        let Dialect { clock, text, .. } = self.0.dialect();
+        let ([consumer, source, id], now) = (self.key(instance), clock.now);
+        let status = [
+            text(instance.state.as_str()),
+            or_null(instance.lag.and_then(|lag| i64::try_from(lag).ok())),
+            or_null(instance.last_error.as_ref().map(|error| text(&readable(error, MAX_ERROR)))),
+            or_null(instance.last_error_at.map(|at| clock.at(at))),
+        ];
+        let (status, expired) = (status.join(", "), clock.ago(Instance::EXPIRES_AFTER));
+        let sql = format!(
+            "DELETE FROM {{instances}} WHERE consumer_name = {consumer} AND seen_at < {expired}; \
+             INSERT INTO {{instances}} (consumer_name, source, instance, state, lag, last_error, last_error_at, started_at, seen_at) \
+             VALUES ({consumer}, {source}, {id}, {status}, {now}, {now}) ON CONFLICT (consumer_name, source, instance) \
+             DO UPDATE SET (state, lag, last_error, last_error_at, seen_at) = ({status}, {now})"
+        );
+        self.0.change("recording a heartbeat", &sql, Durability::Unsynced).await.map(drop)
+    }
+
+    async fn deregister(&self, instance: &Instance) -> Result<(), StoreError> {
+        let sql = format!(
+            "DELETE FROM {{instances}} WHERE (consumer_name, source, instance) = ({})",
+            self.key(instance).join(", ")
+        );
+        self.0.change("deregistering an instance", &sql, Durability::Unsynced).await.map(drop)
+    }
+}
+
+fn decode_instance(row: &Row) -> Instance {
+    let mut instance = Instance::default();
+    [instance.consumer, instance.source, instance.id] = [0, 1, 2].map(|column| row.string(column));
+    instance.state = InstanceState::ALL
+        .iter()
+        .copied()
+        .find(|state| Some(state.as_str()) == row.text(3))
+        .unwrap_or_default();
+    (instance.lag, instance.last_error) = (row.int(4).map(i64::unsigned_abs), row.text(5).map(str::to_owned));
+    [instance.last_error_at, instance.started_at, instance.seen_at] =
+        [6, 7, 8].map(|column| row.time(column));
+    instance
+}

@@ -1,0 +1,121 @@
+//! Each instance's progress in `inbox_sources`, and its consumer's summary in `inbox_retention`.
+
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, Fault, StoreError};
+use aftercommit_inbox::retention::{ProgressReport, ProgressStore, Recorded, SourceProgress};
+use async_trait::async_trait;
+
+use crate::clock::Clock;
+use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, or_null};
+
+/// The aggregate of `consumed_through`, which is unknown if one of its values is.
+const EARLIEST: &str = "CASE WHEN count(consumed_through) = count(*) THEN min(consumed_through) END";
+
+pub(crate) struct ProgressTables(pub(crate) Box<dyn Database>);
+
+#[async_trait]
+impl ProgressStore for ProgressTables {
+    async fn check(&self) -> Result<(), StoreError> {
+        self.0.require("{sources}", READ_WRITE).await?;
+        self.0.require("{retention}", &["SELECT", "INSERT", "UPDATE"]).await
+    }
+
+    async fn record(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
+        const CALL: &str = "recording the source's progress";
+        let Dialect { clock, text, .. } = self.0.dialect();
+        let [consumer, broker, source, instance] =
+            [report.consumer.as_str(), &report.broker, &report.source, &report.instance].map(text);
+        let [delivered, consumed] = [report.delivered_through, report.consumed_through]
+            .map(|time| or_null(time.map(|time| clock.at(time))));
+        let (retention, expires_at) =
+            (or_null(report.retention.map(|age| age.as_millis())), clock.after(report.expires_in));
+        let (now, of_source) = (clock.now, of_source(&consumer, &broker, &source));
+        let is_due = report.prune_interval.map_or_else(
+            || "false".to_owned(),
+            |interval| {
+                format!("coalesce(prune_started_at NOT BETWEEN {} AND {now}, true)", clock.ago(interval))
+            },
+        );
+        let sql = [
+            lock(clock, &consumer, report.retention.map(|_| report.archives)),
+            format!(
+                "INSERT INTO {{sources}} AS s (consumer_name, broker, source, instance, retention_ms, delivered_through, \
+                 consumed_through, expires_at) VALUES ({consumer}, {broker}, {source}, {instance}, {retention}, {delivered}, \
+                 coalesce({consumed}, (SELECT {EARLIEST} FROM {of_source})), {expires_at}) \
+                 ON CONFLICT (consumer_name, broker, source, instance) DO UPDATE SET delivered_through = excluded.delivered_through, \
+                 consumed_through = coalesce({consumed}, s.consumed_through), expires_at = excluded.expires_at"
+            ),
+            format!("DELETE FROM {of_source} AND instance <> {instance} AND expires_at < {consumed}"),
+            summarise(&consumer),
+            select_sources(clock, &consumer),
+            format!(
+                "UPDATE {{retention}} SET prune_started_at = {now} WHERE consumer_name = {consumer} \
+                 AND caught_up_at IS NOT NULL AND {is_due} RETURNING 1"
+            ),
+        ];
+        // A lost report only leaves an earlier time. A lost first report is followed by no commit that survives.
+        let mut rows = self.0.change(CALL, &sql.join("; "), Durability::Unsynced).await?;
+        let may_prune = rows.pop_if(|row| row.is_true(0)).is_some();
+        let now = rows.first().and_then(|row| row.time(6));
+        let now = now.ok_or_else(|| {
+            StoreError::new(Fault::Schema, format!("{CALL}: inbox_sources does not have the new row"))
+        })?;
+        Ok(Recorded::new(now, rows.iter().map(decode).collect(), may_prune))
+    }
+
+    async fn sources(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {
+        sources(&*self.0, consumer.as_str()).await
+    }
+
+    async fn forget(&self, consumer: &ConsumerName, broker: &str, source: &str) -> Result<(), StoreError> {
+        let Dialect { clock, text, .. } = self.0.dialect();
+        let [consumer, broker, source] = [consumer.as_str(), broker, source].map(text);
+        let delete = format!("DELETE FROM {}", of_source(&consumer, &broker, &source));
+        let sql = [lock(clock, &consumer, None), delete, summarise(&consumer)].join("; ");
+        self.0.change("forgetting a source", &sql, Durability::Full).await.map(drop)
+    }
+}
+
+pub(crate) async fn sources(db: &dyn Database, consumer: &str) -> Result<Vec<SourceProgress>, StoreError> {
+    let sql = select_sources(&db.dialect().clock, &(db.dialect().text)(consumer));
+    Ok(db.select("reading the sources' progress", &sql, &[]).await?.iter().map(decode).collect())
+}
+
+fn of_source(consumer: &str, broker: &str, source: &str) -> String {
+    format!("{{sources}} WHERE consumer_name = {consumer} AND broker = {broker} AND source = {source}")
+}
+
+/// Serialises a consumer's changes. `behind_at` keeps instances of earlier releases, which do not know the sources, from pruning.
+fn lock(clock: &Clock, consumer: &str, archives: Option<bool>) -> String {
+    let (now, archives) = (clock.now, or_null(archives));
+    format!(
+        "INSERT INTO {{retention}} AS r (consumer_name, archives, behind_at) VALUES ({consumer}, coalesce({archives}, false), {now}) \
+         ON CONFLICT (consumer_name) DO UPDATE SET archives = coalesce({archives}, r.archives), behind_at = {now}"
+    )
+}
+
+fn summarise(consumer: &str) -> String {
+    format!(
+        "UPDATE {{retention}} SET (caught_up_at, retention_seconds) = (SELECT {EARLIEST}, max(retention_ms) / 1000.0 \
+         FROM {{sources}} WHERE consumer_name = {consumer}) WHERE consumer_name = {consumer}"
+    )
+}
+
+fn select_sources(clock: &Clock, consumer: &str) -> String {
+    let times =
+        ["max(delivered_through)", EARLIEST, "max(expires_at)", clock.now].map(clock.micros_of).join(", ");
+    format!(
+        "SELECT source, broker, max(retention_ms), {times} FROM {{sources}} WHERE consumer_name = {consumer} \
+         GROUP BY source, broker ORDER BY 1, 2"
+    )
+}
+
+fn decode(row: &Row) -> SourceProgress {
+    let mut source = SourceProgress::default();
+    (source.source, source.broker) = (row.string(0), row.string(1));
+    source.retention = row.int(2).map(|millis| Duration::from_millis(millis.unsigned_abs()));
+    (source.delivered_through, source.consumed_through) = (row.time(3), row.time(4));
+    source.is_active = row.time(5) > row.time(6);
+    source
+}

@@ -1,0 +1,95 @@
+//! What instances record about their sources and themselves.
+
+use std::time::Duration;
+
+use aftercommit_inbox::Session as _;
+use aftercommit_inbox::control::{Instance, InstanceState};
+use aftercommit_inbox::retention::ProgressReport;
+
+use crate::database::{Database, HOUR, Store, billing};
+
+on_both!(
+    cutoff_follows_the_slowest_source_and_the_longest_retention,
+    successor_replaces_a_report_once_it_has_consumed_past_its_expiry,
+    one_instance_gets_the_turn_to_prune,
+    heartbeats_leave_the_pool_to_an_open_transaction,
+    instance_without_heartbeats_is_unresponsive_and_then_expires,
+);
+
+fn report(source: &str, instance: &str, hours: Option<u64>) -> ProgressReport {
+    let mut report = ProgressReport::new(billing(), "kafka", source, instance);
+    report.retention = hours.map(Duration::from_hours);
+    report
+}
+
+async fn cutoff_follows_the_slowest_source_and_the_longest_retention<S: Store>(db: &Database<S>) {
+    const ODD: &str = "re'funds {sources} \\ $1";
+    let store = db.store.progress_store().unwrap();
+    let (mut orders, mut refunds) = (report("orders", "a", Some(5)), report(ODD, "a", Some(2)));
+    let now = store.record(&refunds).await.unwrap().now.replace_nanosecond(0).unwrap();
+    (orders.consumed_through, refunds.consumed_through) = (Some(now), Some(now - HOUR));
+    assert_eq!(store.record(&orders).await.unwrap().cutoff(), None);
+    assert_eq!(store.record(&refunds).await.unwrap().cutoff(), Some(now - 6 * HOUR));
+    assert_eq!(db.store.stats(None).await.unwrap()[0].cutoff(HOUR), Some(now - 6 * HOUR));
+    store.forget(&billing(), "kafka", ODD).await.unwrap();
+    assert_eq!(db.store.retention_states(None).await.unwrap()[0].cutoff(HOUR), Some(now - 5 * HOUR));
+}
+
+async fn successor_replaces_a_report_once_it_has_consumed_past_its_expiry<S: Store>(db: &Database<S>) {
+    let store = db.store.progress_store().unwrap();
+    let (mut killed, mut successor) = (report("orders", "a", Some(5)), report("orders", "b", None));
+    let now = store.record(&killed).await.unwrap().now.replace_nanosecond(0).unwrap();
+    (killed.consumed_through, killed.expires_in) = (Some(now - HOUR), HOUR);
+    store.record(&killed).await.unwrap();
+    for (consumed, expected) in [
+        (None, (now - HOUR, Some(5 * HOUR))),
+        (Some(now + HOUR / 2), (now - HOUR, Some(5 * HOUR))),
+        (Some(now + 2 * HOUR), (now + 2 * HOUR, None)),
+    ] {
+        successor.consumed_through = consumed;
+        store.record(&successor).await.unwrap();
+        let summary = db.store.retention_states(Some("billing")).await.unwrap().remove(0);
+        assert_eq!((summary.caught_up_at.unwrap(), summary.retention), expected);
+    }
+}
+
+async fn one_instance_gets_the_turn_to_prune<S: Store>(db: &Database<S>) {
+    let store = db.store.progress_store().unwrap();
+    let mut reports = ["a", "b", "c"].map(|instance| report("orders", instance, Some(1)));
+    for report in &mut reports {
+        (report.prune_interval, report.expires_in) = (Some(HOUR), HOUR);
+        let recorded = store.record(report).await.unwrap();
+        assert!(!recorded.may_prune, "the progress is unknown");
+        report.consumed_through = Some(recorded.now);
+    }
+    let turns =
+        futures_util::future::try_join_all(reports.iter().chain(&reports).map(|report| store.record(report)));
+    assert_eq!(turns.await.unwrap().iter().filter(|recorded| recorded.may_prune).count(), 1);
+}
+
+async fn instance_without_heartbeats_is_unresponsive_and_then_expires<S: Store>(db: &Database<S>) {
+    let (control, mut instance) = (db.store.consumer_control().unwrap(), Instance::default());
+    (instance.consumer, instance.state) = ("billing".to_owned(), InstanceState::CircuitOpen);
+    control.heartbeat(&instance).await.unwrap();
+    (instance.lag, instance.last_error) = (Some(7), Some("it's\0 {pauses}".to_owned()));
+    control.heartbeat(&instance).await.unwrap();
+    let listed = control.instances(None).await.unwrap().remove(0);
+    assert_eq!((listed.state, listed.lag), (InstanceState::CircuitOpen, Some(7)));
+    assert_eq!(listed.last_error.unwrap(), "it's\\u{0} {pauses}");
+    db.pass(Duration::from_mins(1)).await;
+    assert_eq!(control.instances(Some(&billing())).await.unwrap()[0].state, InstanceState::Unresponsive);
+    db.pass(HOUR).await;
+    assert_eq!(control.instances(None).await.unwrap(), []);
+}
+
+async fn heartbeats_leave_the_pool_to_an_open_transaction<S: Store>(db: &Database<S>) {
+    let (control, instance) = (db.store.consumer_control().unwrap(), Instance::default());
+    let mut handler = db.store.open().await.unwrap();
+    handler.begin().await.unwrap();
+    let heartbeats = futures_util::future::try_join_all((0..20).map(|_| control.heartbeat(&instance)));
+    let reading = async {
+        assert_eq!(control.pauses(None).await.unwrap(), []);
+        handler.rollback().await
+    };
+    tokio::try_join!(heartbeats, reading).unwrap();
+}
