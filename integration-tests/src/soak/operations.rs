@@ -1,8 +1,8 @@
-//! Deploys, scaling, kills and one slow key, with default settings and a backlog.
+//! Deploys, scaling, kills, one slow key, an outage, a pause and pruning, with a backlog that holds duplicates.
 //!
-//! No server and no handler fails here. Every message must therefore have one effect, in the order of its key, every partition
-//! must make progress after each step, and no instance may publish a message. With failures in the database, some handlers
-//! do fail once and block their key, and the same must hold.
+//! No server fails here. Every message must have one effect, in the order of its key, every partition must make progress after
+//! each step, no instance may publish a message, and the inbox must end empty. With failures in the database, some handlers also fail
+//! once and block their key.
 
 mod backlog;
 mod broker;
@@ -14,14 +14,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::FailureStorage;
+use aftercommit_core::{ConsumerName, FailureStorage};
+use aftercommit_inbox::InboxStore as _;
 use futures_util::StreamExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Product;
 use super::history::listed;
+use super::{CONSUMER, Product};
 use crate::database::Database;
 use crate::node;
+use crate::until::until;
 use backlog::Backlog;
 use broker::OrderedBroker;
 use instances::Instances;
@@ -35,6 +37,8 @@ const KEY_TAKEOVER: Duration = Duration::from_secs(10);
 const PROGRESS: usize = 15;
 /// After this many messages of the slow key, its backlog has had time to fill the prefetch.
 const SLOW_MESSAGES: usize = 4;
+/// Within the retry delays, because the circuit breaker lets one blocked key spend its attempts.
+const OUTAGE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The handlers mostly wait, so several seeds share the servers.
 const CONCURRENT_SEEDS: usize = 5;
@@ -93,7 +97,10 @@ struct Run {
 impl Run {
     async fn apply(&mut self, step: Step) {
         let (began, mut timeout) = (Instant::now(), PROGRESS_TIMEOUT);
+        self.backlog.resend().await;
         match step {
+            Step::Outage => self.outage().await,
+            Step::Pause => self.pause().await,
             Step::Deploy { surge } => self.instances.deploy(surge).await,
             Step::Scale { to, pick } => self.instances.scale(to, pick).await,
             Step::Kill => {
@@ -121,6 +128,37 @@ impl Run {
         );
         let reordered = self.backlog.reordered();
         assert!(reordered.is_empty(), "{}: {}", self.name, listed(&reordered));
+    }
+
+    async fn outage(&self) {
+        instance::set_outage(&self.db, true).await;
+        let end = Instant::now() + OUTAGE;
+        until("the outage is reported", 2 * OUTAGE, || async {
+            let health = self.instances.health().concat();
+            (Instant::now() >= end && health.contains(instance::PLANNED)).then_some(()).ok_or(health)
+        })
+        .await;
+        instance::set_outage(&self.db, false).await;
+    }
+
+    async fn pause(&mut self) {
+        const PAUSED: &str = "SELECT count(*) FROM inbox_instances WHERE state = 'paused'";
+        let (control, consumer) = (
+            self.db.inbox().consumer_control().expect("a store"),
+            ConsumerName::new(CONSUMER).expect("a name"),
+        );
+        control.pause(&consumer, "soak").await.expect("a pause");
+        until("every instance is paused", PROGRESS_TIMEOUT, || async {
+            let paused = self.db.number(PAUSED).await;
+            (paused.try_into() == Ok(self.instances.health().len()))
+                .then_some(())
+                .ok_or(format!("{paused} are"))
+        })
+        .await;
+        self.backlog.read_effects().await;
+        self.instances.deploy(false).await;
+        assert_eq!(self.backlog.read_effects().await, 0, "{}: effects during the pause", self.name);
+        control.resume(&consumer).await.expect("a resume");
     }
 
     /// Nothing is unavailable, so a stall is a violation whatever the instances' health reports.
@@ -168,16 +206,24 @@ impl Run {
                 deadline = Instant::now() + PROGRESS_TIMEOUT;
             }
         }
-        self.instances.fleet.stop().await;
-        self.backlog.read_effects().await;
-        let findings = [self.backlog.lost_or_doubled(), self.backlog.reordered()].concat();
-        assert!(findings.is_empty(), "{}: {}", self.name, listed(&findings));
-        assert_eq!(self.db.number(STORED).await, 0, "{}: rows remain in the failure table", self.name);
+        // Before pruning deletes them.
         if self.broker.stores_failures() {
             let failed = instance::take_planned_failures(&self.db).await;
             assert!(failed > 0, "{}: no handler failed", self.name);
             println!("soak: {}: {failed} messages were retried from the database", self.name);
         }
         self.db.no_attempt_was_spent().await;
+        until("the inbox is pruned", 4 * instance::RETENTION, || async {
+            let records = self.db.number("SELECT count(*) FROM inbox_messages").await;
+            (records == 0 || !self.backlog.is_empty())
+                .then_some(())
+                .ok_or(format!("{}: {records} records", self.name))
+        })
+        .await;
+        self.instances.fleet.stop().await;
+        self.backlog.read_effects().await;
+        let findings = [self.backlog.lost_or_doubled(), self.backlog.reordered()].concat();
+        assert!(findings.is_empty(), "{}: {}", self.name, listed(&findings));
+        assert_eq!(self.db.number(STORED).await, 0, "{}: rows remain in the failure table", self.name);
     }
 }

@@ -67,11 +67,20 @@ impl Backlog {
                 self.published[partition] += 1;
             }
         }
-        let publishes = by_key.into_iter().map(|(key, number)| {
-            let message = Message::new(self.body.clone()).with_id(load::id(number)).with_key(key);
-            self.publisher.publish(Outgoing::new(self.partitions[number % count].clone(), message))
-        });
+        let publishes = by_key.into_values().map(|number| self.publisher.publish(self.outgoing(number)));
         !try_join_all(publishes).await.expect("confirmed publishes").is_empty()
+    }
+
+    /// Publishes the latest applied messages again, behind the backlog.
+    pub(super) async fn resend(&self) {
+        for &number in self.effects.iter().rev().take(5) {
+            self.publisher.publish(self.outgoing(number)).await.expect("a confirmed publish");
+        }
+    }
+
+    fn outgoing(&self, number: usize) -> Outgoing {
+        let message = Message::new(self.body.clone()).with_id(load::id(number)).with_key(self.key(number));
+        Outgoing::new(self.partitions[number % self.partitions.len()].clone(), message)
     }
 
     /// Returns the number of new effects.

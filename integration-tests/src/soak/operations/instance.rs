@@ -1,4 +1,4 @@
-//! The consumer process, with default settings.
+//! The consumer process, with default settings apart from a circuit breaker, short retry delays and a short retention.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -21,10 +21,17 @@ pub(super) const READY: &str = "[]";
 
 /// `delays` has the handler's duration in seconds. It makes the backlog last, and leaves CPU time for the servers.
 pub(super) const TABLES: &str = "ALTER TABLE effects ADD COLUMN number bigserial; \
-    CREATE TABLE delays (slow_key float8, other_keys float8); INSERT INTO delays VALUES (0.25, 0.25)";
+    CREATE TABLE delays (slow_key float8, other_keys float8, is_up bool); INSERT INTO delays VALUES (0.25, 0.25, true)";
 
 const EFFECT: &str = "INSERT INTO effects (message_id, note) SELECT $1, $2 \
-    FROM delays, pg_sleep(CASE WHEN $3 THEN slow_key ELSE other_keys END)";
+    FROM delays, pg_sleep(CASE WHEN $3 THEN slow_key ELSE other_keys END) WHERE is_up";
+
+/// Less than a duplicate waits in the backlog.
+pub(super) const RETENTION: Duration = Duration::from_secs(30);
+
+pub(super) async fn set_outage(db: &Database, is_down: bool) {
+    db.run(&format!("UPDATE delays SET is_up = NOT {is_down}")).await;
+}
 
 pub(super) const SLOW_KEY: &str = "key-0";
 
@@ -41,7 +48,7 @@ pub(super) const IN_DATABASE: &str = "database";
 
 /// With that storage, one message of this many fails. It is prime, so that every key has failures.
 const FAILING_EVERY: usize = 101;
-const PLANNED: &str = "planned failure";
+pub(super) const PLANNED: &str = "planned failure";
 
 /// Fails until the inbox has recorded an attempt, whichever instance made it.
 async fn fail_once(db: &mut PgConnection, id: &str) -> Result<(), Failure> {
@@ -50,7 +57,7 @@ async fn fail_once(db: &mut PgConnection, id: &str) -> Result<(), Failure> {
     if has_failed { Ok(()) } else { Err(Failure::transient(PLANNED)) }
 }
 
-/// Deletes the attempts that [`fail_once`] spent, and returns the number of their messages.
+/// Deletes the attempts that [`fail_once`] and the outage spent, and returns the number of their messages.
 pub(super) async fn take_planned_failures(db: &Database) -> i64 {
     let delete = format!("DELETE FROM inbox_attempts WHERE last_error = '{PLANNED}' RETURNING 1");
     db.number(&format!("WITH taken AS ({delete}) SELECT count(*) FROM taken")).await
@@ -69,7 +76,15 @@ pub async fn main(args: &[String]) -> ExitCode {
             Box::pin(async move {
                 let id = std::str::from_utf8(message.id.as_deref().unwrap_or_default())?;
                 let is_slow = message.key.as_deref() == Some(SLOW_KEY.as_bytes());
-                sqlx::query(EFFECT).bind(id).bind(name).bind(is_slow).execute(&mut *db).await?;
+                let written = sqlx::query(EFFECT).bind(id).bind(name).bind(is_slow).execute(&mut *db).await?;
+                if written.rows_affected() == 0 {
+                    // Unless keys block, only an infrastructure failure keeps their order.
+                    return Err(if stores_failures {
+                        Failure::transient(PLANNED)
+                    } else {
+                        Failure::infrastructure(PLANNED)
+                    });
+                }
                 if stores_failures
                     && load::number(id).is_some_and(|number| number.is_multiple_of(FAILING_EVERY))
                 {
@@ -81,11 +96,17 @@ pub async fn main(args: &[String]) -> ExitCode {
         let store = PgInbox::new(Database::existing(database, schema).pool(10));
         let (broker, mut subscription) =
             (connect_with_defaults(url).await?, Subscription::new(CONSUMER, source)?);
-        if stores_failures {
-            let retry = RetryPolicy::new([Duration::from_secs(1); 3])?.blocking_keys();
-            subscription = subscription.failures_in_database().with_retry(retry);
-        }
-        let running = Consumer::new(store, handler).start(broker, subscription).await?;
+        let retry = RetryPolicy::new([Duration::from_secs(1); 25])?;
+        subscription = if stores_failures {
+            subscription.failures_in_database().with_retry(retry.blocking_keys())
+        } else {
+            subscription.with_retry(retry)
+        };
+        let running = Consumer::new(store, handler)
+            .circuit_breaker()
+            .retention(RETENTION)
+            .start(broker, subscription)
+            .await?;
         tokio::spawn(log_health(running.health()));
         Ok(running)
     };

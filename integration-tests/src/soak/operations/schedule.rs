@@ -14,12 +14,23 @@ pub(super) enum Step {
     Kill,
     /// One key's handler becomes slow, or fast again.
     SlowKey(bool),
+    /// Every handler call fails for some time.
+    Outage,
+    /// An operator pauses the consumer, deploys it and resumes it.
+    Pause,
 }
 
 /// Every kind of step, in an order that the seed determines.
 pub(super) fn steps(seed: u64) -> Vec<Step> {
     let mut random = StdRng::seed_from_u64(seed);
-    let mut steps = vec![Step::Deploy { surge: false }, Step::Deploy { surge: true }, Step::Kill, Step::Kill];
+    let mut steps = vec![
+        Step::Deploy { surge: false },
+        Step::Deploy { surge: true },
+        Step::Kill,
+        Step::Kill,
+        Step::Outage,
+        Step::Pause,
+    ];
     for range in [1..=2, 3..=3, 4..=5] {
         steps.push(Step::Scale { to: random.random_range(range), pick: random.random_range(0..60) });
     }
