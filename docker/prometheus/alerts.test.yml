@@ -14,6 +14,8 @@ tests:
       - {series: 'aftercommit_stored_messages{consumer="c",state="waiting",instance="b"}', values: 600+0x30}
       - {series: 'aftercommit_stored_messages{consumer="c",state="retrying"}', values: 5+0x10 600+0x20}
       - {series: 'aftercommit_stored_overdue_seconds{consumer="c"}', values: 1+0x10 60+60x20}
+      - {series: 'aftercommit_consumer_paused{consumer="c"}', values: 0+0x10 1+0x20}
+      - {series: 'aftercommit_retention_blocked{consumer="c"}', values: 0+0x10 1+0x20}
       - {series: aftercommit_deleted_unread_total, values: 0+0x10 9+0x20}
       - {series: 'aftercommit_messages_total{consumer="c"}', values: 0+100x10 1000+0x20}
       - {series: 'aftercommit_consumer_lag{consumer="c"}', values: 500+0x10 20000+0x20}
@@ -28,6 +30,8 @@ tests:
         exp_samples:
           - {labels: '{alertname="AftercommitDown"}', value: 1}
           - {labels: '{alertname="AftercommitNotReady"}', value: 1}
+          - {labels: '{alertname="AftercommitConsumerPaused"}', value: 1}
+          - {labels: '{alertname="AftercommitRetentionBlocked"}', value: 1}
           - {labels: '{alertname="AftercommitDeadLetters"}', value: 1}
           - {labels: '{alertname="AftercommitDeadLettersUnresolved"}', value: 1}
           - {labels: '{alertname="AftercommitManyMessagesWaiting"}', value: 1}

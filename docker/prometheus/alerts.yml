@@ -17,6 +17,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready"
           description: Its /readyz names the cause.
+      - alert: AftercommitConsumerPaused
+        expr: max by (consumer) (aftercommit_consumer_paused) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} is paused"
+          description: Run aftercommit consumer list for the reason.
+      - alert: AftercommitRetentionBlocked
+        expr: max by (consumer) (aftercommit_retention_blocked) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The inbox of {{ $labels.consumer }} is not pruned"
+          description: Its log gives the reason, and aftercommit inbox stats lists its sources.
       - alert: AftercommitDeadLetters
         expr: sum by (consumer) (increase(aftercommit_parked_total[10m])) > 0
         labels: {severity: warning}
