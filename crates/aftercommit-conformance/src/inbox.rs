@@ -65,7 +65,8 @@ fn bind_all<B: Books>(
     let bound = cases.into_iter().map(|case| {
         let lacks = absent.iter().find(|(ability, _)| case.needs.contains(ability));
         let one_writer = books.one_writer().filter(|_| case.parallel);
-        let alone = case.needs.contains(&Ability::Restart);
+        // High volumes would share their timeout with every test beside them.
+        let alone = case.needs.contains(&Ability::Restart) || case.name.contains("::ten_thousand_");
         let trial = bind(&case, failures, Arc::clone(broker), Arc::clone(books));
         let trial = if alone { trial.alone() } else { trial };
         match (lacks, one_writer) {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{ConsumerName, Failure, FailureClass, MessageId, Signal, Subscription, inert};
+use aftercommit_core::{ConsumerName, Failure, FailureClass, MessageId, Next, Signal, Subscription, inert};
 use metrics::Gauge;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -79,6 +79,8 @@ impl Drop for Probe {
 pub(crate) struct Breaker {
     settings: Settings,
     consumer: ConsumerName,
+    /// How long a failed probe waits for its retry.
+    pub(crate) probe_delay: Duration,
     /// The sum of the retry delays.
     retry_time: Duration,
     state: Mutex<State>,
@@ -122,6 +124,10 @@ impl Breaker {
         Self {
             settings,
             consumer: subscription.consumer.clone(),
+            probe_delay: match subscription.retry.next(FailureClass::Transient, 1) {
+                Next::After(delay) => delay,
+                Next::Exhausted => Duration::from_secs(1),
+            },
             retry_time: subscription.retry.longest(),
             state: Mutex::default(),
             is_failing: AtomicBool::new(false),
@@ -177,6 +183,24 @@ impl Breaker {
         Ok(Some(Probe(Arc::clone(self), now)))
     }
 
+    /// Reports an open breaker as ready while it has nothing to probe, as when other instances have taken its messages over. Its next
+    /// message is still a probe. Cancel safe.
+    pub(crate) async fn monitor_idleness(self: Arc<Self>) {
+        let limit = self.probe_delay.saturating_add(MAX_BACKOFF * 2);
+        loop {
+            sleep(MAX_BACKOFF).await;
+            let state = self.state();
+            if state
+                .open
+                .as_ref()
+                .is_some_and(|open| open.probing_since.is_none() && open.failed_at.elapsed() > limit)
+            {
+                self.signal.set_up();
+                self.gauge.set(0);
+            }
+        }
+    }
+
     pub(crate) fn record_success(&self) {
         if !self.is_failing.load(Ordering::Acquire) {
             return;
@@ -206,12 +230,12 @@ impl Breaker {
         }
         let error = readable(&failed.error, MAX_ERROR);
         self.signal.set_down(format!("{streak} messages failed in a row: {error}"));
+        self.gauge.set(1);
         let open = state.open.get_or_insert_with(|| {
             tracing::warn!(
                 consumer = %self.consumer, messages = streak, error = %inert(&error),
                 "different messages keep failing; the circuit breaker is open until a probe succeeds"
             );
-            self.gauge.set(1);
             Open { since: now, failed_at: now, probing_since: None, spending_key: None }
         });
         open.failed_at = now;

@@ -46,7 +46,11 @@ impl ProgressStore for ProgressTables {
                  ON CONFLICT (consumer_name, broker, source, instance) DO UPDATE SET delivered_through = excluded.delivered_through, \
                  consumed_through = coalesce({consumed}, s.consumed_through), expires_at = excluded.expires_at"
             ),
-            format!("DELETE FROM {of_source} AND instance <> {instance} AND expires_at < {consumed}"),
+            format!(
+                "DELETE FROM {of_source} AND instance <> {instance} AND expires_at <= (SELECT max(expiry) \
+                 FROM (SELECT expires_at AS expiry FROM {of_source} AND expires_at < {consumed}) AS e WHERE NOT EXISTS \
+                 (SELECT 1 FROM {of_source} AND expires_at > e.expiry AND coalesce(consumed_through <= e.expiry, true)))"
+            ),
             summarise(&consumer),
             select_sources(clock, &consumer),
             format!(

@@ -83,8 +83,17 @@ async fn tables(
     {
         consumer = failures.check().await;
     }
-    let stored =
+    let mut others =
         if consumer.is_ok() { super::failures::check(inbox, uses.consumer).await } else { Vec::new() };
+    if let Some(progress) = inbox.progress_store().filter(|_| consumer.is_ok() && uses.retention)
+        && let Err(error) = progress.check().await
+    {
+        others.push(Finding::warn(
+            "the inbox retention",
+            format!("nothing is pruned: {}", describe(&error)),
+            FIX,
+        ));
+    }
     let relay = if uses.config.is_some() { Ok(()) } else { outbox.check().await };
     // A service may need only one of the two, and have no privileges on the other.
     let is_needed = [uses.consumer.is_some() || relay.is_err(), uses.consumer.is_none() && consumer.is_err()];
@@ -98,5 +107,5 @@ async fn tables(
             Advice::of(Some(&error), Some(FIX)).text,
         ))
     };
-    checks.into_iter().zip(is_needed).filter_map(finding).chain(stored).collect()
+    checks.into_iter().zip(is_needed).filter_map(finding).chain(others).collect()
 }

@@ -156,6 +156,7 @@ fn unmigrated_database_consumes_and_gains_the_features_without_a_restart() {
     let mut service = deployment.start();
     service.until("the orders", |_| deployment.rows() == 3);
     service.until_logged("table inbox_sources is missing");
+    assert!(deployment.run("doctor --config c.toml").out.contains("nothing is pruned"));
     assert!(deployment.run("consumer pause --consumer billing").expect(3).err.contains("migrate"));
     deployment.run("migrate").expect(0);
     service.until("a prune", |_| {

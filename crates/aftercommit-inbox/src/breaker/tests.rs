@@ -99,3 +99,14 @@ async fn one_blocked_key_at_a_time_spends_attempts() {
         assert_eq!(["b", "a"].map(|key| fail(&breaker, 9, Some(key))), [true, false]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn instance_without_messages_becomes_ready_and_still_probes() {
+    let breaker = opened(RetryPolicy::default());
+    tokio::spawn(Arc::clone(&breaker).monitor_idleness());
+    sleep(Duration::from_secs(36)).await;
+    assert!(!breaker.signal.is_up(), "its probes have yet to return");
+    sleep(Duration::from_secs(10)).await;
+    assert!(breaker.signal.is_up());
+    assert!(!fail(&breaker, 0, None) && !breaker.signal.is_up());
+}

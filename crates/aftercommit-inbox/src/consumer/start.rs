@@ -46,9 +46,9 @@ pub(crate) async fn start<S: InboxStore>(
     let sessions = (consumer.mode.is_leased() || subscriptions.len() > max_sessions)
         .then(|| Sessions::new(max_sessions));
     let limiter = consumer.settings.rate_limit.map(Limiter::new).transpose()?.map(Arc::new);
-    let shared = Arc::new(Shared { consumer, broker, instance: new_token(), sessions, limiter });
+    let shared = Arc::new(Shared { consumer, broker, sessions, limiter });
     // Nothing is consumed until every subscription has passed its checks.
-    let mut prepared = Vec::new();
+    let (instance, mut prepared) = (new_token(), Vec::new());
     for (subscription, sizes) in subscriptions.iter().zip(sizes) {
         let shares_inbox =
             subscriptions.iter().filter(|other| other.consumer == subscription.consumer).count() > 1;
@@ -59,9 +59,7 @@ pub(crate) async fn start<S: InboxStore>(
             .consumer_control()
             .filter(|_| shared.consumer.settings.operator_control)
         {
-            Some(store) => {
-                Some(Agent::start(store, subscription, &shared.instance, worker.health.clone()).await?)
-            }
+            Some(store) => Some(Agent::start(store, subscription, &instance, worker.health.clone()).await?),
             None => None,
         };
         let opened = if worker.health.pause.any() { None } else { Some(worker.open().await?) };

@@ -34,8 +34,6 @@ const DEREGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct Shared<S: InboxStore> {
     pub(crate) consumer: Consumer<S>,
     pub(crate) broker: Arc<dyn Broker>,
-    /// The id in the database.
-    pub(crate) instance: String,
     /// Set if lanes borrow their connections.
     pub(super) sessions: Option<Sessions<S::Session>>,
     pub(super) limiter: Option<Arc<Limiter>>,
@@ -94,6 +92,7 @@ impl<S: InboxStore> Worker<S> {
                 stop.clone(),
             ));
         }
+        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&self.breaker).monitor_idleness()));
         tokio::spawn(monitor_lag(
             Arc::clone(broker),
             subscription.clone(),

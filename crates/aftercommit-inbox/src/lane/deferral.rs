@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
-use aftercommit_core::{Diagnostics, FailureClass, Next, Redelivery};
+use aftercommit_core::{Diagnostics, Redelivery};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
@@ -17,9 +17,6 @@ use crate::metrics::outcome::Outcome;
 use crate::settle::Action;
 use crate::store::InboxStore;
 
-/// The wait of a failed probe under a policy without retries.
-const DEFAULT_DELAY: Duration = Duration::from_secs(1);
-
 impl<S: InboxStore> Lane<S> {
     pub(crate) fn named_delay(&self, failed: &Failed) -> Option<Duration> {
         let delay = failed.returned.as_ref()?.retry_delay()?;
@@ -29,10 +26,7 @@ impl<S: InboxStore> Lane<S> {
     /// Retries a message without spending an attempt.
     pub(super) async fn defer(&mut self, job: Job, failed: &Failed) {
         let named = self.named_delay(failed);
-        let delay = named.unwrap_or_else(|| match self.retry.next(FailureClass::Transient, 1) {
-            Next::After(delay) => delay,
-            Next::Exhausted => DEFAULT_DELAY,
-        });
+        let delay = named.unwrap_or(self.breaker.probe_delay);
         let would_be_held = self.storage.is_none() && self.has_tiers && !self.retry.is_tier(delay);
         if would_be_held && named.is_none() && !self.keeps_order(&job) {
             // In the client, bad messages would fill the prefetch and never run out of attempts.

@@ -74,7 +74,7 @@ impl Intake {
         Counts { is_idle: after.received == before.received, ..after }
     }
 
-    fn snapshot(&self) -> Counts {
+    pub(super) fn snapshot(&self) -> Counts {
         let State { counts, unsettled, .. } = &*self.state();
         Counts { settled: unsettled.first().copied().unwrap_or(counts.received), ..*counts }
     }

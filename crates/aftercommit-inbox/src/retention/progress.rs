@@ -18,8 +18,10 @@ pub trait ProgressStore: Send + Sync {
     /// Fails with [`Fault::Schema`](crate::Fault::Schema) if an instance lacks a table or a privilege.
     async fn check(&self) -> Result<(), StoreError>;
 
-    /// Stores a report. An instance that knows no `consumed_through` yet takes that of its source. The source's other reports are
-    /// deleted if they expired before this one's `consumed_through`, which then covers what their instances left unsettled.
+    /// Stores a report. An instance that knows no `consumed_through` yet takes that of its source.
+    ///
+    /// Any instance may have received what an expired one left unsettled. So the source's other reports that expired by some time
+    /// are deleted only when this one and all that expire later have consumed past that time.
     async fn record(&self, report: &ProgressReport) -> Result<Recorded, StoreError>;
 
     /// Returns a consumer's sources, sorted by name.
@@ -40,7 +42,7 @@ pub struct ProgressReport {
     pub broker: String,
     /// The queue or topic.
     pub source: String,
-    /// The [instance's id](crate::control::Instance::id).
+    /// Identifies the instance. It changes whenever the instance may have lost deliveries.
     pub instance: String,
     /// Its retention.
     pub retention: Option<Duration>,

@@ -13,6 +13,7 @@ use super::watermark::Watermark;
 use super::{Intake, ProgressReport, ProgressStore, REDELIVERY_TIME, Recorded};
 use crate::consumer::worker::{Shared, Worker};
 use crate::health::SubscriptionHealth;
+use crate::lease::new_token;
 use crate::store::InboxStore;
 
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,6 +34,8 @@ pub(crate) struct Reporter {
     interval: Duration,
     watermark: Watermark,
     report: ProgressReport,
+    /// The last report under the previous id, until it is recorded.
+    superseded: Option<ProgressReport>,
     has_tables: bool,
 }
 
@@ -40,7 +43,7 @@ impl Reporter {
     /// Returns `None` if the consumer has no retention and does not measure its lag.
     pub(crate) fn new<S: InboxStore>(worker: &Worker<S>) -> Option<Self> {
         let Worker { shared, subscription, health, intake, .. } = worker;
-        let Shared { consumer, broker, instance, .. } = &**shared;
+        let Shared { consumer, broker, .. } = &**shared;
         let retention = consumer.retention.as_ref().map(|(retention, _)| *retention);
         let interval = match retention {
             Some(retention) => (retention.age / 30).clamp(MIN_INTERVAL, MAX_INTERVAL),
@@ -62,9 +65,10 @@ impl Reporter {
                     subscription.consumer.clone(),
                     broker.product(),
                     &subscription.source,
-                    instance,
+                    &new_token(),
                 )
             },
+            superseded: None,
             has_tables: false,
         })
     }
@@ -111,6 +115,13 @@ impl Reporter {
         let own =
             sources.iter().find(|it| it.broker == self.report.broker && it.source == self.report.source);
         self.watermark.observe(*now, progress, counts, own.and_then(|own| own.delivered_through));
+        if self.watermark.take_interruption() {
+            self.superseded = Some(ProgressReport {
+                expires_in: self.clock_margin() + self.watermark.redelivery_delay,
+                ..self.report.clone()
+            });
+            self.report.instance = new_token();
+        }
         Ok(())
     }
 
@@ -135,17 +146,29 @@ impl Reporter {
             store.check().await.map_err(|error| chain(&error))?;
             self.has_tables = true;
         }
-        self.report.expires_in = self.holding_time() + self.watermark.redelivery_delay;
+        let holding_time = match self.health.ended.is_cancelled() {
+            false => self.holding_time(),
+            true if self.watermark.has_unreported_loss(self.intake.snapshot()) => self.clock_margin(),
+            true => Duration::ZERO,
+        };
+        self.report.expires_in = holding_time + self.watermark.redelivery_delay;
         self.report.delivered_through = self.watermark.delivered_through;
         self.report.consumed_through = self.watermark.consumed_through;
-        store.record(&self.report).await.map_err(|error| chain(&error))
+        let recorded = store.record(&self.report).await.map_err(|error| chain(&error))?;
+        if let Some(superseded) = self.superseded.take() {
+            // If this fails, that report only expires later.
+            let _ = store.record(&superseded).await;
+        }
+        Ok(recorded)
+    }
+
+    /// Added to the time of a loss, so that a step of the database's clock cannot make an earlier sample pass for a later one.
+    fn clock_margin(&self) -> Duration {
+        self.holding_time() / 3
     }
 
     /// How long the other instances must assume that this one is running.
     fn holding_time(&self) -> Duration {
-        if self.health.ended.is_cancelled() {
-            return Duration::ZERO;
-        }
         let unnoticed = match self.report.retention {
             _ if self.watermark.is_acknowledged => Duration::ZERO,
             Some(retention) => REDELIVERY_TIME.min(retention / 4),

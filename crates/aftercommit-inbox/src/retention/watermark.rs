@@ -29,8 +29,6 @@ pub(super) struct Watermark {
     settling: Option<Settling>,
     losses: u64,
     is_interrupted: bool,
-    /// Earlier samples do not include the deliveries that this instance has lost.
-    not_before: Option<OffsetDateTime>,
 }
 
 #[derive(Debug)]
@@ -53,6 +51,16 @@ impl Watermark {
     /// Notes that the instance is not ready, and so may be losing deliveries that it has not seen.
     pub(super) const fn interrupt(&mut self) {
         (self.is_interrupted, self.settling) = (true, None);
+    }
+
+    pub(super) const fn has_unreported_loss(&self, counts: Counts) -> bool {
+        !self.is_acknowledged && self.losses != counts.losses
+    }
+
+    /// Returns whether the instance must continue under a new id, as if it had restarted. Any instance may receive what it has lost,
+    /// so its last report has to stand until all of them have passed the time of the loss.
+    pub(super) fn take_interruption(&mut self) -> bool {
+        std::mem::take(&mut self.is_interrupted)
     }
 
     /// `at` is a time between the previous call and the broker's `progress`, which in turn precedes `counts`. `delivered` is the
@@ -84,9 +92,9 @@ impl Watermark {
         // A standby instance receives nothing that it could count. A later time is from a clock that has since been set back.
         let delivered = self.delivered_through.max(delivered.filter(|delivered| *delivered <= at));
         if self.is_acknowledged {
-            self.consumed_through = delivered;
+            (self.consumed_through, self.is_interrupted) = (delivered, false);
         } else {
-            self.settle(at, counts, delivered);
+            self.settle(counts, delivered);
         }
     }
 
@@ -116,17 +124,14 @@ impl Watermark {
         }
     }
 
-    fn settle(&mut self, at: OffsetDateTime, counts: Counts, delivered: Option<OffsetDateTime>) {
-        if std::mem::replace(&mut self.losses, counts.losses) != counts.losses {
+    fn settle(&mut self, counts: Counts, delivered: Option<OffsetDateTime>) {
+        if std::mem::replace(&mut self.losses, counts.losses) != counts.losses || self.is_interrupted {
             return self.interrupt();
-        }
-        if std::mem::take(&mut self.is_interrupted) {
-            self.not_before = Some(at + self.redelivery_delay);
         }
         if let Some(settled) = self.settling.take_if(|settling| settling.is_settled) {
             self.consumed_through = Some(settled.through);
         }
-        if self.settling.is_none() && delivered >= self.not_before && delivered != self.consumed_through {
+        if self.settling.is_none() && delivered != self.consumed_through {
             let deliveries = counts.received + counts.prefetch;
             self.settling = delivered.map(|through| Settling { through, deliveries, is_settled: false });
         }

@@ -11,6 +11,7 @@ use crate::database::{Database, HOUR, Store, billing};
 on_both!(
     cutoff_follows_the_slowest_source_and_the_longest_retention,
     successor_replaces_a_report_once_it_has_consumed_past_its_expiry,
+    expired_report_stays_until_every_instance_has_passed_it,
     one_instance_gets_the_turn_to_prune,
     heartbeats_leave_the_pool_to_an_open_transaction,
     instance_without_heartbeats_is_unresponsive_and_then_expires,
@@ -50,6 +51,19 @@ async fn successor_replaces_a_report_once_it_has_consumed_past_its_expiry<S: Sto
         store.record(&successor).await.unwrap();
         let summary = db.store.retention_states(Some("billing")).await.unwrap().remove(0);
         assert_eq!((summary.caught_up_at.unwrap(), summary.retention), expected);
+    }
+}
+
+async fn expired_report_stays_until_every_instance_has_passed_it<S: Store>(db: &Database<S>) {
+    let store = db.store.progress_store().unwrap();
+    let now =
+        store.record(&report("orders", "killed", None)).await.unwrap().now.replace_nanosecond(0).unwrap();
+    for (instance, consumed, expected) in
+        [("slow", now - HOUR, None), ("fast", now + 2 * HOUR, None), ("slow", now + HOUR, Some(now + HOUR))]
+    {
+        let mut report = report("orders", instance, None);
+        (report.consumed_through, report.expires_in) = (Some(consumed), 9 * HOUR);
+        assert_eq!(store.record(&report).await.unwrap().sources[0].consumed_through, expected);
     }
 }
 

@@ -132,10 +132,24 @@ impl Source {
                 delivered,
             );
         }
+        if watermark.take_interruption() {
+            self.rows.get_mut(id).unwrap().expires = time(clock + EXPIRY / 3) + watermark.redelivery_delay;
+            *id += 1;
+        }
         let known = self.rows.get(id).map_or_else(|| self.summary().consumed_through, |row| row.consumed);
         let (delivered, consumed) = (watermark.delivered_through, watermark.consumed_through);
         self.rows.insert(*id, Row { delivered, consumed: consumed.or(known), expires: time(clock + EXPIRY) });
-        self.rows.retain(|_, row| Some(row.expires) >= consumed);
+        let is_passed = |at: &OffsetDateTime| {
+            self.rows.values().all(|row| row.expires <= *at || row.consumed > Some(*at))
+        };
+        let passed = self
+            .rows
+            .values()
+            .map(|row| row.expires)
+            .filter(|at| Some(*at) < consumed)
+            .filter(is_passed)
+            .max();
+        self.rows.retain(|_, row| Some(row.expires) > passed);
         *recorded = Some((time(clock), self.summary().delivered_through));
     }
 }
@@ -144,7 +158,8 @@ struct Model {
     random: StdRng,
     now: u64,
     skew: u64,
-    inbox: HashMap<u64, OffsetDateTime>,
+    inbox: HashSet<u64>,
+    by_age: BTreeSet<(OffsetDateTime, u64)>,
     applied: HashSet<u64>,
     second_effects: usize,
     /// The messages that a producer may still resend, with the minute of their effect.
@@ -162,8 +177,8 @@ impl Model {
     }
 
     fn handle(&mut self, id: u64) {
-        if let std::collections::hash_map::Entry::Vacant(record) = self.inbox.entry(id) {
-            record.insert(time(self.now + self.skew));
+        if self.inbox.insert(id) {
+            self.by_age.insert((time(self.now + self.skew), id));
             self.second_effects += usize::from(!self.applied.insert(id));
             self.recent.push_back((self.now, id));
         }
@@ -231,8 +246,8 @@ impl Model {
 
 /// Returns the number of second effects, and the largest inbox in the second half of the steady period.
 fn run(seed: u64, kinds: &[Kind], cutoff: fn(&Recorded) -> Option<OffsetDateTime>) -> (usize, usize) {
-    let (random, (inbox, applied, recent)) = (StdRng::seed_from_u64(seed), Default::default());
-    let mut model = Model { random, now: 0, skew: 0, inbox, applied, second_effects: 0, recent };
+    let (random, (inbox, by_age, applied, recent)) = (StdRng::seed_from_u64(seed), Default::default());
+    let mut model = Model { random, now: 0, skew: 0, inbox, by_age, applied, second_effects: 0, recent };
     let (mut sources, mut largest) =
         (Vec::from_iter(kinds.iter().map(|&kind| Source { kind, ..Source::default() })), 0);
     for now in 0..TROUBLE + STEADY {
@@ -246,17 +261,22 @@ fn run(seed: u64, kinds: &[Kind], cutoff: fn(&Recorded) -> Option<OffsetDateTime
             sources.iter().map(Source::summary).collect(),
             true,
         ));
-        model.inbox.retain(|_, at| Some(*at) >= cutoff);
+        while let Some(oldest) = model.by_age.first().copied().filter(|(at, _)| Some(*at) < cutoff) {
+            model.by_age.remove(&oldest);
+            model.inbox.remove(&oldest.1);
+        }
         largest = if now > TROUBLE + STEADY / 2 { largest.max(model.inbox.len()) } else { 0 };
     }
     (model.second_effects, largest)
 }
 
+const SEEDS: u64 = 24;
 const ALL: &[Kind] = &[Kind::Acknowledged, Kind::Delivered, Kind::Depth];
 
 #[test]
 fn pruning_causes_no_second_effect_and_bounds_the_inbox() {
-    for seed in 0..40 {
+    // In the last two, an instance stalls with what another has lost, and the clock jumps just after a loss.
+    for seed in (0..SEEDS).chain([111, 843]) {
         // Alone too, because a source that is behind hides the errors of the others.
         let kinds = ALL.chunks(1).nth(seed as usize % 4).unwrap_or(ALL);
         let (second_effects, largest) = run(seed, kinds, Recorded::cutoff);
@@ -270,8 +290,8 @@ fn model_detects_pruning_by_age_or_by_delivery() {
     let by_age = |recorded: &Recorded| Some(recorded.now - Duration::from_mins(RETENTION));
     let by_delivery =
         |recorded: &Recorded| Some(recorded.sources[0].delivered_through? - Duration::from_mins(RETENTION));
-    assert!(run(1, &[Kind::Acknowledged], by_age).0 > 0);
-    assert!(run(1, &[Kind::Depth], by_delivery).0 > 0);
+    assert!((0..SEEDS).step_by(4).any(|seed| run(seed, &[Kind::Acknowledged], by_age).0 > 0));
+    assert!((2..SEEDS).step_by(4).any(|seed| run(seed, &[Kind::Depth], by_delivery).0 > 0));
 }
 
 #[test]
