@@ -14,7 +14,7 @@ tests:
       - {series: 'aftercommit_stored_messages{consumer="c",state="waiting",instance="b"}', values: 600+0x30}
       - {series: 'aftercommit_stored_messages{consumer="c",state="retrying"}', values: 5+0x10 600+0x20}
       - {series: 'aftercommit_stored_overdue_seconds{consumer="c"}', values: 1+0x10 60+60x20}
-      - {series: 'aftercommit_consumer_paused{consumer="c"}', values: 0+0x10 1+0x20}
+      - {series: 'aftercommit_consumer_paused{consumer="p"}', values: 0+0x10 1+0x20}
       - {series: 'aftercommit_retention_blocked{consumer="c"}', values: 0+0x10 1+0x20}
       - {series: aftercommit_deleted_unread_total, values: 0+0x10 9+0x20}
       - {series: 'aftercommit_messages_total{consumer="c"}', values: 0+100x10 1000+0x20}

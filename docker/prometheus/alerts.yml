@@ -72,6 +72,7 @@ groups:
           description: Raise the topic's retention, and publish the lost messages again.
       - alert: AftercommitConsumerStalled
         expr: max by (consumer) (aftercommit_consumer_lag) > 100 and sum by (consumer) (rate(aftercommit_messages_total[5m])) == 0
+          unless min by (consumer) (aftercommit_consumer_paused) == 1
         for: 10m
         labels: {severity: critical}
         annotations:

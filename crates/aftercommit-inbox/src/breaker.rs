@@ -3,8 +3,8 @@
 //! An outage and a run of bad messages differ only in what happens to the next message. So each new message is a probe, with a
 //! linear backoff that passes a run in bounded time. Messages that have already failed are probed only if there is no new one.
 
-use std::collections::{HashSet, VecDeque};
-use std::hash::{BuildHasher as _, RandomState};
+mod streak;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use metrics::Gauge;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use self::streak::Streak;
 use crate::lane::job::Failed;
 use crate::metrics::{name, source_gauge};
 
@@ -32,9 +33,6 @@ const MIN_REPEAT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Paces the messages that are deferred without a probe, since each costs a publish or a commit.
 const DEFERRAL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Enough for the probes of three days.
-const MAX_REMEMBERED: usize = 1 << 16;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
@@ -83,8 +81,10 @@ pub(crate) struct Breaker {
     pub(crate) probe_delay: Duration,
     /// The sum of the retry delays.
     retry_time: Duration,
+    /// Whether a key stays blocked behind its dead letter, so that spending its attempts would let no message run.
+    dead_letters_block: bool,
     state: Mutex<State>,
-    /// Whether there is a streak, so that the common case takes no lock.
+    /// Whether a success would change the state, so that the common case takes no lock.
     is_failing: AtomicBool,
     /// Queues the lanes that have a new message. The first waits for `changed`.
     probing: tokio::sync::Mutex<()>,
@@ -96,10 +96,7 @@ pub(crate) struct Breaker {
 
 #[derive(Default)]
 struct State {
-    /// Only a message's first failure counts, so the retries of bad messages do not open the breaker again.
-    failed: Remembered,
-    /// The first failures since the last success.
-    streak: u32,
+    streak: Streak,
     open: Option<Open>,
 }
 
@@ -128,6 +125,7 @@ impl Breaker {
                 Next::After(delay) => delay,
                 Next::Exhausted => Duration::from_secs(1),
             },
+            dead_letters_block: subscription.retry.dead_letters_block(),
             retry_time: subscription.retry.longest(),
             state: Mutex::default(),
             is_failing: AtomicBool::new(false),
@@ -151,7 +149,7 @@ impl Breaker {
     pub(crate) async fn admit(self: &Arc<Self>, id: &MessageId, blocked_key: Option<&[u8]>) -> Admission {
         let is_repeat = {
             let state = self.state();
-            state.failed.contains(id) && !state.open.as_ref().is_some_and(|open| open.spends(blocked_key))
+            state.streak.has_failed(id) && !state.open.as_ref().is_some_and(|open| open.spends(blocked_key))
         };
         let _turn = if is_repeat { &self.deferring } else { &self.probing }.lock().await;
         loop {
@@ -170,7 +168,7 @@ impl Breaker {
     fn try_admit(self: &Arc<Self>, is_repeat: bool) -> Result<Option<Probe>, Instant> {
         let (mut state, now) = (self.state(), Instant::now());
         let State { streak, open: Some(open), .. } = &mut *state else { return Ok(None) };
-        let mut backoff = BACKOFF_STEP * *streak;
+        let mut backoff = BACKOFF_STEP * streak.len();
         if is_repeat {
             backoff = backoff.max((open.failed_at - open.since) / 4).max(MIN_REPEAT_BACKOFF);
         }
@@ -201,13 +199,13 @@ impl Breaker {
         }
     }
 
-    pub(crate) fn record_success(&self) {
+    /// `began` is no later than the start of the call.
+    pub(crate) fn record_success(&self, id: &MessageId, began: Instant) {
         if !self.is_failing.load(Ordering::Acquire) {
             return;
         }
         let mut state = self.state();
-        state.streak = 0;
-        self.is_failing.store(false, Ordering::Release);
+        self.is_failing.store(state.streak.end(id, began), Ordering::Release);
         if let Some(open) = state.open.take() {
             tracing::info!(consumer = %self.consumer, open_for = ?open.since.elapsed(), "a message succeeded; the circuit breaker is closed");
             self.signal.set_up();
@@ -222,9 +220,8 @@ impl Breaker {
             return true;
         }
         let (mut state, now) = (self.state(), Instant::now());
-        let streak = u32::from(state.failed.insert(id)).saturating_add(state.streak);
-        state.streak = streak;
-        self.is_failing.store(streak > 0, Ordering::Release);
+        let streak = state.streak.add(id);
+        self.is_failing.store(true, Ordering::Release);
         if streak < self.settings.threshold {
             return true;
         }
@@ -246,7 +243,7 @@ impl Breaker {
             return false;
         };
         // Without retries, each failure of that key would be a dead letter.
-        if self.retry_time.is_zero() && open.spending_key.is_some() {
+        if self.dead_letters_block || self.retry_time.is_zero() && open.spending_key.is_some() {
             return false;
         }
         open.spending_key = Some((key.into(), now));
@@ -274,33 +271,6 @@ impl Drop for Breaker {
         if self.is_open() {
             self.gauge.set(0);
         }
-    }
-}
-
-/// The hashes of the most recent ids.
-#[derive(Default)]
-struct Remembered {
-    hasher: RandomState,
-    all: HashSet<u64>,
-    oldest_first: VecDeque<u64>,
-}
-
-impl Remembered {
-    fn contains(&self, id: &MessageId) -> bool {
-        self.all.contains(&self.hasher.hash_one(id))
-    }
-
-    /// Returns whether the id is new.
-    fn insert(&mut self, id: &MessageId) -> bool {
-        let hash = self.hasher.hash_one(id);
-        let is_new = self.all.insert(hash);
-        self.oldest_first.extend(is_new.then_some(hash));
-        if self.all.len() > MAX_REMEMBERED
-            && let Some(oldest) = self.oldest_first.pop_front()
-        {
-            self.all.remove(&oldest);
-        }
-        is_new
     }
 }
 

@@ -51,6 +51,10 @@ impl PauseHandle {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PauseRequests(watch::Sender<Requests>);
 
+// `Health` and `Running` are unwind safe, and no panic can leave the requests half changed.
+impl std::panic::UnwindSafe for PauseRequests {}
+impl std::panic::RefUnwindSafe for PauseRequests {}
+
 #[derive(Debug, Default)]
 struct Requests {
     by_application: bool,

@@ -228,7 +228,7 @@ mod tests {
         let source = Signal::new("source", "connecting");
         let health = health(&source);
         assert_eq!(health.not_ready()[0], Complaint { part: "source", reason: "connecting".into() });
-        assert!(health.is_alive());
+        assert!(std::panic::catch_unwind(|| health.is_alive()).unwrap());
         source.set_up();
         assert!(health.is_ready());
         health.0[0].stop.cancel();

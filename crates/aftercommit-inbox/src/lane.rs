@@ -77,6 +77,8 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) outage: Option<(Paused, u32)>,
     pub(crate) breaker: Arc<Breaker>,
     pub(crate) probe: Option<Probe>,
+    /// When the current batch was admitted.
+    pub(crate) admitted_at: Instant,
     pub(crate) limiter: Option<Arc<Limiter>>,
     /// The jobs of the current batch that have to start again, in order.
     pub(crate) returned: Vec<Job>,
@@ -146,7 +148,7 @@ impl<S: InboxStore> Lane<S> {
         self.metrics.prepared(&batch);
         let jobs = self.admit(batch.jobs).await;
         if !jobs.is_empty() {
-            let started = Instant::now();
+            self.admitted_at = Instant::now();
             let jobs = self.skip_former_ids(jobs).await;
             if let Mode::Leased(leasing) = self.mode.clone() {
                 for job in jobs {
@@ -156,7 +158,7 @@ impl<S: InboxStore> Lane<S> {
             } else {
                 self.process_jobs(jobs).await;
             }
-            self.metrics.decided(started.elapsed());
+            self.metrics.decided(self.admitted_at.elapsed());
         }
         self.return_session(true);
         if !self.returned.is_empty() {

@@ -28,7 +28,7 @@ fn failures_between_successes_and_retries_of_bad_messages_keep_it_closed() {
     let breaker = opened(RetryPolicy::default());
     for number in 0..100 {
         if number % 4 == 0 {
-            breaker.record_success();
+            breaker.record_success(&id(u32::MAX), Instant::now());
         }
         assert!(fail(&breaker, number, None));
     }
@@ -83,7 +83,7 @@ async fn probe_without_a_result_does_not_keep_it_open() {
 async fn success_admits_all_waiting_lanes() {
     let (breaker, [a, b, c]) = (opened(RetryPolicy::default()), [5, 6, 7].map(id));
     let (_probe, start) = (breaker.admit(&a, None).await, Instant::now());
-    let admitted = tokio::join!(biased; breaker.admit(&b, None), breaker.admit(&c, None), async { breaker.record_success() });
+    let admitted = tokio::join!(biased; breaker.admit(&b, None), breaker.admit(&c, None), async { breaker.record_success(&id(u32::MAX), Instant::now()) });
     assert!(
         matches!(admitted, (Admission::Handle(None), Admission::Handle(None), ()))
             && start.elapsed().is_zero()
@@ -109,4 +109,23 @@ async fn instance_without_messages_becomes_ready_and_still_probes() {
     sleep(Duration::from_secs(10)).await;
     assert!(breaker.signal.is_up());
     assert!(!fail(&breaker, 0, None) && !breaker.signal.is_up());
+}
+
+#[test]
+fn no_key_spends_attempts_if_its_dead_letter_would_block_it() {
+    assert!(!fail(&opened(RetryPolicy::default().blocking_dead_letters()), 9, Some("a")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_or_intermittent_success_does_not_make_the_failed_messages_bad() {
+    let before = Instant::now();
+    sleep(Duration::from_secs(1)).await;
+    let breaker = opened(RetryPolicy::default());
+    fail(&breaker, 5, None);
+    for (number, began, reopens) in [(6, before, true), (5, Instant::now(), true), (7, Instant::now(), false)]
+    {
+        breaker.record_success(&id(number), began);
+        assert!((0..4).all(|number| fail(&breaker, number, None)));
+        assert_eq!(!fail(&breaker, 4, None), reopens, "after the success of {number}");
+    }
 }

@@ -7,6 +7,7 @@ use aftercommit_core::{
     Broker, ConfigError, ConsumerName, Hint, IdSource, Message, MessageId, Publisher, RetryPolicy, Source,
     Subscription, inert,
 };
+use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::Consumer;
@@ -142,6 +143,7 @@ impl<S: InboxStore> Worker<S> {
                 outage: None,
                 breaker: Arc::clone(breaker),
                 probe: None,
+                admitted_at: Instant::now(),
                 limiter: shared.limiter.clone(),
                 returned: Vec::new(),
                 completions: Arc::clone(&completions),

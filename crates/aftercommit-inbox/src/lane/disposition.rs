@@ -97,7 +97,7 @@ impl<S: InboxStore> Lane<S> {
         // The inbox record supersedes the lease, so there is nothing to release.
         self.held = None;
         if outcome != Outcome::Duplicate {
-            self.breaker.record_success();
+            self.breaker.record_success(job.counter_key(), self.admitted_at);
         }
         tracing::debug!(consumer = %self.consumer, message_id = %inert(&job.id), outcome = outcome.as_str(), "handled");
         stored_rows(&job.deliveries).for_each(StoredRow::mark_handled);

@@ -100,14 +100,20 @@ async fn bad_messages_beyond_the_prefetch_do_not_block_good_ones<S: InboxStore>(
         ctx.start_on(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_prefetch(10)?).await?;
     ctx.send_ids(0..BAD + 5).await?;
     ctx.until_effects(5).await?;
-    // Partitions may deliver bad messages after the last good one, which looks like an outage until the next.
-    ctx.within("every bad message", until(|| ids(0..BAD).iter().all(|id| probe.calls_of(id) > 0))).await?;
-    ctx.send_ids(BAD + 5..BAD + 6).await?;
-    ctx.within("the dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == BAD as u64)).await?;
-    ctx.until_effects(6).await?;
+    // Bad messages that follow the last good one look like an outage, so good ones keep arriving.
+    let mut end = BAD + 5;
+    let traffic = async {
+        while consumer.metrics.outcome(Outcome::Parked) < BAD as u64 {
+            ctx.send_ids(end..end + 1).await?;
+            end += 1;
+            ctx.until_effects(end - BAD).await?;
+        }
+        TestResult::Ok(())
+    };
+    ctx.within("the dead letters", traffic).await??;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(BAD..BAD + 6)).await
+    ctx.each_once(ids(BAD..end)).await
 }
 
 async fn bad_messages_of_blocked_keys_do_not_block_good_ones<S: InboxStore>(
