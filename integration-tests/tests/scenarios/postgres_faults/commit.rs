@@ -10,7 +10,7 @@ use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_sql::PgInbox;
 use tokio::time::timeout;
 
-use super::stage::{Stage, ids, writes_a_row};
+use super::stage::{Stage, ids};
 
 /// The end of the query that commits.
 const COMMIT: &[u8] = b"; COMMIT\0";
@@ -38,7 +38,7 @@ async fn behind_a_proxy(name: &str, statement_timeout: Duration) -> Proxied {
     let db = stage.db.with(|server| server.port(proxy.addr().port()));
     let options = stage.db.options().statement_timeout(statement_timeout).unwrap();
     let inbox = PgInbox::with_options(db.pool(6), options);
-    let running = stage.start(stage.consumer_on(inbox, writes_a_row())).await;
+    let running = stage.start(stage.lanes_only(inbox)).await;
     Proxied { stage, proxy, running }
 }
 

@@ -104,8 +104,7 @@ async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     let running = until("the consumer starts", PATIENCE, || async {
         let inbox = PgInbox::with_options(pool.clone(), stage.db.options());
         let subscription = stage.queue.subscription.clone().with_retry(quickly());
-        let starting =
-            stage.consumer_on(inbox, writes_a_row()).start(stage.queue.broker.clone(), subscription);
+        let starting = stage.lanes_only(inbox).start(stage.queue.broker.clone(), subscription);
         starting.await.map_err(|error| error.to_string())
     })
     .await;

@@ -42,6 +42,11 @@ impl Stage {
         Consumer::new(inbox, handler).max_batch(10)
     }
 
+    /// A consumer without background queries, so that every COMMIT and every connection is a lane's.
+    pub(crate) fn lanes_only(&self, inbox: PgInbox) -> Consumer<PgInbox> {
+        self.consumer_on(inbox, writes_a_row()).operator_control(false).lag_every(None)
+    }
+
     pub(crate) async fn start(&self, consumer: Consumer<PgInbox>) -> Running {
         let subscription = self.queue.subscription.clone().with_retry(quickly());
         consumer.start(self.queue.broker.clone(), subscription).await.unwrap()
