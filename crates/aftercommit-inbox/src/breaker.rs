@@ -167,7 +167,7 @@ impl Breaker {
     /// Fails with the time of the next probe.
     fn try_admit(self: &Arc<Self>, is_repeat: bool) -> Result<Option<Probe>, Instant> {
         let (mut state, now) = (self.state(), Instant::now());
-        let State { streak, open: Some(open), .. } = &mut *state else { return Ok(None) };
+        let State { streak, open: Some(open) } = &mut *state else { return Ok(None) };
         let mut backoff = BACKOFF_STEP * streak.len();
         if is_repeat {
             backoff = backoff.max((open.failed_at - open.since) / 4).max(MIN_REPEAT_BACKOFF);
