@@ -6,8 +6,8 @@ mod postgres;
 mod sqlite;
 
 #[cfg(feature = "postgres")]
-pub(crate) use postgres::PgUrl;
-#[cfg(feature = "postgres")]
 pub use postgres::postgres_server;
+#[cfg(feature = "postgres")]
+pub(crate) use postgres::{MIN_POOL_SIZE, PgUrl};
 #[cfg(feature = "sqlite")]
 pub use sqlite::sqlite_file;

@@ -13,6 +13,7 @@ use aftercommit_core::settings::{ENCODING_ADVICE, decoded, url_per_host};
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 
+pub(crate) use self::keys::MIN_POOL_SIZE;
 use self::keys::Query;
 
 /// What a URL asks for.

@@ -3,6 +3,7 @@ use std::time::Duration;
 use aftercommit_core::ConfigError;
 
 use crate::names::Name;
+use crate::url::MIN_POOL_SIZE;
 
 /// Options for a [`PgInbox`](crate::PgInbox).
 ///
@@ -17,6 +18,8 @@ pub struct PgInboxOptions {
     pub(super) idle_timeout: Duration,
     pub(super) allow_unsafe_commit: bool,
     pub(super) named_statements: bool,
+    pub(super) pool_size: Option<u32>,
+    pub(super) server_time_settings: bool,
 }
 
 /// Options for a [`PgOutbox`](crate::PgOutbox). An inbox and an outbox with the same schema and prefix share their tables.
@@ -33,6 +36,8 @@ impl Default for PgInboxOptions {
             idle_timeout: Duration::from_secs(60),
             allow_unsafe_commit: false,
             named_statements: true,
+            pool_size: None,
+            server_time_settings: false,
         }
     }
 }
@@ -103,6 +108,30 @@ impl PgInboxOptions {
     #[must_use]
     pub const fn named_statements(mut self, named: bool) -> Self {
         self.named_statements = named;
+        self
+    }
+
+    /// Sets the maximum number of connections in the pool that [`PgInbox::connect_with`](crate::PgInbox::connect_with) opens.
+    /// The default is ten. A consumer needs one per lane plus two.
+    ///
+    /// `connection_limit` in the URL takes precedence. Like it, a value below five is raised to five, which a store needs.
+    /// A pool that the application opened keeps its size.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if it is zero.
+    pub fn pool_size(mut self, connections: u32) -> Result<Self, ConfigError> {
+        if connections == 0 {
+            return Err(ConfigError::Zero { what: "pool_size" });
+        }
+        self.pool_size = Some(connections.max(MIN_POOL_SIZE));
+        Ok(self)
+    }
+
+    /// Sets whether handlers' statements run under the `TimeZone` and `DateStyle` that psql gets with the same URL. The
+    /// default is `false`, which leaves sqlx's `UTC` and `ISO, MDY` in effect.
+    #[must_use]
+    pub const fn server_time_settings(mut self, enabled: bool) -> Self {
+        self.server_time_settings = enabled;
         self
     }
 

@@ -96,11 +96,12 @@ impl PgInbox {
     /// As for [`connect`](Self::connect).
     pub async fn connect_with(url: &str, mut options: PgInboxOptions) -> Result<Self, StoreError> {
         let refused = |error: ConfigError| StoreError::new(Fault::Refused, error.to_string());
-        let url = PgUrl::parse(url).map_err(refused)?;
+        let mut url = PgUrl::parse(url).map_err(refused)?;
         if let (None, Some(schema)) = (&options.schema, &url.schema) {
             options = options.schema(schema).map_err(refused)?;
         }
         options.named_statements &= !url.is_pooled;
+        url.pool_size = url.pool_size.or(options.pool_size);
         let (servers, pool) = Servers::open(url, options.named_statements).await?;
         Ok(Self::from_parts(pool, options, Some(servers)))
     }

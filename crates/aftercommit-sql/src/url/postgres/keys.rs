@@ -78,7 +78,7 @@ const UNSUPPORTED: [(&str, &[&str], &str); 14] = [
 ];
 
 /// A relay with one lane needs this many connections.
-const MIN_POOL_SIZE: u32 = 5;
+pub(crate) const MIN_POOL_SIZE: u32 = 5;
 
 #[derive(Default)]
 pub(super) struct Query {
