@@ -49,6 +49,7 @@
 //! | `postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
 //! | `postgres-tls` | TLS for PostgreSQL, with rustls and the system's root certificates |
 //! | `sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
+//! | `avro` | [`avro`](mod@avro): Avro bodies as JSON, with schemas from a Schema Registry |
 //! | `otel` | [W3C trace context](aftercommit_core::trace) from the producer to the handler, with tracing-opentelemetry |
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
 #![cfg_attr(
@@ -61,6 +62,7 @@
         feature = "memory",
         feature = "postgres",
         feature = "sqlite",
+        feature = "avro",
         feature = "endpoints"
     )),
     allow(rustdoc::broken_intra_doc_links)
@@ -70,6 +72,8 @@ mod connect;
 #[cfg(feature = "endpoints")]
 pub mod endpoints;
 
+#[cfg(feature = "avro")]
+pub use aftercommit_avro as avro;
 pub use aftercommit_core as core;
 pub use aftercommit_inbox as inbox;
 #[cfg(feature = "kafka")]
@@ -89,7 +93,7 @@ pub use aftercommit_sql as sql;
 pub use aftercommit_sqlqueue as sqlqueue;
 
 pub use aftercommit_core::{
-    Broker, Destination, Failure, FailureClass, FailureStorage, IdPolicy, IdSource, Message, MissingId,
+    Broker, Converter, Destination, Failure, FailureClass, FailureStorage, IdPolicy, IdSource, Message, MissingId,
     Outgoing, Publisher, RetryPolicy, Subscription,
 };
 pub use aftercommit_inbox::{

@@ -20,13 +20,13 @@ const LAB_USERS: &[&str] = &["demo.rs", "lab.rs"];
 /// The workspace crates (without the prefix) that `name` may depend on; `None` if it has no rule.
 fn allowed(name: &str) -> Option<Vec<&'static str>> {
     let libraries = || {
-        let own = ["", "core", "inbox", "outbox", "sql", "conformance"];
+        let own = ["", "core", "inbox", "outbox", "sql", "avro", "conformance"];
         BROKERS.iter().copied().chain(own).collect::<Vec<_>>()
     };
     let with = |more: &[&'static str]| Some(libraries().into_iter().chain(more.iter().copied()).collect());
     match name {
         "core" | "xtask" => Some(vec![]),
-        "inbox" | "outbox" => Some(vec!["core"]),
+        "inbox" | "outbox" | "avro" => Some(vec!["core"]),
         "sql" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
         broker if BROKERS.contains(&broker) => Some(vec!["core"]),
         // The facade and the crates above it.
@@ -44,7 +44,7 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
 /// The broker and database clients that `name` may depend on; `None` allows any.
 fn allowed_clients(name: &str) -> Option<&'static [&'static str]> {
     Some(match name {
-        "core" | "inbox" | "outbox" | "memory" => &[],
+        "core" | "inbox" | "outbox" | "avro" | "memory" => &[],
         "sqlqueue" => &["sqlx"],
         "rabbitmq" => &["lapin"],
         "kafka" => &["rdkafka"],
@@ -177,6 +177,8 @@ mod tests {
             ("aftercommit-rabbitmq", "aftercommit-inbox"),
             ("aftercommit-rabbitmq", "aftercommit-memory"),
             ("aftercommit-rabbitmq", "sqlx"),
+            ("aftercommit-avro", "aftercommit-inbox"),
+            ("aftercommit-avro", "rdkafka"),
             ("aftercommit-kafka", "lapin"),
             ("aftercommit-kafka", "aftercommit-rabbitmq"),
             ("aftercommit-kafka", "aftercommit-sql"),

@@ -10,9 +10,9 @@ use super::metadata::Package;
 
 const FACADE: &str = "aftercommit";
 
-/// Crates that are broker or database clients, each for one feature.
+/// Crates that are broker, database or schema registry clients, each for one feature.
 const CLIENTS: &[&str] =
-    &["lapin", "rdkafka", "pulsar", "tonic", "sqlx-postgres", "sqlx-mysql", "libsqlite3-sys"];
+    &["lapin", "rdkafka", "pulsar", "tonic", "sqlx-postgres", "sqlx-mysql", "libsqlite3-sys", "schemreg"];
 
 /// The clients that a feature brings; a feature without an entry brings none.
 fn clients_of(feature: &str) -> &'static [&'static str] {
@@ -24,6 +24,7 @@ fn clients_of(feature: &str) -> &'static [&'static str] {
         "postgres" | "postgres-tls" => &["sqlx-postgres"],
         "mysql" => &["sqlx-mysql"],
         "sqlite" | "sqlqueue" => &["libsqlite3-sys"],
+        "avro" => &["schemreg"],
         _ => &[],
     }
 }
@@ -92,7 +93,7 @@ mod tests {
 
     #[test]
     fn every_client_belongs_to_a_feature() {
-        let features = ["rabbitmq", "kafka", "pulsar", "rocketmq", "postgres", "mysql", "sqlite"];
+        let features = ["rabbitmq", "kafka", "pulsar", "rocketmq", "postgres", "mysql", "sqlite", "avro"];
         let owned: Vec<_> = features.iter().flat_map(|f| clients_of(f)).copied().collect();
         assert_eq!(owned, CLIENTS);
     }
