@@ -1,9 +1,11 @@
 //! Messages received from a source.
 
 use std::any::Any;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
 
 use crate::acker::{Acker, Redelivery, SettleError, Settled};
 use crate::message::Message;
@@ -51,6 +53,7 @@ pub struct Delivery {
     pub redelivered: Redelivered,
     id: DeliveryId,
     partition: Option<u64>,
+    ordering_key: Option<Bytes>,
     context: Option<Box<dyn Any + Send + Sync>>,
     acker: Box<dyn Acker>,
 }
@@ -59,12 +62,16 @@ impl Delivery {
     /// Creates a delivery, restoring the origin that a republished copy [carries](origin::carry).
     pub fn new(mut message: Arc<Message>, redelivered: Redelivered, acker: Box<dyn Acker>) -> Self {
         origin::restore(&mut message);
-        Self { message, redelivered, id: DeliveryId::next(), partition: None, context: None, acker }
+        let id = DeliveryId::next();
+        Self { message, redelivered, id, partition: None, ordering_key: None, context: None, acker }
     }
 
-    /// For sources: names the partition that the delivery came from. A consumer serves the partitions in turn.
+    /// For sources: names the partition that the delivery came from. A consumer serves the partitions in turn, and can
+    /// keep the order of each, so the name must be the same in every process.
     pub fn with_partition(mut self, partition: impl Hash) -> Self {
-        self.partition = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(partition));
+        let mut hasher = Fnv(0xcbf2_9ce4_8422_2325);
+        partition.hash(&mut hasher);
+        self.partition = Some(hasher.finish());
         self
     }
 
@@ -72,6 +79,17 @@ impl Delivery {
     #[must_use]
     pub const fn partition_hash(&self) -> Option<u64> {
         self.partition
+    }
+
+    /// For consumers: orders the delivery by this key instead of [`Message::key`], which stays as it is.
+    pub fn set_ordering_key(&mut self, key: impl Into<Bytes>) {
+        self.ordering_key = Some(key.into());
+    }
+
+    /// Returns the key that was [set](Self::set_ordering_key), or else the message's.
+    #[must_use]
+    pub fn ordering_key(&self) -> Option<&Bytes> {
+        self.ordering_key.as_ref().or(self.message.key.as_ref())
     }
 
     /// Attaches a value that lasts until the delivery is settled or dropped.
@@ -119,6 +137,21 @@ impl Delivery {
     pub fn map_acker(mut self, wrap: impl FnOnce(Box<dyn Acker>) -> Box<dyn Acker>) -> Self {
         self.acker = wrap(self.acker);
         self
+    }
+}
+
+/// FNV-1a. Databases store the result, and the standard library's algorithm may change between Rust releases.
+struct Fnv(u64);
+
+impl Hasher for Fnv {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        }
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
     }
 }
 

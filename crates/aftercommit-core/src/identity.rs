@@ -105,6 +105,18 @@ impl MessageId {
         Self::checked(&as_text(id)?)
     }
 
+    /// Joins the parts of an id as [`IdSource::Fields`] does.
+    ///
+    /// # Errors
+    /// [`IdError`] if a part is blank, or the result is too long.
+    pub fn from_parts(parts: &[impl AsRef<[u8]>]) -> Result<Self, IdError> {
+        let text = |part| match as_text(part)? {
+            text if text.trim().is_empty() => Err(IdError::Missing),
+            text => Ok(text.into_owned()),
+        };
+        policy::join(&parts.iter().map(|part| text(part.as_ref())).collect::<Result<Vec<_>, _>>()?)
+    }
+
     /// [`new`](Self::new) without the intermediate `String`.
     fn checked(id: &str) -> Result<Self, IdError> {
         if id.trim().is_empty() {

@@ -13,6 +13,7 @@
 //! | [`subscription`], [`delivery`] | what a consumer reads and receives |
 //! | [`message`], [`headers`], [`envelope`] | the message, its typed headers, and the mapping of fields to headers |
 //! | [`body`], [`cloud_events`] | JSON bodies and CloudEvents, as producers write them |
+//! | [`Converter`] | conversion of received messages, such as from Avro |
 //! | [`identity`] | consumer names and message ids |
 //! | [`failure`], [`retry`], [`dead_letter`], [`origin`] | handler failures, retries and dead letters |
 //! | [`capabilities`], [`health`], [`progress`] | a broker's guarantees, health status and consumer positions |

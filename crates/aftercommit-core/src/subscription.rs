@@ -106,6 +106,8 @@ pub struct Subscription {
     /// Whether the inbox shows no message that this consumer has handled. The consumer sets it, for brokers that cannot tell
     /// whether it has a position.
     pub is_new_consumer: bool,
+    /// Whether the consumer orders messages that have no key, so that those too can wait for each other. The consumer sets it.
+    pub orders_keyless: bool,
 }
 
 impl Subscription {
@@ -129,6 +131,7 @@ impl Subscription {
             inbox_retention: None,
             memory_budget: None,
             is_new_consumer: false,
+            orders_keyless: false,
         })
     }
 

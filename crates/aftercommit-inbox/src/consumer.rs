@@ -1,6 +1,7 @@
 //! The consumer: its builder, startup and shutdown.
 
 mod lag;
+mod messages;
 mod run;
 pub(crate) mod running;
 pub(crate) mod settings;
@@ -13,7 +14,7 @@ pub(crate) mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Failure, IdPolicy, Subscription};
+use aftercommit_core::{Broker, Failure, Subscription};
 
 use self::running::Running;
 use self::settings::Settings;
@@ -270,14 +271,6 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub const fn stuck_after(mut self, time: Duration) -> Self {
         self.settings.stuck_after = time;
-        self
-    }
-
-    /// Where the message id comes from. Default: the broker's native id field; a message without an id is
-    /// dead-lettered.
-    #[must_use]
-    pub fn ids(mut self, policy: IdPolicy) -> Self {
-        self.settings.ids = policy;
         self
     }
 

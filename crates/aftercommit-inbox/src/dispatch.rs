@@ -19,6 +19,11 @@ use queues::Queues;
 
 const BACKLOG_PER_LANE: usize = 10;
 
+/// The key by which a delivery is ordered.
+pub(crate) fn key_of(delivery: &Delivery) -> Option<&[u8]> {
+    delivery.ordering_key().map(|key| &key[..])
+}
+
 /// The queues between the source and the lanes.
 ///
 /// Any free lane takes the next delivery whose key no other lane has. That keeps a key's messages in order, and a slow key

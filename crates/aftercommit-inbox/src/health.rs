@@ -38,6 +38,8 @@ pub(crate) struct Status {
     /// `None` while the subscription is paused.
     pub(crate) run: Option<RunHealth>,
     pub(crate) lag: Option<u64>,
+    /// `None` until the source has been opened.
+    pub(crate) order: Option<aftercommit_core::Order>,
     pub(crate) last_error: Option<(String, OffsetDateTime)>,
 }
 
@@ -53,8 +55,8 @@ pub(crate) struct RunHealth {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Complaint {
-    /// The component: `source`, `prefetch`, `database`, `handler`, `circuit breaker`, `lease completion`, `stored failures`,
-    /// `dead letters`, `tiers`, `topology`, `consumer` or `lane`.
+    /// The component: `source`, `prefetch`, `database`, `handler`, `converter`, `circuit breaker`, `lease completion`,
+    /// `stored failures`, `dead letters`, `tiers`, `topology`, `consumer` or `lane`.
     pub part: &'static str,
     /// The reason, without secrets.
     pub reason: String,

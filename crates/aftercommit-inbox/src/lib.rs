@@ -18,6 +18,7 @@ pub mod admin;
 mod breaker;
 mod consumer;
 pub mod control;
+mod convert;
 mod dispatch;
 mod early;
 mod error;

@@ -76,8 +76,7 @@ impl Broker for Kafka {
         topology::check_names(subscription)?;
         let topics = Topics::look_up(&self.config, subscription).await?;
         let group = topology::group(&self.config, subscription);
-        let (prefetch, budget) = (subscription.prefetch, subscription.memory_budget);
-        Ok(Box::new(KafkaSource::open(&self.config, topics, &group, prefetch, budget)?))
+        Ok(Box::new(KafkaSource::open(&self.config, topics, &group, subscription)?))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -100,13 +99,7 @@ impl Broker for Kafka {
         let config = Config { start: Start::Earliest, ..(*self.config).clone() };
         let topics = Topics::new(&*topic, Vec::new());
         let snapshot = Snapshot::take(&config, &topic).await?;
-        Ok(snapshot.track(KafkaSource::open(
-            &config,
-            topics,
-            &topic,
-            subscription.prefetch,
-            subscription.memory_budget,
-        )?))
+        Ok(snapshot.track(KafkaSource::open(&config, topics, &topic, subscription)?))
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {

@@ -11,6 +11,7 @@ mod unparker;
 
 use aftercommit_core::{
     Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Settlement, Signal, Source, SourceError,
+    Subscription,
 };
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
@@ -54,12 +55,19 @@ impl KafkaSource {
         config: &Config,
         topics: Topics,
         group: &str,
-        prefetch: Option<u16>,
-        memory_budget: Option<usize>,
+        subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
         settings::check(config)?;
+        let Subscription { prefetch, memory_budget, orders_keyless, .. } = *subscription;
         let (config, prefetch) = (config.clone(), prefetch.unwrap_or(PREFETCH));
-        let settings = SourceSettings { config, topics, group: group.to_owned(), prefetch, memory_budget };
+        let settings = SourceSettings {
+            config,
+            topics,
+            group: group.to_owned(),
+            prefetch,
+            memory_budget,
+            orders_keyless,
+        };
         let signal = Signal::new("source", "joining the group");
         let state = State::Member(Membership::open(&settings, signal.clone())?);
         Ok(Self { settings, signal, state })

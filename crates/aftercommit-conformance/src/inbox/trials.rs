@@ -2,6 +2,7 @@
 
 mod batch;
 mod breaker;
+mod converters;
 mod crash;
 mod existing;
 mod failure;
@@ -67,6 +68,7 @@ pub(super) fn all<S: InboxStore>() -> Vec<Case<S>> {
         foreign::cases(),
         retry::cases(),
         keys::cases(),
+        converters::cases(),
         crash::cases(),
         parallel::cases(),
         outage::cases(),

@@ -145,7 +145,7 @@ fn joined(fields: &[Field], message: &Message) -> Result<MessageId, IdError> {
 }
 
 /// Joins the parts with `:`, escaping `:` and `\` with `\`. Otherwise `a:b` + `c` and `a` + `b:c` would be the same id.
-fn join(parts: &[String]) -> Result<MessageId, IdError> {
+pub(super) fn join(parts: &[String]) -> Result<MessageId, IdError> {
     match parts {
         [] => Err(IdError::Missing),
         [only] => MessageId::new(only.as_str()),

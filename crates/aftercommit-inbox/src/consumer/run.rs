@@ -78,6 +78,7 @@ impl<S: InboxStore> Worker<S> {
         let stop = health.stop.child_token();
         health.pause.attach(stop.clone());
         let (gate, handler_gate) = (Gate::new("database"), Gate::new("handler"));
+        let converter_gate = Gate::new("converter");
         let completions = Arc::new(Completions::new(sizes.lanes, &subscription.retry));
         let name = subscription.consumer.clone();
         let reset_attempts = reset_attempts(Arc::clone(store), name.clone());
@@ -99,12 +100,14 @@ impl<S: InboxStore> Worker<S> {
         let storage = storage.map(|(storage, _)| storage);
         let early = EarlyEvents::new(&capabilities, &retry);
         let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
+        health.status().order = Some(capabilities.order);
         health.status().run = Some(RunHealth {
             signals: [
                 breaker.signal(),
                 source.health(),
                 gate.signal(),
                 handler_gate.signal(),
+                converter_gate.signal(),
                 completions.signal(),
             ]
             .into_iter()
@@ -188,6 +191,9 @@ impl<S: InboxStore> Worker<S> {
             background,
             settler,
             gates: [gate, handler_gate],
+            converter_gate,
+            unloaded: Vec::new(),
+            consumer: name,
             metrics: metrics.clone(),
             intake: Arc::clone(&self.intake),
             lane_failure,

@@ -1,6 +1,6 @@
 //! The handle of running consumers.
 
-use aftercommit_core::{chain, inert};
+use aftercommit_core::{Order, chain, inert};
 use futures_util::future::{join_all, select_all};
 use tokio::task::JoinHandle;
 
@@ -56,6 +56,14 @@ impl Running {
     #[must_use]
     pub fn counts(&self) -> Counts {
         self.counts.clone()
+    }
+
+    /// Returns the order in which the broker delivers messages; of several subscriptions, the weakest. `None` if the consumer
+    /// started paused and has not resumed.
+    #[must_use]
+    pub fn delivery_order(&self) -> Option<Order> {
+        let orders = self.health.0.iter().filter_map(|subscription| subscription.status().order);
+        orders.min_by_key(|order| (*order != Order::None, *order == Order::PerSource))
     }
 
     /// [Pauses](crate::control) this instance until [`resume`](Self::resume) or a restart. Returns at once;

@@ -7,6 +7,7 @@ use aftercommit_core::message::UNREADABLE;
 use aftercommit_core::{ConfigError, HeaderValue, IdPolicy, Message, MissingId};
 
 use crate::breaker;
+use crate::convert::Hooks;
 use crate::rate_limit::RateLimit;
 use crate::retention::Retention;
 
@@ -23,6 +24,9 @@ pub(crate) struct Settings {
     pub(crate) lag_every: Option<Duration>,
     pub(crate) stuck_after: Duration,
     pub(crate) ids: IdPolicy,
+    pub(crate) former_ids: Option<IdPolicy>,
+    pub(crate) hooks: Hooks,
+    pub(crate) ordered_keyless: bool,
     pub(crate) lease: Duration,
     pub(crate) memory_budget: usize,
     pub(crate) max_body_size: usize,
@@ -45,6 +49,9 @@ impl Default for Settings {
             lag_every: Some(Duration::from_secs(30)),
             stuck_after: Duration::from_secs(900),
             ids: IdPolicy::default(),
+            former_ids: None,
+            hooks: Hooks::default(),
+            ordered_keyless: false,
             lease: Duration::from_secs(30),
             memory_budget: DEFAULT_MEMORY_BUDGET,
             // The highest default limit among the brokers, that of RabbitMQ 3.

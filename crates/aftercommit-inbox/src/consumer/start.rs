@@ -108,6 +108,7 @@ async fn prepare<S: InboxStore>(
     let Shared { consumer, broker, .. } = &*shared;
     let failures = open_storage(&*consumer.store, &mut subscription).await?;
     subscription.is_new_consumer = !has_history(consumer, &subscription.consumer).await;
+    subscription.orders_keyless = consumer.settings.ordered_keyless || consumer.settings.hooks.key.is_some();
     let topology = Signal::new("topology", "not checked yet");
     let refused = check_topology(&**broker, &subscription, &topology).await?;
     if !refused.is_empty() {

@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, Redelivered, Redelivery, Source, SourceError};
+use aftercommit_core::{ConsumerName, Delivery, Redelivered, Redelivery, Source, SourceError, inert};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::settings::Settings;
+use crate::convert::set_ordering_key;
 use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
 use crate::failures::Storage;
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
+use crate::lane::admission::outage_backoff;
 use crate::metrics::Metrics;
 use crate::retention::Intake;
 use crate::settle::waiting::Waiting;
@@ -30,6 +32,11 @@ pub(crate) struct Supervisor {
     pub(crate) settler: Settler,
     /// Receiving waits while one of them is closed.
     pub(crate) gates: [Gate; 2],
+    /// Closed while a converter cannot load what it needs.
+    pub(crate) converter_gate: Gate,
+    /// The deliveries that it had not loaded when the run stopped.
+    pub(crate) unloaded: Vec<Delivery>,
+    pub(crate) consumer: ConsumerName,
     pub(crate) intake: Arc<Intake>,
     pub(crate) metrics: Metrics,
     pub(crate) lane_failure: LaneFailure,
@@ -51,7 +58,8 @@ impl Supervisor {
         }
         self.stop.cancel();
         let limit = Instant::now() + self.settings.shutdown;
-        let left = self.dispatch.close();
+        let mut left = self.dispatch.close();
+        left.append(&mut self.unloaded);
         let action = if self.health.stop.is_cancelled() { "shutting down" } else { "pausing" };
         tracing::info!(not_started = left.len(), "{action}; finishing messages in flight");
         self.settler.submit(released(left));
@@ -97,12 +105,40 @@ impl Supervisor {
                     self.waiting.redelivered();
                 }
             }
+            let stop = self.stop.clone();
+            if stop.run_until_cancelled(self.load(&mut deliveries)).await.is_none() {
+                self.unloaded = deliveries;
+                return Ok(());
+            }
+            for delivery in &mut deliveries {
+                set_ordering_key(delivery, &self.settings, &self.consumer);
+            }
             if let Some(storage) = &self.storage {
                 let storing = storage.store_near_limit(&mut deliveries, &self.settings);
                 self.settler
                     .submit(storing.await.into_iter().map(|delivery| (delivery, Action::Stored)).collect());
             }
             self.metrics.lost(self.dispatch.push(deliveries));
+        }
+    }
+
+    /// Waits until the converters have loaded what the deliveries need. Cancel safe.
+    fn load(&self, deliveries: &mut Vec<Delivery>) -> impl Future<Output = ()> {
+        // The source is not `Sync`, so the future must not hold `self`.
+        let Self { settings, metrics, converter_gate, consumer, health, .. } = self;
+        async move {
+            let (mut paused, mut failures) = (None, 0_u32);
+            while let Err(reason) = settings.hooks.load(deliveries).await {
+                tracing::warn!(%consumer, error = %inert(&reason), "failed to load what the converter needs; pausing consumption");
+                health.record_error(&reason);
+                if paused.replace(converter_gate.pause(&reason)).is_none() {
+                    metrics.paused();
+                }
+                tokio::time::sleep(outage_backoff(failures)).await;
+                failures = failures.saturating_add(1);
+                // A rebalance may be waiting for them.
+                metrics.lost(deliveries.extract_if(.., |delivery| delivery.is_lost()).count());
+            }
         }
     }
 }

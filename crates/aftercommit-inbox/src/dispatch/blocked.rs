@@ -12,6 +12,7 @@ use aftercommit_core::{Delivery, Message};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::key_of;
 use super::queues::Queues;
 use crate::metrics::{BlockedKey, Metrics};
 
@@ -91,10 +92,10 @@ impl Blocked {
         self.0.is_empty()
     }
 
-    /// Whether the message's key is blocked.
-    pub(crate) fn has(&self, message: &Message) -> bool {
+    /// Whether the key is blocked.
+    pub(crate) fn has(&self, key: Option<&[u8]>) -> bool {
         // Avoids hashing in the common case that no key is blocked.
-        !self.0.is_empty() && message.key.as_deref().is_some_and(|key| self.0.contains_key(key))
+        !self.0.is_empty() && key.is_some_and(|key| self.0.contains_key(key))
     }
 
     /// Blocks a key, unless it is already blocked, and appends the deliveries to its queue.
@@ -117,10 +118,10 @@ impl Blocked {
 
     /// Holds a delivery if its key is blocked, and returns it otherwise.
     pub(super) fn hold(&mut self, delivery: Delivery) -> Option<Delivery> {
-        if !self.has(&delivery.message) {
+        if !self.has(key_of(&delivery)) {
             return Some(delivery);
         }
-        let held = delivery.message.key.as_deref().and_then(|key| self.0.get_mut(key));
+        let held = key_of(&delivery).and_then(|key| self.0.get_mut(key));
         let Some(held) = held else { return Some(delivery) };
         held.deliveries.push_back(delivery);
         None
@@ -146,11 +147,10 @@ impl Blocked {
     /// The other held deliveries are kept. They may belong to other connections, or to a source that detects each loss
     /// only by its redelivery.
     pub(super) fn unblock_if_lost(&mut self, delivery: Delivery, queues: &mut Queues) -> Option<Delivery> {
-        if !self.has(&delivery.message) {
+        if !self.has(key_of(&delivery)) {
             return Some(delivery);
         }
-        let key =
-            delivery.message.key.as_deref().filter(|key| self.0.get(*key).is_some_and(KeyQueue::is_lost));
+        let key = key_of(&delivery).filter(|key| self.0.get(*key).is_some_and(KeyQueue::is_lost));
         let Some(mut held) = key.and_then(|key| self.0.remove(key)) else {
             return Some(delivery);
         };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use aftercommit_core::Delivery;
 use tokio::time::Instant;
 
+use super::key_of;
 use crate::failures::StoredRow;
 
 type Key = Arc<[u8]>;
@@ -91,7 +92,7 @@ impl Queues {
         let queued = Queued { rank: Rank { round: *round, arrival: self.arrivals.end }, since, delivery };
         self.arrivals.end += 1;
         self.len += 1;
-        let Some(key) = queued.delivery.message.key.as_deref() else {
+        let Some(key) = key_of(&queued.delivery) else {
             self.keyless += 1;
             self.ready.insert(queued.rank, Ready::Keyless(queued));
             return;
@@ -118,7 +119,7 @@ impl Queues {
         for delivery in deliveries.into_iter().rev() {
             self.arrivals.start -= 1;
             let queued = Queued { rank: Rank { round: 0, arrival: self.arrivals.start }, since, delivery };
-            let Some(key) = queued.delivery.message.key.as_deref() else {
+            let Some(key) = key_of(&queued.delivery) else {
                 self.keyless += 1;
                 self.ready.insert(queued.rank, Ready::Keyless(queued));
                 continue;
@@ -295,7 +296,7 @@ impl Queues {
 
     /// Whether a new delivery would wait behind lost ones. Those of one connection are lost together, so the first decides.
     pub(super) fn has_lost_before(&self, new: &Delivery) -> bool {
-        let of_key = new.message.key.as_deref().and_then(|key| self.by_key.get(key)?.front());
+        let of_key = key_of(new).and_then(|key| self.by_key.get(key)?.front());
         of_key.or_else(|| self.first_ready()).is_some_and(|queued| queued.delivery.is_lost())
     }
 

@@ -145,7 +145,7 @@ impl HeldEvents {
                 // A key's events run one after another, so the successor can follow at once.
                 reached.insert(
                     event.aggregate,
-                    if event.delivery.message.key.is_some() { event.sequence } else { 0 },
+                    if event.delivery.ordering_key().is_some() { event.sequence } else { 0 },
                 );
                 ready.push(event.delivery);
             } else if self.stalled_for(&event, now) >= event.timeout && has_returned(&event.delivery) {

@@ -11,7 +11,7 @@ use aftercommit_core::{Delivery, DeliveryId, StoreError};
 use tokio::sync::Mutex;
 
 use super::{FailureSession, Scope};
-use crate::dispatch::Dispatch;
+use crate::dispatch::{Dispatch, key_of};
 
 #[derive(Default)]
 pub(super) struct BlockedKeys(Mutex<Snapshot>);
@@ -28,7 +28,7 @@ impl Snapshot {
     fn find(&self, deliveries: &[&Delivery]) -> Option<Vec<Arc<[u8]>>> {
         let mut blocked = Vec::new();
         for delivery in deliveries {
-            let key = delivery.message.key.as_deref().filter(|_| Some(delivery.id()) <= self.through)?;
+            let key = key_of(delivery).filter(|_| Some(delivery.id()) <= self.through)?;
             if let (key, true) = self.is_blocked.get_key_value(key)?
                 && !blocked.contains(key)
             {
@@ -58,9 +58,7 @@ impl BlockedKeys {
             return Ok(blocked);
         }
         let (through, mut keys) = dispatch.keys();
-        let own = Vec::from_iter(
-            deliveries.iter().filter_map(|delivery| delivery.message.key.as_deref().map(Arc::from)),
-        );
+        let own = Vec::from_iter(deliveries.iter().filter_map(|delivery| key_of(delivery).map(Arc::from)));
         keys.extend(own.iter().cloned());
         let ids = Vec::from_iter(keys.iter().map(|key| scope.key_id(key)));
         let mut blocked = session.blocked(scope, &ids).await?;

@@ -6,9 +6,8 @@ use aftercommit_core::delivery::NearDeliveryLimit;
 use aftercommit_core::{Delivery, chain, inert};
 
 use super::Storage;
-use super::lane::record;
+use super::lane::unhandled_record;
 use crate::consumer::settings::Settings;
-use crate::lane::identify::identify;
 
 impl Storage {
     /// Removes and returns the deliveries that it has stored.
@@ -19,9 +18,7 @@ impl Storage {
     ) -> Vec<Delivery> {
         let is_near = |delivery: &Delivery| delivery.context::<NearDeliveryLimit>().is_some();
         let near = deliveries.iter().filter(|delivery| is_near(delivery));
-        let records = Vec::from_iter(
-            near.map(|delivery| record(&self.scope, delivery, identify(delivery, settings).ok())),
-        );
+        let records = Vec::from_iter(near.map(|delivery| unhandled_record(&self.scope, delivery, settings)));
         if records.is_empty() {
             return Vec::new();
         }

@@ -3,11 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, MessageId};
+use aftercommit_core::{Delivery, HeaderValue, MessageId};
 use tokio::time::Instant;
 
+use super::record::ORDERING_KEY;
 use super::{Gap, Record, Scope, State, Storage, StoredRow, Transition, stored_rows};
+use crate::consumer::settings::Settings;
+use crate::convert::convert;
 use crate::dispatch::blocked::Until;
+use crate::dispatch::key_of;
 use crate::lane::Lane;
 use crate::lane::identify::identify;
 use crate::lane::job::Job;
@@ -34,19 +38,16 @@ impl<S: InboxStore> Lane<S> {
         if lost > 0 {
             self.metrics.lost(lost + self.dispatch.drop_lost());
         }
-        let is_new =
-            |delivery: &Delivery| delivery.message.key.is_some() && StoredRow::of(delivery).is_none();
+        let is_new = |delivery: &Delivery| key_of(delivery).is_some() && StoredRow::of(delivery).is_none();
         let new = Vec::from_iter(deliveries.iter().filter(|delivery| is_new(delivery)));
         for key in self.blocked_keys(storage, &new).await? {
-            let has_key =
-                |delivery: &Delivery| is_new(delivery) && delivery.message.key.as_deref() == Some(&key);
+            let has_key = |delivery: &Delivery| is_new(delivery) && key_of(delivery) == Some(&key);
             // One commit for all that are queued, or a busy key would fill the prefetch.
             let queued = self.dispatch.take_queued(&key, |delivery| is_new(delivery) && !delivery.is_lost());
             let all = deliveries.iter().filter(|delivery| has_key(delivery)).chain(&queued);
-            let records =
-                Vec::from_iter(all.map(|delivery| {
-                    record(&storage.scope, delivery, identify(delivery, &self.settings).ok())
-                }));
+            let records = Vec::from_iter(
+                all.map(|delivery| unhandled_record(&storage.scope, delivery, &self.settings)),
+            );
             let is_stored = self
                 .call_with_retry(&(&storage.scope, &records), |session, _, (scope, records)| {
                     Box::pin(async { failures_of(session)?.append(scope, records).await })
@@ -114,7 +115,7 @@ impl<S: InboxStore> Lane<S> {
             State::Early => false,
             State::Waiting | State::Retrying => storage.scope.blocks_keys,
         };
-        if let Some(key) = job.message.key.as_deref().filter(|_| blocks_key) {
+        if let Some(key) = job.key.as_deref().filter(|_| blocks_key) {
             storage.blocked_keys.set(key, true).await;
             stored_rows(&job.deliveries).for_each(StoredRow::abandon_key);
             // Returns the key's other jobs of this batch to the dispatch, from where they are stored too.
@@ -145,13 +146,19 @@ impl<S: InboxStore> Lane<S> {
     }
 }
 
+/// The record of a delivery that no handler has seen.
+pub(super) fn unhandled_record(scope: &Scope, delivery: &Delivery, settings: &Settings) -> Record {
+    let converted = convert(delivery, settings, &scope.consumer);
+    let record = record(scope, delivery, identify(delivery, &converted, settings).ok());
+    Record { event_type: converted.message.event_type.clone(), ..record }
+}
+
 /// `ids` is the result of [`identify`].
-pub(super) fn record(
-    scope: &Scope,
-    delivery: &Delivery,
-    ids: Option<(MessageId, Option<MessageId>)>,
-) -> Record {
-    let message = Arc::clone(&delivery.message);
+fn record(scope: &Scope, delivery: &Delivery, ids: Option<(MessageId, Option<MessageId>)>) -> Record {
+    let mut message = Arc::clone(&delivery.message);
+    if let Some(key) = delivery.ordering_key().filter(|key| message.key.as_ref() != Some(key)) {
+        Arc::make_mut(&mut message).native.set(ORDERING_KEY, HeaderValue::Bytes(key.clone()));
+    }
     let record = match ids {
         Some((id, None)) => Record::new(scope, message, Some(id)),
         // Different messages can share a generated key, so it must not decide which row they get.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aftercommit_core::{Signal, StoreError, chain, inert};
+use aftercommit_core::{Fault, Signal, StoreError, chain, inert};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -15,6 +15,7 @@ use super::delivery::{KeyLease, Loaded};
 use super::window::Window;
 use super::{KeyId, LeaseRequest, Limits, Storage};
 use crate::consumer::settings::{Settings, Sizes};
+use crate::convert::Hooks;
 use crate::dispatch::Dispatch;
 use crate::lease::new_token;
 use crate::metrics::Metrics;
@@ -62,6 +63,7 @@ pub(crate) struct Poller {
     storage: Arc<Storage>,
     dispatch: Arc<Dispatch>,
     metrics: Metrics,
+    hooks: Hooks,
     health: Signal,
     window: Window,
     /// The size limit for all rows in memory.
@@ -90,6 +92,7 @@ impl Poller {
             storage,
             dispatch,
             metrics,
+            hooks: settings.hooks.clone(),
             health,
             window: Window::new(sizes.lanes, settings.max_batch, sizes.prefetch.into()),
             max_bytes: bytes,
@@ -263,6 +266,13 @@ impl Poller {
         let deliveries = Vec::from_iter(
             leased.rows.into_iter().filter_map(|row| Some(acquired.get(&row.key_id)?.deliver(row))),
         );
+        if !deliveries.is_empty()
+            && let Err(reason) = self.hooks.load(&deliveries).await
+        {
+            // Dropping the deliveries releases their keys, which are then leased again at once.
+            tokio::time::sleep(MAX_INTERVAL).await;
+            return Err(StoreError::new(Fault::Unavailable, reason));
+        }
         deliveries.iter().for_each(|delivery| self.metrics.received(delivery));
         self.metrics.lost(self.dispatch.push(deliveries));
         Ok(())

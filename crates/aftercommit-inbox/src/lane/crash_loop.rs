@@ -92,7 +92,8 @@ impl<S: InboxStore> Lane<S> {
 
     /// Decoding can kill the process too, so a suspect's start must be recorded first.
     fn decode(&self, job: &Job) -> Result<(), Failed> {
-        let checked = job.id_error.clone().map_or_else(|| self.settings.check_body(&job.message), Err);
+        let error = job.id_error.as_ref().or(job.conversion_error.as_ref());
+        let checked = error.cloned().map_or_else(|| self.settings.check_body(&job.message), Err);
         checked.map_err(|reason| Failed::new(FailureClass::Poison, reason))?;
         decode_caught(&job.message, |message| self.mode.decode(message))
     }

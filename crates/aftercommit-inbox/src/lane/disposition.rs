@@ -98,6 +98,7 @@ impl<S: InboxStore> Lane<S> {
         self.held = None;
         if outcome != Outcome::Duplicate {
             self.breaker.record_success(job.counter_key(), self.admitted_at);
+            self.settings.hooks.committed(&job.message);
         }
         tracing::debug!(consumer = %self.consumer, message_id = %inert(&job.id), outcome = outcome.as_str(), "handled");
         stored_rows(&job.deliveries).for_each(StoredRow::mark_handled);

@@ -167,7 +167,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// The key that a failure of this job blocks.
     pub(super) fn blocked_key<'a>(&self, job: &'a Job) -> Option<&'a [u8]> {
-        job.message.key.as_deref().filter(|_| self.retry.blocks_keys())
+        job.key.as_deref().filter(|_| self.retry.blocks_keys())
     }
 
     /// Holds back the jobs that wait for their key or for the circuit breaker, and returns the others.
@@ -179,7 +179,7 @@ impl<S: InboxStore> Lane<S> {
             return jobs;
         }
         let (behind, free): (Vec<_>, Vec<_>) =
-            jobs.into_iter().partition(|job| self.blocked.has(&job.message));
+            jobs.into_iter().partition(|job| self.blocked.has(job.key.as_deref()));
         for job in behind {
             // Its key is blocked, so all of its deliveries are kept.
             let _none = self.block_key(job, Until::Due(Instant::now()));
@@ -189,7 +189,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Blocks the key of a job that will be retried, and holds its deliveries. Returns them instead if it has no key.
     pub(crate) fn block_key(&mut self, job: Job, until: Until) -> Vec<Delivery> {
-        let Some(key) = job.message.key.as_deref() else { return job.deliveries };
+        let Some(key) = job.key.as_deref() else { return job.deliveries };
         self.blocked.block(key, until, job.deliveries, &self.metrics);
         Vec::new()
     }

@@ -1,9 +1,11 @@
-//! Finds the messages that the inbox has under a [former position id](position::former_ids).
+//! Finds the messages that the inbox has under a [former position id](position::former_ids), or under the id of a
+//! [former policy](crate::Consumer::former_ids).
 
-use aftercommit_core::IdSource;
-use aftercommit_core::identity::position;
+use aftercommit_core::identity::{Resolved, position};
+use aftercommit_core::{IdSource, MessageId};
 
 use crate::lane::Lane;
+use crate::lane::identify::resolve;
 use crate::lane::job::{Job, Verdict};
 use crate::store::{InboxStore, Session as _};
 
@@ -11,13 +13,10 @@ impl<S: InboxStore> Lane<S> {
     /// Settles those jobs as duplicates, and returns the others. Former ids are not claimed, because different messages may
     /// share one.
     pub(super) async fn skip_former_ids(&mut self, jobs: Vec<Job>) -> Vec<Job> {
-        if self.settings.ids.source != IdSource::Position {
+        if self.settings.ids.source != IdSource::Position && self.settings.former_ids.is_none() {
             return jobs;
         }
-        let of_job = |job: &Job| {
-            job.deliveries.first().map(|first| position::former_ids(&first.message)).unwrap_or_default()
-        };
-        let former: Vec<_> = jobs.iter().map(of_job).collect();
+        let former: Vec<_> = jobs.iter().map(|job| self.former_ids(job)).collect();
         let mut ids: Vec<_> = former.iter().flatten().collect();
         if ids.is_empty() {
             return jobs;
@@ -38,5 +37,19 @@ impl<S: InboxStore> Lane<S> {
         }
         self.settle_jobs(decided).await;
         new
+    }
+
+    fn former_ids(&self, job: &Job) -> Vec<MessageId> {
+        let Some(message) = job.deliveries.first().map(|first| &*first.message) else { return Vec::new() };
+        let is_position = self.settings.ids.source == IdSource::Position;
+        let mut ids = if is_position { position::former_ids(message) } else { Vec::new() };
+        if let Some(policy) = &self.settings.former_ids
+            && self.settings.check_body(message).is_ok()
+            && let Ok(Ok(Resolved::Own(id))) = resolve(policy, message)
+            && id != job.id
+        {
+            ids.push(id);
+        }
+        ids
     }
 }

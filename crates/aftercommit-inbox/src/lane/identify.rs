@@ -6,11 +6,12 @@ use std::sync::Arc;
 use aftercommit_core::cloud_events::{self, Attributes};
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::identity::{Field, IdError, Resolved, position};
-use aftercommit_core::{ConsumerName, Delivery, HeaderValue, IdSource, Message, MessageId, origin};
+use aftercommit_core::{ConsumerName, Delivery, HeaderValue, IdPolicy, IdSource, Message, MessageId, origin};
 
 use super::generated_id;
 use super::job::panic_text;
 use crate::consumer::settings::Settings;
+use crate::convert::Converted;
 use crate::failures::StoredRow;
 
 const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(pointer), IdSource::CloudEvents, \
@@ -20,18 +21,24 @@ const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(poi
 /// Returns the id to claim and, if that is generated, the key of the message's counters. The error is a dead letter's reason.
 pub(crate) fn identify(
     delivery: &Delivery,
+    converted: &Converted,
     settings: &Settings,
 ) -> Result<(MessageId, Option<MessageId>), String> {
     let message = &*delivery.message;
     if StoredRow::of(delivery).is_some_and(|row| row.is_corrupt) {
         return Err("the row's envelope column is not valid; correct it and replay the message".to_owned());
     }
-    // The other sources may parse the body.
-    if !matches!(settings.ids.source, IdSource::Native | IdSource::Position) {
-        settings.check_body(message)?;
-    }
-    let resolved = catch_unwind(AssertUnwindSafe(|| settings.ids.resolve(message)))
-        .map_err(|panic| format!("the id function panicked: {}", panic_text(&*panic)))?;
+    let resolved = if matches!(settings.ids.source, IdSource::Native | IdSource::Position) {
+        resolve(&settings.ids, message)?
+    } else {
+        // These sources may parse the body.
+        settings.check_body(&converted.message)?;
+        let resolved = resolve(&settings.ids, &converted.message)?;
+        match (&resolved, &converted.error) {
+            (Err(_), Some(error)) => return Err(error.clone()),
+            _ => resolved,
+        }
+    };
     let ids = resolved.and_then(|resolved| match resolved {
         Resolved::Own(id) => Ok((id, None)),
         Resolved::MakeUp => {
@@ -50,6 +57,12 @@ pub(crate) fn identify(
     })
 }
 
+/// The outer error is a panic.
+pub(super) fn resolve(policy: &IdPolicy, message: &Message) -> Result<Result<Resolved, IdError>, String> {
+    catch_unwind(AssertUnwindSafe(|| policy.resolve(message)))
+        .map_err(|panic| format!("the id function panicked: {}", panic_text(&*panic)))
+}
+
 fn field_name(field: &Field) -> String {
     match field {
         Field::Json(pointer) => format!("the field {pointer}"),
@@ -63,36 +76,40 @@ fn field_name(field: &Field) -> String {
 
 /// Returns the message for the handler. Retries and dead letters are copied from the delivery, so they lack these changes.
 pub(super) fn for_handler(
-    delivered: &Arc<Message>,
+    mut message: Arc<Message>,
     (id, is_generated): (&MessageId, bool),
     settings: &Settings,
     consumer: &ConsumerName,
 ) -> Arc<Message> {
     // Cloned only if something changes.
-    let mut message = Arc::clone(delivered);
     if is_generated || settings.ids.source != IdSource::Native {
-        let mut copy = Message::clone(delivered).with_resolved_id(id.clone());
+        let mut copy = Arc::unwrap_or_clone(message).with_resolved_id(id.clone());
         if (copy.id.is_none() || position::is_substituted(&copy)) && !is_generated {
             copy.id = Some(id.to_string().into());
         }
         message = Arc::new(copy);
     }
     // If the handler forwarded this header with several messages, their consumer would take them for duplicates.
-    if delivered.headers.get(position::HEADER).is_some() {
+    if message.headers.get(position::HEADER).is_some() {
         Arc::make_mut(&mut message).headers.remove(position::HEADER);
     }
+    restore_fields(&mut message, settings, consumer);
+    message
+}
+
+/// Sets the origin of a retry to that of its first delivery, and the type and time of a CloudEvent.
+pub(crate) fn restore_fields(message: &mut Arc<Message>, settings: &Settings, consumer: &ConsumerName) {
     // Another consumer's diagnostics, which its handler forwarded, describe another publish.
     let is_own_retry =
-        delivered.headers.get(header::CONSUMER).and_then(HeaderValue::as_str) == Some(consumer.as_str());
-    if let Some(first) = is_own_retry.then(|| origin::recorded(&delivered.headers)).flatten() {
-        Arc::make_mut(&mut message).origin = first;
+        message.headers.get(header::CONSUMER).and_then(HeaderValue::as_str) == Some(consumer.as_str());
+    if let Some(first) = is_own_retry.then(|| origin::recorded(&message.headers)).flatten() {
+        Arc::make_mut(message).origin = first;
     }
-    if let Some(event) = cloud_event(delivered, settings) {
-        let message = Arc::make_mut(&mut message);
+    if let Some(event) = cloud_event(message, settings) {
+        let message = Arc::make_mut(message);
         message.event_type.get_or_insert(event.event_type);
         message.occurred_at = message.occurred_at.or(event.time);
     }
-    message
 }
 
 fn cloud_event(message: &Message, settings: &Settings) -> Option<Attributes> {

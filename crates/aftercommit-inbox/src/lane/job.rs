@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, MessageId};
+use bytes::Bytes;
 
 use super::generated_id::random_id;
 use super::identify::{for_handler, identify};
 use crate::consumer::settings::Settings;
+use crate::convert::convert;
 use crate::early::Early;
 
 /// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
@@ -17,6 +19,8 @@ use crate::early::Early;
 pub(crate) struct Job {
     pub(crate) id: MessageId,
     pub(crate) message: Arc<Message>,
+    /// The key by which it is ordered.
+    pub(crate) key: Option<Bytes>,
     pub(crate) deliveries: Vec<Delivery>,
     /// For a message without an id: see [`counter_key`](super::generated_id::counter_key).
     pub(crate) generated_key: Option<MessageId>,
@@ -24,6 +28,8 @@ pub(crate) struct Job {
     pub(crate) has_effect: bool,
     /// Why the message has no usable id. `id` is then random, and the job only keeps the dead letter's place in its key's order.
     pub(crate) id_error: Option<String>,
+    /// Why a converter refused the message.
+    pub(crate) conversion_error: Option<String>,
 }
 
 /// The result of a job's transaction.
@@ -123,18 +129,21 @@ pub(crate) fn prepare(
             batch.lost += 1;
             continue;
         }
-        let (id, generated_key) = match identify(&delivery, settings) {
+        let (converted, key) = (convert(&delivery, settings, consumer), delivery.ordering_key().cloned());
+        let (id, generated_key) = match identify(&delivery, &converted, settings) {
             Ok(ids) => ids,
             Err(error) => {
-                let (message, deliveries) = (Arc::clone(&delivery.message), vec![delivery]);
+                let (message, deliveries) = (converted.message, vec![delivery]);
                 let id_error = Some(error);
                 batch.jobs.extend(random_id().map(|id| Job {
                     id,
                     message,
+                    key,
                     deliveries,
                     generated_key: None,
                     has_effect: false,
                     id_error,
+                    conversion_error: None,
                 }));
                 continue;
             }
@@ -144,15 +153,17 @@ pub(crate) fn prepare(
             job.deliveries.push(delivery);
             continue;
         }
-        let message = for_handler(&delivery.message, (&id, generated_key.is_some()), settings, consumer);
+        let message = for_handler(converted.message, (&id, generated_key.is_some()), settings, consumer);
         batch.generated_ids += usize::from(generated_key.is_some());
         batch.jobs.push(Job {
             id,
             message,
+            key,
             deliveries: vec![delivery],
             generated_key,
             has_effect: false,
             id_error: None,
+            conversion_error: converted.error,
         });
     }
     batch

@@ -26,6 +26,8 @@ pub(crate) struct DeliveryBuffer {
     prefetch: usize,
     longest_hold: Duration,
     run_ahead: usize,
+    /// See [`Subscription::orders_keyless`](aftercommit_core::Subscription::orders_keyless).
+    pub(crate) orders_keyless: bool,
     budget: Budget,
     state: Mutex<State>,
     /// Wakes `recv`.
@@ -76,7 +78,16 @@ impl DeliveryBuffer {
         let run_ahead = run_ahead.max(prefetch);
         let poller = unparkers.poller.clone();
         let (budget, state) = (Budget::new(memory_budget, move || poller.unpark()), Mutex::default());
-        Self { prefetch, longest_hold, run_ahead, budget, state, filled: Notify::new(), unparkers }
+        Self {
+            prefetch,
+            longest_hold,
+            run_ahead,
+            orders_keyless: false,
+            budget,
+            state,
+            filled: Notify::new(),
+            unparkers,
+        }
     }
 
     /// The maximum redelivery delay.
@@ -156,7 +167,8 @@ impl DeliveryBuffer {
             self.begin(partition, rewound);
             return self.put(partition, offset, message);
         }
-        let item = tracked.push(offset, message, &self.budget);
+        let is_ordered = self.orders_keyless || message.key.is_some();
+        let item = tracked.push(offset, message, is_ordered, &self.budget);
         let (is_ready, needs_reservation) = (item.is_some(), tracked.needs_reservation());
         ready.extend(item);
         let settled = state.to_free.pop();

@@ -82,7 +82,7 @@ pub(super) struct PartitionState {
     pub(super) assignment: Arc<Assignment>,
     pub(super) offsets: Offsets,
     unsettled_bytes: usize,
-    /// The offset and stall deadline of each delivery with a key, from the lowest unsettled offset on.
+    /// The offset and stall deadline of each ordered delivery, from the lowest unsettled offset on.
     keyed: VecDeque<(i64, Instant)>,
     reservation: Reservation,
     /// Fetched records whose reservation the broker has not confirmed yet.
@@ -143,14 +143,20 @@ impl PartitionState {
     }
 
     /// Adds a fetched record. Returns the next item if it may be delivered now.
-    pub(super) fn push(&mut self, offset: i64, message: Arc<Message>, budget: &Budget) -> Option<Item> {
+    pub(super) fn push(
+        &mut self,
+        offset: i64,
+        message: Arc<Message>,
+        is_ordered: bool,
+        budget: &Budget,
+    ) -> Option<Item> {
         if self.offsets.open() == 1 && self.assignment.committed() == i64::MIN {
             self.assignment.begin(offset);
         }
         let assignment = Arc::clone(&self.assignment);
         let bytes = message.size();
         self.unsettled_bytes += bytes;
-        if message.key.is_some() {
+        if is_ordered {
             self.keyed.push_back((offset, Instant::now() + STALL_TIMEOUT));
         }
         self.waiting.push_back(Item {

@@ -18,6 +18,7 @@ pub(crate) struct SourceSettings {
     pub(crate) group: String,
     pub(crate) prefetch: u16,
     pub(crate) memory_budget: Option<usize>,
+    pub(crate) orders_keyless: bool,
 }
 
 pub(super) fn client_config(config: &Config, group: &str) -> ClientConfig {

@@ -23,20 +23,26 @@ struct Fixture {
 
 impl Fixture {
     async fn new(partitions: u32) -> Self {
+        Self::with(partitions, false).await
+    }
+
+    async fn with(partitions: u32, orders_keyless: bool) -> Self {
         let broker = broker(config().with_partitions(partitions).unwrap()).await;
         let mut subscription = subscription("fair").with_prefetch(PREFETCH).unwrap();
         subscription.memory_budget = Some(1 << 20);
+        subscription.orders_keyless = orders_keyless;
         broker.declare(&subscription).await.unwrap();
         let source = broker.source(&subscription).await.unwrap();
         Self { broker, subscription, source, next: BTreeMap::new(), unsettled: Vec::new() }
     }
 
-    /// Publishes to each partition, with one key for each.
+    /// Publishes to each partition, with one key for each unless the consumer orders keyless messages.
     async fn publish(&self, partitions: Range<u32>, count: u32, bytes: usize) {
         let publisher = self.broker.publisher().await.unwrap();
         for partition in partitions.map(|partition| partition.to_string()) {
             let to = Destination::new(&self.subscription.source).with_routing_key(&partition);
-            let message = Message::new(vec![0; bytes]).with_key(partition);
+            let mut message = Message::new(vec![0; bytes]);
+            message.key = (!self.subscription.orders_keyless).then(|| partition.into());
             try_join_all((0..count).map(|_| send(&*publisher, to.clone(), message.clone()))).await.unwrap();
         }
     }
@@ -73,6 +79,16 @@ async fn later_records_pass_a_key_that_fills_the_prefetch_and_the_read_ahead() {
     fixture.consume(1..3, 400, 0..1).await;
     assert_eq!(fixture.unsettled.len(), usize::from(PREFETCH));
     fixture.finish(0..1, 400).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn later_records_pass_ordered_keyless_records_that_fill_the_prefetch() {
+    let mut fixture = Fixture::with(2, true).await;
+    fixture.publish(0..1, 40, 2000).await;
+    fixture.consume(0..1, PREFETCH.into(), 0..1).await;
+    fixture.publish(1..2, 40, 2000).await;
+    fixture.consume(1..2, 40, 0..1).await;
+    fixture.finish(0..1, 40).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

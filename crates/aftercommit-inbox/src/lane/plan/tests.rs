@@ -23,6 +23,8 @@ fn jobs(count: usize, is_live: bool) -> Vec<Job> {
                 deliveries: vec![delivery],
                 has_effect: false,
                 id_error: None,
+                key: None,
+                conversion_error: None,
             }
         })
         .collect()

@@ -33,7 +33,7 @@ impl DeliveryBuffer {
             shares.add(*partition, tracked.usage());
             shares.is_stalled |= tracked.has_stalled_key(now);
         }
-        // A message without a key waits only for a free lane, which a reserve cannot provide, or for its retry.
+        // An unordered message waits only for a free lane, which a reserve cannot provide, or for its retry.
         shares.is_stalled |= state.held.len() * 2 > shares.total.slots;
         state.starved |= shares.free_slots() == 0;
         shares

@@ -44,17 +44,18 @@ impl Drop for Stop {
 impl Membership {
     /// Creates the client, subscribes and starts the threads.
     pub(crate) fn open(settings: &SourceSettings, signal: Signal) -> Result<Self, BrokerError> {
-        let SourceSettings { config, topics, group, prefetch, memory_budget } = settings;
+        let SourceSettings { config, topics, group, prefetch, memory_budget, orders_keyless } = settings;
         let topic = topics.source();
         let unparkers = Unparkers::default();
         let unparker = unparkers.poller.clone();
-        let buffer = DeliveryBuffer::new(
+        let mut buffer = DeliveryBuffer::new(
             (*prefetch).into(),
             config.longest_hold,
             config.run_ahead,
             *memory_budget,
             unparkers.clone(),
         );
+        buffer.orders_keyless = *orders_keyless;
         let buffer = Arc::new(buffer);
         let stop_signal = StopSignal::default();
         let health = SourceHealth::new(signal);

@@ -1,0 +1,79 @@
+//! The builder's methods for how a message is read: its conversion, id and ordering key.
+
+use std::sync::Arc;
+
+use aftercommit_core::{Converter, IdPolicy, Message};
+use bytes::Bytes;
+
+use super::Consumer;
+use crate::store::InboxStore;
+
+impl<S: InboxStore> Consumer<S> {
+    /// Where the message id comes from. Default: the broker's native id field; a message without an id is
+    /// dead-lettered.
+    #[must_use]
+    pub fn ids(mut self, policy: IdPolicy) -> Self {
+        self.settings.ids = policy;
+        self
+    }
+
+    /// The policy that an earlier deployment used. A message that the inbox has under that id stays a duplicate.
+    ///
+    /// It reads the message before any [converter](Self::converter). A transaction is preceded by one query if the two ids differ.
+    #[must_use]
+    pub fn former_ids(mut self, policy: IdPolicy) -> Self {
+        self.settings.former_ids = Some(policy);
+        self
+    }
+
+    /// Adds a [`Converter`], such as a Schema Registry client. Several run in the order of these calls, and each
+    /// [loads](Converter::load) from the original message.
+    #[must_use]
+    pub fn converter(mut self, converter: impl Converter) -> Self {
+        self.settings.hooks.converters.push(Arc::new(converter));
+        self
+    }
+
+    /// Orders messages by what `key_of` returns, instead of by [`Message::key`]. A message for which it returns `None` or panics
+    /// keeps its own key. The handler and dead letters always have the message's own.
+    ///
+    /// The broker does not know this key, so across instances the order holds only within a queue or partition.
+    ///
+    /// ```no_run
+    /// # use aftercommit_inbox::{Consumer, InboxStore, json};
+    /// #[derive(serde::Deserialize)]
+    /// struct Event {
+    ///     order_id: String,
+    /// }
+    ///
+    /// # fn example<S: InboxStore>(consumer: Consumer<S>) -> Consumer<S> {
+    /// consumer.key_from(|message| json::<Event>(message).ok().map(|event| event.order_id))
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn key_from<T: AsRef<[u8]>>(
+        mut self,
+        key_of: impl Fn(&Message) -> Option<T> + Send + Sync + 'static,
+    ) -> Self {
+        let key_of = move |message: &Message| key_of(message).map(|key| Bytes::copy_from_slice(key.as_ref()));
+        self.settings.hooks.key = Some(Arc::new(key_of));
+        self
+    }
+
+    /// Treats the messages without a key of each queue or partition as one key, so that they run one at a time and in order.
+    /// With [blocking keys](aftercommit_core::RetryPolicy::blocking_keys), they also wait for each other's retries.
+    /// Default: they run concurrently.
+    #[must_use]
+    pub const fn ordered_keyless(mut self) -> Self {
+        self.settings.ordered_keyless = true;
+        self
+    }
+
+    /// Sets a callback for each message that a handler has applied or rejected, for example to count it once although its handler
+    /// ran several times. It runs after the commit, so a crash can skip it. It must not block; a panic is caught and logged.
+    #[must_use]
+    pub fn on_committed(mut self, callback: impl Fn(&Message) + Send + Sync + 'static) -> Self {
+        self.settings.hooks.on_committed = Some(Arc::new(callback));
+        self
+    }
+}

@@ -1,0 +1,90 @@
+//! Runs the [converters](Converter), and chooses the key by which a delivery is ordered.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use aftercommit_core::{ConsumerName, Converter, Delivery, Message, chain, inert};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+
+use crate::consumer::settings::Settings;
+use crate::lane::identify::restore_fields;
+use crate::lane::job::panic_text;
+
+/// The application's functions that see every message.
+#[derive(Clone, Default)]
+pub(crate) struct Hooks {
+    pub(crate) converters: Vec<Arc<dyn Converter>>,
+    pub(crate) key: Option<Arc<dyn Fn(&Message) -> Option<Bytes> + Send + Sync>>,
+    pub(crate) on_committed: Option<Arc<dyn Fn(&Message) + Send + Sync>>,
+}
+
+impl Hooks {
+    /// The error is the reason of an outage. Cancel safe.
+    pub(crate) async fn load(&self, deliveries: &[Delivery]) -> Result<(), String> {
+        for converter in &self.converters {
+            let messages = Vec::from_iter(deliveries.iter().map(|delivery| &*delivery.message));
+            let loaded = AssertUnwindSafe(converter.load(&messages)).catch_unwind().await;
+            loaded
+                .map_err(|panic| format!("the converter panicked: {}", panic_text(&*panic)))?
+                .map_err(|error| chain(&*error))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn committed(&self, message: &Message) {
+        if let Some(callback) = &self.on_committed
+            && let Err(panic) = catch_unwind(AssertUnwindSafe(|| callback(message)))
+        {
+            tracing::error!(panic = %inert(panic_text(&*panic)), "on_committed callback panicked");
+        }
+    }
+}
+
+impl std::fmt::Debug for Hooks {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Hooks").field("converters", &self.converters.len()).finish_non_exhaustive()
+    }
+}
+
+/// A message after the converters. It is not kept while the delivery waits, because the memory budget counts only the original.
+pub(crate) struct Converted {
+    pub(crate) message: Arc<Message>,
+    /// A dead letter's reason. The message is then converted only in part.
+    pub(crate) error: Option<String>,
+}
+
+pub(crate) fn convert(delivery: &Delivery, settings: &Settings, consumer: &ConsumerName) -> Converted {
+    let (mut message, converters) = (Arc::clone(&delivery.message), &settings.hooks.converters);
+    if converters.is_empty() || settings.check_body(&message).is_err() {
+        return Converted { message, error: None };
+    }
+    restore_fields(&mut message, settings, consumer);
+    let copy = Arc::make_mut(&mut message);
+    let result = catch_unwind(AssertUnwindSafe(|| converters.iter().try_for_each(|it| it.convert(copy))));
+    let error = match result {
+        Ok(converted) => converted.err().map(|error| chain(&*error)),
+        Err(panic) => Some(format!("the converter panicked: {}", panic_text(&*panic))),
+    };
+    Converted { message, error }
+}
+
+/// Applies [`Consumer::key_from`](crate::Consumer::key_from) and [`Consumer::ordered_keyless`](crate::Consumer::ordered_keyless)
+/// to a delivery from the broker.
+pub(crate) fn set_ordering_key(delivery: &mut Delivery, settings: &Settings, consumer: &ConsumerName) {
+    let derived = settings.hooks.key.as_ref().and_then(|key_of| {
+        let message = convert(delivery, settings, consumer).message;
+        settings.check_body(&message).ok()?;
+        catch_unwind(AssertUnwindSafe(|| key_of(&message))).unwrap_or_else(|panic| {
+            tracing::error!(%consumer, panic = %inert(panic_text(&*panic)), "the key function panicked; using the message's own key");
+            None
+        })
+    });
+    if let Some(key) = derived {
+        delivery.set_ordering_key(key);
+    } else if settings.ordered_keyless && delivery.message.key.is_none() {
+        // Databases store a digest of it, so it must not change.
+        let partition = delivery.partition_hash().unwrap_or(0).to_be_bytes();
+        delivery.set_ordering_key([&b"\0partition"[..], &partition].concat());
+    }
+}
