@@ -19,4 +19,5 @@ mod stage;
 mod stored_failures;
 mod switches;
 mod triage;
+mod unmigrated;
 mod upgrade;

@@ -9,6 +9,7 @@ mod search_path;
 mod servers;
 mod settings;
 mod standby;
+mod time_settings;
 
 use std::time::Duration;
 

@@ -1,10 +1,13 @@
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, chown};
+
 use rustix::process::Signal;
 
-use super::server::PostgresServer;
+use super::server::{PostgresServer, server_user};
 use super::url_at;
-use crate::error::Result;
+use crate::error::{Doing, Result};
 use crate::services::proxied::port;
-use crate::services::{PrivateNode, Server};
+use crate::services::{Certificates, PrivateNode, Server};
 
 /// The configuration of a private PostgreSQL node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,6 +69,23 @@ impl Node {
     /// Replaces the extra lines of postgresql.conf, with effect from the next start.
     pub fn configure(&mut self, options: NodeOptions<'_>) {
         self.server.config = config(options);
+    }
+
+    /// Restarts the server with TLS. It accepts the client certificate of the returned authority.
+    pub fn enable_tls(&self) -> Result<Certificates> {
+        let certificates = Certificates::make(&self.server.folder)?;
+        // PostgreSQL refuses a key that other users can read.
+        let (key, user) = (certificates.server_key(), server_user()?);
+        fs::set_permissions(&key, Permissions::from_mode(0o600))
+            .and_then(|()| chown(&key, user.map(|user| user.uid), None))
+            .doing(|| format!("restricting access to {}", key.display()))?;
+        for (name, file) in
+            [("cert", certificates.server_certificate()), ("key", key), ("ca", certificates.authority())]
+        {
+            self.sql(&format!("ALTER SYSTEM SET ssl_{name}_file = '{}'", file.display()))?;
+        }
+        self.sql("ALTER SYSTEM SET ssl = on")?;
+        self.restart(Shutdown::Fast).map(|()| certificates)
     }
 
     /// Runs SQL with `psql` as the superuser. Returns the rows without a header, with `|` between columns.

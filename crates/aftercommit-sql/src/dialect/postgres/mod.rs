@@ -23,6 +23,7 @@ mod session;
 mod standalone;
 mod statements;
 mod store;
+mod time_settings;
 mod warnings;
 
 pub use options::{PgInboxOptions, PgOutboxOptions};

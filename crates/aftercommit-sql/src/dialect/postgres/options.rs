@@ -129,6 +129,13 @@ impl PgInboxOptions {
 
     /// Sets whether handlers' statements run under the `TimeZone` and `DateStyle` that psql gets with the same URL. The
     /// default is `false`, which leaves sqlx's `UTC` and `ISO, MDY` in effect.
+    ///
+    /// The store reads both on one extra connection: in [`connect_with`](crate::PgInbox::connect_with), or at the first use
+    /// of a pool that the application opened, and again after a switch to another host. It fails if it cannot. The settings
+    /// last for each transaction of a [`PgSession`](crate::PgSession); other users of the pool keep sqlx's.
+    ///
+    /// sqlx decodes dates and times in text format only under its own settings, so a handler must read them with `query`,
+    /// not with `raw_sql`.
     #[must_use]
     pub const fn server_time_settings(mut self, enabled: bool) -> Self {
         self.server_time_settings = enabled;

@@ -11,7 +11,7 @@ use super::fault;
 use crate::url::PgUrl;
 
 /// The default timeout for opening a connection, and for acquiring one from the store's own pool.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What PgBouncer responds to a startup parameter that it does not know.
 const PROTOCOL_VIOLATION: &str = "08P01";
@@ -19,7 +19,7 @@ const PROTOCOL_VIOLATION: &str = "08P01";
 pub(super) struct Servers {
     all: Vec<PgConnectOptions>,
     needs_primary: bool,
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 impl Servers {

@@ -22,6 +22,7 @@ use super::proof::{self, Claims};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::removal::Preparation;
 use super::store::Shared;
+use super::time_settings::TimeSettings;
 use super::{fault, standalone};
 use crate::counters::{self, Counters as _, Update};
 use crate::names::shared_sql;
@@ -37,6 +38,7 @@ pub struct PgSession {
     pub(super) shared: Arc<Shared>,
     pub(super) installed: Arc<Installation>,
     protocol: Arc<Protocol>,
+    time_settings: TimeSettings,
     pub(super) phase: Phase,
     claims: Claims,
     /// The `role` setting with which the pool provided the connection.
@@ -59,6 +61,7 @@ impl PgSession {
         shared: Arc<Shared>,
         installed: Arc<Installation>,
         protocol: Arc<Protocol>,
+        time_settings: TimeSettings,
         role: String,
     ) -> Self {
         // sqlx does not expose a connection's age, so the session lasts only a small part of the lifetime.
@@ -69,6 +72,7 @@ impl PgSession {
             shared,
             installed,
             protocol,
+            time_settings,
             phase: Phase::Idle,
             claims: Claims::default(),
             role,
@@ -139,6 +143,7 @@ impl PgSession {
 
     async fn begin_with(&mut self, sql: SqlStr, is_batch: bool) -> Result<(), StoreError> {
         self.reset(is_batch).await?;
+        let sql = self.time_settings.after(&sql);
         let response = with_timeout(self.start_call(), driver::begin(self.conn(), sql)).await;
         self.finish_call("begin", response, fault::of_statement, Phase::Open)
     }
@@ -151,7 +156,7 @@ impl PgSession {
         self.reset(false).await?;
         let arguments = [consumer.as_str(), id.as_str()].map(Literal::text);
         let claim = self.protocol.claim_one.call(self.is_prepared, &self.installed.tables, &arguments);
-        let begin = self.protocol.begin_one.clone();
+        let begin = self.time_settings.after(&self.protocol.begin_one);
         let response =
             with_timeout(self.start_call(), driver::begin_and_execute(self.conn(), begin, claim)).await;
         let is_new = self.finish_call("claim", response, fault::of_statement, Phase::Open)? > 0;

@@ -19,8 +19,9 @@ use super::options::PgInboxOptions;
 use super::outbox::PgOutbox;
 use super::prepared::{Literal, inline};
 use super::protocol::Protocol;
-use super::servers::{Servers, address};
+use super::servers::{self, Servers, address};
 use super::session::PgSession;
+use super::time_settings::{TimeSettings, TimeSettingsCache};
 use super::{check, fault, migrate, pooler};
 use crate::control::ControlTables;
 use crate::failures::FailureTables;
@@ -49,6 +50,8 @@ pub(super) struct Shared {
     pub(super) options: PgInboxOptions,
     /// `None` for a pool that the application opened.
     servers: Option<Servers>,
+    /// `None` unless the options ask for the server's settings.
+    time_settings: Option<TimeSettingsCache>,
     /// Set from the options, or when the tables are first found.
     installation: OnceLock<Arc<Installation>>,
 }
@@ -69,7 +72,10 @@ impl PgInbox {
     fn from_parts(pool: PgPool, options: PgInboxOptions, servers: Option<Servers>) -> Self {
         let named = options.schema.as_ref().map(|schema| Installation::new(schema.as_str(), &options));
         let installation = named.map(OnceLock::from).unwrap_or_default();
-        Self(Arc::new(Shared { pool, options, servers, installation }))
+        let timeout = servers.as_ref().map_or(servers::TIMEOUT, |servers| servers.timeout);
+        let time_settings =
+            options.server_time_settings.then(|| TimeSettingsCache::new(servers.is_some(), timeout));
+        Self(Arc::new(Shared { pool, options, servers, time_settings, installation }))
     }
 
     /// Connects with a new pool of ten connections and default options.
@@ -90,7 +96,8 @@ impl PgInbox {
     /// Like [`connect`](Self::connect), with options. Their schema takes precedence over the URL's.
     ///
     /// # Errors
-    /// As for [`connect`](Self::connect).
+    /// As for [`connect`](Self::connect), also if the [server's time settings](PgInboxOptions::server_time_settings) are
+    /// requested and cannot be read.
     ///
     /// # Cancel safety
     /// As for [`connect`](Self::connect).
@@ -103,7 +110,9 @@ impl PgInbox {
         options.named_statements &= !url.is_pooled;
         url.pool_size = url.pool_size.or(options.pool_size);
         let (servers, pool) = Servers::open(url, options.named_statements).await?;
-        Ok(Self::from_parts(pool, options, Some(servers)))
+        let inbox = Self::from_parts(pool, options, Some(servers));
+        inbox.time_settings().await?;
+        Ok(inbox)
     }
 
     /// Creates or upgrades the inbox and outbox tables.
@@ -217,6 +226,14 @@ impl PgInbox {
         }
     }
 
+    /// The settings for handlers' transactions on the pool's current server.
+    async fn time_settings(&self) -> Result<TimeSettings, StoreError> {
+        match &self.0.time_settings {
+            Some(cache) => cache.get(&self.0.pool.connect_options()).await,
+            None => Ok(TimeSettings::default()),
+        }
+    }
+
     async fn session(
         &self,
         mut conn: PoolConnection<Postgres>,
@@ -233,7 +250,8 @@ impl PgInbox {
                 })?;
             Arc::clone(installed.protocol.get_or_init(|| Arc::new(detected)))
         };
-        Ok(PgSession::new(conn, Arc::clone(&self.0), installed, protocol, role))
+        let time_settings = self.time_settings().await?;
+        Ok(PgSession::new(conn, Arc::clone(&self.0), installed, protocol, time_settings, role))
     }
 
     /// Checks the server's settings, the tables and the privileges that `feature` needs.
@@ -308,6 +326,7 @@ impl InboxStore for PgInbox {
     }
 
     async fn check(&self) -> Result<(), StoreError> {
+        self.time_settings().await?;
         self.check_feature(Feature::Inbox).await
     }
 

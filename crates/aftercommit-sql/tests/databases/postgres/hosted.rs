@@ -1,7 +1,7 @@
 //! URLs as libpq, hosting providers and Prisma write them.
 
 use aftercommit_inbox::{Fault, InboxStore as _};
-use aftercommit_sql::PgInbox;
+use aftercommit_sql::{PgInbox, PgInboxOptions};
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::{goes_on, shared};
@@ -32,6 +32,22 @@ async fn their_keys_reach_the_right_schema() {
         assert!(PgInbox::connect(&format!("{url}?{demand}")).await.is_err(), "{demand}");
     }
     aftercommit_conformance::store::StoreStage::strike(&stage).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_pool_size_comes_from_the_url_and_else_from_the_options() {
+    let url = xtask::services::postgres::url().unwrap();
+    let sized = |connections| PgInboxOptions::default().pool_size(connections);
+    sized(0).unwrap_err();
+    for (query, options, lanes) in [
+        ("", PgInboxOptions::default(), 8),
+        ("", sized(34).unwrap(), 32),
+        ("", sized(1).unwrap(), 3),
+        ("?connection_limit=6", sized(34).unwrap(), 4),
+    ] {
+        let store = PgInbox::connect_with(&format!("{url}{query}"), options).await.unwrap();
+        assert_eq!(store.max_sessions(), lanes);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
