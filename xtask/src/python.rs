@@ -1,6 +1,6 @@
-//! Python interpreters with `pika`, `confluent_kafka` or `pulsar-client`, used as independent clients in tests.
+//! Python interpreters with the packages of the checks, and with those that tests use as independent clients.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::error::{Doing, Error, Result};
@@ -51,15 +51,37 @@ pub fn fetch_pulsar_client(say: &dyn Fn(&str)) -> Result<()> {
     }
     let _lock = lock()?;
     say(&format!("fetching {PULSAR_CLIENT} with pip"));
-    build(&pulsar_client()?, |unfinished| {
+    install(&pulsar_client()?, &[PULSAR_CLIENT])
+}
+
+/// A command for a Python interpreter that has these packages, each given as `name==version`. The first call installs
+/// them with pip into a separate folder.
+///
+/// # Errors
+///
+/// If pip is missing or fails.
+pub fn with_packages(packages: &[&str]) -> Result<Command> {
+    let name = packages.join("-").replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let folder = programs()?.join(format!("python-{name}"));
+    let _lock = (!folder.exists()).then(lock).transpose()?;
+    if !folder.exists() {
+        install(&folder, packages)?;
+    }
+    let mut command = bare()?;
+    command.env("PYTHONPATH", folder);
+    Ok(command)
+}
+
+fn install(folder: &Path, packages: &[&str]) -> Result<()> {
+    build(folder, |unfinished| {
         let mut pip = bare()?;
         pip.args(["-m", "pip", "install", "--quiet", "--no-input", "--disable-pip-version-check"]);
-        pip.args(["--root-user-action=ignore", "--target"]).arg(unfinished).arg(PULSAR_CLIENT);
+        pip.args(["--root-user-action=ignore", "--target"]).arg(unfinished).args(packages);
         let status = pip.stdin(Stdio::null()).status().doing(|| "starting pip".to_owned())?;
         if status.success() {
             Ok(())
         } else {
-            Err(Error::new(format!("pip failed to install {PULSAR_CLIENT}")))
+            Err(Error::new(format!("pip failed to install {}", packages.join(" "))))
         }
     })
 }

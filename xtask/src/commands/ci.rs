@@ -8,7 +8,7 @@ use super::cargo::{cargo, cargo_test, output, root};
 use super::failures::Failures;
 use super::testing::Selection;
 use super::totals::Totals;
-use super::{direction, facade, lints, metadata, testing};
+use super::{direction, facade, lints, metadata, python_checks, testing};
 
 /// `cargo xtask ci [--full]`: the static checks, quickest first, then `cargo xtask test`.
 ///
@@ -31,6 +31,8 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     }
     steps.deny();
     steps.actionlint();
+    steps.step("ruff", python_checks::ruff);
+    steps.step("mypy", python_checks::mypy);
     steps.command(
         "alert rules",
         &mut tool("promtool", &["test", "rules", "docker/prometheus/alerts.test.yml"]),

@@ -5,7 +5,7 @@ use super::run;
 const COMMANDS: &[(&str, &str, &str)] = &[
     (
         "setup [--ci]",
-        "installs what is missing and prints the server versions; --ci: cargo-deny and actionlint too",
+        "installs what is missing and prints the server versions; --ci: the tools of `ci` too",
         "cargo xtask setup",
     ),
     (

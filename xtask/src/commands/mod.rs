@@ -9,6 +9,7 @@ mod help;
 mod lints;
 mod matrix;
 mod metadata;
+mod python_checks;
 mod run;
 mod servers;
 mod setup;

@@ -6,6 +6,7 @@ use xtask::services::Distribution;
 use xtask::{Error, Result, conda, python, services};
 
 use super::cargo::{cargo, could_not_start, succeeds};
+use super::python_checks;
 
 const CARGO_DENY: &str = "0.20.2";
 
@@ -144,6 +145,7 @@ fn install_packages(needs: &[Need]) -> Result<()> {
 }
 
 fn install_tools() -> Result<()> {
+    python_checks::install()?;
     if conda::TOOLS.is_available() { conda::TOOLS.install(&progress) } else { install_cargo_deny() }
 }
 
