@@ -1,5 +1,6 @@
 //! Natively started servers: long-running shared ones, and private nodes for a single test.
 
+pub mod apicurio;
 mod certificates;
 mod distribution;
 mod jars;
