@@ -1,7 +1,9 @@
 //! The `publish` command.
 
+mod largest;
 mod lines;
 mod template;
+mod utf16;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use self::largest::Largest;
 use self::lines::Input;
 use self::template::Template;
 use crate::args::PublishArgs;
@@ -23,6 +26,7 @@ use crate::interrupt::{stoppable, unless_stopped};
 use crate::{exit, output};
 
 const ON_INTERRUPT: &str = "waiting for the confirmations of the messages in flight";
+const NOTHING_PUBLISHED: &str = "nothing was published";
 const MAX_IN_FLIGHT: usize = 200;
 const MAX_BYTES_IN_FLIGHT: usize = 32 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
@@ -39,11 +43,16 @@ pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CliError> {
     // Safe to abort at any point: it only leaves open whether the messages in flight were stored.
     stoppable(ON_INTERRUPT, async |stop| {
         // A pipe can be read only once.
-        if file.is_some_and(Path::is_file) {
-            validate(read(file, &template)?, stop).await?;
-        }
+        let checked = match file.filter(|file| file.is_file()) {
+            Some(path) => Some((path, validate(read(file, &template)?, stop).await?)),
+            None => None,
+        };
         let items = read(file, &template)?;
         let publisher = unless_stopped(stop, "the broker", connect(&url, config.as_ref())).await?;
+        if let Some((path, largest)) = checked {
+            let check = unless_stopped(stop, "the broker", largest.check(path, &*publisher, &to));
+            check.await.inspect_err(|_| output::err(NOTHING_PUBLISHED))?;
+        }
         let (published, ended) = send(items, &*publisher, &to, stop).await;
         let plural = if published == 1 { "" } else { "s" };
         let summary = format!("published {published} message{plural}, confirmed by the broker");
@@ -97,13 +106,14 @@ fn read(file: Option<&Path>, template: &Arc<Template>) -> Result<mpsc::Receiver<
     Ok(receiver)
 }
 
-async fn validate(mut items: mpsc::Receiver<Item>, stop: &CancellationToken) -> Result<(), CliError> {
-    let mut progress = Progress::new("checked");
+async fn validate(mut items: mpsc::Receiver<Item>, stop: &CancellationToken) -> Result<Largest, CliError> {
+    let (mut progress, mut largest) = (Progress::new("checked"), Largest::default());
     while let Some(item) = stop.run_until_cancelled(items.recv()).await.ok_or(CliError::Interrupted)? {
-        item.inspect_err(|_| output::err("nothing was published"))?;
+        let (number, message) = item.inspect_err(|_| output::err(NOTHING_PUBLISHED))?;
+        largest.record(number, &message);
         progress.advance();
     }
-    Ok(())
+    Ok(largest)
 }
 
 /// Publishes in order until the input ends or something fails, and then waits for the messages in flight. Returns how many
@@ -148,6 +158,7 @@ fn not_confirmed(line: u64, error: &PublishError) -> CliError {
         PublishError::Unroutable { .. } => {
             "check --to, or pass --config FILE, which creates the consumer's queue"
         }
+        PublishError::TooLarge { .. } => largest::FIX,
         _ => "fix the cause named above",
     };
     CliError::failed(

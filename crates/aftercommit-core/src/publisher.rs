@@ -38,6 +38,19 @@ pub trait Publisher: Send + Sync {
         let _ = messages;
         None
     }
+
+    /// Checks a message against the size limits that the client knows, without publishing it. The default knows none.
+    /// `Ok` is no guarantee: the broker may have a lower limit, or refuse the message for another reason.
+    ///
+    /// # Errors
+    /// [`PublishError::TooLarge`] if [`publish`](Self::publish) would return it without sending the message.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        let _ = message;
+        Ok(())
+    }
 }
 
 /// Where a message is published.

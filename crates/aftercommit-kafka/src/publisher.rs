@@ -6,13 +6,13 @@ mod producer;
 
 use std::sync::Arc;
 
-use aftercommit_core::{BrokerError, Outgoing, PublishError, Publisher, Receipt};
+use aftercommit_core::{BrokerError, Destination, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
 use crate::client::link::with_link;
 use crate::config::Config;
-use crate::message::prepare;
+use crate::message::{Prepared, prepare};
 use crate::topology::is_retry_or_dead_letter;
 pub(crate) use lane::check_properties;
 use lane::{Batching, Lane};
@@ -38,6 +38,17 @@ impl KafkaPublisher {
         let densest = Lane::new(&config, Batching::Densest);
         Ok(Self { config, shared, single, densest })
     }
+
+    fn check_prepared(&self, destination: &Destination, prepared: &Prepared) -> Result<(), PublishError> {
+        let (found, max) = (prepared.len(), self.config.max_message_size);
+        // The source topic accepted the original, and a copy that is not sent blocks its partition: only the broker may refuse it.
+        if found <= max || is_retry_or_dead_letter(&prepared.topic) {
+            return Ok(());
+        }
+        let reason =
+            format!("key, headers and body are {found} bytes; the maximum is {max} (max_message_size)");
+        Err(PublishError::TooLarge { destination: destination.clone(), reason })
+    }
 }
 
 #[async_trait]
@@ -52,15 +63,9 @@ impl Publisher for KafkaPublisher {
             }
         };
         let destination = message.destination;
-        let (found, max) = (prepared.len(), self.config.max_message_size);
-        // The source topic accepted the original, and a copy that is not sent blocks its partition: only the broker may refuse it.
+        self.check_prepared(&destination, &prepared)?;
         let is_copy = is_retry_or_dead_letter(&prepared.topic);
-        if found > max && !is_copy {
-            let reason =
-                format!("key, headers and body are {found} bytes; the maximum is {max} (max_message_size)");
-            return Err(PublishError::TooLarge { destination, reason });
-        }
-        let fits = found <= max;
+        let fits = prepared.len() <= self.config.max_message_size;
         let first = if fits { &self.shared } else { &self.single };
         let mut answer = first.send(&prepared, deadline).await;
         if fits && answer.as_ref().is_err_and(Failure::is_batch_error) {
@@ -73,5 +78,9 @@ impl Publisher for KafkaPublisher {
             Ok(sent) => Ok(Receipt::new(destination, Some(format!("{}/{}", sent.partition, sent.offset)))),
             Err(failure) => Err(failure.into_error(destination)),
         }
+    }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        prepare(message).map_or(Ok(()), |prepared| self.check_prepared(&message.destination, &prepared))
     }
 }

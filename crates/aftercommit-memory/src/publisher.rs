@@ -87,17 +87,26 @@ impl Publisher for MemoryPublisher {
             state.report(outcome, message.destination)
         })
     }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        let checked = self.server.lock().check_size(message);
+        checked.map_err(|reason| PublishError::TooLarge { destination: message.destination.clone(), reason })
+    }
 }
 
 impl State {
+    fn check_size(&self, sent: &Outgoing) -> Result<(), String> {
+        let size = sent.message.body.as_ref().map_or(0, bytes::Bytes::len);
+        let max = self.settings.max_size;
+        if size > max { Err(format!("{size} bytes, the maximum is {max}")) } else { Ok(()) }
+    }
+
     fn accept(&mut self, connection: u64, sent: &Outgoing) -> Outcome {
         if self.connected(connection).is_none() {
             return Outcome::Unknown("not connected");
         }
-        let size = sent.message.body.as_ref().map_or(0, bytes::Bytes::len);
-        let max = self.settings.max_size;
-        if size > max {
-            return Outcome::TooLarge(format!("{size} bytes, the maximum is {max}"));
+        if let Err(reason) = self.check_size(sent) {
+            return Outcome::TooLarge(reason);
         }
         let Some(queues) = self.route(&sent.destination) else {
             return Outcome::Refused("the exchange does not exist");

@@ -64,11 +64,7 @@ impl PulsarPublisher {
 
     async fn send(&self, prepared: Prepared, deadline: Instant) -> Result<Option<String>, Failure> {
         let target = self.routes.target(&prepared.topic, deadline).await?;
-        let (found, max) = (prepared.len(), target.max_message_size.unwrap_or(usize::MAX));
-        if found > max {
-            let reason = format!("key, properties and body have {found} bytes; the topic's maximum is {max}");
-            return Err(Failure::TooLarge(reason));
-        }
+        check_topic_limit(&prepared, target.max_message_size)?;
         let Prepared { topic, partition, message } = prepared;
         let number = match partition {
             None => self.partitioner.choose(message.partition_key.as_deref(), target.partitions),
@@ -110,12 +106,11 @@ impl PulsarPublisher {
         lane
     }
 
-    async fn publish_with(
+    fn prepare_within_limit(
         &self,
         message: &Outgoing,
         provenance: Provenance,
-        deadline: Instant,
-    ) -> Result<Receipt, PublishError> {
+    ) -> Result<Prepared, PublishError> {
         let destination = message.destination.clone();
         let mut prepared = match prepare(message, &self.config) {
             Ok(prepared) => prepared,
@@ -130,6 +125,17 @@ impl PulsarPublisher {
             );
             return Err(PublishError::TooLarge { destination, reason });
         }
+        Ok(prepared)
+    }
+
+    async fn publish_with(
+        &self,
+        message: &Outgoing,
+        provenance: Provenance,
+        deadline: Instant,
+    ) -> Result<Receipt, PublishError> {
+        let prepared = self.prepare_within_limit(message, provenance)?;
+        let destination = message.destination.clone();
         match self.send_verified(&destination, prepared, deadline).await {
             Ok(position) => Ok(Receipt::new(destination, position)),
             Err(failure) => Err(failure.into_error(destination)),
@@ -152,6 +158,29 @@ impl Publisher for PulsarPublisher {
             outcome => outcome,
         }
     }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        let is_copy = self.required.get(&message.destination).is_some();
+        let smallest = if is_copy { Provenance::Schema } else { Provenance::None };
+        let prepared = match self.prepare_within_limit(message, smallest) {
+            Ok(prepared) => prepared,
+            Err(error @ PublishError::TooLarge { .. }) => return Err(error),
+            Err(_) => return Ok(()),
+        };
+        // A failed lookup is for `publish` to report.
+        let target = self.routes.target(&prepared.topic, Instant::now() + self.config.publish_deadline).await;
+        check_topic_limit(&prepared, target.ok().and_then(|target| target.max_message_size))
+            .map_err(|failure| failure.into_error(message.destination.clone()))
+    }
+}
+
+fn check_topic_limit(prepared: &Prepared, max: Option<usize>) -> Result<(), Failure> {
+    let (found, max) = (prepared.len(), max.unwrap_or(usize::MAX));
+    if found > max {
+        let reason = format!("key, properties and body have {found} bytes; the topic's maximum is {max}");
+        return Err(Failure::TooLarge(reason));
+    }
+    Ok(())
 }
 
 const fn refused(destination: Destination, reason: String) -> PublishError {

@@ -45,14 +45,19 @@ impl RabbitPublisher {
         Ok(Self { config, commands, state, nonces: Nonces::new(), accepts_all: Mutex::default() })
     }
 
-    fn command(&self, message: &Outgoing) -> Result<(Command, ReplyReceiver), PublishError> {
-        let destination = message.destination.clone();
+    fn check_body(&self, message: &Outgoing) -> Result<(), PublishError> {
         let found = message.message.body.as_ref().map_or(0, bytes::Bytes::len);
         let max = self.config.max_message_size;
         if found > max {
             let reason = format!("the body has {found} bytes; the maximum is {max}");
-            return Err(PublishError::TooLarge { destination, reason });
+            return Err(PublishError::TooLarge { destination: message.destination.clone(), reason });
         }
+        Ok(())
+    }
+
+    fn command(&self, message: &Outgoing) -> Result<(Command, ReplyReceiver), PublishError> {
+        self.check_body(message)?;
+        let destination = message.destination.clone();
         let nonce = self.nonces.next();
         let prepared = match prepare(message, &nonce) {
             Ok(prepared) => prepared,
@@ -103,6 +108,10 @@ impl Publisher for RabbitPublisher {
     async fn publish(&self, message: Outgoing) -> Result<Receipt, PublishError> {
         let (command, response) = self.command(&message)?;
         self.submit(message.destination, Some(command), response).await
+    }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        self.check_body(message)
     }
 
     /// A quorum queue stores the publishes of one channel in order, and rejects single ones only at a length limit.

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::client::proto::{code, message_type};
 use crate::client::{Client, Route};
 use crate::error::ClientError;
-use crate::message::{Unsendable, outgoing};
+use crate::message::{Unsendable, check_body_size, outgoing};
 use crate::topology::{create_topic_command, is_own_topic, resource_name};
 use turns::Turns;
 
@@ -125,5 +125,10 @@ impl Publisher for RocketMqPublisher {
             self.routes().remove(&topic);
         }
         result
+    }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        check_body_size(&message.message)
+            .map_err(|reason| PublishError::TooLarge { destination: message.destination.clone(), reason })
     }
 }

@@ -68,4 +68,11 @@ impl Publisher for QueuePublisher {
             }
         }
     }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        match self.envelope(&message.destination, message.clone()) {
+            Err(error @ PublishError::TooLarge { .. }) => Err(error),
+            _ => Ok(()),
+        }
+    }
 }

@@ -1,12 +1,12 @@
 //! Reads JSON Lines as editors and shells save them.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Cursor, IsTerminal as _, Read};
+use std::io::{self, BufRead, BufReader, IsTerminal as _, Read};
 use std::path::Path;
 
-use aftercommit::core::body::json_text;
 use aftercommit::core::inert;
 
+use super::utf16::Utf16;
 use crate::error::CliError;
 use crate::output;
 
@@ -70,12 +70,12 @@ impl Input {
 
 /// Converts UTF-16, which Windows PowerShell writes when output is redirected.
 fn as_utf8(mut reader: Box<dyn BufRead + Send>) -> io::Result<Box<dyn BufRead + Send>> {
-    if !matches!(reader.fill_buf()?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-        return Ok(reader);
-    }
-    let mut all = Vec::new();
-    reader.read_to_end(&mut all)?;
-    Ok(Box::new(Cursor::new(json_text(&all).into_owned())))
+    let unit = match reader.fill_buf()? {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return Ok(reader),
+    };
+    Ok(Box::new(BufReader::new(Utf16::new(reader, unit))))
 }
 
 fn unreadable(name: &str, error: &io::Error) -> CliError {
@@ -84,6 +84,8 @@ fn unreadable(name: &str, error: &io::Error) -> CliError {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Cursor;
+
     use super::*;
 
     fn lines(bytes: Vec<u8>) -> Vec<(u64, String)> {
@@ -95,6 +97,18 @@ mod tests {
         };
         input.for_each(collect).unwrap();
         lines
+    }
+
+    #[test]
+    fn utf16_is_read_no_further_than_needed() {
+        struct Unreadable;
+        impl Read for Unreadable {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                Err(io::Error::other("read past the first line"))
+            }
+        }
+        let reader = Box::new(BufReader::new(b"\xff\xfe1\0\n\0".chain(Unreadable)));
+        Input { name: "f".to_owned(), reader }.for_each(|_, _| Ok(false)).unwrap();
     }
 
     #[test]

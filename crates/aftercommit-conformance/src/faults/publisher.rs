@@ -36,6 +36,10 @@ impl Publisher for FaultyPublisher {
         let script = self.script.about(&message.message);
         script.across(Seam::Publish, self.inner.publish(message), error).await
     }
+
+    async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
+        self.inner.check_size(message).await
+    }
 }
 
 impl std::fmt::Debug for FaultyPublisher {

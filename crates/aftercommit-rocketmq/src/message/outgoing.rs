@@ -149,17 +149,20 @@ fn with_envelope(message: &Message) -> Headers {
     headers
 }
 
+/// The error states the size and the limit.
+pub(crate) fn check_body_size(message: &Message) -> Result<(), String> {
+    match message.body.as_ref().map_or(0, Bytes::len) {
+        found if found > MAX_BODY => Err(format!("the body has {found} bytes; the maximum is {MAX_BODY}")),
+        _ => Ok(()),
+    }
+}
+
 fn body(message: &Message, headers: &mut Headers) -> Result<(Bytes, i32), Unsendable> {
     let Some(body) = message.body.clone().filter(|body| !body.is_empty()) else {
         headers.set(own::BODY, if message.body.is_some() { "empty" } else { "absent" });
         return Ok((Bytes::from_static(b" "), proto::ENCODING_IDENTITY));
     };
-    if body.len() > MAX_BODY {
-        return Err(Unsendable::TooLarge(format!(
-            "the body has {} bytes; the maximum is {MAX_BODY}",
-            body.len()
-        )));
-    }
+    check_body_size(message).map_err(Unsendable::TooLarge)?;
     match message.native.get(native::DECOMPRESSED) {
         Some(HeaderValue::Bool(true)) => match compression::compress(&body) {
             Ok(compressed) => Ok((compressed, proto::ENCODING_GZIP)),
