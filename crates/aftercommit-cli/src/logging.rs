@@ -3,11 +3,16 @@
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tracing_subscriber::EnvFilter;
+use tracing::{Level, Metadata};
+use tracing_subscriber::filter::{FilterExt as _, LevelFilter, filter_fn};
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer as _};
 
 use crate::args::{Command, LogFormat};
 use crate::error::CliError;
 use crate::output;
+use crate::telemetry::{self, Exporter};
 
 /// Errors, stalled destinations and warnings about a database URL. lapin is off because it logs intentional disconnects
 /// as errors, and so are failed events, which `relay` prints in more detail.
@@ -26,8 +31,8 @@ pub(crate) fn is_json() -> bool {
     IS_JSON.load(Ordering::Relaxed)
 }
 
-/// `RUST_LOG` replaces the default filter.
-pub(crate) fn init(command: &Command) -> Result<(), CliError> {
+/// `RUST_LOG` replaces the default filter. Returns the span exporter, if there is one, for the caller to flush.
+pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CliError> {
     let more = if command.service().is_some() { SERVICE_FILTER } else { "" };
     let value = std::env::var_os("RUST_LOG").filter(|value| !value.is_empty());
     let parse = |filter: &str| EnvFilter::try_new(format!("{filter},{STATUS}=info")).ok();
@@ -35,22 +40,40 @@ pub(crate) fn init(command: &Command) -> Result<(), CliError> {
     let is_invalid = matches!(given, Some(None));
     let filter =
         given.flatten().unwrap_or_else(|| EnvFilter::new(format!("{STATUS}=info,{DEFAULT_FILTER},{more}")));
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(|| EventWriter);
-    match command.service().map(|service| service.log_format).unwrap_or_default() {
-        LogFormat::Text => log.init(),
+    let filter = filter.and(filter_fn(has_no_credentials).with_max_level_hint(LevelFilter::TRACE));
+    let log = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(|| EventWriter);
+    let log = match command.service().map(|service| service.log_format).unwrap_or_default() {
+        LogFormat::Text => log.boxed(),
         #[cfg(feature = "json-logs")]
         LogFormat::Json => {
-            log.json().flatten_event(true).with_span_list(false).init();
             IS_JSON.store(true, Ordering::Relaxed);
+            log.json().flatten_event(true).with_span_list(false).boxed()
         }
         #[cfg(not(feature = "json-logs"))]
         LogFormat::Json => return Err(CliError::NotCompiled(vec!["json-logs"])),
-    }
+    };
+    // A failure is returned only once the log is installed, so that it is reported in the log's format.
+    let exporter = telemetry::start(command);
+    let spans = exporter.as_ref().ok().and_then(Option::as_ref).map(Exporter::layer);
+    tracing_subscriber::registry().with(log.with_filter(filter)).with(spans).init();
+    telemetry::warn_if_not_compiled(command);
     // The parent of a child process has already warned.
     if is_invalid && !matches!(command, Command::Role) {
         output::warn("ignoring the invalid filter in RUST_LOG; use, for example, RUST_LOG=info");
     }
-    Ok(())
+    exporter
+}
+
+/// Applies in addition to `RUST_LOG`. At DEBUG and TRACE, client libraries log URLs, frames and headers with credentials in
+/// several encodings, so those levels are limited to targets that are known to be safe.
+fn has_no_credentials(metadata: &Metadata<'_>) -> bool {
+    match metadata.target() {
+        // Its warnings quote lines of the password file and the values of unknown URL parameters.
+        target if target.starts_with("sqlx_postgres::options") => false,
+        // Statements, without their parameters.
+        "sqlx::query" => true,
+        target => target.starts_with("aftercommit") || *metadata.level() <= Level::INFO,
+    }
 }
 
 /// Writes each event as one line, whatever a client library has put in it. The formatter writes an event in one call.

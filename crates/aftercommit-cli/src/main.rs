@@ -33,6 +33,7 @@ mod relay;
 mod service;
 mod shell;
 mod table;
+mod telemetry;
 
 use std::process::ExitCode;
 
@@ -46,9 +47,10 @@ fn main() -> ExitCode {
         Ok(args) => args.command,
         Err(error) => return report_parse_error(&error),
     };
-    if let Err(error) = logging::init(&command) {
-        return ExitCode::from(exit::report(&error, false, &[]));
-    }
+    let exporter = match logging::init(&command) {
+        Ok(exporter) => exporter,
+        Err(error) => return ExitCode::from(exit::report(&error, false, &[])),
+    };
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -59,6 +61,9 @@ fn main() -> ExitCode {
     let code = runtime.block_on(run(command));
     // After a second interrupt, the process must not wait for blocked threads.
     runtime.shutdown_background();
+    if let Some(exporter) = exporter.filter(|_| code != ExitCode::from(exit::INTERRUPTED)) {
+        exporter.flush();
+    }
     code
 }
 

@@ -13,6 +13,8 @@
     allow(dead_code, unused_imports, reason = "with fewer features there are fewer tests")
 )]
 
+#[cfg(all(feature = "config", feature = "otel", feature = "sqlqueue", feature = "sqlite"))]
+mod collector;
 #[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
 mod consume;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
@@ -57,6 +59,8 @@ mod pooler;
 mod prometheus;
 #[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
 mod publish;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod publish_size;
 #[cfg(all(feature = "pulsar", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
 mod pulsar;
 #[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
@@ -67,6 +71,7 @@ mod relay;
 mod rocketmq;
 mod role;
 mod run;
+mod secrets;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod servers;
 mod service;
@@ -83,4 +88,6 @@ mod stored;
     feature = "sqlite"
 ))]
 mod suite;
+#[cfg(all(feature = "config", feature = "otel", feature = "sqlqueue", feature = "sqlite"))]
+mod telemetry;
 mod variables;

@@ -47,6 +47,10 @@ impl Home {
         unset.iter().for_each(|name| {
             command.env_remove(name);
         });
+        for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"OTEL_"))
+        {
+            command.env_remove(name);
+        }
         command.env("HOME", self.0.path()).env("TMPDIR", self.path("tmp"));
         command.current_dir(self.0.path()).stdin(Stdio::null());
         command

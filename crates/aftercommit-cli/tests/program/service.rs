@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::Child;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -42,11 +42,12 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn start(home: &Home, arguments: &[&str]) -> Self {
+        Self::spawn(home, &mut home.command(arguments))
+    }
+
+    pub(crate) fn spawn(home: &Home, command: &mut Command) -> Self {
         let log = home.path(&format!("{}.log", uuid::Uuid::new_v4()));
-        Self {
-            process: Background(home.command(arguments).stderr(File::create(&log).unwrap()).spawn().unwrap()),
-            log,
-        }
+        Self { process: Background(command.stderr(File::create(&log).unwrap()).spawn().unwrap()), log }
     }
 
     pub(crate) fn log(&self) -> String {

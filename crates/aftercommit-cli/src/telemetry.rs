@@ -1,0 +1,79 @@
+//! Exports the spans of `consume` and `relay` over OTLP, as OpenTelemetry's environment variables specify.
+
+#[cfg(feature = "otel")]
+mod client;
+#[cfg(feature = "otel")]
+mod export;
+
+/// Without the feature `otel`, there is never an exporter.
+#[cfg(not(feature = "otel"))]
+mod export {
+    use tracing_subscriber::layer::Identity;
+
+    pub(crate) enum Exporter {}
+
+    impl Exporter {
+        pub(crate) const fn layer(&self) -> Identity {
+            match *self {}
+        }
+
+        pub(crate) const fn flush(self) {
+            match self {}
+        }
+    }
+}
+
+pub(crate) use self::export::Exporter;
+use crate::args::Command;
+use crate::error::CliError;
+use crate::output;
+
+/// An environment variable that is set and not empty.
+struct Variable {
+    name: String,
+    value: String,
+}
+
+impl Variable {
+    fn read(name: &str) -> Option<Self> {
+        let value = std::env::var_os(name)?.to_string_lossy().into_owned();
+        (!value.is_empty()).then(|| Self { name: name.to_owned(), value })
+    }
+
+    /// The variable for traces takes precedence over the one for all signals.
+    fn of_exporter(setting: &str) -> Option<Self> {
+        Self::read(&format!("OTEL_EXPORTER_OTLP_TRACES_{setting}"))
+            .or_else(|| Self::read(&format!("OTEL_EXPORTER_OTLP_{setting}")))
+    }
+
+    fn is(&self, value: &str) -> bool {
+        self.value.trim().eq_ignore_ascii_case(value)
+    }
+}
+
+/// The variable that names the collector, if the command is to export spans.
+fn endpoint(command: &Command) -> Option<Variable> {
+    let is_disabled = Variable::read("OTEL_SDK_DISABLED").is_some_and(|disabled| disabled.is("true"))
+        || Variable::read("OTEL_TRACES_EXPORTER").is_some_and(|exporter| exporter.is("none"));
+    Variable::of_exporter("ENDPOINT").filter(|_| command.service().is_some() && !is_disabled)
+}
+
+/// Starts the exporter, if the environment requests one.
+#[cfg(feature = "otel")]
+pub(crate) fn start(command: &Command) -> Result<Option<Exporter>, CliError> {
+    endpoint(command).as_ref().map(Exporter::start).transpose()
+}
+
+#[cfg(not(feature = "otel"))]
+pub(crate) const fn start(_: &Command) -> Result<Option<Exporter>, CliError> {
+    Ok(None)
+}
+
+/// Warns if this build cannot do what the environment requests. The log must be installed.
+pub(crate) fn warn_if_not_compiled(command: &Command) {
+    if let Some(Variable { name, .. }) = endpoint(command).filter(|_| !cfg!(feature = "otel")) {
+        output::warn(format!(
+            "{name} is set, but this build exports no spans; reinstall or rebuild aftercommit-cli with `--features otel`"
+        ));
+    }
+}

@@ -1,0 +1,31 @@
+//! `publish` with a line above the broker's size limit.
+
+use std::fs;
+
+use crate::service::{example_home, query};
+
+#[test]
+fn a_file_with_an_oversized_line_publishes_nothing() {
+    let padding = "x".repeat(600);
+    // In the second case, the key puts a shorter line above the limit.
+    for (longest, keyed, line) in [(padding.repeat(2), "", 2), (format!("{padding}xxx"), padding.as_str(), 3)]
+    {
+        let (home, _) = example_home();
+        let lines = [("a", ""), ("a", longest.as_str()), (&format!("a{keyed}"), ""), ("a", "")];
+        let lines = lines.map(|(key, rest)| format!(r#"{{"orderId":1,"key":"{key}","rest":"{rest}"}}"#));
+        fs::write(home.path("in.jsonl"), lines.join("\n")).unwrap();
+        let config = fs::read_to_string(home.path("stock.toml")).unwrap();
+        fs::write(home.path("stock.toml"), config.replace("queue.db", "queue.db?max_message_size=1024"))
+            .unwrap();
+        let publish =
+            ["publish", "in.jsonl", "--config", "stock.toml", "--type", "order.created", "--key", "/key"];
+        let error = home.run(&publish).expect(2).err;
+        for expected in
+            ["nothing was published", &format!("in.jsonl:{line}: "), "the maximum is 1024", "shorten"]
+        {
+            assert!(error.contains(expected), "{error}");
+        }
+        let queue = format!("sqlite:{}", home.path("queue.db").display());
+        assert_eq!(query(&queue, "SELECT '' || count(*) FROM aftercommit_queue_messages"), ["0"]);
+    }
+}
