@@ -6,7 +6,7 @@ mod slot;
 pub(crate) mod table;
 mod write;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(crate) use write::Write;
 pub(crate) struct File {
     path: PathBuf,
     busy: Duration,
-    waiting: Mutex<VecDeque<Box<dyn write::Job>>>,
+    waiting: Mutex<write::Queue>,
     writer: tokio::sync::Mutex<ConnectionSlot>,
     reader: tokio::sync::Mutex<ConnectionSlot>,
     /// Incremented whenever this process may have made a message visible.

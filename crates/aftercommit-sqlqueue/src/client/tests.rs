@@ -1,5 +1,6 @@
 use aftercommit_core::{Broker as _, Destination, Message, Outgoing, PublishError, Subscription};
 use async_trait::async_trait;
+use futures_util::FutureExt as _;
 use futures_util::future::{join, join_all};
 use sqlx::AssertSqlSafe;
 use sqlx::sqlite::SqliteConnection;
@@ -43,4 +44,36 @@ async fn a_full_disk_is_said_and_costs_the_one_that_finds_no_room() {
     assert!(matches!(error, PublishError::Unknown { .. }) && error.is_retryable(), "{error:?}");
     let text = error.to_string();
     assert!(text.contains("queue.db") && text.contains("disk is full; free some space"), "{text}");
+}
+
+/// Returns the number of live tasks while it runs.
+struct CountTasks;
+
+#[async_trait]
+impl Write for CountTasks {
+    type Answer = usize;
+
+    async fn run(&self, _: &mut SqliteConnection) -> Result<usize, sqlx::Error> {
+        Ok(tokio::runtime::Handle::current().metrics().num_alive_tasks())
+    }
+}
+
+#[tokio::test]
+async fn concurrent_writes_share_one_task() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = File::open(&Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
+    let counts = join_all((0..1000).map(|_| file.write(CountTasks))).await;
+    assert_eq!(counts.into_iter().map(Result::unwrap).max(), Some(1));
+}
+
+#[test]
+fn writes_continue_after_the_runtime_of_the_writer_shuts_down() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (first, second, folder) = (runtime(), runtime(), tempfile::tempdir().unwrap());
+    let file = second.block_on(File::open(&Config::at(folder.path().join("queue.db")).unwrap())).unwrap();
+    let mut abandoned = Box::pin(file.write(CountTasks));
+    first.block_on(async { assert!(abandoned.as_mut().now_or_never().is_none()) });
+    drop(first);
+    assert_eq!(abandoned.now_or_never().unwrap().unwrap_err().fault, FileFault::Interrupted);
+    second.block_on(file.write(CountTasks)).unwrap();
 }

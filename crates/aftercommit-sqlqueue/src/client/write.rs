@@ -1,6 +1,7 @@
 //! Group commit: concurrent writes share one transaction and one disk sync.
 
-use std::sync::{Arc, PoisonError};
+use std::collections::VecDeque;
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
@@ -72,6 +73,45 @@ impl<W: Write + Sync> Job for Waiting<W> {
     }
 }
 
+/// The writes that wait for a transaction.
+#[derive(Default)]
+pub(super) struct Queue {
+    jobs: VecDeque<Box<dyn Job>>,
+    has_writer: bool,
+}
+
+/// The one task that runs a file's writes. It ends when the queue is empty.
+struct Writer {
+    file: Arc<File>,
+    is_done: bool,
+}
+
+impl Writer {
+    async fn run(mut self) {
+        while let Some(jobs) = self.next_jobs() {
+            self.file.commit(jobs).await;
+        }
+    }
+
+    fn next_jobs(&mut self) -> Option<Vec<Box<dyn Job>>> {
+        let mut queue = self.file.queue();
+        let count = queue.jobs.len().min(MAX_JOBS);
+        self.is_done = count == 0;
+        queue.has_writer = !self.is_done;
+        queue.has_writer.then(|| queue.jobs.drain(..count).collect())
+    }
+}
+
+impl Drop for Writer {
+    /// The file can outlive this task's runtime. The waiting writes then fail, and the next one starts a new task.
+    fn drop(&mut self) {
+        if !self.is_done {
+            let abandoned = std::mem::take(&mut *self.file.queue());
+            drop(abandoned);
+        }
+    }
+}
+
 /// A failed transaction. `rolled_back` means that it failed before `COMMIT`.
 struct Failed {
     error: FileError,
@@ -83,19 +123,24 @@ impl File {
     pub(crate) async fn write<W: Write + Sync>(self: &Arc<Self>, write: W) -> Result<W::Answer, FileError> {
         let (listener, answer) = oneshot::channel();
         let job = Box::new(Waiting { write, answer: None, listener });
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push_back(job);
-        // A separate task, so that cancelling the caller cannot leave a transaction open.
-        tokio::spawn(Arc::clone(self).drain());
+        let had_writer = {
+            let mut queue = self.queue();
+            queue.jobs.push_back(job);
+            std::mem::replace(&mut queue.has_writer, true)
+        };
+        if !had_writer {
+            // A separate task, so that cancelling the caller cannot leave a transaction open.
+            tokio::spawn(Writer { file: Arc::clone(self), is_done: false }.run());
+        }
         answer.await.unwrap_or_else(|_| Err(FileError::new(&self.path, FileFault::Interrupted)))
     }
 
-    async fn drain(self: Arc<Self>) {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn commit(&self, mut jobs: Vec<Box<dyn Job>>) {
         let mut slot = self.writer.lock().await;
-        let mut jobs: Vec<_> = {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-            let count = waiting.len().min(MAX_JOBS);
-            waiting.drain(..count).collect()
-        };
         jobs.retain(|job| job.is_wanted());
         match self.transaction(&mut slot, &mut jobs).await {
             // One job may be too large for the disk or for SQLite. Retry separately, so that the others succeed.
