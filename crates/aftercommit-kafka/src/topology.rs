@@ -21,7 +21,7 @@ pub(crate) use declare::declare;
 pub(crate) use draining::hidden_tiers;
 pub(crate) use inspect::{exists, require_all};
 pub(crate) use lag::{lag, positions};
-pub(crate) use retries::{Retry, retry};
+pub(crate) use retries::{Retry, retries, retry};
 
 /// Kafka's limit for topic names.
 const MAX_NAME_LEN: usize = 249;
@@ -73,7 +73,7 @@ pub(crate) fn check_names(subscription: &Subscription) -> Result<(), BrokerError
         let what = "the length of the dead-letter topic name";
         return Err(ConfigError::TooLarge { what, found: dead.len(), most: MAX_NAME_LEN }.into());
     }
-    let longest = retries::retries(subscription).into_iter().map(|retry| retry.topic.len()).max();
+    let longest = retries(subscription).into_iter().map(|retry| retry.topic.len()).max();
     if let Some(found) = longest.filter(|length| *length > MAX_NAME_LEN) {
         let what = "the length of the longest retry topic name";
         return Err(ConfigError::TooLarge { what, found, most: MAX_NAME_LEN }.into());

@@ -18,6 +18,8 @@ use crate::topology::{self, Retry};
 #[derive(Clone, Debug)]
 pub(crate) struct Topics {
     all: Vec<Retry>,
+    /// How many tiers the subscription publishes to. Those after them are an earlier deployment's, and are only drained.
+    current_tiers: usize,
     /// The subscription, if its failures are in the database, so that the tiers are only drained.
     draining: Option<Arc<Subscription>>,
 }
@@ -43,14 +45,16 @@ impl Partition {
 impl Topics {
     pub(crate) fn new(source: impl Into<String>, retries: Vec<Retry>) -> Self {
         let source = Retry { topic: source.into(), delay: Duration::ZERO };
-        Self { all: [source].into_iter().chain(retries).collect(), draining: None }
+        let current_tiers = retries.len();
+        Self { all: [source].into_iter().chain(retries).collect(), current_tiers, draining: None }
     }
 
     /// Fails if a topic that the subscription needs is missing. Cancel safe.
     pub(crate) async fn look_up(config: &Config, subscription: &Subscription) -> Result<Self, BrokerError> {
         let retries = topology::require_all(config, subscription).await?;
         let draining = (!subscription.has_failures_at_broker()).then(|| Arc::new(subscription.clone()));
-        Ok(Self { draining, ..Self::new(&*subscription.source, retries) })
+        let current_tiers = topology::retries(subscription).len();
+        Ok(Self { current_tiers, draining, ..Self::new(&*subscription.source, retries) })
     }
 
     /// The topics for a new client. Fails only without the source: the topology check reports a missing tier. Cancel safe.
@@ -64,6 +68,10 @@ impl Topics {
     /// Whether there are tiers that the operator may delete, or revoke the access to, at any time.
     pub(crate) const fn has_optional_tiers(&self) -> bool {
         self.draining.is_some() && self.all.len() > 1
+    }
+
+    pub(crate) const fn is_former_tier(&self, partition: Partition) -> bool {
+        partition.topic > self.current_tiers
     }
 
     pub(crate) fn source(&self) -> &str {

@@ -311,3 +311,32 @@ async fn with_failures_in_the_database_drained_tiers_can_be_deleted() {
     source.close().await.unwrap();
     operate(move |operator| operator.delete_topic(&new.source)).await;
 }
+
+#[tokio::test]
+async fn after_a_policy_change_drained_tiers_can_be_deleted() {
+    logged::listen();
+    let config = config().with_partitions(1).unwrap().with_metadata_refresh(Duration::from_millis(500));
+    let broker = broker(config.unwrap()).await;
+    let old = subscription("tester", &unique("blocking")).with_retry(policy(&[SHORT]));
+    let new = old.clone().with_retry(RetryPolicy::default().blocking_keys());
+    broker.declare(&old).await.unwrap();
+    let retry = broker.again(&old, Message::new("retry"), SHORT).unwrap();
+    let tier = retry.destination.name.clone();
+    broker.publisher().await.unwrap().publish(retry).await.unwrap();
+    let mut source = broker.source(&new).await.unwrap();
+    ack(take(&mut source, 1).await.remove(0)).await.unwrap();
+
+    let deleted = tier.clone();
+    operate(move |operator| operator.delete_topic(&deleted)).await;
+    logged::wait_for(&[&tier, "INFO", "it is not needed"]).await;
+    logged::wait_for(&[&old.source, "partitions revoked"]).await;
+    publish_to(&*broker, &new.source, 0, &["next"]).await;
+    let next = take(&mut source, 1).await.remove(0);
+    assert_eq!(body(&next), "next");
+    ack(next).await.unwrap();
+    assert_eq!(source.health().reason(), None);
+    assert_eq!(broker.check(&new).await.unwrap(), []);
+    source.close().await.unwrap();
+    let topics = ["", ".tester.dead", ".tester.retry"].map(|suffix| format!("{}{suffix}", new.source));
+    operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
+}

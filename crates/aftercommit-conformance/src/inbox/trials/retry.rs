@@ -24,6 +24,7 @@ super::cases! { "retry":
     it_comes_again_to_its_own_consumer_alone [Copies],
     a_class_with_delays_is_tried_again_and_others_are_not,
     whoever_wants_to_know_is_told_once_of_each_letter,
+    former_tiers_are_drained_after_a_policy_change,
 }
 
 /// Declares a subscription whose delays all use retry tiers, if the broker has them.
@@ -289,4 +290,32 @@ async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of("bad") == 6, "{} attempts", probe.calls_of("bad"));
     ctx.letters(2).await.map(drop)
+}
+
+/// Neither new policy has the tier in which the messages wait. With `blocking_keys` there is no tier at all.
+async fn former_tiers_are_drained_after_a_policy_change<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    let delay = ctx.stage.delay();
+    let policies =
+        [RetryPolicy::default().blocking_keys(), RetryPolicy::new([delay * 2])?.with_held(Duration::ZERO)];
+    for (numbers, policy) in [0..3, 3..6].into_iter().zip(policies) {
+        let old = with_tiers(&ctx, &[delay; 100]).await?;
+        let failing = ctx.probe(|_| Step::Fail);
+        let consumer = ctx.start_with(ctx.consumer(&failing).await?, old.retry).await?;
+        ctx.send_ids(numbers.clone()).await?;
+        let are_waiting = || {
+            consumer.metrics.outcome(Outcome::Retried) >= 3
+                && ids(numbers.clone()).iter().all(|id| failing.calls_of(id) > 0)
+        };
+        ctx.within("the retries", until(are_waiting)).await?;
+        ctx.stop(consumer).await?;
+
+        ctx.broker.declare(&ctx.subscription.clone().with_retry(policy.clone())).await?;
+        let applying = ctx.probe(|_| Step::Apply);
+        let consumer = ctx.start_with(ctx.consumer(&applying).await?, policy).await?;
+        ctx.until_effects(numbers.end).await?;
+        ctx.until_empty().await?;
+        ctx.stop(consumer).await?;
+    }
+    ctx.expect_no_letters().await?;
+    ctx.each_once(ids(0..6)).await
 }

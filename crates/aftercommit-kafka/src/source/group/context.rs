@@ -133,13 +133,11 @@ impl Context {
     /// know about retry tiers.
     fn on_missing(&self, mut missing: Vec<Partition>) {
         missing.retain(|partition| !partition.is_source());
-        let Some(first) = missing.first() else { return };
-        let topic = self.settings.topics.name(*first);
-        if self.settings.topics.has_optional_tiers() {
-            tracing::info!(
-                topic,
-                "retry topic does not exist; it is not needed with failures in the database"
-            );
+        // The current tiers sort first.
+        let Some(&first) = missing.iter().min() else { return };
+        let topic = self.settings.topics.name(first);
+        if self.settings.topics.is_former_tier(first) {
+            tracing::info!(topic, "retry topic of an earlier deployment does not exist; it is not needed");
         } else {
             tracing::warn!(
                 topic,
