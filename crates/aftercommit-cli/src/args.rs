@@ -6,6 +6,7 @@ mod dlq;
 mod doctor;
 mod duration;
 pub(crate) mod inbox;
+mod init;
 mod lab;
 pub(crate) mod outbox;
 mod publish;
@@ -18,13 +19,14 @@ use aftercommit_diagnostics::check_database_url;
 use clap::{Parser, Subcommand};
 
 use crate::error::CliError;
-pub(crate) use consume::ConsumeArgs;
+pub(crate) use consume::{ConsumeArgs, SampleArgs};
 pub(crate) use dlq::{
     ActionArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs, StatsArgs, TransferArgs,
 };
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use duration::{format_age, format_duration, parse_duration};
 pub(crate) use inbox::{InboxArgs, InboxCommand, ReconcileArgs};
+pub(crate) use init::InitArgs;
 pub(crate) use lab::{DemoArgs, Experiment, LabArgs, Order};
 use outbox::OutboxArgs;
 pub(crate) use publish::PublishArgs;
@@ -37,7 +39,7 @@ Exit codes:
   0    success
   1    the guarantee was broken or an assertion failed (expected with --counter); `dlq` or `outbox` did not process every
        selected message; `inbox reconcile` found a difference; `show` found no such message; `doctor` found a risk of loss;
-       `consumer pause --wait` timed out
+       `consumer pause --wait` timed out; a sample of `consume --try` failed
   2    invalid arguments, environment variables, config file or input
   3    the command could not run: a server, file or build feature is unavailable
   4    a counter-experiment passed, so the experiment proves nothing
@@ -59,8 +61,10 @@ pub(crate) enum Command {
     Lab(LabArgs),
     /// Create or upgrade the inbox and outbox tables
     Migrate(MigrateArgs),
+    /// Write a config file for `consume` from a sample message and a table
+    Init(InitArgs),
     /// Apply messages to a database with the SQL of a config file, each exactly once, until stopped
-    Consume(ConsumeArgs),
+    Consume(Box<ConsumeArgs>),
     /// List running consumers, and pause or resume them
     Consumer(Box<consumer::ConsumerArgs>),
     /// Publish each line of a JSON Lines file as a message, and wait for the broker's confirmations
@@ -122,6 +126,7 @@ impl Command {
             Self::Demo(args) => args.run.notes(),
             Self::Lab(args) => args.run.notes(),
             Self::Migrate(args) => url::DATABASE.note(args.database.as_deref()).into_iter().collect(),
+            Self::Init(args) => url::DATABASE.note(args.database.as_deref()).into_iter().collect(),
             Self::Relay(args) => args.notes(),
             Self::Dlq(args) => args.command.notes(),
             Self::Outbox(args) => args.command.notes(),

@@ -4,6 +4,9 @@ mod environment;
 pub(crate) mod parameter;
 #[cfg(feature = "config")]
 mod read;
+#[cfg(feature = "config")]
+mod routes;
+pub(crate) mod source;
 pub(crate) mod statement;
 #[cfg(feature = "config")]
 mod table;
@@ -15,16 +18,19 @@ use std::fmt::{self, Display};
 use std::path::Path;
 use std::time::Duration;
 
+use aftercommit::Subscription;
 use aftercommit::core::body::json_text;
 use aftercommit::core::{Binding, FailureStorage};
-use aftercommit::{IdPolicy, Subscription};
 use aftercommit_diagnostics::{UrlError, check_broker_url, check_database_url};
 
 use self::parameter::Parameter;
 use self::statement::Statement;
 use crate::args::url::{self, SecretUrl, UrlSetting};
 use crate::error::CliError;
-use crate::json::Pointer;
+use crate::mapping::Mapping;
+
+/// The library's default on PostgreSQL.
+const DEFAULT_LANES: usize = 4;
 
 /// The event type of the route for all other messages.
 pub(crate) const ANY_TYPE: &str = "*";
@@ -34,10 +40,11 @@ pub(crate) struct Config {
     /// The URLs are expanded only when they are needed, because `publish` may lack the database's secrets.
     broker: Option<(SecretUrl, Location)>,
     database: Option<(SecretUrl, Location)>,
-    pub(crate) subscription: Subscription,
-    pub(crate) ids: IdPolicy,
-    /// Where the event type is, if it is in the body.
-    pub(crate) event_type: Option<Pointer>,
+    schema_registry: Option<(SecretUrl, Location)>,
+    /// At least one. They differ only in their source and bindings.
+    pub(crate) subscriptions: Vec<Subscription>,
+    pub(crate) mapping: Mapping,
+    pub(crate) ordered_keyless: bool,
     pub(crate) retention: Option<Duration>,
     pub(crate) circuit_breaker: bool,
     /// Messages per period.
@@ -46,13 +53,12 @@ pub(crate) struct Config {
     pub(crate) max_batch: usize,
     pub(crate) declare: bool,
     pub(crate) migrate: bool,
-    pub(crate) routes: Vec<Route>,
 }
 
-/// What to do with the messages of one event type.
+/// What to do with the messages of some event types.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
-    pub(crate) event_type: String,
+    pub(crate) event_types: Vec<String>,
     pub(crate) parameters: Vec<Parameter>,
     pub(crate) statements: Vec<Statement>,
 }
@@ -61,7 +67,7 @@ pub(crate) struct Route {
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
     file: String,
-    line: usize,
+    pub(crate) line: usize,
     key: String,
 }
 
@@ -87,7 +93,7 @@ impl Config {
         Self::parse(&file, &bytes)
     }
 
-    fn parse(file: &str, bytes: &[u8]) -> Result<Self, CliError> {
+    pub(crate) fn parse(file: &str, bytes: &[u8]) -> Result<Self, CliError> {
         // Editors write the same byte order marks as producers do.
         let bytes = json_text(bytes);
         let text = std::str::from_utf8(&bytes).map_err(|error| {
@@ -102,10 +108,36 @@ impl Config {
         Err(CliError::NotCompiled(vec!["config"]))
     }
 
-    /// The route for an event type.
-    pub(crate) fn route<'a>(routes: &'a [Route], event_type: Option<&str>) -> Option<(usize, &'a Route)> {
-        let find = |name: &str| routes.iter().enumerate().find(|(_, route)| route.event_type == name);
-        event_type.and_then(find).or_else(|| find(ANY_TYPE))
+    /// The first subscription, for what all have in common.
+    pub(crate) fn first(&self) -> &Subscription {
+        &self.subscriptions[0]
+    }
+
+    /// The source, unless there are several.
+    pub(crate) fn only_source(&self) -> Option<&str> {
+        (self.subscriptions.len() == 1).then(|| self.first().source.as_str())
+    }
+
+    /// The lanes of all sources together.
+    pub(crate) fn total_lanes(&self) -> usize {
+        self.lanes.as_ref().map_or(DEFAULT_LANES, |(lanes, _)| *lanes) * self.subscriptions.len()
+    }
+
+    /// The mapping, with the Schema Registry of the option or else the file.
+    pub(crate) fn mapping_with_registry(&self, option: Option<&str>) -> Result<Mapping, CliError> {
+        let mut mapping = self.mapping.clone();
+        match (option, &self.schema_registry) {
+            (Some(url), _) => mapping.decoder.set_registry(url)?,
+            (None, Some((template, at))) => {
+                let url = environment::expand_url(template).map_err(|what| at.error(what))?;
+                mapping.decoder.set_registry(&url).map_err(|error| match error {
+                    CliError::Usage(what) => at.error(what),
+                    other => other,
+                })?;
+            }
+            (None, None) => {}
+        }
+        Ok(mapping)
     }
 }
 
@@ -131,8 +163,7 @@ fn choose(
     let (None, Some((template, at))) = (option, in_file) else {
         return setting.given(option)?.map(|given| given.checked(check)).transpose();
     };
-    let url =
-        environment::expand(template, |name| std::env::var(name).ok()).map_err(|what| at.error(what))?;
+    let url = environment::expand_url(template).map_err(|what| at.error(what))?;
     match check(&url) {
         Ok(_) => Ok(Some(url)),
         Err(error @ UrlError::NotCompiled(_)) => Err(error.into()),
@@ -165,5 +196,5 @@ pub(crate) fn parse_storage(text: &str) -> Result<FailureStorage, &'static str> 
 
 /// The library's default on PostgreSQL. It is explicit here so that `doctor` checks the value that `consume` uses.
 pub(crate) fn default_prefetch(lanes: Option<usize>, max_batch: usize) -> u16 {
-    u16::try_from(lanes.unwrap_or(4) * (3 * max_batch).max(25)).unwrap_or(u16::MAX)
+    u16::try_from(lanes.unwrap_or(DEFAULT_LANES) * (3 * max_batch).max(25)).unwrap_or(u16::MAX)
 }

@@ -1,14 +1,18 @@
 //! The `consume` command.
 
+mod converter;
+mod dialect;
+mod dry_run;
 mod handler;
 mod insert;
+mod order;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod progress;
 #[cfg(feature = "sqlite")]
 mod sqlite;
-mod value;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::core::Fault;
@@ -16,12 +20,15 @@ use aftercommit::inbox::RetentionStore;
 use aftercommit::{Consumer, ConsumerError, Running};
 use tokio_util::sync::CancellationToken;
 
-use self::handler::{Dialect, SqlHandler};
+use self::dialect::Dialect;
+use self::handler::SqlHandler;
+use self::progress::Effects;
 use crate::args::ConsumeArgs;
 use crate::config::{Config, broker_url, database_url, missing_url};
 use crate::database::{Database, DatabaseLabel, Purpose};
 use crate::error::CliError;
 use crate::interrupt::stoppable;
+use crate::mapping::Mapping;
 use crate::relay::UNSAFE_ADVICE;
 use crate::service::Service;
 use crate::{exit, output};
@@ -35,16 +42,25 @@ const LAG_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
     let config = Config::load(&args.config)?;
-    let broker = broker_url(args.broker.as_deref(), Some(&config))?.ok_or_else(|| missing_url("broker"))?;
+    let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
+    let is_service = !args.check && args.samples.is_none();
+    let broker = match args.samples {
+        Some(_) => None,
+        None => {
+            Some(broker_url(args.broker.as_deref(), Some(&config))?.ok_or_else(|| missing_url("broker"))?)
+        }
+    };
     let url =
         database_url(args.database.as_deref(), Some(&config))?.ok_or_else(|| missing_url("database"))?;
-    let purpose = if args.check { Purpose::Check } else { Purpose::Service };
+    let purpose = if is_service { Purpose::Service } else { Purpose::Check };
+    let store = args.store.for_statements(config.total_lanes());
     // Safe to abort at any point: the broker redelivers what is not acknowledged.
     stoppable(ON_INTERRUPT, async |stop| {
         let service = Service::start(&args.service).await?;
-        let open = async || Database::open_for(purpose, &url, &args.store, DatabaseLabel::ONLY).await;
+        let open = async || Database::open_for(purpose, &url, &store, DatabaseLabel::ONLY).await;
         let Some(database) = service.retry(stop, open).await? else { return Ok(exit::OK) };
-        let job = Job { args, config: &config, broker: &broker, service: &service, stop };
+        let broker = broker.as_deref().unwrap_or_default();
+        let job = Job { args, config: &config, mapping: &mapping, broker, service: &service, stop };
         let done = match &database {
             #[cfg(feature = "postgres")]
             Database::Postgres(store) => job.run(store).await,
@@ -52,83 +68,127 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
             Database::Sqlite(store) => job.run(store).await,
         };
         database.close().await;
-        done.map(|()| exit::OK)
+        done
     })
     .await
 }
 
-/// Prepares every statement without running it.
+/// Prepares the statements without running them.
 pub(crate) async fn check_statements(database: &Database, config: &Config) -> Result<(), CliError> {
     match database {
         #[cfg(feature = "postgres")]
-        Database::Postgres(store) => SqlHandler::prepare(store, config).await.map(drop),
+        Database::Postgres(store) => check(store, config).await.map(drop),
         #[cfg(feature = "sqlite")]
-        Database::Sqlite(store) => SqlHandler::prepare(store, config).await.map(drop),
+        Database::Sqlite(store) => check(store, config).await.map(drop),
     }
+}
+
+/// Checks the config file against the database. Returns the numbers of prepared statements, and of those that need the outbox
+/// that the first start creates.
+async fn check<S: Dialect>(store: &S, config: &Config) -> Result<(usize, usize), CliError> {
+    let max_lanes = (store.max_sessions() / config.subscriptions.len()).max(1);
+    if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| *lanes > max_lanes) {
+        let cause =
+            if store.product() == "sqlite" { "" } else { " with the pool size in the database's URL" };
+        return Err(at.error(format!("the maximum on {} is {max_lanes}{cause}", store.product())));
+    }
+    let (mut prepared, mut skipped) = (0, 0);
+    for route in &config.mapping.routes {
+        for statement in &route.statements {
+            let is_unmigrated =
+                async || store.check().await.is_err_and(|error| error.fault() == Fault::Schema);
+            if config.migrate && statement.uses_outbox() && is_unmigrated().await {
+                skipped += 1;
+            } else {
+                handler::prepare(store, route, statement).await?;
+                prepared += 1;
+            }
+        }
+    }
+    Ok((prepared, skipped))
 }
 
 struct Job<'a> {
     args: &'a ConsumeArgs,
     config: &'a Config,
+    mapping: &'a Arc<Mapping>,
     broker: &'a str,
     service: &'a Service,
     stop: &'a CancellationToken,
 }
 
 impl Job<'_> {
-    async fn run<S: Dialect + RetentionStore>(&self, store: &S) -> Result<(), CliError> {
-        let Self { args, config, service, stop, .. } = *self;
-        if args.check {
-            SqlHandler::prepare(store, config).await?;
-            let count: usize = config.routes.iter().map(|route| route.statements.len()).sum();
-            let plural = if count == 1 { "" } else { "s" };
-            output::out(format!("{} is valid: prepared {count} statement{plural}", args.config.display()));
-            return Ok(());
+    async fn run<S: Dialect + RetentionStore>(&self, store: &S) -> Result<u8, CliError> {
+        let Self { args, config, mapping, service, stop, .. } = *self;
+        if let Some(file) = &args.samples {
+            return dry_run::run(store, config, mapping, (file, &args.sample)).await;
         }
-        let Some(running) = service.retry(stop, async || self.start(store).await).await? else {
-            return Ok(());
+        if args.check {
+            let (count, skipped) = check(store, config).await?;
+            let plural = if count == 1 { "" } else { "s" };
+            let more = (skipped > 0)
+                .then(|| format!(", and skipped {skipped} for the outbox, which the first start creates"));
+            output::out(format!(
+                "{} is valid: prepared {count} statement{plural}{}",
+                args.config.display(),
+                more.unwrap_or_default()
+            ));
+            return Ok(exit::OK);
+        }
+        let effects = Arc::new(Effects::new(&config.first().consumer));
+        let Some(running) = service.retry(stop, async || self.start(store, &effects).await).await? else {
+            return Ok(exit::OK);
         };
-        output::err(format!("consuming from {}; press Ctrl-C to stop", config.subscription.source));
+        let sources = Vec::from_iter(config.subscriptions.iter().map(|it| it.source.as_str()));
+        output::err(order::describe(config, running.delivery_order()));
+        output::err(format!("consuming from {}; press Ctrl-C to stop", sources.join(", ")));
         service.watch_consumer(running.health());
         let counts = running.counts();
         let until = async {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = progress::report(&counts) => {}
+                () = progress::report(&counts, &effects) => {}
                 () = service.probe("database", || store.open()) => {}
             }
         };
         let done = running.until(until).await;
-        output::err(format!("stopped: {}", progress::summary(&counts)));
-        done.map_err(failed)
+        output::err(format!("stopped: {}", progress::summary(&counts, &effects)));
+        done.map(|()| exit::OK).map_err(failed)
     }
 
-    async fn start<S: Dialect + RetentionStore>(&self, store: &S) -> Result<Running, CliError> {
+    async fn start<S: Dialect + RetentionStore>(
+        &self,
+        store: &S,
+        effects: &Arc<Effects>,
+    ) -> Result<Running, CliError> {
         let config = self.config;
         // First, so that a wrong statement or database leaves nothing behind.
-        let handler = SqlHandler::prepare(store, config).await?;
+        check(store, config).await?;
         if config.migrate {
             store
                 .create_tables()
                 .await
                 .map_err(CliError::context_or("failed to create the inbox tables", TABLES_ADVICE))?;
         }
+        let handler = SqlHandler::prepare(store, self.mapping).await?;
         let broker = aftercommit::connect(self.broker).await;
         let broker = broker.map_err(CliError::context("failed to connect to the broker"))?;
-        if config.declare {
-            let declared = broker.declare(&config.subscription).await;
-            let others = if config.subscription.has_failures_at_broker() {
-                ", retry tiers or dead letters"
-            } else {
-                ""
-            };
+        for subscription in config.subscriptions.iter().filter(|_| config.declare) {
+            let declared = broker.declare(subscription).await;
+            let others =
+                if subscription.has_failures_at_broker() { ", retry tiers or dead letters" } else { "" };
             declared.map_err(CliError::context(format!("failed to create the source{others}")))?;
         }
-        let mut consumer = Consumer::new(store.clone(), handler)
-            .ids(config.ids.clone())
-            .max_batch(config.max_batch)
-            .lag_every(Some(LAG_INTERVAL))
-            .circuit_breaker_if(handler::may_fail_every_message);
+        let (effects, mapping) = (Arc::clone(effects), Arc::clone(self.mapping));
+        let mut consumer =
+            converter::install(Consumer::new(store.clone(), handler), self.mapping, &config.first().consumer)
+                .on_committed(move |message| effects.committed(&mapping, message))
+                .max_batch(config.max_batch)
+                .lag_every(Some(LAG_INTERVAL))
+                .circuit_breaker_if(handler::may_fail_every_message);
+        if config.ordered_keyless {
+            consumer = consumer.ordered_keyless();
+        }
         if config.circuit_breaker {
             consumer = consumer.circuit_breaker();
         }
@@ -141,7 +201,7 @@ impl Job<'_> {
         if let Some(age) = config.retention {
             consumer = consumer.retention(age);
         }
-        consumer.start(broker, config.subscription.clone()).await.map_err(failed)
+        consumer.start_all(broker, config.subscriptions.clone()).await.map_err(failed)
     }
 }
 

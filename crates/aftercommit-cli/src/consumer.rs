@@ -23,7 +23,7 @@ pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CliError> {
     let config = target.config.as_deref().map(Config::load).transpose()?;
     let url =
         database_url(target.database.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("database"))?;
-    let consumer = target.consumer.clone().or(config.map(|config| config.subscription.consumer));
+    let consumer = target.consumer.clone().or(config.map(|config| config.first().consumer.clone()));
     stoppable("closing the database", async |stop| {
         let database =
             unless_stopped(stop, "the database", Database::open(&url, &target.store, LABEL)).await?;

@@ -32,21 +32,22 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
             "nothing to check; pass --broker URL, --database URL or --config FILE".to_owned(),
         ));
     }
-    let (mut subscription, retention) = match &config {
-        Some(config) => (Some(config.subscription.clone()), config.retention),
-        None => (args.subscription()?, args.retention),
+    let (mut subscriptions, retention) = match &config {
+        Some(config) => (config.subscriptions.clone(), config.retention),
+        None => (Vec::from_iter(args.subscription()?), args.retention),
     };
     // Safe to abort at any point, because it only reads.
     stoppable("stopping", async |stop| {
         let mut report = Report::default();
         // First, because the broker's check compares the retention with its own.
-        if let Some(subscription) = &mut subscription {
-            report.add(Area::Retention, check_retention(retention, subscription));
+        // Every subscription has the same finding.
+        let findings = Vec::from_iter(subscriptions.iter_mut().map(|it| check_retention(retention, it)));
+        if let Some(finding) = findings.into_iter().next() {
+            report.add(Area::Retention, finding);
         }
         match &broker {
             Some(url) => {
-                let checked =
-                    unless_stopped(stop, "the broker", check_broker(url, subscription.as_ref())).await;
+                let checked = unless_stopped(stop, "the broker", check_broker(url, &subscriptions)).await;
                 report.add_result(Area::Broker, checked)?;
             }
             None => report.add(Area::Broker, [not_given("broker")]),
@@ -55,7 +56,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
             #[cfg(any(feature = "postgres", feature = "sqlite"))]
             Some(url) => {
                 let uses = database::Uses {
-                    consumer: subscription.as_ref(),
+                    subscriptions: &subscriptions,
                     retention: retention.is_some(),
                     config: config.as_ref(),
                 };
@@ -97,21 +98,25 @@ fn check_retention(age: Option<Duration>, subscription: &mut Subscription) -> Op
         .then(|| Finding::risk(place, what, "raise it to more than the longest outage, such as 7d"))
 }
 
-async fn check_broker(url: &str, subscription: Option<&Subscription>) -> Result<Vec<Finding>, CliError> {
+async fn check_broker(url: &str, subscriptions: &[Subscription]) -> Result<Vec<Finding>, CliError> {
     require_queue_file(url).await?;
     let broker =
         aftercommit::connect(url).await.map_err(CliError::context("failed to connect to the broker"))?;
-    let Some(subscription) = subscription else {
+    if subscriptions.is_empty() {
         let what = "the broker accepts connections, but no consumer was named, so a limit that drops messages would not be noticed";
         return Ok(vec![Finding::unchecked(
             "queues and topics",
             what,
             "pass --consumer and --source, or --config",
         )]);
-    };
+    }
     let timed_out =
         |_| CliError::failed(format!("no response within {BROKER_TIMEOUT:?}"), "check the broker's health");
-    let checked =
-        tokio::time::timeout(BROKER_TIMEOUT, broker.diagnose(subscription)).await.map_err(timed_out)?;
-    checked.map_err(CliError::context("failed to check the broker"))
+    let mut findings = Vec::new();
+    for subscription in subscriptions {
+        let checked =
+            tokio::time::timeout(BROKER_TIMEOUT, broker.diagnose(subscription)).await.map_err(timed_out)?;
+        findings.extend(checked.map_err(CliError::context("failed to check the broker"))?);
+    }
+    Ok(findings)
 }

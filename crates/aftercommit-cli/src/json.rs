@@ -1,12 +1,13 @@
 //! Finds fields in JSON text without converting them, so that numbers keep every digit.
 
+use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::value::RawValue;
 
-/// A JSON Pointer (RFC 6901) to a field.
+/// A JSON Pointer (RFC 6901) to a field. It also leads into a string that contains JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pointer {
     text: String,
@@ -32,6 +33,9 @@ impl fmt::Display for Pointer {
 
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
+/// The JSON text of a field, or `None` if it is missing or null. The error is that of a string of invalid JSON.
+type Lookup<'a> = Result<Option<Cow<'a, str>>, serde_json::Error>;
+
 /// Valid JSON text.
 pub(crate) struct Document<'a> {
     root: &'a RawValue,
@@ -49,28 +53,45 @@ impl<'a> Document<'a> {
     }
 
     /// The JSON text of a field; `None` if it is missing or null.
-    pub(crate) fn get(&self, pointer: &Pointer) -> Option<&'a str> {
-        let (first, rest) = pointer.steps.split_first()?;
-        let top = match self.fields.get_or_init(|| serde_json::from_str(self.root.get()).ok()) {
-            Some(fields) => *fields.get(first)?,
-            None => child(self.root, first)?,
+    pub(crate) fn get(&self, pointer: &Pointer) -> Result<Option<Cow<'a, str>>, String> {
+        let fields = self.fields.get_or_init(|| serde_json::from_str(self.root.get()).ok());
+        let found = match (fields, pointer.steps.split_first()) {
+            (Some(fields), Some((first, rest))) => fields.get(first).map_or(Ok(None), |top| find(top, rest)),
+            _ => find(self.root, &pointer.steps),
         };
-        let found = rest.iter().try_fold(top, |value, step| child(value, step))?;
-        Some(found.get()).filter(|text| *text != "null")
+        found.map_err(|error| format!("{pointer} leads into a string that is not valid JSON: {error}"))
     }
 
     /// A field as text; see [`scalar`].
     pub(crate) fn text(&self, pointer: &Pointer) -> Result<String, String> {
-        let found = self.get(pointer).ok_or_else(|| format!("the field {pointer} is missing or null"))?;
-        scalar(found).ok_or_else(|| format!("the field {pointer} is not a string, number or boolean"))
+        let found = self.get(pointer)?.ok_or_else(|| format!("the field {pointer} is missing or null"))?;
+        scalar(&found).ok_or_else(|| format!("the field {pointer} is not a string, number or boolean"))
     }
 }
 
-fn child<'a>(value: &'a RawValue, step: &str) -> Option<&'a RawValue> {
-    if value.get().starts_with('[') {
-        return serde_json::from_str::<Vec<_>>(value.get()).ok()?.get(step.parse::<usize>().ok()?).copied();
+fn find<'a>(value: &'a RawValue, steps: &[String]) -> Lookup<'a> {
+    let text = value.get();
+    let Some((step, rest)) = steps.split_first() else {
+        return Ok((text != "null").then_some(Cow::Borrowed(text)));
+    };
+    let child = match text.as_bytes().first() {
+        Some(b'{') => serde_json::from_str::<Fields<'a>>(text)?.remove(step),
+        Some(b'[') => {
+            let items: Vec<&RawValue> = serde_json::from_str(text)?;
+            step.parse().ok().and_then(|index: usize| items.get(index).copied())
+        }
+        Some(b'"') => return find_in_string(&serde_json::from_str::<String>(text)?, steps),
+        _ => None,
+    };
+    child.map_or(Ok(None), |child| find(child, rest))
+}
+
+/// Each level doubles the escapes of the next, which bounds the recursion.
+fn find_in_string(content: &str, steps: &[String]) -> Lookup<'static> {
+    if !content.trim_start().starts_with(['{', '[', '"']) {
+        return Ok(None);
     }
-    serde_json::from_str::<Fields<'a>>(value.get()).ok()?.remove(step)
+    Ok(find(serde_json::from_str(content)?, steps)?.map(|found| Cow::Owned(found.into_owned())))
 }
 
 /// The content of a JSON string, or a number or boolean as it is written.
@@ -86,18 +107,36 @@ pub(crate) fn scalar(json: &str) -> Option<String> {
 mod tests {
     use super::*;
 
+    fn get(text: &str, pointer: &str) -> Result<Option<String>, String> {
+        let found = Document::parse(text.as_bytes()).unwrap().get(&Pointer::parse(pointer).unwrap());
+        found.map(|found| found.map(Cow::into_owned))
+    }
+
     #[test]
     fn a_field_is_found_as_it_is_written() {
-        let text = br#" {"a": {"b/c": [1.10, 18446744073709551617], "~": "x\u00e9"}, "n": null, "0": 7} "#;
-        let document = Document::parse(text).unwrap();
-        let get = |pointer| document.get(&Pointer::parse(pointer).unwrap());
+        let text = r#" {"a": {"b/c": [1.10, 18446744073709551617], "~": "x\u00e9"}, "n": null, "0": 7} "#;
+        let found = |pointer| get(text, pointer).unwrap();
         assert_eq!(
-            ["/a/b~1c/0", "/a/b~1c/1", "/0"].map(get),
-            ["1.10", "18446744073709551617", "7"].map(Some)
+            ["/a/b~1c/0", "/a/b~1c/1", "/0"].map(found),
+            ["1.10", "18446744073709551617", "7"].map(|json| Some(json.to_owned()))
         );
-        assert_eq!(get("/a/~0").and_then(scalar).as_deref(), Some("xé"));
-        assert_eq!(["/n", "/a/b~1c/2", "/0/0", "/b"].map(get), [None; 4]);
-        assert_eq!(Document::parse(b"[[5]]").unwrap().get(&Pointer::parse("/0/0").unwrap()), Some("5"));
+        assert_eq!(scalar(&found("/a/~0").unwrap()).as_deref(), Some("xé"));
+        assert_eq!(["/n", "/a/b~1c/2", "/0/0", "/b", "/a/~0/x"].map(found), [const { None }; 5]);
+        assert_eq!(get("[[5]]", "/0/0").unwrap().as_deref(), Some("5"));
+    }
+
+    #[test]
+    fn pointer_leads_into_a_string_of_json() {
+        let quoted = |text: &str| serde_json::to_string(text).unwrap();
+        let inner = quoted(r#"{"price": 1.10, "note": null}"#);
+        for (text, prefix) in
+            [(inner.clone(), ""), (quoted(&inner), ""), (format!(r#"{{"m": {inner}}}"#), "/m")]
+        {
+            assert_eq!(get(&text, &format!("{prefix}/price")).unwrap().as_deref(), Some("1.10"));
+            assert_eq!(get(&text, &format!("{prefix}/note")), Ok(None));
+        }
+        let error = get(r#"{"m": "{\"price\": 1"}"#, "/m/price").unwrap_err();
+        assert!(error.starts_with("/m/price leads into a string that is not valid JSON"), "{error}");
     }
 
     #[test]

@@ -17,10 +17,13 @@ mod doctor;
 mod error;
 mod exit;
 mod inbox;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod init;
 mod interrupt;
 mod json;
 mod lab;
 mod logging;
+mod mapping;
 mod message;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod migrate;
@@ -30,6 +33,7 @@ mod publish;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod reconcile;
 mod relay;
+mod samples;
 mod service;
 mod shell;
 mod table;
@@ -79,7 +83,9 @@ async fn run(command: Command) -> ExitCode {
         #[cfg(any(feature = "postgres", feature = "sqlite"))]
         Command::Consume(args) => consume::run(&args).await,
         #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
-        Command::Consume(_) => Err(CliError::NotCompiled(vec!["postgres", "sqlite"])),
+        Command::Consume(_) | Command::Init(_) => Err(CliError::NotCompiled(vec!["postgres", "sqlite"])),
+        #[cfg(any(feature = "postgres", feature = "sqlite"))]
+        Command::Init(args) => init::run(&args).await,
         Command::Consumer(args) => consumer::run(&args.command).await,
         Command::Publish(args) => publish::run(&args).await,
         Command::Doctor(args) => doctor::run(&args).await,

@@ -38,7 +38,7 @@ pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CliError> {
     let config = args.config.as_deref().map(Config::load).transpose()?;
     let url = broker_url(args.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
     let to = destination(args, config.as_ref(), &url)?;
-    let template = Arc::new(Template::new(args, config.as_ref())?);
+    let template = Arc::new(Template::new(args, config.as_ref(), &to)?);
     let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
     // Safe to abort at any point: it only leaves open whether the messages in flight were stored.
     stoppable(ON_INTERRUPT, async |stop| {
@@ -67,9 +67,10 @@ pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CliError> {
 }
 
 fn destination(args: &PublishArgs, config: Option<&Config>, url: &str) -> Result<Destination, CliError> {
-    let name = args.to.as_ref().or_else(|| config.map(|config| &config.subscription.source));
-    let name = name
-        .ok_or_else(|| CliError::Usage("missing destination; pass --to NAME or --config FILE".to_owned()))?;
+    let name = args.to.as_deref().or_else(|| config?.only_source());
+    let name = name.ok_or_else(|| {
+        CliError::Usage("the config file has several sources; choose one with --to".to_owned())
+    })?;
     let broker = product_of(url).map_err(|error| CliError::new(error, None))?;
     match (&args.exchange, broker.routes) {
         // The default exchange routes by queue name.
@@ -84,11 +85,9 @@ fn destination(args: &PublishArgs, config: Option<&Config>, url: &str) -> Result
 async fn connect(url: &str, config: Option<&Config>) -> Result<Box<dyn Publisher>, CliError> {
     const FAILED: &str = "failed to connect to the broker";
     let broker = aftercommit::connect(url).await.map_err(CliError::context(FAILED))?;
-    if let Some(config) = config.filter(|config| config.declare) {
-        broker
-            .declare(&config.subscription)
-            .await
-            .map_err(CliError::context("failed to create the source"))?;
+    for subscription in config.filter(|config| config.declare).iter().flat_map(|config| &config.subscriptions)
+    {
+        broker.declare(subscription).await.map_err(CliError::context("failed to create the source"))?;
     }
     broker.publisher().await.map_err(CliError::context(FAILED))
 }

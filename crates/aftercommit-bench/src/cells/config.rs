@@ -125,6 +125,7 @@ impl Program {
             r#"consumer = "{CONSUMER}"
             source = "{name}"
             database = "${{AFTERCOMMIT_POSTGRES_URL}}"
+            key = "/id"
             retry = ["1s", "1s", "1s"]
             [on."*"]
             sql = "INSERT INTO {name}.orders (id, sku, qty) VALUES (:id, :sku, :qty)"

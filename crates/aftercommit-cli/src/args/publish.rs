@@ -51,7 +51,7 @@ pub(crate) struct PublishArgs {
     pub(crate) json: bool,
 }
 
-fn parse_header(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn parse_header(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) =
         text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))

@@ -11,6 +11,10 @@ use super::duration::parse_duration;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 use crate::error::CliError;
 
+/// The library's default. Connections are opened only when needed.
+#[cfg(feature = "postgres")]
+const MIN_POOL_SIZE: u32 = 10;
+
 const HEADING: &str = "Database options";
 
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -39,9 +43,17 @@ pub(crate) struct StoreArgs {
     /// SQLite: how long to wait for another process's write lock (default: 5s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     busy_timeout: Option<Duration>,
+    /// The number of lanes, if the store runs a config file's statements.
+    #[arg(skip)]
+    lanes: Option<usize>,
 }
 
 impl StoreArgs {
+    /// The options of a store that runs a config file's statements on this many lanes.
+    pub(crate) fn for_statements(&self, lanes: usize) -> Self {
+        Self { lanes: Some(lanes), ..self.clone() }
+    }
+
     #[cfg(feature = "postgres")]
     pub(crate) fn postgres(&self) -> Result<PgInboxOptions, CliError> {
         if self.busy_timeout.is_some() {
@@ -57,7 +69,11 @@ impl StoreArgs {
             .idle_in_transaction_timeout
             .into_iter()
             .try_fold(options, PgInboxOptions::idle_in_transaction_timeout)?;
-        Ok(options.named_statements(!self.no_named_statements))
+        // The consumer needs two connections beside its lanes.
+        let pool_size =
+            self.lanes.map(|lanes| u32::try_from(lanes + 2).unwrap_or(u32::MAX).max(MIN_POOL_SIZE));
+        let options = pool_size.into_iter().try_fold(options, PgInboxOptions::pool_size)?;
+        Ok(options.named_statements(!self.no_named_statements).server_time_settings(self.lanes.is_some()))
     }
 
     #[cfg(feature = "sqlite")]

@@ -1,18 +1,18 @@
 //! The parameters of statements: where each value comes from, and its type.
 
-use std::fmt;
-
-use crate::json::Pointer;
+use super::source::Source;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Parameter {
+    pub(crate) name: String,
     pub(crate) source: Source,
     pub(crate) kind: Kind,
+    pub(crate) encoding: Option<Encoding>,
     /// Whether a missing or null value is bound as NULL. Otherwise `n - :qty` would silently set the column to NULL.
     pub(crate) is_optional: bool,
 }
 
-/// A parameter's type. It is always declared, because SQLite would compute with the string `"three"` as 0.
+/// What a parameter is bound as. It is always declared, because SQLite would compute with the string `"three"` as 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Text,
@@ -23,57 +23,39 @@ pub(crate) enum Kind {
     Bytes,
 }
 
-impl Kind {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Text, Self::Integer, Self::Decimal, Self::Boolean, Self::Json, Self::Bytes];
-
-    /// The key in the file.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Text => "text",
-            Self::Integer => "integer",
-            Self::Decimal => "decimal",
-            Self::Boolean => "boolean",
-            Self::Json => "json",
-            Self::Bytes => "bytes",
-        }
-    }
+/// How the message represents a value that is not written as the database reads it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    /// Units since 1970, of which a second has 10 to this power.
+    Epoch(u8),
+    EpochDays,
+    /// Such units since midnight.
+    TimeOfDay(u8),
+    /// Kafka Connect's decimal: the unscaled number as big-endian bytes in base64.
+    ConnectDecimal {
+        scale: Option<i32>,
+    },
+    Base64,
 }
 
-/// A part of a message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    Field(Pointer),
-    Header(String),
-    Body,
-    Id,
-    Type,
-    Key,
-}
+/// The types by their key in the file.
+pub(crate) const TYPES: [(&str, Kind, Option<Encoding>); 15] = [
+    ("text", Kind::Text, None),
+    ("integer", Kind::Integer, None),
+    ("decimal", Kind::Decimal, None),
+    ("boolean", Kind::Boolean, None),
+    ("json", Kind::Json, None),
+    ("bytes", Kind::Bytes, None),
+    ("base64", Kind::Bytes, Some(Encoding::Base64)),
+    ("epoch_seconds", Kind::Text, Some(Encoding::Epoch(0))),
+    ("epoch_millis", Kind::Text, Some(Encoding::Epoch(3))),
+    ("epoch_micros", Kind::Text, Some(Encoding::Epoch(6))),
+    ("epoch_nanos", Kind::Text, Some(Encoding::Epoch(9))),
+    ("epoch_days", Kind::Text, Some(Encoding::EpochDays)),
+    ("time_millis", Kind::Text, Some(Encoding::TimeOfDay(3))),
+    ("time_micros", Kind::Text, Some(Encoding::TimeOfDay(6))),
+    ("connect_decimal", Kind::Decimal, Some(Encoding::ConnectDecimal { scale: None })),
+];
 
-impl Source {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        match (text, text.strip_prefix("header:").map(str::trim)) {
-            (_, Some(name)) if !name.is_empty() => Ok(Self::Header(name.to_owned())),
-            ("body", _) => Ok(Self::Body),
-            ("id", _) => Ok(Self::Id),
-            ("type", _) => Ok(Self::Type),
-            ("key", _) => Ok(Self::Key),
-            _ if text.starts_with('/') => Pointer::parse(text).map(Self::Field),
-            _ => Err("expected a JSON pointer such as \"/order/qty\", \"header:NAME\", \"body\", \"id\", \"type\" or \"key\"".to_owned()),
-        }
-    }
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Field(pointer) => write!(f, "the field {pointer}"),
-            Self::Header(name) => write!(f, "the header {name}"),
-            Self::Body => f.write_str("the body"),
-            Self::Id => f.write_str("the message id"),
-            Self::Type => f.write_str("the event type"),
-            Self::Key => f.write_str("the key"),
-        }
-    }
-}
+/// The limit of PostgreSQL's `numeric`.
+pub(crate) const MAX_SCALE: i32 = 1000;

@@ -1,20 +1,24 @@
 //! The keys of the config file.
 
+use std::fmt::Display;
 use std::time::Duration;
 
-use aftercommit::core::identity::Field;
 use aftercommit::core::{ConfigError, ConsumerName};
-use aftercommit::{IdPolicy, IdSource, Retention, RetryPolicy, Subscription};
+use aftercommit::{IdSource, Retention, RetryPolicy, Subscription};
 
-use super::parameter::{Kind, Parameter, Source};
+use super::environment::expand_name;
+use super::source::{NOTATION, Part, Source};
 use super::table::{Entry, File};
-use super::{ANY_TYPE, Config, Route, default_prefetch, parse_binding, parse_storage, statement};
+use super::{Config, default_prefetch, parse_binding, parse_storage};
 use crate::args::parse_duration;
 use crate::error::CliError;
-use crate::json::Pointer;
+use crate::mapping::{Decoder, Id, Mapping};
 
-const MAX_LANES: usize = 64;
-const MAX_BATCH: usize = 1000;
+const MAX_LANES: i32 = 64;
+const MAX_BATCH: i32 = 1000;
+
+/// Each lane may hold a batch of decompressed bodies.
+const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
 pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
     let file = File { name, text };
@@ -28,6 +32,11 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         database,
         id,
         event_type,
+        tombstone,
+        key,
+        ordered_keyless,
+        schema_registry,
+        max_decompressed_size,
         failures,
         retry,
         blocking_keys,
@@ -48,6 +57,11 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         "database",
         "id",
         "type",
+        "tombstone",
+        "key",
+        "ordered_keyless",
+        "schema_registry",
+        "max_decompressed_size",
         "failures",
         "retry",
         "blocking_keys",
@@ -61,13 +75,12 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         "migrate",
         "on",
     ])?;
-    let consumer =
-        consumer.ok_or_else(|| root.missing("consumer", "\"inventory\""))?.parse(ConsumerName::new)?;
+    let consumer = consumer.ok_or_else(|| root.missing("consumer", "\"inventory\""))?;
+    let consumer = name_with(&consumer, ConsumerName::new)?;
     let source = source.ok_or_else(|| root.missing("source", "\"orders\""))?;
-    let mut subscription = source.parse(|source| Subscription::new(consumer.as_str(), source))?;
-    for binding in bindings.iter().flat_map(Entry::items) {
-        subscription.bindings.push(binding.parse(parse_binding)?);
-    }
+    let sources = sources(&source, bindings.as_ref(), &consumer)?;
+    let mut subscription =
+        sources.first().cloned().ok_or_else(|| source.at.error("expected at least one queue or topic"))?;
     subscription.retry = retry.as_ref().map(retry_policy).transpose()?.unwrap_or_default();
     subscription.failures = failures.map(|entry| entry.parse(parse_storage)).transpose()?.unwrap_or_default();
     subscription.retry = with_blocking(&subscription, blocking_keys, blocking_dead_letters)?;
@@ -83,24 +96,83 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
             "missing key `on`; add a table such as [on.\"order.created\"], or [on.\"*\"] for any type",
         ));
     }
+    let mapping = Mapping {
+        id: id.as_ref().map(id_of).transpose()?.unwrap_or(Id::Library(IdSource::Native)),
+        event_type: event_type.map(|entry| source_except(&entry, &[Part::Id, Part::Type], "")).transpose()?,
+        tombstone: tombstone.as_ref().map(|entry| entry.text().map(str::to_owned)).transpose()?,
+        key: key
+            .iter()
+            .flat_map(Entry::items)
+            .map(|item| source_except(&item, &[], ", \"id\", \"type\""))
+            .collect::<Result<_, _>>()?,
+        routes: super::routes::routes(&routes)?,
+        decoder: Decoder::new(
+            max_decompressed_size.map_or(Ok(DEFAULT_MAX_DECOMPRESSED_SIZE), |size| size.count(i32::MAX))?,
+        ),
+    };
+    if let (Some(entry), Err(error)) = (tombstone, mapping.route(mapping.tombstone.as_deref())) {
+        return Err(entry.at.error(error));
+    }
+    let with_common = |own: Subscription| {
+        let mut all = subscription.clone();
+        (all.source, all.bindings) = (own.source, own.bindings);
+        all
+    };
     Ok(Config {
         broker: broker.map(url).transpose()?,
         database: database.map(url).transpose()?,
-        ids: id.as_ref().map(id_policy).transpose()?.unwrap_or_default(),
-        event_type: event_type.map(|pointer| pointer.parse(Pointer::parse)).transpose()?,
+        schema_registry: schema_registry.map(url).transpose()?,
         retention: retention.map(|age| retention_age(&age, &subscription)).transpose()?,
-        subscription,
+        subscriptions: sources.into_iter().map(with_common).collect(),
+        // Without a key, more lanes could only be meant for the messages that have none.
+        ordered_keyless: flag(ordered_keyless, lanes.is_none() || !mapping.key.is_empty())?,
+        mapping,
         lanes,
         max_batch,
         circuit_breaker: flag(circuit_breaker, false)?,
         rate_limit,
         declare: flag(declare, true)?,
         migrate: flag(migrate, true)?,
-        routes: routes.iter().map(route).collect::<Result<_, _>>()?,
     })
 }
 
-fn flag(entry: Option<Entry<'_>>, default: bool) -> Result<bool, CliError> {
+/// Parses a name after replacing its environment variables.
+fn name_with<T, E: Display>(
+    entry: &Entry<'_>,
+    parse: impl FnOnce(String) -> Result<T, E>,
+) -> Result<T, CliError> {
+    parse(entry.parse(expand_name)?).map_err(|error| entry.at.error(error))
+}
+
+/// Each source is a name, or a table with its name and bindings.
+fn sources(
+    entry: &Entry<'_>,
+    common: Option<&Entry<'_>>,
+    consumer: &ConsumerName,
+) -> Result<Vec<Subscription>, CliError> {
+    let (items, mut all) = (entry.items(), Vec::<Subscription>::new());
+    if let Some(common) = common.filter(|_| items.len() > 1) {
+        return Err(common.at.error(
+            "each source needs its own bindings; write source = [{ name = \"orders\", bindings = [\"EXCHANGE/KEY\"] }, …]",
+        ));
+    }
+    for item in items {
+        let [name, own] =
+            if item.is_table() { item.keys(["name", "bindings"])? } else { [Some(item.clone()), None] };
+        let name = name.ok_or_else(|| item.missing("name", "\"orders\""))?;
+        let mut subscription = name_with(&name, |source| Subscription::new(consumer.as_str(), source))?;
+        if all.iter().any(|other| other.source == subscription.source) {
+            return Err(name.at.error(format!("{} is listed twice; remove one", subscription.source)));
+        }
+        for binding in own.iter().chain(common).flat_map(Entry::items) {
+            subscription.bindings.push(name_with(&binding, |text| parse_binding(&text))?);
+        }
+        all.push(subscription);
+    }
+    Ok(all)
+}
+
+pub(super) fn flag(entry: Option<Entry<'_>>, default: bool) -> Result<bool, CliError> {
     entry.map_or(Ok(default), |entry| entry.boolean())
 }
 
@@ -122,7 +194,7 @@ fn rate(entry: &Entry<'_>) -> Result<(u32, Duration), CliError> {
         let per = parse_duration(per.trim()).or_else(|_| parse_duration(&format!("1{}", per.trim())));
         messages.trim().parse().ok().zip(per.ok())
     };
-    let per_second = || Some((entry.count(usize::MAX).ok()?.try_into().ok()?, Duration::from_secs(1)));
+    let per_second = || Some((entry.count(i32::MAX).ok()?.try_into().ok()?, Duration::from_secs(1)));
     let intervals = Duration::from_micros(1)..=Duration::from_mins(1);
     let rate = entry.text().ok().map_or_else(per_second, parse);
     rate.filter(|(messages, per)| {
@@ -149,8 +221,8 @@ fn with_blocking(
             }
             Ok(retry.blocking_dead_letters())
         }
-        _ if keys == Some(true) => Ok(retry.blocking_keys()),
-        _ => Ok(retry),
+        _ if keys == Some(false) => Ok(retry),
+        _ => Ok(retry.blocking_keys()),
     }
 }
 
@@ -163,70 +235,27 @@ fn retention_age(entry: &Entry<'_>, subscription: &Subscription) -> Result<Durat
     checked.map(|()| age).map_err(|error| entry.at.error(error))
 }
 
-fn id_policy(entry: &Entry<'_>) -> Result<IdPolicy, CliError> {
-    const EXPECTED: &str = "expected \"native\", \"cloudevents\", \"position\", or one or a list of: a JSON pointer such as \
-        \"/orderId\", \"header:NAME\", \"type\", \"key\"";
-    let field = |text: &str| match Source::parse(text) {
-        Ok(Source::Field(pointer)) => Ok(Field::Json(pointer.to_string())),
-        Ok(Source::Header(name)) => Ok(Field::Header(name)),
-        Ok(Source::Type) => Ok(Field::EventType),
-        Ok(Source::Key) => Ok(Field::Key),
-        _ => Err(EXPECTED),
-    };
-    let source = match entry.text().ok() {
-        Some("native") => IdSource::Native,
-        Some("cloudevents") => IdSource::CloudEvents,
-        Some("position") => IdSource::Position,
-        _ if entry.items().is_empty() => return Err(entry.at.error(EXPECTED)),
-        _ => IdSource::Fields(entry.items().iter().map(|item| item.parse(field)).collect::<Result<_, _>>()?),
-    };
-    Ok(IdPolicy::new(source))
+/// A source for `id`, `type` or `key`, which is neither the whole body nor one of `refused`. `more` lists further choices.
+fn source_except(entry: &Entry<'_>, refused: &[Part], more: &str) -> Result<Source, CliError> {
+    let is_allowed = |source: &Source| !source.is_whole(&Part::Body) && !refused.contains(&source.part);
+    entry.parse(|text| match Source::parse(text) {
+        Err(error) if text.starts_with('/') || text.contains(":/") => Err(error),
+        parsed => parsed.ok().filter(is_allowed).ok_or_else(|| format!("expected {NOTATION}{more}")),
+    })
 }
 
-fn route(entry: &Entry<'_>) -> Result<Route, CliError> {
-    // TOML reads [on.order.created] as a table within a table.
-    let is_nested =
-        |inner: &Entry<'_>| inner.entries().is_ok_and(|keys| keys.iter().any(|key| key.name == "sql"));
-    if let Some(inner) = entry.entries()?.iter().find(|inner| inner.name != "params" && is_nested(inner)) {
-        let quoted = format!("[on.\"{}.{}\"]", entry.name, inner.name);
-        return Err(inner.at.error(format!("an event type with a dot needs quotes: {quoted}")));
-    }
-    if entry.name != ANY_TYPE && entry.name.contains('*') {
-        return Err(entry
-            .at
-            .error("event types are not patterns; write a table for each, or [on.\"*\"] for all others"));
-    }
-    let [sql, params] = entry.keys(["sql", "params"])?;
-    let sql = sql.ok_or_else(|| entry.missing("sql", "\"UPDATE …\", or sql = [] to skip these messages"))?;
-    let declared = params.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
-    let parameters = declared.iter().map(parameter).collect::<Result<Vec<_>, _>>()?;
-    let names: Vec<_> = declared.iter().map(|entry| entry.name).collect();
-    let mut statements = Vec::new();
-    for item in sql.items() {
-        statements.extend(statement::parse(item.text()?, &names, &item.start_of_text())?);
-    }
-    let is_used = |index: usize| statements.iter().any(|statement| statement.parameters.contains(&index));
-    if let Some((_, unused)) = declared.iter().enumerate().find(|(index, _)| !is_used(*index)) {
-        return Err(unused
-            .at
-            .error(format!("no statement uses :{}; correct the name or remove it", unused.name)));
-    }
-    Ok(Route { event_type: entry.name.to_owned(), parameters, statements })
-}
-
-fn parameter(entry: &Entry<'_>) -> Result<Parameter, CliError> {
-    let needs_type = || {
-        let (name, kinds) = (entry.name, Kind::ALL.map(Kind::name).join(", "));
-        entry.at.error(format!(
-            "a parameter needs exactly one type, as in {name}.text = \"/{name}\"; the types are {kinds}"
+fn id_of(entry: &Entry<'_>) -> Result<Id, CliError> {
+    let expected = |at: &Entry<'_>| {
+        at.at.error(format!(
+            "expected \"native\", \"cloudevents\", \"position\", or one or a list of: {NOTATION}, \"type\""
         ))
     };
-    if !entry.is_table() {
-        return Err(needs_type());
-    }
-    let [text, integer, decimal, boolean, json, bytes] = Kind::ALL.map(Kind::name);
-    let [typed @ .., optional] = entry.keys([text, integer, decimal, boolean, json, bytes, "optional"])?;
-    let mut typed = Kind::ALL.into_iter().zip(typed).filter_map(|(kind, source)| Some((kind, source?)));
-    let (Some((kind, source)), None) = (typed.next(), typed.next()) else { return Err(needs_type()) };
-    Ok(Parameter { kind, source: source.parse(Source::parse)?, is_optional: flag(optional, false)? })
+    let part = |item: &Entry<'_>| source_except(item, &[Part::Id], "").map_err(|_| expected(item));
+    Ok(match entry.text().ok() {
+        Some("native") => Id::Library(IdSource::Native),
+        Some("cloudevents") => Id::Library(IdSource::CloudEvents),
+        Some("position") => Id::Library(IdSource::Position),
+        _ if entry.items().is_empty() => return Err(expected(entry)),
+        _ => Id::Parts(entry.items().iter().map(part).collect::<Result<_, _>>()?),
+    })
 }

@@ -14,6 +14,8 @@ pub(crate) struct Statement {
     pieces: Vec<String>,
     /// For each occurrence of a parameter, its index in the route.
     pub(crate) parameters: Vec<usize>,
+    /// Whether it fails if it affects no row.
+    pub(crate) requires_row: bool,
     pub(crate) at: Location,
 }
 
@@ -28,10 +30,21 @@ impl Statement {
         sql
     }
 
-    /// Whether this occurrence of a parameter is next to `<`, `<=`, `>` or `>=`.
-    pub(crate) fn is_compared(&self, occurrence: usize) -> bool {
-        let (before, after) = (self.pieces[occurrence].trim_end(), self.pieces[occurrence + 1].trim_start());
-        before.trim_end_matches('=').ends_with(['<', '>']) || after.starts_with(['<', '>'])
+    /// Its first word, in upper case.
+    pub(crate) fn keyword(&self) -> String {
+        self.pieces[0].chars().take_while(char::is_ascii_alphabetic).collect::<String>().to_ascii_uppercase()
+    }
+
+    /// A procedure reports no number of rows.
+    pub(crate) fn is_call(&self) -> bool {
+        self.pieces[0].get(..4).is_some_and(|start| start.eq_ignore_ascii_case("CALL"))
+    }
+
+    /// Whether it names the outbox table, with any prefix.
+    pub(crate) fn uses_outbox(&self) -> bool {
+        let is_outbox =
+            |token: &&str| token.trim_matches('"').to_ascii_lowercase().ends_with("outbox_events");
+        tokens(&self.render(|_| " ".to_owned())).iter().any(is_outbox)
     }
 }
 
@@ -49,17 +62,31 @@ enum Token {
 pub(super) fn parse(sql: &str, names: &[&str], start: &Location) -> Result<Vec<Statement>, CliError> {
     let (mut statements, mut open) = (Vec::new(), None::<Statement>);
     let (mut at, mut offset) = (start.clone(), 0);
+    let mut brackets = Vec::new();
     while offset < sql.len() {
         let (before, rest) = sql.split_at(offset);
         let (token, length) =
             next_token(before, rest).ok_or_else(|| at.error("a quote or comment is not closed"))?;
         let text = &rest[..length];
+        match text {
+            "(" | "[" => brackets.push(text),
+            ")" | "]" => drop(brackets.pop()),
+            _ => {}
+        }
+        let is_slice = token == Token::Named
+            && brackets.last() == Some(&"[")
+            && is_slice_colon(before, names.contains(&&text[1..]));
+        let token = if is_slice { Token::Other } else { token };
         match (token, &mut open) {
             (Token::Semicolon, _) => statements.extend(open.take()),
             (Token::Blank, None) => {}
             (_, None) if ALLOWED.iter().any(|keyword| keyword.eq_ignore_ascii_case(text)) => {
-                open =
-                    Some(Statement { pieces: vec![text.to_owned()], parameters: Vec::new(), at: at.clone() });
+                open = Some(Statement {
+                    pieces: vec![text.to_owned()],
+                    parameters: Vec::new(),
+                    requires_row: false,
+                    at: at.clone(),
+                });
             }
             (_, None) => {
                 let allowed = ALLOWED.join(", ");
@@ -96,6 +123,13 @@ pub(super) fn parse(sql: &str, names: &[&str], start: &Location) -> Result<Vec<S
     Ok(statements)
 }
 
+/// Whether a colon inside square brackets separates the bounds of a slice, as in `a[(1):n]`. After a space, as in `a[1 :n]`, it may
+/// also start a parameter that follows a keyword.
+fn is_slice_colon(before: &str, is_declared: bool) -> bool {
+    let ends_value = |text: &str| text.ends_with(|last| is_word(last) || last == ')' || last == ']');
+    ends_value(before) || !is_declared && ends_value(before.trim_end())
+}
+
 /// The words, quoted texts and symbols of a statement that [`parse`] has accepted.
 pub(crate) fn tokens(sql: &str) -> Vec<&str> {
     let (mut tokens, mut offset) = (Vec::new(), 0);
@@ -108,7 +142,6 @@ pub(crate) fn tokens(sql: &str) -> Vec<&str> {
 
 /// The token at the start of `rest`, and its length. `None` if it is not closed.
 fn next_token(before: &str, rest: &str) -> Option<(Token, usize)> {
-    let is_word = |character: char| character.is_alphanumeric() || character == '_';
     let word = |from: usize| {
         rest[from..].find(|character| !is_word(character)).map_or(rest.len(), |length| from + length)
     };
@@ -117,7 +150,8 @@ fn next_token(before: &str, rest: &str) -> Option<(Token, usize)> {
     Some(match (characters.next()?, characters.next().unwrap_or(' ')) {
         (';', _) => (Token::Semicolon, 1),
         ('-', '-') => (Token::Blank, until("\n", 2).unwrap_or(rest.len())),
-        ('/', '*') => (Token::Blank, until("*/", 2)?),
+        // SQLite's comments do not nest.
+        ('/', '*') => (Token::Blank, nested_comment(rest).or_else(|| until("*/", 2))?),
         // A doubled quote reads as two adjacent strings, which has the same effect.
         ('\'' | '"' | '`', _) => (Token::Other, until(&rest[..1], 1)?),
         ('E' | 'e', '\'') => (Token::Other, escape_string(rest)?),
@@ -136,6 +170,25 @@ fn next_token(before: &str, rest: &str) -> Option<(Token, usize)> {
     })
 }
 
+fn is_word(character: char) -> bool {
+    character.is_alphanumeric() || character == '_'
+}
+
+/// The length of a comment under PostgreSQL's rule that comments nest.
+fn nested_comment(rest: &str) -> Option<usize> {
+    let (bytes, mut index, mut depth) = (rest.as_bytes(), 2, 1);
+    while depth > 0 {
+        let step = match bytes.get(index..index + 2)? {
+            b"/*" => 1,
+            b"*/" => -1,
+            _ => 0,
+        };
+        depth += step;
+        index += if step == 0 { 1 } else { 2 };
+    }
+    Some(index)
+}
+
 /// The length of PostgreSQL's `E'…'`, in which a backslash escapes a quote.
 fn escape_string(rest: &str) -> Option<usize> {
     let (bytes, mut index) = (rest.as_bytes(), 2);
@@ -146,6 +199,11 @@ fn escape_string(rest: &str) -> Option<usize> {
             _ => index += 1,
         }
     }
+}
+
+#[cfg(test)]
+pub(crate) fn parse_one(sql: &str, names: &[&str]) -> Statement {
+    parse(sql, names, &Location { file: "f".to_owned(), line: 1, key: "sql".to_owned() }).unwrap().remove(0)
 }
 
 #[cfg(test)]
@@ -166,6 +224,21 @@ mod tests {
         assert_eq!(rendered(quoted).unwrap(), [quoted]);
         let two = rendered("-- first\n select :a::text,:é; ;\nDELETE FROM t WHERE a=:a; -- done").unwrap();
         assert_eq!(two, ["select <0>::text,<1>", "DELETE FROM t WHERE a=<0>"]);
+    }
+
+    #[test]
+    fn nested_comments_and_slices_have_no_parameters() {
+        for (sql, expected) in [
+            ("SELECT /* a /* b */ :b; */ :a", "SELECT /* a /* b */ :b; */ <0>"),
+            ("SELECT /* a /* b */ :a", "SELECT /* a /* b */ <0>"),
+            (
+                "SELECT c[(:a + 1):a], c[1 :n], c[:a], c[1: :a], ARRAY[1, :a]",
+                "SELECT c[(<0> + 1):a], c[1 :n], c[<0>], c[1: <0>], ARRAY[1, <0>]",
+            ),
+        ] {
+            assert_eq!(rendered(sql).unwrap(), [expected]);
+        }
+        assert!(rendered("SELECT ARRAY[1, :b]").unwrap_err().contains(":b is not declared"));
     }
 
     #[test]

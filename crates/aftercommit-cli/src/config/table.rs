@@ -1,6 +1,7 @@
 //! Reads TOML values and remembers where each one is, for errors.
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 
 use toml::de::{DeTable, DeValue};
 
@@ -120,11 +121,14 @@ impl<'a> Entry<'a> {
         self.value.as_bool().ok_or_else(|| self.expected("true or false"))
     }
 
-    pub(super) fn count(&self, max: usize) -> Result<usize, CliError> {
+    pub(super) fn integer(&self, range: RangeInclusive<i32>) -> Result<i32, CliError> {
         let integer = self.value.as_integer().ok_or_else(|| self.expected("a whole number"))?;
-        let count = usize::from_str_radix(integer.as_str(), integer.radix()).ok();
-        count
-            .filter(|count| (1..=max).contains(count))
-            .ok_or_else(|| self.at.error(format!("expected 1 to {max}")))
+        let number =
+            i32::from_str_radix(integer.as_str(), integer.radix()).ok().filter(|it| range.contains(it));
+        number.ok_or_else(|| self.at.error(format!("expected {} to {}", range.start(), range.end())))
+    }
+
+    pub(super) fn count(&self, max: i32) -> Result<usize, CliError> {
+        self.integer(1..=max).map(|count| count.unsigned_abs() as usize)
     }
 }

@@ -1,7 +1,6 @@
-use aftercommit::IdSource;
-use aftercommit::core::identity::Field;
-
+use super::source::Source;
 use super::*;
+use crate::mapping::Id;
 
 const FILE: &str = r#"consumer = "inventory"
 source = "orders"
@@ -25,32 +24,56 @@ fn parsed(bytes: &[u8]) -> Config {
 #[test]
 fn every_key_is_read() {
     let config = parsed(FILE.as_bytes());
-    let id = [Field::Json("/orderId".to_owned()), Field::Header("tenant".to_owned())];
-    assert_eq!(config.ids.source, IdSource::Fields(id.to_vec()));
-    assert_eq!(config.subscription.retry.longest(), Duration::from_secs(301));
+    let id = ["/orderId", "header:tenant"].map(|text| Source::parse(text).unwrap());
+    assert_eq!(config.mapping.id, Id::Parts(id.to_vec()));
+    assert_eq!(config.first().retry.longest(), Duration::from_secs(301));
     assert_eq!(config.retention, Some(Duration::from_hours(7 * 24)));
-    let (_, route) = Config::route(&config.routes, Some("order.created")).unwrap();
+    let route = &config.mapping.routes[config.mapping.route(Some("order.created")).unwrap()];
     let statements: Vec<_> = route.statements.iter().map(|it| (it.at.line, it.parameters.clone())).collect();
     assert_eq!(statements, [(9, vec![1, 0]), (10, vec![0, 2])]);
     assert_eq!(route.parameters.iter().map(|it| it.is_optional).collect::<Vec<_>>(), [false, false, true]);
-    assert!(Config::route(&config.routes, None).is_none());
+    assert!(config.mapping.route(None).is_err());
 }
 
 #[test]
 fn failures_stay_at_the_broker_unless_the_file_specifies_the_database() {
     for (lines, expected) in [
-        ("", (true, false, false)),
+        ("", (true, true, false)),
+        ("blocking_keys = false", (true, false, false)),
         ("failures = 'broker'\nblocking_keys = true\nblocking_dead_letters = false", (true, true, false)),
-        ("failures = 'Database '", (false, false, false)),
+        ("failures = 'Database '", (false, true, false)),
         ("failures = 'database'\nblocking_dead_letters = true", (false, true, true)),
     ] {
-        let read = parsed(format!("{lines}\n{FILE}").as_bytes()).subscription;
+        let read = parsed(format!("{lines}\n{FILE}").as_bytes()).subscriptions.remove(0);
         assert_eq!(
             (read.has_failures_at_broker(), read.retry.blocks_keys(), read.retry.dead_letters_block()),
             expected,
             "{lines}"
         );
     }
+}
+
+#[test]
+fn keyless_messages_are_ordered_unless_only_lanes_is_set() {
+    for (lines, expected) in [
+        ("", true),
+        ("lanes = 4", false),
+        ("lanes = 16\nkey = '/orderId'", true),
+        ("lanes = 16\nordered_keyless = true", true),
+        ("ordered_keyless = false", false),
+    ] {
+        assert_eq!(parsed(format!("{lines}\n{FILE}").as_bytes()).ordered_keyless, expected, "{lines}");
+    }
+}
+
+#[test]
+fn sources_have_their_own_bindings_and_take_environment_variables() {
+    let sources = "[{ name = '${CARGO_PKG_NAME}.a', bindings = ['${CARGO_PKG_NAME}/a.*'] }, 'b']";
+    let config = parsed(FILE.replace("\"orders\"", sources).as_bytes());
+    let read =
+        Vec::from_iter(config.subscriptions.iter().map(|it| (it.source.as_str(), it.bindings.clone())));
+    assert_eq!(read, [("aftercommit-cli.a", vec![Binding::new("aftercommit-cli", "a.*")]), ("b", vec![])]);
+    assert!(config.subscriptions.iter().all(|it| it.retry.longest() == Duration::from_secs(301)));
 }
 
 #[test]
@@ -90,6 +113,31 @@ fn an_error_names_file_line_and_key() {
             "retention = \"7d\"",
             "blocking_dead_letters = true\nblocking_keys = false\nfailures = 'database'",
             "stock.toml:5: blocking_dead_letters: it contradicts",
+        ),
+        ("\"orders\"", "[]", "stock.toml:2: source: expected at least one"),
+        ("\"orders\"", "['a', 'a']", "stock.toml:2: source: a is listed twice"),
+        ("\"orders\"", "['a', 'b']\nbindings = ['e/k']", "stock.toml:3: bindings: each source needs its own"),
+        (
+            "\"orders\"",
+            "'${AFTERCOMMIT_UNSET}'",
+            "stock.toml:2: source: the environment variable AFTERCOMMIT_UNSET is not set",
+        ),
+        ("retention = \"7d\"", "type = 'type'", "stock.toml:5: type: expected a JSON pointer"),
+        ("retention = \"7d\"", "key = 'orderId'", "stock.toml:5: key: expected a JSON pointer"),
+        (
+            "retention = \"7d\"",
+            "tombstone = 'd'",
+            "stock.toml:5: tombstone: the config file has no table [on.\"d\"]",
+        ),
+        (
+            "retention = \"7d\"",
+            "[on.a]\nsql = []\nalso = 'order.created'",
+            "stock.toml:9: on.\"order.created\": the event type",
+        ),
+        (
+            "optional = true",
+            "scale = 2",
+            "stock.toml:13: on.\"order.created\".params.note.scale: only a connect_decimal",
         ),
         ("retention = \"7d\"", "lanes = 0", "stock.toml:5: lanes: expected 1 to 64"),
         (

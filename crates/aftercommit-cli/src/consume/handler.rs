@@ -1,53 +1,26 @@
 //! The handler that runs a config file's statements.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use aftercommit::core::StoreError;
-use aftercommit::inbox::InboxStore;
-use aftercommit::sql::sqlx::{self, AssertSqlSafe, SqlSafeStr as _, SqlStr};
+use aftercommit::core::dead_letter::readable;
+use aftercommit::sql::sqlx;
 use aftercommit::{Failure, Handled, Handler, Message};
 use aftercommit_diagnostics::describe;
 use async_trait::async_trait;
 
-use super::value::{self, Bound, Value};
-use crate::config::parameter::Parameter;
+use super::converter;
+use super::dialect::{Cause, Dialect, Prepared};
+use crate::config::Route;
 use crate::config::statement::Statement;
-use crate::config::{Config, Route};
 use crate::error::CliError;
-use crate::json::Pointer;
+use crate::mapping::{MAX_QUOTED, Mapping, Value};
 
 const POOLER_ADVICE: &str =
     "check the database; behind PgBouncer in transaction mode, add pgbouncer=true to its URL";
 
-/// What differs between the databases.
-#[async_trait]
-pub(super) trait Dialect: InboxStore + Clone {
-    async fn create_tables(&self) -> Result<(), StoreError>;
-
-    /// Prepares a statement without running it, and returns its SQL. `parameters` has one entry for each occurrence.
-    async fn prepare(&self, statement: &Statement, parameters: &[&Parameter]) -> Result<String, sqlx::Error>;
-
-    async fn execute(db: &mut Self::Connection, sql: SqlStr, values: Vec<&Value>) -> Result<(), sqlx::Error>;
-
-    /// Finds out why a statement failed on `db`.
-    async fn diagnose(
-        &self,
-        db: &mut Self::Connection,
-        sql: &str,
-        error: &sqlx::Error,
-    ) -> Result<Cause, sqlx::Error>;
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
-    /// The statement cannot succeed for any message.
-    Statement,
-    /// An object, privilege or value is missing at run time, as in a trigger. Only other messages show whether all are affected.
-    Schema,
-    /// The database refused a value, which a retry would not change.
-    Value,
-    Other,
-}
+const FOR_EVERY_MESSAGE: &str = "which fails for every message; repair the database or the statement";
 
 #[derive(Debug, thiserror::Error)]
 #[error("check the database's schema and privileges")]
@@ -59,62 +32,76 @@ pub(super) fn may_fail_every_message(failure: &Failure) -> bool {
 }
 
 pub(super) struct SqlHandler<S> {
-    routes: Vec<Route>,
-    /// The SQL of each statement of each route.
-    sql: Vec<Vec<SqlStr>>,
-    event_type: Option<Pointer>,
+    mapping: Arc<Mapping>,
+    /// Each statement of each route. It is replaced when its tables change.
+    prepared: Vec<Vec<RwLock<Arc<Prepared>>>>,
     store: S,
 }
 
-impl<S: Dialect> SqlHandler<S> {
-    /// Checks the config file against the database.
-    pub(super) async fn prepare(store: &S, config: &Config) -> Result<Self, CliError> {
-        if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| *lanes > store.max_sessions()) {
-            return Err(at.error(format!("the maximum on {} is {}", store.product(), store.max_sessions())));
+/// Checks a statement against the database.
+pub(super) async fn prepare<S: Dialect>(
+    store: &S,
+    route: &Route,
+    statement: &Statement,
+) -> Result<Prepared, CliError> {
+    store.prepare(statement, &route.parameters).await.map_err(|error| {
+        if let Some(fault) = store.classify(&error) {
+            let error = StoreError::new(fault, "failed to prepare a statement").with_source(error);
+            return CliError::new(error, Some(POOLER_ADVICE));
         }
+        let hint = if statement.uses_outbox() { "; `aftercommit migrate` creates the outbox" } else { "" };
+        statement.at.error(format!("the database refuses the statement: {}{hint}", describe(&error)))
+    })
+}
+
+impl<S: Dialect> SqlHandler<S> {
+    pub(super) async fn prepare(store: &S, mapping: &Arc<Mapping>) -> Result<Self, CliError> {
         let mut all = Vec::new();
-        for route in &config.routes {
+        for route in &mapping.routes {
             let mut prepared = Vec::new();
             for statement in &route.statements {
-                let parameters: Vec<_> =
-                    statement.parameters.iter().map(|index| &route.parameters[*index]).collect();
-                let sql = store.prepare(statement, &parameters).await.map_err(|error| {
-                    match store.classify(&error) {
-                        Some(fault) => CliError::new(
-                            StoreError::new(fault, "failed to prepare a statement").with_source(error),
-                            Some(POOLER_ADVICE),
-                        ),
-                        None => statement
-                            .at
-                            .error(format!("the database refuses the statement: {}", describe(&error))),
-                    }
-                })?;
-                // The text comes from the config file and from the database's catalogue, never from a message.
-                prepared.push(AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str());
+                prepared.push(RwLock::new(Arc::new(prepare(store, route, statement).await?)));
             }
             all.push(prepared);
         }
-        Ok(Self {
-            routes: config.routes.clone(),
-            sql: all,
-            event_type: config.event_type.clone(),
-            store: store.clone(),
-        })
+        Ok(Self { mapping: Arc::clone(mapping), prepared: all, store: store.clone() })
     }
 
-    fn bind(&self, message: &Message) -> Result<Arc<Bound>, Failure> {
-        message.decode_once(|message| {
-            value::bind(message, self.event_type.as_ref(), &self.routes).map_err(Failure::poison)
-        })
+    /// Runs a route's statements, and passes each with its number of affected rows to `ran`.
+    pub(super) async fn run(
+        &self,
+        db: &mut S::Connection,
+        route: usize,
+        values: &[Value],
+        mut ran: impl FnMut(&Statement, u64) + Send,
+    ) -> Result<(), Failure> {
+        let (slots, route) = (&self.prepared[route], &self.mapping.routes[route]);
+        for (statement, slot) in route.statements.iter().zip(slots) {
+            let prepared = Arc::clone(&slot.read().unwrap_or_else(PoisonError::into_inner));
+            refuse_epoch_times(route, &prepared, values)?;
+            let bound = prepared.parameters.iter().map(|index| &values[*index]).collect();
+            let rows = match S::execute(db, &prepared, bound).await {
+                Ok(rows) => rows,
+                Err(error) => return Err(self.failure(db, route, statement, (slot, &prepared), error).await),
+            };
+            if rows == 0 && statement.requires_row {
+                let at = &statement.at;
+                return Err(Failure::transient(format!(
+                    "no row was affected, but require_row is set (the statement at {at})"
+                )));
+            }
+            ran(statement, rows);
+        }
+        Ok(())
     }
 
     /// The database's words come first, because `dlq list` shows only the start of a reason.
     async fn failure(
         &self,
         db: &mut S::Connection,
-        bound: &Bound,
+        route: &Route,
         statement: &Statement,
-        sql: &str,
+        (slot, prepared): (&RwLock<Arc<Prepared>>, &Prepared),
         error: sqlx::Error,
     ) -> Failure {
         let at = &statement.at;
@@ -122,39 +109,60 @@ impl<S: Dialect> SqlHandler<S> {
             // Without a stated class, so that the consumer treats it as the deadlock or outage that it is.
             return Failure::caused_by(format!("the statement at {at} failed"), error);
         }
-        let reason = format!("{} (the statement at {at}", describe(&error));
-        match self.store.diagnose(db, sql, &error).await.unwrap_or(Cause::Schema) {
-            Cause::Statement => {
-                return Failure::infrastructure(format!(
-                    "{reason}, which fails for every message; repair the database or the statement)"
-                ));
+        let reason = |error: &sqlx::Error| format!("{} (the statement at {at}", describe(error));
+        if S::may_be_outdated(&error) {
+            match self.store.prepare(statement, &route.parameters).await {
+                Ok(current) if current.sql.as_str() == prepared.sql.as_str() => {}
+                Ok(current) => {
+                    *slot.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(current);
+                    return Failure::infrastructure(format!(
+                        "the columns of the statement at {at} have changed; it runs again with their new types"
+                    ));
+                }
+                Err(error) => {
+                    return Failure::infrastructure(format!("{}, {FOR_EVERY_MESSAGE})", reason(&error)));
+                }
             }
+        }
+        let reason = reason(&error);
+        match self.store.diagnose(db, prepared.sql.as_str(), &error).await.unwrap_or(Cause::Schema) {
+            Cause::Statement => return Failure::infrastructure(format!("{reason}, {FOR_EVERY_MESSAGE})")),
             Cause::Schema => return Failure::transient(format!("{reason})")).with_source(SchemaFailure),
             Cause::Value if !statement.parameters.is_empty() => {}
             Cause::Value | Cause::Other => return Failure::transient(format!("{reason})")),
         }
         // Neither database says which parameter it means.
-        let parameters = self.routes[bound.route].parameters.iter().enumerate();
-        let used = parameters.filter(|(index, _)| statement.parameters.contains(index));
+        let used =
+            route.parameters.iter().enumerate().filter(|(index, _)| statement.parameters.contains(index));
         let sources: Vec<_> = used.map(|(_, parameter)| parameter.source.to_string()).collect();
         Failure::poison(format!("{reason}, which binds {})", sources.join(", ")))
     }
 }
 
+/// PostgreSQL reads 1700001201 as 1 December of the year 170000. Up to eight digits are a date in ISO 8601's basic format.
+fn refuse_epoch_times(route: &Route, prepared: &Prepared, values: &[Value]) -> Result<(), Failure> {
+    for &index in &prepared.dates {
+        let Value::Text(Some(text)) = &values[index] else { continue };
+        let whole = text.trim().split('.').next().unwrap_or_default();
+        if whole.len() > 8 && whole.bytes().all(|byte| byte.is_ascii_digit()) {
+            let (parameter, text) = (&route.parameters[index], readable(text, MAX_QUOTED));
+            return Err(Failure::poison(format!(
+                "{} is a number where a date or time is needed: {text}; give :{} the type epoch_seconds, epoch_millis or epoch_micros",
+                parameter.source, parameter.name
+            )));
+        }
+    }
+    Ok(())
+}
+
 #[async_trait]
 impl<S: Dialect> Handler<S> for SqlHandler<S> {
-    fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.bind(message).map(drop)
-    }
-
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
-        let bound = self.bind(message)?;
-        for (statement, sql) in self.routes[bound.route].statements.iter().zip(&self.sql[bound.route]) {
-            let values = statement.parameters.iter().map(|index| &bound.values[*index]).collect();
-            if let Err(error) = S::execute(db, sql.clone(), values).await {
-                return Err(self.failure(db, &bound, statement, sql.as_str(), error).await);
-            }
-        }
+        let (read, mut has_effect) = (converter::read(&self.mapping, message)?, false);
+        let route = read.mapped.route.clone().map_err(Failure::poison)?;
+        let values = read.mapped.values.as_ref().map_err(Failure::poison)?;
+        self.run(db, route, values, |statement, rows| has_effect |= rows > 0 || statement.is_call()).await?;
+        read.has_effect.store(has_effect, Ordering::Relaxed);
         Ok(Handled::Applied)
     }
 }

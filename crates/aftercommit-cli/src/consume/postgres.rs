@@ -1,26 +1,19 @@
 //! Runs statements on PostgreSQL.
-//!
-//! Decimals, JSON and text are sent as text and converted by the server, so no digit passes through a float.
+
+mod types;
 
 use aftercommit::core::StoreError;
+use aftercommit::inbox::{InboxStore as _, Session as _};
 use aftercommit::sql::PgInbox;
-use aftercommit::sql::sqlx::postgres::{PgConnection, PgDatabaseError, PgStatement};
-use aftercommit::sql::sqlx::{
-    self, AssertSqlSafe, Connection as _, Executor as _, SqlSafeStr as _, SqlStr, Statement as _,
-};
+use aftercommit::sql::sqlx;
+use aftercommit::sql::sqlx::postgres::{PgConnection, PgDatabaseError};
 use async_trait::async_trait;
 
-use super::handler::{Cause, Dialect};
+use super::dialect::{Cause, Dialect, Prepared, code};
 use super::insert::Insert;
-use super::value::Value;
-use crate::config::parameter::{Kind, Parameter};
+use crate::config::parameter::Parameter;
 use crate::config::statement::Statement;
-
-/// Names a type without any length limit, because a cast would truncate where an assignment fails. So it resolves a domain,
-/// and passes -1, which names `char(n)` as `bpchar`.
-const BASE_TYPE: &str = "WITH RECURSIVE types (id, depth) AS (SELECT $1::oid, 0 UNION ALL \
-    SELECT typbasetype, depth + 1 FROM types JOIN pg_type ON oid = id AND typtype = 'd') \
-    SELECT format_type(id, -1) FROM types ORDER BY depth DESC LIMIT 1";
+use crate::mapping::Value;
 
 /// For a schema, table and column: the table at the root of its partitions, the column's index there, and whether a default or a
 /// BEFORE INSERT row trigger could have computed it.
@@ -37,32 +30,50 @@ impl Dialect for PgInbox {
         self.migrate().await
     }
 
-    async fn prepare(&self, statement: &Statement, parameters: &[&Parameter]) -> Result<String, sqlx::Error> {
-        // Detached, so that no lane finds these statements in its cache.
-        let mut conn = self.pool().acquire().await?.detach();
-        let kinds: Vec<_> = parameters.iter().map(|parameter| parameter.kind).collect();
-        let mut casts = Vec::new();
-        for (index, kind) in kinds.iter().enumerate() {
-            casts.push(match cast(*kind) {
-                Some(cast) => cast.to_owned(),
-                None => format!("text::{}", text_type(&mut conn, statement, &kinds, index).await?),
-            });
-        }
-        let sql = statement.render(|index| format!("(${}::{})", index + 1, casts[index]));
-        describe(&mut conn, sql.clone()).await?;
-        plan(&mut conn, &statement.render(|index| format!("(NULL::{})", casts[index]))).await?;
-        conn.close().await?;
-        Ok(sql)
+    async fn prepare(
+        &self,
+        statement: &Statement,
+        parameters: &[Parameter],
+    ) -> Result<Prepared, sqlx::Error> {
+        // In a handler's kind of transaction, whose DateStyle decides what a literal means.
+        let unavailable = |error: StoreError| sqlx::Error::Io(std::io::Error::other(error));
+        let mut session = self.open().await.map_err(unavailable)?;
+        session.begin().await.map_err(unavailable)?;
+        // A timeout behind a table lock would look like a refused statement.
+        sqlx::raw_sql("SET LOCAL lock_timeout = 0; SET LOCAL statement_timeout = 0")
+            .execute(session.connection())
+            .await?;
+        let prepared = types::prepare(session.connection(), statement, parameters).await;
+        // Closed, so that no lane finds these statements in its cache.
+        session.discard();
+        prepared
     }
 
-    async fn execute(db: &mut PgConnection, sql: SqlStr, values: Vec<&Value>) -> Result<(), sqlx::Error> {
-        let query = values.into_iter().fold(sqlx::query(sql), |query, value| match value {
+    async fn execute(
+        db: &mut PgConnection,
+        prepared: &Prepared,
+        values: Vec<&Value>,
+    ) -> Result<u64, sqlx::Error> {
+        let query = values.into_iter().fold(sqlx::query(prepared.sql.clone()), |query, value| match value {
             Value::Text(text) => query.bind(text),
             Value::Integer(integer) => query.bind(integer),
             Value::Boolean(boolean) => query.bind(boolean),
             Value::Bytes(bytes) => query.bind(bytes),
         });
-        query.execute(db).await.map(drop)
+        Ok(query.execute(db).await?.rows_affected())
+    }
+
+    fn may_be_outdated(error: &sqlx::Error) -> bool {
+        // An error with a position is from parsing.
+        let position =
+            error.as_database_error().and_then(|it| it.try_downcast_ref::<PgDatabaseError>()?.position());
+        position.is_some() && code(error).is_some_and(|code| code.starts_with("42"))
+    }
+
+    async fn check_deferred(db: &mut PgConnection) -> Result<(), sqlx::Error> {
+        const SQL: &str =
+            "SAVEPOINT deferred; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO deferred; RELEASE deferred";
+        sqlx::raw_sql(SQL).execute(db).await.map(drop)
     }
 
     async fn diagnose(
@@ -119,65 +130,4 @@ async fn null_cause(store: &PgInbox, sql: &str, error: &PgDatabaseError) -> Resu
         true => Cause::Statement,
         false => Cause::Value,
     })
-}
-
-/// `None` for text, which takes the type that its place needs.
-const fn cast(kind: Kind) -> Option<&'static str> {
-    match kind {
-        Kind::Text => None,
-        Kind::Integer => Some("int8"),
-        Kind::Decimal => Some("text::numeric"),
-        Kind::Boolean => Some("bool"),
-        Kind::Json => Some("text::jsonb"),
-        Kind::Bytes => Some("bytea"),
-    }
-}
-
-/// The type that the server infers for one occurrence of a text parameter, such as `uuid`, `timestamptz` or an enum.
-///
-/// The others are replaced by NULL, so that an occurrence without an inferable type affects only itself.
-async fn text_type(
-    conn: &mut PgConnection,
-    statement: &Statement,
-    kinds: &[Kind],
-    index: usize,
-) -> Result<String, sqlx::Error> {
-    let sql = statement.render(|other| match cast(kinds[other]) {
-        _ if other == index => "$1".to_owned(),
-        Some(cast) => format!("(NULL::{cast})"),
-        None => "NULL".to_owned(),
-    });
-    let oid = match describe(conn, sql).await {
-        Ok(described) => described.parameters().and_then(|types| types.left()?.first()?.oid()),
-        // Preparing the whole statement reports an error that is not about this parameter.
-        Err(sqlx::Error::Database(_)) => None,
-        Err(error) => return Err(error),
-    };
-    let Some(oid) = oid else { return Ok("text".to_owned()) };
-    let mut tx = conn.begin().await?;
-    let name = sqlx::query_scalar(BASE_TYPE).bind(oid).fetch_one(&mut *tx).await?;
-    tx.rollback().await.map(|()| name)
-}
-
-/// In a transaction, so that a pooler keeps the round trips on one server connection.
-async fn describe(conn: &mut PgConnection, sql: String) -> Result<PgStatement, sqlx::Error> {
-    let mut tx = conn.begin().await?;
-    let described = tx.prepare(AssertSqlSafe(sql).into_sql_str()).await;
-    tx.rollback().await.and(described)
-}
-
-/// Finds what only planning shows: a missing privilege, or an `ON CONFLICT` without its index. Other errors may come from
-/// the NULLs, or from `CALL`, which cannot be explained.
-async fn plan(conn: &mut PgConnection, sql: &str) -> Result<(), sqlx::Error> {
-    let mut tx = conn.begin().await?;
-    let planned = sqlx::query(AssertSqlSafe(format!("EXPLAIN {sql}"))).execute(&mut *tx).await;
-    tx.rollback().await?;
-    match planned {
-        Err(error) if code(&error).is_some_and(|code| code == "42501" || code == "42P10") => Err(error),
-        _ => Ok(()),
-    }
-}
-
-fn code(error: &sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {
-    error.as_database_error()?.code()
 }

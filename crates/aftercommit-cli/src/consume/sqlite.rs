@@ -1,17 +1,18 @@
 //! Runs statements on SQLite.
 
+mod decimal;
+
 use aftercommit::core::StoreError;
 use aftercommit::sql::SqliteInbox;
-use aftercommit::sql::sqlx::{
-    self, AssertSqlSafe, Executor as _, SqlSafeStr as _, SqlStr, SqliteConnection, Statement as _,
-};
+use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _, SqliteConnection, Statement as _};
 use async_trait::async_trait;
+use futures_util::TryStreamExt as _;
 
-use super::handler::{Cause, Dialect};
+use super::dialect::{Cause, Dialect, Prepared, code};
 use super::insert::Insert;
-use super::value::Value;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
+use crate::mapping::Value;
 
 /// The result codes TOOBIG, MISMATCH and CONSTRAINT_DATATYPE.
 const INVALID_VALUE: [&str; 3] = ["18", "20", "3091"];
@@ -29,35 +30,42 @@ impl Dialect for SqliteInbox {
         self.migrate().await
     }
 
-    async fn prepare(&self, statement: &Statement, parameters: &[&Parameter]) -> Result<String, sqlx::Error> {
-        // It is bound as text to keep its digits, and in SQLite any text is greater than any number.
-        if parameters
-            .iter()
-            .enumerate()
-            .any(|(index, it)| it.kind == Kind::Decimal && statement.is_compared(index))
-        {
-            let fix = "SQLite would compare a decimal as text; write CAST(:name AS NUMERIC)";
-            return Err(sqlx::Error::InvalidArgument(fix.to_owned()));
-        }
-        let sql = statement.render(|_| "?".to_owned());
-        let prepared = self.pool().prepare(AssertSqlSafe(sql.clone()).into_sql_str()).await?;
+    async fn prepare(
+        &self,
+        statement: &Statement,
+        parameters: &[Parameter],
+    ) -> Result<Prepared, sqlx::Error> {
+        let sql = statement.render(|occurrence| {
+            let is_decimal = parameters[statement.parameters[occurrence]].kind == Kind::Decimal;
+            if is_decimal && !decimal::stays_text(statement, occurrence) { decimal::AS_NUMBER } else { "?" }
+                .to_owned()
+        });
+        let prepared = Prepared::new(sql, statement.parameters.clone());
+        let described = self.pool().prepare(prepared.sql.clone()).await?;
         // SQLite would bind NULL to a parameter in one of its other forms.
-        if prepared.parameters().and_then(|count| count.right()) != Some(parameters.len()) {
+        if described.parameters().and_then(|count| count.right()) != Some(statement.parameters.len()) {
             return Err(sqlx::Error::InvalidArgument(
                 "write each parameter as :name, not with ?, @ or $".to_owned(),
             ));
         }
-        Ok(sql)
+        Ok(Prepared { returns_rows: !described.columns().is_empty(), ..prepared })
     }
 
-    async fn execute(db: &mut SqliteConnection, sql: SqlStr, values: Vec<&Value>) -> Result<(), sqlx::Error> {
-        let query = values.into_iter().fold(sqlx::query(sql), |query, value| match value {
+    async fn execute(
+        db: &mut SqliteConnection,
+        prepared: &Prepared,
+        values: Vec<&Value>,
+    ) -> Result<u64, sqlx::Error> {
+        let query = values.into_iter().fold(sqlx::query(prepared.sql.clone()), |query, value| match value {
             Value::Text(text) => query.bind(text),
             Value::Integer(integer) => query.bind(integer),
             Value::Boolean(boolean) => query.bind(boolean),
             Value::Bytes(bytes) => query.bind(bytes),
         });
-        query.execute(db).await.map(drop)
+        if prepared.returns_rows {
+            return query.fetch(db).try_fold(0, |rows, _| std::future::ready(Ok(rows + 1))).await;
+        }
+        Ok(query.execute(db).await?.rows_affected())
     }
 
     async fn diagnose(
@@ -88,8 +96,4 @@ impl Dialect for SqliteInbox {
             _ => Ok(Cause::Other),
         }
     }
-}
-
-fn code(error: &sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {
-    error.as_database_error()?.code()
 }

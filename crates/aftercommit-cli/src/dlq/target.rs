@@ -27,7 +27,7 @@ impl<'a> Target<'a> {
     pub(super) fn new(args: &'a LettersArgs, stop: &'a CancellationToken) -> Result<Self, CliError> {
         let config = args.config.as_deref().map(Config::load).transpose()?;
         let is_database =
-            if let Some(storage) = args.failures.or_else(|| Some(config.as_ref()?.subscription.failures)) {
+            if let Some(storage) = args.failures.or_else(|| Some(config.as_ref()?.first().failures)) {
                 storage == FailureStorage::Database
             } else {
                 // With all that the broker needs, --database only names the inbox.
@@ -39,11 +39,11 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn consumer(&self) -> Option<&str> {
-        self.args.consumer.as_deref().or_else(|| Some(self.config.as_ref()?.subscription.consumer.as_str()))
+        self.args.consumer.as_deref().or_else(|| Some(self.config.as_ref()?.first().consumer.as_str()))
     }
 
     pub(super) fn source(&self) -> Option<&str> {
-        self.args.source.as_deref().or_else(|| Some(&self.config.as_ref()?.subscription.source))
+        self.args.source.as_deref().or_else(|| self.config.as_ref()?.only_source())
     }
 
     pub(super) fn retention(&self) -> Option<Duration> {
@@ -104,7 +104,11 @@ impl<'a> Target<'a> {
             );
         };
         let (Some(consumer), Some(source)) = (self.consumer(), self.source()) else {
-            return usage("the dead letters at a broker need --source and --consumer, or --config");
+            return usage(if self.config.is_some() {
+                "the config file has several sources, each with its own dead letters at the broker; pass --source"
+            } else {
+                "the dead letters at a broker need --source and --consumer, or --config"
+            });
         };
         if self.args.state != State::Dead {
             return usage(

@@ -19,12 +19,15 @@ const FIX: &str =
 #[derive(Clone, Copy)]
 pub(super) struct Uses<'a> {
     pub(super) config: Option<&'a Config>,
-    pub(super) consumer: Option<&'a Subscription>,
+    pub(super) subscriptions: &'a [Subscription],
     pub(super) retention: bool,
 }
 
 pub(super) async fn check(url: &str, store: &StoreArgs, uses: Uses<'_>) -> Result<Vec<Finding>, CliError> {
-    let database = Database::open_for(Purpose::Check, url, store, DatabaseLabel::ONLY).await?;
+    let for_config = uses.config.map(|config| store.for_statements(config.total_lanes()));
+    let database =
+        Database::open_for(Purpose::Check, url, for_config.as_ref().unwrap_or(store), DatabaseLabel::ONLY)
+            .await?;
     let findings: Result<_, CliError> = match &database {
         #[cfg(feature = "postgres")]
         Database::Postgres(inbox) => {
@@ -78,13 +81,13 @@ async fn tables(
         consumer = inbox.check_retention().await;
     }
     if consumer.is_ok()
-        && uses.consumer.is_some_and(|it| !it.has_failures_at_broker())
+        && uses.subscriptions.iter().any(|it| !it.has_failures_at_broker())
         && let Some(failures) = inbox.failure_store()
     {
         consumer = failures.check().await;
     }
     let mut others =
-        if consumer.is_ok() { super::failures::check(inbox, uses.consumer).await } else { Vec::new() };
+        if consumer.is_ok() { super::failures::check(inbox, uses.subscriptions).await } else { Vec::new() };
     if let Some(progress) = inbox.progress_store().filter(|_| consumer.is_ok() && uses.retention)
         && let Err(error) = progress.check().await
     {
@@ -96,7 +99,10 @@ async fn tables(
     }
     let relay = if uses.config.is_some() { Ok(()) } else { outbox.check().await };
     // A service may need only one of the two, and have no privileges on the other.
-    let is_needed = [uses.consumer.is_some() || relay.is_err(), uses.consumer.is_none() && consumer.is_err()];
+    let is_needed = [
+        !uses.subscriptions.is_empty() || relay.is_err(),
+        uses.subscriptions.is_empty() && consumer.is_err(),
+    ];
     let checks = [("the inbox", consumer), ("the outbox", relay)];
     let finding = |((place, checked), is_needed): ((_, Result<(), StoreError>), bool)| {
         let error = checked.err()?;

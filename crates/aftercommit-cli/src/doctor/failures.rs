@@ -14,9 +14,9 @@ use crate::args::format_duration;
 /// Well above the interval at which an instance polls.
 const MIN_OVERDUE_SECONDS: u64 = 60;
 
-pub(super) async fn check(inbox: &impl InboxStore, subscription: Option<&Subscription>) -> Vec<Finding> {
-    match backlogs(inbox, subscription).await {
-        Ok(backlogs) => backlogs.iter().filter_map(|backlog| finding(backlog, subscription)).collect(),
+pub(super) async fn check(inbox: &impl InboxStore, subscriptions: &[Subscription]) -> Vec<Finding> {
+    match backlogs(inbox, subscriptions.first()).await {
+        Ok(backlogs) => backlogs.iter().filter_map(|backlog| finding(backlog, subscriptions)).collect(),
         Err(error) => vec![Finding::unchecked("stored messages", describe(&error), "fix the cause named")],
     }
 }
@@ -30,11 +30,11 @@ async fn backlogs(
     if failures.is_readable().await? { failures.backlogs(&query).await } else { Ok(Vec::new()) }
 }
 
-fn finding(backlog: &Backlog, subscription: Option<&Subscription>) -> Option<Finding> {
+fn finding(backlog: &Backlog, subscriptions: &[Subscription]) -> Option<Finding> {
     const FIX: &str = "run this consumer on this source with failures in the database until `aftercommit dlq stats` shows none waiting";
     let place = format!("the stored messages of {} from {}", backlog.consumer, backlog.source);
     let count = backlog.waiting + backlog.retrying + backlog.early;
-    if subscription.is_some_and(|it| it.has_failures_at_broker() && it.source == backlog.source) {
+    if subscriptions.iter().any(|it| it.has_failures_at_broker() && it.source == backlog.source) {
         let what = format!(
             "the database has {count} waiting, and a consumer with failures at the broker never handles them"
         );

@@ -1,13 +1,14 @@
 //! Turns a line into a message.
 
-use aftercommit::core::identity::Resolved;
-use aftercommit::core::{Headers, MessageId};
-use aftercommit::{IdPolicy, IdSource, Message};
+use aftercommit::core::{Headers, MessageId, Origin};
+use aftercommit::{Destination, IdSource, Message};
 
 use crate::args::PublishArgs;
 use crate::config::Config;
 use crate::error::CliError;
 use crate::json::{Document, Pointer};
+use crate::mapping::{self, Mapping, ReusedIds};
+use crate::output;
 
 /// Where the fields of each message come from.
 pub(super) struct Template {
@@ -15,12 +16,17 @@ pub(super) struct Template {
     event_type: Option<EventType>,
     key: Option<Pointer>,
     headers: Headers,
+    /// What a consumer will see as the message's origin.
+    origin: Origin,
+    /// How the config file's consumer will read it.
+    mapping: Option<Mapping>,
+    reused_ids: ReusedIds,
 }
 
 enum Id {
     Field(Pointer),
     /// The id that the config file's consumer will find.
-    Policy(IdPolicy),
+    Mapped,
     Random,
 }
 
@@ -30,41 +36,49 @@ enum EventType {
 }
 
 impl Template {
-    pub(super) fn new(args: &PublishArgs, config: Option<&Config>) -> Result<Self, CliError> {
-        config.map_or(Ok(()), |config| check_agreement(args, config))?;
-        let id = match (&args.id, config.map(|config| &config.ids)) {
+    pub(super) fn new(
+        args: &PublishArgs,
+        config: Option<&Config>,
+        to: &Destination,
+    ) -> Result<Self, CliError> {
+        let mapping = config.map(|config| config.mapping.clone());
+        mapping.as_ref().map_or(Ok(()), |mapping| check_agreement(args, mapping))?;
+        let id = match (&args.id, mapping.as_ref().map(|mapping| &mapping.id)) {
             (Some(pointer), _) => Id::Field(pointer.clone()),
             _ if args.random_ids => Id::Random,
-            (_, Some(policy)) if policy.source == IdSource::Position => Id::Random,
-            (_, Some(policy)) if policy.source != IdSource::Native => Id::Policy(policy.clone()),
+            (_, Some(mapping::Id::Library(IdSource::Position))) => Id::Random,
             // Neither choice is a safe default: one can apply a line twice, and the other can skip it.
-            _ => {
+            (_, None | Some(mapping::Id::Library(IdSource::Native))) => {
                 let fix = "pass --id with the field that identifies a message, such as --id /orderId, or --random-ids";
                 return Err(CliError::Usage(format!("the messages need ids; {fix}")));
             }
+            (_, Some(_)) => Id::Mapped,
         };
         let event_type = match &args.event_type {
             Some(text) if text.starts_with('/') => Some(EventType::Field(
                 Pointer::parse(text).map_err(|what| CliError::Usage(format!("--type: {what}")))?,
             )),
-            Some(name) => Some(EventType::Fixed(name.clone())),
-            None => config.and_then(|config| config.event_type.clone()).map(EventType::Field),
+            name => name.clone().map(EventType::Fixed),
         };
-        let needs_type = |config: &Config| {
-            config.ids.source != IdSource::CloudEvents && Config::route(&config.routes, None).is_none()
-        };
-        if event_type.is_none() && config.is_some_and(needs_type) {
-            let fix = "pass --type with a name or a JSON pointer, or set `type` in the config file";
-            return Err(CliError::Usage(format!("the config file's consumer needs an event type; {fix}")));
-        }
-        let headers = args.header.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
-        Ok(Self { id, event_type, key: args.key.clone(), headers })
+        mapping.as_ref().map_or(Ok(()), |mapping| check_type(event_type.as_ref(), mapping))?;
+        Ok(Self {
+            id,
+            event_type,
+            key: args.key.clone(),
+            headers: args.header.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect(),
+            origin: Origin {
+                routing_key: Some(to.routing_key.clone()).filter(|key| !key.is_empty()),
+                ..Origin::new(&to.name)
+            },
+            mapping,
+            reused_ids: ReusedIds::default(),
+        })
     }
 
     pub(super) fn message(&self, line: &[u8]) -> Result<Message, String> {
         let document = Document::parse(line).map_err(|error| not_json(line, &error))?;
         let mut message = Message::new(line.to_vec());
-        message.headers = self.headers.clone();
+        (message.headers, message.origin) = (self.headers.clone(), self.origin.clone());
         message.native.set("content_type", "application/json");
         message.event_type = match &self.event_type {
             Some(EventType::Fixed(name)) => Some(name.clone()),
@@ -72,29 +86,37 @@ impl Template {
             None => None,
         };
         message.key = self.key.as_ref().map(|pointer| document.text(pointer)).transpose()?.map(Into::into);
-        let id = match &self.id {
-            Id::Field(pointer) => MessageId::new(document.text(pointer)?)
-                .map_err(|error| format!("the field {pointer}: {error}"))?
-                .to_string(),
-            Id::Policy(policy) => match policy.resolve(&message) {
-                Ok(Resolved::Own(id)) => id.to_string(),
-                Ok(Resolved::MakeUp) => uuid::Uuid::new_v4().to_string(),
-                Err(error) => {
-                    return Err(format!("{error}; check this line against `id` in the config file"));
-                }
-            },
-            Id::Random => uuid::Uuid::new_v4().to_string(),
+        let mapped_id = self.mapping.as_ref().map(|mapping| apply(mapping, &mut message)).transpose()?;
+        let id = match (&self.id, mapped_id) {
+            (Id::Field(pointer), _) => MessageId::new(document.text(pointer)?)
+                .map_err(|error| format!("the field {pointer}: {error}"))?,
+            (Id::Mapped, Some(id)) => {
+                id.map_err(|error| format!("{error}; check this line against `id` in the config file"))?
+            }
+            _ => return Ok(message.with_id(uuid::Uuid::new_v4().to_string())),
         };
-        Ok(message.with_id(id))
+        self.reused_ids.check(&id, message.event_type.as_deref(), Some(line));
+        Ok(message.with_id(id.to_string()))
     }
 }
 
+/// Sets the type and key that the consumer will find, and returns its id. Fails if it would find no table.
+fn apply(mapping: &Mapping, message: &mut Message) -> Result<Result<MessageId, String>, String> {
+    message.event_type = message.event_type.take().or_else(|| mapping.cloud_event_type(message));
+    let mapped = mapping.read(message);
+    mapped.route?;
+    message.event_type = mapped.event_type;
+    // So that the messages of a key share a partition.
+    message.key = message.key.take().or_else(|| mapped.key.map(Into::into));
+    Ok(mapped.id)
+}
+
 /// Refuses an option that the config file's consumer would ignore.
-fn check_agreement(args: &PublishArgs, config: &Config) -> Result<(), CliError> {
+fn check_agreement(args: &PublishArgs, mapping: &Mapping) -> Result<(), CliError> {
     let sets_id = args.id.is_some() || args.random_ids;
-    let (key, options) = if sets_id && config.ids.source != IdSource::Native {
+    let (key, options) = if sets_id && mapping.id != mapping::Id::Library(IdSource::Native) {
         ("id", "--id and --random-ids")
-    } else if args.event_type.is_some() && config.event_type.is_some() {
+    } else if args.event_type.is_some() && mapping.event_type.is_some() {
         ("type", "--type")
     } else {
         return Ok(());
@@ -102,6 +124,29 @@ fn check_agreement(args: &PublishArgs, config: &Config) -> Result<(), CliError> 
     Err(CliError::Usage(format!(
         "the config file sets `{key}`, so its consumer would ignore {options}; remove one of them"
     )))
+}
+
+/// Refuses a type for which the consumer has no table, if that is known before reading the lines.
+fn check_type(event_type: Option<&EventType>, mapping: &Mapping) -> Result<(), CliError> {
+    let is_in_message =
+        mapping.event_type.is_some() || mapping.id == mapping::Id::Library(IdSource::CloudEvents);
+    match event_type {
+        Some(EventType::Fixed(name)) => {
+            let route =
+                mapping.route(Some(name)).map_err(|error| CliError::Usage(format!("--type: {error}")))?;
+            if !mapping.names(Some(name)) && mapping.routes[route].statements.is_empty() {
+                output::warn(format!(
+                    "warning: only [on.\"*\"] takes the type {name}, and it has no statements"
+                ));
+            }
+            Ok(())
+        }
+        None if !is_in_message && mapping.route(None).is_err() => {
+            let fix = "pass --type with a name or a JSON pointer, or set `type` in the config file";
+            Err(CliError::Usage(format!("the config file's consumer needs an event type; {fix}")))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn not_json(line: &[u8], error: &serde_json::Error) -> String {

@@ -46,11 +46,6 @@ fn check_prepares_every_statement_and_changes_nothing() {
             "stock.toml:10: on.\"order.created\".sql: the database refuses the statement: write each parameter as :name",
         ),
         (
-            ":sku\"\nparams = { sku.text",
-            ":sku OR :sku > 1\"\nparams = { sku.decimal",
-            "would compare a decimal as text",
-        ),
-        (
             "sqlqueue:queue.db",
             "${AFTERCOMMIT_UNSET}",
             "stock.toml:2: broker: the environment variable AFTERCOMMIT_UNSET is not set",
@@ -93,7 +88,8 @@ const TENANT: &str = "0af76519-16cd-43dd-8448-eb211c80319c";
 /// Publishes one line for each change of a valid payment, consumes them, and returns the reasons of the dead letters.
 fn consume_payments(database: &str, changes: &[(&str, &str)], totals: &str) -> String {
     let home = Home::new();
-    fs::write(home.path("ledger.toml"), PAYMENTS).unwrap();
+    // `publish` refuses a type that has no table.
+    fs::write(home.path("ledger.toml"), format!("{PAYMENTS}[on.refunded]\nsql = []")).unwrap();
     let payment = r#"{"id":"p-N","type":"paid","account":{"number":9007199254740993},"amount":12345678901234567890.10,"note":"'); DROP TABLE totals; -- :id","final":true,"tags":[1.10]}"#;
     let lines = changes
         .iter()
@@ -106,6 +102,7 @@ fn consume_payments(database: &str, changes: &[(&str, &str)], totals: &str) -> S
             .concat(),
     )
     .expect(0);
+    fs::write(home.path("ledger.toml"), PAYMENTS).unwrap();
     let mut consumer = Service::start(&home, &[&["consume", "--database", database], &common[..]].concat());
     consumer.until_logged(totals);
     let log = consumer.stop();

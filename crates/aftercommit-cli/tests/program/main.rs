@@ -40,14 +40,20 @@ mod frozen;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod hints;
 mod inbox;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod init;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 mod interrupted;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod job;
 #[cfg(all(feature = "kafka", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
 mod kafka;
 mod lease_takeover;
 #[cfg(any(feature = "sqlqueue", feature = "rabbitmq"))]
 mod letters;
 mod migrate;
+#[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
+mod order;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "rabbitmq", feature = "postgres"))]
 mod outages;
 mod outbox;
@@ -76,6 +82,8 @@ mod secrets;
 mod servers;
 mod service;
 mod sqlqueue;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod statements;
 mod stock;
 #[cfg(all(feature = "postgres", feature = "sqlqueue", feature = "sqlite"))]
 mod store_options;

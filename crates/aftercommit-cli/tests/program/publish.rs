@@ -25,8 +25,9 @@ fn queued(home: &Home) -> Vec<Message> {
 fn lines_arrive_unchanged_and_in_order() {
     let (home, _) = example_home();
     fs::write(home.path("stock.toml"), example("stock.toml").replace("id = \"/orderId\"", "")).unwrap();
-    let lines: Vec<_> =
-        (0..500).map(|number| format!(r#"{{"n": {number}, "kind": "k", "price": 1.10}}"#)).collect();
+    let lines: Vec<_> = (0..500)
+        .map(|number| format!(r#"{{"n": {number}, "kind": "order.created", "price": 1.10}}"#))
+        .collect();
     fs::write(home.path("in.jsonl"), lines.join("\n")).unwrap();
     let options =
         ["--config", "stock.toml", "--id", "/n", "--type", "/kind", "--key", "/price", "--header", "a=b=c"];
@@ -42,7 +43,7 @@ fn lines_arrive_unchanged_and_in_order() {
     assert_eq!((last.id.as_deref(), last.key.as_deref()), (Some(&b"499"[..]), Some(&b"1.10"[..])));
     assert_eq!(
         (last.event_type.as_deref(), last.headers.get("a").unwrap().as_str()),
-        (Some("k"), Some("b=c"))
+        (Some("order.created"), Some("b=c"))
     );
 }
 
@@ -74,6 +75,16 @@ fn what_cannot_be_delivered_is_refused() {
         ([&direct[..], &["--id", "/id"]].concat(), 2, "orders.jsonl:1: the field /id is missing"),
         ([&direct[..], &["--random-ids"]].concat(), 3, "failed to publish line 1: no queue is bound"),
         (vec!["publish", "orders.jsonl", "--config", "stock.toml"], 2, "needs an event type"),
+        (
+            vec!["publish", "--config", "stock.toml", "--type", "order.creatd"],
+            2,
+            "--type: the config file has no table",
+        ),
+        (
+            vec!["publish", "orders.jsonl", "--config", "stock.toml", "--type", "/sku"],
+            2,
+            "orders.jsonl:1: the config file has no table",
+        ),
         (vec!["publish", "--config", "stock.toml", "--random-ids"], 2, "its consumer would ignore"),
     ] {
         let ended = home.run(&arguments).expect(code);

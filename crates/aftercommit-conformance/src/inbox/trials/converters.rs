@@ -10,7 +10,7 @@ use aftercommit_inbox::{InboxStore, Outcome};
 use async_trait::async_trait;
 
 use super::text;
-use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message};
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, short_retries};
 use crate::inbox::probe::Step;
 
 super::cases! { "converters":
@@ -79,7 +79,8 @@ async fn outage_of_a_converter_pauses_without_spending_attempts<S: InboxStore>(
     for recovers in [false, true] {
         let own = converter.clone();
         let setup = ctx.consumer(&probe).await?.set(move |consumer| consumer.converter(own));
-        let consumer = ctx.start_with(setup, RetryPolicy::new([])?).await?;
+        let subscription = ctx.subscription.clone().with_retry(short_retries());
+        let consumer = ctx.spawn(setup, ctx.stage.connect().await?, subscription).await?;
         ctx.until_not_ready(&consumer, "converter").await?;
         ensure!(probe.calls().is_empty(), "a message was handled during the outage");
         if recovers {

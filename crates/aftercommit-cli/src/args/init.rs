@@ -1,0 +1,39 @@
+//! The arguments of `init`.
+
+use std::path::PathBuf;
+
+use super::url::SecretUrl;
+
+const EXAMPLES: &str = "\
+Examples:
+  aftercommit init --sample order.json --table orders --database sqlite:shop.db --output orders.toml
+  aftercommit init --sample change.json --table sales.products --broker kafka://localhost:9092 --source shop.public.products
+
+Columns are matched with the sample's fields by name. A Debezium change event gives a config that mirrors the table. Check the
+result with `aftercommit consume --config FILE --try SAMPLE`. A URL that contains a password is not written to the file.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct InitArgs {
+    /// A file with a message's JSON body, or with one on each line
+    #[arg(long, value_name = "FILE")]
+    pub(crate) sample: PathBuf,
+    /// The existing table that the messages are written to
+    #[arg(long, value_name = "NAME")]
+    pub(crate) table: String,
+    /// Database URL [env: AFTERCOMMIT_DATABASE_URL]
+    #[arg(long, value_name = "URL")]
+    pub(crate) database: Option<SecretUrl>,
+    /// Broker URL to write to the file. The broker is not contacted
+    #[arg(long, value_name = "URL")]
+    pub(crate) broker: Option<SecretUrl>,
+    /// The queue or topic (default: the table's name)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) source: Option<String>,
+    /// The consumer's name (default: the table's name)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) consumer: Option<String>,
+    /// The file to create (default: standard output)
+    #[arg(long, value_name = "FILE")]
+    pub(crate) output: Option<PathBuf>,
+}

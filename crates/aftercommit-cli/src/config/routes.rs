@@ -1,0 +1,111 @@
+//! The tables under `on`: each event type's statements and parameters.
+
+use super::parameter::{Encoding, MAX_SCALE, Parameter, TYPES};
+use super::read::flag;
+use super::source::Source;
+use super::statement::{self, Statement};
+use super::table::Entry;
+use super::{ANY_TYPE, Route};
+use crate::error::CliError;
+
+pub(super) fn routes(entries: &[Entry<'_>]) -> Result<Vec<Route>, CliError> {
+    let mut routes: Vec<Route> = Vec::new();
+    for entry in entries {
+        let route = route(entry)?;
+        let is_taken = |name: &&String| routes.iter().any(|other| other.event_types.contains(name));
+        if let Some(name) = route.event_types.iter().find(is_taken) {
+            return Err(entry
+                .at
+                .error(format!("the event type {name:?} has two tables; remove it from one")));
+        }
+        routes.push(route);
+    }
+    Ok(routes)
+}
+
+fn event_type(name: &str) -> Result<String, &'static str> {
+    if name != ANY_TYPE && name.contains('*') {
+        return Err("event types are not patterns; write a table for each, or [on.\"*\"] for all others");
+    }
+    Ok(name.to_owned())
+}
+
+fn route(entry: &Entry<'_>) -> Result<Route, CliError> {
+    // TOML reads [on.order.created] as a table within a table.
+    let is_nested = |inner: &&Entry<'_>| {
+        !["params", "sql"].contains(&inner.name)
+            && inner.entries().is_ok_and(|keys| keys.iter().any(|key| key.name == "sql"))
+    };
+    if let Some(inner) = entry.entries()?.iter().find(is_nested) {
+        let quoted = format!("[on.\"{}.{}\"]", entry.name, inner.name);
+        return Err(inner.at.error(format!("an event type with a dot needs quotes: {quoted}")));
+    }
+    let mut event_types = vec![event_type(entry.name).map_err(|what| entry.at.error(what))?];
+    let [sql, params, also, require_row] = entry.keys(["sql", "params", "also", "require_row"])?;
+    for other in also.iter().flat_map(Entry::items) {
+        event_types.push(other.parse(event_type)?);
+    }
+    let sql = sql.ok_or_else(|| entry.missing("sql", "\"UPDATE …\", or sql = [] to skip these messages"))?;
+    let declared = params.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
+    let parameters = declared.iter().map(parameter).collect::<Result<Vec<_>, _>>()?;
+    let names: Vec<_> = declared.iter().map(|entry| entry.name).collect();
+    let require_row = flag(require_row, false)?;
+    let statements = sql.items().into_iter().map(|item| statements(item, &names, require_row));
+    let statements = statements.collect::<Result<Vec<_>, _>>()?.concat();
+    let is_used = |index: usize| statements.iter().any(|statement| statement.parameters.contains(&index));
+    if let Some((_, unused)) = declared.iter().enumerate().find(|(index, _)| !is_used(*index)) {
+        return Err(unused
+            .at
+            .error(format!("no statement uses :{}; correct the name or remove it", unused.name)));
+    }
+    Ok(Route { event_types, parameters, statements })
+}
+
+/// An item of `sql` is a string, or a table that has its own `require_row`.
+fn statements(item: Entry<'_>, names: &[&str], require_row: bool) -> Result<Vec<Statement>, CliError> {
+    let (sql, requires_row) = if item.is_table() {
+        let [sql, own] = item.keys(["sql", "require_row"])?;
+        (sql.ok_or_else(|| item.missing("sql", "\"UPDATE …\""))?, flag(own, require_row)?)
+    } else {
+        (item, require_row)
+    };
+    let mut statements = statement::parse(sql.text()?, names, &sql.start_of_text())?;
+    for statement in &mut statements {
+        if requires_row && statement.is_call() {
+            return Err(statement
+                .at
+                .error("CALL reports no rows; remove require_row, or raise an error in the procedure"));
+        }
+        statement.requires_row = requires_row;
+    }
+    Ok(statements)
+}
+
+fn parameter(entry: &Entry<'_>) -> Result<Parameter, CliError> {
+    let needs_type = || {
+        let (name, types) = (entry.name, TYPES.map(|(name, ..)| name).join(", "));
+        entry.at.error(format!(
+            "a parameter needs exactly one type, as in {name}.text = \"/{name}\"; the types are {types}"
+        ))
+    };
+    if !entry.is_table() {
+        return Err(needs_type());
+    }
+    let mut keys = ["optional"; TYPES.len() + 2];
+    keys[..TYPES.len()].copy_from_slice(&TYPES.map(|(name, ..)| name));
+    keys[TYPES.len()] = "scale";
+    let [typed @ .., scale, optional] = entry.keys(keys)?;
+    let mut typed = TYPES.into_iter().zip(typed).filter_map(|(of, source)| Some((of, source?)));
+    let (Some(((_, kind, mut encoding), source)), None) = (typed.next(), typed.next()) else {
+        return Err(needs_type());
+    };
+    match (&mut encoding, scale) {
+        (Some(Encoding::ConnectDecimal { scale }), Some(entry)) => {
+            *scale = Some(entry.integer(-MAX_SCALE..=MAX_SCALE)?);
+        }
+        (_, Some(entry)) => return Err(entry.at.error("only a connect_decimal has a scale; remove it")),
+        (_, None) => {}
+    }
+    let (name, source) = (entry.name.to_owned(), source.parse(Source::parse)?);
+    Ok(Parameter { name, source, kind, encoding, is_optional: flag(optional, false)? })
+}

@@ -1,0 +1,91 @@
+//! Applies the config file's [`Mapping`] to received messages.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use aftercommit::core::{BoxError, ConsumerName};
+use aftercommit::inbox::InboxStore;
+use aftercommit::{Consumer, Converter, Failure, IdPolicy, IdSource, Message};
+use async_trait::async_trait;
+use metrics::{Counter, counter};
+
+use crate::config::source::Part;
+use crate::mapping::{Id, Mapped, Mapping, ReusedIds};
+
+/// Ids under which different messages arrived.
+const REUSED_IDS: &str = "aftercommit_reused_ids_total";
+
+/// What is kept with a converted message.
+pub(super) struct Read {
+    pub(super) mapped: Mapped,
+    /// Whether the latest run of its statements affected a row.
+    pub(super) has_effect: AtomicBool,
+}
+
+/// Reads a message, unless that has been done.
+pub(super) fn read(mapping: &Mapping, message: &Message) -> Result<Arc<Read>, Failure> {
+    message
+        .decode_once(|message| Ok(Read { mapped: mapping.read(message), has_effect: AtomicBool::new(false) }))
+}
+
+/// Makes the consumer take each message's type, id and key from the mapping.
+pub(super) fn install<S: InboxStore>(
+    consumer: Consumer<S>,
+    mapping: &Arc<Mapping>,
+    name: &ConsumerName,
+) -> Consumer<S> {
+    let (for_ids, for_keys) = (Arc::clone(mapping), Arc::clone(mapping));
+    let mut consumer = consumer
+        .converter(MappingConverter {
+            mapping: Arc::clone(mapping),
+            reused_ids: ReusedIds::default(),
+            reused: counter!(REUSED_IDS, "consumer" => name.to_string()),
+        })
+        .ids(match &mapping.id {
+            Id::Library(source) => IdPolicy::new(source.clone()),
+            Id::Parts(_) => IdPolicy::from_fn(move |message| {
+                read(&for_ids, message).ok()?.mapped.id.as_ref().ok().map(ToString::to_string)
+            }),
+        });
+    if !mapping.key.is_empty() {
+        consumer = consumer.key_from(move |message| read(&for_keys, message).ok()?.mapped.key.clone());
+    }
+    mapping.former_ids().into_iter().fold(consumer, Consumer::former_ids)
+}
+
+struct MappingConverter {
+    mapping: Arc<Mapping>,
+    reused_ids: ReusedIds,
+    reused: Counter,
+}
+
+#[async_trait]
+impl Converter for MappingConverter {
+    async fn load(&self, messages: &[&Message]) -> Result<(), BoxError> {
+        let mut parts = Vec::new();
+        if self.mapping.decodes(&Part::Body) {
+            parts.extend(messages.iter().filter_map(|message| message.body.as_deref()));
+        }
+        if self.mapping.decodes(&Part::Key) {
+            parts.extend(messages.iter().filter_map(|message| message.key.as_deref()));
+        }
+        self.mapping.decoder.load(parts).await
+    }
+
+    fn convert(&self, message: &mut Message) -> Result<(), BoxError> {
+        let read = read(&self.mapping, message).map_err(|failure| failure.chain())?;
+        let Mapped { event_type, id, values, .. } = &read.mapped;
+        message.event_type.clone_from(event_type);
+        match (id, &self.mapping.id) {
+            // The library reports a missing id of its own, with the choices.
+            (_, Id::Library(IdSource::Position)) | (Err(_), Id::Library(_)) => {}
+            (Ok(id), _) => {
+                self.reused.increment(
+                    self.reused_ids.check(id, event_type.as_deref(), message.body.as_deref()).into(),
+                );
+            }
+            (Err(reason), Id::Parts(_)) => return Err(reason.as_str().into()),
+        }
+        values.as_ref().map(drop).map_err(|reason| reason.as_str().into())
+    }
+}

@@ -1,0 +1,52 @@
+//! The `init` command: writes a config file for `consume` from a sample message and a table.
+
+mod columns;
+mod fields;
+mod text;
+
+use std::io::Write as _;
+
+use aftercommit_diagnostics::{check_broker_url, check_database_url, shell_quote};
+
+use self::fields::Fields;
+use crate::args::{InitArgs, StoreArgs, url};
+use crate::database::{Database, DatabaseLabel};
+use crate::error::CliError;
+use crate::{exit, output, samples};
+
+pub(crate) async fn run(args: &InitArgs) -> Result<u8, CliError> {
+    let samples = samples::read(&args.sample)?;
+    let fields = Fields::of(samples.iter().filter_map(|sample| sample.body.as_deref())).ok_or_else(|| {
+        let name = args.sample.display();
+        CliError::Usage(format!(
+            "{name} has no JSON object; write a message's body in it, not a list of them"
+        ))
+    })?;
+    if args.broker.is_some() {
+        url::BROKER.required(args.broker.as_deref(), check_broker_url)?;
+    }
+    let url = url::DATABASE.required(args.database.as_deref(), check_database_url)?;
+    let database = Database::open(&url, &StoreArgs::default(), DatabaseLabel::ONLY).await?;
+    let table = columns::read(&database, &args.table).await;
+    database.close().await;
+    let table = table.map_err(CliError::context("failed to read the table's columns"))?.ok_or_else(|| {
+        CliError::Usage(format!("the table {} does not exist; create it, or correct --table", args.table))
+    })?;
+    let (config, warnings) = text::config(args, &table, &fields)?;
+    let file = if let Some(path) = &args.output {
+        let name = path.display().to_string();
+        let written = std::fs::File::create_new(path).and_then(|mut file| file.write_all(config.as_bytes()));
+        written.map_err(|error| {
+            CliError::Usage(format!("failed to create {name}: {error}; pass another --output"))
+        })?;
+        output::err(format!("wrote {name}"));
+        shell_quote(&name)
+    } else {
+        output::out(config.trim_end());
+        "FILE".to_owned()
+    };
+    warnings.iter().for_each(|warning| output::warn(format!("warning: {warning}")));
+    let sample = shell_quote(&args.sample.display().to_string());
+    output::err(format!("read its comments, then run `aftercommit consume --config {file} --try {sample}`"));
+    Ok(exit::OK)
+}

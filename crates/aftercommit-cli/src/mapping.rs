@@ -1,0 +1,202 @@
+//! Reads a message as a config file describes: its type, id, key, route and values.
+
+mod decoder;
+mod encoding;
+mod reader;
+mod reused_ids;
+#[cfg(test)]
+#[cfg(feature = "config")]
+mod tests;
+mod value;
+
+use aftercommit::core::MessageId;
+use aftercommit::core::cloud_events::Attributes;
+use aftercommit::core::dead_letter::readable;
+use aftercommit::core::identity::{Field, Resolved};
+use aftercommit::{IdPolicy, IdSource, Message};
+
+pub(crate) use self::decoder::Decoder;
+use self::reader::Reader;
+pub(crate) use self::reused_ids::ReusedIds;
+pub(crate) use self::value::{MAX_QUOTED, Value};
+use crate::config::parameter::Kind;
+use crate::config::source::{Part, Source};
+use crate::config::{ANY_TYPE, Route};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Mapping {
+    pub(crate) id: Id,
+    /// `None` for the message's own.
+    pub(crate) event_type: Option<Source>,
+    /// The event type of a message without a body.
+    pub(crate) tombstone: Option<String>,
+    /// The parts of the ordering key; empty for the message's own.
+    pub(crate) key: Vec<Source>,
+    pub(crate) routes: Vec<Route>,
+    pub(crate) decoder: Decoder,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Id {
+    /// One that the library finds.
+    Library(IdSource),
+    Parts(Vec<Source>),
+}
+
+/// What a message amounts to. Each error is a dead letter's reason.
+pub(crate) struct Mapped {
+    pub(crate) event_type: Option<String>,
+    pub(crate) id: Result<MessageId, String>,
+    pub(crate) key: Option<Vec<u8>>,
+    /// The index of its route.
+    pub(crate) route: Result<usize, String>,
+    /// The values of that route's parameters.
+    pub(crate) values: Result<Vec<Value>, String>,
+}
+
+impl Mapping {
+    /// The index of an event type's route.
+    pub(crate) fn route(&self, event_type: Option<&str>) -> Result<usize, String> {
+        let find =
+            |name: &str| self.routes.iter().position(|route| route.event_types.iter().any(|it| it == name));
+        event_type.and_then(find).or_else(|| find(ANY_TYPE)).ok_or_else(|| match (event_type, &self.event_type) {
+            (Some(name), _) => format!("the config file has no table [on.{:?}]", readable(name, MAX_QUOTED)),
+            (None, Some(source)) => format!(
+                "the message has no event type: {source} is missing or null; in the config file, add [on.\"*\"]"
+            ),
+            (None, None) => {
+                "the message has no event type; in the config file, set `type` to its field or add [on.\"*\"]"
+                    .to_owned()
+            }
+        })
+    }
+
+    /// Whether a table names this event type.
+    pub(crate) fn names(&self, event_type: Option<&str>) -> bool {
+        let mut names = self.routes.iter().flat_map(|route| &route.event_types);
+        names.any(|name| Some(name.as_str()) == event_type && name != ANY_TYPE)
+    }
+
+    pub(crate) fn read(&self, message: &Message) -> Mapped {
+        let decoded = self.decoder.lazily(message);
+        let mut reader = Reader::new(message, &decoded);
+        let event_type = self.read_type(&reader, message);
+        reader.event_type = event_type.clone().unwrap_or_default();
+        let id = self.read_id(&reader, message);
+        reader.id = id.as_ref().ok().cloned();
+        let route = event_type.and_then(|event_type| {
+            self.route(event_type.as_deref()).map_err(|error| match &self.tombstone {
+                None if reader.is_tombstone() => {
+                    format!("{error}; it has no body, and `tombstone` gives such messages a type")
+                }
+                _ => error,
+            })
+        });
+        let key = self.read_key(&reader);
+        let values = route.clone().and_then(|index| {
+            let route = &self.routes[index];
+            // Without its key, it would overtake the other messages of its row.
+            if let (Err(error), false) = (&key, route.statements.is_empty()) {
+                return Err(format!("no ordering key: {error}"));
+            }
+            route.parameters.iter().map(|parameter| value::read(&reader, parameter)).collect()
+        });
+        Mapped { event_type: reader.event_type, id, key: key.unwrap_or_default(), route, values }
+    }
+
+    fn read_type(&self, reader: &Reader<'_>, message: &Message) -> Result<Option<String>, String> {
+        match (&self.tombstone, &self.event_type) {
+            (Some(name), _) if reader.is_tombstone() => Ok(Some(name.clone())),
+            (_, None) => Ok(message.event_type.clone()),
+            (_, Some(source)) if source.part == Part::Body && reader.is_tombstone() => Ok(None),
+            (_, Some(source)) => {
+                let not_text = || format!("{source} is not a string, number or boolean");
+                reader.find(source)?.map(|found| found.text().ok_or_else(not_text)).transpose()
+            }
+        }
+    }
+
+    fn read_id(&self, reader: &Reader<'_>, message: &Message) -> Result<MessageId, String> {
+        let parts = match &self.id {
+            Id::Library(source) => {
+                return match IdPolicy::new(source.clone()).resolve(message) {
+                    Ok(Resolved::Own(id)) => Ok(id),
+                    Ok(Resolved::MakeUp) => Err("no message id".to_owned()),
+                    Err(error) => Err(error.to_string()),
+                };
+            }
+            Id::Parts(parts) => parts,
+        };
+        let part = |source: &Source| {
+            let found = reader.required(source)?;
+            // The digits of a fraction depend on the producer's formatter.
+            found
+                .bytes()
+                .filter(|_| !found.is_fraction())
+                .ok_or_else(|| format!("{source} is not a string or an integer"))
+        };
+        let found: Result<Vec<_>, _> = parts.iter().map(part).collect();
+        MessageId::from_parts(&found.map_err(|error| format!("no message id: {error}"))?).map_err(|error| {
+            let sources = Vec::from_iter(parts.iter().map(Source::to_string));
+            format!("{error}; it is read from {}", sources.join(" and "))
+        })
+    }
+
+    fn read_key(&self, reader: &Reader<'_>) -> Result<Option<Vec<u8>>, String> {
+        let part = |source| {
+            reader
+                .required(source)
+                .map(|found| found.bytes().unwrap_or_else(|| found.written().as_bytes().to_vec()))
+        };
+        let parts = self.key.iter().map(part).collect::<Result<Vec<_>, _>>()?;
+        Ok((!parts.is_empty()).then(|| parts.join(&b':')))
+    }
+
+    /// The type that a consumer takes from a CloudEvent that has none of its own.
+    pub(crate) fn cloud_event_type(&self, message: &Message) -> Option<String> {
+        let is_expected = self.id == Id::Library(IdSource::CloudEvents);
+        let event = Attributes::from_headers(message)
+            .or_else(|| is_expected.then(|| Attributes::from_body(message))?);
+        event.map(|event| event.event_type)
+    }
+
+    /// Whether anything needs this part decoded.
+    pub(crate) fn decodes(&self, part: &Part) -> bool {
+        let id = if let Id::Parts(parts) = &self.id { &parts[..] } else { &[] };
+        let parameters = self.routes.iter().flat_map(|route| &route.parameters);
+        let parameters = parameters
+            .filter(|it| it.kind != Kind::Bytes || it.encoding.is_some() || it.source.pointer.is_some());
+        let fields = id.iter().chain(&self.key).filter(|source| source.pointer.is_some());
+        parameters
+            .map(|it| &it.source)
+            .chain(fields)
+            .chain(&self.event_type)
+            .any(|source| source.part == *part)
+    }
+
+    /// The ids of the releases in which `"type"` in `id` was the message's own type even if `type` named a field.
+    pub(crate) fn former_ids(&self) -> Option<IdPolicy> {
+        let (Id::Parts(parts), Part::Body) = (&self.id, &self.event_type.as_ref()?.part) else { return None };
+        let field = |source: &Source| match (&source.part, &source.pointer) {
+            (Part::Body, Some(pointer)) => Some(Field::Json(pointer.to_string())),
+            (Part::Header(name), None) => Some(Field::Header(name.clone())),
+            (Part::Type, None) => Some(Field::EventType),
+            (Part::Key, None) => Some(Field::Key),
+            _ => None,
+        };
+        let fields = parts
+            .iter()
+            .map(field)
+            .collect::<Option<Vec<_>>>()
+            .filter(|it| it.contains(&Field::EventType))?;
+        let (former, mapping) = (IdPolicy::new(IdSource::Fields(fields)), self.clone());
+        Some(IdPolicy::from_fn(move |message| {
+            // With a type that has a table, the former id is the current one, or that of a message of that other type.
+            message.event_type.as_deref().filter(|own| !mapping.names(Some(own)))?;
+            match former.resolve(message) {
+                Ok(Resolved::Own(id)) => Some(id.to_string()),
+                _ => None,
+            }
+        }))
+    }
+}

@@ -1,0 +1,145 @@
+//! Turns a body or key into text: gzip, Schema Registry framing, Avro and byte order marks.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+use std::io::Read as _;
+
+use aftercommit::Message;
+use aftercommit::core::BoxError;
+use aftercommit::core::body::json_text;
+use flate2::read::MultiGzDecoder;
+
+use crate::error::CliError;
+
+/// No JSON text or other UTF-8 starts with these.
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Decoder {
+    pub(crate) max_decompressed_size: usize,
+    #[cfg(feature = "avro")]
+    registry: Option<aftercommit::avro::Registry>,
+}
+
+type Text<'a> = Result<Cow<'a, [u8]>, String>;
+
+/// A message's body and key, each decoded on first use, because a statement may want only their bytes.
+pub(super) struct Decoded<'a> {
+    decoder: &'a Decoder,
+    message: &'a Message,
+    body: OnceCell<Text<'a>>,
+    key: OnceCell<Text<'a>>,
+}
+
+impl Decoder {
+    pub(crate) const fn new(max_decompressed_size: usize) -> Self {
+        Self {
+            max_decompressed_size,
+            #[cfg(feature = "avro")]
+            registry: None,
+        }
+    }
+
+    pub(super) const fn lazily<'a>(&'a self, message: &'a Message) -> Decoded<'a> {
+        Decoded { decoder: self, message, body: OnceCell::new(), key: OnceCell::new() }
+    }
+
+    fn decompress<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
+        if !bytes.starts_with(GZIP_MAGIC) {
+            return Ok(Cow::Borrowed(bytes));
+        }
+        let (max, mut plain) = (self.max_decompressed_size, Vec::new());
+        let read = MultiGzDecoder::new(bytes).take(max as u64 + 1).read_to_end(&mut plain);
+        if read.map_err(|error| format!("the body is not valid gzip: {error}"))? > max {
+            return Err(format!(
+                "the decompressed body exceeds {max} bytes; raise max_decompressed_size in the config file and replay it"
+            ));
+        }
+        Ok(Cow::Owned(plain))
+    }
+
+    fn body<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
+        let plain = self.decompress(bytes)?;
+        Ok(match (self.with_registry(&plain)?, plain) {
+            (Some(json), _) => Cow::Owned(json),
+            (None, Cow::Borrowed(plain)) => json_text(plain),
+            (None, Cow::Owned(plain)) => Cow::Owned(json_text(&plain).into_owned()),
+        })
+    }
+
+    fn key<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
+        Ok(match (self.with_registry(bytes)?, bytes) {
+            (Some(json), _) => Cow::Owned(json),
+            // A big-endian integer also starts with a zero byte, and its last bytes may be digits.
+            (None, [0, _, _, _, _, b'{' | b'[' | b'"', ..]) => json_text(bytes),
+            (None, _) => Cow::Borrowed(bytes),
+        })
+    }
+}
+
+#[cfg(feature = "avro")]
+impl Decoder {
+    pub(crate) fn set_registry(&mut self, url: &str) -> Result<(), CliError> {
+        self.registry = Some(aftercommit::avro::Registry::new(url)?);
+        Ok(())
+    }
+
+    /// Fetches the schemas of these bodies and keys. Cancel safe.
+    pub(crate) async fn load(&self, parts: Vec<&[u8]>) -> Result<(), BoxError> {
+        let Some(registry) = &self.registry else { return Ok(()) };
+        // The framing is enough, and keeps the decompressed bodies out of memory.
+        let start = |part| self.decompress(part).ok().map(|plain| plain[..plain.len().min(5)].to_vec());
+        let starts = Vec::from_iter(parts.into_iter().filter_map(start));
+        Ok(registry.fetch(&Vec::from_iter(starts.iter().map(Vec::as_slice))).await?)
+    }
+
+    fn with_registry(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        let json = self.registry.as_ref().map_or(Ok(None), |registry| registry.to_json(bytes));
+        json.map_err(|error| aftercommit::core::chain(&error))
+    }
+}
+
+#[cfg(not(feature = "avro"))]
+#[expect(
+    clippy::unused_self,
+    clippy::needless_pass_by_ref_mut,
+    reason = "the signatures are those of the feature"
+)]
+impl Decoder {
+    pub(crate) fn set_registry(&mut self, _: &str) -> Result<(), CliError> {
+        Err(CliError::NotCompiled(vec!["avro"]))
+    }
+
+    pub(crate) async fn load(&self, _: Vec<&[u8]>) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    const fn with_registry(&self, _: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        Ok(None)
+    }
+}
+
+impl Decoded<'_> {
+    pub(super) fn body(&self) -> Result<Option<&[u8]>, String> {
+        let decode = |bytes| self.body.get_or_init(|| self.decoder.body(bytes)).as_deref();
+        self.message.body.as_deref().map(decode).transpose().map_err(String::clone)
+    }
+
+    pub(super) fn key(&self) -> Result<Option<&[u8]>, String> {
+        let decode = |bytes| self.key.get_or_init(|| self.decoder.key(bytes)).as_deref();
+        self.message.key.as_deref().map(decode).transpose().map_err(String::clone)
+    }
+}
+
+/// What to do about bytes that are not JSON, if their start shows their format.
+pub(super) fn advice(bytes: &[u8]) -> &'static str {
+    match bytes {
+        [0, _, _, _, _, ..] => {
+            "; it starts like Schema Registry framing, so for Avro set `schema_registry` in the config file"
+        }
+        [b'O', b'b', b'j', 1, ..] => {
+            "; it is an Avro container file, but only Avro with Schema Registry framing is read"
+        }
+        _ => "",
+    }
+}

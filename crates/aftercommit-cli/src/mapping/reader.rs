@@ -1,0 +1,168 @@
+//! Finds the part of a message that a [`Source`] names.
+
+use std::borrow::Cow;
+use std::cell::OnceCell;
+
+use aftercommit::Message;
+use aftercommit::core::{HeaderValue, MessageId};
+
+use super::decoder::{Decoded, advice};
+use crate::config::source::{Part, Source};
+use crate::json::{Document, Pointer, scalar};
+
+pub(super) struct Reader<'a> {
+    message: &'a Message,
+    decoded: &'a Decoded<'a>,
+    /// Parsed on first use, because the body may not be JSON.
+    body: OnceCell<Result<Document<'a>, String>>,
+    /// These two are set once they are resolved.
+    pub(super) event_type: Option<String>,
+    pub(super) id: Option<MessageId>,
+}
+
+/// A part of a message, before it is converted.
+pub(super) enum Found<'a> {
+    Json(Cow<'a, str>),
+    Plain(Cow<'a, [u8]>),
+}
+
+impl Found<'_> {
+    /// `None` for a JSON object or array.
+    pub(super) fn bytes(&self) -> Option<Vec<u8>> {
+        match self {
+            Self::Json(json) => scalar(json).map(String::into_bytes),
+            Self::Plain(bytes) => Some(bytes.to_vec()),
+        }
+    }
+
+    pub(super) fn text(&self) -> Option<String> {
+        String::from_utf8(self.bytes()?).ok()
+    }
+
+    pub(super) fn written(&self) -> Cow<'_, str> {
+        match self {
+            Self::Json(json) => Cow::Borrowed(json),
+            Self::Plain(bytes) => String::from_utf8_lossy(bytes),
+        }
+    }
+
+    pub(super) fn is_number(&self) -> bool {
+        matches!(self, Self::Json(json) if json.starts_with(|first: char| first == '-' || first.is_ascii_digit()))
+    }
+
+    pub(super) fn is_fraction(&self) -> bool {
+        self.is_number() && self.written().contains(['.', 'e', 'E'])
+    }
+}
+
+impl<'a> Reader<'a> {
+    pub(super) const fn new(message: &'a Message, decoded: &'a Decoded<'a>) -> Self {
+        Self { message, decoded, body: OnceCell::new(), event_type: None, id: None }
+    }
+
+    /// Brokers without tombstones carry one as an empty body or as JSON's null.
+    pub(super) fn is_tombstone(&self) -> bool {
+        self.message.body.as_deref().is_none_or(|body| matches!(body.trim_ascii(), b"" | b"null"))
+    }
+
+    /// A field, or a whole part as it arrived. `None` if it is missing or null.
+    pub(super) fn find_raw(&self, source: &Source) -> Result<Option<Found<'_>>, String> {
+        if source.pointer.is_some() {
+            return self.find_json(source);
+        }
+        Ok(self.raw(&source.part)?.map(Found::Plain))
+    }
+
+    /// Like [`find_raw`](Self::find_raw), but a missing value is an error.
+    pub(super) fn required(&self, source: &Source) -> Result<Found<'_>, String> {
+        self.find_raw(source)?.ok_or_else(|| self.missing(source))
+    }
+
+    pub(super) fn missing(&self, source: &Source) -> String {
+        let has_no_body = source.part == Part::Body && self.message.body.is_none();
+        format!("{source} is missing or null{}", if has_no_body { ": the message has no body" } else { "" })
+    }
+
+    /// Like [`find_raw`](Self::find_raw), but a whole body or key is decoded.
+    pub(super) fn find(&self, source: &Source) -> Result<Option<Found<'_>>, String> {
+        if source.pointer.is_some() {
+            return self.find_json(source);
+        }
+        let text = self.text(&source.part).map_err(|error| format!("cannot read {source}: {error}"))?;
+        // A framed key is JSON, so a string has quotes.
+        if source.part == Part::Key && text.as_deref() != self.message.key.as_deref() {
+            return self.find_json(source);
+        }
+        Ok(text.map(Found::Plain))
+    }
+
+    /// A field, or a whole part that must be JSON.
+    pub(super) fn find_json(&self, source: &Source) -> Result<Option<Found<'_>>, String> {
+        let found = self.json(source).map_err(|error| format!("cannot read {source}: {error}"))?;
+        Ok(found.map(Found::Json))
+    }
+
+    fn json(&self, Source { part, pointer }: &Source) -> Result<Option<Cow<'_, str>>, String> {
+        fn get<'a>(
+            document: &Document<'a>,
+            pointer: Option<&Pointer>,
+        ) -> Result<Option<Cow<'a, str>>, String> {
+            pointer.map_or_else(|| Ok(Some(document.root().into())), |pointer| document.get(pointer))
+        }
+        let not_json = |error: serde_json::Error| {
+            format!(
+                "{part} is not JSON: {error}{}",
+                advice(&self.raw(part).ok().flatten().unwrap_or_default())
+            )
+        };
+        if *part == Part::Body {
+            let Some(text) = self.decoded.body()? else { return Ok(None) };
+            let document = self.body.get_or_init(|| Document::parse(text).map_err(not_json));
+            return get(document.as_ref()?, pointer.as_ref());
+        }
+        let Some(text) = self.text(part)? else { return Ok(None) };
+        let found = get(&Document::parse(&text).map_err(not_json)?, pointer.as_ref())?;
+        Ok(found.map(|found| Cow::Owned(found.into_owned())))
+    }
+
+    fn text(&self, part: &Part) -> Result<Option<Cow<'_, [u8]>>, String> {
+        match part {
+            Part::Body => Ok(self.decoded.body()?.map(Cow::Borrowed)),
+            Part::Key => Ok(self.decoded.key()?.map(Cow::Borrowed)),
+            _ => self.raw(part),
+        }
+    }
+
+    fn raw(&self, part: &Part) -> Result<Option<Cow<'_, [u8]>>, String> {
+        let message = self.message;
+        let bytes = match part {
+            Part::Body => message.body.as_deref(),
+            Part::Key => message.key.as_deref(),
+            Part::RoutingKey => message.origin.routing_key.as_deref().map(str::as_bytes),
+            Part::Topic => Some(message.origin.destination.as_bytes()),
+            Part::Id => self.id.as_ref().map(|id| id.as_str().as_bytes()),
+            Part::Type => self.event_type.as_deref().map(str::as_bytes),
+            Part::Header(name) => match message.headers.get(name) {
+                None | Some(HeaderValue::Null) => None,
+                Some(HeaderValue::Text(bytes) | HeaderValue::Bytes(bytes)) => Some(&bytes[..]),
+                Some(other) => {
+                    let text = header_text(other).ok_or_else(|| format!("{part} is a list or a table"))?;
+                    return Ok(Some(Cow::Owned(text.into_bytes())));
+                }
+            },
+        };
+        Ok(bytes.map(Cow::Borrowed))
+    }
+}
+
+fn header_text(value: &HeaderValue) -> Option<String> {
+    Some(match value {
+        HeaderValue::ShortText(text) => text.clone(),
+        HeaderValue::Bool(value) => value.to_string(),
+        HeaderValue::F32(number) => number.to_string(),
+        HeaderValue::F64(number) => number.to_string(),
+        HeaderValue::Timestamp(seconds) => seconds.to_string(),
+        HeaderValue::Decimal { scale, value } => super::encoding::scaled(&value.to_string(), (*scale).into()),
+        other => other.as_i64()?.to_string(),
+    })
+}

@@ -1,0 +1,210 @@
+use std::io::Write as _;
+
+use aftercommit::core::HeaderValue;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use proptest::prelude::*;
+
+use super::*;
+use crate::config::Config;
+
+/// `parameter` is the definition of the only parameter, such as `text = "/x"`.
+fn mapping(keys: &str, parameter: &str) -> Mapping {
+    let file = format!(
+        "consumer = 'c'\nsource = 's'\n{keys}\n[on.'*']\nsql = 'SELECT :x'\nparams.x = {{ {parameter} }}"
+    );
+    Config::parse("f", file.as_bytes()).unwrap().mapping
+}
+
+fn value(message: &Message, parameter: &str) -> Result<Value, String> {
+    Ok(mapping("", parameter).read(message).values?.remove(0))
+}
+
+fn field(json: &str, parameter_type: &str) -> Result<Value, String> {
+    value(&Message::new(format!("\u{feff}{{\"x\": {json}}}")), &format!("{parameter_type} = '/x'"))
+}
+
+fn text(text: &str) -> Value {
+    Value::Text(Some(text.to_owned()))
+}
+
+fn gzip(plain: &[u8]) -> Message {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(plain).unwrap();
+    Message::new(encoder.finish().unwrap())
+}
+
+#[test]
+fn numbers_keep_every_digit() {
+    for (json, integer) in
+        [("9007199254740993", 9_007_199_254_740_993), ("\"-9223372036854775808\"", i64::MIN), ("2.0", 2)]
+    {
+        assert_eq!(field(json, "integer"), Ok(Value::Integer(Some(integer))));
+    }
+    for decimal in ["0.10", "18446744073709551615", "12345678901234567890.123456789", "1e400"] {
+        assert_eq!(field(decimal, "decimal"), Ok(text(decimal)));
+        assert_eq!(field(&format!("[{decimal}]"), "json"), Ok(text(&format!("[{decimal}]"))));
+    }
+}
+
+#[test]
+fn a_value_that_does_not_fit_is_named() {
+    for (json, name, kind) in [
+        ("1.5", "integer", Kind::Integer),
+        ("9223372036854775808", "integer", Kind::Integer),
+        ("\"three\"", "integer", Kind::Integer),
+        ("\"\"", "integer", Kind::Integer),
+        ("\"NaN\"", "decimal", Kind::Decimal),
+        ("\"1,5\"", "decimal", Kind::Decimal),
+        ("1", "boolean", Kind::Boolean),
+        ("{}", "text", Kind::Text),
+        (r#""a\u0000""#, "text", Kind::Text),
+    ] {
+        assert_eq!(field(json, name), Err(format!("the field /x is not {}: {json}", value::expected(kind))));
+    }
+    assert_eq!(field("null", "integer").unwrap_err(), "the field /x is missing or null");
+    assert!(field("", "text").unwrap_err().starts_with("cannot read the field /x: the body is not JSON"));
+}
+
+#[test]
+fn other_sources_need_no_json_body() {
+    let mut message = Message::new(&b"\xff\0"[..]).with_id("m-1").with_key("k").with_type("t");
+    message.headers.append("price", HeaderValue::Decimal { scale: 3, value: 50 });
+    message.headers.append("count", HeaderValue::U8(7));
+    message.headers.append("meta:json", r#"{"a": "b"}"#);
+    (message.origin.destination, message.origin.routing_key) = ("events".to_owned(), Some("o.c".to_owned()));
+    let read = |kind, source| value(&message, &format!("{kind} = '{source}', optional = true")).unwrap();
+    assert_eq!(read("bytes", "body"), Value::Bytes(Some(vec![0xff, 0])));
+    assert_eq!(
+        ["id", "key", "type", "topic", "routing_key", "header:meta:json:/a"]
+            .map(|source| read("text", source)),
+        ["m-1", "k", "t", "events", "o.c", "b"].map(text)
+    );
+    assert_eq!(read("decimal", "header:price"), text("0.050"));
+    assert_eq!(read("integer", "header:count"), Value::Integer(Some(7)));
+    assert_eq!(read("integer", "header:other"), Value::Integer(None));
+}
+
+#[test]
+fn key_is_read_as_json_with_or_without_framing() {
+    let read = |key: &'static [u8], parameter| value(&Message::default().with_key(key), parameter);
+    for key in [&b"{\"id\": 7}"[..], b"\0\0\0\0\x01{\"id\": 7}"] {
+        assert_eq!(read(key, "integer = 'key:/id'"), Ok(Value::Integer(Some(7))));
+        assert_eq!(read(key, "bytes = 'key'"), Ok(Value::Bytes(Some(key.to_vec()))));
+    }
+    assert_eq!(read(b"\0\0\0\0\x01\"a\"", "text = 'key'"), Ok(text("a")));
+    // The big-endian long 20,001,331.
+    assert!(read(b"\0\0\0\0\x01123", "integer = 'key'").is_err());
+    assert!(read(b"\0\0\0\0\x01\x0e", "integer = 'key:/id'").unwrap_err().contains("set `schema_registry`"));
+}
+
+#[test]
+fn epoch_times_and_connect_types_are_decoded_exactly() {
+    for (json, name, expected) in [
+        ("1700001201", "epoch_seconds", "2023-11-14T22:33:21Z"),
+        ("1700001201.25", "epoch_seconds", "2023-11-14T22:33:21.25Z"),
+        ("\"1700001201123\"", "epoch_millis", "2023-11-14T22:33:21.123Z"),
+        ("-1", "epoch_micros", "1969-12-31T23:59:59.999999Z"),
+        ("-0.5", "epoch_seconds", "1969-12-31T23:59:59.5Z"),
+        ("1700001201000000001", "epoch_nanos", "2023-11-14T22:33:21.000000001Z"),
+        ("20546", "epoch_days", "2026-04-03"),
+        ("-1", "epoch_days", "1969-12-31"),
+        ("3723004", "time_millis", "01:02:03.004"),
+        ("86400000000", "time_micros", "24:00:00"),
+        ("\"B1vNFQ==\"", "scale = 2, connect_decimal", "1234567.89"),
+        ("\"+w==\"", "scale = 2, connect_decimal", "-0.05"),
+        ("\"AIA=\"", "scale = -2, connect_decimal", "12800"),
+        (r#"{"scale": 3, "value": "MDk="}"#, "connect_decimal", "12.345"),
+        ("1.10", "scale = 2, connect_decimal", "1.10"),
+    ] {
+        assert_eq!(field(json, name), Ok(text(expected)), "{name} {json}");
+    }
+    assert_eq!(field("\"AP8=\"", "base64"), Ok(Value::Bytes(Some(vec![0, 255]))));
+    for (json, name) in [
+        ("1700001201123", "epoch_seconds"),
+        ("\"\"", "epoch_seconds"),
+        ("1e9", "epoch_seconds"),
+        ("\"2026-04-03\"", "epoch_days"),
+        ("1700001201", "epoch_days"),
+        ("-1", "time_millis"),
+        ("\"12.50\"", "scale = 2, connect_decimal"),
+        ("\"MDk=\"", "connect_decimal"),
+        (r#"{"scale": 2000000000, "value": "MDk="}"#, "connect_decimal"),
+    ] {
+        assert!(field(json, name).unwrap_err().starts_with("the field /x is not a"), "{name} {json}");
+    }
+}
+
+#[test]
+fn gzip_is_decompressed_up_to_the_limit() {
+    let (message, limited) =
+        (gzip(br#"{"x": 1234}"#), |max| mapping(&format!("max_decompressed_size = {max}"), "text = '/x'"));
+    assert_eq!(limited(11).read(&message).values, Ok(vec![text("1234")]));
+    assert!(
+        limited(10)
+            .read(&message)
+            .values
+            .unwrap_err()
+            .contains("exceeds 10 bytes; raise max_decompressed_size")
+    );
+    assert_eq!(
+        value(&message, "bytes = 'body'"),
+        Ok(Value::Bytes(message.body.as_deref().map(<[u8]>::to_vec)))
+    );
+    let truncated = Message::new(message.body.unwrap().slice(..15));
+    assert!(value(&truncated, "text = '/x', optional = true").unwrap_err().contains("not valid gzip"));
+}
+
+#[test]
+fn type_is_the_same_in_the_id_the_key_and_the_values() {
+    let mapping = mapping("type = 'header:kind'\nid = ['type', '/n']\nkey = ['type', '/n']", "text = 'type'");
+    let mut message = Message::new(r#"{"n": 7}"#).with_type("own");
+    message.headers.append("kind", "paid");
+    let Mapped { event_type, id, key, values, .. } = mapping.read(&message);
+    assert_eq!((event_type.as_deref(), id.unwrap().as_str()), (Some("paid"), "paid:7"));
+    assert_eq!((key.as_deref(), values), (Some(&b"paid:7"[..]), Ok(vec![text("paid")])));
+}
+
+#[test]
+fn message_without_its_ordering_key_is_refused() {
+    let values =
+        mapping("key = '/after/id'", "text = 'body'").read(&Message::new(r#"{"after": null}"#)).values;
+    assert_eq!(values.unwrap_err(), "no ordering key: the field /after/id is missing or null");
+}
+
+#[test]
+fn tombstone_has_no_type_unless_the_file_names_one() {
+    for message in [Message::default(), Message::new(""), Message::new("null")] {
+        let read = |keys| mapping(keys, "text = 'type', optional = true").read(&message).values.unwrap();
+        assert_eq!(read("type = '/op'"), [Value::Text(None)]);
+        assert_eq!(read("type = '/op'\ntombstone = 'gone'"), [text("gone")]);
+    }
+}
+
+#[test]
+fn former_id_has_the_own_type_unless_that_names_a_table() {
+    let former = mapping("type = '/op'\nid = ['type', '/n']\n[on.created]\nsql = []", "text = 'id'")
+        .former_ids()
+        .unwrap();
+    let id = |own| former.resolve(&Message::new(r#"{"op": "paid", "n": 7}"#).with_type(own)).ok();
+    assert_eq!(id("Paid"), Some(Resolved::Own(MessageId::new("Paid:7").unwrap())));
+    assert_eq!(id("created"), None);
+    assert!(mapping("id = ['type', '/n']", "text = 'id'").former_ids().is_none());
+}
+
+proptest! {
+    #[test]
+    fn ids_keep_the_form_of_the_library(text in "[a:\\\\ é]{0,4}", number: i64, key: Vec<u8>, header: Vec<u8>) {
+        let mut message = Message::new(serde_json::json!({ "s": text, "n": number }).to_string()).with_key(key).with_type("t:");
+        message.headers.append("h", HeaderValue::Bytes(header.into()));
+        let json = |pointer: &str| Field::Json(pointer.to_owned());
+        for (id, fields) in [
+            ("'/s'", vec![json("/s")]),
+            ("'key'", vec![Field::Key]),
+            ("['type', '/s', '/n', 'header:h']", vec![Field::EventType, json("/s"), json("/n"), Field::Header("h".to_owned())]),
+        ] {
+            let ours = mapping(&format!("id = {id}"), "text = 'type'").read(&message).id.ok().map(Resolved::Own);
+            prop_assert_eq!(ours, IdPolicy::new(IdSource::Fields(fields)).resolve(&message).ok());
+        }
+    }
+}

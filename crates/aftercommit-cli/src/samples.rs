@@ -1,0 +1,55 @@
+//! Reads the sample messages of `init` and `consume --try`.
+
+use std::path::Path;
+
+use aftercommit::core::body::json_text;
+
+use crate::error::CliError;
+use crate::json::Document;
+
+pub(crate) struct Sample {
+    pub(crate) line: usize,
+    pub(crate) key: Option<Vec<u8>>,
+    /// `None` for a tombstone.
+    pub(crate) body: Option<Vec<u8>>,
+}
+
+/// The file holds one JSON value, or one on each line. A line may start with a key and a tab, as Kafka's console consumer prints it.
+pub(crate) fn read(file: &Path) -> Result<Vec<Sample>, CliError> {
+    let name = file.display();
+    let bytes =
+        std::fs::read(file).map_err(|error| CliError::Usage(format!("failed to read {name}: {error}")))?;
+    let text = json_text(&bytes);
+    let whole = match sample(1, &text) {
+        Ok(only) if only.key.is_none() => return Ok(vec![only]),
+        _ => Document::parse(&text).err(),
+    };
+    let lines =
+        (1..).zip(text.split(|byte| *byte == b'\n')).filter(|(_, line)| !line.trim_ascii().is_empty());
+    let samples = lines.enumerate().map(|(index, (number, line))| {
+        sample(number, line).map_err(|error| {
+            // If even the first line is not a value, the file is meant as one.
+            let (line, error) =
+                whole.as_ref().filter(|_| index == 0).map_or((number, &error), |whole| (whole.line(), whole));
+            let fix = "write one JSON value in the file, or one on each line";
+            CliError::InvalidLine(format!("{name}:{line}: invalid JSON at column {}; {fix}", error.column()))
+        })
+    });
+    let samples = samples.collect::<Result<Vec<_>, _>>()?;
+    if samples.is_empty() {
+        return Err(CliError::Usage(format!("{name} is empty; write a message's JSON body in it")));
+    }
+    Ok(samples)
+}
+
+fn sample(line: usize, text: &[u8]) -> Result<Sample, serde_json::Error> {
+    let unless_null = |text: &[u8]| (text != b"null").then(|| text.to_vec());
+    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text).trim_ascii();
+    let Err(error) = Document::parse(text) else {
+        return Ok(Sample { line, key: None, body: unless_null(text) });
+    };
+    let tab =
+        text.iter().position(|byte| *byte == b'\t').filter(|tab| Document::parse(&text[tab + 1..]).is_ok());
+    let (key, body) = text.split_at(tab.filter(|_| !text.contains(&b'\n')).ok_or(error)?);
+    Ok(Sample { line, key: unless_null(key), body: unless_null(body.trim_ascii()) })
+}

@@ -1,0 +1,188 @@
+//! The order in which `consume` applies messages, and what it reports of those without an effect.
+
+use std::fs;
+
+use crate::job::Job;
+use crate::service::{Service, get};
+
+const LOG: &str = "CREATE TABLE accounts (id int PRIMARY KEY); INSERT INTO accounts VALUES (1); CREATE TABLE log (at int, account int, n int)";
+
+/// The second statement fails until the account exists.
+const APPEND: &str = r#"
+[on."*"]
+sql = [
+    "INSERT INTO log SELECT count(*), :account, :n FROM log WHERE account = :account",
+    { sql = "UPDATE accounts SET id = id WHERE id = :account", require_row = true },
+]
+params = { account.integer = "/account", n.integer = "/n" }"#;
+
+/// Publishes 20 entries each for the missing account 0 and the account 1, in turns, and waits for a retry.
+fn with_a_failing_account(database: Option<String>, keys: &str) -> (Job, Service) {
+    let retry = vec!["200ms"; 900];
+    let job =
+        Job::new(database, LOG, &format!("id = ['/account', '/n']\nretry = {retry:?}\n{keys}\n{APPEND}"));
+    // Without the consumer's `key`, so that the messages have none.
+    job.publish([], &[]);
+    fs::write(
+        job.home.path("in.jsonl"),
+        Vec::from_iter((0..40).map(|n| format!(r#"{{"account":{},"n":{}}}"#, n % 2, n / 2))).join("\n"),
+    )
+    .unwrap();
+    job.home
+        .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", "s", "--random-ids"])
+        .expect(0);
+    let mut consumer = job.start(&[]);
+    consumer.until("a second attempt", |it| {
+        it.log().matches("no row was affected, but require_row is set").count() > 1
+    });
+    (job, consumer)
+}
+
+fn finish_in_order(job: &Job, consumer: Service) {
+    // Across a restart, because the database must then know which rows wait for each other.
+    consumer.stop();
+    job.rows("INSERT INTO accounts VALUES (0)");
+    let mut consumer = job.start(&[]);
+    consumer.until("all entries", |_| job.rows("SELECT 'x' FROM log").len() == 40);
+    consumer.stop();
+    assert_eq!(job.rows("SELECT account || ':' || n FROM log WHERE at <> n"), [""; 0]);
+}
+
+fn keyless_messages_wait_for_a_retry(database: Option<String>, failures: &str) {
+    let (job, consumer) = with_a_failing_account(database, &format!("failures = '{failures}'"));
+    assert!(
+        consumer
+            .log()
+            .contains("messages without a key one at a time per queue or partition; later messages wait")
+    );
+    assert_eq!(job.rows("SELECT 'x' FROM log").len(), 0);
+    finish_in_order(&job, consumer);
+}
+
+fn retry_blocks_only_its_key(database: Option<String>, keys: &str) {
+    let (job, mut consumer) = with_a_failing_account(database, &format!("key = '/account'\n{keys}"));
+    assert!(consumer.log().contains("order: by the field /account; later messages wait"));
+    consumer.until("the other account", |_| job.rows("SELECT 'x' FROM log").len() == 20);
+    finish_in_order(&job, consumer);
+}
+
+#[test]
+fn on_sqlite_retries_keep_the_order() {
+    for failures in ["broker", "database"] {
+        keyless_messages_wait_for_a_retry(None, failures);
+        retry_blocks_only_its_key(None, &format!("failures = '{failures}'"));
+    }
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn on_postgres_retries_keep_the_order() {
+    use crate::database::Database;
+    for failures in ["broker", "database"] {
+        let databases = [Database::new(), Database::new()];
+        keyless_messages_wait_for_a_retry(Some(databases[0].url()), failures);
+        retry_blocks_only_its_key(Some(databases[1].url()), &format!("failures = '{failures}'\nlanes = 12"));
+    }
+}
+
+#[test]
+fn without_blocking_keys_a_retry_is_overtaken() {
+    let (job, mut consumer) = with_a_failing_account(None, "blocking_keys = false");
+    assert!(consumer.log().contains("later messages overtake a retry"));
+    consumer.until("the other account", |_| job.rows("SELECT 'x' FROM log").len() == 20);
+}
+
+#[test]
+fn messages_without_an_effect_are_counted_apart_and_once() {
+    let config = r#"
+id = "/n"
+type = "/type"
+max_batch = 10
+retry = []
+[on.paid]
+sql = "UPDATE accounts SET id = id WHERE id = :n"
+params.n.integer = "/n"
+[on.read]
+sql = "SELECT 1 FROM accounts WHERE id = 0"
+[on.strict]
+sql = "DELETE FROM accounts WHERE id = 0"
+require_row = true
+[on.viewed]
+sql = []
+[on."*"]
+sql = []"#;
+    let job = Job::new(None, LOG, config);
+    // The failure at the end makes the batch run again.
+    let types =
+        ["\"read\"", "\"paid\"", "\"paid\"", "\"viewed\"", "\"other\"", "null", "\"other\"", "\"strict\""];
+    job.publish(types.iter().enumerate().map(|(n, name)| format!(r#"{{"n":{n},"type":{name}}}"#)), &[]);
+    let mut consumer = job.start(&["--listen", "127.0.0.1:0"]);
+    consumer
+        .until_logged("applied 2, duplicates 0, retried 0, dead-lettered 1, changed no row 2, unmatched 3");
+    let metrics = get(&consumer.address(), "/metrics").1;
+    for line in [r#"reason="no_rows"} 2"#, r#"reason="unmatched"} 3"#] {
+        assert!(
+            metrics.contains(&format!("aftercommit_no_effect_total{{consumer=\"c\",{line}")),
+            "{metrics}"
+        );
+    }
+}
+
+#[test]
+fn different_messages_with_one_id_are_reported() {
+    let job = Job::new(None, LOG, &format!("id = '/lsn'\n{APPEND}"));
+    let lines = [(1, 0), (1, 0), (24_000_512, 1), (24_000_512, 2)]
+        .map(|(lsn, n)| format!(r#"{{"lsn":{lsn},"account":1,"n":{n}}}"#));
+    let published = job.publish(lines, &[]);
+    let mut consumer = job.start(&[]);
+    consumer.until_logged("applied 2, duplicates 2");
+    for log in [published, consumer.stop()] {
+        assert!(log.matches("different messages").count() == 1 && log.contains("the id 24000512"), "{log}");
+    }
+}
+
+#[test]
+fn several_sources_share_the_consumer_and_give_their_routing_key() {
+    let config = r#"
+source = [{ name = "a", bindings = ["events/order.created"] }, "b"]
+id = ["type", "/n"]
+type = "routing_key"
+[on."order.created"]
+also = ["b"]
+sql = "INSERT INTO seen VALUES (:id)"
+params.id.text = "id"
+"#;
+    let job = Job::new(None, "CREATE TABLE seen (id text)", config);
+    job.publish([r#"{"n":1}"#.to_owned()], &["--exchange", "events", "--to", "order.created"]);
+    job.publish([r#"{"n":1}"#.to_owned()], &["--to", "b"]);
+    job.start(&[]).until_logged("applied 2,");
+    assert_eq!(job.rows("SELECT id FROM seen ORDER BY id"), ["b:1", "order.created:1"]);
+    for command in [&["publish", "in.jsonl"][..], &["dlq", "list"]] {
+        assert!(
+            job.home
+                .run(&[command, &["--config", "c.toml"]].concat())
+                .expect(2)
+                .err
+                .contains("several sources")
+        );
+    }
+}
+
+#[test]
+fn message_applied_under_its_own_type_stays_a_duplicate() {
+    let job = Job::new(None, LOG, &format!("id = ['type', '/n']\n{APPEND}"));
+    let publish = |count: usize| {
+        job.publish(
+            (0..count).map(|n| format!(r#"{{"op":"c","account":1,"n":{n}}}"#)),
+            &["--type", "Created"],
+        )
+    };
+    publish(1);
+    let mut consumer = job.start(&[]);
+    consumer.until_logged("applied 1,");
+    consumer.stop();
+    publish(2);
+    job.configure(&format!("id = ['type', '/n']\ntype = '/op'\n{APPEND}"));
+    job.start(&[]).until_logged("applied 1, duplicates 1,");
+    assert_eq!(job.rows("SELECT message_id FROM inbox_messages ORDER BY 1"), ["Created:0", "c:1"]);
+}
