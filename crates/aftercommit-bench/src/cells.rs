@@ -6,6 +6,7 @@ mod large;
 mod latency;
 mod lease;
 mod memory;
+mod publish;
 mod recovery;
 mod relay;
 mod search;
@@ -48,6 +49,7 @@ pub async fn run(target: &Target, options: &Options) -> Result<Report> {
             Cell::Stuck => rows.push(relay::stuck(target, options).await?),
             Cell::Stale => rows.push(relay::stale(target, options).await?),
             Cell::Config => rows.push(config::against_rust(target, options).await?),
+            Cell::Publish => rows.extend(publish::long_file(target, options).await?),
             Cell::Handlers => rows.push(lease::slow_handlers(target, options).await?),
             Cell::Large => rows.extend(large::large_inbox(target, options).await?),
             Cell::Healthy => rows.push(stored::healthy(target, options).await?),

@@ -73,6 +73,8 @@ pub enum Cell {
     Replay,
     /// Queries among 1000000 dead letters ÷ 1000, with the first broker only
     Search,
+    /// Memory and duration of `aftercommit publish` to a queue file, 1000000 lines ÷ 100000 (opt-in)
+    Publish,
 }
 
 impl Subject {
@@ -117,7 +119,7 @@ impl Subject {
                 Cell::Stuck,
                 Cell::Stale,
             ],
-            Self::Cli => &[Cell::Config],
+            Self::Cli => &[Cell::Config, Cell::Publish],
             Self::Failures => &[Cell::Healthy, Cell::Waiting, Cell::Replay, Cell::Search],
             Self::Lease => &[Cell::Handlers],
             Self::Retention => &[Cell::Large],
@@ -126,7 +128,7 @@ impl Subject {
     }
 
     pub(super) fn default_cells(self) -> Vec<Cell> {
-        let opt_in = [Cell::Ceiling, Cell::Duplicates, Cell::Growth];
+        let opt_in = [Cell::Ceiling, Cell::Duplicates, Cell::Growth, Cell::Publish];
         self.cells().iter().copied().filter(|cell| !opt_in.contains(cell)).collect()
     }
 }

@@ -1,0 +1,84 @@
+//! The peak memory and the duration of `aftercommit publish` to a queue file, for a long file and one a tenth as long.
+
+use std::fs::{self, File};
+use std::io::{BufWriter, Write as _};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::error::{Error, Result};
+use crate::options::Options;
+use crate::process::peak_memory;
+use crate::report::{Figure, Row};
+use crate::rounds::in_turn;
+use crate::target::Target;
+
+const LONG: u32 = 1_000_000;
+const SHORT: u32 = LONG / 10;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+
+const CONFIG: &str = r#"consumer = "bench"
+broker = "sqlqueue:queue.db"
+source = "orders"
+id = "/id"
+[on."*"]
+sql = []"#;
+
+struct Cost {
+    mebibytes: f64,
+    seconds: f64,
+}
+
+/// Uses no server, so it runs with the first broker only.
+pub(super) async fn long_file(target: &Target, options: &Options) -> Result<Vec<Row>> {
+    if options.products.first() != Some(&target.product) {
+        return Ok(Vec::new());
+    }
+    let mut costs = Vec::new();
+    for round in 1..=options.rounds {
+        costs.push(in_turn(round, [LONG, SHORT], publish).await?);
+    }
+    let row = |what: &str, unit: &str, bar: f64, value: fn(&Cost) -> f64| {
+        let median = |side: usize| Figure::of(costs.iter().map(|pair| value(&pair[side]))).median;
+        Row {
+            title: format!("{what} of `publish` to a queue file, {LONG} lines ÷ {SHORT}"),
+            ours: format!("{:.1} {unit}", median(0)),
+            baseline: format!("{:.1} {unit}", median(1)),
+            ratio: Some(Figure::of(costs.iter().map(|[long, short]| value(long) / value(short)))),
+            bar: Some(bar),
+            goal: None,
+            at_most: true,
+            note: String::new(),
+        }
+    };
+    Ok(vec![
+        row("peak memory", "MiB", 1.2, |cost| cost.mebibytes),
+        row("duration", "s", 12.0, |cost| cost.seconds),
+    ])
+}
+
+async fn publish(lines: u32) -> Result<Cost> {
+    let folder = tempfile::tempdir()?;
+    fs::write(folder.path().join("bench.toml"), CONFIG)?;
+    let mut input = BufWriter::new(File::create(folder.path().join("in.jsonl"))?);
+    (0..lines).try_for_each(|number| writeln!(input, r#"{{"id":{number},"sku":"apple","qty":1}}"#))?;
+    input.flush()?;
+    // `cargo xtask bench` builds it next to this program.
+    let mut command = Command::new(std::env::current_exe()?.with_file_name("aftercommit"));
+    command.args(["publish", "in.jsonl", "--config", "bench.toml"]).env_remove("AFTERCOMMIT_BROKER_URL");
+    command.current_dir(folder.path()).stdin(Stdio::null()).stdout(Stdio::null());
+    let (began, mut program, mut mebibytes) = (Instant::now(), command.spawn()?, f64::NAN);
+    let status = loop {
+        if let Some(status) = program.try_wait()? {
+            break status;
+        }
+        // A process that has just exited reports no memory.
+        mebibytes = peak_memory(program.id()).unwrap_or(mebibytes);
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    };
+    if !status.success() {
+        return Err(Error::new(format!("`aftercommit publish` failed ({status})")));
+    }
+    let seconds = began.elapsed().as_secs_f64();
+    eprintln!("{lines} lines: {mebibytes:.1} MiB, {seconds:.1} s");
+    Ok(Cost { mebibytes, seconds })
+}
