@@ -57,6 +57,7 @@ pub struct Config {
     pub(crate) publish_deadline: Duration,
     pub(crate) longest_hold: Duration,
     pub(crate) queue_type: QueueType,
+    pub(crate) single_active_consumer: bool,
     pub(crate) delivery_limit: Option<i32>,
     pub(crate) assume_no_delivery_limit: bool,
     pub(crate) assumed_delivery_limit: Option<u32>,
@@ -90,7 +91,7 @@ impl Config {
     /// Query keys: `heartbeat` (seconds), `connection_timeout` (milliseconds), `auth_mechanism` (`plain`, `external`),
     /// `cacertfile`, `certfile`, `keyfile`, `connection_name`, `queue_type` (`quorum`, `classic`), `management` (a
     /// percent-encoded URL, see [`with_management`](Self::with_management)), `assume_delivery_limit` (a number),
-    /// `assume_no_delivery_limit` and `accept_lossy_queue` (`true`, `false`).
+    /// `max_message_size` (bytes), and `assume_no_delivery_limit`, `single_active_consumer` and `accept_lossy_queue` (`true`, `false`).
     ///
     /// # Errors
     /// Fails if the URL is invalid or has an unknown query key. The error never contains the URL.
@@ -114,6 +115,7 @@ impl Config {
             publish_deadline: Duration::from_secs(10),
             longest_hold: Duration::from_secs(600),
             queue_type: QueueType::Quorum,
+            single_active_consumer: false,
             delivery_limit: None,
             assume_no_delivery_limit: false,
             assumed_delivery_limit: None,
@@ -216,6 +218,14 @@ impl Config {
     #[must_use]
     pub const fn with_queue_type(mut self, queue_type: QueueType) -> Self {
         self.queue_type = queue_type;
+        self
+    }
+
+    /// Declares new source queues with a single active consumer, so that several instances keep the order. An existing queue cannot
+    /// be changed.
+    #[must_use]
+    pub const fn single_active_consumer(mut self) -> Self {
+        self.single_active_consumer = true;
         self
     }
 
@@ -327,6 +337,7 @@ impl fmt::Debug for Config {
             .field("password", &self.password)
             .field("sasl", &self.sasl)
             .field("queue_type", &self.queue_type)
+            .field("single_active_consumer", &self.single_active_consumer)
             .field("heartbeat", &self.heartbeat)
             .field("connect_timeout", &self.connect_timeout)
             .field("publish_deadline", &self.publish_deadline)

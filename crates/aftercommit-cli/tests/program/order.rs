@@ -85,6 +85,20 @@ fn on_postgres_retries_keep_the_order() {
     }
 }
 
+#[cfg(all(feature = "rabbitmq", feature = "postgres"))]
+#[test]
+fn three_instances_keep_the_order_of_a_queue_with_a_single_active_consumer() {
+    let servers = crate::servers::Servers::new();
+    let job = Job::new(Some(servers.database()), LOG, &format!("id = '/n'\n{APPEND}"));
+    let broker = ["--broker", &format!("{}?single_active_consumer=true", servers.broker())];
+    let mut instances = Vec::from_iter((0..3).map(|_| job.start(&broker)));
+    job.publish((0..300).map(|n| format!(r#"{{"account":1,"n":{n}}}"#)), &broker);
+    // The active one is killed.
+    instances.remove(0).until("some entries", |_| job.rows("SELECT 'x' FROM log").len() >= 50);
+    instances[0].until("all entries", |_| job.rows("SELECT 'x' FROM log").len() == 300);
+    assert_eq!(job.rows("SELECT n || '' FROM log WHERE at <> n"), [""; 0]);
+}
+
 #[test]
 fn without_blocking_keys_a_retry_is_overtaken() {
     let (job, mut consumer) = with_a_failing_account(None, "blocking_keys = false");

@@ -108,6 +108,8 @@ fn settings_without_effect_are_refused_by_name() {
         "assume_delivery_limit=5&assume_no_delivery_limit=true",
         "assume_delivery_limit=-1",
         "accept_lossy_queue=yes",
+        "single_active_consumer=1",
+        "max_message_size=16MiB",
     ] {
         let error = validate(query).unwrap_err().to_string();
         assert!(error.contains(query.split_once('=').unwrap().0), "{error}");
@@ -115,4 +117,6 @@ fn settings_without_effect_are_refused_by_name() {
     validate("cacertfile=/ca.pem&management=https://h").unwrap();
     let config = Config::new("amqp://h?assume_delivery_limit=5&accept_lossy_queue=true").unwrap();
     assert_eq!((config.assumed_delivery_limit, config.accept_lossy_queue), (Some(5), true));
+    let config = Config::new("amqp://h?max_message_size=16777216&single_active_consumer=true").unwrap();
+    assert_eq!((config.max_message_size, config.single_active_consumer), (16 << 20, true));
 }

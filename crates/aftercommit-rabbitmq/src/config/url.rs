@@ -88,6 +88,12 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
             "keyfile" => key = Some(value.into_owned()),
             "connection_name" => config.name = value.into_owned(),
             "queue_type" => config.queue_type = queue_type(&value)?,
+            "single_active_consumer" => {
+                config.single_active_consumer = flag("single_active_consumer", &value)?
+            }
+            "max_message_size" => {
+                config = config.with_max_message_size(number("max_message_size", &value)?)?
+            }
             "management" => config = config.with_management(&value)?,
             "assume_no_delivery_limit" => {
                 config.assume_no_delivery_limit = flag("assume_no_delivery_limit", &value)?

@@ -85,8 +85,15 @@ async fn source_queue(config: &Config, client: &Client, source: &str) -> Result<
 }
 
 async fn create_source_queue(config: &Config, client: &Client, source: &str) -> Result<(), BrokerError> {
+    let for_source = |mut arguments: FieldTable| {
+        if config.single_active_consumer {
+            arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
+        }
+        arguments
+    };
     let Some(limit) = config.delivery_limit else {
-        return first_accepted(config, client, source, unlimited(client, config.queue_type)).await;
+        let variants = unlimited(client, config.queue_type).into_iter().map(for_source).collect();
+        return first_accepted(config, client, source, variants).await;
     };
     if limit < 0 && !is_unlimited_by_minus_one(client) {
         return Err(BrokerError::Config(ConfigError::Invalid {
@@ -95,7 +102,7 @@ async fn create_source_queue(config: &Config, client: &Client, source: &str) -> 
                 .to_owned(),
         }));
     }
-    let mut arguments = arguments(config.queue_type);
+    let mut arguments = for_source(arguments(config.queue_type));
     arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(limit));
     queue(config, client, source, arguments).await
 }
