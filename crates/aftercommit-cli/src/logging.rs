@@ -52,16 +52,16 @@ pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CliError> {
         #[cfg(not(feature = "json-logs"))]
         LogFormat::Json => return Err(CliError::NotCompiled(vec!["json-logs"])),
     };
-    // A failure is returned only once the log is installed, so that it is reported in the log's format.
+    // A failure is reported only once the log is installed, so that it has the log's format.
     let exporter = telemetry::start(command);
     let spans = exporter.as_ref().ok().and_then(Option::as_ref).map(Exporter::layer);
     tracing_subscriber::registry().with(log.with_filter(filter)).with(spans).init();
-    telemetry::warn_if_not_compiled(command);
     // The parent of a child process has already warned.
     if is_invalid && !matches!(command, Command::Role) {
         output::warn("ignoring the invalid filter in RUST_LOG; use, for example, RUST_LOG=info");
     }
-    exporter
+    // Not an error, because a platform may set the variables for all of its processes.
+    Ok(exporter.inspect_err(|error| output::warn(format!("exporting no spans: {error}"))).unwrap_or_default())
 }
 
 /// Applies in addition to `RUST_LOG`. At DEBUG and TRACE, client libraries log URLs, frames and headers with credentials in

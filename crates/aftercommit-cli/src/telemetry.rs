@@ -26,7 +26,6 @@ mod export {
 pub(crate) use self::export::Exporter;
 use crate::args::Command;
 use crate::error::CliError;
-use crate::output;
 
 /// An environment variable that is set and not empty.
 struct Variable {
@@ -65,15 +64,8 @@ pub(crate) fn start(command: &Command) -> Result<Option<Exporter>, CliError> {
 }
 
 #[cfg(not(feature = "otel"))]
-pub(crate) const fn start(_: &Command) -> Result<Option<Exporter>, CliError> {
-    Ok(None)
-}
-
-/// Warns if this build cannot do what the environment requests. The log must be installed.
-pub(crate) fn warn_if_not_compiled(command: &Command) {
-    if let Some(Variable { name, .. }) = endpoint(command).filter(|_| !cfg!(feature = "otel")) {
-        output::warn(format!(
-            "{name} is set, but this build exports no spans; reinstall or rebuild aftercommit-cli with `--features otel`"
-        ));
-    }
+pub(crate) fn start(command: &Command) -> Result<Option<Exporter>, CliError> {
+    endpoint(command).map_or(Ok(None), |Variable { name, .. }| {
+        Err(CliError::Usage(format!("{name} is set, but this build lacks the feature; reinstall or rebuild aftercommit-cli with `--features otel`")))
+    })
 }

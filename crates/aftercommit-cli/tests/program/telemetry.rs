@@ -135,7 +135,7 @@ fn an_unresponsive_collector_blocks_neither_messages_nor_shutdown() {
 }
 
 #[test]
-fn invalid_settings_are_usage_errors() {
+fn invalid_settings_are_reported_and_do_not_prevent_the_start() {
     let ((home, _), collector) = (example_home(), Collector::start(Some(200)));
     for (name, value, expected) in [
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc", "only as http/protobuf"),
@@ -150,7 +150,8 @@ fn invalid_settings_are_usage_errors() {
             .output()
             .unwrap();
         let error = String::from_utf8(ended.stderr).unwrap();
-        assert_eq!(ended.status.code(), Some(2), "{error}");
+        assert_eq!(ended.status.code(), Some(0), "{error}");
+        assert!(error.starts_with("exporting no spans: "), "{error}");
         assert!(error.contains(name) && error.contains(expected) && !error.contains("s3cret"), "{error}");
     }
 }
