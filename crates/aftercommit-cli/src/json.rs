@@ -86,12 +86,18 @@ fn find<'a>(value: &'a RawValue, steps: &[String]) -> Lookup<'a> {
     child.map_or(Ok(None), |child| find(child, rest))
 }
 
-/// Each level doubles the escapes of the next, which bounds the recursion.
+/// A producer may have serialised it twice. Further levels are an error, which bounds the recursion by the pointer's length.
 fn find_in_string(content: &str, steps: &[String]) -> Lookup<'static> {
-    if !content.trim_start().starts_with(['{', '[', '"']) {
+    let is_quoted = |text: &str| text.trim_start().starts_with('"');
+    let content =
+        if is_quoted(content) { Cow::Owned(serde_json::from_str(content)?) } else { Cow::Borrowed(content) };
+    if is_quoted(&content) {
+        return serde_json::from_str::<Fields<'_>>(&content).map(|_| None);
+    }
+    if !content.trim_start().starts_with(['{', '[']) {
         return Ok(None);
     }
-    Ok(find(serde_json::from_str(content)?, steps)?.map(|found| Cow::Owned(found.into_owned())))
+    Ok(find(serde_json::from_str(&content)?, steps)?.map(|found| Cow::Owned(found.into_owned())))
 }
 
 /// The content of a JSON string, or a number or boolean as it is written.
@@ -135,6 +141,7 @@ mod tests {
             assert_eq!(get(&text, &format!("{prefix}/price")).unwrap().as_deref(), Some("1.10"));
             assert_eq!(get(&text, &format!("{prefix}/note")), Ok(None));
         }
+        assert!(get(&quoted(&quoted(&inner)), "/price").is_err());
         let error = get(r#"{"m": "{\"price\": 1"}"#, "/m/price").unwrap_err();
         assert!(error.starts_with("/m/price leads into a string that is not valid JSON"), "{error}");
     }
