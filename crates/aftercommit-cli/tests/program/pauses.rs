@@ -74,6 +74,9 @@ impl Deployment {
     }
 }
 
+/// The circuit breaker probes with later messages, so these must be allowed to overtake.
+const PROBING: &str = "blocking_keys = false";
+
 const RENAMES: [[&str; 3]; 2] = [
     ["ALTER TABLE orders RENAME TO old", "handler", "ALTER TABLE old RENAME TO orders"],
     ["ALTER TABLE orders RENAME qty TO n", "handler", "ALTER TABLE orders RENAME n TO qty"],
@@ -95,7 +98,7 @@ fn broken_statement_keeps_the_backlog_on_postgres() {
     let database = crate::database::Database::new();
     let trigger = "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit VALUES (1); RETURN NEW; END'; \
         CREATE TRIGGER t AFTER INSERT ON orders FOR EACH ROW EXECUTE FUNCTION f()";
-    Deployment::new(Some(database.url()), "").survives(&[
+    let steps = [
         [
             "ALTER TABLE orders ADD region text NOT NULL",
             "handler",
@@ -103,14 +106,20 @@ fn broken_statement_keeps_the_backlog_on_postgres() {
         ],
         RENAMES[0],
         RENAMES[1],
-        [trigger, "circuit breaker", "CREATE TABLE audit (n int)"],
-    ]);
+    ];
+    Deployment::new(Some(database.url()), "").survives(&steps);
+    let database = crate::database::Database::new();
+    Deployment::new(Some(database.url()), PROBING).survives(&[[
+        trigger,
+        "circuit breaker",
+        "CREATE TABLE audit (n int)",
+    ]]);
 }
 
 #[test]
 fn circuit_breaker_covers_any_transient_failure() {
     let trigger = "CREATE TRIGGER t BEFORE INSERT ON orders BEGIN SELECT raise(ABORT, 'closed'); END";
-    Deployment::new(None, "circuit_breaker = true").survives(&[[
+    Deployment::new(None, &format!("circuit_breaker = true\n{PROBING}")).survives(&[[
         trigger,
         "circuit breaker",
         "DROP TRIGGER t",
