@@ -154,7 +154,9 @@ fn outage(error: &SchemaRegError) -> String {
     const UNAVAILABLE: &str = "check that the registry is running and reachable";
     const WRONG_URL: &str = "check that the URL and its path lead to a Confluent-compatible API";
     match error {
-        SchemaRegError::Network(cause) => format!("{}; {UNAVAILABLE}", chain(cause)),
+        SchemaRegError::Network(cause) => {
+            format!("{}; {UNAVAILABLE}, and for https that its certificate is trusted", chain(cause))
+        }
         SchemaRegError::Auth { status, .. } => {
             format!(
                 "it returned HTTP {status}; check the user and password in the URL, and their permissions"
