@@ -52,6 +52,14 @@ mod lease_takeover;
 #[cfg(any(feature = "sqlqueue", feature = "rabbitmq"))]
 mod letters;
 mod migrate;
+#[cfg(all(
+    feature = "avro",
+    feature = "config",
+    feature = "endpoints",
+    feature = "kafka",
+    feature = "postgres"
+))]
+mod mirror;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
 mod order;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "rabbitmq", feature = "postgres"))]
