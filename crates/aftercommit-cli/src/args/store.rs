@@ -45,6 +45,7 @@ pub(crate) struct StoreArgs {
     busy_timeout: Option<Duration>,
     /// The number of lanes, if the store runs a config file's statements.
     #[arg(skip)]
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     lanes: Option<usize>,
 }
 

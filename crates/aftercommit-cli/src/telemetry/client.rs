@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use opentelemetry_otlp::OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT;
 use ureq::Agent;
+#[cfg(feature = "otel-tls")]
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 use super::Variable;
@@ -26,16 +27,18 @@ impl Client {
     pub(super) fn new(endpoint: &Variable) -> Result<Self, CliError> {
         let millis = Variable::of_exporter("TIMEOUT").and_then(|timeout| timeout.value.parse::<u32>().ok());
         let timeout = millis.filter(|millis| *millis > 0).map(|millis| Duration::from_millis(millis.into()));
-        let roots = Variable::of_exporter("CERTIFICATE").as_ref().map(read_roots).transpose()?;
-        let agent = Agent::config_builder()
+        let config = Agent::config_builder()
             .timeout_global(Some(timeout.unwrap_or(OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT)))
             .http_status_as_error(false)
             // The headers can hold a token, which must not reach another host.
             .max_redirects(0)
-            .max_redirects_will_error(false)
-            .tls_config(TlsConfig::builder().root_certs(roots.unwrap_or(RootCerts::WebPki)).build())
-            .build()
-            .new_agent();
+            .max_redirects_will_error(false);
+        #[cfg(feature = "otel-tls")]
+        let config = {
+            let roots = Variable::of_exporter("CERTIFICATE").as_ref().map(read_roots).transpose()?;
+            config.tls_config(TlsConfig::builder().root_certs(roots.unwrap_or(RootCerts::WebPki)).build())
+        };
+        let agent = config.build().new_agent();
         Ok(Self { agent, variable: endpoint.name.clone(), warned_at: Mutex::new(None) })
     }
 
@@ -80,6 +83,7 @@ impl std::fmt::Debug for Client {
     }
 }
 
+#[cfg(feature = "otel-tls")]
 fn read_roots(Variable { name, value: path }: &Variable) -> Result<RootCerts, CliError> {
     let invalid = |why: String| {
         CliError::Usage(format!("failed to read {path}: {why}; set {name} to a PEM file of CA certificates"))

@@ -40,6 +40,12 @@ impl Exporter {
         if !matches!(uri.scheme_str(), Some("http" | "https")) {
             return Err(invalid());
         }
+        if uri.scheme_str() == Some("https") && !cfg!(feature = "otel-tls") {
+            return Err(CliError::Usage(format!(
+                "{} needs HTTPS; reinstall or rebuild aftercommit-cli with `--features otel-tls`",
+                endpoint.name
+            )));
+        }
         let client = Client::new(endpoint)?;
         let exporter =
             SpanExporter::builder().with_http().with_http_client(client).build().map_err(|_| invalid())?;

@@ -139,6 +139,9 @@ fn invalid_settings_are_reported_and_do_not_prevent_the_start() {
     let ((home, _), collector) = (example_home(), Collector::start(Some(200)));
     for (name, value, expected) in [
         ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc", "only as http/protobuf"),
+        #[cfg(not(feature = "otel-tls"))]
+        (ENDPOINT, "https://127.0.0.1", "--features otel-tls"),
+        #[cfg(feature = "otel-tls")]
         ("OTEL_EXPORTER_OTLP_CERTIFICATE", "stock.toml", "it has no certificate"),
         (ENDPOINT, "user:s3cret@127.0.0.1", "is not an HTTP URL"),
     ] {
