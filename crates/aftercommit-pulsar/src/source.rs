@@ -13,6 +13,7 @@ mod order;
 mod partitions;
 mod permits;
 mod session;
+mod standby;
 mod supervisor;
 mod unreadable;
 mod watermark;

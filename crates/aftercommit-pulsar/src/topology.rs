@@ -18,7 +18,7 @@ pub(crate) use acknowledged::{Acknowledged, acknowledged};
 pub(crate) use check::{check, undrained};
 pub(crate) use declare::declare;
 pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partitions, read_up_to, target};
-pub(crate) use stored::{backlog, cursor, oldest_chunk, payload, positions};
+pub(crate) use stored::{active_consumer, backlog, cursor, oldest_chunk, payload, positions};
 pub(crate) use topic::{NOT_A_TOPIC, Topic, is_part};
 
 /// The consumer's dead-letter topic.

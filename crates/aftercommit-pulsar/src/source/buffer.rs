@@ -188,6 +188,7 @@ impl DeliveryBuffer {
                 Some(receiver)
             }
         };
+        tracked.settlements += 1;
         tracked.outstanding = tracked.outstanding.saturating_sub(1);
         tracked.outstanding_bytes = tracked.outstanding_bytes.saturating_sub(item.bytes);
         // The flush schedule changes with the first and the last settlement, and with every one while the buffer is
@@ -238,6 +239,13 @@ impl DeliveryBuffer {
             since: settled.first().map(|settlement| settlement.since),
             has_room,
         }
+    }
+
+    /// How many deliveries a generation has settled, if it has outstanding ones.
+    pub(super) fn progress(&self, generation: &Generation) -> Option<u64> {
+        let state = self.lock();
+        let tracked = state.generations.get(&generation.number())?;
+        (tracked.outstanding > 0).then_some(tracked.settlements)
     }
 
     /// Whether `recv` has returned all of a backlog of this many entries, which the broker counted before this call.

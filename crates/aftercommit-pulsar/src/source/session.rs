@@ -60,6 +60,8 @@ pub(super) enum End {
     Lost(String),
     /// The messages' size calls for this many permits.
     Resized(u32),
+    /// Another consumer of a Failover subscription receives the unsettled messages.
+    Superseded,
 }
 
 pub(super) type Client = Consumer<Vec<u8>, ReconnectGuard>;

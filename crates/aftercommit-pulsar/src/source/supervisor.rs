@@ -9,6 +9,7 @@ use super::buffer::DeliveryBuffer;
 use super::chunk_recovery::ChunkRecovery;
 use super::health::SourceHealth;
 use super::session::{End, Session, SubscriptionSpec};
+use super::standby::until_superseded;
 use super::unreadable::Unreadable;
 use super::watermark::Watermark;
 
@@ -72,8 +73,10 @@ impl Supervisor {
             generation: Arc::clone(&session.generation),
             chunks: Arc::clone(&session.chunks),
         };
+        let generation = Arc::clone(&session.generation);
         let end = tokio::select! {
             end = session.serve(&self.buffer, unreadable, &self.stop) => end,
+            () = Box::pin(until_superseded(&self.spec, &self.buffer, &generation)) => End::Superseded,
             never = Box::pin(recovery.run()) => match never {},
         };
         let last = match end {
@@ -81,6 +84,10 @@ impl Supervisor {
             End::Resized(permits) => {
                 info!(%topic, permits, "resubscribing to fit the message size into the memory budget");
                 next.permits = permits;
+                None
+            }
+            End::Superseded => {
+                info!(%topic, "another consumer is active; resubscribing as a standby consumer");
                 None
             }
             End::Lost(reason) => {

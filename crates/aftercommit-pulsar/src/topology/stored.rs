@@ -101,6 +101,19 @@ pub(crate) async fn backlog(config: &Config, topic: &Topic, subscription: &str) 
     .await
 }
 
+/// The name of the consumer that receives a partition's messages. `None`: the broker does not report one.
+pub(crate) async fn active_consumer(
+    config: &Config,
+    topic: &Topic,
+    subscription: &str,
+) -> Result<Option<String>, BrokerError> {
+    let path = format!("{}/stats", topic.path());
+    let ApiResponse::Done(stats) = with_api(config, move |api| api.get(&path)).await? else {
+        return Ok(None);
+    };
+    Ok(stats["subscriptions"][subscription]["activeConsumerName"].as_str().map(str::to_owned))
+}
+
 /// The decompressed payload of an entry. `Ok(Err)`: why the broker refuses it.
 pub(crate) async fn payload(
     config: &Config,

@@ -40,6 +40,8 @@ pub(super) struct GenerationState {
     /// Arrived and never returned by `recv`.
     pub(super) unreturned: usize,
     pub(super) settled: Vec<Settlement>,
+    /// How many deliveries have ever been settled.
+    pub(super) settlements: u64,
     /// The session has stopped reading because there was no room.
     is_starved: bool,
 }
@@ -54,6 +56,7 @@ impl GenerationState {
             outstanding_bytes: 0,
             unreturned: 0,
             settled: Vec::new(),
+            settlements: 0,
             is_starved: false,
         }
     }

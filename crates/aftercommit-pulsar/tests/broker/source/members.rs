@@ -104,6 +104,31 @@ async fn a_successor_receives_nothing_ahead_of_the_unacknowledged_messages() {
 }
 
 #[tokio::test]
+async fn superseded_failover_consumer_loses_its_unsettled_deliveries() {
+    let topic = Topic::new("superseded", Some(1)).await;
+    let way = topic.server.way().unwrap();
+    // The first partition goes to the consumer whose name sorts first.
+    let config = |name| way.config().with_subscription_type(SubscriptionType::Failover).with_name(name);
+    let mut previous = topic.source_with(config("z"), 200).await;
+    topic.publish(0..10).await;
+    let held = many(&mut previous, 10).await;
+
+    let mut successor = topic.source_with(config("a"), 200).await;
+    let received = many(&mut successor, 10).await;
+    timed(async {
+        while !held.iter().all(Delivery::is_lost) {
+            assert!(all_within(&mut previous, Duration::from_millis(100)).await.is_empty());
+        }
+    })
+    .await;
+    assert!(all_within(&mut previous, QUIET).await.is_empty(), "the standby consumer received messages");
+    assert_eq!(Vec::from_iter(received.iter().map(number)), Vec::from_iter(0..10));
+    for result in ack_all(received).await {
+        assert_eq!(result.unwrap(), Settled::Confirmed);
+    }
+}
+
+#[tokio::test]
 async fn a_partition_keeps_its_hash_in_a_new_session() {
     let topic = Topic::new("hash", None).await;
     let mut source = topic.source(10).await;
