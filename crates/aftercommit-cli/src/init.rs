@@ -2,6 +2,8 @@
 
 mod columns;
 mod fields;
+mod parameter;
+mod statement;
 mod text;
 
 use std::io::Write as _;

@@ -15,6 +15,18 @@ pub(super) struct Field {
     path: Vec<String>,
     /// The first that is not null.
     pub(super) value: Value,
+    /// Its entry in Kafka Connect's schema; null if the samples have none.
+    pub(super) schema: Value,
+}
+
+/// Where Debezium's change events have their parts.
+pub(super) struct Changes {
+    pub(super) row: String,
+    pub(super) deleted_row: String,
+    pub(super) operation: String,
+    /// The operations that write a row.
+    pub(super) upserts: &'static [&'static str],
+    pub(super) delete: &'static str,
 }
 
 pub(super) struct Fields(Vec<Field>);
@@ -28,29 +40,37 @@ impl Fields {
     /// `None` if no sample is an object.
     pub(super) fn of<'a>(bodies: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
         let mut fields = Self(Vec::new());
-        bodies
-            .filter_map(|body| serde_json::from_slice(body).ok())
-            .for_each(|body| fields.add("", &[], &body));
+        for body in bodies.filter_map(|body| serde_json::from_slice::<Value>(body).ok()) {
+            match body.get("payload").filter(|_| body["schema"]["type"] == "struct") {
+                Some(payload) => fields.add("/payload", &["payload".to_owned()], payload, &body["schema"]),
+                None => fields.add("", &[], &body, &Value::Null),
+            }
+        }
         (!fields.0.is_empty()).then_some(fields)
     }
 
-    fn add(&mut self, pointer: &str, path: &[String], value: &Value) {
+    fn add(&mut self, pointer: &str, path: &[String], value: &Value, schema: &Value) {
         if let Some(inner) =
             value.as_str().and_then(|text| serde_json::from_str(text).ok()).filter(Value::is_object)
         {
-            return self.add(pointer, path, &inner);
+            return self.add(pointer, path, &inner, &Value::Null);
         }
         for (name, value) in value.as_object().into_iter().flatten().filter(|_| path.len() < MAX_DEPTH) {
             let pointer = format!("{pointer}/{}", name.replace('~', "~0").replace('/', "~1"));
             let path = [path, &[normalized(name)]].concat();
+            let mut members = schema["fields"].as_array().into_iter().flatten();
+            let schema = members.find(|member| member["field"] == **name).unwrap_or(&Value::Null);
             match self.0.iter_mut().find(|field| field.pointer == pointer) {
                 Some(known) if known.value.is_null() => known.value = value.clone(),
                 Some(_) => {}
-                None => {
-                    self.0.push(Field { pointer: pointer.clone(), path: path.clone(), value: value.clone() })
-                }
+                None => self.0.push(Field {
+                    pointer: pointer.clone(),
+                    path: path.clone(),
+                    value: value.clone(),
+                    schema: schema.clone(),
+                }),
             }
-            self.add(&pointer, &path, value);
+            self.add(&pointer, &path, value, schema);
         }
     }
 
@@ -64,10 +84,18 @@ impl Fields {
         names.iter().find_map(|name| self.0.iter().filter(is_usable).find(|field| field.path == [*name]))
     }
 
-    /// The pointer to the envelope, if the samples are Debezium's change events.
-    pub(super) fn debezium(&self) -> Option<&'static str> {
-        let has = |envelope, name| self.at(&format!("{envelope}/{name}")).is_some();
-        ["", "/payload"].into_iter().find(|envelope| has(*envelope, "op") && has(*envelope, "after"))
+    /// `None` unless the samples are Debezium's change events.
+    pub(super) fn changes(&self) -> Option<Changes> {
+        ["", "/payload"].into_iter().find_map(|envelope| {
+            let pointer = |name| self.at(&format!("{envelope}/{name}")).map(|field| field.pointer.clone());
+            if let (Some(operation), Some(row)) = (pointer("op"), pointer("after")) {
+                let deleted_row = format!("{envelope}/before");
+                return Some(Changes { row, deleted_row, operation, upserts: &["r", "c", "u"], delete: "d" });
+            }
+            // Flattened by `ExtractNewRecordState`.
+            let (row, operation) = (envelope.to_owned(), pointer("__deleted")?);
+            Some(Changes { deleted_row: row.clone(), row, operation, upserts: &["false"], delete: "true" })
+        })
     }
 
     /// The pointer to the object that holds the row: the outermost of those that have the most columns.
@@ -85,6 +113,7 @@ impl Fields {
     /// A column's field within `row`: `customer_id` is `/customerId` or `/customer/id`, `sku` may be `/item/sku`, and the `id` of
     /// `orders` may be `/orderId`.
     pub(super) fn find(&self, row: &str, table: &Table, column: &str) -> Option<&Field> {
+        let exact = self.at(&format!("{row}/{column}"));
         let (column, depth) = (normalized(column), row.matches('/').count());
         let entity = normalized(table.name.rsplit('.').next().unwrap_or_default());
         let entity = entity.strip_suffix('s').unwrap_or(&entity);
@@ -99,8 +128,15 @@ impl Fields {
         // A nested `id` is that of another entity, and several nested fields of one name are ambiguous.
         let nested =
             Vec::from_iter(within().filter(|field| column != "id" && field.path.last() == Some(&column)));
-        named(&format!("{entity}{column}"))
+        let prefixed = format!("{entity}{column}");
+        let prefixed = named(&prefixed)
+            .filter(|_| table.columns.iter().all(|other| normalized(&other.name) != prefixed));
+        // Next to `orderId`, `id` is the event's own.
+        prefixed
+            .filter(|_| matches!(&*column, "id" | "type") && self.changes().is_none())
+            .or(exact)
             .or_else(|| named(&column))
+            .or(prefixed)
             .or_else(|| named(column.strip_prefix(entity)?))
             .or_else(|| nested.first().copied().filter(|_| nested.len() == 1))
     }

@@ -2,18 +2,12 @@
 
 use serde_json::Value;
 
-use super::columns::{Column, Table};
-use super::fields::{Field, Fields};
+use super::columns::Table;
+use super::fields::{Changes, Field, Fields};
+use super::parameter::Parameter;
+use super::statement;
 use crate::args::InitArgs;
 use crate::error::CliError;
-
-/// A column that the statements write.
-struct Binding<'a> {
-    column: &'a Column,
-    parameter: String,
-    pointer: String,
-    value: &'a Value,
-}
 
 /// Returns the file's text, and what the user has to correct in it.
 pub(super) fn config(
@@ -21,54 +15,62 @@ pub(super) fn config(
     table: &Table,
     fields: &Fields,
 ) -> Result<(String, Vec<String>), CliError> {
-    let envelope = fields.debezium();
-    let row = envelope.map_or_else(|| fields.row(table).to_owned(), |envelope| format!("{envelope}/after"));
-    let (mut bindings, mut omitted, mut warnings) = (Vec::<Binding<'_>>::new(), Vec::new(), Vec::new());
-    for column in &table.columns {
-        let mut parameter: String =
+    let changes = fields.changes();
+    let row = changes.as_ref().map_or_else(|| fields.row(table), |changes| &changes.row);
+    let (mut parameters, mut omitted, mut warnings) = (Vec::<Parameter<'_>>::new(), Vec::new(), Vec::new());
+    for column in table.columns.iter().filter(|column| changes.is_some() || !column.is_identity) {
+        let mut name: String =
             column.name.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '_' }).collect();
-        while parameter.starts_with(|first: char| first.is_ascii_digit())
-            || bindings.iter().any(|it| it.parameter == parameter)
+        while name.starts_with(|first: char| first.is_ascii_digit())
+            || parameters.iter().any(|it| it.name == name)
         {
-            parameter.insert(0, '_');
+            name.insert(0, '_');
         }
-        let (pointer, value) = match fields.find(&row, table, &column.name) {
-            Some(Field { pointer, value, .. }) => (pointer.clone(), value),
+        let field = fields.find(row, table, &column.name);
+        let pointer = match field {
+            Some(field) => field.pointer.clone(),
             None if column.is_nullable || column.has_default => {
                 omitted.push(column.quoted.as_str());
                 continue;
             }
             None => {
                 warnings.push(format!(
-                    "the sample has no field for the required column {}; correct params.{parameter}",
+                    "the sample has no field for the required column {}; correct params.{name}",
                     column.quoted
                 ));
-                (format!("{row}/{parameter}"), &Value::Null)
+                format!("{row}/{name}")
             }
         };
-        bindings.push(Binding { column, parameter, pointer, value });
+        parameters.push(Parameter::new(column, name, pointer, field, changes.is_some()));
     }
-    if bindings.len() == warnings.len() {
+    if parameters.len() == warnings.len() {
         let columns = Vec::from_iter(table.columns.iter().map(|column| column.quoted.as_str())).join(", ");
         return Err(CliError::Usage(format!(
             "no field of the sample is named like a column of {} ({columns}); check --sample and --table",
             table.name
         )));
     }
-    let mut keys = Vec::from_iter(bindings.iter().filter(|it| it.column.is_key));
+    let guessed =
+        Vec::from_iter(parameters.iter().filter(|it| it.is_guess).map(|it| it.name.as_str())).join(", ");
+    if !guessed.is_empty() {
+        warnings.push(format!(
+            "the sample does not state the unit or scale of {guessed}; check the values that --try prints"
+        ));
+    }
+    let mut keys = Vec::from_iter(parameters.iter().filter(|it| it.column.is_key));
     if keys.len() < table.columns.iter().filter(|column| column.is_key).count() {
         keys.clear();
     }
     let mut text = connection(args);
-    text += &match envelope {
+    text += &match &changes {
         Some(_) if keys.is_empty() => {
             return Err(CliError::Usage(format!(
                 "mirroring needs a primary key that the sample has; add one to {}",
                 table.name
             )));
         }
-        Some(envelope) => mirror(envelope, table, &bindings, &keys),
-        None => events(fields, table, &bindings, &keys),
+        Some(changes) => mirror(changes, table, &parameters, &keys),
+        None => events(fields, table, &parameters, &keys),
     };
     if !omitted.is_empty() {
         text += &format!(
@@ -120,8 +122,8 @@ retention = \"7d\"
     )
 }
 
-fn events(fields: &Fields, table: &Table, bindings: &[Binding<'_>], keys: &[&Binding<'_>]) -> String {
-    let is_unused = |field: &&Field| bindings.iter().all(|it| it.pointer != field.pointer);
+fn events(fields: &Fields, table: &Table, parameters: &[Parameter<'_>], keys: &[&Parameter<'_>]) -> String {
+    let is_unused = |field: &&Field| parameters.iter().all(|it| it.pointer != field.pointer);
     let id = fields
         .top(&["eventid", "messageid", "idempotencykey"])
         .or_else(|| fields.top(&["id"]).filter(is_unused));
@@ -152,35 +154,35 @@ fn events(fields: &Fields, table: &Table, bindings: &[Binding<'_>], keys: &[&Bin
         ),
         None => "\n# This table takes messages of any type.\n[on.\"*\"]\n".to_owned(),
     };
-    text + &upsert(table, bindings, keys, false)
+    text + &upsert(table, parameters, keys, false)
 }
 
-fn mirror(envelope: &str, table: &Table, bindings: &[Binding<'_>], keys: &[&Binding<'_>]) -> String {
-    let condition =
-        Vec::from_iter(keys.iter().map(|key| format!("{} = :{}", key.column.quoted, key.parameter)));
-    let before = |key: &&Binding<'_>| parameter(key, &key.pointer.replacen("/after/", "/before/", 1), true);
+fn mirror(changes: &Changes, table: &Table, parameters: &[Parameter<'_>], keys: &[&Parameter<'_>]) -> String {
+    let Changes { row, deleted_row, operation, upserts, delete } = changes;
+    let (first, also) = (upserts[0], &upserts[1..]);
+    let also = if also.is_empty() { String::new() } else { format!("also = {also:?}\n") };
+    let deleted = |key: &&Parameter<'_>| entry(key, &key.pointer.replacen(row, deleted_row, 1));
     format!(
         "
 # Change events have no id, and a snapshot's share one LSN.
 id = \"position\"
-type = \"{envelope}/op\"
+type = \"{operation}\"
 tombstone = \"tombstone\"
 # A row's later changes wait behind its dead letter, so that a replay cannot overwrite them.
 blocking_dead_letters = true
 # schema_registry = \"http://localhost:8081\"  # for Avro
 
-# A snapshot's rows, inserts and updates.
-[on.r]
-also = [\"c\", \"u\"]
-{}
-[on.d]
+# A snapshot's rows, inserts and updates. An update omits a large value that it did not change.
+[on.{first}]
+{also}{}
+[on.{delete}]
 {}{}
 [on.tombstone]
 sql = []
 ",
-        upsert(table, bindings, keys, true),
-        sql(&[format!("DELETE FROM {} WHERE {}", table.name, condition.join(" AND "))]),
-        keys.iter().map(before).collect::<String>(),
+        upsert(table, parameters, keys, true),
+        sql(&statement::delete(table, keys)),
+        keys.iter().map(deleted).collect::<String>(),
     )
 }
 
@@ -193,92 +195,23 @@ fn sql(lines: &[String]) -> String {
     }
 }
 
-fn upsert(table: &Table, bindings: &[Binding<'_>], keys: &[&Binding<'_>], is_debezium: bool) -> String {
-    let list = |item: &dyn Fn(&Binding<'_>) -> Option<String>| {
-        Vec::from_iter(bindings.iter().filter_map(item)).join(", ")
-    };
-    let value = |Binding { column, parameter, .. }: &Binding<'_>| match &column.data_type {
-        array if array.ends_with("[]") => format!(
-            "CASE WHEN :{parameter} IS NOT NULL THEN ARRAY(SELECT jsonb_array_elements_text(:{parameter}))::{} END",
-            // A cast to a length would truncate.
-            if array.starts_with("character") { "text[]" } else { array }
-        ),
-        _ => format!(":{parameter}"),
-    };
-    let mut lines = vec![
-        format!("INSERT INTO {} ({})", table.name, list(&|it| Some(it.column.quoted.clone()))),
-        format!("VALUES ({})", list(&|it| Some(value(it)))),
-    ];
-    if !keys.is_empty() {
-        let updates =
-            list(&|it| (!it.column.is_key).then(|| format!("{0} = excluded.{0}", it.column.quoted)));
-        let action = if updates.is_empty() { "NOTHING".to_owned() } else { format!("UPDATE SET {updates}") };
-        lines.push(format!(
-            "ON CONFLICT ({}) DO {action}",
-            list(&|it| it.column.is_key.then(|| it.column.quoted.clone()))
-        ));
-    }
-    sql(&lines) + &bindings.iter().map(|it| parameter(it, &it.pointer, is_debezium)).collect::<String>()
+fn upsert(table: &Table, parameters: &[Parameter<'_>], keys: &[&Parameter<'_>], is_debezium: bool) -> String {
+    let entries: String = parameters.iter().map(|it| entry(it, &it.pointer)).collect();
+    sql(&statement::upsert(table, parameters, keys, is_debezium)) + &entries
 }
 
-fn parameter(
-    Binding { column, parameter, value, .. }: &Binding<'_>,
-    pointer: &str,
-    is_debezium: bool,
-) -> String {
-    let (name, scale) = type_of(&column.data_type, value, is_debezium);
-    let mut keys = vec![format!("{name} = {}", quoted(pointer))];
+/// A parameter's line in `params`.
+fn entry(Parameter { column, name, kind, scale, is_guess, .. }: &Parameter<'_>, pointer: &str) -> String {
+    let mut keys = vec![format!("{kind} = {}", quoted(pointer))];
     keys.extend(scale.map(|scale| format!("scale = {scale}")));
     keys.extend(column.is_nullable.then(|| "optional = true".to_owned()));
-    let comment = match name {
-        "connect_decimal" => "  # check that the scale is the source column's",
-        _ if name.starts_with("epoch_") || name.starts_with("time_") => "  # check the unit",
-        _ => "",
+    let comment = match (is_guess, scale) {
+        (false, _) => "",
+        (true, Some(_)) => "  # check that the scale is the source column's",
+        (true, None) => "  # check the unit",
     };
     match &keys[..] {
-        [only] => format!("params.{parameter}.{only}{comment}\n"),
-        _ => format!("params.{parameter} = {{ {} }}{comment}\n", keys.join(", ")),
+        [only] => format!("params.{name}.{only}{comment}\n"),
+        _ => format!("params.{name} = {{ {} }}{comment}\n", keys.join(", ")),
     }
-}
-
-/// The parameter's type, and a decimal's scale. `data_type` is PostgreSQL's name, or what an SQLite column declares.
-fn type_of(data_type: &str, value: &Value, is_debezium: bool) -> (&'static str, Option<i32>) {
-    let base = data_type.split(['(', ' ']).next().unwrap_or_default();
-    // A null does not show how Debezium would write the value, so its default is assumed.
-    let is_encoded = is_debezium && value.is_null();
-    let name = match base {
-        _ if data_type.ends_with("[]") => "json",
-        "numeric" | "decimal"
-            if is_debezium && value.as_str().is_none_or(|text| text.parse::<f64>().is_err()) =>
-        {
-            let scale =
-                data_type.split_once(',').and_then(|(_, scale)| scale.trim_matches([' ', ')']).parse().ok());
-            return (
-                "connect_decimal",
-                scale.or_else(|| (value.is_string() || data_type.contains('(')).then_some(0)),
-            );
-        }
-        // Debezium sends JSON as a string.
-        "json" | "jsonb" if is_debezium => "text",
-        "json" | "jsonb" => "json",
-        _ if value.is_object() || value.is_array() => "json",
-        "boolean" | "bool" => "boolean",
-        "smallint" | "integer" | "int" | "bigint" | "" if value.is_boolean() => "boolean",
-        "smallint" | "integer" | "int" | "bigint" => "integer",
-        "numeric" | "decimal" | "real" | "double" | "float" => "decimal",
-        "bytea" | "blob" => "base64",
-        "time" if value.is_number() || is_encoded => "time_micros",
-        "date" | "timestamp" | "datetime" => match value.as_f64().map(f64::abs) {
-            None if is_encoded && base == "date" => "epoch_days",
-            None if is_encoded && !data_type.contains("with time zone") => "epoch_micros",
-            None => "text",
-            Some(..1e6) => "epoch_days",
-            Some(..1e11) => "epoch_seconds",
-            Some(..1e14) => "epoch_millis",
-            Some(..1e17) => "epoch_micros",
-            Some(_) => "epoch_nanos",
-        },
-        _ => "text",
-    };
-    (name, None)
 }

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use serde_json::{Value, json};
+
 use crate::job::Job;
 use crate::run::Ended;
 
@@ -86,6 +88,78 @@ fn written_config_runs_its_sample_and_changes_nothing(database: Option<String>) 
     }
 }
 
+/// Returns the stderr of `init`, and the stdout of `--try` with the file that it wrote.
+fn init_and_try(job: &Job, table: &str, samples: &[Value]) -> (String, String) {
+    let samples: String = samples.iter().map(|sample| format!("{sample}\n")).collect();
+    let written = init(job, &samples, &["--table", table]).expect(0);
+    fs::write(job.home.path("written.toml"), &written.out).unwrap();
+    (written.err, try_samples(job, "written.toml", &[]).expect(0).out)
+}
+
+fn connect_schema_gives_units_and_scales(database: Option<String>) {
+    let job = Job::new(
+        database,
+        "CREATE TABLE t (id int PRIMARY KEY, price numeric(12,2), at timestamp, opens time)",
+        "",
+    );
+    let change =
+        json!({"after": {"id": 1, "price": "MDk=", "at": 86_400_000_000_u64, "opens": 3_600_000}, "op": "c"});
+    let fields = json!([
+        {"field": "id", "type": "int32"},
+        {"field": "price", "type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "3"}},
+        {"field": "at", "type": "int64", "name": "io.debezium.time.MicroTimestamp"},
+        {"field": "opens", "type": "int32", "name": "io.debezium.time.Time"},
+    ]);
+    let schema =
+        json!({"type": "struct", "fields": [{"field": "after", "type": "struct", "fields": fields}]});
+    let (printed, tried) = init_and_try(&job, "t", &[json!({"schema": schema, "payload": change})]);
+    for value in [":price = '12.345'", ":at = '1970-01-02T00:00:00Z'", ":opens = '01:00:00'"] {
+        assert!(tried.contains(value), "{value}: {tried}");
+    }
+    assert!(!printed.contains("warning"), "{printed}");
+    let (printed, _) = init_and_try(&job, "t", &[change]);
+    assert!(printed.contains("does not state the unit or scale of price, at, opens"), "{printed}");
+}
+
+fn column_gets_the_field_of_its_own_name(database: Option<String>) {
+    let job = Job::new(
+        database,
+        "CREATE TABLE users (id int PRIMARY KEY, user_id int, name text, settings jsonb)",
+        "",
+    );
+    let user = json!({"username": "ann1", "name": "Ann", "user_id": 2, "id": 1, "settings": "{\"a\":1}"});
+    let (_, tried) = init_and_try(&job, "users", &[user]);
+    for value in [":id = 1\n", ":name = 'Ann'", ":settings = '{\"a\":1}'"] {
+        assert!(tried.contains(value), "{value}: {tried}");
+    }
+}
+
+fn flattened_change_event_deletes_its_row(database: Option<String>) {
+    let job = Job::new(database, SCHEMA, "");
+    let change = |deleted| json!({"id": 1, "full_name": "a", "__deleted": deleted});
+    let (_, tried) = init_and_try(&job, "products", &[change("false"), change("true")]);
+    assert!(tried.lines().any(|line| line.starts_with("  DELETE") && line.ends_with(": 1 row")), "{tried}");
+}
+
+fn mirror_keeps_a_value_that_the_change_event_omits(database: Option<String>) {
+    let (id, binary) =
+        if database.is_some() { ("GENERATED ALWAYS AS IDENTITY", "bytea") } else { ("", "blob") };
+    // The constraint fails the second sample if it overwrites a value.
+    let schema = format!(
+        "CREATE TABLE t (id int {id} PRIMARY KEY, note varchar(5000), doc jsonb, image {binary}, n int); \
+         CREATE UNIQUE INDEX unchanged ON t ((CASE WHEN note = 'a' AND doc = '[1]' AND length(image) = 1 THEN id ELSE 0 END)); \
+         INSERT INTO t (note) VALUES ('other')"
+    );
+    let job = Job::new(database, &schema, "");
+    let omitted = "__debezium_unavailable_value";
+    let rows = [
+        json!({"id": 5, "note": "a", "doc": "[1]", "image": "AQ==", "n": 1}),
+        json!({"id": 5, "note": omitted, "doc": omitted, "image": "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==", "n": 2}),
+    ];
+    let (_, tried) = init_and_try(&job, "t", &rows.map(|row| json!({"after": row, "op": "u"})));
+    assert_eq!(tried.matches(": 1 row").count(), 2, "{tried}");
+}
+
 fn failing_sample_is_explained_and_the_others_run(database: Option<String>) {
     let config = r#"id = "/event"
 [on.created]
@@ -118,18 +192,40 @@ params.id.integer = "/id"
     assert!(job.rows("SELECT 'x' FROM products").is_empty() && !job.home.path("queue.db").exists());
 }
 
+const TESTS: [fn(Option<String>); 6] = [
+    written_config_runs_its_sample_and_changes_nothing,
+    connect_schema_gives_units_and_scales,
+    column_gets_the_field_of_its_own_name,
+    flattened_change_event_deletes_its_row,
+    mirror_keeps_a_value_that_the_change_event_omits,
+    failing_sample_is_explained_and_the_others_run,
+];
+
 #[test]
 fn on_sqlite() {
-    written_config_runs_its_sample_and_changes_nothing(None);
-    failing_sample_is_explained_and_the_others_run(None);
+    for test in TESTS {
+        test(None);
+    }
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn debezium_interval_is_in_microseconds() {
+    let database = crate::database::Database::new();
+    let job = Job::new(
+        Some(database.url()),
+        "CREATE TABLE t (id int PRIMARY KEY, took interval CHECK (took = '1 hour'))",
+        "",
+    );
+    let (_, tried) =
+        init_and_try(&job, "t", &[json!({"after": {"id": 1, "took": 3_600_000_000_u64}, "op": "c"})]);
+    assert!(tried.contains(": 1 row"), "{tried}");
 }
 
 #[cfg(feature = "postgres")]
 #[test]
 fn on_postgres() {
-    for test in
-        [written_config_runs_its_sample_and_changes_nothing, failing_sample_is_explained_and_the_others_run]
-    {
+    for test in TESTS {
         let database = crate::database::Database::new();
         test(Some(database.url()));
     }

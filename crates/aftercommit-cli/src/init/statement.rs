@@ -1,0 +1,79 @@
+//! Writes the SQL statements, as lines.
+
+use super::columns::Table;
+use super::parameter::Parameter;
+
+/// What Debezium sends for a large value that an update did not change.
+const OMITTED: &str = "'__debezium_unavailable_value'";
+
+pub(super) fn delete(table: &Table, keys: &[&Parameter<'_>]) -> Vec<String> {
+    let condition = Vec::from_iter(keys.iter().map(|key| format!("{} = :{}", key.column.quoted, key.name)));
+    vec![format!("DELETE FROM {} WHERE {}", table.name, condition.join(" AND "))]
+}
+
+pub(super) fn upsert(
+    table: &Table,
+    parameters: &[Parameter<'_>],
+    keys: &[&Parameter<'_>],
+    is_debezium: bool,
+) -> Vec<String> {
+    let columns = Vec::from_iter(parameters.iter().map(|it| it.column.quoted.as_str())).join(", ");
+    let values = Vec::from_iter(parameters.iter().map(|it| value(table, it, is_debezium))).join(", ");
+    let alias = if is_debezium { " AS existing" } else { "" };
+    let overriding =
+        if parameters.iter().any(|it| it.column.is_identity) { "OVERRIDING SYSTEM VALUE " } else { "" };
+    let mut lines = vec![
+        format!("INSERT INTO {}{alias} ({columns})", table.name),
+        format!("{overriding}VALUES ({values})"),
+    ];
+    if !keys.is_empty() {
+        let keys = Vec::from_iter(keys.iter().map(|key| key.column.quoted.as_str())).join(", ");
+        let updated =
+            Vec::from_iter(parameters.iter().filter(|it| !it.column.is_key && !it.column.is_identity));
+        lines.push(format!(
+            "ON CONFLICT ({keys}) DO {}",
+            if updated.is_empty() { "NOTHING" } else { "UPDATE SET" }
+        ));
+        for (index, parameter) in updated.iter().enumerate() {
+            let comma = if index + 1 < updated.len() { "," } else { "" };
+            lines.push(format!(
+                "    {} = {}{comma}",
+                parameter.column.quoted,
+                update(parameter, is_debezium)
+            ));
+        }
+    }
+    lines
+}
+
+fn value(table: &Table, Parameter { column, name, kind, .. }: &Parameter<'_>, is_debezium: bool) -> String {
+    match column.base_type() {
+        _ if column.data_type.ends_with("[]") => format!(
+            "CASE WHEN :{name} IS NOT NULL THEN ARRAY(SELECT jsonb_array_elements_text(:{name}))::{} END",
+            // A cast to a length would truncate.
+            if column.data_type.starts_with("character") { "text[]" } else { &column.data_type }
+        ),
+        "interval" if *kind == "integer" && table.is_postgres => {
+            format!(":{name} * interval '1 microsecond'")
+        }
+        // The row to insert must be valid even if it conflicts.
+        json @ ("json" | "jsonb") if is_debezium && table.is_postgres => {
+            format!("CASE :{name} WHEN {OMITTED} THEN 'null' ELSE :{name} END::{json}")
+        }
+        _ => format!(":{name}"),
+    }
+}
+
+fn update(Parameter { column, name, kind, .. }: &Parameter<'_>, is_debezium: bool) -> String {
+    let quoted = &column.quoted;
+    let omitted = match column.base_type() {
+        _ if !is_debezium || !matches!(*kind, "text" | "base64") => None,
+        "text" | "character" | "varchar" | "json" | "jsonb" | "bytea" => Some(OMITTED.to_owned()),
+        "blob" => Some(format!("CAST({OMITTED} AS BLOB)")),
+        _ => None,
+    };
+    omitted.map_or_else(
+        || format!("excluded.{quoted}"),
+        |omitted| format!("CASE :{name} WHEN {omitted} THEN existing.{quoted} ELSE excluded.{quoted} END"),
+    )
+}
