@@ -71,6 +71,18 @@ impl Mapping {
         })
     }
 
+    /// Fails if every tombstone would be dead-lettered for lack of a route or a key.
+    #[cfg(feature = "config")]
+    pub(crate) fn check_tombstone(&self) -> Result<(), String> {
+        let route = &self.routes[self.route(self.tombstone.as_deref())?];
+        match self.key.iter().find(|source| source.part == Part::Body) {
+            Some(source) if !route.statements.is_empty() => Err(format!(
+                "a tombstone has no body, so `key` cannot read {source}; remove `key` to use the message's own"
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Whether a table names this event type.
     pub(crate) fn names(&self, event_type: Option<&str>) -> bool {
         let mut names = self.routes.iter().flat_map(|route| &route.event_types);

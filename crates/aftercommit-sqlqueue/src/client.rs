@@ -6,7 +6,7 @@ mod slot;
 pub(crate) mod table;
 mod write;
 
-use std::collections::{HashMap};
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;

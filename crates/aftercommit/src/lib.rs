@@ -93,8 +93,8 @@ pub use aftercommit_sql as sql;
 pub use aftercommit_sqlqueue as sqlqueue;
 
 pub use aftercommit_core::{
-    Broker, Converter, Destination, Failure, FailureClass, FailureStorage, IdPolicy, IdSource, Message, MissingId,
-    Outgoing, Publisher, RetryPolicy, Subscription,
+    Broker, Converter, Destination, Failure, FailureClass, FailureStorage, IdPolicy, IdSource, Message,
+    MissingId, Outgoing, Publisher, RetryPolicy, Subscription,
 };
 pub use aftercommit_inbox::{
     BatchHandler, Consumer, ConsumerError, DeadLetters, Handled, Handler, Health, Lease, LeaseHandler,

@@ -110,8 +110,8 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
             max_decompressed_size.map_or(Ok(DEFAULT_MAX_DECOMPRESSED_SIZE), |size| size.count(i32::MAX))?,
         ),
     };
-    if let (Some(entry), Err(error)) = (tombstone, mapping.route(mapping.tombstone.as_deref())) {
-        return Err(entry.at.error(error));
+    if let Some(entry) = tombstone {
+        mapping.check_tombstone().map_err(|error| entry.at.error(error))?;
     }
     let with_common = |own: Subscription| {
         let mut all = subscription.clone();

@@ -72,7 +72,8 @@ fn sources_have_their_own_bindings_and_take_environment_variables() {
     let config = parsed(FILE.replace("\"orders\"", sources).as_bytes());
     let read =
         Vec::from_iter(config.subscriptions.iter().map(|it| (it.source.as_str(), it.bindings.clone())));
-    assert_eq!(read, [("aftercommit-cli.a", vec![Binding::new("aftercommit-cli", "a.*")]), ("b", vec![])]);
+    let name = std::env::var("CARGO_PKG_NAME").unwrap();
+    assert_eq!(read, [(&*format!("{name}.a"), vec![Binding::new(&name, "a.*")]), ("b", vec![])]);
     assert!(config.subscriptions.iter().all(|it| it.retry.longest() == Duration::from_secs(301)));
 }
 
@@ -124,6 +125,11 @@ fn an_error_names_file_line_and_key() {
         ),
         ("retention = \"7d\"", "type = 'type'", "stock.toml:5: type: expected a JSON pointer"),
         ("retention = \"7d\"", "key = 'orderId'", "stock.toml:5: key: expected a JSON pointer"),
+        (
+            "retention = \"7d\"",
+            "tombstone = 'order.created'\nkey = '/id'",
+            "stock.toml:5: tombstone: a tombstone has no body, so `key` cannot read the field /id",
+        ),
         (
             "retention = \"7d\"",
             "tombstone = 'd'",

@@ -60,9 +60,11 @@ impl<'a> Reader<'a> {
         Self { message, decoded, body: OnceCell::new(), event_type: None, id: None }
     }
 
-    /// Brokers without tombstones carry one as an empty body or as JSON's null.
+    /// Brokers without tombstones carry one as an empty body or as JSON's null, which Kafka Connect may put in its envelope.
     pub(super) fn is_tombstone(&self) -> bool {
-        self.message.body.as_deref().is_none_or(|body| matches!(body.trim_ascii(), b"" | b"null"))
+        self.message.body.as_deref().is_none_or(|body| {
+            matches!(body.trim_ascii(), b"" | b"null" | br#"{"schema":null,"payload":null}"#)
+        })
     }
 
     /// A field, or a whole part as it arrived. `None` if it is missing or null.

@@ -174,7 +174,12 @@ fn message_without_its_ordering_key_is_refused() {
 
 #[test]
 fn tombstone_has_no_type_unless_the_file_names_one() {
-    for message in [Message::default(), Message::new(""), Message::new("null")] {
+    for message in [
+        Message::default(),
+        Message::new(""),
+        Message::new("null"),
+        Message::new(r#"{"schema":null,"payload":null}"#),
+    ] {
         let read = |keys| mapping(keys, "text = 'type', optional = true").read(&message).values.unwrap();
         assert_eq!(read("type = '/op'"), [Value::Text(None)]);
         assert_eq!(read("type = '/op'\ntombstone = 'gone'"), [text("gone")]);

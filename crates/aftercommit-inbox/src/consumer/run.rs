@@ -219,7 +219,8 @@ fn warn_of_shortened_delays(retry: &RetryPolicy, has_tiers: bool, longest: Durat
         tracing::warn!(
             ?wanted,
             ?longest,
-            "the broker cannot delay a retry as long as the retry policy specifies; it will be redelivered earlier"
+            "the broker cannot delay a retry as long as the retry policy specifies; it will be redelivered earlier. \
+             Shorten the delay, or store failures in the database"
         );
     }
 }
