@@ -31,12 +31,9 @@ impl ProgressStore for ProgressTables {
         let (retention, expires_at) =
             (or_null(report.retention.map(|age| age.as_millis())), clock.after(report.expires_in));
         let (now, of_source) = (clock.now, of_source(&consumer, &broker, &source));
-        let is_due = report.prune_interval.map_or_else(
-            || "false".to_owned(),
-            |interval| {
-                format!("coalesce(prune_started_at NOT BETWEEN {} AND {now}, true)", clock.ago(interval))
-            },
-        );
+        let is_due = report
+            .prune_interval
+            .map_or_else(|| "false".to_owned(), |interval| is_prune_due(clock, interval));
         let sql = [
             lock(clock, &consumer, report.retention.map(|_| report.archives)),
             format!(
@@ -97,6 +94,13 @@ fn lock(clock: &Clock, consumer: &str, archives: Option<bool>) -> String {
         "INSERT INTO {{retention}} AS r (consumer_name, archives, behind_at) VALUES ({consumer}, coalesce({archives}, false), {now}) \
          ON CONFLICT (consumer_name) DO UPDATE SET archives = coalesce({archives}, r.archives), behind_at = {now}"
     )
+}
+
+/// The last turn can be later than the current time, which PostgreSQL fixes before [`lock`] waits. A turn that is more than an
+/// interval ahead is ignored, so that a clock that was set back does not stop pruning.
+fn is_prune_due(clock: &Clock, interval: Duration) -> String {
+    let (from, to) = (clock.ago(interval), clock.after(interval));
+    format!("coalesce(prune_started_at NOT BETWEEN {from} AND {to}, true)")
 }
 
 fn summarise(consumer: &str) -> String {

@@ -36,8 +36,8 @@ pub(crate) trait Store: LeaseStore + InboxAdmin {
     /// Runs SQL; `{s}` qualifies a table.
     async fn execute(&self, sql: &str);
 
-    /// An expression for a time that lies `seconds` before a column's.
-    fn earlier(column: &str, seconds: u64) -> String;
+    /// An expression for a time that lies `seconds` after a column's.
+    fn shifted(column: &str, seconds: i64) -> String;
 }
 
 impl Store for PgInbox {
@@ -46,8 +46,8 @@ impl Store for PgInbox {
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(self.pool()).await.unwrap();
     }
 
-    fn earlier(column: &str, seconds: u64) -> String {
-        format!("{column} - interval '{seconds} s'")
+    fn shifted(column: &str, seconds: i64) -> String {
+        format!("{column} + interval '{seconds} s'")
     }
 }
 
@@ -56,8 +56,8 @@ impl Store for SqliteInbox {
         sqlx::raw_sql(AssertSqlSafe(sql.replace("{s}", "main"))).execute(self.pool()).await.unwrap();
     }
 
-    fn earlier(column: &str, seconds: u64) -> String {
-        format!("strftime('%Y-%m-%dT%H:%M:%fZ', {column}, '-{seconds} seconds')")
+    fn shifted(column: &str, seconds: i64) -> String {
+        format!("strftime('%Y-%m-%dT%H:%M:%fZ', {column}, '{seconds} seconds')")
     }
 }
 
@@ -100,8 +100,9 @@ impl<S: Store> Database<S> {
             ("inbox_retention", &["behind_at", "caught_up_at", "prune_started_at", "pruned_through"]),
         ];
         let updates = tables.map(|(table, columns)| {
-            let set =
-                columns.iter().map(|column| format!("{column} = {}", S::earlier(column, time.as_secs())));
+            let set = columns
+                .iter()
+                .map(|column| format!("{column} = {}", S::shifted(column, -time.as_secs().cast_signed())));
             format!("UPDATE {{s}}.{table} SET {}", set.collect::<Vec<_>>().join(", "))
         });
         self.store.execute(&updates.join("; ")).await;

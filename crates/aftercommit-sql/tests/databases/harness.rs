@@ -152,7 +152,7 @@ impl<'a, S: Store> Harness<'a, S> {
 
     /// Ends every delay and lease.
     pub(crate) async fn make_due(&self) {
-        let update = |table| format!("UPDATE {{s}}.{table} SET due_at = {}", S::earlier("due_at", 7200));
+        let update = |table| format!("UPDATE {{s}}.{table} SET due_at = {}", S::shifted("due_at", -7200));
         self.database.store.execute(&["inbox_failures", "inbox_failure_keys"].map(update).join("; ")).await;
     }
 }

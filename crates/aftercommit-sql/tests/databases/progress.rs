@@ -13,6 +13,8 @@ on_both!(
     successor_replaces_a_report_once_it_has_consumed_past_its_expiry,
     expired_report_stays_until_every_instance_has_passed_it,
     one_instance_gets_the_turn_to_prune,
+    turn_to_prune_is_not_repeated_by_a_report_that_started_before_it,
+    pruning_resumes_after_the_clock_is_set_back,
     heartbeats_leave_the_pool_to_an_open_transaction,
     instance_without_heartbeats_is_unresponsive_and_then_expires,
 );
@@ -79,6 +81,26 @@ async fn one_instance_gets_the_turn_to_prune<S: Store>(db: &Database<S>) {
     let turns =
         futures_util::future::try_join_all(reports.iter().chain(&reports).map(|report| store.record(report)));
     assert_eq!(turns.await.unwrap().iter().filter(|recorded| recorded.may_prune).count(), 1);
+}
+
+/// Takes the turn to prune, moves its time into the future, and returns whether the next report gets another.
+async fn may_prune_with_a_turn_ahead<S: Store>(db: &Database<S>, ahead: Duration) -> bool {
+    let (store, mut report) = (db.store.progress_store().unwrap(), report("orders", "a", Some(1)));
+    report.prune_interval = Some(HOUR);
+    report.consumed_through = Some(store.record(&report).await.unwrap().now);
+    assert!(store.record(&report).await.unwrap().may_prune);
+    let later = S::shifted("prune_started_at", ahead.as_secs().cast_signed());
+    db.store.execute(&format!("UPDATE {{s}}.inbox_retention SET prune_started_at = {later}")).await;
+    store.record(&report).await.unwrap().may_prune
+}
+
+/// On PostgreSQL, a report's time is fixed before it waits for the lock of the report that takes the turn.
+async fn turn_to_prune_is_not_repeated_by_a_report_that_started_before_it<S: Store>(db: &Database<S>) {
+    assert!(!may_prune_with_a_turn_ahead(db, Duration::from_mins(5)).await);
+}
+
+async fn pruning_resumes_after_the_clock_is_set_back<S: Store>(db: &Database<S>) {
+    assert!(may_prune_with_a_turn_ahead(db, 2 * HOUR).await);
 }
 
 async fn instance_without_heartbeats_is_unresponsive_and_then_expires<S: Store>(db: &Database<S>) {

@@ -208,7 +208,7 @@ async fn a_run_skips_what_became_dead_after_its_start<S: Store>(database: &Datab
 
 async fn a_replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &Database<S>) {
     fill(database, [message("a", 0), message("a", 1), message("b", 0), message("b", 1)].into_iter()).await;
-    let [failed, pruned] = [7200, 3600].map(|seconds| S::earlier("stored_at", seconds));
+    let [failed, pruned] = [-7200, -3600].map(|seconds| S::shifted("stored_at", seconds));
     let sql = format!(
         "INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES ('billing', 'a-0'); \
          UPDATE {{s}}.inbox_failures SET first_failed_at = {failed} WHERE message_id = 'b-0'; \
