@@ -87,16 +87,24 @@ impl Decoder {
     /// Fetches the schemas of these bodies and keys. Cancel safe.
     pub(crate) async fn load(&self, parts: Vec<&[u8]>) -> Result<(), BoxError> {
         let Some(registry) = &self.registry else { return Ok(()) };
-        // The framing is enough, and keeps the decompressed bodies out of memory.
-        let start = |part| self.decompress(part).ok().map(|plain| plain[..plain.len().min(5)].to_vec());
-        let starts = Vec::from_iter(parts.into_iter().filter_map(start));
-        Ok(registry.fetch(&Vec::from_iter(starts.iter().map(Vec::as_slice))).await?)
+        let framings = Vec::from_iter(parts.into_iter().filter_map(framing));
+        Ok(registry.fetch(&Vec::from_iter(framings.iter().map(|framing| &framing[..]))).await?)
     }
 
     fn with_registry(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
         let json = self.registry.as_ref().map_or(Ok(None), |registry| registry.to_json(bytes));
         json.map_err(|error| aftercommit::core::chain(&error))
     }
+}
+
+/// The bytes that would hold a zero and a schema id. Only those are decompressed.
+#[cfg(feature = "avro")]
+pub(super) fn framing(part: &[u8]) -> Option<[u8; 5]> {
+    if !part.starts_with(GZIP_MAGIC) {
+        return part.first_chunk().copied();
+    }
+    let mut framing = [0; 5];
+    MultiGzDecoder::new(part).read_exact(&mut framing).ok().map(|()| framing)
 }
 
 #[cfg(not(feature = "avro"))]

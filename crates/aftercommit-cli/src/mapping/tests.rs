@@ -135,6 +135,15 @@ fn epoch_times_and_connect_types_are_decoded_exactly() {
     }
 }
 
+#[cfg(feature = "avro")]
+#[test]
+fn schema_id_is_found_with_and_without_gzip() {
+    for (plain, expected) in [(&b"\0\0\0\0\x07data"[..], Some([0, 0, 0, 0, 7])), (b"\0\0", None)] {
+        assert_eq!(super::decoder::framing(plain), expected);
+        assert_eq!(super::decoder::framing(&gzip(plain).body.unwrap()), expected);
+    }
+}
+
 #[test]
 fn gzip_is_decompressed_up_to_the_limit() {
     let (message, limited) =
