@@ -1,9 +1,11 @@
 //! The diagnostic headers that a failed message carries to a retry tier or the dead-letter destination.
 
 pub mod order;
+pub mod ordering_key;
 
 use std::fmt::Write as _;
 
+use bytes::Bytes;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -69,6 +71,8 @@ pub struct Diagnostics {
     pub position_id: Option<MessageId>,
     /// The event type that the handler saw, for a message that has none of its own, such as a CloudEvent.
     pub event_type: Option<String>,
+    /// The key by which the consumer ordered the message. It is [recorded](ordering_key) unless it is the message's own.
+    pub ordering_key: Option<Bytes>,
     /// The class of the failure.
     pub class: FailureClass,
     /// The last error. It is written with control characters escaped and truncated to [`MAX_ERROR`] bytes.
@@ -91,7 +95,7 @@ pub enum Detail {
     /// All of them.
     #[default]
     Full,
-    /// Only consumer, message id, class, attempts and the time of the first failure, which a replay needs.
+    /// Only consumer, message id, ordering key, class, attempts and the time of the first failure, which a replay needs.
     Short,
     /// None, for when even the short set does not fit.
     Bare,
@@ -117,6 +121,7 @@ impl Diagnostics {
             message_id: None,
             position_id: None,
             event_type: None,
+            ordering_key: None,
             class,
             error: error.into(),
             attempts: 1,
@@ -153,6 +158,9 @@ impl Diagnostics {
         headers.set(header::CLASS, self.class.as_str());
         headers.set(header::ATTEMPTS, i64::from(self.attempts));
         set_text(headers, header::MESSAGE_ID, self.message_id.as_deref());
+        if let Some(key) = self.ordering_key.as_ref().filter(|_| self.ordering_key != message.key) {
+            ordering_key::record(headers, key);
+        }
         set_time(headers, header::FIRST_FAILED_AT, self.first_failed_at);
         set_time(headers, header::NOT_BEFORE, self.not_before);
         if self.detail == Detail::Full {

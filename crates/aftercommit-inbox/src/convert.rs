@@ -6,10 +6,14 @@ use std::sync::Arc;
 use aftercommit_core::{ConsumerName, Converter, Delivery, Message, chain, inert};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use sha2::{Digest as _, Sha256};
 
 use crate::consumer::settings::Settings;
 use crate::lane::identify::restore_fields;
 use crate::lane::job::panic_text;
+
+/// A longer key is replaced by its digest, because it has to fit a dead letter's header. Databases store it, so it must not change.
+const MAX_DERIVED_KEY: usize = 256;
 
 /// The application's functions that see every message.
 #[derive(Clone, Default)]
@@ -81,10 +85,33 @@ pub(crate) fn set_ordering_key(delivery: &mut Delivery, settings: &Settings, con
         })
     });
     if let Some(key) = derived {
-        delivery.set_ordering_key(key);
+        let is_too_long = key.len() > MAX_DERIVED_KEY && delivery.message.key.as_ref() != Some(&key);
+        delivery.set_ordering_key(if is_too_long { hex::encode(Sha256::digest(&key)).into() } else { key });
     } else if settings.ordered_keyless && delivery.message.key.is_none() {
-        // Databases store a digest of it, so it must not change.
-        let partition = delivery.partition_hash().unwrap_or(0).to_be_bytes();
-        delivery.set_ordering_key([&b"\0partition"[..], &partition].concat());
+        // Databases store it, so it must not change.
+        delivery.set_ordering_key(format!("keyless:{:x}", delivery.partition_hash().unwrap_or(0)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::delivery;
+
+    #[test]
+    fn long_derived_keys_are_bounded_and_stay_distinct() {
+        let ordering_key = |derived: &str, own: Option<&str>| {
+            let (mut settings, mut delivery) = (Settings::default(), delivery("1", own));
+            let derived = Bytes::from(derived.to_owned());
+            settings.hooks.key = Some(Arc::new(move |_| Some(derived.clone())));
+            set_ordering_key(&mut delivery, &settings, &ConsumerName::new("billing").unwrap());
+            delivery.ordering_key().unwrap().clone()
+        };
+        let longest = "k".repeat(MAX_DERIVED_KEY);
+        let [a, b] = ["a", "b"].map(|end| format!("{longest}{end}"));
+        assert_eq!(ordering_key(&longest, None), longest);
+        assert_eq!(ordering_key(&a, None).len(), 64);
+        assert_ne!(ordering_key(&a, None), ordering_key(&b, None));
+        assert_eq!(ordering_key(&a, Some(&a)), a);
     }
 }

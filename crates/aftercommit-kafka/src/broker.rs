@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::dead_letter::ordering_key;
 use aftercommit_core::{
     Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
 };
@@ -84,7 +85,10 @@ impl Broker for Kafka {
     }
 
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
-        Some(Outgoing::new(Destination::new(topology::retry(subscription, after).topic), message))
+        let to = Destination::new(topology::retry(subscription, after).topic);
+        // Its own key, or its lack of one, would spread the replays of one ordering key over the partitions.
+        let needs_one_partition = after.is_zero() && ordering_key::recorded(&message.headers).is_some();
+        Some(Outgoing::new(if needs_one_partition { to.with_routing_key("0") } else { to }, message))
     }
 
     fn dead_letter(&self, subscription: &Subscription) -> Destination {

@@ -5,6 +5,7 @@
 //! knows the retry policy, and sets the exact time.
 
 pub(crate) mod admin;
+mod envelope;
 mod leasing;
 mod selection;
 pub(crate) mod storing;

@@ -38,10 +38,12 @@ pub(super) fn table(entries: &[Entry], names_consumers: bool) -> Vec<String> {
 /// The labelled fields that have a value.
 pub(super) fn fields(Detail { entry, history, .. }: &Detail) -> Vec<(&'static str, String)> {
     let (letter, origin) = (&entry.letter, entry.letter.origin.as_ref());
+    let ordering_key = letter.ordering_key.as_ref().filter(|_| letter.ordering_key != letter.key);
     let found = [
         ("message id", letter.message_id.as_ref().map(|_| id(letter))),
         ("event type", letter.event_type.clone()),
         ("aggregate id", letter.aggregate_id.clone()),
+        ("ordering key", ordering_key.map(|key| readable(&String::from_utf8_lossy(key), MAX_FIELD))),
         ("occurred at", at(letter.occurred_at)),
         ("failure class", letter.class.map(|class| class.to_string())),
         ("last error", letter.error.clone()),

@@ -3,6 +3,7 @@
 use std::fs;
 
 use crate::job::Job;
+use crate::run::Ended;
 use crate::service::{Service, get};
 
 const LOG: &str = "CREATE TABLE accounts (id int PRIMARY KEY); INSERT INTO accounts VALUES (1); CREATE TABLE log (at int, account int, n int)";
@@ -97,6 +98,61 @@ fn three_instances_keep_the_order_of_a_queue_with_a_single_active_consumer() {
     instances.remove(0).until("some entries", |_| job.rows("SELECT 'x' FROM log").len() >= 50);
     instances[0].until("all entries", |_| job.rows("SELECT 'x' FROM log").len() == 300);
     assert_eq!(job.rows("SELECT n || '' FROM log WHERE at <> n"), [""; 0]);
+}
+
+/// Dead-letters two entries each for the missing accounts 2 and 3.
+fn with_dead_letters(keys: &str) -> Job {
+    let job = Job::new(None, LOG, &format!("id = '/n'\nretry = []\n{keys}\n{APPEND}"));
+    job.publish([], &[]);
+    let lines = (0..4).map(|n| format!(r#"{{"account":{},"n":{n}}}"#, 2 + n % 2));
+    fs::write(job.home.path("in.jsonl"), Vec::from_iter(lines).join("\n")).unwrap();
+    job.home
+        .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", "s", "--random-ids"])
+        .expect(0);
+    let mut consumer = job.start(&[]);
+    consumer.until_logged("dead-lettered 4");
+    consumer.stop();
+    job
+}
+
+fn dlq(job: &Job, arguments: &[&str]) -> Ended {
+    job.home.run(&[&["dlq"], arguments, &["--config", "c.toml"]].concat())
+}
+
+#[test]
+fn dead_letters_are_found_by_the_configured_key_in_either_storage_and_after_an_import() {
+    let expect_found = |job: &Job| {
+        let exported = dlq(job, &["export", "--key", "3"]).expect(0).out;
+        let found = exported.lines().map(|line| {
+            let letter: serde_json::Value = serde_json::from_str(line).unwrap();
+            assert_eq!(letter["envelope"]["native"].to_string().find("key"), None);
+            format!("{} {} {}", letter["messageId"], letter["orderingKey"], letter["key"])
+        });
+        assert_eq!(Vec::from_iter(found), [r#""1" "3" null"#, r#""3" "3" null"#]);
+        assert!(dlq(job, &["show", "--id", "1"]).expect(0).out.contains("ordering key     3\n"));
+    };
+    expect_found(&with_dead_letters("key = '/account'\nfailures = 'database'"));
+    let job = with_dead_letters("key = '/account'");
+    expect_found(&job);
+    job.configure(&format!("id = '/n'\nkey = '/account'\nfailures = 'database'\n{APPEND}"));
+    dlq(&job, &["import"]).expect(0);
+    expect_found(&job);
+}
+
+#[test]
+fn replay_does_not_overtake_a_kept_dead_letter_of_the_configured_key_or_the_keyless_queue() {
+    for (keys, replayed) in [("key = '/account'", &["1", "3"][..]), ("", &[])] {
+        let job = with_dead_letters(&format!("{keys}\nfailures = 'database'"));
+        job.rows(
+            "UPDATE inbox_failures SET first_failed_at = '2001-01-01T00:00:00.000Z', \
+             last_failed_at = '2001-01-01T00:00:00.000Z' WHERE message_id = '0'",
+        );
+        dlq(&job, &["replay", "--all"]).expect(1);
+        assert_eq!(
+            job.rows("SELECT message_id FROM inbox_failures WHERE state <> 'dead' ORDER BY id"),
+            replayed
+        );
+    }
 }
 
 #[test]

@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use aftercommit_core::{Acker, Delivery, HeaderValue, Redelivered, Redelivery, SettleError, Settled};
+use aftercommit_core::{Acker, Delivery, Redelivered, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 use tokio::sync::Notify;
 
-use super::record::ORDERING_KEY;
 use super::{DueRow, KeyId, LeasedKey};
 
 /// The rows that are in memory, and what the poller has yet to tell the database about earlier ones.
@@ -53,12 +52,10 @@ impl KeyLease {
     }
 
     pub(super) fn deliver(self: &Arc<Self>, row: DueRow) -> Delivery {
-        let DueRow { id, mut message, message_id, is_corrupt, expired_gap, .. } = row;
+        let DueRow { id, message, ordering_key, message_id, is_corrupt, expired_gap, .. } = row;
         if let Some(counter_key) = message_id {
             message.stand_in_id(|| counter_key);
         }
-        let ordering_key = message.native.get(ORDERING_KEY).and_then(HeaderValue::as_bytes);
-        message.native.remove(ORDERING_KEY);
         let bytes = message.size();
         self.loaded.rows.fetch_add(1, Ordering::AcqRel);
         self.loaded.bytes.fetch_add(bytes, Ordering::AcqRel);

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, HeaderValue, MessageId};
+use aftercommit_core::{Delivery, MessageId};
 use tokio::time::Instant;
 
-use super::record::ORDERING_KEY;
 use super::{Gap, Record, Scope, State, Storage, StoredRow, Transition, stored_rows};
 use crate::consumer::settings::Settings;
 use crate::convert::convert;
@@ -155,10 +154,7 @@ pub(super) fn unhandled_record(scope: &Scope, delivery: &Delivery, settings: &Se
 
 /// `ids` is the result of [`identify`].
 fn record(scope: &Scope, delivery: &Delivery, ids: Option<(MessageId, Option<MessageId>)>) -> Record {
-    let mut message = Arc::clone(&delivery.message);
-    if let Some(key) = delivery.ordering_key().filter(|key| message.key.as_ref() != Some(key)) {
-        Arc::make_mut(&mut message).native.set(ORDERING_KEY, HeaderValue::Bytes(key.clone()));
-    }
+    let message = Arc::clone(&delivery.message);
     let record = match ids {
         Some((id, None)) => Record::new(scope, message, Some(id)),
         // Different messages can share a generated key, so it must not decide which row they get.
@@ -166,4 +162,5 @@ fn record(scope: &Scope, delivery: &Delivery, ids: Option<(MessageId, Option<Mes
         None => Record::new(scope, message, None),
     };
     Record { partition: delivery.partition_hash().map_or(0, u64::cast_signed), ..record }
+        .ordered_by(scope, delivery.ordering_key().cloned())
 }

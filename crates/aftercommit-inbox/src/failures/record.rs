@@ -4,15 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{ConsumerName, FailureClass, HeaderValue, Message, MessageId, Subscription};
+use aftercommit_core::{ConsumerName, FailureClass, Message, MessageId, Subscription};
+use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use crate::store::Failures;
-
-/// The native property in which a row keeps an ordering key that is not its message's own. It cannot be derived again, because
-/// a row has no partition and the consumer's settings may have changed.
-pub(super) const ORDERING_KEY: &str = "aftercommit_ordering_key";
 
 /// The subscription that rows belong to, and the order that it keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,7 +125,10 @@ impl State {
 pub struct Record {
     /// Equal for redeliveries, so that they share one row.
     pub fingerprint: String,
-    /// The id of its key. A message without a key has an id of its own.
+    /// The key by which it is ordered. It cannot be derived again, because a row has no partition and the consumer's settings may
+    /// have changed.
+    pub ordering_key: Option<Bytes>,
+    /// The id of that key. A message without a key has an id of its own.
     pub key_id: KeyId,
     /// A value that the messages of one partition share; 0 if unknown.
     pub partition: i64,
@@ -149,15 +149,21 @@ impl Record {
             || KeyId(Uuid::new_v4().as_u128()),
             |id| scope.digest("message", &[Some(id.as_str().as_bytes()), key, message.body.as_deref()]),
         );
-        let ordering_key = message.native.get(ORDERING_KEY).and_then(HeaderValue::as_bytes);
         Self {
             fingerprint: own.to_string(),
-            key_id: ordering_key.as_deref().or(key).map_or(own, |key| scope.key_id(key)),
+            ordering_key: message.key.clone(),
+            key_id: key.map_or(own, |key| scope.key_id(key)),
             partition: 0,
             message_id: id,
             event_type: message.event_type.clone(),
             message,
         }
+    }
+
+    /// Orders it by `key`, if that is given, instead of the message's own.
+    pub(super) fn ordered_by(self, scope: &Scope, key: Option<Bytes>) -> Self {
+        let Some(key) = key else { return self };
+        Self { key_id: scope.key_id(&key), ordering_key: Some(key), ..self }
     }
 }
 

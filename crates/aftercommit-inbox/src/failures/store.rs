@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Message, MessageId, StoreError};
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::record::{KeyId, Record, Scope, State, Transition};
 
@@ -182,6 +183,8 @@ pub struct DueRow {
     pub key_id: KeyId,
     /// The message.
     pub message: Message,
+    /// See [`Record::ordering_key`]. With `None`, the message's own key applies.
+    pub ordering_key: Option<Bytes>,
     /// See [`Record::message_id`].
     pub message_id: Option<MessageId>,
     /// Whether the row's envelope could not be decoded, so that the message has only its key and body.
@@ -194,7 +197,15 @@ impl DueRow {
     /// Creates a row without the optional fields.
     #[must_use]
     pub const fn new(id: i64, key_id: KeyId, message: Message) -> Self {
-        Self { id, key_id, message, message_id: None, is_corrupt: false, expired_gap: None }
+        Self {
+            id,
+            key_id,
+            message,
+            ordering_key: None,
+            message_id: None,
+            is_corrupt: false,
+            expired_gap: None,
+        }
     }
 }
 

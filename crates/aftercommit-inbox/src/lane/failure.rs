@@ -136,6 +136,7 @@ impl<S: InboxStore> Lane<S> {
                 (self.settings.ids.source == IdSource::Position).then(|| job.id.clone());
         }
         diagnostics.event_type.clone_from(&job.message.event_type);
+        diagnostics.ordering_key.clone_from(&job.key);
         diagnostics.attempts = failures.count;
         diagnostics.first_failed_at = Some(failures.first_at);
         diagnostics.last_failed_at = Some(failures.last_at);

@@ -206,10 +206,10 @@ impl Run<'_> {
                     _ => Outcome::Kept(Objection::Applied),
                 },
                 Some(((_, pruned), _)) if is_forgotten(letter, *retention, *pruned) => {
-                    self.blocked.extend(letter.key.clone());
+                    self.blocked.extend(letter.ordering_key.clone());
                     Outcome::Kept(Objection::Forgotten)
                 }
-                _ if letter.key.as_ref().is_some_and(|key| self.blocked.contains(key)) => {
+                _ if letter.ordering_key.as_ref().is_some_and(|key| self.blocked.contains(key)) => {
                     Outcome::Kept(Objection::Blocked)
                 }
                 _ => {
@@ -254,7 +254,7 @@ impl Run<'_> {
             match result.map(|result| result.map_err(LettersError::NotSent)) {
                 Some(Ok(receipt)) => removals[index] = Some(Removal::Replayed(receipt)),
                 Some(Err(error)) if error.is_of_one_letter() => {
-                    self.blocked.extend(batch[index].letter.key.clone());
+                    self.blocked.extend(batch[index].letter.ordering_key.clone());
                     outcomes[index] = Outcome::Failed(error);
                 }
                 Some(Err(error)) => failure = failure.or(Some(error)),

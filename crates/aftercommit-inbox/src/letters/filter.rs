@@ -77,7 +77,7 @@ impl Filter {
         self
     }
 
-    /// Selects this [`Letter::key`].
+    /// Selects this [`Letter::ordering_key`].
     #[must_use]
     pub fn key(mut self, key: impl AsRef<[u8]>) -> Self {
         self.key = Some(key.as_ref().to_vec());
@@ -120,7 +120,7 @@ impl Filter {
             && is(&self.event_type, letter.event_type.as_deref())
             && is(&self.message_id, letter.message_id.as_ref().map(|id| id.as_str()))
             && is(&self.position, letter.position.as_deref())
-            && self.key.as_ref().is_none_or(|key| letter.key.as_ref() == Some(key))
+            && self.key.as_ref().is_none_or(|key| letter.ordering_key.as_ref() == Some(key))
             && self.error.as_ref().is_none_or(|text| {
                 letter
                     .error

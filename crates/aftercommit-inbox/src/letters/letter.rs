@@ -1,10 +1,10 @@
-use aftercommit_core::dead_letter::{MAX_ERROR, MAX_FIELD, header, readable};
+use aftercommit_core::dead_letter::{MAX_ERROR, MAX_FIELD, header, ordering_key, readable};
 use aftercommit_core::identity::position;
 use aftercommit_core::{FailureClass, HeaderValue, Message, MessageId, Origin, origin};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The diagnostics of a dead letter. Except for the key, their size is bounded, however large the message is.
+/// The diagnostics of a dead letter. Except for the keys, their size is bounded, however large the message is.
 ///
 /// A field is `None` if its header is missing: a very large message leaves room for few headers, and another client may
 /// have published the dead letter.
@@ -17,8 +17,11 @@ pub struct Letter {
     pub event_type: Option<String>,
     /// The id of the aggregate that the event belongs to.
     pub aggregate_id: Option<String>,
-    /// The message's [ordering key](Message::key).
+    /// The message's [own key](Message::key).
     pub key: Option<Vec<u8>>,
+    /// The key by which the consumer ordered it, and whose order a replay keeps. It differs from `key` only with
+    /// [`key_from`](crate::Consumer::key_from) or [`ordered_keyless`](crate::Consumer::ordered_keyless).
+    pub ordering_key: Option<Vec<u8>>,
     /// The class of the last failure.
     pub class: Option<FailureClass>,
     /// The last error.
@@ -65,6 +68,7 @@ impl Letter {
             event_type: of_message(&message.event_type).or_else(|| field(header::EVENT_TYPE)),
             aggregate_id: of_message(&message.aggregate_id).or_else(|| field(header::AGGREGATE_ID)),
             key: message.key.as_deref().map(<[u8]>::to_vec),
+            ordering_key: ordering_key::of(message).map(Vec::from),
             class: text(header::CLASS)
                 .and_then(|text| CLASSES.into_iter().find(|class| class.as_str() == text)),
             error: text(header::ERROR).map(|text| readable(text, MAX_ERROR)),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use aftercommit_core::Message;
-use aftercommit_core::dead_letter::{header, order};
+use aftercommit_core::dead_letter::{header, order, ordering_key};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -18,7 +18,7 @@ pub(super) fn restore<T>(mut letters: Vec<T>, message: impl Fn(&T) -> &Message) 
     letters.sort_by_cached_key(|letter| order::recorded(&message(letter).headers).unwrap_or(i64::MAX));
     let mut keys = HashMap::<_, Vec<(Option<OffsetDateTime>, usize)>>::new();
     for (index, message) in letters.iter().map(&message).enumerate() {
-        let Some(key) = &message.key else { continue };
+        let Some(key) = ordering_key::of(message) else { continue };
         let of_key = keys.entry(key).or_default();
         // One without a time stays behind its predecessor.
         of_key.push((failed_at(message).or_else(|| of_key.last()?.0), index));

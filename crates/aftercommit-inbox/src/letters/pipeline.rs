@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use aftercommit_core::dead_letter::ordering_key;
 use aftercommit_core::{Outgoing, PublishError, Publisher, Receipt};
 use futures_util::future::join_all;
 
@@ -12,10 +13,7 @@ type Published = Option<Result<Receipt, PublishError>>;
 pub(super) async fn publish(publisher: &dyn Publisher, messages: Vec<Outgoing>) -> Vec<Published> {
     let (mut chains, mut by_key) = (Vec::<Vec<usize>>::new(), HashMap::new());
     for (index, outgoing) in messages.iter().enumerate() {
-        let chain = outgoing
-            .message
-            .key
-            .as_ref()
+        let chain = ordering_key::of(&outgoing.message)
             .map_or(chains.len(), |key| *by_key.entry(key).or_insert(chains.len()));
         match chains.get_mut(chain) {
             Some(chain) => chain.push(index),

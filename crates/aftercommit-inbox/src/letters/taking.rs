@@ -3,7 +3,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::remove_diagnostics;
+use aftercommit_core::dead_letter::{ordering_key, remove_diagnostics};
 use aftercommit_core::{Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
 use futures_util::future::join_all;
 
@@ -325,6 +325,9 @@ impl DeadLetters {
     pub(super) fn replay_message(&self, letter: &Message) -> Result<Outgoing, LettersError> {
         let mut message = letter.clone();
         remove_diagnostics(&mut message.headers);
+        if let Some(key) = ordering_key::recorded(&letter.headers) {
+            ordering_key::record(&mut message.headers, &key);
+        }
         if let Some(first) = aftercommit_core::origin::recorded(&letter.headers) {
             aftercommit_core::origin::carry(&first, &mut message.headers);
         }

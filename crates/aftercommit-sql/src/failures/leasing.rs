@@ -3,11 +3,11 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use aftercommit_core::{MessageId, StoreError, message};
+use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
 
 use super::selection::{self, Candidate, Head, Rule};
-use super::{LAST_APPLIED, first_dead, has_key, in_scope, key_ids, storing};
+use super::{LAST_APPLIED, envelope, first_dead, has_key, in_scope, key_ids, storing};
 use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
 
 const CALL: &str = "leasing stored messages";
@@ -208,10 +208,9 @@ async fn load(db: &mut dyn Executor, chosen: &[(KeyId, i64)]) -> Result<Vec<DueR
     let rows: HashMap<_, _> = rows.iter().map(|row| (row.int(0), row)).collect();
     let due_row = |&(key, id): &(KeyId, i64)| {
         let row = rows.get(&Some(id))?;
-        let envelope = row.text(1).and_then(message::json::decode);
-        let is_corrupt = envelope.is_none();
-        let mut due = DueRow::new(id, key, envelope.unwrap_or_default());
-        (due.message.key, due.message.body) = (row.bytes(2), row.bytes(3));
+        let (message, is_corrupt) = envelope::decode(row.text(1), row.bytes(2));
+        let mut due = DueRow::new(id, key, message);
+        (due.ordering_key, due.message.body) = (row.bytes(2), row.bytes(3));
         (due.message_id, due.is_corrupt, due.expired_gap) =
             (row.text(4).and_then(|id| MessageId::new(id).ok()), is_corrupt, row.int(5));
         Some(due)

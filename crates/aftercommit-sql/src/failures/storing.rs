@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
-use aftercommit_core::{MessageId, StoreError, message};
+use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, cause};
 use time::format_description::well_known::Rfc3339;
 
-use super::{first_dead, has_key, key_ids, leasing};
+use super::{envelope, first_dead, has_key, key_ids, leasing};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
 /// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
@@ -41,8 +41,8 @@ impl Columns {
         self.bind("consumer_name", Value::text(scope.consumer.as_str()));
         self.bind("source", Value::text(&scope.source));
         self.set("size", record.message.size());
-        self.bind("message_key", Value::Bytes(record.message.key.clone()));
-        self.bind("envelope", Value::text(message::json::encode(&record.message)));
+        self.bind("message_key", Value::Bytes(record.ordering_key.clone()));
+        self.bind("envelope", Value::text(envelope::encode(record)));
         self.bind("body", Value::Bytes(record.message.body.clone()));
     }
 

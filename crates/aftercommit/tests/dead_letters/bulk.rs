@@ -7,20 +7,24 @@ use std::time::Duration;
 
 use aftercommit::inbox::letters::{Bulk, End, Filter, LettersError, Seen, Summary};
 use aftercommit::memory::{MemoryBroker, Time};
-use aftercommit::{Broker, DeadLetters, FailureClass, Message};
+use aftercommit::{Broker, DeadLetters, FailureClass};
 use aftercommit_conformance::faults::{Fault, FaultyBroker, Script};
 use tokio::time::Instant;
 
 use crate::position::Positions;
-use crate::stage::{DEAD, QUEUE, broker, content, ids, letters, park, subscription};
+use crate::stage::{DEAD, QUEUE, broker, content, ids, keyed, letters, park, subscription};
 
 const ALL: [&str; 7] = ["a1", "c1", "a2", "b1", "a3", "c2", "a4"];
 
 /// The first character of each id is its key.
 async fn server() -> MemoryBroker {
+    server_with(false).await
+}
+
+async fn server_with(has_derived_keys: bool) -> MemoryBroker {
     let server = broker(Time::Virtual).await;
     for id in ALL {
-        park(&server, &Message::new("").with_id(id).with_key(&id[..1]), FailureClass::Poison).await;
+        park(&server, &keyed(id, has_derived_keys), FailureClass::Poison).await;
     }
     server
 }
@@ -49,7 +53,8 @@ async fn assert_replayed_in_order(server: &MemoryBroker, case: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_fault_at_any_step_keeps_the_order_of_each_key() {
-    for has_offsets in [false, true] {
+    for (has_offsets, has_derived_keys) in [(false, false), (true, false), (false, true), (true, true)] {
+        let server = async || server_with(has_derived_keys).await;
         for filter in [Filter::new(), Filter::new().message_id("b1"), Filter::new().key("c").limit(1)] {
             let faulty = |process, script: &Script| {
                 Arc::new(FaultyBroker::new(connect(process, has_offsets), script.clone()))
@@ -69,7 +74,7 @@ async fn a_fault_at_any_step_keeps_the_order_of_each_key() {
                     replay(connect(server.connect(), has_offsets), &Filter::new()).await.unwrap();
                     assert_replayed_in_order(
                         &server,
-                        &format!("{has_offsets} {filter:?} {point:?} {fault:?}"),
+                        &format!("{has_offsets} {has_derived_keys} {filter:?} {point:?} {fault:?}"),
                     )
                     .await;
                 }

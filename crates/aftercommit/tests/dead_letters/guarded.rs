@@ -14,7 +14,7 @@ use aftercommit::{
 };
 use tempfile::TempDir;
 
-use crate::stage::{DEAD, QUEUE, broker, letters, park_all, parked, subscription};
+use crate::stage::{DEAD, QUEUE, broker, keyed, letters, park_all, parked, subscription};
 
 struct Shop {
     broker: MemoryBroker,
@@ -143,10 +143,15 @@ async fn a_replay_begins_with_no_attempt_spent() {
 
 #[tokio::test]
 async fn a_kept_dead_letter_blocks_only_the_later_ones_of_its_key() {
+    kept_dead_letter_blocks_its_key(false).await;
+    kept_dead_letter_blocks_its_key(true).await;
+}
+
+async fn kept_dead_letter_blocks_its_key(is_derived: bool) {
     let shop = Shop::new().await;
     let publisher = shop.broker.publisher().await.unwrap();
     for (id, age) in [("a1", 3600), ("a2", 0), ("b1", 0)] {
-        let message = Message::new("{}").with_id(id).with_key(&id[..1]);
+        let message = keyed(id, is_derived);
         publisher.publish(parked(&message, FailureClass::Crash, Duration::from_secs(age))).await.unwrap();
     }
     let (letters, mut outcomes) = (shop.letters().retention(Duration::from_secs(600)), Vec::new());

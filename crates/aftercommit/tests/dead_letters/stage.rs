@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use aftercommit::core::dead_letter::ordering_key;
 use aftercommit::core::{Diagnostics, RetryPolicy};
 use aftercommit::inbox::letters::Taking;
 use aftercommit::memory::{MemoryBroker, Settings, Time};
@@ -26,11 +27,22 @@ pub(crate) fn letters(broker: &MemoryBroker) -> DeadLetters {
     DeadLetters::new(Arc::new(broker.connect()), subscription())
 }
 
+/// A message whose key is the first character of its id. A derived key is not the message's own.
+pub(crate) fn keyed(id: &'static str, is_derived: bool) -> Message {
+    let mut message = Message::new("{}").with_id(id);
+    if !is_derived {
+        return message.with_key(&id[..1]);
+    }
+    ordering_key::record(&mut message.headers, &id.as_bytes()[..1]);
+    message
+}
+
 /// The dead letter of a message that failed this long ago.
 pub(crate) fn parked(message: &Message, class: FailureClass, ago: Duration) -> Outgoing {
     let mut diagnostics = Diagnostics::new(subscription().consumer, class, "broken");
     let id = message.id.as_deref().map(|id| String::from_utf8_lossy(id).into_owned());
     diagnostics.message_id = id;
+    diagnostics.ordering_key = ordering_key::recorded(&message.headers);
     let at = SystemTime::now() - ago;
     (diagnostics.first_failed_at, diagnostics.last_failed_at) = (Some(at.into()), Some(at.into()));
     diagnostics.park(message, Destination::new("").with_routing_key(DEAD))

@@ -15,6 +15,7 @@ use crate::inbox::probe::Step;
 
 super::cases! { "converters":
     derived_keys_keep_their_order_across_retries [Order],
+    dead_letters_are_replayed_in_the_order_of_their_derived_key,
     outage_of_a_converter_pauses_without_spending_attempts,
     handler_gets_the_conversion_and_the_dead_letter_keeps_the_original,
     message_with_a_former_id_stays_a_duplicate,
@@ -68,6 +69,33 @@ async fn derived_keys_keep_their_order_across_retries<S: InboxStore>(ctx: TestCo
     let committed = committed.load(Ordering::SeqCst);
     ensure!(committed == 30, "on_committed ran {committed} times for 30 messages");
     Ok(())
+}
+
+async fn dead_letters_are_replayed_in_the_order_of_their_derived_key<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    const COUNT: usize = 12;
+    let probe = ctx.probe(|call| if call.nth == 1 { Step::Poison } else { Step::Apply });
+    let start = async || {
+        // Not text, which some brokers' headers need.
+        let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.key_from(|_| Some(&b"\xff\0"[..])));
+        ctx.start_with(setup, short_retries().blocking_keys()).await
+    };
+    let consumer = start().await?;
+    // One at a time, because their own keys spread them over the partitions.
+    for number in 0..COUNT {
+        ctx.send(message(&id(number)).with_key(id(number))).await?;
+        ctx.poll("the first attempt", || async { Ok(probe.calls().len() > number) }).await?;
+    }
+    ctx.until_empty().await?;
+    ctx.stop(consumer).await?;
+    ctx.replay(&ctx.subscription, COUNT).await?;
+    let consumer = start().await?;
+    ctx.until_effects(COUNT).await?;
+    ctx.stop(consumer).await?;
+    let changed = probe.calls().into_iter().find(|call| call.key.as_ref() != Some(&call.id));
+    ensure!(changed.is_none(), "the handler did not get the message's own key: {changed:?}");
+    ctx.in_key_order(1).await
 }
 
 async fn outage_of_a_converter_pauses_without_spending_attempts<S: InboxStore>(

@@ -139,7 +139,7 @@ impl Run<'_> {
             }
         }
         let plan = batch.iter().map(|Entry { row, letter, source, .. }| {
-            let key = letter.key.clone().map(|key| (letter.consumer.clone(), source.clone(), key));
+            let key = letter.ordering_key.clone().map(|key| (letter.consumer.clone(), source.clone(), key));
             if handled.contains(row) {
                 if self.bulk.if_handled == IfHandled::Discard {
                     Outcome::Discarded

@@ -131,12 +131,15 @@ impl HistoryItem {
 impl Serialize for Letter {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (origin, (key, key_form)) = (self.origin.as_ref(), self.key.as_deref().map(encode).unzip());
+        let (ordering_key, ordering_key_form) = self.ordering_key.as_deref().map(encode).unzip();
         let object = json!({
             "messageId": self.message_id.as_ref().map(MessageId::as_str),
             "eventType": self.event_type,
             "aggregateId": self.aggregate_id,
             "key": key,
             "keyForm": key_form,
+            "orderingKey": ordering_key,
+            "orderingKeyForm": ordering_key_form,
             "occurredAt": rfc3339(self.occurred_at),
             "failureClass": self.class.map(|class| class.as_str()),
             "lastError": self.error,

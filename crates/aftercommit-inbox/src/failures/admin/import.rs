@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use aftercommit_core::dead_letter::{header, remove_diagnostics};
+use aftercommit_core::dead_letter::{header, ordering_key, remove_diagnostics};
 use aftercommit_core::{Message, MessageId, origin};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
@@ -95,6 +95,7 @@ fn record(scope: &Scope, Seen { letter, message: dead_letter }: &Seen) -> Record
         event_type: letter.event_type.clone(),
         ..Record::new(scope, Arc::new(message), identity)
     }
+    .ordered_by(scope, ordering_key::recorded(&dead_letter.headers))
 }
 
 /// Identifies a dead letter without an id by where and when it failed. Returns `None` if neither is known, because equal messages

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use aftercommit_core::dead_letter::header;
-use aftercommit_core::{ConsumerName, Diagnostics, FailureClass, HeaderValue, Message, MessageId, message};
+use aftercommit_core::{ConsumerName, Diagnostics, FailureClass, HeaderValue, Message, MessageId};
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::{Detail, Entry};
 use aftercommit_inbox::letters::Letter;
 
 use crate::executor::{Dialect, Row, list};
+use crate::failures::envelope;
 
 /// The columns of an [`entry`]. A [`detail`] has the body and the history after them.
 pub(super) fn columns(dialect: &Dialect) -> String {
@@ -23,6 +24,7 @@ pub(super) fn entry(row: &Row) -> Entry {
     (letter.position, letter.consumer) = (Some(id.to_string()), text(row, 1));
     letter.message_id = row.text(4).and_then(|id| MessageId::new(id).ok());
     (letter.event_type, letter.error, letter.attempts) = (text(row, 5), text(row, 7), row.int(8));
+    letter.ordering_key = row.bytes(9).map(Vec::from);
     letter.size = row.int(11).and_then(|size| size.try_into().ok());
     (letter.first_failed_at, letter.last_failed_at) = (row.time(12), row.time(13));
     let mut entry = Entry::new(letter, row.text(2).unwrap_or_default());
@@ -33,7 +35,7 @@ pub(super) fn entry(row: &Row) -> Entry {
 
 /// Derives the origin and the broker commands as for a dead letter at a broker, so that both storages show the same.
 fn diagnostics(row: &Row) -> Letter {
-    let stored = envelope(row);
+    let stored = without_body(row);
     let Some(Ok(consumer)) = row.text(1).map(ConsumerName::new) else { return Letter::of(&stored) };
     let mut marked = Diagnostics::new(consumer, FailureClass::Transient, "").mark(&stored);
     marked.headers.set(header::CLASS, row.text(6).unwrap_or_default());
@@ -44,7 +46,7 @@ fn diagnostics(row: &Row) -> Letter {
 }
 
 pub(super) fn detail(row: &Row) -> Detail {
-    let mut message = envelope(row);
+    let mut message = without_body(row);
     message.body = row.bytes(16);
     // The first line of a truncated history is incomplete.
     let history = row.text(17).unwrap_or_default().lines().filter_map(|line| serde_json::from_str(line).ok());
@@ -52,10 +54,8 @@ pub(super) fn detail(row: &Row) -> Detail {
 }
 
 /// A row with a corrupt envelope must remain visible, so that an operator can discard it.
-fn envelope(row: &Row) -> Message {
-    let mut message = row.text(10).and_then(message::json::decode).unwrap_or_default();
-    message.key = row.bytes(9);
-    message
+fn without_body(row: &Row) -> Message {
+    envelope::decode(row.text(10), row.bytes(9)).0
 }
 
 pub(super) fn ids(rows: &[Row]) -> Vec<i64> {
