@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
+use aftercommit_core::dead_letter::ordering_key;
+use aftercommit_core::{Destination, Message, Outgoing, PublishError, Publisher, Receipt};
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures_util::future::OptionFuture;
 use md5::{Digest as _, Md5};
 use tokio::time::{Instant, timeout};
@@ -65,10 +67,8 @@ impl RocketMqPublisher {
                     PublishError::TooLarge { destination: destination.clone(), reason }
                 }
             })?;
-        // Replays and dead letters keep the order of their key too.
-        let is_ordered = route.accepts(message_type::FIFO) || is_own_topic(topic);
         // A proxy in local mode stores messages in its own broker, so a key must always go to the same one.
-        let choice = match message.key.as_ref().filter(|_| is_ordered) {
+        let choice = match placement_key(topic, route.accepts(message_type::FIFO), message) {
             Some(key) => usize::from(Md5::digest(key)[0]),
             None => self.next_broker.fetch_add(1, Ordering::Relaxed),
         };
@@ -105,6 +105,11 @@ impl RocketMqPublisher {
     }
 }
 
+/// The key whose messages must share a broker. Replays and dead letters keep the order of the consumer's key.
+fn placement_key(topic: &str, is_fifo: bool, message: &Message) -> Option<Bytes> {
+    if is_own_topic(topic) { ordering_key::of(message) } else { message.key.clone().filter(|_| is_fifo) }
+}
+
 fn refused(destination: &Destination, reason: String, later: bool) -> PublishError {
     PublishError::Refused { destination: destination.clone(), reason, later }
 }
@@ -130,5 +135,22 @@ impl Publisher for RocketMqPublisher {
     async fn check_size(&self, message: &Outgoing) -> Result<(), PublishError> {
         check_body_size(&message.message)
             .map_err(|reason| PublishError::TooLarge { destination: message.destination.clone(), reason })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recorded_ordering_key_places_only_replays_and_dead_letters() {
+        let mut message = Message::new("").with_key("own");
+        assert_eq!(placement_key("orders--billing--retry", false, &message).unwrap(), "own");
+        ordering_key::record(&mut message.headers, b"derived");
+        for topic in ["orders--billing--retry", "orders--billing--dead"] {
+            assert_eq!(placement_key(topic, false, &message).unwrap(), "derived");
+        }
+        assert_eq!(placement_key("orders", true, &message).unwrap(), "own");
+        assert_eq!(placement_key("orders", false, &message), None);
     }
 }
