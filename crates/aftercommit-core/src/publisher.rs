@@ -13,6 +13,8 @@ use crate::message::Message;
 ///   [`Broker::check`](crate::Broker::check).
 /// - **Results are matched to calls.** Each concurrent publish gets its own result. Returned messages are matched by a
 ///   nonce header, because ids may repeat or be absent.
+/// - **Sent in order.** If one task starts publishes with the same destination and key, they are sent in that order. One that
+///   fails can be overtaken.
 /// - **Bounded.** A publish that exceeds the publisher's timeout returns [`PublishError::Unknown`].
 /// - **No hidden retry.** One call stores at most one copy, as far as the broker can tell. A client may resend only if
 ///   the broker deduplicates the copy.

@@ -13,6 +13,7 @@ use aftercommit_core::{BrokerError, Destination, Outgoing, PublishError, Publish
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use crate::config::Config;
@@ -28,7 +29,8 @@ const MIN_FRAME_PAYLOAD: usize = 4088;
 /// A handle to the task that owns one connection and its confirm-mode channel.
 pub(crate) struct RabbitPublisher {
     config: Arc<Config>,
-    commands: mpsc::Sender<Command>,
+    /// The lock is fair, and keeps the order of the calls. A full channel admits its waiting senders in any order.
+    commands: Mutex<mpsc::Sender<Command>>,
     state: Signal,
     nonces: Nonces,
     /// By queue: whether it is a quorum queue without a length limit.
@@ -42,6 +44,7 @@ impl RabbitPublisher {
         let supervisor = Supervisor::open(Arc::clone(&config), state.clone()).await?;
         // The task ends when this publisher, the only sender of commands, is dropped.
         tokio::spawn(supervisor.run(receiver));
+        let commands = Mutex::new(commands);
         Ok(Self { config, commands, state, nonces: Nonces::new(), accepts_all: Mutex::default() })
     }
 
@@ -85,7 +88,8 @@ impl RabbitPublisher {
     ) -> Result<Receipt, PublishError> {
         let submission = async {
             if let Some(command) = command {
-                self.commands.send(command).await.ok()?;
+                // A task that has used up its budget would otherwise yield before it has a place in the queue.
+                unconstrained(self.commands.lock()).await.send(command).await.ok()?;
             }
             response.await.ok()
         };

@@ -9,7 +9,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::producer::future_producer::Delivery;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
+use tokio::task::{spawn_blocking, unconstrained};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
@@ -102,7 +102,8 @@ impl Lane {
     }
 
     async fn producer(&self) -> Result<Arc<Producer>, Failure> {
-        let mut current = self.producer.lock().await;
+        // A task that has used up its budget would otherwise yield first, and a later publish could overtake this one.
+        let mut current = unconstrained(self.producer.lock()).await;
         if let Some(producer) = current.as_ref().filter(|producer| !producer.events.has_lost_brokers()) {
             return Ok(Arc::clone(producer));
         }

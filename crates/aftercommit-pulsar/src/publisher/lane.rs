@@ -6,7 +6,8 @@ use std::time::Duration;
 use aftercommit_core::Signal;
 use pulsar::CommandSendReceipt;
 use pulsar::producer::Message;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
@@ -26,6 +27,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(super) struct Lane {
     commands: mpsc::Sender<Command>,
+    /// A fair lock, which keeps the order of the calls. A full channel admits its waiting senders in any order.
+    sending: Arc<Mutex<()>>,
     /// Why there is no session, if there is none.
     state: Signal,
 }
@@ -44,7 +47,7 @@ impl Lane {
         let supervisor = Supervisor { config, topic, state: state.clone(), session: None };
         // The task ends when it is idle, or when the publisher and its senders are dropped.
         tokio::spawn(supervisor.run(waiting));
-        Self { commands, state }
+        Self { commands, sending: Arc::default(), state }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -59,7 +62,12 @@ impl Lane {
     ) -> Result<Result<CommandSendReceipt, Failure>, Message> {
         let (reply, response) = oneshot::channel();
         let command = Command { message, deadline, reply };
-        match timeout_at(deadline, self.commands.send(command)).await {
+        let submission = async {
+            // A task that has used up its budget would otherwise yield before it has a place in the queue.
+            let _sending = unconstrained(self.sending.lock()).await;
+            self.commands.send(command).await
+        };
+        match timeout_at(deadline, submission).await {
             Ok(Ok(())) => Ok(self.await_receipt(response, deadline).await),
             Ok(Err(mpsc::error::SendError(command))) => Err(command.message),
             Err(_) => Ok(Err(self.timed_out())),

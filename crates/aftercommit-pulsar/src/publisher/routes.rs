@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Mutex as AsyncMutex;
+use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::debug;
 
@@ -24,7 +25,8 @@ pub(super) struct Routes {
 
 struct Route {
     topic: Topic,
-    /// Held during the first lookup, so that concurrent publishes share its result.
+    /// Held during the first lookup, so that concurrent publishes share its result. Later ones take it too, so that they do not
+    /// overtake those.
     lookup: AsyncMutex<()>,
     known: Mutex<Option<Cached>>,
 }
@@ -42,11 +44,7 @@ impl Routes {
     }
 
     pub(super) async fn target(&self, topic: &Topic, deadline: Instant) -> Result<Target, Failure> {
-        let route = self.route(topic);
-        if let Some(target) = route.known(&self.config) {
-            return Ok(target);
-        }
-        match timeout_at(deadline, route.find(&self.config)).await {
+        match timeout_at(deadline, self.route(topic).find(&self.config)).await {
             Ok(found) => found,
             Err(_) => Err(Failure::timed_out(None)),
         }
@@ -91,9 +89,9 @@ impl Route {
         }
     }
 
-    /// Looks up the topic, retrying transient errors.
+    /// Looks up the topic unless it is cached, retrying transient errors.
     async fn find(self: &Arc<Self>, config: &Arc<Config>) -> Result<Target, Failure> {
-        let _lookup = self.lookup.lock().await;
+        let _lookup = unconstrained(self.lookup.lock()).await;
         if let Some(target) = self.known(config) {
             return Ok(target);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use aftercommit_core::{BoxError, Delay, Message, Order, Redelivery};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::cases;
 use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers};
@@ -12,6 +13,7 @@ use crate::broker::stage::Stage;
 cases! { "delivery":
     every_message_arrives_once,
     order_holds [Order],
+    concurrent_publishes_of_one_task_keep_their_order [Order],
     at_most_what_was_asked_for,
     a_batch_is_not_waited_for,
     prefetch_bounds_what_is_out,
@@ -42,16 +44,26 @@ async fn every_message_arrives_once(stage: Arc<dyn Stage>) -> TestResult {
 }
 
 async fn order_holds(stage: Arc<dyn Stage>) -> TestResult {
+    arrive_in_order(stage, 100, 1).await
+}
+
+/// More are in flight than a publisher queues, and than tokio lets a task start before it yields.
+async fn concurrent_publishes_of_one_task_keep_their_order(stage: Arc<dyn Stage>) -> TestResult {
+    arrive_in_order(stage, 1500, 300).await
+}
+
+async fn arrive_in_order(stage: Arc<dyn Stage>, count: usize, in_flight: usize) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     let order = source.capabilities().order;
     ensure!(order != Order::None, "the source reports no order: declare the ability absent");
-    for number in 0..100_u32 {
+    let send = |number: usize| {
         let key = if order == Order::PerKey { (number % 3).to_string() } else { "key".to_owned() };
-        ctx.send(Message::new(number.to_string()).with_key(key)).await?;
-    }
+        ctx.send(Message::new(number.to_string()).with_key(key))
+    };
+    stream::iter(0..count).map(send).buffered(in_flight).try_collect::<Vec<_>>().await?;
     let mut got: Vec<(Option<bytes::Bytes>, u32)> = Vec::new();
-    while got.len() < 100 {
+    while got.len() < count {
         for delivery in ctx.within("more messages", source.recv(7)).await?? {
             got.push((delivery.message.key.clone(), body(&delivery).parse()?));
             ack(delivery).await?;
