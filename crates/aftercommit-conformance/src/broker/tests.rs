@@ -42,6 +42,7 @@ async fn nothing_passes_silently() {
         }
     }
     let expected = [
+        "delivery::concurrent_publishes_of_one_task_keep_their_order",
         "delivery::order_holds",
         "publish::a_lost_answer_is_unknown_and_not_sent_again",
         "publish::a_publish_ends_by_its_deadline",
