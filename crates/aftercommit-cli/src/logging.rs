@@ -21,6 +21,9 @@ const DEFAULT_FILTER: &str = "error,lapin=off,aftercommit_outbox::shipment=off,a
 /// The log is the only way that the warnings of `relay` and `consume` reach the operator.
 const SERVICE_FILTER: &str = "aftercommit=warn";
 
+/// The warning about an index that a migration has left to the operator.
+const INDEX_FILTER: &str = "aftercommit_sql::index=warn";
+
 /// The target of the program's own messages in a JSON log.
 pub(crate) const STATUS: &str = "aftercommit::status";
 
@@ -33,7 +36,11 @@ pub(crate) fn is_json() -> bool {
 
 /// `RUST_LOG` replaces the default filter. Returns the span exporter, if there is one, for the caller to flush.
 pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CliError> {
-    let more = if command.service().is_some() { SERVICE_FILTER } else { "" };
+    let more = match command {
+        _ if command.service().is_some() => SERVICE_FILTER,
+        Command::Migrate(_) | Command::Doctor(_) => INDEX_FILTER,
+        _ => "",
+    };
     let value = std::env::var_os("RUST_LOG").filter(|value| !value.is_empty());
     let parse = |filter: &str| EnvFilter::try_new(format!("{filter},{STATUS}=info")).ok();
     let given = value.map(|value| value.to_str().and_then(parse));

@@ -97,7 +97,7 @@ impl<S: OutboxStore> Lane<S> {
         let interval = match self.kind {
             LaneKind::Retry if self.last_active.elapsed() > max_delay => check_every,
             LaneKind::Retry => {
-                (self.scan.empty_scan_took() * RETRY_SCAN_RATIO).min(check_every).max(poll_every)
+                (self.scan.exhaustive_scan_took() * RETRY_SCAN_RATIO).min(check_every).max(poll_every)
             }
             LaneKind::Fresh | LaneKind::All => poll_every,
         };

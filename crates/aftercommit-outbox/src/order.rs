@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-/// The order in which one aggregate's events are published to one destination. Events without a sequence are unordered.
+/// The order in which one aggregate's events are published to one destination.
+///
+/// Except with [`None`](Self::None), an aggregate's events without a sequence are published in insertion order, without waiting
+/// for confirmations. One that is refused is retried without blocking the others. Events without an aggregate are unordered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Order {

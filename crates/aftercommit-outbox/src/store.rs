@@ -54,10 +54,12 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// If cancelled, roll the transaction back, as with any other statement.
     async fn append(&self, db: &mut Self::Connection, events: &[Event]) -> Result<(), StoreError>;
 
-    /// Leases the due events that match `wanted`, longest due first.
+    /// Leases the due events that match `wanted`, preferring those that have been due longest, and returns them in insertion
+    /// order. It returns less than the limits allow only if it found nothing else to claim.
     ///
     /// For ordered destinations, an aggregate's first unpublished event is returned with the unleased events directly
-    /// behind it. While the first is leased, none of them is returned.
+    /// behind it. While the first is leased, none of them is returned. The same holds separately for an aggregate's events
+    /// without a sequence, in insertion order; those that were refused neither wait nor block.
     async fn claim(
         &self,
         token: &Token,
@@ -115,6 +117,12 @@ impl<'a> Wanted<'a> {
             refused: None,
             newer_than: None,
         }
+    }
+
+    /// Whether these events reach one of the limits.
+    pub(crate) fn is_reached_by(&self, events: &[Claimed]) -> bool {
+        let sizes = events.iter().filter_map(|event| Some(event.message.body.as_ref()?.len()));
+        events.len() >= self.most || sizes.sum::<usize>() >= self.bytes
     }
 }
 

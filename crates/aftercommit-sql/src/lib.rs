@@ -61,6 +61,8 @@ mod names;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod outbox_admin;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod outbox_claim;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod progress;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod retention;

@@ -13,6 +13,9 @@ pub(crate) struct Tables {
     messages_regclass: String,
     pub(crate) attempts: String,
     pub(crate) events: String,
+    /// The index of the events that are published in insertion order.
+    #[cfg(feature = "postgres")]
+    pub(crate) unsequenced: String,
     pub(crate) sequences: String,
     pub(crate) versions: String,
     pub(crate) leases: String,
@@ -40,6 +43,8 @@ impl Tables {
             messages_regclass: format!("E'{escaped}'::regclass"),
             attempts: table("inbox_attempts"),
             events: table("outbox_events"),
+            #[cfg(feature = "postgres")]
+            unsequenced: table("outbox_unsequenced"),
             sequences: table("inbox_sequences"),
             versions: table("inbox_schema_versions"),
             leases: table("inbox_leases"),

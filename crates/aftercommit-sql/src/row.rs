@@ -53,6 +53,11 @@ impl UnsentUpdate {
         let error = event.error.as_deref().map(|error| readable(error, MAX_ERROR));
         Self { after, counts, is_final, error }
     }
+
+    /// Whether the event can be claimed again at once.
+    pub(crate) fn is_due(&self) -> bool {
+        self.after == 0.0 && !self.is_final
+    }
 }
 
 /// Outside a transaction, an event would be committed independently of the change that it describes.

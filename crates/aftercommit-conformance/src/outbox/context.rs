@@ -96,6 +96,13 @@ pub(crate) fn of(aggregate: &str, sequence: i64) -> Result<Event, BoxError> {
     at("orders", aggregate, sequence)
 }
 
+/// An event of an aggregate without a sequence. Its id is the aggregate followed by `number`.
+pub(crate) fn unsequenced(aggregate: &str, number: usize) -> Result<Event, BoxError> {
+    let mut message = Message::new("{}").with_id(format!("{aggregate}{number}"));
+    message.aggregate_id = Some(aggregate.to_owned());
+    Ok(Event::new(Destination::new("orders"), message)?)
+}
+
 pub(crate) fn at(destination: &str, aggregate: &str, sequence: i64) -> Result<Event, BoxError> {
     let mut message = Message::new("{}").with_id(format!("{aggregate}{sequence}"));
     message.aggregate_id = Some(aggregate.to_owned());

@@ -93,10 +93,10 @@ impl<S: OutboxStore> InFlightBatch<S> {
         }
     }
 
-    /// Whether this outcome makes the event itself, or the next one in its sequence, claimable.
+    /// Whether this outcome makes the event itself, or the next one of its aggregate, claimable.
     fn unblocks(&self, outcome: &PublishOutcome) -> bool {
         let is_published = matches!(outcome.result, Some(Ok(())));
-        !outcome.is_sent() || is_published && self.events[outcome.index].sequence.is_some()
+        !outcome.is_sent() || is_published && self.events[outcome.index].message.aggregate_id.is_some()
     }
 
     /// Whether an event may have caused the missing confirmations, and so must be the only one in flight.

@@ -28,34 +28,42 @@ impl<S: OutboxStore> Lane<S> {
         newer_than: Option<Duration>,
     ) -> Result<Vec<Claimed>, StoreError> {
         let started = Instant::now();
+        let mut is_full = false;
         let events = if self.sender.is_for_stalled() {
             // Give each destination an equal share, so that one backlog cannot starve the others.
             let limit = (limit / self.stalled.len().max(1)).max(1);
             let mut events = Vec::new();
             for place in self.stalled.chunks(1) {
                 match self.query(token, limit, newer_than, Destinations::Only(place)).await {
-                    Ok(more) => events.extend(more),
+                    Ok((more, has_reached_limit)) => {
+                        is_full |= has_reached_limit;
+                        events.extend(more);
+                    }
                     Err(error) if events.is_empty() => return Err(error),
                     Err(_) => break,
                 }
             }
             events
         } else {
-            self.query(token, limit, newer_than, Destinations::Except(&self.stalled)).await?
+            let events;
+            (events, is_full) =
+                self.query(token, limit, newer_than, Destinations::Except(&self.stalled)).await?;
+            events
         };
         if newer_than.is_none() {
-            self.scan.record_full_scan(started, !events.is_empty());
+            self.scan.record_full_scan(started, is_full);
         }
         Ok(events)
     }
 
+    /// Also returns whether the claim reached its limits.
     async fn query(
         &self,
         token: &Token,
         limit: usize,
         newer_than: Option<Duration>,
         destinations: Destinations<'_>,
-    ) -> Result<Vec<Claimed>, StoreError> {
+    ) -> Result<(Vec<Claimed>, bool), StoreError> {
         let mut wanted = Wanted::new(limit, &self.settings.orders);
         (wanted.newer_than, wanted.destinations) = (newer_than, destinations);
         wanted.refused = match self.kind {
@@ -63,6 +71,8 @@ impl<S: OutboxStore> Lane<S> {
             LaneKind::Retry => Some(true),
             LaneKind::All => None,
         };
-        self.store.observe(self.store.inner.claim(token, self.settings.lease, &wanted).await)
+        let events = self.store.observe(self.store.inner.claim(token, self.settings.lease, &wanted).await)?;
+        let is_full = wanted.is_reached_by(&events);
+        Ok((events, is_full))
     }
 }

@@ -1,7 +1,7 @@
 //! Limits how much of the outbox a claim scans.
 //!
-//! A full scan reads every due event, including those blocked behind a stuck one, so it can be slow and find nothing.
-//! After an empty full scan, claims read only the events that became due since. Full scans continue for a tenth of the
+//! A full scan that does not fill its claim reads every due event, including those blocked behind an earlier one, so it can be
+//! slow. After such an *exhaustive* scan, claims read only the events that became due since. Full scans continue for a tenth of the
 //! time, to find events that committed late, were held by a dead relay or have been unblocked.
 
 use std::sync::Arc;
@@ -30,8 +30,8 @@ impl RescanSignal {
 
 #[derive(Default)]
 pub(crate) struct ScanWindow {
-    /// The start and duration of the last full scan, if it found nothing.
-    last_empty_scan: Option<(Instant, Duration)>,
+    /// The start and duration of the last full scan, if it was exhaustive.
+    exhaustive_scan: Option<(Instant, Duration)>,
     pub(crate) rescan: RescanSignal,
     rescans_seen: u64,
 }
@@ -46,25 +46,25 @@ impl ScanWindow {
         let rescans_seen = self.rescan.0.load(Ordering::Relaxed);
         if rescans_seen != self.rescans_seen {
             self.rescans_seen = rescans_seen;
-            self.last_empty_scan = None;
+            self.exhaustive_scan = None;
         }
-        let (started, took) = self.last_empty_scan?;
+        let (started, took) = self.exhaustive_scan?;
         let age = started.elapsed();
         (age < (took * FULL_SCAN_RATIO).min(MAX_FULL_SCAN_INTERVAL)).then(|| age + COMMITTED_WITHIN)
     }
 
-    pub(crate) fn record_full_scan(&mut self, started: Instant, has_found: bool) {
-        self.last_empty_scan = (!has_found).then(|| (started, started.elapsed()));
+    pub(crate) fn record_full_scan(&mut self, started: Instant, is_full: bool) {
+        self.exhaustive_scan = (!is_full).then(|| (started, started.elapsed()));
     }
 
-    /// How long the last full scan took if it found nothing, else zero.
-    pub(crate) fn empty_scan_took(&self) -> Duration {
-        self.last_empty_scan.map(|(_, took)| took).unwrap_or_default()
+    /// How long the last full scan took if it was exhaustive, else zero.
+    pub(crate) fn exhaustive_scan_took(&self) -> Duration {
+        self.exhaustive_scan.map(|(_, took)| took).unwrap_or_default()
     }
 
     /// Forces a full scan.
     pub(crate) fn reset(&mut self) {
-        self.last_empty_scan = None;
+        self.exhaustive_scan = None;
     }
 }
 

@@ -70,7 +70,7 @@ impl Settings {
                 what: "the lease in seconds",
                 found: seconds(self.lease),
                 least: seconds(least),
-                because: "publish_within plus 10 s to record the result",
+                because: "the publish timeout plus 10 s to record the result",
             });
         }
         Ok(())

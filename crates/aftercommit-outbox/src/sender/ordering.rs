@@ -13,19 +13,21 @@ pub(crate) struct Run {
     pub(crate) one_by_one: bool,
 }
 
-/// Splits a batch into runs, ordered by their first events.
+/// Splits a batch, which is in insertion order, into runs, ordered by their first events.
 pub(crate) fn runs(events: &[Claimed], orders: &Orders) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::with_capacity(events.len());
     let mut known = HashMap::new();
     for (index, event) in events.iter().enumerate() {
         let destination = event.destination.name.as_str();
-        let order = if event.sequence.is_some() { orders.of(destination) } else { Order::None };
-        let new_run = || Run { events: vec![index], one_by_one: order == Order::Strict };
+        let (aggregate, is_sequenced) = (event.message.aggregate_id.as_deref(), event.sequence.is_some());
+        let order = if aggregate.is_some() { orders.of(destination) } else { Order::None };
+        // A failure does not block events without a sequence, so they need not wait for confirmations.
+        let new_run = || Run { events: vec![index], one_by_one: is_sequenced && order == Order::Strict };
         if order == Order::None {
             runs.push(new_run());
             continue;
         }
-        let run = *known.entry((event.message.aggregate_id.as_deref(), destination)).or_insert(runs.len());
+        let run = *known.entry((aggregate, destination, is_sequenced)).or_insert(runs.len());
         match runs.get_mut(run) {
             Some(run) => run.events.push(index),
             None => runs.push(new_run()),
@@ -62,6 +64,7 @@ mod tests {
             event("orders", "K", 0),
             event("metrics", "K", 4),
             event("metrics", "K", 5),
+            event("orders", "K", 0),
         ];
         let orders = Orders::default().with("metrics", Order::None).with("billing", Order::Partition);
         let found: Vec<_> =
@@ -70,7 +73,7 @@ mod tests {
             (vec![2, 0], true),
             (vec![1], true),
             (vec![3], false),
-            (vec![4], false),
+            (vec![4, 7], false),
             (vec![5], false),
             (vec![6], false),
         ];

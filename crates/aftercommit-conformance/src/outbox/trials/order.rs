@@ -3,7 +3,7 @@
 use aftercommit_outbox::{Order, Orders, OutboxStore, Unsent, Verdict};
 
 use super::cases;
-use crate::outbox::context::{LEASE, TestContext, TestResult, at, ensure, of};
+use crate::outbox::context::{LEASE, TestContext, TestResult, at, ensure, event, of, unsequenced};
 
 cases! { "order":
     h14_an_aggregate_has_one_holder_who_has_its_first_events,
@@ -12,6 +12,11 @@ cases! { "order":
     h01_aggregates_compare_byte_by_byte,
     without_order_each_has_a_holder_of_its_own,
     destinations_do_not_wait_for_each_other,
+    unsequenced_events_of_an_aggregate_have_one_holder,
+    a_refused_unsequenced_event_blocks_nothing,
+    unsequenced_events_follow_insertion_order_not_transaction_start & parallel,
+    a_claim_spans_aggregates_that_were_written_one_after_another,
+    a_claim_passes_many_blocked_events,
 }
 
 async fn h14_an_aggregate_has_one_holder_who_has_its_first_events<S: OutboxStore>(
@@ -97,4 +102,72 @@ async fn destinations_do_not_wait_for_each_other<S: OutboxStore>(ctx: TestContex
     ctx.write(&[of("K", 1)?, at("billing", "K", 2)?, of("K", 3)?], true).await?;
     ctx.claim(2).await?.expect(&["K1", "K2"])?;
     ctx.claim(10).await?.expect(&[])
+}
+
+async fn unsequenced_events_of_an_aggregate_have_one_holder<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    let events =
+        [("K", 1), ("K", 2), ("K", 3), ("K", 4), ("L", 1)].map(|(name, number)| unsequenced(name, number));
+    ctx.write(&events.into_iter().collect::<Result<Vec<_>, _>>()?, true).await?;
+    let first = ctx.claim(3).await?;
+    first.expect(&["K1", "K2", "L1"])?;
+    ctx.claim(10).await?.expect(&[])?;
+    // An outage keeps the order.
+    ctx.complete_some(&first, &["K1", "L1"]).await?;
+    ctx.put_back(&first, Verdict::Unanswered { after: LEASE }).await?;
+    ctx.claim(10).await?.expect(&[])?;
+    ctx.claim_by(&Orders::all(Order::None), 1).await?.expect(&["K3"])?;
+    ctx.stage.pass(2 * LEASE).await?;
+    ctx.claim(10).await?.expect(&["K2", "K3", "K4"])
+}
+
+async fn a_refused_unsequenced_event_blocks_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[unsequenced("K", 1)?, unsequenced("K", 2)?, unsequenced("K", 3)?], true).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Refused { after: LEASE / 4 }).await?;
+    ctx.claim(10).await?.expect(&["K3"])?;
+    ctx.stage.pass(LEASE / 2).await?;
+    ctx.claim(10).await?.expect(&["K2"])
+}
+
+/// A transaction that waits for the aggregate's row began earlier, but inserts later, than the one that holds it.
+async fn unsequenced_events_follow_insertion_order_not_transaction_start<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    let mut waiting = ctx.stage.writer(true).await?;
+    ctx.write(&[unsequenced("K", 1)?], true).await?;
+    ctx.store.append(waiting.connection(), &[unsequenced("K", 2)?]).await?;
+    waiting.end(true).await?;
+    let first = ctx.claim(1).await?;
+    first.expect(&["K1"])?;
+    ctx.complete(&first).await?;
+    ctx.claim(1).await?.expect(&["K2"])
+}
+
+/// With one aggregate per claim, a relay would publish one event at a time.
+async fn a_claim_spans_aggregates_that_were_written_one_after_another<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    for name in ["L", "M", "K"] {
+        ctx.write(&(1..=400).map(|number| of(name, number)).collect::<Result<Vec<_>, _>>()?, true).await?;
+    }
+    let held = ctx.claim(30).await?;
+    let expected =
+        Vec::from_iter(["L", "M", "K"].iter().flat_map(|name| (1..=10).map(move |it| format!("{name}{it}"))));
+    held.expect(&Vec::from_iter(expected.iter().map(String::as_str)))
+}
+
+async fn a_claim_passes_many_blocked_events<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[of("K", 1)?], true).await?;
+    ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
+    for (id, numbers) in [("first", 2..700), ("second", 700..1400)] {
+        ctx.write(&numbers.map(|number| of("K", number)).collect::<Result<Vec<_>, _>>()?, true).await?;
+        ctx.write(&[event(id)?], true).await?;
+    }
+    ctx.write(&[of("L", 1)?, of("L", 2)?, of("L", 3)?], true).await?;
+    let held = ctx.claim(4).await?;
+    held.expect(&["first", "second", "L1", "L2"])?;
+    ctx.complete(&held).await?;
+    ctx.claim(4).await?.expect(&["L3"])
 }

@@ -18,6 +18,7 @@ cases! { "leaving":
     h13_whatever_commits_leaves_however_late & parallel,
     h14_two_relays_keep_each_aggregates_order,
     by_partition_an_aggregates_events_leave_at_once_and_in_order,
+    two_relays_publish_unsequenced_events_in_insertion_order,
     h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order,
 }
 
@@ -108,6 +109,26 @@ async fn h14_two_relays_keep_each_aggregates_order<S: OutboxStore>(ctx: TestCont
     let received = ctx.received(24).await?;
     ensure!(received.len() == 24, "24 events became {} messages", received.len());
     expect_order(&received, &aggregates, 8)
+}
+
+async fn two_relays_publish_unsequenced_events_in_insertion_order<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    let aggregates = ["K", "L", "M"];
+    let of = |index: usize| -> Result<Event, BoxError> {
+        let aggregate = aggregates[index % 3];
+        let mut message = Message::new("{}").with_id(format!("{aggregate}-{}", index / 3 + 1));
+        message.aggregate_id = Some(aggregate.to_owned());
+        Ok(Event::new(ctx.to.clone(), message)?)
+    };
+    ctx.write(&(0..150).map(of).collect::<Result<Vec<_>, _>>()?).await?;
+    let relays = [ctx.relay().await?, ctx.relay().await?].map(|relay| ctx.start(relay.batch(20)));
+    let relays = futures_util::future::try_join_all(relays).await?;
+    ctx.until_published().await?;
+    for relay in relays {
+        ctx.stop(relay).await?;
+    }
+    expect_order(&ctx.received(150).await?, &aggregates, 50)
 }
 
 async fn by_partition_an_aggregates_events_leave_at_once_and_in_order<S: OutboxStore>(

@@ -6,7 +6,7 @@ use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{Connection, Row};
 
 use super::options::PgInboxOptions;
-use super::{fault, migrate};
+use super::{fault, migrate, outbox};
 use crate::names::Tables;
 
 const MIN_VERSION: i32 = 130_000;
@@ -74,6 +74,9 @@ pub(super) async fn run(
         missing_privilege(&mut conn, &names, &privileges).await.map_err(failed)?
     {
         return Err(StoreError::new(Fault::Schema, missing_privilege));
+    }
+    if matches!(feature, Feature::Outbox) {
+        outbox::index::check(&mut conn, tables).await.map_err(failed)?;
     }
     let unlogged = unlogged(&mut conn, &names).await.map_err(failed)?;
     conn.rollback().await.map_err(failed)?;

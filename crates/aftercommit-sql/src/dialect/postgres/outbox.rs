@@ -2,9 +2,10 @@
 
 mod admin;
 mod append;
+mod claim;
+pub(super) mod index;
 mod prune_hint;
 mod row;
-mod scan_hint;
 mod statements;
 
 use std::sync::Arc;
@@ -17,14 +18,15 @@ use async_trait::async_trait;
 use sqlx::SqlStr;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
+use time::OffsetDateTime;
 
 use super::check::Feature;
 use super::options::PgOutboxOptions;
 use super::store::PgInbox;
 use super::{fault, standalone};
+use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::row::UnsentUpdate;
 use prune_hint::PruneHint;
-use scan_hint::{Cursor, ScanHint};
 pub(super) use statements::Statements;
 
 /// A transactional outbox in PostgreSQL. Cheap to clone.
@@ -53,7 +55,7 @@ pub(super) use statements::Statements;
 #[derive(Clone)]
 pub struct PgOutbox {
     inbox: PgInbox,
-    scan_hint: Arc<ScanHint>,
+    scan_hint: Arc<ScanHint<Cursor<OffsetDateTime>>>,
     prune_hint: Arc<PruneHint>,
 }
 
@@ -114,44 +116,6 @@ impl PgOutbox {
         Self { inbox, scan_hint: Arc::default(), prune_hint: Arc::default() }
     }
 
-    /// Claims events after `cursor`, or from the start.
-    async fn claim_from(
-        &self,
-        cursor: Option<Cursor>,
-        token: &Token,
-        lease: Duration,
-        wanted: &Wanted<'_>,
-    ) -> Result<Vec<Claimed>, StoreError> {
-        const CALL: &str = "claiming events";
-        let ones = || wanted.destinations.ones();
-        let installed = self.inbox.installation().await?;
-        let query = sqlx::query(installed.outbox.claim.clone())
-            .bind(token.as_str())
-            .bind(lease.as_secs_f64())
-            .bind(i64::try_from(wanted.most).unwrap_or(i64::MAX))
-            .bind(wanted.orders.is_usually_kept())
-            .bind(wanted.orders.exceptions())
-            .bind(cursor.map(|Cursor(due, _)| due))
-            .bind(cursor.map(|Cursor(_, position)| position))
-            .bind(wanted.newer_than.map(|time| time.as_secs_f64()))
-            .bind(wanted.destinations.is_only())
-            .bind(ones().map(|one| one.name.as_str()).collect::<Vec<_>>())
-            .bind(ones().map(|one| one.routing_key.as_str()).collect::<Vec<_>>())
-            .bind(wanted.destinations.names().collect::<Vec<_>>())
-            .bind(i64::try_from(wanted.bytes).unwrap_or(i64::MAX))
-            .bind(wanted.refused);
-        let started = Instant::now();
-        let rows = self.run(CALL, installed.outbox.begin_unsynced.clone(), query).await?;
-        let events: Result<Vec<_>, _> = rows.iter().map(row::read).collect();
-        let mut events = events.map_err(|source| fault::error(Fault::Schema, CALL, source))?;
-        events.sort_unstable_by_key(|(Cursor(_, position), _)| *position);
-        let last = events.iter().map(|(cursor, _)| *cursor).max();
-        if is_general(wanted) {
-            self.scan_hint.record(cursor.is_none(), last, started.elapsed());
-        }
-        Ok(events.into_iter().map(|(_, event)| event).collect())
-    }
-
     /// Runs one statement in its own transaction.
     async fn run(
         &self,
@@ -186,11 +150,6 @@ impl PgOutbox {
     }
 }
 
-/// Whether a claim is for nearly all due events. Only such claims use and update the scan hint.
-const fn is_general(wanted: &Wanted<'_>) -> bool {
-    wanted.newer_than.is_none() && !wanted.destinations.is_only() && !matches!(wanted.refused, Some(true))
-}
-
 #[async_trait]
 impl OutboxStore for PgOutbox {
     type Connection = PgConnection;
@@ -214,15 +173,7 @@ impl OutboxStore for PgOutbox {
         lease: Duration,
         wanted: &Wanted<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
-        if is_general(wanted)
-            && let Some(cursor) = self.scan_hint.start()
-        {
-            let events = self.claim_from(Some(cursor), token, lease, wanted).await?;
-            if !events.is_empty() {
-                return Ok(events);
-            }
-        }
-        self.claim_from(None, token, lease, wanted).await
+        outbox_claim::claim(self, token, lease, wanted).await
     }
 
     async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
@@ -243,7 +194,7 @@ impl OutboxStore for PgOutbox {
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
         let ids: Vec<_> = events.iter().map(|event| event.id.as_str()).collect();
         let updates: Vec<_> = events.iter().map(UnsentUpdate::new).collect();
-        let is_due = updates.iter().any(|update| update.after == 0.0 && !update.is_final);
+        let is_due = updates.iter().any(UnsentUpdate::is_due);
         let installed = self.inbox.installation().await?;
         let query = sqlx::query(installed.outbox.put_back.clone())
             .bind(token.as_str())

@@ -24,6 +24,9 @@ const MIGRATIONS: &[Migration] = &[
 
 const ADDITIONS: &[Addition] = additions!("sqlite");
 
+/// Leaves the schema version unchanged, as an [`Addition`] does.
+const UNSEQUENCED_INDEX: &str = include_str!("../../../migrations/sqlite/additive/outbox_unsequenced.sql");
+
 const VERSIONS: &str = "CREATE TABLE {versions} (version INTEGER PRIMARY KEY CHECK (version > 0), \
     name TEXT NOT NULL, applied_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%dT%H:%M:%fZ', 'now'))) STRICT";
 
@@ -53,6 +56,10 @@ pub(super) async fn run(
             .await
             .map_err(failed)?;
     }
+    sqlx::raw_sql(AssertSqlSafe(tables.fill(UNSEQUENCED_INDEX)))
+        .execute(&mut *transaction)
+        .await
+        .map_err(failed)?;
     transaction.commit().await.map_err(failed)?;
     for step in steps {
         tracing::info!(version = step.version, name = step.name, "migrated the inbox and outbox tables");

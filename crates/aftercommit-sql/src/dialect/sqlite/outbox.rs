@@ -2,6 +2,7 @@
 
 mod admin;
 mod append;
+mod claim;
 mod row;
 mod statements;
 
@@ -20,6 +21,7 @@ use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, Sqlite
 use super::options::SqliteOutboxOptions;
 use super::store::SqliteInbox;
 use super::{fault, standalone};
+use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::row::UnsentUpdate;
 use statements::Statements;
 
@@ -49,6 +51,7 @@ use statements::Statements;
 pub struct SqliteOutbox {
     inbox: SqliteInbox,
     sql: Arc<Statements>,
+    scan_hint: Arc<ScanHint<Cursor<String>>>,
 }
 
 impl SqliteOutbox {
@@ -98,7 +101,7 @@ impl SqliteOutbox {
 
     pub(super) fn from_inbox(inbox: SqliteInbox) -> Self {
         let sql = Arc::new(Statements::new(inbox.options()));
-        Self { inbox, sql }
+        Self { inbox, sql, scan_hint: Arc::default() }
     }
 
     /// Runs one statement in its own transaction.
@@ -108,38 +111,6 @@ impl SqliteOutbox {
         query: Query<'_, Sqlite, SqliteArguments>,
     ) -> Result<Vec<SqliteRow>, StoreError> {
         standalone::run(&mut self.inbox.open().await?, call, query).await
-    }
-
-    /// Fails events whose keys are not UTF-8, because the relay could not record their results by id. Releases the
-    /// other claimed events of their aggregates.
-    async fn fail_non_utf8(
-        &self,
-        token: &Token,
-        non_utf8: &[SqliteRow],
-        events: &mut Vec<(i64, Claimed)>,
-    ) -> Result<(), StoreError> {
-        const CALL: &str = "marking non-UTF-8 events as failed";
-        const REASON: &str = "its id, aggregate id, destination or routing key is not UTF-8; append a corrected event and discard this one";
-        let read: Result<Vec<_>, _> = non_utf8.iter().map(row::read).collect();
-        let read = read.map_err(|source| self.decode_error(CALL, source))?;
-        let positions = Value::from_iter(read.iter().map(|(position, _)| *position)).to_string();
-        let query =
-            sqlx::query(self.sql.fail_non_utf8.clone()).bind(token.as_str()).bind(positions).bind(REASON);
-        self.run(CALL, query).await?;
-        for (_, event) in &read {
-            tracing::error!(id = event.id.as_str(), "event failed and remains in the outbox: {REASON}");
-        }
-        let is_behind = |event: &Claimed| {
-            let aggregate = &event.message.aggregate_id;
-            event.sequence.is_some()
-                && read.iter().any(|(_, failed)| failed.message.aggregate_id == *aggregate)
-        };
-        let behind: Vec<_> = events.extract_if(.., |(_, event)| is_behind(event)).collect();
-        let behind: Vec<_> = behind.into_iter().map(|(_, event)| Unsent::behind(event.id)).collect();
-        if !behind.is_empty() {
-            self.put_back(token, &behind).await?;
-        }
-        Ok(())
     }
 
     fn decode_error(&self, call: &'static str, source: sqlx::Error) -> StoreError {
@@ -157,7 +128,15 @@ impl OutboxStore for SqliteOutbox {
     }
 
     async fn check(&self) -> Result<(), StoreError> {
-        self.inbox.check().await
+        self.inbox.check().await?;
+        let index = self.inbox.query("SELECT 1 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'");
+        let found = index.fetch_optional(self.pool()).await;
+        if found.map_err(|source| self.decode_error("checking the tables", source))?.is_none() {
+            tracing::warn!(
+                "outbox events without a sequence may be published out of their aggregate's order, because an index is missing; run migrate()"
+            );
+        }
+        Ok(())
     }
 
     async fn append(&self, db: &mut SqliteConnection, events: &[Event]) -> Result<(), StoreError> {
@@ -170,29 +149,7 @@ impl OutboxStore for SqliteOutbox {
         lease: Duration,
         wanted: &Wanted<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
-        const CALL: &str = "claiming events";
-        let ones = wanted.destinations.ones().map(|one| json!([one.name, one.routing_key]));
-        let query = sqlx::query(self.sql.claim.clone())
-            .bind(token.as_str())
-            .bind(lease.as_secs_f64())
-            .bind(i64::try_from(wanted.most).unwrap_or(i64::MAX))
-            .bind(wanted.orders.is_usually_kept())
-            .bind(Value::from(wanted.orders.exceptions()).to_string())
-            .bind(wanted.newer_than.map(|time| time.as_secs_f64()))
-            .bind(wanted.destinations.is_only())
-            .bind(Value::from_iter(ones).to_string())
-            .bind(Value::from_iter(wanted.destinations.names()).to_string())
-            .bind(i64::try_from(wanted.bytes).unwrap_or(i64::MAX))
-            .bind(wanted.refused);
-        let rows = self.run(CALL, query).await?;
-        let (rows, non_utf8): (Vec<_>, Vec<_>) = rows.into_iter().partition(row::has_utf8_keys);
-        let events: Result<Vec<_>, _> = rows.iter().map(row::read).collect();
-        let mut events = events.map_err(|source| self.decode_error(CALL, source))?;
-        if !non_utf8.is_empty() {
-            self.fail_non_utf8(token, &non_utf8, &mut events).await?;
-        }
-        events.sort_unstable_by_key(|(position, _)| *position);
-        Ok(events.into_iter().map(|(_, event)| event).collect())
+        outbox_claim::claim(self, token, lease, wanted).await
     }
 
     async fn renew(&self, token: &Token, ids: &[&str], lease: Duration) -> Result<usize, StoreError> {
@@ -216,7 +173,11 @@ impl OutboxStore for SqliteOutbox {
         });
         let updates = Value::from_iter(updates).to_string();
         let query = sqlx::query(self.sql.put_back.clone()).bind(token.as_str()).bind(updates);
-        Ok(self.run("releasing unpublished events", query).await?.len())
+        let released = self.run("releasing unpublished events", query).await;
+        if events.iter().any(|event| UnsentUpdate::new(event).is_due()) {
+            self.scan_hint.reset();
+        }
+        Ok(released?.len())
     }
 
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {

@@ -9,10 +9,10 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 use time::OffsetDateTime;
 
-use super::scan_hint::Cursor;
+use crate::outbox_claim::Cursor;
 use crate::row::headers;
 
-pub(super) fn read(row: &PgRow) -> Result<(Cursor, Claimed), sqlx::Error> {
+pub(super) fn read(row: &PgRow) -> Result<(Cursor<OffsetDateTime>, Claimed), sqlx::Error> {
     let mut message = Message::default();
     message.event_type = row.try_get("event_type")?;
     message.schema_version = row.try_get("schema_version")?;
@@ -30,7 +30,11 @@ pub(super) fn read(row: &PgRow) -> Result<(Cursor, Claimed), sqlx::Error> {
     event.sequence = row.try_get("sequence")?;
     event.attempts = row.try_get::<i32, _>("attempts")?.unsigned_abs();
     event.claims = row.try_get::<i32, _>("claims")?.unsigned_abs();
-    Ok((Cursor(row.try_get("next_attempt_at")?, row.try_get("position")?), event))
+    Ok((cursor(row)?, event))
+}
+
+pub(super) fn cursor(row: &PgRow) -> Result<Cursor<OffsetDateTime>, sqlx::Error> {
+    Ok((row.try_get("next_attempt_at")?, row.try_get("position")?))
 }
 
 pub(super) fn count(row: &PgRow) -> Result<usize, sqlx::Error> {

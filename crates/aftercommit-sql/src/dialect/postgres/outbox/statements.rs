@@ -4,6 +4,7 @@ use sqlx::SqlStr;
 
 use super::super::options::PgInboxOptions;
 use super::super::statements::{begin_durable, begin_unsynced};
+use super::claim;
 use crate::names::{Tables, shared_sql};
 
 pub(in super::super) struct Statements {
@@ -29,54 +30,9 @@ const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, ev
     (event_id, aggregate_id, sequence, event_type, schema_version, trace_id, correlation_id, destination, \
     routing_key, partition_key, headers, native, payload, occurred_at)";
 
-/// For an ordered destination, an event with a sequence is skipped while an earlier event of its aggregate and
-/// destination is unpublished. The earlier event looks unpublished whether it is unclaimed, claimed, or locked by an
-/// uncommitted claim, so nothing overtakes it.
-///
-/// A claim that takes the first unpublished event of an aggregate (its *head*) also takes the following ones, up to the
-/// first that is not due.
-///
-/// Rows are joined by `ctid`, so no plan scans the whole table, however wrong its estimates. Nothing sorts them, so the
-/// index is read in order and only as far as needed. `IS TRUE` hides the rechecks from the planner: with the statistics of
-/// a drained outbox, it would take the index of due events for empty and read all of it instead of the rows by `ctid`.
-///
-/// `$6` and `$7` are the cursor of the [`ScanHint`](super::scan_hint::ScanHint), `$13` is the byte limit, and the other
-/// parameters from `$8` on are filters.
-const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
-    SELECT e.ctid, aggregate_id, destination, sequence, $4 <> (destination = ANY ($5::text[])) AS ordered, {size} AS size \
-    FROM (SELECT ctid AS place FROM {events} WHERE {due} \
-    AND (next_attempt_at, position) > (greatest($6, now() - make_interval(secs => $8), '-infinity'), coalesce($7, 0)) \
-    AND $9 = ((destination, routing_key) IN (SELECT * FROM unnest($10::text[], $11::text[])) \
-    OR destination = ANY ($12::text[])) AND ($14::bool IS NULL OR $14 = (attempts > 0)) \
-    ORDER BY next_attempt_at, position) AS front \
-    JOIN {events} AS e ON e.ctid = front.place \
-    WHERE ({due}) IS TRUE AND (sequence IS NULL OR $4 = (destination = ANY ($5::text[])) OR NOT EXISTS ( \
-    SELECT FROM {events} AS earlier WHERE earlier.aggregate_id = e.aggregate_id \
-    AND earlier.destination = e.destination AND earlier.sequence < e.sequence AND earlier.published_at IS NULL)) \
-    LIMIT $3 FOR UPDATE OF e SKIP LOCKED), \
-    behind AS (SELECT behind.ctid, place, behind.size FROM heads CROSS JOIN LATERAL ( \
-    SELECT ctid, size, row_number() OVER run AS place, bool_and(is_due) OVER run AS free FROM ( \
-    SELECT ctid, sequence, {size} AS size, {due} AS is_due \
-    FROM {events} AS later WHERE later.aggregate_id = heads.aggregate_id \
-    AND later.destination = heads.destination AND later.sequence > heads.sequence AND later.published_at IS NULL \
-    ORDER BY sequence LIMIT $3) AS later WINDOW run AS (ORDER BY sequence)) AS behind \
-    WHERE ordered AND heads.sequence IS NOT NULL AND free \
-    ORDER BY place LIMIT greatest($3 - (SELECT count(*) FROM heads), 0)), \
-    found AS (SELECT ctid, sum(size) OVER (ORDER BY place ROWS UNBOUNDED PRECEDING) - size AS ahead \
-    FROM (SELECT ctid, 0 AS place, size FROM heads UNION ALL SELECT ctid, place, size FROM behind) AS all_of_them) \
-    UPDATE {events} AS e SET status = 'processing', claim_token = $1, \
-    locked_until = now() + make_interval(secs => $2), claims = least(claims, 2147483646) + 1 \
-    WHERE ctid = ANY (ARRAY(SELECT ctid FROM found WHERE ahead < $13)) AND ({due}) IS TRUE \
-    RETURNING position, next_attempt_at, event_id, sequence, attempts, claims, destination, routing_key, event_type, \
-    schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers::text, native::text, payload, \
-    occurred_at";
-
 /// Unpublished and due, with no lease or an expired one.
 const DUE: &str =
     "outcome IS NULL AND next_attempt_at <= now() AND (locked_until IS NULL OR locked_until <= now())";
-
-/// Does not read the payload.
-const SIZE: &str = "coalesce(octet_length(payload), 0)";
 
 const RENEW: &str = "WITH done AS (UPDATE {events} SET locked_until = now() + make_interval(secs => $2) \
     WHERE event_id = ANY ($3::text[]) AND status = 'processing' AND claim_token = $1 RETURNING 1) \
@@ -120,13 +76,13 @@ const BY_INDEX: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCA
 
 impl Statements {
     pub(in super::super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
-        let sql = |text: &str| tables.sql(&text.replace("{due}", DUE).replace("{size}", SIZE));
+        let sql = |text: &str| tables.sql(&text.replace("{due}", DUE));
         let by_index = |begin: &str| shared_sql(format!("{begin}; {BY_INDEX}"));
         Self {
             begin_unsynced: by_index(&begin_unsynced(options)),
             begin_durable: by_index(&begin_durable(options)),
             append: sql(APPEND),
-            claim: sql(CLAIM),
+            claim: sql(&claim::template()),
             renew: sql(RENEW),
             complete: sql(COMPLETE),
             put_back: sql(PUT_BACK),

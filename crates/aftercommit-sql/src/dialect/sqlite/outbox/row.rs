@@ -10,6 +10,7 @@ use sqlx::sqlite::SqliteRow;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::outbox_claim::Cursor;
 use crate::row::headers;
 
 /// A claimed event and its position.
@@ -34,6 +35,10 @@ pub(super) fn read(row: &SqliteRow) -> Result<(i64, Claimed), sqlx::Error> {
     event.attempts = row.try_get::<i64, _>("attempts")?.try_into().unwrap_or(u32::MAX);
     event.claims = row.try_get::<i64, _>("claims")?.try_into().unwrap_or(u32::MAX);
     Ok((row.try_get("position")?, event))
+}
+
+pub(super) fn cursor(row: &SqliteRow) -> Result<Cursor<String>, sqlx::Error> {
+    Ok((row.try_get("next_attempt_at")?, row.try_get("position")?))
 }
 
 /// Parses RFC 3339, or the format of SQLite's date functions as UTC. Any other format, written by another program,

@@ -3,10 +3,12 @@
 use sqlx::SqlStr;
 
 use super::super::options::SqliteInboxOptions;
+use super::claim;
 
 pub(super) struct Statements {
     pub(super) append: SqlStr,
     pub(super) claim: SqlStr,
+    pub(super) window_end: SqlStr,
     pub(super) renew: SqlStr,
     pub(super) complete: SqlStr,
     pub(super) put_back: SqlStr,
@@ -20,42 +22,9 @@ const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, ev
     VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, \
     coalesce(?14, strftime('%Y-%m-%dT%H:%M:%fZ', 'now')))";
 
-/// For an ordered destination, an event with a sequence is skipped while an earlier event of its aggregate and
-/// destination is unpublished. A claim that takes the first unpublished event of an aggregate (its *head*) also takes
-/// the following ones, up to the first that is not due. Sequences have no gaps, which bounds the scan.
-const CLAIM: &str = "WITH heads AS MATERIALIZED ( \
-    SELECT position, aggregate_id, destination, sequence, \
-    ?4 <> (destination IN (SELECT value FROM json_each(?5))) AS ordered, {size} AS size FROM {events} AS e \
-    WHERE {due} AND next_attempt_at > coalesce(strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '-' || ?6 || ' seconds'), '') \
-    AND ?7 = ((destination, routing_key) IN ( \
-    SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?8)) \
-    OR destination IN (SELECT value FROM json_each(?9))) AND (?11 IS NULL OR ?11 = (attempts > 0)) \
-    AND (sequence IS NULL OR ?4 = (destination IN (SELECT value FROM json_each(?5))) OR NOT EXISTS ( \
-    SELECT 1 FROM {events} AS earlier WHERE earlier.aggregate_id = e.aggregate_id \
-    AND earlier.destination = e.destination AND earlier.sequence < e.sequence AND earlier.published_at IS NULL)) \
-    ORDER BY next_attempt_at, position LIMIT ?3), \
-    behind AS (SELECT position, place, size FROM (SELECT later.position, row_number() OVER run AS place, {size} AS size, \
-    min({due}) OVER run AS free \
-    FROM heads CROSS JOIN {events} AS later ON later.aggregate_id = heads.aggregate_id \
-    AND later.destination = heads.destination AND later.sequence > heads.sequence \
-    AND later.sequence <= heads.sequence + ?3 AND later.published_at IS NULL \
-    WHERE ordered AND ?3 > (SELECT count(*) FROM heads) \
-    WINDOW run AS (PARTITION BY later.aggregate_id, later.destination ORDER BY later.sequence)) \
-    WHERE free ORDER BY place LIMIT max(?3 - (SELECT count(*) FROM heads), 0)), \
-    found AS (SELECT position, sum(size) OVER (ORDER BY place ROWS UNBOUNDED PRECEDING) - size AS ahead \
-    FROM (SELECT position, 0 AS place, size FROM heads UNION ALL SELECT position, place, size FROM behind)) \
-    UPDATE {events} SET status = 'processing', claim_token = ?1, claims = claims + 1, \
-    locked_until = strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '+' || ?2 || ' seconds') \
-    WHERE position IN (SELECT position FROM found WHERE ahead < ?10) \
-    RETURNING position, event_id, sequence, attempts, claims, destination, routing_key, event_type, \
-    schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers, native, payload, occurred_at";
-
 /// Unpublished and due, with no lease or an expired one.
 const DUE: &str = "outcome IS NULL AND next_attempt_at <= strftime('%Y-%m-%dT%H:%M:%fZ', 'now') \
     AND (locked_until IS NULL OR locked_until <= strftime('%Y-%m-%dT%H:%M:%fZ', 'now'))";
-
-/// Does not read the payload.
-const SIZE: &str = "coalesce(length(payload), 0)";
 
 const RENEW: &str = "UPDATE {events} SET locked_until = strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '+' || ?2 || ' seconds') \
     WHERE event_id IN (SELECT value FROM json_each(?3)) AND status = 'processing' AND claim_token = ?1 RETURNING 1";
@@ -93,10 +62,11 @@ const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NU
 impl Statements {
     pub(super) fn new(options: &SqliteInboxOptions) -> Self {
         let tables = options.tables();
-        let sql = |text: &str| tables.sql(&text.replace("{due}", DUE).replace("{size}", SIZE));
+        let sql = |text: &str| tables.sql(&text.replace("{due}", DUE));
         Self {
             append: sql(APPEND),
-            claim: sql(CLAIM),
+            claim: sql(&claim::template(claim::CLAIM)),
+            window_end: sql(&claim::template(claim::WINDOW_END)),
             renew: sql(RENEW),
             complete: sql(COMPLETE),
             put_back: sql(PUT_BACK),

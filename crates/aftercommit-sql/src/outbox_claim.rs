@@ -1,0 +1,177 @@
+//! Claims outbox events at a cost that does not grow with the backlog.
+//!
+//! The events of one aggregate and destination form a *queue*, ordered by `sequence`. Those without a sequence form a second queue,
+//! ordered by `position`; an event leaves that one when it is refused, and joins it only once it is due. The *head* of a queue is its
+//! first unpublished event. It looks unpublished whether it is unclaimed, claimed, or locked by an uncommitted claim, so nothing
+//! overtakes it.
+//!
+//! One statement reads a *window* of the longest due events, and takes:
+//!
+//! 1. the window's events that are in no queue, and the head of each queue that has an event in the window;
+//! 2. if a full window has few queues, the heads of other queues, found by skipping through the index of queues, so that many
+//!    aggregates are published concurrently even if their events were written one aggregate after another;
+//! 3. the events behind those heads, one from each queue in turn, each queue up to its first event that is not due.
+//!
+//! It stops at the claim's limits. Otherwise the claim continues with the next window, until it has seen every due event.
+
+mod scan_hint;
+
+use std::time::{Duration, Instant};
+
+use aftercommit_core::StoreError;
+use aftercommit_outbox::{Claimed, Token, Wanted};
+use async_trait::async_trait;
+
+pub(crate) use self::scan_hint::ScanHint;
+
+/// A key that is lower than every sequence and position.
+pub(crate) const BEFORE_ALL: &str = "-9223372036854775807";
+
+/// The first window exceeds the limit by this many events, since a concurrent claim may have locked some.
+const WINDOW_MARGIN: usize = 256;
+
+/// Windows grow up to this size while they yield too little, which bounds the duration of a statement.
+const MAX_WINDOW: usize = 32_768;
+
+/// A claim looks for other queues if the window has fewer than one for this many wanted events. With the relay's defaults, that is
+/// one queue for each publish in flight.
+const EVENTS_PER_QUEUE: usize = 5;
+
+/// A claim that has events stops looking for more after this long, because their lease has begun.
+const MAX_SEARCH: Duration = Duration::from_secs(1);
+
+/// An event's due time and position.
+pub(crate) type Cursor<T> = (T, i64);
+
+/// What one statement reads.
+pub(crate) struct Window<T> {
+    pub(crate) after: Option<Cursor<T>>,
+    pub(crate) size: i64,
+    /// The number of queues below which it looks for other queues.
+    pub(crate) min_queues: i64,
+}
+
+/// What one statement claimed.
+pub(crate) struct Found<T> {
+    pub(crate) events: Vec<(Cursor<T>, Claimed)>,
+    /// The window's last event, if the window was full.
+    pub(crate) end: Option<Cursor<T>>,
+}
+
+#[async_trait]
+pub(crate) trait WindowStore: Sync {
+    /// The database's type for a due time.
+    type Time: Clone + Ord + Send + Sync;
+
+    fn scan_hint(&self) -> &ScanHint<Cursor<Self::Time>>;
+
+    async fn claim_window(
+        &self,
+        token: &Token,
+        lease: Duration,
+        wanted: &Wanted<'_>,
+        window: &Window<Self::Time>,
+    ) -> Result<Found<Self::Time>, StoreError>;
+}
+
+/// Returns the claimed events in insertion order.
+pub(crate) async fn claim<S: WindowStore>(
+    store: &S,
+    token: &Token,
+    lease: Duration,
+    wanted: &Wanted<'_>,
+) -> Result<Vec<Claimed>, StoreError> {
+    let mut claim =
+        Claim { store, token, lease, wanted: *wanted, started: Instant::now(), events: Vec::new() };
+    let searched = claim.search().await;
+    if claim.events.is_empty() {
+        searched?;
+    }
+    // After an error, these events would otherwise wait for their lease to expire.
+    claim.events.sort_unstable_by_key(|(position, _)| *position);
+    Ok(claim.events.into_iter().map(|(_, event)| event).collect())
+}
+
+struct Claim<'a, S> {
+    store: &'a S,
+    token: &'a Token,
+    lease: Duration,
+    /// Its limits are what remains.
+    wanted: Wanted<'a>,
+    started: Instant,
+    events: Vec<(i64, Claimed)>,
+}
+
+/// How a scan ended.
+enum Scan<T> {
+    /// It has seen every due event after its start.
+    Exhausted,
+    /// The claim is complete. The next one can resume after this event.
+    Stopped(Option<Cursor<T>>),
+}
+
+impl<T> Scan<T> {
+    fn cursor(self) -> Option<Cursor<T>> {
+        match self {
+            Self::Exhausted => None,
+            Self::Stopped(cursor) => cursor,
+        }
+    }
+}
+
+impl<S: WindowStore> Claim<'_, S> {
+    async fn search(&mut self) -> Result<(), StoreError> {
+        let Wanted { newer_than, destinations, refused, .. } = self.wanted;
+        // The hint describes only claims for nearly all due events.
+        if newer_than.is_some() || destinations.is_only() || refused == Some(true) {
+            return self.scan(None).await.map(drop);
+        }
+        let hint = self.store.scan_hint();
+        if let Some(cursor) = hint.start() {
+            let scan = self.scan(Some(cursor)).await?;
+            let is_complete = matches!(scan, Scan::Stopped(_));
+            hint.record_partial_scan(scan.cursor(), self.started.elapsed());
+            if is_complete {
+                return Ok(());
+            }
+        }
+        let started = Instant::now();
+        let scan = self.scan(None).await?;
+        hint.record_full_scan(scan.cursor(), started.elapsed());
+        Ok(())
+    }
+
+    async fn scan(&mut self, after: Option<Cursor<S::Time>>) -> Result<Scan<S::Time>, StoreError> {
+        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        let size = number(self.wanted.most.saturating_add(WINDOW_MARGIN));
+        let mut window = Window { after, size, min_queues: number(self.wanted.most / EVENTS_PER_QUEUE) };
+        loop {
+            let Found { events, end } =
+                self.store.claim_window(self.token, self.lease, &self.wanted, &window).await?;
+            let last = events.iter().map(|(cursor, _)| cursor).max().cloned();
+            self.add(events);
+            if self.wanted.most == 0 || self.wanted.bytes == 0 && !self.events.is_empty() {
+                // A queue's events may lie outside the window, on either side.
+                let reached = if end.is_some() { last.min(end) } else { last };
+                return Ok(Scan::Stopped(reached.max(window.after)));
+            }
+            if end.is_none() {
+                return Ok(Scan::Exhausted);
+            }
+            if !self.events.is_empty() && self.started.elapsed() > MAX_SEARCH {
+                return Ok(Scan::Stopped(end));
+            }
+            window.after = end;
+            window.size = window.size.saturating_mul(4).min(number(MAX_WINDOW)).max(size);
+        }
+    }
+
+    fn add(&mut self, events: Vec<(Cursor<S::Time>, Claimed)>) {
+        for ((_, position), event) in events {
+            self.wanted.most = self.wanted.most.saturating_sub(1);
+            self.wanted.bytes =
+                self.wanted.bytes.saturating_sub(event.message.body.as_ref().map_or(0, |it| it.len()));
+            self.events.push((position, event));
+        }
+    }
+}
