@@ -54,7 +54,8 @@ async fn start(
 ) -> Result<(Running, Arc<dyn Broker>, Database), CliError> {
     let broker =
         aftercommit::connect(broker).await.map_err(CliError::context("failed to connect to the broker"))?;
-    let database = Database::open_for(Purpose::Service, database, &args.store, DatabaseLabel::ONLY).await?;
+    let store = args.store.for_relay(args.tuning.lanes);
+    let database = Database::open_for(Purpose::Service, database, &store, DatabaseLabel::ONLY).await?;
     let running: Result<Running, CliError> = match database {
         #[cfg(feature = "postgres")]
         Database::Postgres(ref inbox) => start_on(args, inbox.outbox(), &broker).await,

@@ -1,5 +1,7 @@
 //! The arguments of `relay`.
 
+mod tuning;
+
 use std::time::Duration;
 
 use aftercommit::core::FailureStorage;
@@ -7,6 +9,7 @@ use aftercommit::outbox::{Order, Orders, OutboxStore, Relay};
 use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
+use self::tuning::Tuning;
 use super::duration::parse_duration;
 use super::{ServiceArgs, StoreArgs, url};
 use crate::config::{parse_binding, parse_storage};
@@ -46,8 +49,8 @@ pub(crate) struct RelayArgs {
     /// A binding that the queue must have, as exchange and routing key (repeatable)
     #[arg(long, value_name = "EXCHANGE/KEY", requires = "consumer")]
     binding: Vec<String>,
-    /// Publish order within an aggregate: `strict` (default), `partition` or `none`. `strict` and `partition` need the
-    /// events to have a `sequence`; events without one are unordered. NAME limits the setting to one exchange or topic
+    /// Publish order within an aggregate: `strict` (default), `partition` or `none`. Except with `none`, events without a
+    /// `sequence` are published in insertion order while no publish fails. NAME limits the setting to one exchange or topic
     /// (repeatable)
     #[arg(long, value_name = "[NAME=]ORDER")]
     order: Vec<String>,
@@ -57,6 +60,8 @@ pub(crate) struct RelayArgs {
     /// How long to keep published events, such as 12h or 30d
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration)]
     keep_published: Duration,
+    #[command(flatten)]
+    pub(crate) tuning: Tuning,
     #[command(flatten)]
     pub(crate) service: ServiceArgs,
 }
@@ -72,7 +77,12 @@ impl RelayArgs {
         let all = Orders::all(default.unwrap_or_default());
         let orders = orders.into_iter().filter_map(|(name, order)| Some((name?, order)));
         let orders = orders.fold(all, |orders, (name, order)| orders.with(name, order));
-        Ok(relay.order(orders).attempts(self.attempts).keep_published(Some(self.keep_published)))
+        Ok(self
+            .tuning
+            .apply(relay)
+            .order(orders)
+            .attempts(self.attempts)
+            .keep_published(Some(self.keep_published)))
     }
 
     /// The subscription that must receive the events, if `--consumer` is given.

@@ -43,16 +43,26 @@ pub(crate) struct StoreArgs {
     /// SQLite: how long to wait for another process's write lock (default: 5s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     busy_timeout: Option<Duration>,
-    /// The number of lanes, if the store runs a config file's statements.
+    /// The number of connections that the command's lanes need.
     #[arg(skip)]
     #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
-    lanes: Option<usize>,
+    connections: Option<usize>,
+    /// Whether the store runs a config file's statements.
+    #[arg(skip)]
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
+    runs_statements: bool,
 }
 
 impl StoreArgs {
     /// The options of a store that runs a config file's statements on this many lanes.
     pub(crate) fn for_statements(&self, lanes: usize) -> Self {
-        Self { lanes: Some(lanes), ..self.clone() }
+        // The consumer needs two connections beside its lanes.
+        Self { connections: Some(lanes + 2), runs_statements: true, ..self.clone() }
+    }
+
+    /// The options of a relay's store. The relay needs four connections beside its lanes.
+    pub(crate) fn for_relay(&self, lanes: Option<usize>) -> Self {
+        Self { connections: lanes.map(|lanes| lanes + 4), ..self.clone() }
     }
 
     #[cfg(feature = "postgres")]
@@ -70,11 +80,10 @@ impl StoreArgs {
             .idle_in_transaction_timeout
             .into_iter()
             .try_fold(options, PgInboxOptions::idle_in_transaction_timeout)?;
-        // The consumer needs two connections beside its lanes.
         let pool_size =
-            self.lanes.map(|lanes| u32::try_from(lanes + 2).unwrap_or(u32::MAX).max(MIN_POOL_SIZE));
+            self.connections.map(|needed| u32::try_from(needed).unwrap_or(u32::MAX).max(MIN_POOL_SIZE));
         let options = pool_size.into_iter().try_fold(options, PgInboxOptions::pool_size)?;
-        Ok(options.named_statements(!self.no_named_statements).server_time_settings(self.lanes.is_some()))
+        Ok(options.named_statements(!self.no_named_statements).server_time_settings(self.runs_statements))
     }
 
     #[cfg(feature = "sqlite")]

@@ -46,9 +46,9 @@ fn urls_do_not_show() {
 }
 
 #[test]
-fn the_help_of_relay_says_that_order_needs_a_sequence() {
+fn the_help_of_relay_states_the_order_without_a_sequence() {
     let help = Args::try_parse_from(["aftercommit", "relay", "--help"]).unwrap_err().to_string();
-    assert!(help.contains("`strict` and `partition` need the events to have a `sequence`"), "{help}");
+    assert!(help.contains("without a `sequence` are published in insertion order"), "{help}");
 }
 
 #[test]

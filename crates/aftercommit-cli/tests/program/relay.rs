@@ -59,6 +59,16 @@ fn a_setting_that_cannot_work_is_2() {
     home.run(&["migrate", "--database", "sqlite:shop.db"]).expect(0);
     let words = ["relay", "--database", "sqlite:shop.db", "--broker", "sqlqueue:queue.db", "--attempts", "0"];
     assert!(home.run(&words).expect(2).err.contains("attempts must not be 0"));
+    for (options, expected) in [
+        (&["--lanes", "0"][..], "--lanes"),
+        (&["--poll-every", "0s"], "from 1ms to 365d"),
+        (&["--delays", "5m,1s"], "the first delay exceeds the longest"),
+        (&["--publish-timeout", "2m"], "the publish timeout plus 10 s"),
+        (&["--publish-timeout", "5s", "--lease", "14s"], "15"),
+    ] {
+        let error = home.run(&[&words[..5], options].concat()).expect(2).err;
+        assert!(error.contains(expected), "{options:?}: {error}");
+    }
 }
 
 #[test]
