@@ -1,5 +1,6 @@
 //! The consumer: its builder, startup and shutdown.
 
+pub(crate) mod advice;
 mod lag;
 mod messages;
 mod run;

@@ -69,6 +69,15 @@ pub trait BatchHandler<S: InboxStore>: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Whether [`handle`](Self::handle) takes the messages one after another and may stop before the last. Default: `false`.
+    ///
+    /// It may then return results for only the first messages, at least one, and must not have written for the others, which go into
+    /// the next transaction. It should stop before a message that would fail: a failure is attributed to the first message, which
+    /// runs again alone.
+    fn may_stop_early(&self) -> bool {
+        false
+    }
+
     /// Handles one or more messages with distinct ids, and returns a result for each in the same order.
     ///
     /// # Errors

@@ -31,6 +31,7 @@ use self::job::Job;
 use self::sessions::Sessions;
 use self::transaction::BATCH_BUDGET;
 use crate::breaker::{Breaker, Probe};
+use crate::consumer::advice::Load;
 use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
@@ -98,6 +99,7 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) paused: Option<Paused>,
     pub(crate) settler: Settler,
     pub(crate) busy: Busy,
+    pub(crate) load: Load,
     /// The keys that the current batch has blocked.
     pub(crate) blocked: Blocked,
     pub(crate) batch_size: Arc<BatchSize>,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker, Subscription, chain, inert};
 
+use crate::consumer::advice::Advisor;
 use crate::health::SubscriptionHealth;
 use crate::metrics::{name, source_gauge};
 
@@ -18,6 +19,7 @@ pub(super) async fn monitor_lag(
     broker: Arc<dyn Broker>,
     subscription: Subscription,
     every: Option<Duration>,
+    mut advisor: Option<Advisor>,
     health: SubscriptionHealth,
 ) {
     let Some(every) = every else { return };
@@ -35,6 +37,10 @@ pub(super) async fn monitor_lag(
             health.status().lag = lag;
             #[expect(clippy::cast_precision_loss, reason = "a queue has far fewer than 2^52 messages")]
             gauge.set(lag.map_or(f64::NAN, |lag| lag as f64));
+            if let Some(advice) = advisor.as_mut().and_then(|advisor| advisor.observe(lag)) {
+                tracing::warn!(consumer = %subscription.consumer, source = %inert(&subscription.source), "{advice}");
+                advisor = None;
+            }
             tokio::time::sleep(every).await;
         }
     };

@@ -157,6 +157,7 @@ impl<S: InboxStore> Worker<S> {
                 paused: None,
                 settler: settler.clone(),
                 busy,
+                load: self.load.clone(),
                 blocked: Blocked::default(),
                 batch_size: Arc::clone(&batch_size),
                 lookahead: 0,

@@ -8,6 +8,7 @@ use aftercommit_core::{Broker, ConfigError, ConsumerName, Signal, Subscription};
 
 use crate::breaker::Breaker;
 use crate::consumer::Consumer;
+use crate::consumer::advice::Load;
 use crate::consumer::running::Running;
 use crate::consumer::settings::Sizes;
 use crate::consumer::topology::check_topology;
@@ -120,6 +121,7 @@ async fn prepare<S: InboxStore>(
         metrics: Metrics::new(&subscription.consumer, broker.product()),
         breaker: Arc::new(Breaker::new(consumer.settings.breaker, &subscription, broker.product())),
         intake: Arc::default(),
+        load: Load::default(),
         has_opened: false,
         shared,
         subscription,

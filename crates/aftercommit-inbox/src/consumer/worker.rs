@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::breaker::Breaker;
 use crate::consumer::Consumer;
+use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::lag::monitor_lag;
 use crate::consumer::run::Opened;
 use crate::consumer::running::Running;
@@ -47,6 +48,7 @@ pub(crate) struct Worker<S: InboxStore> {
     pub(crate) metrics: Metrics,
     pub(crate) intake: Arc<Intake>,
     pub(super) sizes: Sizes,
+    pub(super) load: Load,
     /// Whether another subscription has the same consumer name.
     pub(super) shares_inbox: bool,
     /// With the part of the memory budget that is for its rows.
@@ -93,10 +95,20 @@ impl<S: InboxStore> Worker<S> {
             ));
         }
         tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&self.breaker).monitor_idleness()));
+        let limits = Limits {
+            lanes: self.sizes.lanes,
+            max_batch: settings.max_batch,
+            prefetch: self.sizes.prefetch,
+            can_add_lanes: shared.consumer.store.max_sessions() > 1,
+            ordered_keyless: settings.ordered_keyless,
+        };
+        // In lease mode the lanes wait for their handlers, and with a rate limit a growing lag is intended.
+        let has_advice = !shared.consumer.mode.is_leased() && settings.rate_limit.is_none();
         tokio::spawn(monitor_lag(
             Arc::clone(broker),
             subscription.clone(),
             settings.lag_every,
+            has_advice.then(|| Advisor::new(self.load.clone(), limits)),
             health.clone(),
         ));
         tokio::spawn(monitor_topology(

@@ -69,7 +69,12 @@ impl<S: InboxStore> AnyHandler<S> {
         matches!(self, Self::Batch(_))
     }
 
-    /// Handles the messages in order, and returns a result for each.
+    /// Whether one call may handle only the first of its messages.
+    pub(crate) fn may_stop_early(&self) -> bool {
+        matches!(self, Self::Batch(handler) if handler.may_stop_early())
+    }
+
+    /// Handles the messages in order, and returns a result for each that was handled.
     pub(crate) async fn call(
         &self,
         db: &mut S::Connection,
@@ -79,7 +84,8 @@ impl<S: InboxStore> AnyHandler<S> {
         match self {
             Self::Batch(handler) => {
                 let handled = call_with_deadline(handler.handle(db, messages), deadline).await?;
-                if handled.len() == messages.len() {
+                let least = if handler.may_stop_early() { 1 } else { messages.len() };
+                if (least..=messages.len()).contains(&handled.len()) {
                     return Ok(handled);
                 }
                 let failure = Failure::transient(format!(

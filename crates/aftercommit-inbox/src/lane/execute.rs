@@ -54,6 +54,7 @@ impl<S: InboxStore> Lane<S> {
                 TransactionEnd::Committed { verdicts, wrote } => {
                     self.mark_available();
                     self.outage = None;
+                    self.load.record(verdicts.len(), started.elapsed());
                     if wrote {
                         self.metrics.committed(verdicts.len());
                         self.batch_size.committed(verdicts.len(), started.elapsed());

@@ -126,7 +126,8 @@ impl<S: InboxStore> Transaction<'_, S> {
             match in_span(&span, self.handler.call(session.connection(), messages, self.deadline)).await {
                 Ok(results) => handled.extend(results),
                 Err(error) => {
-                    let job = (messages.len() == 1).then(|| claimed[handled.len()]);
+                    let job = (messages.len() == 1 || self.handler.may_stop_early())
+                        .then(|| claimed[handled.len()]);
                     return Err(Abort::Call { job, error, slow: called.elapsed() >= BATCH_LOCK_TIMEOUT });
                 }
             }
