@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use aftercommit::core::Fault;
 use aftercommit::inbox::RetentionStore;
-use aftercommit::{Consumer, ConsumerError, Running};
+use aftercommit::{ConsumerError, Running};
 use tokio_util::sync::CancellationToken;
 
 use self::dialect::Dialect;
@@ -180,12 +180,15 @@ impl Job<'_> {
             declared.map_err(CliError::context(format!("failed to create the source{others}")))?;
         }
         let (effects, mapping) = (Arc::clone(effects), Arc::clone(self.mapping));
-        let mut consumer =
-            converter::install(Consumer::new(store.clone(), handler), self.mapping, &config.first().consumer)
-                .on_committed(move |message| effects.committed(&mapping, message))
-                .max_batch(config.max_batch)
-                .lag_every(Some(LAG_INTERVAL))
-                .circuit_breaker_if(handler::may_fail_every_message);
+        let mut consumer = converter::install(
+            store.consumer(handler, config.max_batch),
+            self.mapping,
+            &config.first().consumer,
+        )
+        .on_committed(move |message| effects.committed(&mapping, message))
+        .max_batch(config.max_batch)
+        .lag_every(Some(LAG_INTERVAL))
+        .circuit_breaker_if(handler::may_fail_every_message);
         if config.ordered_keyless {
             consumer = consumer.ordered_keyless();
         }

@@ -20,12 +20,20 @@ pub(super) struct Read {
     pub(super) mapped: Mapped,
     /// Whether the latest run of its statements affected a row.
     pub(super) has_effect: AtomicBool,
+    /// Whether its statements failed when they were sent with those of other messages.
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
+    pub(super) has_failed_in_batch: AtomicBool,
 }
 
 /// Reads a message, unless that has been done.
 pub(super) fn read(mapping: &Mapping, message: &Message) -> Result<Arc<Read>, Failure> {
-    message
-        .decode_once(|message| Ok(Read { mapped: mapping.read(message), has_effect: AtomicBool::new(false) }))
+    message.decode_once(|message| {
+        Ok(Read {
+            mapped: mapping.read(message),
+            has_effect: false.into(),
+            has_failed_in_batch: false.into(),
+        })
+    })
 }
 
 /// Makes the consumer take each message's type, id and key from the mapping.

@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use aftercommit::Consumer;
 use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, SqlSafeStr as _, SqlStr};
 use async_trait::async_trait;
 
+use super::handler::SqlHandler;
 use crate::config::parameter::Parameter;
 use crate::config::statement::Statement;
 use crate::mapping::Value;
@@ -15,6 +17,11 @@ use crate::mapping::Value;
 #[async_trait]
 pub(super) trait Dialect: InboxStore + Clone {
     async fn create_tables(&self) -> Result<(), StoreError>;
+
+    /// Creates a consumer that runs the handler's statements.
+    fn consumer(&self, handler: SqlHandler<Self>, _max_batch: usize) -> Consumer<Self> {
+        Consumer::new(self.clone(), handler)
+    }
 
     /// Prepares a statement without running it. `parameters` are its route's.
     async fn prepare(&self, statement: &Statement, parameters: &[Parameter])
@@ -56,13 +63,16 @@ pub(super) struct Prepared {
     /// SQLite reports the previous statement's changes for a query, so its rows have to be counted.
     #[cfg_attr(not(feature = "sqlite"), expect(dead_code))]
     pub(super) returns_rows: bool,
+    /// On PostgreSQL, the code that runs it together with other messages' statements, if the server accepts that.
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
+    pub(super) batch_code: Option<String>,
 }
 
 impl Prepared {
     /// `sql` comes from the config file and from the database's catalogue, never from a message.
     pub(super) fn new(sql: String, parameters: Vec<usize>) -> Self {
         let sql = AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str();
-        Self { sql, parameters, dates: Vec::new(), returns_rows: false }
+        Self { sql, parameters, dates: Vec::new(), returns_rows: false, batch_code: None }
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) fn may_fail_every_message(failure: &Failure) -> bool {
 }
 
 pub(super) struct SqlHandler<S> {
-    mapping: Arc<Mapping>,
+    pub(super) mapping: Arc<Mapping>,
     /// Each statement of each route. It is replaced when its tables change.
     prepared: Vec<Vec<RwLock<Arc<Prepared>>>>,
     store: S,
@@ -67,6 +67,13 @@ impl<S: Dialect> SqlHandler<S> {
         Ok(Self { mapping: Arc::clone(mapping), prepared: all, store: store.clone() })
     }
 
+    /// A route's statements as they are prepared now.
+    pub(super) fn statements(&self, route: usize) -> impl Iterator<Item = Arc<Prepared>> {
+        self.prepared[route]
+            .iter()
+            .map(|slot| Arc::clone(&slot.read().unwrap_or_else(PoisonError::into_inner)))
+    }
+
     /// Runs a route's statements, and passes each with its number of affected rows to `ran`.
     pub(super) async fn run(
         &self,
@@ -75,9 +82,9 @@ impl<S: Dialect> SqlHandler<S> {
         values: &[Value],
         mut ran: impl FnMut(&Statement, u64) + Send,
     ) -> Result<(), Failure> {
-        let (slots, route) = (&self.prepared[route], &self.mapping.routes[route]);
-        for (statement, slot) in route.statements.iter().zip(slots) {
-            let prepared = Arc::clone(&slot.read().unwrap_or_else(PoisonError::into_inner));
+        let current = self.prepared[route].iter().zip(self.statements(route));
+        let route = &self.mapping.routes[route];
+        for (statement, (slot, prepared)) in route.statements.iter().zip(current) {
             refuse_epoch_times(route, &prepared, values)?;
             let bound = prepared.parameters.iter().map(|index| &values[*index]).collect();
             let rows = match S::execute(db, &prepared, bound).await {
@@ -140,7 +147,11 @@ impl<S: Dialect> SqlHandler<S> {
 }
 
 /// PostgreSQL reads 1700001201 as 1 December of the year 170000. Up to eight digits are a date in ISO 8601's basic format.
-fn refuse_epoch_times(route: &Route, prepared: &Prepared, values: &[Value]) -> Result<(), Failure> {
+pub(super) fn refuse_epoch_times(
+    route: &Route,
+    prepared: &Prepared,
+    values: &[Value],
+) -> Result<(), Failure> {
     for &index in &prepared.dates {
         let Value::Text(Some(text)) = &values[index] else { continue };
         let whole = text.trim().split('.').next().unwrap_or_default();

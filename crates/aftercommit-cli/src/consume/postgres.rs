@@ -1,7 +1,10 @@
 //! Runs statements on PostgreSQL.
 
+mod batch;
+mod block;
 mod types;
 
+use aftercommit::Consumer;
 use aftercommit::core::StoreError;
 use aftercommit::inbox::{InboxStore as _, Session as _};
 use aftercommit::sql::PgInbox;
@@ -9,11 +12,14 @@ use aftercommit::sql::sqlx;
 use aftercommit::sql::sqlx::postgres::{PgConnection, PgDatabaseError};
 use async_trait::async_trait;
 
+use self::batch::Batched;
 use super::dialect::{Cause, Dialect, Prepared, code};
+use super::handler::SqlHandler;
 use super::insert::Insert;
 use crate::config::parameter::Parameter;
 use crate::config::statement::Statement;
 use crate::mapping::Value;
+use crate::output;
 
 /// For a schema, table and column: the table at the root of its partitions, the column's index there, and whether a default or a
 /// BEFORE INSERT row trigger could have computed it.
@@ -28,6 +34,22 @@ const COLUMN: &str = "SELECT root.relname::text, \
 impl Dialect for PgInbox {
     async fn create_tables(&self) -> Result<(), StoreError> {
         self.migrate().await
+    }
+
+    fn consumer(&self, handler: SqlHandler<Self>, max_batch: usize) -> Consumer<Self> {
+        if max_batch > 1 {
+            let mut statements =
+                (0..handler.mapping.routes.len()).flat_map(|route| handler.statements(route));
+            if statements.all(|statement| statement.batch_code.is_some()) {
+                drop(statements);
+                return Consumer::batch(self.clone(), Batched(handler));
+            }
+            output::warn(
+                "each statement of a batch takes its own round trip, because the database refuses them in a PL/pgSQL block; \
+                 check that this role has USAGE on the language plpgsql",
+            );
+        }
+        Consumer::new(self.clone(), handler)
     }
 
     async fn prepare(

@@ -116,6 +116,8 @@ source = {source}
 failures = \"database\"
 # How long a duplicate is recognised.
 retention = \"7d\"
+# Waiting messages share a transaction, including now(), and its round trips to the database.
+max_batch = 100
 ",
         url("broker", args.broker.as_deref()),
         url("database", args.database.as_deref()),

@@ -13,6 +13,8 @@
     allow(dead_code, unused_imports, reason = "with fewer features there are fewer tests")
 )]
 
+#[cfg(all(feature = "config", feature = "postgres", feature = "sqlqueue", feature = "sqlite"))]
+mod batches;
 #[cfg(all(feature = "config", feature = "otel", feature = "sqlqueue", feature = "sqlite"))]
 mod collector;
 #[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]

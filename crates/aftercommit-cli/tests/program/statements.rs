@@ -208,6 +208,15 @@ params = { due.text = "/due", at.text = "/at", paid.epoch_millis = "/paid" }"#;
 
     #[test]
     fn random_statements_give_what_postgres_gives_for_literals() {
+        compare_random_statements(1);
+    }
+
+    #[test]
+    fn random_statements_in_batches_give_what_postgres_gives_for_literals() {
+        compare_random_statements(100);
+    }
+
+    fn compare_random_statements(max_batch: usize) {
         const STATEMENTS: usize = 60;
         const MESSAGES: usize = 7;
         let seed: u8 = std::env::var("AFTERCOMMIT_SEED").map_or(1, |seed| seed.parse().unwrap());
@@ -215,8 +224,11 @@ params = { due.text = "/due", at.text = "/at", paid.epoch_millis = "/paid" }"#;
             Config::default(),
             TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]),
         );
-        let (mut config, mut literals, mut lines) =
-            ("id = '/id'\ntype = '/type'\nretry = []\n".to_owned(), String::new(), Vec::new());
+        let (mut config, mut literals, mut lines) = (
+            format!("id = '/id'\ntype = '/type'\nretry = []\nmax_batch = {max_batch}\n"),
+            String::new(),
+            Vec::new(),
+        );
         for route in 0..STATEMENTS {
             let template = statement().new_tree(&mut runner).unwrap().current();
             // More than five, after which PostgreSQL may switch to a generic plan.
@@ -258,6 +270,7 @@ params = { due.text = "/due", at.text = "/at", paid.epoch_millis = "/paid" }"#;
         });
         let different = rows("ours").into_iter().zip(rows("literal")).find(|(ours, literal)| ours != literal);
         assert_eq!(different, None, "seed {seed}:\n{config}");
+        assert!(!consumer.log().contains("its own round trip"), "seed {seed}:\n{config}");
         assert!(consumer.stop().contains(&format!(
             "applied {}, duplicates 0, retried 0, dead-lettered 0\n",
             STATEMENTS * MESSAGES

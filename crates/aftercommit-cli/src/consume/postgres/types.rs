@@ -9,6 +9,7 @@ use aftercommit::sql::sqlx::{
     self, AssertSqlSafe, Connection as _, Executor as _, SqlSafeStr as _, Statement as _,
 };
 
+use super::block;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::{Statement, tokens};
 use crate::consume::dialect::{Prepared, code};
@@ -66,21 +67,28 @@ pub(super) async fn prepare(
     bound.sort_unstable();
     bound.dedup();
     let guard = inferred.first().map(|(index, _)| (*index, guard(statement, &columns, &inferred)));
-    // One placeholder for each parameter, or `GROUP BY x / :n` would not match the select list.
-    let sql = statement.render(|occurrence| {
-        let index = statement.parameters[occurrence];
-        let value =
-            format!("${}::{}", bound.partition_point(|it| *it < index) + 1, sent_as(parameters[index].kind));
-        match &guard {
-            Some((guarded, guard)) if *guarded == index => {
-                format!("(CASE WHEN false{guard} THEN NULL ELSE {value} END::{})", casts[occurrence])
+    let render = |placeholder: &dyn Fn(usize) -> String| {
+        statement.render(|occurrence| {
+            let index = statement.parameters[occurrence];
+            let value = format!("{}::{}", placeholder(index), sent_as(parameters[index].kind));
+            match &guard {
+                Some((guarded, guard)) if *guarded == index => {
+                    format!("(CASE WHEN false{guard} THEN NULL ELSE {value} END::{})", casts[occurrence])
+                }
+                _ => format!("({value}::{})", casts[occurrence]),
             }
-            _ => format!("({value}::{})", casts[occurrence]),
-        }
-    });
-    describe(inference.conn, sql.clone()).await?;
+        })
+    };
+    // One placeholder for each parameter, or `GROUP BY x / :n` would not match the select list.
+    let sql = render(&|index| format!("${}", bound.partition_point(|it| *it < index) + 1));
+    let described = describe(inference.conn, sql.clone()).await?;
     plan(inference.conn, &statement.render(|occurrence| format!("(NULL::{})", casts[occurrence]))).await?;
-    Ok(Prepared { dates, ..Prepared::new(sql, bound) })
+    let is_plain =
+        described.columns().is_empty() && !["SELECT", "CALL"].contains(&statement.keyword().as_str());
+    let variables = Vec::from_iter(bound.iter().map(|index| (*index, sent_as(parameters[*index].kind))));
+    let code = block::code(statement, &variables, is_plain.then(|| render(&block::variable)), &sql);
+    let batch_code = block::is_accepted(inference.conn, &code).await?.then_some(code);
+    Ok(Prepared { dates, batch_code, ..Prepared::new(sql, bound) })
 }
 
 /// Conditions that make the server refuse the statement once a column has another type, instead of converting a value through
