@@ -14,13 +14,13 @@ use crate::source::{Buffer, LONGEST_HOLD, LeaseHandle};
 #[derive(Debug)]
 pub(crate) struct Leased {
     pub(crate) message: Buffered,
-    pub(crate) is_redelivery: bool,
+    pub(crate) redelivered: Redelivered,
     pub(crate) lease: LeaseHandle,
 }
 
 impl Leased {
     pub(crate) fn into_delivery(mut self, buffer: Arc<Buffer>) -> Result<Delivery, SourceError> {
-        let redelivered = if self.is_redelivery { Redelivered::Yes } else { Redelivered::No };
+        let redelivered = self.redelivered;
         Ok(Delivery::new(self.message.load()?, redelivered, Box::new(RocketMqAcker { leased: self, buffer })))
     }
 }
@@ -50,7 +50,7 @@ impl Acker for RocketMqAcker {
         if self.is_lost() {
             return Err(LeaseHandle::lost());
         }
-        self.buffer.hold(Leased { is_redelivery: true, ..self.leased }, due);
+        self.buffer.hold(Leased { redelivered: Redelivered::Yes, ..self.leased }, due);
         Ok(Settled::Staged)
     }
 

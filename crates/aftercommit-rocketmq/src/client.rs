@@ -43,6 +43,7 @@ pub struct Route {
 pub struct BrokerRoute {
     pub(crate) name: String,
     pub(crate) is_readable: bool,
+    pub(crate) readable_queues: usize,
     pub(crate) is_writable: bool,
     pub(crate) has_write_only_queue: bool,
     connection: Arc<Connection>,
@@ -127,12 +128,15 @@ impl Client {
             let entry = brokers.entry(broker.name.clone()).or_insert_with(|| BrokerRoute {
                 name: broker.name,
                 is_readable: false,
+                readable_queues: 0,
                 is_writable: false,
                 has_write_only_queue: false,
                 connection: self
                     .connection(reachable(&self.config.hosts, broker.endpoints.unwrap_or_default())),
             });
-            entry.is_readable |= matches!(queue.permission, permission::READ | permission::READ_WRITE);
+            let is_readable = matches!(queue.permission, permission::READ | permission::READ_WRITE);
+            entry.is_readable |= is_readable;
+            entry.readable_queues += usize::from(is_readable);
             entry.has_write_only_queue |= queue.permission == permission::WRITE;
             entry.is_writable |= matches!(queue.permission, permission::WRITE | permission::READ_WRITE);
         }

@@ -6,6 +6,7 @@ mod feed;
 mod health;
 mod lease;
 mod monitor;
+mod orderly;
 mod reader_lock;
 mod supervisor;
 
@@ -13,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Backlog, Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Signal, Source, SourceError,
-    Subscription,
+    Backlog, Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Settlement, Signal, Source,
+    SourceError, Subscription,
 };
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -73,6 +74,8 @@ impl Shared {
 pub(crate) struct RocketMqSource {
     shared: Arc<Shared>,
     order: Order,
+    /// Whether the group receives each queue in order, even if the topic does not keep a key in one queue.
+    is_orderly: bool,
     /// Only for dead letters, and with access to the brokers.
     lock: Option<ReaderLock>,
     _dropped: DropGuard,
@@ -101,6 +104,7 @@ impl RocketMqSource {
             shared.spawn(&shared.receiving, start_dead_letter_group(client, subscription.clone()));
         }
         source.order = if main.is_ordered { Order::PerKey } else { Order::None };
+        source.is_orderly = main.is_orderly;
         main.start();
         retry.into_iter().for_each(Supervisor::start);
         Ok(source)
@@ -143,7 +147,13 @@ impl RocketMqSource {
             released: CancellationToken::new(),
             supervisors: TaskTracker::new(),
         };
-        Self { shared: Arc::new(shared), order: Order::None, lock: None, _dropped: dropped.drop_guard() }
+        Self {
+            shared: Arc::new(shared),
+            order: Order::None,
+            is_orderly: false,
+            lock: None,
+            _dropped: dropped.drop_guard(),
+        }
     }
 }
 
@@ -168,7 +178,11 @@ impl Source for RocketMqSource {
         let mut capabilities = Capabilities::new(PRODUCT, self.shared.buffer.prefetch);
         capabilities.settled = Settled::Confirmed;
         capabilities.order = self.order;
-        capabilities.hint = Hint::Always;
+        (capabilities.hint, capabilities.settlement) = if self.is_orderly {
+            (Hint::FirstTime, Settlement::UpTo)
+        } else {
+            (Hint::Always, Settlement::Each)
+        };
         capabilities.delay = Delay::Held { longest: LONGEST_HOLD };
         capabilities.memory_budget = self.shared.buffer.budget.bytes();
         capabilities.has_positions = true;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::{Member, proto};
@@ -20,8 +20,6 @@ type Request = (proto::AckMessageEntry, oneshot::Sender<Result<(), ClientError>>
 #[derive(Debug)]
 pub(super) struct Acks {
     requests: mpsc::UnboundedSender<Request>,
-    /// Notified after each batch.
-    pub(super) sent: Arc<Notify>,
     /// Set by the feed. With a backlog, fewer requests matter more than the latency of one.
     pub(super) has_backlog: Arc<AtomicBool>,
 }
@@ -30,8 +28,8 @@ impl Acks {
     /// Also returns the task that sends them, which ends when this is dropped.
     pub(super) fn new(member: Arc<Member>, prefetch: usize) -> (Self, impl Future<Output = ()>) {
         let (requests, mut queue) = mpsc::unbounded_channel::<Request>();
-        let acks = Self { requests, sent: Arc::default(), has_backlog: Arc::default() };
-        let (sent, has_backlog) = (Arc::clone(&acks.sent), Arc::clone(&acks.has_backlog));
+        let acks = Self { requests, has_backlog: Arc::default() };
+        let has_backlog = Arc::clone(&acks.has_backlog);
         let sending = async move {
             while let Some(first) = queue.recv().await {
                 // Acknowledgements come in bursts, each from its lease's task, so let the rest of the burst arrive.
@@ -45,7 +43,6 @@ impl Acks {
                 for (reply, result) in replies.into_iter().zip(results) {
                     let _ = reply.send(result);
                 }
-                sent.notify_one();
             }
         };
         (acks, sending)

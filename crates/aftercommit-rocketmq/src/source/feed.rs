@@ -2,20 +2,21 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::order;
-use aftercommit_core::{Diagnostics, FailureClass, Outgoing};
+use aftercommit_core::{Diagnostics, FailureClass, Outgoing, Redelivered};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Shared;
 use super::acks::Acks;
 use super::lease::{Lease, LeaseHandle};
+use super::orderly::{self, Batches, Place};
 use crate::acker::Leased;
 use crate::client::{LONG_POLL, MAX_BATCH, Member, Session, proto};
 use crate::error::ClientError;
@@ -34,6 +35,10 @@ pub(super) struct Feed {
     pub(super) place: String,
     pub(super) member: Arc<Member>,
     pub(super) acks: Acks,
+    /// The number of the topic's readable queues on all brokers.
+    pub(super) queues: Arc<AtomicUsize>,
+    /// Notified when an acknowledgement has unblocked a queue of an orderly group.
+    pub(super) unblocked: Notify,
     /// Cancelled when the source is dropped or the topic is no longer on this broker, which ends its leases.
     pub(super) removed: CancellationToken,
 }
@@ -43,15 +48,16 @@ impl Feed {
     pub(super) async fn run(self: &Arc<Self>, session: &Session) -> Result<(), ClientError> {
         let Shared { buffer, closing, health, names, .. } = &*self.shared;
         let mut ended = pin!(session.keep_alive());
-        // An orderly queue redelivers a whole batch if one of its messages is not acknowledged.
-        let batch = if session.is_orderly { 1 } else { MAX_BATCH };
         let mut polls = FuturesUnordered::new();
         // The broker wakes a waiting poll only about 100 ms after an acknowledgement unblocks a queue.
         let mut is_unblocked = false;
         // After a full poll. One poll at a time cannot keep batch handlers supplied.
         let mut has_backlog = false;
-        let mut positions = Positions::default();
+        let (mut positions, mut batches) = (Positions::default(), Batches::default());
         loop {
+            let queues = self.queues.load(Ordering::Relaxed);
+            let batch =
+                if session.is_orderly { orderly::poll_size(buffer.prefetch, queues) } else { MAX_BATCH };
             let limit = if is_unblocked || has_backlog { MAX_POLLS } else { 1 };
             let may_poll = polls.len() < limit && !closing.is_cancelled();
             let requested = if has_backlog { polls.len() * batch } else { 0 };
@@ -61,18 +67,20 @@ impl Feed {
                     let (received, took): (Vec<_>, Duration) = polled?;
                     health.set_up(&self.place);
                     // Concurrent polls would reorder replays and dead letters.
-                    has_backlog = received.len() == MAX_BATCH && self.name == names.source.name;
+                    has_backlog = received.len() == MAX_BATCH && self.name == names.source.name && !session.is_orderly;
                     self.acks.has_backlog.store(has_backlog, Ordering::Relaxed);
                     // An early empty response means only that the proxy filtered out what it found.
                     if received.is_empty() && took > LONG_POLL / 2 {
                         buffer.set_drained(&self.place, true);
                     }
-                    received.into_iter().for_each(|message| self.admit(&mut positions, message));
+                    let places = if session.is_orderly { batches.places(&queues_of(&received)) } else { Vec::new() };
+                    let mut places = places.into_iter();
+                    received.into_iter().for_each(|message| self.admit(&mut positions, message, places.next()));
                     buffer.admitted();
                 }
                 error = &mut ended => return Err(error),
                 () = closing.cancelled(), if polls.is_empty() => return Ok(()),
-                () = self.acks.sent.notified(), if session.is_orderly => is_unblocked = true,
+                () = self.unblocked.notified() => is_unblocked = true,
                 free = buffer.until_wanted(&self.place, batch, requested), if may_poll => {
                     is_unblocked = false;
                     polls.push(poll(session, free));
@@ -81,7 +89,7 @@ impl Feed {
         }
     }
 
-    fn admit(self: &Arc<Self>, positions: &mut Positions, wire: proto::Message) {
+    fn admit(self: &Arc<Self>, positions: &mut Positions, wire: proto::Message, place: Option<Place>) {
         let shared = &self.shared;
         let received = incoming(&self.name, shared.client.config.id, positions, wire);
         if received.is_corrupt {
@@ -91,7 +99,7 @@ impl Feed {
                 position,
                 "a message does not match its checksum; it is redelivered after the invisible time"
             );
-            return;
+            return place.iter().for_each(Place::lose);
         }
         let copy = self.dead_letter_if_unreadable(&received);
         let Incoming { message, receipt, is_redelivery, .. } = received;
@@ -102,8 +110,13 @@ impl Feed {
             Box::new(shared.buffer.budget.buffer(copy))
         });
         let message = shared.buffer.budget.buffer(message);
-        let leased = Leased { message, is_redelivery, lease: LeaseHandle(commands.clone()) };
-        let lease = |slot| Lease::new(Arc::clone(self), dead_letter, receipt, inbox, slot);
+        let redelivered = match &place {
+            _ if is_redelivery => Redelivered::Yes,
+            Some(place) if place.may_be_redelivery => Redelivered::Unknown,
+            _ => Redelivered::No,
+        };
+        let leased = Leased { message, redelivered, lease: LeaseHandle(commands.clone(), place.clone()) };
+        let lease = |slot| Lease::new(Arc::clone(self), dead_letter, receipt, inbox, slot, place);
         let Some(copy) = copy else {
             return drop(shared.leases.spawn(lease(shared.buffer.admit(commands, Some(leased))).run()));
         };
@@ -128,6 +141,12 @@ impl Feed {
         let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, reason);
         Some(diagnostics.park(&received.message, topology::dead_letter(subscription)))
     }
+}
+
+fn queues_of(messages: &[proto::Message]) -> Vec<i32> {
+    Vec::from_iter(
+        messages.iter().map(|it| it.system_properties.as_ref().map_or(0, |system| system.queue_id)),
+    )
 }
 
 async fn poll(session: &Session, max: usize) -> Result<(Vec<proto::Message>, Duration), ClientError> {

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::buffer::Slot;
 use super::feed::Feed;
+use super::orderly::Place;
 use crate::client::proto::{self, code};
 use crate::error::ClientError;
 use crate::topology;
@@ -32,7 +33,7 @@ pub(super) enum Command {
 
 /// The right to settle one message.
 #[derive(Debug)]
-pub(crate) struct LeaseHandle(pub(super) Commands);
+pub(crate) struct LeaseHandle(pub(super) Commands, pub(super) Option<Place>);
 
 impl LeaseHandle {
     pub(crate) const fn lost() -> SettleError {
@@ -40,7 +41,7 @@ impl LeaseHandle {
     }
 
     pub(crate) fn is_lost(&self) -> bool {
-        self.0.is_closed()
+        self.0.is_closed() || self.1.as_ref().is_some_and(Place::is_behind_lost)
     }
 
     pub(super) fn is(&self, commands: &Commands) -> bool {
@@ -74,6 +75,8 @@ pub(super) struct Lease {
     receipt: proto::AckMessageEntry,
     commands: mpsc::UnboundedReceiver<Command>,
     slot: Slot,
+    /// In an orderly group, until the message is acknowledged or lost.
+    place: Option<Place>,
     expires: Instant,
     /// A renewal got no response, so the broker may have replaced the handle.
     may_be_stale: bool,
@@ -86,9 +89,10 @@ impl Lease {
         receipt: proto::AckMessageEntry,
         commands: mpsc::UnboundedReceiver<Command>,
         slot: Slot,
+        place: Option<Place>,
     ) -> Self {
         let expires = Instant::now() + feed.shared.client.config.invisible_time;
-        Self { feed, dead_letter, receipt, commands, slot, expires, may_be_stale: false }
+        Self { feed, dead_letter, receipt, commands, slot, place, expires, may_be_stale: false }
     }
 
     /// Runs until the message is settled, released or visible again, or its feed is removed.
@@ -112,6 +116,8 @@ impl Lease {
                 );
             }
             match command {
+                // Renewing it would delay the redelivery of the earlier message.
+                None if self.place.as_ref().is_some_and(Place::is_behind_lost) => renewal = self.expires,
                 None => {
                     let is_renewed = Box::pin(self.renew(invisible_time)).await;
                     renewal = Instant::now() + if is_renewed { invisible_time / 3 } else { RENEWAL_BACKOFF };
@@ -126,7 +132,10 @@ impl Lease {
                 Some(Command::Release(reply)) => return Box::pin(self.release(reply)).await,
                 // A scan drops the dead letters that it skips, and must not receive them again.
                 Some(Command::Abandon) if self.dead_letter.is_some() => {}
-                Some(Command::Abandon) => renewal = self.expires,
+                Some(Command::Abandon) => {
+                    self.lose();
+                    renewal = self.expires;
+                }
             }
         }
     }
@@ -148,9 +157,24 @@ impl Lease {
         false
     }
 
-    async fn ack(&self) -> Result<Settled, SettleError> {
+    fn lose(&mut self) {
+        self.place.take().inspect(Place::lose);
+    }
+
+    async fn ack(&mut self) -> Result<Settled, SettleError> {
+        // Whatever the result, the message is finished, and the later ones cannot overtake it.
+        let place = self.place.take();
         match self.feed.acks.ack(self.receipt.clone()).await {
-            Some(Ok(())) => Ok(if self.may_be_stale { Settled::Sent } else { Settled::Confirmed }),
+            Some(Ok(())) => {
+                if place.as_ref().is_some_and(Place::acknowledge) {
+                    self.feed.unblocked.notify_one();
+                }
+                Ok(match place {
+                    Some(place) if place.is_behind_unacknowledged() => Settled::Staged,
+                    _ if self.may_be_stale => Settled::Sent,
+                    _ => Settled::Confirmed,
+                })
+            }
             Some(Err(error)) if error.code() != Some(code::INVALID_RECEIPT_HANDLE) => {
                 Err(SettleError::Backend(Box::new(error)))
             }
@@ -167,7 +191,7 @@ impl Lease {
     }
 
     /// Acknowledges the message after its [`copy`](Self::copy) was confirmed.
-    pub(super) async fn ack_original(self) {
+    pub(super) async fn ack_original(mut self) {
         if let Err(error) = self.ack().await {
             tracing::warn!(error = %inert(&error), "failed to acknowledge a message that was copied; it may be delivered twice");
         }
@@ -195,5 +219,12 @@ impl Lease {
                 Err(error) if error.code() != Some(code::INVALID_RECEIPT_HANDLE) => Err(error),
                 _ => Ok(()),
             });
+    }
+}
+
+impl Drop for Lease {
+    /// Runs before the handle sees its channel closed, so the later messages are lost no later than this one.
+    fn drop(&mut self) {
+        self.lose();
     }
 }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::backoff::ReconnectBackoff;
 use aftercommit_core::{BrokerError, Finding};
 use futures_util::future::join_all;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::DropGuard;
@@ -30,6 +32,8 @@ pub(super) struct Supervisor {
     pub(super) is_orderly: bool,
     /// Whether, in addition, the topic stores each key in one queue.
     pub(super) is_ordered: bool,
+    /// Shared with the feeds.
+    queues: Arc<AtomicUsize>,
     /// By broker name.
     feeds: BTreeMap<String, Entry>,
     running: JoinSet<(Arc<Feed>, Option<Result<(), ClientError>>)>,
@@ -63,8 +67,16 @@ impl Supervisor {
             route => route.map_err(failed)?,
         };
         let (tags, feeds, running) = (tags.to_owned(), BTreeMap::new(), JoinSet::new());
-        let mut supervisor =
-            Self { shared, subscribed, tags, is_orderly: true, is_ordered: false, feeds, running };
+        let mut supervisor = Self {
+            shared,
+            subscribed,
+            tags,
+            is_orderly: true,
+            is_ordered: false,
+            queues: Arc::default(),
+            feeds,
+            running,
+        };
         supervisor.follow(&route);
         for Entry { feed, state, .. } in supervisor.feeds.values_mut() {
             let session = feed.member.register().await.map_err(failed)?;
@@ -157,6 +169,7 @@ impl Supervisor {
     fn follow(&mut self, route: &Route) {
         let (shared, Subscribed { name, topic, group, .. }) = (&self.shared, &self.subscribed);
         let readable: Vec<_> = route.brokers.iter().filter(|broker| broker.is_readable).collect();
+        self.queues.store(readable.iter().map(|broker| broker.readable_queues).sum(), Ordering::Relaxed);
         for broker in &readable {
             self.feeds.entry(broker.name.clone()).or_insert_with(|| {
                 let member = shared.client.member(broker, topic, group, &self.tags);
@@ -165,8 +178,16 @@ impl Supervisor {
                 let (place, removed) =
                     (format!("topic {topic} on {}", broker.name), shared.dropped.child_token());
                 shared.buffer.set_drained(&place, false);
-                let feed =
-                    Feed { shared: Arc::clone(shared), name: name.clone(), place, member, acks, removed };
+                let feed = Feed {
+                    shared: Arc::clone(shared),
+                    name: name.clone(),
+                    place,
+                    member,
+                    acks,
+                    queues: Arc::clone(&self.queues),
+                    unblocked: Notify::new(),
+                    removed,
+                };
                 Entry {
                     _removed: feed.removed.clone().drop_guard(),
                     feed: Arc::new(feed),

@@ -3,6 +3,7 @@
 
 mod classic;
 mod connection;
+mod fifo;
 mod foreign;
 mod groups;
 mod identity;

@@ -10,7 +10,7 @@ use crate::support::{ack, body, declared, node, send, shared, take};
 enum Held {
     Batch,
     RedeliveredBatch,
-    FifoMessage,
+    FifoBatch,
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,13 +25,13 @@ async fn renewed_messages_are_not_redelivered_in_cluster_mode() {
 }
 
 async fn none_is_redelivered(url: &str) {
-    let cases = [Held::Batch, Held::RedeliveredBatch, Held::FifoMessage];
+    let cases = [Held::Batch, Held::RedeliveredBatch, Held::FifoBatch];
     futures_util::future::join_all(cases.map(|held| is_not_redelivered(url, held))).await;
 }
 
 async fn is_not_redelivered(url: &str, held: Held) {
-    let is_fifo = held == Held::FifoMessage;
-    let count = if is_fifo { 1 } else { 5 };
+    let is_fifo = held == Held::FifoBatch;
+    let count = 5;
     let (broker, subscription) = declared(&format!("{url}&queues=1&fifo={is_fifo}")).await;
     let subscription = subscription.with_prefetch(count).unwrap();
     for number in 0..count {

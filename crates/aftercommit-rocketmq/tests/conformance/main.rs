@@ -11,7 +11,7 @@ use aftercommit_conformance::broker::{self, BrokerFixture};
 use aftercommit_conformance::trial::{self, Trial};
 use stage::Fixture;
 
-/// The other tests publish without a key, or hold several messages of one queue. A FIFO topic allows neither.
+/// The other tests publish without a key, or receive past an unsettled message of their queue. A FIFO topic allows neither.
 const FIFO: [&str; 4] =
     ["order_holds", "graceful_shutdowns", "keys_are_byte_exact", "the_envelope_comes_back"];
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage, as_text};
 use aftercommit_conformance::proxy::Proxy;
-use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Headers, Message, Subscription};
+use aftercommit_core::{
+    BoxError, Broker, Destination, HeaderValue, Headers, Hint, Message, Settlement, Subscription,
+};
 use aftercommit_rocketmq::Config;
 use aftercommit_rocketmq::internal::Names;
 use async_trait::async_trait;
@@ -89,6 +91,14 @@ impl RocketMqStage {
 impl Stage for RocketMqStage {
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError> {
         Ok(aftercommit_rocketmq::connect(self.config.clone()).await?)
+    }
+
+    fn settlement(&self) -> Settlement {
+        if self.is_fifo { Settlement::UpTo } else { Settlement::Each }
+    }
+
+    fn hint(&self) -> Hint {
+        if self.is_fifo { Hint::FirstTime } else { Hint::Always }
     }
 
     fn subscription(&self, consumer: &str, topic: &str) -> Result<Subscription, BoxError> {
