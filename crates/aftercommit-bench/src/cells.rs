@@ -1,7 +1,10 @@
 //! The cells: one comparison each.
 
+mod backlog;
 mod config;
 mod contended;
+mod fifo;
+mod instances;
 mod large;
 mod latency;
 mod lease;
@@ -10,12 +13,14 @@ mod publish;
 mod recovery;
 mod relay;
 mod search;
+mod slow_key;
 mod stored;
 mod throughput;
 
 use crate::error::Result;
 use crate::options::{Cell, Options};
-use crate::report::Report;
+use crate::relay::Aggregates;
+use crate::report::{Report, Row};
 use crate::target::Target;
 
 /// Measures the selected cells on one broker, printing progress to standard error.
@@ -30,35 +35,7 @@ pub async fn run(target: &Target, options: &Options) -> Result<Report> {
     eprintln!("measuring on {}", target.product.name());
     let mut rows = Vec::new();
     for cell in &options.cells {
-        match cell {
-            Cell::One => rows.push(throughput::one(target, options).await?),
-            Cell::Batch => rows.push(throughput::batch(target, options).await?),
-            Cell::Set => rows.push(throughput::set(target, options).await?),
-            Cell::Contended => rows.push(contended::shared_rows(target, options).await?),
-            Cell::Recovery => rows.push(recovery::after_kill(target, options).await?),
-            Cell::Ceiling => rows.push(throughput::ceiling(target, options).await?),
-            Cell::Duplicates => rows.push(throughput::duplicates(target, options).await?),
-            Cell::Growth => rows.extend(throughput::growth(target, options).await?),
-            Cell::Latency => rows.push(latency::slow_stream(target, options).await?),
-            Cell::Bare => rows.push(relay::bare(target, options).await?),
-            Cell::Alone => rows.push(relay::alone(target, options).await?),
-            Cell::Halves => rows.push(relay::halves(target, options).await?),
-            Cell::Two => rows.push(relay::two(target, options).await?),
-            Cell::Published => rows.push(relay::published(target, options).await?),
-            Cell::Held => rows.push(relay::held(target, options).await?),
-            Cell::Stuck => rows.push(relay::stuck(target, options).await?),
-            Cell::Stale => rows.push(relay::stale(target, options).await?),
-            Cell::Config => rows.push(config::against_rust(target, options).await?),
-            Cell::Publish => rows.extend(publish::long_file(target, options).await?),
-            Cell::Handlers => rows.push(lease::slow_handlers(target, options).await?),
-            Cell::Large => rows.extend(large::large_inbox(target, options).await?),
-            Cell::Healthy => rows.push(stored::healthy(target, options).await?),
-            Cell::Waiting => rows.push(stored::waiting(target, options).await?),
-            Cell::Replay => rows.push(stored::replay(target, options).await?),
-            Cell::Search => rows.extend(search::many_dead_letters(target, options).await?),
-            Cell::Bodies => rows.extend(memory::bodies(target, options).await?),
-            Cell::Partitions => rows.extend(memory::partitions(target, options).await?),
-        }
+        rows.extend(measure(*cell, target, options).await?.into_iter().map(|row| row.in_cell(*cell)));
     }
     let date = time::OffsetDateTime::now_utc().date().to_string();
     Ok(Report {
@@ -68,5 +45,48 @@ pub async fn run(target: &Target, options: &Options) -> Result<Report> {
         rounds: options.rounds,
         settings,
         rows,
+    })
+}
+
+async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<Row>> {
+    let backlog = |aggregates| backlog::long_against_short(target, options, aggregates);
+    Ok(match cell {
+        Cell::One => vec![throughput::one(target, options).await?],
+        Cell::Batch => vec![throughput::batch(target, options).await?],
+        Cell::Remote => vec![throughput::remote(target, options).await?],
+        Cell::BatchLoop => vec![throughput::batch_loop(target, options).await?],
+        Cell::Instances => instances::scaling(target, options).await?,
+        Cell::SlowKey => Vec::from_iter(slow_key::other_partitions(target, options).await?),
+        Cell::Fifo => Vec::from_iter(fifo::against_normal(target, options).await?),
+        Cell::Set => vec![throughput::set(target, options).await?],
+        Cell::Contended => vec![contended::shared_rows(target, options).await?],
+        Cell::Recovery => vec![recovery::after_kill(target, options).await?],
+        Cell::Ceiling => vec![throughput::ceiling(target, options).await?],
+        Cell::Duplicates => vec![throughput::duplicates(target, options).await?],
+        Cell::Growth => throughput::growth(target, options).await?,
+        Cell::Latency => vec![latency::slow_stream(target, options).await?],
+        Cell::Bare => vec![relay::bare(target, options).await?],
+        Cell::Alone => vec![relay::alone(target, options).await?],
+        Cell::Halves => vec![relay::halves(target, options).await?],
+        Cell::Two => vec![relay::two(target, options).await?],
+        Cell::Published => vec![relay::published(target, options).await?],
+        Cell::Held => vec![relay::held(target, options).await?],
+        Cell::Stuck => vec![relay::stuck(target, options).await?],
+        Cell::Stale => vec![relay::stale(target, options).await?],
+        Cell::Backlog => vec![backlog(Aggregates::Interleaved(100)).await?],
+        Cell::BacklogOne => vec![backlog(Aggregates::Interleaved(1)).await?],
+        Cell::BacklogMany => vec![backlog(Aggregates::Interleaved(5_000)).await?],
+        Cell::BacklogSerial => vec![backlog(Aggregates::Serial(100)).await?],
+        Cell::Ordered => vec![config::ordered(target, options).await?],
+        Cell::Config => vec![config::against_rust(target, options).await?],
+        Cell::Publish => publish::long_file(target, options).await?,
+        Cell::Handlers => vec![lease::slow_handlers(target, options).await?],
+        Cell::Large => large::large_inbox(target, options).await?.into(),
+        Cell::Healthy => vec![stored::healthy(target, options).await?],
+        Cell::Waiting => vec![stored::waiting(target, options).await?],
+        Cell::Replay => vec![stored::replay(target, options).await?],
+        Cell::Search => search::many_dead_letters(target, options).await?,
+        Cell::Bodies => memory::bodies(target, options).await?,
+        Cell::Partitions => memory::partitions(target, options).await?,
     })
 }

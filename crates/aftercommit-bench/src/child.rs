@@ -17,9 +17,6 @@ pub(crate) const COMMAND: &str = "consume";
 /// Recovery costs grow with the partitions. The session timeout is the lowest that a default broker accepts.
 pub(crate) const KAFKA_QUERY: &str = "partitions=100&session_timeout=6000";
 
-/// Gives the pool sqlx's default size of 10.
-const MAX_LANES: usize = 8;
-
 /// What the child's handler does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Work {
@@ -89,13 +86,13 @@ impl Drop for ChildConsumer {
 /// # Cancel safety
 /// Dropping the future begins a graceful shutdown in the background.
 pub async fn consume(broker: Product, queue: &str, work: Work) -> Result<()> {
-    let mut target = Target { kafka_query: KAFKA_QUERY, ..Target::from_env(broker, 0)? };
+    let mut target = Target::from_env(broker, 0)?.with_query(Product::Kafka, KAFKA_QUERY);
     // The parent finds this process's sessions by that name.
     target.postgres = target.postgres.application_name(queue);
     let (close, closed) = oneshot::channel();
     // Not `spawn_blocking`: after an error the runtime would wait for the read.
     std::thread::Builder::new().spawn(move || close.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
-    let store = ours::store(&target, queue, MAX_LANES).await?;
+    let store = ours::store(&target, queue, ours::DEFAULT_POOL_LANES).await?;
     let consumer = match work {
         Work::Insert => ours::inserting(store),
         Work::Wait => ours::waiting(store),

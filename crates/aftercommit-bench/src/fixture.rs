@@ -109,6 +109,12 @@ impl Fixture {
     /// Checks that every message wrote exactly one row and was acknowledged.
     pub(crate) async fn verify(&mut self, messages: u32, prefetch: u16) -> Result<Counted> {
         let wal_bytes = self.wal_bytes().await?;
+        let commits = self.verify_effects(messages).await?;
+        Ok(Counted { commits, wal_bytes, acks: self.queue.check_closed(prefetch).await? })
+    }
+
+    /// Checks that this many messages wrote exactly one row each, and returns the number of their transactions.
+    pub(crate) async fn verify_effects(&mut self, messages: u32) -> Result<i64> {
         let sql = "SELECT count(*), count(DISTINCT message_id), count(DISTINCT xmin::text) FROM";
         let sql = AssertSqlSafe(format!("{sql} {}.effects", self.name));
         let (rows, ids, commits): (i64, i64, i64) = sqlx::query_as(sql).fetch_one(&mut self.database).await?;
@@ -117,12 +123,12 @@ impl Fixture {
                 "expected one row for each of {messages} messages, found {rows} rows with {ids} distinct ids"
             )));
         }
-        Ok(Counted { commits, wal_bytes, acks: self.queue.check_closed(prefetch).await? })
+        Ok(commits)
     }
 
-    /// Consumes the queue and checks that it holds as many distinct ids as were published.
-    pub(crate) async fn check_all_published(&self, messages: u32) -> Result<()> {
-        queue::check_all_published(&*self.queue, messages).await
+    /// Consumes the queue and returns its first distinct ids, in order. Fails if it holds fewer than `messages`.
+    pub(crate) async fn published_ids(&self, messages: u32) -> Result<Vec<String>> {
+        queue::distinct_ids(&*self.queue, messages).await
     }
 
     /// Removes the schema, the queue, and the dead-letter queue if aftercommit created one.

@@ -22,6 +22,10 @@ async fn call() -> Result<ExitCode> {
             aftercommit_bench::consume(broker, &queue, work).await?;
             return Ok(ExitCode::SUCCESS);
         }
+        Call::Report(page) => {
+            aftercommit_bench::regenerate(&page)?;
+            return Ok(ExitCode::SUCCESS);
+        }
         Call::Explain(text) => {
             println!("{text}");
             return Ok(ExitCode::SUCCESS);

@@ -44,11 +44,17 @@ enum Cli {
     Retention(Options),
     /// Measure the peak memory of a consumer with default settings
     Memory(Options),
-    /// Compare `aftercommit consume` with the same consumer in Rust
+    /// Compare `aftercommit consume` with the same consumer in Rust, and with a hand-written loop
     #[command(name = "cli")]
     Program(Options),
     /// Compare failures in the database with failures at the broker
     Failures(Options),
+    /// Regenerate the table and the chart from the data file, without measuring
+    Report {
+        /// The Markdown file. The data file (.csv) and the chart (.svg) have the same name
+        #[arg(default_value = "docs/benchmarks.md")]
+        file: PathBuf,
+    },
     #[command(name = child::COMMAND, hide = true)]
     Consume { broker: Product, queue: String, work: Work },
 }
@@ -67,6 +73,8 @@ pub enum Call {
         /// What the handler does.
         work: Work,
     },
+    /// Regenerate this page's table and chart.
+    Report(PathBuf),
     /// Print this help text.
     Explain(String),
 }
@@ -93,10 +101,10 @@ pub struct Options {
     /// Distinct message keys on Kafka; 0 for no keys
     #[arg(long, default_value_t = 1_000)]
     pub keys: u32,
-    /// Maximum of unsettled messages, except in the recovery cell (default: 3 × lanes × max_batch, at least 400)
+    /// Maximum of unsettled messages, except in the recovery, instances, slow-key and fifo cells (default: 3 × lanes × max_batch, at least 400)
     #[arg(long, value_parser = at_least::<u16>(1))]
     pub prefetch: Option<u16>,
-    /// Pending events at the start of a run
+    /// Pending events at the start of a run (backlog cells: 1.5 times and a tenth as many)
     #[arg(long, default_value_t = 100_000, value_parser = at_least::<u32>(100))]
     pub events: u32,
     /// Rows in the large table. Relay: published events (the default takes about 4 GB, and minutes to fill).
@@ -115,7 +123,7 @@ pub struct Options {
     /// Print the report as JSON
     #[arg(long)]
     pub json: bool,
-    /// Also write the report between the markers of a Markdown file
+    /// Merge the results into this Markdown file's data file (.csv), and regenerate its table and chart (.svg)
     #[arg(long, value_name = "FILE")]
     pub write: Option<PathBuf>,
     /// Exit with 0 even if a cell misses its threshold
@@ -151,6 +159,7 @@ impl Options {
             Cli::Failures(options) => Self { subject: Subject::Failures, ..options },
             Cli::Memory(options) => Self { subject: Subject::Memory, keys: 0, ..options },
             Cli::Program(options) => Self { subject: Subject::Cli, keys: 0, ..options },
+            Cli::Report { file } => return Ok(Call::Report(file)),
             Cli::Consume { broker, queue, work } => return Ok(Call::Consume { broker, queue, work }),
         };
         let name = options.subject.name();
@@ -216,9 +225,10 @@ mod tests {
     }
 
     #[test]
-    fn the_default_inbox_cells_are_those_with_a_threshold() {
-        let cells = [Cell::One, Cell::Batch, Cell::Set, Cell::Contended, Cell::Recovery, Cell::Latency];
-        assert_eq!(options("inbox").cells, cells);
+    fn opt_in_cells_run_only_when_named() {
+        let cells = options("relay").cells;
+        assert!(cells.contains(&Cell::Backlog) && !cells.contains(&Cell::BacklogOne));
+        assert_eq!(options("relay --cells backlog-one").cells, [Cell::BacklogOne]);
     }
 
     #[test]

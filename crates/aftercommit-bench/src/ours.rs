@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Failure, Message, RetryPolicy, Subscription};
+use aftercommit_core::{Broker, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Running, batch_fn, handler_fn, typed};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use sqlx::postgres::{PgConnection, PgPoolOptions};
 
 use crate::error::Result;
@@ -15,6 +16,9 @@ use crate::meter::Meter;
 use crate::metered::{Metered, Mode};
 use crate::plain::{CONSUMER, Shape, group};
 use crate::target::{Product, Target};
+
+/// For [`store`]: gives the pool sqlx's default size of 10.
+pub(crate) const DEFAULT_POOL_LANES: usize = 8;
 
 /// A running consumer and the name of its dead-letter queue.
 pub(crate) struct Ours {
@@ -108,6 +112,29 @@ pub(crate) async fn subscribe(
     Ok(Ours { running: consumer.start(broker, subscription).await?, dead_letters })
 }
 
+/// Starts a consumer with the default prefetch and its own broker connection.
+pub(crate) async fn start_unmetered(fixture: &Fixture, consumer: Consumer<PgInbox>) -> Result<Ours> {
+    let (broker, subscription) =
+        (broker(&fixture.target, &fixture.name).await?, subscription(&fixture.name)?);
+    let dead_letters = dead_letters(&fixture.target, &*broker, &subscription);
+    Ok(Ours { running: consumer.start(broker, subscription).await?, dead_letters })
+}
+
+/// Where to publish for the run's queue.
+pub(crate) fn destination(fixture: &Fixture) -> Destination {
+    match fixture.target.product {
+        Product::RabbitMq => Destination::new("").with_routing_key(&fixture.name),
+        Product::Kafka | Product::Pulsar | Product::RocketMq => Destination::new(&fixture.name),
+    }
+}
+
+/// Starts the publishes in order, and waits for their confirms.
+pub(crate) async fn publish_all(fixture: &Fixture, messages: impl Iterator<Item = Outgoing>) -> Result<()> {
+    let publisher = broker(&fixture.target, &fixture.name).await?.publisher().await?;
+    let publishes = stream::iter(messages).map(|message| publisher.publish(message));
+    Ok(publishes.buffer_unordered(200).try_for_each(async |_| Ok(())).await?)
+}
+
 /// Creates the queue and its dead-letter queue, and returns the name of the latter.
 pub(crate) async fn declare(fixture: &Fixture) -> Result<String> {
     let (broker, subscription) =
@@ -131,11 +158,11 @@ pub(crate) fn subscription(queue: &str) -> Result<Subscription> {
 }
 
 pub(crate) async fn broker(target: &Target, queue: &str) -> Result<Arc<dyn Broker>> {
-    let url = &target.url;
+    let url = &target.broker_url();
     Ok(match target.product {
         Product::RabbitMq => aftercommit_rabbitmq::connect(aftercommit_rabbitmq::Config::new(url)?).await?,
         Product::Kafka => {
-            let config = aftercommit_kafka::Config::new(&format!("{url}?{}", target.kafka_query))?;
+            let config = aftercommit_kafka::Config::new(url)?;
             aftercommit_kafka::connect(config.with_group(group(queue))).await?
         }
         Product::Pulsar => aftercommit_pulsar::connect(aftercommit_pulsar::Config::new(url)?).await?,
@@ -164,8 +191,10 @@ pub(crate) async fn store_for(
     lanes: usize,
 ) -> Result<PgInbox> {
     let lanes = u32::try_from(lanes)?;
-    let pool =
-        PgPoolOptions::new().max_connections(lanes + 2).connect_with(target.within(handler_schema)).await?;
+    let pool = PgPoolOptions::new()
+        .max_connections(lanes + 2)
+        .connect_with(target.measured_within(handler_schema))
+        .await?;
     // Connect before the clock starts, as the baseline does.
     drop(try_join_all((0..lanes).map(|_| pool.acquire())).await?);
     let store = PgInbox::with_options(pool, PgInboxOptions::default().schema(schema)?);

@@ -10,6 +10,11 @@ pub(crate) fn id(number: u32) -> String {
     format!("{:016x}-{number:08x}", mixed(number))
 }
 
+/// The inverse of [`id`].
+pub(crate) fn number(id: &str) -> Option<u32> {
+    u32::from_str_radix(id.split_once('-')?.1, 16).ok()
+}
+
 /// One of `keys` evenly distributed keys; `None` if `keys` is 0.
 pub(crate) fn key(number: u32, keys: u32) -> Option<String> {
     let key = mixed(number).checked_rem(u64::from(keys))?;

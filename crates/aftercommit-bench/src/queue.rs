@@ -68,20 +68,20 @@ pub(crate) async fn open(target: &Target, name: &str) -> Result<Box<dyn Queue>> 
     })
 }
 
-/// Reads until it has seen `wanted` distinct ids.
-pub(crate) async fn check_all_published(queue: &dyn Queue, wanted: u32) -> Result<()> {
+/// Reads until it has seen `wanted` distinct ids, and returns them in order.
+pub(crate) async fn distinct_ids(queue: &dyn Queue, wanted: u32) -> Result<Vec<String>> {
     const TIMEOUT: Duration = Duration::from_secs(60);
-    let (mut ids, mut found) = (queue.ids().await?, HashSet::new());
+    let (mut ids, mut seen, mut found) = (queue.ids().await?, HashSet::new(), Vec::new());
     while found.len() < wanted as usize {
         match timeout(TIMEOUT, ids.next()).await {
-            Ok(Some(id)) => found.insert(id?),
+            Ok(Some(id)) => found.extend(Some(id?).filter(|id| seen.insert(id.clone()))),
             Ok(None) | Err(_) => {
                 return Err(Error::new(format!(
                     "published {wanted} messages but found only {}",
                     found.len()
                 )));
             }
-        };
+        }
     }
-    Ok(())
+    Ok(found)
 }

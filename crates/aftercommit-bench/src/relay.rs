@@ -13,11 +13,12 @@ use crate::error::{Error, Result};
 use crate::fixture::{Counted, Fixture};
 use crate::meter::Meter;
 use crate::metered::{Metered, Mode};
+use crate::options::Options;
 use crate::ours;
 use crate::queue::AckStats;
 use crate::rounds::{Run, STALLED};
 use crate::target::Target;
-pub(crate) use outbox::Outbox;
+pub(crate) use outbox::{Aggregates, Outbox};
 
 /// The number of events and the relay's concurrency.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +76,7 @@ impl Side<'_> {
             relays => self.load.relay(&mut fixture, relays, &meter).await?,
         };
         if !matches!(self.variant, Variant::Alone) {
-            fixture.check_all_published(self.load.events).await?;
+            fixture.published_ids(self.load.events).await?;
         }
         fixture.close(None).await?;
         Run::of(&meter, self.load.events, counted)
@@ -83,6 +84,11 @@ impl Side<'_> {
 }
 
 impl Load {
+    pub(crate) const fn of(options: &Options) -> Self {
+        let Options { events, lanes, batch, in_flight, .. } = *options;
+        Self { events, lanes, batch, in_flight }
+    }
+
     async fn publish(self, fixture: &mut Fixture, meter: &Meter) -> Result<Counted> {
         fixture.settle_database().await?;
         let fixture = &*fixture;
@@ -129,7 +135,13 @@ impl Load {
         Ok(Counted { commits, wal_bytes, acks: AckStats::default() })
     }
 
-    async fn start(self, fixture: &Fixture, schema: &str, mode: Mode, meter: &Arc<Meter>) -> Result<Running> {
+    pub(crate) async fn start(
+        self,
+        fixture: &Fixture,
+        schema: &str,
+        mode: Mode,
+        meter: &Arc<Meter>,
+    ) -> Result<Running> {
         let store = ours::store(&fixture.target, schema, self.lanes).await?;
         let broker = Metered {
             inner: ours::broker(&fixture.target, &fixture.name).await?,

@@ -1,11 +1,18 @@
-//! The results, as text, JSON and Markdown.
+//! The results, as text and JSON, and as a data file with its table and chart.
 
+mod chart;
+mod data;
+mod page;
 mod show;
+mod table;
+mod threshold;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::options::Subject;
-use crate::target::{Product, Settings};
+use crate::options::{Cell, Subject};
+use crate::target::{Product, Settings, Target};
+pub use page::regenerate;
+use threshold::Threshold;
 
 /// A median with the smallest and the largest value.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -32,23 +39,44 @@ pub enum Verdict {
     Shown,
 }
 
-/// One line of the table.
+/// What a row's figures measure. Rates should be high, and the others low.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unit {
+    /// Messages or events per second.
+    #[serde(rename = "1/s")]
+    PerSecond,
+    /// A short duration.
+    #[serde(rename = "ms")]
+    Milliseconds,
+    /// A long duration.
+    #[serde(rename = "s")]
+    Seconds,
+    /// Memory.
+    #[serde(rename = "MiB")]
+    Mebibytes,
+}
+
+/// The result of one comparison.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
+    /// The cell's name, with a suffix if the cell has several rows. It identifies the row in the data file.
+    pub name: String,
     /// What was compared.
     pub title: String,
-    /// aftercommit's figure, with its unit.
-    pub ours: String,
-    /// The baseline's figure.
-    pub baseline: String,
+    /// aftercommit's median.
+    pub ours: f64,
+    /// The baseline's median.
+    pub baseline: f64,
+    /// The unit of both.
+    pub unit: Unit,
     /// aftercommit ÷ baseline, across the rounds.
-    pub ratio: Option<Figure>,
+    pub ratio: Figure,
     /// The threshold, which the median ratio must meet.
     pub bar: Option<f64>,
     /// The goal, which is only reported.
     pub goal: Option<f64>,
-    /// Smaller is better.
-    pub at_most: bool,
+    /// The median round trip to the database, if it was delayed.
+    pub round_trip_ms: Option<f64>,
     /// Further observations.
     pub note: String,
 }
@@ -86,36 +114,86 @@ impl Figure {
     }
 }
 
+impl Unit {
+    const fn decimals(self) -> u8 {
+        match self {
+            Self::PerSecond => 0,
+            Self::Seconds | Self::Mebibytes => 1,
+            Self::Milliseconds => 2,
+        }
+    }
+
+    fn format(self, value: f64) -> String {
+        let suffix = match self {
+            Self::PerSecond => "/s",
+            Self::Milliseconds => " ms",
+            Self::Seconds => " s",
+            Self::Mebibytes => " MiB",
+        };
+        format!("{value:.*}{suffix}", usize::from(self.decimals()))
+    }
+}
+
 impl Row {
-    /// From the rates of aftercommit and the baseline in each round.
+    /// From the figures of aftercommit and the baseline in each round.
+    pub(crate) fn new(
+        title: &str,
+        unit: Unit,
+        pairs: &[[f64; 2]],
+        required: Option<f64>,
+        goal: Option<f64>,
+    ) -> Self {
+        let median = |side: usize| Figure::of(pairs.iter().map(|pair| pair[side])).median;
+        Self {
+            name: String::new(),
+            title: title.to_owned(),
+            ours: median(0),
+            baseline: median(1),
+            unit,
+            ratio: Figure::of(pairs.iter().map(|[ours, baseline]| ours / baseline)),
+            bar: required,
+            goal,
+            round_trip_ms: None,
+            note: String::new(),
+        }
+    }
+
     pub(crate) fn of_rates(
         title: &str,
         rates: &[[f64; 2]],
         required: Option<f64>,
         goal: Option<f64>,
     ) -> Self {
-        let rate = |side: usize| format!("{:.0}/s", Figure::of(rates.iter().map(|pair| pair[side])).median);
-        Self {
-            title: title.to_owned(),
-            ours: rate(0),
-            baseline: rate(1),
-            ratio: Some(Figure::of(rates.iter().map(|[ours, baseline]| ours / baseline))),
-            bar: required,
-            goal,
-            at_most: false,
-            note: String::new(),
-        }
+        Self::new(title, Unit::PerSecond, rates, required, goal)
+    }
+
+    /// Distinguishes this row from the others of its cell.
+    pub(crate) fn part(self, suffix: impl std::fmt::Display) -> Self {
+        Self { name: suffix.to_string(), ..self }
+    }
+
+    /// Prefixes the name with the cell's.
+    pub(crate) fn in_cell(self, cell: Cell) -> Self {
+        let separator = if self.name.is_empty() { "" } else { "-" };
+        Self { name: format!("{}{separator}{}", cell.name(), self.name), ..self }
+    }
+
+    /// Records the target's round trip.
+    pub(crate) fn measured_on(self, target: &Target) -> Self {
+        Self { round_trip_ms: target.round_trip_ms, ..self }
+    }
+
+    const fn threshold(&self) -> Threshold {
+        Threshold::new(self.bar, self.unit)
     }
 
     /// How the row compares with its threshold and goal.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
-        let Some(ratio) = self.ratio else { return Verdict::Shown };
-        let reaches =
-            |wanted: f64| if self.at_most { ratio.median <= wanted } else { ratio.median >= wanted };
+        let misses = |limit| Threshold::new(limit, self.unit).is_missed_by(self.ratio.median);
         match (self.bar, self.goal) {
-            (Some(bar), _) if !reaches(bar) => Verdict::Failed,
-            (_, Some(goal)) if !reaches(goal) => Verdict::Below,
+            (required, _) if misses(required) => Verdict::Failed,
+            (_, goal) if misses(goal) => Verdict::Below,
             (None, None) => Verdict::Shown,
             _ => Verdict::Goal,
         }
@@ -135,9 +213,11 @@ mod tests {
     use super::*;
 
     fn row(ratio: f64, at_most: bool) -> Row {
-        let (ours, baseline, note) = (String::new(), String::new(), String::new());
-        let (bar, goal) = if at_most { (None, Some(1.1)) } else { (Some(0.9), Some(0.95)) };
-        Row { title: "t".into(), ours, baseline, ratio: Some(Figure::of([ratio])), bar, goal, at_most, note }
+        if at_most {
+            Row::new("t", Unit::Seconds, &[[ratio, 1.0]], None, Some(1.1))
+        } else {
+            Row::of_rates("t", &[[ratio, 1.0]], Some(0.9), Some(0.95))
+        }
     }
 
     #[test]

@@ -66,7 +66,7 @@ impl Side {
                 Started::Ours(Box::new(ours::start(fixture, self.shape, workload, meter).await?))
             }
             Variant::Plain | Variant::PlainShared => {
-                let (postgres, target) = (fixture.postgres(), &fixture.target);
+                let (postgres, target) = (fixture.target.measured_within(&fixture.name), &fixture.target);
                 let writes =
                     if self.variant == Variant::Plain { Writes::SetBased } else { Writes::PerMessage };
                 let plain = plain::start(&postgres, target, &fixture.name, self.shape, writes, meter).await?;
@@ -157,6 +157,22 @@ pub(crate) async fn in_turn<S, T>(
     } else {
         Ok([run(ours).await?, run(baseline).await?])
     }
+}
+
+/// Measures the rates of both sides in each round and prints the progress.
+pub(crate) async fn compare_rates<S: Copy>(
+    rounds: usize,
+    title: &str,
+    sides: [S; 2],
+    rate: impl AsyncFn(S) -> Result<f64>,
+) -> Result<Vec<[f64; 2]>> {
+    let mut rates = Vec::with_capacity(rounds);
+    for round in 1..=rounds {
+        let [a, b] = in_turn(round, sides, &rate).await?;
+        eprintln!("{title}: round {round} of {rounds}: {a:.0}/s ÷ {b:.0}/s = {:.2}", a / b);
+        rates.push([a, b]);
+    }
+    Ok(rates)
 }
 
 /// Measures a pair of runs per round and prints the progress.

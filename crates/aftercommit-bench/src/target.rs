@@ -1,14 +1,24 @@
 //! The servers to measure on, and their durability settings.
 
 use std::str::FromStr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{Connection, Row};
 
 use crate::error::{Error, Result};
+use crate::proxy::Proxy;
+use crate::report::Figure;
+
+/// The variable with PostgreSQL's URL.
+pub(crate) const POSTGRES_URL: &str = "AFTERCOMMIT_POSTGRES_URL";
+
+/// What a remote database adds to each round trip.
+const DELAY: Duration = Duration::from_millis(2);
 
 /// A broker that can be measured.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 #[value(rename_all = "lower")]
 pub enum Product {
@@ -37,6 +47,16 @@ impl Product {
         }
     }
 
+    /// The name in prose.
+    pub(crate) const fn title(self) -> &'static str {
+        match self {
+            Self::RabbitMq => "RabbitMQ",
+            Self::Kafka => "Kafka",
+            Self::Pulsar => "Pulsar",
+            Self::RocketMq => "RocketMQ",
+        }
+    }
+
     const fn variable(self) -> &'static str {
         match self {
             Self::RabbitMq => "AFTERCOMMIT_RABBITMQ_URL",
@@ -55,12 +75,16 @@ pub struct Target {
     pub(crate) url: String,
     /// The number of distinct Kafka keys; 0 for none.
     pub(crate) keys: u32,
-    /// Settings of aftercommit's Kafka client, as a URL query.
-    pub(crate) kafka_query: &'static str,
+    /// Settings of aftercommit's broker client, as a URL query.
+    query: String,
+    /// Delays the database connections of the measured sides.
+    proxy: Option<Arc<Proxy>>,
+    /// The median duration of `SELECT 1` through the proxy.
+    pub(crate) round_trip_ms: Option<f64>,
 }
 
 /// The environment of a run, for the report.
-#[derive(Clone, Debug, serde::Serialize)]
+#[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Settings {
     pub(crate) postgres: String,
     pub(crate) fsync: String,
@@ -71,13 +95,22 @@ pub struct Settings {
     pub(crate) keys: Option<u32>,
 }
 
+impl std::fmt::Display for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { postgres, fsync, synchronous_commit, shared_buffers, cpus, keys } = self;
+        write!(f, "PostgreSQL {postgres}; fsync={fsync}; synchronous_commit={synchronous_commit}; ")?;
+        write!(f, "shared_buffers={shared_buffers}; {cpus} CPUs")?;
+        keys.map_or(Ok(()), |keys| write!(f, "; {keys} keys"))
+    }
+}
+
 impl Target {
     /// Reads `AFTERCOMMIT_POSTGRES_URL` and the broker's variable. `keys` is the number of distinct Kafka keys, or 0.
     ///
     /// # Errors
     /// If a variable is missing or its URL is unsupported.
     pub fn from_env(product: Product, keys: u32) -> Result<Self> {
-        let postgres = PgConnectOptions::from_str(&variable("AFTERCOMMIT_POSTGRES_URL")?)
+        let postgres = PgConnectOptions::from_str(&variable(POSTGRES_URL)?)
             .map_err(|_| Error::new("AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL"))?;
         let url = variable(product.variable())?;
         if product == Product::Kafka && !is_plain(&url) {
@@ -89,7 +122,60 @@ impl Target {
                 "AFTERCOMMIT_PULSAR_URL must have the form pulsar://HOST:PORT?admin=http://HOST:PORT",
             ));
         }
-        Ok(Self { postgres, product, url, keys, kafka_query: "partitions=1" })
+        let target =
+            Self { postgres, product, url, keys, query: String::new(), proxy: None, round_trip_ms: None };
+        Ok(target.with_query(Product::Kafka, "partitions=1"))
+    }
+
+    /// Replaces the settings of aftercommit's client, if the broker is `product`.
+    pub(crate) fn with_query(&self, product: Product, query: &str) -> Self {
+        let query = if self.product == product { query } else { &self.query };
+        Self { query: query.to_owned(), ..self.clone() }
+    }
+
+    /// The URL for aftercommit's client.
+    pub(crate) fn broker_url(&self) -> String {
+        match self.query.as_str() {
+            "" => self.url.clone(),
+            query => format!("{}{}{query}", self.url, if self.url.contains('?') { '&' } else { '?' }),
+        }
+    }
+
+    /// The same servers, with the database 2 ms away from the measured sides.
+    pub(crate) async fn remote(&self) -> Result<Self> {
+        let (host, port) = (self.postgres.get_host(), self.postgres.get_port());
+        let proxy = Proxy::start((host, port), DELAY).map_err(|error| {
+            Error::new(format!("failed to start a TCP proxy for PostgreSQL at {host}:{port}: {error}"))
+        })?;
+        let remote = Self { proxy: Some(Arc::new(proxy)), ..self.clone() };
+        let mut connection = PgConnection::connect_with(&remote.measured_within("public")).await?;
+        let mut samples = Vec::new();
+        for _ in 0..101 {
+            let began = Instant::now();
+            sqlx::raw_sql("SELECT 1").execute(&mut connection).await?;
+            samples.push(began.elapsed().as_secs_f64() * 1e3);
+        }
+        connection.close().await?;
+        Ok(Self { round_trip_ms: Some(Figure::of(samples).median), ..remote })
+    }
+
+    /// Like [`Self::within`] for a measured side: through the proxy, if there is one.
+    pub(crate) fn measured_within(&self, schema: &str) -> PgConnectOptions {
+        match self.proxy.as_deref().map(Proxy::address) {
+            Some(address) => self.within(schema).host(&address.ip().to_string()).port(address.port()),
+            None => self.within(schema),
+        }
+    }
+
+    /// PostgreSQL's URL for a measured process: through the proxy, if there is one.
+    pub(crate) fn measured_url(&self) -> Result<String> {
+        let direct = variable(POSTGRES_URL)?;
+        let Some(address) = self.proxy.as_deref().map(Proxy::address) else { return Ok(direct) };
+        let mut url = url::Url::parse(&direct)?;
+        url.set_ip_host(address.ip())
+            .and_then(|()| url.set_port(Some(address.port())))
+            .map_err(|()| Error::new(format!("{POSTGRES_URL} has no host")))?;
+        Ok(url.into())
     }
 
     /// Kafka's hosts and ports.
@@ -102,7 +188,7 @@ impl Target {
         pulsar(&self.url).ok_or_else(|| Error::new("not a Pulsar URL"))
     }
 
-    /// Connection options with this schema as the search path.
+    /// Options for a direct connection with this schema as the search path.
     pub(crate) fn within(&self, schema: &str) -> PgConnectOptions {
         self.postgres.clone().options([("search_path", schema)])
     }

@@ -1,27 +1,25 @@
-//! `aftercommit consume` against the same consumer in Rust. Each is a process, timed by the rows that it writes.
+//! The cells of `aftercommit consume`. It runs as a process, timed by the rows that it writes.
 
-use std::io::Write as _;
-use std::process::{Child, Command, Stdio};
+mod program;
+
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Message, Outgoing};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rustix::process::{Pid, Signal, kill_process};
 use sqlx::{Connection as _, PgConnection};
-use tempfile::NamedTempFile;
 
+use super::throughput::remote_plain;
 use crate::child::{ChildConsumer, Work};
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::plain::{CONSUMER, group};
 use crate::process::wait_until_idle;
+use crate::progress::check_order;
 use crate::report::Row;
-use crate::rounds::{STALLED, in_turn};
+use crate::rounds::{STALLED, compare_rates};
 use crate::target::{Product, Target};
 use crate::{ours, payload};
+use program::Program;
 
-const TITLE: &str = "`aftercommit consume` ÷ the Rust consumer";
 const TABLE: &str = "CREATE TABLE orders (id text NOT NULL, sku text NOT NULL, qty bigint NOT NULL, \
     at timestamptz NOT NULL DEFAULT clock_timestamp())";
 const RESULT: &str =
@@ -29,21 +27,40 @@ const RESULT: &str =
 
 #[derive(Clone, Copy)]
 enum Side {
-    Config,
+    /// `aftercommit consume` with these lines in its config file.
+    Config {
+        settings: &'static str,
+        checks_order: bool,
+    },
     Rust,
 }
 
+/// Against the same consumer in Rust.
 pub(super) async fn against_rust(target: &Target, options: &Options) -> Result<Row> {
-    let mut rates = Vec::new();
-    for round in 1..=options.rounds {
-        let pair = in_turn(round, [Side::Config, Side::Rust], async |side| {
-            rate(target, side, options.messages * 3).await
-        })
-        .await?;
-        eprintln!("{TITLE}: round {round} of {}: {:.0}/s ÷ {:.0}/s", options.rounds, pair[0], pair[1]);
-        rates.push(pair);
-    }
-    Ok(Row::of_rates(TITLE, &rates, Some(0.8), None))
+    let title = "`aftercommit consume` ÷ the Rust consumer";
+    let sides = [Side::Config { settings: r#"key = "/id""#, checks_order: false }, Side::Rust];
+    let side = async |side| rate(target, side, options.messages * 3).await;
+    Ok(Row::of_rates(title, &compare_rates(options.rounds, title, sides, side).await?, Some(0.8), None))
+}
+
+/// Batches in order on one connection, against plain on 16, with a remote database.
+pub(super) async fn ordered(target: &Target, options: &Options) -> Result<Row> {
+    let title = "`aftercommit consume` in order, `max_batch = 500` ÷ plain at 16, 2 ms away";
+    // A shared subscription has no order.
+    let target = target.with_query(Product::Pulsar, "subscription_type=failover").remote().await?;
+    let consume = if target.product == Product::RocketMq {
+        // A NORMAL topic has no order, and each of its queues could use a lane.
+        Side::Config { settings: "max_batch = 500\nlanes = 1\nordered_keyless = true", checks_order: false }
+    } else {
+        Side::Config { settings: "max_batch = 500", checks_order: true }
+    };
+    let plain = remote_plain(options)?;
+    let side = async |side| match side {
+        Some(consume) => rate(&target, consume, options.messages * 3).await,
+        None => Ok(plain.run(&target).await?.rate),
+    };
+    let rates = compare_rates(options.rounds, title, [Some(consume), None], side).await?;
+    Ok(Row::of_rates(title, &rates, Some(3.0), Some(10.0)).measured_on(&target))
 }
 
 async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
@@ -55,8 +72,8 @@ async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
     fixture.settle_database().await?;
     wait_until_idle().await?;
     match side {
-        Side::Config => {
-            let mut program = Program::spawn(&fixture)?;
+        Side::Config { settings, .. } => {
+            let mut program = Program::spawn(&fixture, settings)?;
             until_written(&mut database, messages, || program.check_running()).await?;
             program.shut_down()?;
         }
@@ -72,24 +89,22 @@ async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
             "expected {messages} orders, found {rows} rows with {ids} distinct ids"
         )));
     }
+    if matches!(side, Side::Config { checks_order: true, .. }) {
+        let sql = "SELECT id FROM orders ORDER BY at, ctid";
+        let ids: Vec<String> = sqlx::query_scalar(sql).fetch_all(&mut database).await?;
+        check_order(ids.iter().map(|id| (&fixture.name, payload::number(id).map_or(-1, i64::from))))?;
+    }
     fixture.close(Some(dead_letters)).await?;
     Ok(f64::from(messages) / seconds)
 }
 
 async fn fill(fixture: &Fixture, messages: u32) -> Result<()> {
-    let publisher = ours::broker(&fixture.target, &fixture.name).await?.publisher().await?;
-    let to = match fixture.target.product {
-        Product::RabbitMq => aftercommit_core::Destination::new("").with_routing_key(&fixture.name),
-        Product::Kafka | Product::Pulsar | Product::RocketMq => {
-            aftercommit_core::Destination::new(&fixture.name)
-        }
-    };
-    let publish = |number: u32| {
+    let order = |number: u32| {
         let id = payload::id(number);
         let body = serde_json::json!({ "id": id, "sku": format!("sku-{}", number % 100), "qty": 1, "note": "x".repeat(130) });
-        publisher.publish(Outgoing::new(to.clone(), Message::new(body.to_string()).with_id(id)))
+        Outgoing::new(ours::destination(fixture), Message::new(body.to_string()).with_id(id))
     };
-    Ok(stream::iter(0..messages).map(publish).buffer_unordered(200).try_for_each(async |_| Ok(())).await?)
+    ours::publish_all(fixture, (0..messages).map(order)).await
 }
 
 async fn until_written(
@@ -108,63 +123,5 @@ async fn until_written(
         if started.elapsed() > STALLED {
             return Err(Error::new(format!("stalled with {rows} orders written")));
         }
-    }
-}
-
-/// A running `aftercommit consume`. Dropping it kills the process.
-struct Program {
-    child: Child,
-    _config: NamedTempFile,
-}
-
-impl Program {
-    fn spawn(Fixture { target, name, .. }: &Fixture) -> Result<Self> {
-        let mut config = NamedTempFile::new()?;
-        write!(
-            config,
-            r#"consumer = "{CONSUMER}"
-            source = "{name}"
-            database = "${{AFTERCOMMIT_POSTGRES_URL}}"
-            key = "/id"
-            retry = ["1s", "1s", "1s"]
-            [on."*"]
-            sql = "INSERT INTO {name}.orders (id, sku, qty) VALUES (:id, :sku, :qty)"
-            params = {{ id.text = "/id", sku.text = "/sku", qty.integer = "/qty" }}"#
-        )?;
-        let broker = match target.product {
-            Product::Kafka => format!("{}?{}&group={}", target.url, target.kafka_query, group(name)),
-            Product::RabbitMq | Product::Pulsar | Product::RocketMq => target.url.clone(),
-        };
-        // `cargo xtask bench` builds it next to this program.
-        let mut command = Command::new(std::env::current_exe()?.with_file_name("aftercommit"));
-        command
-            .args(["consume", "--schema", name, "--config"])
-            .arg(config.path())
-            .env("AFTERCOMMIT_BROKER_URL", broker);
-        Ok(Self { child: command.stdin(Stdio::null()).spawn()?, _config: config })
-    }
-
-    fn check_running(&mut self) -> Result<()> {
-        let ended = self.child.try_wait()?;
-        ended
-            .map_or(Ok(()), |status| Err(Error::new(format!("`aftercommit consume` ended early ({status})"))))
-    }
-
-    fn shut_down(mut self) -> Result<()> {
-        kill_process(Pid::from_child(&self.child), Signal::TERM)?;
-        let status = tokio::task::block_in_place(|| self.child.wait())?;
-        if status.success() {
-            Ok(())
-        } else {
-            Err(Error::new(format!("`aftercommit consume` failed ({status})")))
-        }
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        // These fail only if the process no longer exists.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -19,7 +19,7 @@ use crate::options::Options;
 use crate::ours;
 use crate::plain::Shape;
 use crate::report::Row;
-use crate::rounds::in_turn;
+use crate::rounds::compare_rates;
 use crate::target::Target;
 
 const TITLE: &str = "100 contended rows: `max_batch(50)` ÷ `max_batch(1)`";
@@ -30,12 +30,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(10);
 pub(super) async fn shared_rows(target: &Target, options: &Options) -> Result<Row> {
     let batched = shape(options, 4, 50)?;
     let sides = [batched, Shape { batch: 1, ..batched }];
-    let mut rates = Vec::with_capacity(options.rounds);
-    for round in 1..=options.rounds {
-        let [a, b] = in_turn(round, sides, async |shape| run(target, shape, options.messages).await).await?;
-        eprintln!("{TITLE}: round {round} of {}: {a:.0}/s ÷ {b:.0}/s = {:.2}", options.rounds, a / b);
-        rates.push([a, b]);
-    }
+    let side = async |shape| run(target, shape, options.messages).await;
+    let rates = compare_rates(options.rounds, TITLE, sides, side).await?;
     Ok(Row::of_rates(TITLE, &rates, Some(0.8), Some(1.0)))
 }
 

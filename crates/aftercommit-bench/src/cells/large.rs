@@ -55,7 +55,7 @@ pub(super) async fn large_inbox(target: &Target, options: &Options) -> Result<[R
     let pruning = row(&title, &against_empty(Inbox::Pruning), Some(0.85), None);
     let note =
         format!("{}; pruned {:.0} records a second", pruning.note, Figure::of(cell.prune_rates).median);
-    Ok([large, Row { note, ..pruning }])
+    Ok([large, Row { note, ..pruning.part("pruning") }])
 }
 
 impl Cell<'_> {

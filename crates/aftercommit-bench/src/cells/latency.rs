@@ -12,7 +12,7 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::ours::Workload;
 use crate::payload::clock;
-use crate::report::{Figure, Row};
+use crate::report::{Figure, Row, Unit};
 use crate::rounds::{STALLED, Side, Variant, in_turn};
 use crate::target::Target;
 
@@ -35,20 +35,10 @@ pub(super) async fn slow_stream(target: &Target, options: &Options) -> Result<Ro
         eprintln!("{TITLE}: round {round} of {}: {a:.2} ms ÷ {b:.2} ms = {:.2}", options.rounds, a / b);
         runs.push(pair);
     }
-    let medians = |side: usize| {
-        [0, 1].map(|index| format!("{:.2} ms", Figure::of(runs.iter().map(|pair| pair[side][index])).median))
-    };
-    let ([ours_p50, ours_p99], [plain_p50, plain_p99]) = (medians(0), medians(1));
-    Ok(Row {
-        title: TITLE.to_owned(),
-        ours: ours_p99,
-        baseline: plain_p99,
-        ratio: Some(Figure::of(runs.iter().map(|[[_, ours], [_, plain]]| ours / plain))),
-        bar: Some(1.2),
-        goal: Some(1.0),
-        at_most: true,
-        note: format!("p50: aftercommit {ours_p50}, baseline {plain_p50}; {samples} samples per run"),
-    })
+    let [ours, plain] = [0, 1].map(|side| Figure::of(runs.iter().map(|pair| pair[side][0])).median);
+    let note = format!("p50: aftercommit {ours:.2} ms, baseline {plain:.2} ms; {samples} samples per run");
+    let p99: Vec<_> = runs.iter().map(|pair| pair.map(|[_, p99]| p99)).collect();
+    Ok(Row { note, ..Row::new(TITLE, Unit::Milliseconds, &p99, Some(1.2), Some(1.0)) })
 }
 
 async fn run(target: &Target, side: Side) -> Result<Percentiles> {

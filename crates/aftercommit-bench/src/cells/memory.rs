@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{Destination, Message, Outgoing};
+use aftercommit_core::{Message, Outgoing};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use sqlx::AssertSqlSafe;
 use tokio::task::block_in_place;
@@ -12,12 +12,12 @@ use crate::child::{ChildConsumer, Work};
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::report::{Figure, Row};
+use crate::report::{Row, Unit};
 use crate::target::{Product, Target};
 use crate::{ours, payload};
 
-/// A common container limit, in MiB.
-const LIMIT: f64 = 512.0;
+/// The threshold in MiB. The goal is half of it.
+const LIMIT: f64 = 256.0;
 
 /// A run ends after this long, unless it has drained its backlog before.
 const RUN: Duration = Duration::from_secs(20);
@@ -55,16 +55,13 @@ async fn rows(target: &Target, options: &Options, what: &str, short: Backlog) ->
         peaks.push([peak(target, long).await?, peak(target, short).await?]);
         eprintln!("{what}, round {round}: {:.0?} MiB", peaks[round - 1]);
     }
-    let row = |title, pairs: Vec<[f64; 2]>, bar, goal| {
-        let [ours, baseline] =
-            [0, 1].map(|side| format!("{:.0} MiB", Figure::of(pairs.iter().map(|pair| pair[side])).median));
-        let ratio = Some(Figure::of(pairs.iter().map(|[ours, baseline]| ours / baseline)));
-        Row { title, ours, baseline, ratio, bar: Some(bar), goal, at_most: true, note: String::new() }
-    };
-    let against_limit = peaks.iter().map(|[long, _]| [*long, LIMIT]).collect();
+    // The limit applies to both backlogs. Their ratio has no threshold, because it depends on the allocator.
+    let against_limit: Vec<_> = peaks.iter().map(|[long, short]| [long.max(*short), LIMIT]).collect();
+    let limit = format!("up to {} {what} ÷ limit", long.messages);
+    let growth = format!("{} {what} ÷ {}", long.messages, short.messages);
     Ok(vec![
-        row(format!("{} {what} ÷ limit", long.messages), against_limit, 1.0, Some(0.5)),
-        row(format!("the same ÷ {} of them", short.messages), peaks, 1.0, None),
+        Row::new(&limit, Unit::Mebibytes, &against_limit, Some(1.0), Some(0.5)),
+        Row::new(&growth, Unit::Mebibytes, &peaks, None, None).part("growth"),
     ])
 }
 
@@ -91,7 +88,7 @@ async fn peak(target: &Target, backlog: Backlog) -> Result<f64> {
 /// Declares the subscription and publishes the backlog. Returns the name of the dead-letter queue.
 async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<String> {
     let (mut target, name) =
-        (Target { kafka_query: "max_message_size=11000000", ..fixture.target.clone() }, &*fixture.name);
+        (fixture.target.with_query(Product::Kafka, "max_message_size=11000000"), &*fixture.name);
     match target.product {
         Product::Kafka => block_in_place(|| {
             Operator::at(target.bootstrap(), RUN)?.create_topic(
@@ -101,17 +98,13 @@ async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<String> {
             )
         })?,
         Product::Pulsar if backlog.partitions > 1 => {
-            target.url = format!("{}&partitions={}", target.url, backlog.partitions)
+            target = target.with_query(Product::Pulsar, &format!("partitions={}", backlog.partitions));
         }
         _ => {}
     }
     let (broker, subscription) = (ours::broker(&target, name).await?, ours::subscription(name)?);
     broker.declare(&subscription).await?;
-    let to = if target.product == Product::RabbitMq {
-        Destination::new("").with_routing_key(name)
-    } else {
-        Destination::new(name)
-    };
+    let to = ours::destination(fixture);
     let (publisher, message) = (broker.publisher().await?, Message::new(vec![b'x'; backlog.bytes]));
     let publish = |number| {
         let id = payload::id(number);

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::process::peak_memory;
-use crate::report::{Figure, Row};
+use crate::report::{Row, Unit};
 use crate::rounds::in_turn;
 use crate::target::Target;
 
@@ -37,22 +37,14 @@ pub(super) async fn long_file(target: &Target, options: &Options) -> Result<Vec<
     for round in 1..=options.rounds {
         costs.push(in_turn(round, [LONG, SHORT], publish).await?);
     }
-    let row = |what: &str, unit: &str, bar: f64, value: fn(&Cost) -> f64| {
-        let median = |side: usize| Figure::of(costs.iter().map(|pair| value(&pair[side]))).median;
-        Row {
-            title: format!("{what} of `publish` to a queue file, {LONG} lines ÷ {SHORT}"),
-            ours: format!("{:.1} {unit}", median(0)),
-            baseline: format!("{:.1} {unit}", median(1)),
-            ratio: Some(Figure::of(costs.iter().map(|[long, short]| value(long) / value(short)))),
-            bar: Some(bar),
-            goal: None,
-            at_most: true,
-            note: String::new(),
-        }
+    let row = |what: &str, unit, required: f64, value: fn(&Cost) -> f64| {
+        let title = format!("{what} of `publish` to a queue file, {LONG} lines ÷ {SHORT}");
+        let pairs: Vec<_> = costs.iter().map(|pair| pair.each_ref().map(value)).collect();
+        Row::new(&title, unit, &pairs, Some(required), None)
     };
     Ok(vec![
-        row("peak memory", "MiB", 1.2, |cost| cost.mebibytes),
-        row("duration", "s", 12.0, |cost| cost.seconds),
+        row("peak memory", Unit::Mebibytes, 1.2, |cost| cost.mebibytes).part("memory"),
+        row("duration", Unit::Seconds, 12.0, |cost| cost.seconds).part("duration"),
     ])
 }
 

@@ -11,7 +11,7 @@ use crate::fixture::Fixture;
 use crate::options::Options;
 use crate::ours;
 use crate::report::Row;
-use crate::target::Target;
+use crate::target::{Product, Target};
 
 const TITLE: &str = "the 10 s after a kill -9 ÷ before";
 /// Excluded before the kill only: a slow start would lower the baseline.
@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn after_kill(target: &Target, options: &Options) -> Result<Row> {
-    let target = Target { kafka_query: KAFKA_QUERY, ..target.clone() };
+    let target = target.with_query(Product::Kafka, KAFKA_QUERY);
     let mut backlog = options.messages * 10;
     let mut rates = Vec::with_capacity(options.rounds);
     while rates.len() < options.rounds {
@@ -36,7 +36,7 @@ pub(super) async fn after_kill(target: &Target, options: &Options) -> Result<Row
         }
     }
     let note = format!("backlog of {backlog} messages; none applied twice");
-    Ok(Row { note, ..Row::of_rates(TITLE, &rates, Some(0.5), Some(0.9)) })
+    Ok(Row { note, ..Row::of_rates(TITLE, &rates, Some(0.8), Some(1.0)) })
 }
 
 /// The rates after and before the kill; `None` if the backlog did not outlast both windows.

@@ -10,8 +10,12 @@ use crate::target::{Product, Target};
 /// One relay, against a loop without a database.
 pub(super) async fn bare(target: &Target, options: &Options) -> Result<Row> {
     let title = format!("one relay ÷ bare publish, {} in flight", options.in_flight);
-    let goal = if target.product == Product::Kafka { 0.3 } else { 0.8 };
-    compare(target, options, &title, [Variant::Relays(1), Variant::Bare], [None, Some(goal)]).await
+    let thresholds = match target.product {
+        Product::RabbitMq => [Some(0.5), Some(0.8)],
+        Product::Kafka => [Some(0.19), Some(0.3)],
+        Product::Pulsar | Product::RocketMq => [None, Some(0.8)],
+    };
+    compare(target, options, &title, [Variant::Relays(1), Variant::Bare], thresholds).await
 }
 
 /// One relay, against the database's limit.
@@ -26,9 +30,9 @@ pub(super) async fn halves(target: &Target, options: &Options) -> Result<Row> {
     compare(target, options, title, [Variant::Relays(1), Variant::Halves], [Some(0.7), Some(0.8)]).await
 }
 
+/// No threshold, because the result depends on whether the machine has idle cores.
 pub(super) async fn two(target: &Target, options: &Options) -> Result<Row> {
-    compare(target, options, "two relays ÷ one", [Variant::Relays(2), Variant::Relays(1)], [Some(1.0), None])
-        .await
+    compare(target, options, "two relays ÷ one", [Variant::Relays(2), Variant::Relays(1)], [None, None]).await
 }
 
 /// With many published events still in the table.
@@ -67,8 +71,7 @@ async fn compare(
     sides: [Variant<'_>; 2],
     [required, goal]: [Option<f64>; 2],
 ) -> Result<Row> {
-    let Options { events, lanes, batch, in_flight, .. } = *options;
-    let load = Load { events, lanes, batch, in_flight };
+    let load = Load::of(options);
     let [ours, baseline] = sides.map(|variant| Side { variant, load });
     // Both orders in each round, so that a drift of the machine affects both sides.
     let round = async |_| {

@@ -11,7 +11,7 @@ use sqlx::AssertSqlSafe;
 use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::ours;
-use crate::report::{Figure, Row};
+use crate::report::{Figure, Row, Unit};
 use crate::rounds::in_turn;
 use crate::target::Target;
 
@@ -31,19 +31,20 @@ const FILL: &str = "\
         CASE WHEN age < 10 THEN 'rare' ELSE 'key-' || n END AS key, \
         CASE WHEN age < 10 THEN 'quota # exceeded' WHEN age % 2 = 0 THEN 'order # not found' ELSE 'timed out after # ms' END AS cause) AS b";
 
-/// Each query's title, its filter, and the number of dead letters that it returns.
-fn queries() -> [(&'static str, Filter, usize); 6] {
+/// Each query's name and title, its filter, and the number of dead letters that it returns.
+fn queries() -> [(&'static str, &'static str, Filter, usize); 6] {
     [
-        ("`show` by id", Filter::new().message_id("evt-3"), 1),
+        ("id", "`show` by id", Filter::new().message_id("evt-3"), 1),
         (
+            "type",
             "page by type and age",
             Filter::new().event_type("type-1").newer_than(Duration::from_hours(7 * 24)),
             100,
         ),
-        ("page by rare class", Filter::new().class(FailureClass::Invariant), 10),
-        ("page by key", Filter::new().key("rare"), 10),
-        ("page by error text", Filter::new().error("quota"), 10),
-        ("page by one value in a frequent error", Filter::new().error("order 500 not"), 1),
+        ("class", "page by rare class", Filter::new().class(FailureClass::Invariant), 10),
+        ("key", "page by key", Filter::new().key("rare"), 10),
+        ("error", "page by error text", Filter::new().error("quota"), 10),
+        ("value", "page by one value in a frequent error", Filter::new().error("order 500 not"), 1),
     ]
 }
 
@@ -66,17 +67,15 @@ async fn measure(stores: &[PgInbox; 2], rounds: usize) -> Result<Vec<Row>> {
         fill(store, rows).await?;
     }
     let mut rows = Vec::new();
-    for (title, filter, expected) in queries() {
+    for (name, title, filter, expected) in queries() {
         let (query, mut runs) = (Query::new(filter), Vec::new());
         for round in 1..=rounds {
             runs.push(
                 in_turn(round, stores.each_ref(), async |store| time(store, &query, expected).await).await?,
             );
         }
-        let [ours, baseline] =
-            [0, 1].map(|side| format!("{:.2} ms", Figure::of(runs.iter().map(|pair| pair[side])).median));
         let title = format!("{title}, {} dead letters ÷ {}", SIZES[0], SIZES[1]);
-        rows.push(Row { ours, baseline, at_most: true, ..Row::of_rates(&title, &runs, Some(2.0), None) });
+        rows.push(Row::new(&title, Unit::Milliseconds, &runs, Some(2.0), None).part(name));
     }
     Ok(rows)
 }

@@ -23,17 +23,37 @@ pub(super) async fn one(target: &Target, options: &Options) -> Result<Row> {
     let title = "one message per transaction, 16 connections ÷ plain";
     let ours = Side { variant: OURS, shape: shape(options, 16, 1)?, messages: options.messages };
     let runs = compare(target, options, title, [ours, Side { variant: Variant::Plain, ..ours }]).await?;
-    Ok(row(title, &runs, Some(0.9), Some(1.1)))
+    Ok(row(title, &runs, Some(0.9), Some(1.2)))
 }
 
-/// Shared transactions, against one message per transaction on four times the connections.
+/// The `one` cell with a remote database.
+pub(super) async fn remote(target: &Target, options: &Options) -> Result<Row> {
+    let title = "one message per transaction, 16 connections ÷ plain, 2 ms away";
+    let (target, plain) = (target.remote().await?, remote_plain(options)?);
+    let runs = compare(&target, options, title, [Side { variant: OURS, ..plain }, plain]).await?;
+    Ok(row(title, &runs, Some(1.3), Some(2.0)).measured_on(&target))
+}
+
+/// The baseline of the cells with a remote database.
+pub(super) fn remote_plain(options: &Options) -> Result<Side> {
+    Ok(Side { variant: Variant::Plain, shape: shape(options, 16, 1)?, messages: options.messages * 2 / 3 })
+}
+
+/// Shared transactions on both sides, with one write per message.
+pub(super) async fn batch_loop(target: &Target, options: &Options) -> Result<Row> {
+    let title = "`max_batch(50)` ÷ hand-written batches of 50";
+    let [ours, _] = batched_and_plain(options, OURS)?;
+    let runs =
+        compare(target, options, title, [ours, Side { variant: Variant::PlainShared, ..ours }]).await?;
+    Ok(row(title, &runs, Some(0.85), Some(1.0)))
+}
+
+/// Shared transactions, against one message per transaction on four times the connections. No threshold,
+/// because the gain depends on the machine.
 pub(super) async fn batch(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)`, 4 connections ÷ plain at 16";
     let runs = compare(target, options, title, batched_and_plain(options, OURS)?).await?;
-    Ok(match target.product {
-        Product::RabbitMq | Product::Pulsar | Product::RocketMq => row(title, &runs, Some(3.0), Some(5.0)),
-        Product::Kafka => row(title, &runs, Some(5.0), Some(8.0)),
-    })
+    Ok(row(title, &runs, None, None))
 }
 
 /// The `batch` cell with a hand-written loop in our place: what sharing a transaction can gain on this machine.
@@ -57,7 +77,7 @@ pub(super) async fn set(target: &Target, options: &Options) -> Result<Row> {
     let plain = Side { variant: Variant::Plain, shape: shape(options, 4, 100)?, messages };
     let ours = Side { variant: Variant::Ours(Workload::InsertBatch), ..plain };
     let runs = compare(target, options, title, [ours, plain]).await?;
-    Ok(row(title, &runs, Some(0.8), Some(1.0)))
+    Ok(row(title, &runs, Some(0.85), Some(1.1)))
 }
 
 /// The same messages again, against the first time.
@@ -84,7 +104,7 @@ pub(super) async fn growth(target: &Target, options: &Options) -> Result<Vec<Row
         let more = Side { variant: OURS, shape, messages: options.messages * 2 };
         let fewer = Side { shape: Shape { connections, ..shape }, ..more };
         let runs = compare(target, options, &title, [more, fewer]).await?;
-        rows.push(row(&title, &runs, None, Some(1.0)));
+        rows.push(row(&title, &runs, None, Some(1.0)).part(connections * 2));
     }
     Ok(rows)
 }

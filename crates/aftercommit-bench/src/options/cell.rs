@@ -23,8 +23,18 @@ pub enum Subject {
 pub enum Cell {
     /// One message per transaction, 16 connections ÷ plain
     One,
+    /// The same with the database 2 ms away
+    Remote,
     /// `max_batch(50)`, 4 connections ÷ plain at 16
     Batch,
+    /// `max_batch(50)` ÷ hand-written batches of 50
+    BatchLoop,
+    /// Two and four instances with default settings ÷ one, with the database 2 ms away
+    Instances,
+    /// Other partitions beside one slow key ÷ without it, on Kafka
+    SlowKey,
+    /// A FIFO topic ÷ a NORMAL topic, on RocketMQ
+    Fifo,
     /// Batch handler ÷ plain-batch
     Set,
     /// `max_batch(50)` ÷ `max_batch(1)`, each message updating one of 100 rows
@@ -55,8 +65,18 @@ pub enum Cell {
     Stuck,
     /// A backlog that the table's statistics do not show ÷ one that they do
     Stale,
+    /// Sequenced events of 100 interleaved aggregates, 150000 waiting ÷ 10000
+    Backlog,
+    /// The same with one aggregate (opt-in)
+    BacklogOne,
+    /// The same with 5000 aggregates (opt-in)
+    BacklogMany,
+    /// The same with 100 aggregates written one after another (opt-in)
+    BacklogSerial,
     /// `aftercommit consume` ÷ the same consumer in Rust
     Config,
+    /// `aftercommit consume` in order with `max_batch` ÷ plain at 16, with the database 2 ms away
+    Ordered,
     /// Slow handlers in lease mode ÷ the ideal rate
     Handlers,
     /// With --rows inbox records ÷ without, also during pruning
@@ -75,6 +95,13 @@ pub enum Cell {
     Search,
     /// Memory and duration of `aftercommit publish` to a queue file, 1000000 lines ÷ 100000 (opt-in)
     Publish,
+}
+
+impl Cell {
+    /// The name on the command line.
+    pub(crate) fn name(self) -> String {
+        clap::ValueEnum::to_possible_value(&self).map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
 }
 
 impl Subject {
@@ -100,7 +127,12 @@ impl Subject {
         match self {
             Self::Inbox => &[
                 Cell::One,
+                Cell::Remote,
                 Cell::Batch,
+                Cell::BatchLoop,
+                Cell::Instances,
+                Cell::SlowKey,
+                Cell::Fifo,
                 Cell::Set,
                 Cell::Contended,
                 Cell::Recovery,
@@ -118,8 +150,12 @@ impl Subject {
                 Cell::Held,
                 Cell::Stuck,
                 Cell::Stale,
+                Cell::Backlog,
+                Cell::BacklogOne,
+                Cell::BacklogMany,
+                Cell::BacklogSerial,
             ],
-            Self::Cli => &[Cell::Config, Cell::Publish],
+            Self::Cli => &[Cell::Config, Cell::Ordered, Cell::Publish],
             Self::Failures => &[Cell::Healthy, Cell::Waiting, Cell::Replay, Cell::Search],
             Self::Lease => &[Cell::Handlers],
             Self::Retention => &[Cell::Large],
@@ -128,7 +164,15 @@ impl Subject {
     }
 
     pub(super) fn default_cells(self) -> Vec<Cell> {
-        let opt_in = [Cell::Ceiling, Cell::Duplicates, Cell::Growth, Cell::Publish];
+        let opt_in = [
+            Cell::Ceiling,
+            Cell::Duplicates,
+            Cell::Growth,
+            Cell::Publish,
+            Cell::BacklogOne,
+            Cell::BacklogMany,
+            Cell::BacklogSerial,
+        ];
         self.cells().iter().copied().filter(|cell| !opt_in.contains(cell)).collect()
     }
 }

@@ -1,3 +1,6 @@
+use std::collections::HashMap;
+use std::fmt;
+
 use sqlx::postgres::PgConnection;
 use sqlx::{Connection as _, raw_sql};
 
@@ -5,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::ours;
 use crate::payload::body;
-use crate::target::{Product, Target};
+use crate::target::Target;
 
 /// An outbox that a separate connection fills before a run and verifies afterwards.
 pub(crate) struct Outbox {
@@ -18,6 +21,25 @@ pub(crate) struct Outbox {
     stuck: i64,
 }
 
+/// The number of aggregates in a backlog, and the order in which their events were written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Aggregates {
+    /// One event of each in turn.
+    Interleaved(u32),
+    /// All events of one, then all of the next.
+    Serial(u32),
+}
+
+impl fmt::Display for Aggregates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Interleaved(1) | Self::Serial(1) => write!(f, "one aggregate"),
+            Self::Interleaved(count) => write!(f, "{count} interleaved aggregates"),
+            Self::Serial(count) => write!(f, "{count} consecutive aggregates"),
+        }
+    }
+}
+
 /// How many published events are written at once.
 const CHUNK: u32 = 1_000_000;
 
@@ -27,6 +49,12 @@ const PUBLISHED: &str = "INSERT INTO outbox_events (destination, payload, status
 
 const PENDING: &str = "INSERT INTO outbox_events (event_type, destination, routing_key, payload) \
     SELECT 'order.created', $1, $2, $3 FROM generate_series(1, $4::bigint)";
+
+/// Writes $4 events a millisecond apart. $5 aggregates take turns, each with $6 events at a time.
+const SEQUENCED: &str = "INSERT INTO outbox_events \
+    (event_type, destination, routing_key, payload, aggregate_id, sequence, next_attempt_at) \
+    SELECT 'order.created', $1, $2, $3, 'order-' || n / $6 % $5, 1 + n / ($5 * $6) * $6 + n % $6, \
+    now() - ($4 - n) * interval '1 ms' FROM generate_series(0, $4 - 1) AS n";
 
 /// The first event of each aggregate is not due until tomorrow.
 const STUCK: &str = "INSERT INTO outbox_events (destination, payload, aggregate_id, sequence, next_attempt_at) \
@@ -77,14 +105,38 @@ impl Outbox {
 
     /// Adds due events for the run's queue.
     pub(crate) async fn append(&mut self, events: u32, fixture: &Fixture) -> Result<()> {
-        let (name, routing_key) = match fixture.target.product {
-            Product::RabbitMq => ("", fixture.name.as_str()),
-            Product::Kafka | Product::Pulsar | Product::RocketMq => (fixture.name.as_str(), ""),
-        };
-        let append = sqlx::query(PENDING).bind(name).bind(routing_key).bind(body()).bind(i64::from(events));
+        let to = ours::destination(fixture);
+        let append =
+            sqlx::query(PENDING).bind(to.name).bind(to.routing_key).bind(body()).bind(i64::from(events));
         append.execute(&mut self.database).await?;
         self.since = sqlx::query_scalar("SELECT now()::text").fetch_one(&mut self.database).await?;
         Ok(())
+    }
+
+    /// Adds due events with sequence numbers for the run's queue.
+    pub(crate) async fn append_sequenced(
+        &mut self,
+        events: u32,
+        aggregates: Aggregates,
+        fixture: &Fixture,
+    ) -> Result<()> {
+        let (count, consecutive) = match aggregates {
+            Aggregates::Interleaved(count) => (count, 1),
+            Aggregates::Serial(count) => (count, events.div_ceil(count)),
+        };
+        let to = ours::destination(fixture);
+        let append = sqlx::query(SEQUENCED).bind(to.name).bind(to.routing_key).bind(body());
+        let append = append.bind(i64::from(events)).bind(i64::from(count)).bind(i64::from(consecutive));
+        append.execute(&mut self.database).await?;
+        Ok(())
+    }
+
+    /// The aggregate and sequence of each published event, by id.
+    pub(crate) async fn published_sequences(mut self) -> Result<HashMap<String, (String, i64)>> {
+        let sql = "SELECT event_id, aggregate_id, sequence FROM outbox_events WHERE published_at IS NOT NULL";
+        let rows: Vec<(String, String, i64)> = sqlx::query_as(sql).fetch_all(&mut self.database).await?;
+        self.database.close().await?;
+        Ok(rows.into_iter().map(|(id, aggregate, sequence)| (id, (aggregate, sequence))).collect())
     }
 
     /// Otherwise autovacuum would do this during the run.

@@ -1,0 +1,78 @@
+//! A relay with a long backlog of sequenced events, against one with a short backlog.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::error::{Error, Result};
+use crate::fixture::Fixture;
+use crate::meter::Meter;
+use crate::metered::Mode;
+use crate::options::Options;
+use crate::progress::check_order;
+use crate::relay::{Aggregates, Load, Outbox};
+use crate::report::Row;
+use crate::rounds::compare_rates;
+use crate::target::{Product, Target};
+
+/// A single aggregate waits for each confirm, and would need minutes.
+const TIME_LIMIT: Duration = Duration::from_secs(4);
+
+/// Both sides are timed over as many events as the short backlog has.
+pub(super) async fn long_against_short(
+    target: &Target,
+    options: &Options,
+    aggregates: Aggregates,
+) -> Result<Row> {
+    let load = Load { events: options.events / 10, ..Load::of(options) };
+    let (short, long) = (load.events, load.events * 15);
+    let title = format!("sequenced events of {aggregates}: {long} waiting ÷ {short}");
+    let side = async |waiting| run(target, load, aggregates, waiting).await;
+    let rates = compare_rates(options.rounds, &title, [long, short], side).await?;
+    Ok(Row::of_rates(&title, &rates, Some(0.8), Some(1.0)))
+}
+
+async fn run(target: &Target, load: Load, aggregates: Aggregates, waiting: u32) -> Result<f64> {
+    let mut fixture = Fixture::open(target).await?;
+    fixture.declare().await?;
+    let mut outbox = Outbox::open(target, &fixture.name).await?;
+    fixture.settle_database().await?;
+    outbox.append_sequenced(waiting, aggregates, &fixture).await?;
+    outbox.analyse().await?;
+
+    let meter = Arc::new(Meter::new(load.events as usize));
+    let relay = load.start(&fixture, &fixture.name, Mode::Publish, &meter).await?;
+    // Starts the clock before the first claim ends, because its cost may depend on the backlog.
+    meter.received();
+    let _ = timeout(TIME_LIMIT, meter.done().cancelled()).await;
+    let (published, elapsed) = match meter.took() {
+        Some((took, _)) => (load.events, took),
+        None => (u32::try_from(meter.count())?, meter.elapsed()),
+    };
+    relay.shut_down();
+    relay.ended().await?;
+    if published == 0 {
+        return Err(Error::new(format!("no event was published in {TIME_LIMIT:?}")));
+    }
+    verify(&fixture, outbox).await?;
+    fixture.close(None).await?;
+    Ok(f64::from(published) / elapsed.as_secs_f64())
+}
+
+/// Checks that the broker has the events that are marked as published, in the order of each aggregate.
+async fn verify(fixture: &Fixture, outbox: Outbox) -> Result<()> {
+    let marked = outbox.published_sequences().await?;
+    let mut positions = Vec::with_capacity(marked.len());
+    for id in fixture.published_ids(u32::try_from(marked.len())?).await? {
+        let (aggregate, sequence) = marked
+            .get(&id)
+            .ok_or_else(|| Error::new(format!("event {id} is at the broker but not marked as published")))?;
+        positions.push((aggregate, sequence - 1));
+    }
+    // A NORMAL topic delivers in any order, so only gaps can be detected.
+    if fixture.target.product == Product::RocketMq {
+        positions.sort_unstable();
+    }
+    check_order(positions)
+}
