@@ -121,6 +121,26 @@ impl Dispatch {
         }
     }
 
+    /// Takes the next delivery for a lane that still has a batch, if it is selected and no lane is idle.
+    pub(crate) fn take_ahead(&self, lane: usize, select: impl Fn(&Delivery) -> bool) -> Option<Delivery> {
+        let mut state = self.lock();
+        let State { queues, blocked, idle, closed, .. } = &mut *state;
+        if *closed || !idle.is_empty() {
+            return None;
+        }
+        blocked.unblock(queues);
+        queues.first().is_some_and(select).then(|| queues.take(lane, 1, 0).pop())?
+    }
+
+    /// Ends a lane's batch, apart from the key of the delivery that it has taken ahead.
+    pub(crate) fn release_except(&self, lane: usize, key: Option<&[u8]>) {
+        let mut state = self.lock();
+        state.queues.release_except(lane, key);
+        let woken = state.wake();
+        drop(state);
+        self.wake_up(woken);
+    }
+
     /// Returns the newest delivery so far, and the keys that are queued or in a lane.
     pub(crate) fn keys(&self) -> (Option<DeliveryId>, Vec<Arc<[u8]>>) {
         let state = self.lock();

@@ -6,6 +6,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod batch_size;
+pub(crate) mod claim_ahead;
 mod crash_loop;
 mod deferral;
 mod disposition;
@@ -22,11 +23,12 @@ pub(crate) mod transaction;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Delivery, RetryPolicy, chain, inert};
+use aftercommit_core::{ConsumerName, Delivery, MessageId, RetryPolicy, chain, inert};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::batch_size::BatchSize;
+use self::claim_ahead::Begun;
 use self::job::Job;
 use self::sessions::Sessions;
 use self::transaction::BATCH_BUDGET;
@@ -107,6 +109,12 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) lookahead: usize,
     /// Limits the next batch after one that exceeded its time budget, because all keys of a batch wait for its slow handlers.
     pub(crate) take_limit: usize,
+    /// Whether the current batch is one message, and the next will be too.
+    pub(crate) is_single: bool,
+    /// The message that was [taken ahead](claim_ahead).
+    pub(crate) next: Option<Begun>,
+    /// The id that the connection's open transaction has claimed ahead.
+    pub(crate) claimed_ahead: Option<MessageId>,
 }
 
 impl<S: InboxStore> Lane<S> {
@@ -114,7 +122,16 @@ impl<S: InboxStore> Lane<S> {
     pub(crate) async fn run(mut self) {
         while let Some(deliveries) = self.take().await {
             let _busy = self.busy.enter();
-            self.process(deliveries).await;
+            let deliveries = self.store_blocked(deliveries).await;
+            let mut batch = job::prepare(deliveries, &self.settings, &self.consumer);
+            let ids = self.dispatch.begin(&mut batch);
+            self.process(Begun { batch, ids }).await;
+            while let Some(next) = self.next.take() {
+                (self.paused, self.outage, self.probe) = (None, None, None);
+                let next = self.resume(next).await;
+                self.process(next).await;
+            }
+            self.undo_claim_ahead().await;
             // Resume receiving: only the next batch can show whether the database is still unavailable.
             (self.paused, self.outage, self.probe) = (None, None, None);
             if self.stop.is_cancelled() {
@@ -140,10 +157,8 @@ impl<S: InboxStore> Lane<S> {
         take.await
     }
 
-    async fn process(&mut self, deliveries: Vec<Delivery>) {
-        let deliveries = self.store_blocked(deliveries).await;
-        let mut batch = job::prepare(deliveries, &self.settings, &self.consumer);
-        let begun = self.dispatch.begin(&mut batch);
+    async fn process(&mut self, Begun { mut batch, ids }: Begun) {
+        self.is_single = batch.jobs.len() == 1 && self.settings.max_batch == 1 && !self.mode.is_leased();
         if batch.lost > 0 {
             batch.lost += self.dispatch.drop_lost();
         }
@@ -169,7 +184,7 @@ impl<S: InboxStore> Lane<S> {
         if !self.blocked.is_empty() {
             self.dispatch.block(self.index, &mut self.blocked);
         }
-        self.metrics.lost(self.dispatch.done(&begun));
+        self.metrics.lost(self.dispatch.done(&ids));
     }
 
     /// Processes the jobs, with a start on record for each [suspect](crash_loop) meanwhile.
@@ -187,6 +202,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Takes a connection from the pool, unless the lane has one.
     pub(crate) async fn ensure_session(&mut self) -> Result<(), StoreError> {
+        self.undo_claim_ahead().await;
         if let (None, Some(sessions)) = (&self.session, &mut self.sessions) {
             self.session = sessions.take().await;
         }

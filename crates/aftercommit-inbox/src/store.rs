@@ -13,6 +13,9 @@ use crate::control::ConsumerControl;
 use crate::failures::{FailureAdmin, FailureSession, FailureStore};
 use crate::retention::ProgressStore;
 
+/// Returns the id of the message that a session handles next, if one is waiting. See [`Session::commit_and_claim`].
+pub type NextClaim<'a> = dyn FnMut() -> Option<MessageId> + Send + 'a;
+
 /// How long a handler may wait for a lock in a transaction of several messages. Batches can deadlock where single
 /// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
 pub const BATCH_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
@@ -224,6 +227,23 @@ pub trait Session: Send {
     ) -> Result<(), StoreError> {
         self.prove(consumer, ids).await?;
         self.commit().await
+    }
+
+    /// [`prove_and_commit`](Self::prove_and_commit) that may also begin the next transaction and claim one id, in the same round trip.
+    ///
+    /// A store that can do so calls `next` for that id, at most once. It returns `true` if it has claimed it. The caller then either
+    /// calls [`begin_and_claim`](Self::begin_and_claim) for that id alone, which needs no round trip, or [`rollback`](Self::rollback).
+    ///
+    /// # Errors
+    /// Those of `prove_and_commit`. A failed claim is not an error.
+    async fn commit_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        next: &mut NextClaim<'_>,
+    ) -> Result<bool, StoreError> {
+        let _ = next;
+        self.prove_and_commit(consumer, ids).await.map(|()| false)
     }
 
     /// Rolls the transaction back.

@@ -13,6 +13,7 @@ use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureSession, FailureStore};
 use aftercommit_inbox::retention::ProgressStore;
+use aftercommit_inbox::store::NextClaim;
 use aftercommit_inbox::{Failures, Fault, InboxStore, Session, StoreError};
 
 use super::script::{Injected, Script, Seam};
@@ -193,6 +194,17 @@ impl<T: Session> Session for FaultySession<T> {
         self.outage.check()?;
         self.script.across(Seam::LastStatement, async { Ok(()) }, unavailable).await?;
         self.script.across(Seam::Commit, self.inner.prove_and_commit(consumer, ids), unknown).await
+    }
+
+    async fn commit_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        next: &mut NextClaim<'_>,
+    ) -> Result<bool, StoreError> {
+        self.outage.check()?;
+        self.script.across(Seam::LastStatement, async { Ok(()) }, unavailable).await?;
+        self.script.across(Seam::Commit, self.inner.commit_and_claim(consumer, ids, next), unknown).await
     }
 
     async fn between_handlers(&mut self) -> Result<(), StoreError> {

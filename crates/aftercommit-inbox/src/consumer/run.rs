@@ -162,6 +162,9 @@ impl<S: InboxStore> Worker<S> {
                 batch_size: Arc::clone(&batch_size),
                 lookahead: 0,
                 take_limit: usize::MAX,
+                is_single: false,
+                next: None,
+                claimed_ahead: None,
             };
             let source =
                 CurrentSource { name: subscription.source.as_str().into(), shares_inbox: self.shares_inbox };

@@ -1,9 +1,9 @@
 //! Tracks the message ids that lanes are handling.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use aftercommit_core::{Delivery, MessageId};
+use foldhash::HashMap;
 
 use crate::lane::job::PreparedBatch;
 

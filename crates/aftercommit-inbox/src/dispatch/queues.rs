@@ -1,9 +1,10 @@
 //! The queued deliveries. Partitions take turns, each in the order of arrival, and a key waits while a lane has it.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use aftercommit_core::Delivery;
+use foldhash::{HashMap, HashMapExt as _};
 use tokio::time::Instant;
 
 use super::key_of;
@@ -34,7 +35,8 @@ struct Queued {
 
 #[derive(Debug)]
 enum Ready {
-    Keyless(Queued),
+    /// Boxed, because the map moves its values at each insertion.
+    Keyless(Box<Queued>),
     /// The first delivery of a key that no lane has.
     Key(Key),
 }
@@ -94,7 +96,7 @@ impl Queues {
         self.len += 1;
         let Some(key) = key_of(&queued.delivery) else {
             self.keyless += 1;
-            self.ready.insert(queued.rank, Ready::Keyless(queued));
+            self.ready.insert(queued.rank, Ready::Keyless(Box::new(queued)));
             return;
         };
         if let Some(queue) = self.by_key.get_mut(key) {
@@ -121,7 +123,7 @@ impl Queues {
             let queued = Queued { rank: Rank { round: 0, arrival: self.arrivals.start }, since, delivery };
             let Some(key) = key_of(&queued.delivery) else {
                 self.keyless += 1;
-                self.ready.insert(queued.rank, Ready::Keyless(queued));
+                self.ready.insert(queued.rank, Ready::Keyless(Box::new(queued)));
                 continue;
             };
             let Some(queue) = self.by_key.get_mut(key) else {
@@ -222,10 +224,23 @@ impl Queues {
 
     /// Ends a lane's batch, so that any lane may take its keys.
     pub(super) fn release(&mut self, lane: usize) {
-        while let Some(key) = self.taken[lane].pop() {
-            let queue = self.by_key.remove(&key).unwrap_or_default();
-            self.insert(key, queue);
+        self.release_except(lane, None);
+    }
+
+    pub(super) fn release_except(&mut self, lane: usize, kept: Option<&[u8]>) {
+        let mut taken = std::mem::take(&mut self.taken[lane]);
+        for key in taken.extract_if(.., |key| Some(&**key) != kept) {
+            match self.by_key.get(&key).and_then(VecDeque::front) {
+                Some(first) => drop(self.ready.insert(first.rank, Ready::Key(key))),
+                None => drop(self.by_key.remove(&key)),
+            }
         }
+        self.taken[lane] = taken;
+    }
+
+    /// The delivery that a lane would take first.
+    pub(super) fn first(&self) -> Option<&Delivery> {
+        self.first_ready().map(|queued| &queued.delivery)
     }
 
     fn first_ready(&self) -> Option<&Queued> {
@@ -272,7 +287,7 @@ impl Queues {
             let key = match next.map(|next| next.remove()) {
                 Some(Ready::Keyless(queued)) => {
                     self.keyless -= 1;
-                    batch.push(queued);
+                    batch.push(*queued);
                     continue;
                 }
                 Some(Ready::Key(key)) => {
@@ -317,7 +332,7 @@ impl Queues {
         }
         // Otherwise a reassigned partition would wait for the rounds of its dropped deliveries.
         let keyless = self.ready.values().filter_map(|ready| match ready {
-            Ready::Keyless(queued) => Some(queued),
+            Ready::Keyless(queued) => Some(&**queued),
             Ready::Key(_) => None,
         });
         self.last_rounds.clear();
@@ -333,7 +348,7 @@ impl Queues {
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = Delivery> + use<> {
         let Self { ready, by_key, .. } = std::mem::replace(self, Self::new(self.taken.len()));
         let keyless = ready.into_values().filter_map(|ready| match ready {
-            Ready::Keyless(queued) => Some(queued),
+            Ready::Keyless(queued) => Some(*queued),
             Ready::Key(_) => None,
         });
         let mut all: Vec<_> = by_key.into_values().flatten().chain(keyless).collect();

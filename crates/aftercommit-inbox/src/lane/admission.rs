@@ -63,6 +63,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Waits without looking stuck or keeping a borrowed connection. Returns `None` if the lane is stopping or the jobs are lost.
     pub(crate) async fn wait<T>(&mut self, jobs: &[Job], until: impl Future<Output = T>) -> Option<T> {
+        self.undo_claim_ahead().await;
         self.return_session(true);
         let mut until = std::pin::pin!(until);
         while jobs.iter().any(|job| job.has_effect || !job.is_lost()) {

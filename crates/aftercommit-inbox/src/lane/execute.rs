@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::dispatch::blocked::{DeadLetterGuard, Until};
 use crate::handler::call::{AnyHandler, Mode};
 use crate::lane::Lane;
+use crate::lane::claim_ahead::take_next;
 use crate::lane::job::{Failed, Job};
 use crate::lane::plan::{BatchPlan, Group};
 use crate::lane::transaction::{Transaction, TransactionEnd};
@@ -51,7 +52,7 @@ impl<S: InboxStore> Lane<S> {
             self.busy.touch();
             let started = Instant::now();
             match self.transact(handler, &group).await {
-                TransactionEnd::Committed { verdicts, wrote } => {
+                TransactionEnd::Committed { verdicts, wrote, .. } => {
                     self.mark_available();
                     self.outage = None;
                     self.load.record(verdicts.len(), started.elapsed());
@@ -103,9 +104,11 @@ impl<S: InboxStore> Lane<S> {
     }
 
     async fn transact(&mut self, handler: &AnyHandler<S>, group: &Group) -> TransactionEnd {
+        self.claimed_ahead.take_if(|id| matches!(&group.jobs[..], [job] if job.id == *id));
         if let Err(error) = self.ensure_session().await {
             return TransactionEnd::Store { error, handled: false };
         }
+        let may_claim_ahead = self.may_claim_ahead();
         let transaction = Transaction {
             store: &*self.store,
             handler,
@@ -115,7 +118,21 @@ impl<S: InboxStore> Lane<S> {
             busy: &self.busy,
             stop: &self.stop,
         };
-        transaction.run(&mut self.session, &group.jobs).await
+        let mut next = || {
+            let is_wanted = may_claim_ahead && !self.stop.is_cancelled();
+            is_wanted.then(|| {
+                take_next((&self.dispatch, self.index), &self.settings, &self.consumer, &mut self.next)
+            })?
+        };
+        let ended = transaction.run(&mut self.session, &group.jobs, &mut next).await;
+        match ended {
+            TransactionEnd::Committed { has_claimed_next: true, .. } => {
+                self.claimed_ahead = self.next.as_ref().and_then(|next| next.ids.first().cloned());
+            }
+            TransactionEnd::Committed { .. } => {}
+            _ => self.put_back_next(),
+        }
+        ended
     }
 
     /// `handled`: whether a handler had run, and so may have caused the error.

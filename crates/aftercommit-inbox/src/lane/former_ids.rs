@@ -21,6 +21,8 @@ impl<S: InboxStore> Lane<S> {
         if ids.is_empty() {
             return jobs;
         }
+        // The next message would need the connection for the same lookup.
+        self.is_single = false;
         ids.sort_unstable();
         ids.dedup();
         let recorded =

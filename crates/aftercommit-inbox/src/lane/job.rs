@@ -1,12 +1,12 @@
 //! Groups a batch's deliveries into jobs, one per message id.
 
-use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, MessageId};
 use bytes::Bytes;
+use foldhash::{HashMap, HashMapExt as _};
 
 use super::generated_id::random_id;
 use super::identify::{for_handler, identify};

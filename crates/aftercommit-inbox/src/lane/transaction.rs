@@ -12,7 +12,7 @@ use crate::handler::Handled;
 use crate::handler::call::{AnyHandler, CallError, Spans, in_span};
 use crate::health::Busy;
 use crate::lane::job::{Failed, Job, Verdict};
-use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, Session, StoreError, failures_of};
+use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, NextClaim, Session, StoreError, failures_of};
 
 /// After this long a batch starts no further handler and commits, so that it releases its locks.
 pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
@@ -21,7 +21,7 @@ pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
 /// is unknown.
 pub(crate) enum TransactionEnd {
     /// Committed, or ended with nothing to commit. The verdicts belong to the first jobs; the other jobs were not started.
-    Committed { verdicts: Vec<Verdict>, wrote: bool },
+    Committed { verdicts: Vec<Verdict>, wrote: bool, has_claimed_next: bool },
     /// A handler failed; the index is of its job, where that is known. `slow`: the call lasted long enough to have hit
     /// the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
     Failed { job: Option<usize>, failed: Failed, slow: bool },
@@ -47,10 +47,15 @@ pub(crate) struct Transaction<'a, S: InboxStore> {
 }
 
 impl<S: InboxStore> Transaction<'_, S> {
-    /// Runs the transaction. Any failure rolls all of it back.
-    pub(crate) async fn run(&self, slot: &mut Option<S::Session>, jobs: &[Job]) -> TransactionEnd {
+    /// Runs the transaction. Any failure rolls all of it back. `next` supplies an id to claim with the COMMIT.
+    pub(crate) async fn run(
+        &self,
+        slot: &mut Option<S::Session>,
+        jobs: &[Job],
+        next: &mut NextClaim<'_>,
+    ) -> TransactionEnd {
         let Some(mut session) = slot.take() else { return no_session() };
-        match self.try_run(&mut session, jobs).await {
+        match self.try_run(&mut session, jobs, next).await {
             Ok(ended) => {
                 *slot = Some(session);
                 ended
@@ -59,7 +64,12 @@ impl<S: InboxStore> Transaction<'_, S> {
         }
     }
 
-    async fn try_run(&self, session: &mut S::Session, jobs: &[Job]) -> Result<TransactionEnd, Abort> {
+    async fn try_run(
+        &self,
+        session: &mut S::Session,
+        jobs: &[Job],
+        next: &mut NextClaim<'_>,
+    ) -> Result<TransactionEnd, Abort> {
         let by_id = self.claim(session, jobs).await.map_err(Abort::Claim)?;
         let mut claimed = by_id.clone();
         claimed.sort_unstable();
@@ -73,6 +83,7 @@ impl<S: InboxStore> Transaction<'_, S> {
                 .map(|&index| &jobs[index].id)
                 .collect()
         };
+        let mut has_claimed_next = false;
         if done.is_empty() {
             session.rollback().await.map_err(Abort::Claim)?;
         } else {
@@ -80,13 +91,13 @@ impl<S: InboxStore> Transaction<'_, S> {
                 session.unclaim(self.consumer, &ids(false)).await?;
             }
             remove_rows(session, jobs, done).await?;
-            session.prove_and_commit(self.consumer, &ids(true)).await?;
+            has_claimed_next = session.commit_and_claim(self.consumer, &ids(true), next).await?;
         }
         let mut verdicts: Vec<Verdict> = (0..decided).map(|_| Verdict::Duplicate).collect();
         for (&index, handled) in done.iter().zip(handled) {
             verdicts[index] = verdict(handled);
         }
-        Ok(TransactionEnd::Committed { verdicts, wrote: !done.is_empty() })
+        Ok(TransactionEnd::Committed { verdicts, wrote: !done.is_empty(), has_claimed_next })
     }
 
     /// Returns the indexes of the jobs that are not duplicates, in the order of their ids.

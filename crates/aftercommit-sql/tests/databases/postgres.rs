@@ -1,6 +1,7 @@
 //! PostgreSQL behaviour that the store suite does not cover.
 
 mod application;
+mod claim_ahead;
 mod conflicts;
 mod consumer;
 mod hosted;

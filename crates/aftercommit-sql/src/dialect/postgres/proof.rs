@@ -68,6 +68,19 @@ pub(super) struct Claims {
     pub(super) single: Option<[Literal; 2]>,
 }
 
+impl Claims {
+    /// After the claim of a message that is not in a batch.
+    pub(super) fn single(arguments: [Literal; 2], is_new: bool) -> Self {
+        Self {
+            held: is_new.into(),
+            are_counted: true,
+            has_duplicate: !is_new,
+            has_standbys: false,
+            single: Some(arguments),
+        }
+    }
+}
+
 pub(super) fn quick(allow_unsafe_commit: bool) -> Prepared {
     Prepared::new("aftercommit_prove", check(&format!("{MARKER} = {WRITES}"), allow_unsafe_commit))
 }
@@ -100,23 +113,23 @@ pub(super) async fn run(conn: &mut PgConnection, sql: impl SqlSafeStr) -> Result
     sqlx::raw_sql(sql).execute(conn).await.map(drop)
 }
 
-/// Runs a query in which COMMIT follows a [`check`]. `completed` counts the statements that succeeded. Warnings are detected only
+/// Runs a query in which COMMIT follows a [`check`]. `completed` gets the number of rows of each statement that succeeded. Warnings are detected only
 /// where there are synchronous standbys.
 pub(super) async fn run_to_commit(
     conn: &mut PgConnection,
     sql: impl SqlSafeStr,
-    completed: &mut usize,
+    completed: &mut Vec<u64>,
 ) -> Result<Warned, sqlx::Error> {
     let mut results = sqlx::raw_sql(sql).fetch_many(conn);
     while let Some(result) = results.try_next().await? {
-        if result.is_right() {
-            let rest = results.try_for_each(|_| {
-                *completed += 1;
+        let Some(done) = result.left() else {
+            let rest = results.try_for_each(|result| {
+                completed.extend(result.left().map(|done| done.rows_affected()));
                 std::future::ready(Ok(()))
             });
             return warnings::detect(rest).await;
-        }
-        *completed += 1;
+        };
+        completed.push(done.rows_affected());
     }
     Ok(Warned::No)
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::failures::FailureSession;
+use aftercommit_inbox::store::NextClaim;
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -52,6 +53,8 @@ pub struct PgSession {
     /// Whether the protocol's setup has run on this connection.
     is_prepared: bool,
     removal: Preparation,
+    /// The id that the last COMMIT's query has claimed, and whether it was new.
+    claimed_ahead: Option<(MessageId, bool)>,
     expires_at: Option<Instant>,
 }
 
@@ -81,6 +84,7 @@ impl PgSession {
             may_be_stale: true,
             is_prepared: false,
             removal: Preparation::Unused,
+            claimed_ahead: None,
             expires_at,
         }
     }
@@ -160,13 +164,7 @@ impl PgSession {
         let response =
             with_timeout(self.start_call(), driver::begin_and_execute(self.conn(), begin, claim)).await;
         let is_new = self.finish_call("claim", response, fault::of_statement, Phase::Open)? > 0;
-        self.claims = Claims {
-            held: is_new.into(),
-            are_counted: true,
-            has_duplicate: !is_new,
-            has_standbys: false,
-            single: Some(arguments),
-        };
+        self.claims = Claims::single(arguments, is_new);
         Ok(is_new)
     }
 
@@ -232,6 +230,9 @@ impl Session for PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
+        if let Some((_, is_new)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
+            return Ok(vec![is_new]);
+        }
         self.prepare().await?;
         if let [id] = ids {
             Ok(vec![self.begin_and_claim_one(consumer, id).await?])
@@ -314,7 +315,17 @@ impl Session for PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        self.finish(consumer, ids).await
+        self.finish(consumer, ids, &mut || None).await
+    }
+
+    async fn commit_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        next: &mut NextClaim<'_>,
+    ) -> Result<bool, StoreError> {
+        self.finish(consumer, ids, next).await?;
+        Ok(self.claimed_ahead.is_some())
     }
 
     async fn commit(&mut self) -> Result<(), StoreError> {
@@ -323,6 +334,9 @@ impl Session for PgSession {
 
     async fn rollback(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
+        if self.claimed_ahead.take().is_some() {
+            return self.roll_back_claim_ahead(fault::of_statement).await;
+        }
         let handler_failed = self.phase == Phase::Open && self.claims.held > 0;
         self.may_be_stale |= handler_failed;
         let is_read_only = self.is_batch && self.protocol.is_dedicated;

@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug)]
 enum Evidence {
     Commit,
+    CommitWithClaim,
     FullProof,
     Duplicate,
     UnpreparedDuplicate,
@@ -39,6 +40,10 @@ async fn obtain(store: &PgInbox, evidence: Evidence, names: &[String]) -> Result
         Evidence::Commit => {
             session.begin_and_claim(&consumer, &ids).await?;
             session.prove_and_commit(&consumer, &ids).await?;
+        }
+        Evidence::CommitWithClaim => {
+            session.begin_and_claim(&consumer, &ids).await?;
+            session.commit_and_claim(&consumer, &ids, &mut || Some(id("next"))).await?;
         }
         Evidence::FullProof => {
             session.begin_and_claim(&consumer, &ids).await?;
@@ -82,7 +87,9 @@ const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_only_the_primary_has_is_no_evidence() {
-    use Evidence::{Commit, Duplicate, FullProof, Lease, Lookup, Start, UnpreparedDuplicate};
+    use Evidence::{
+        Commit, CommitWithClaim, Duplicate, FullProof, Lease, Lookup, Start, UnpreparedDuplicate,
+    };
 
     let node = Node::start(NodeOptions { extra_config: "client_min_messages = error" }).unwrap();
     let stage = Stage::new(&node.url()).await.unwrap();
@@ -95,7 +102,7 @@ async fn a_record_that_only_the_primary_has_is_no_evidence() {
     for (round, (store, size)) in
         [(&direct, 1), (&direct, 2), (&pooled, 1), (&pooled, 2)].into_iter().enumerate()
     {
-        for commit in [Commit, FullProof] {
+        for commit in [Commit, CommitWithClaim, FullProof] {
             let names = Vec::from_iter((0..size).map(|number| format!("{round} {commit:?} {number}")));
             let result = while_repeating(&mut conn, CANCEL, obtain(store, commit, &names)).await;
             assert_eq!(result.map_err(|error| error.fault()), Err(Fault::Unknown), "{names:?}");

@@ -1,15 +1,18 @@
 //! Proving and committing a session's transaction. [`proof`] explains the statements.
 
 use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::store::NextClaim;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::PgTransactionManager;
-use sqlx::{AssertSqlSafe, Row as _};
+use sqlx::{AssertSqlSafe, Row as _, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
 use super::PgSession;
 use crate::dialect::postgres::driver::with_timeout;
 use crate::dialect::postgres::fault;
-use crate::dialect::postgres::proof::{self, Violation};
+use crate::dialect::postgres::prepared::Literal;
+use crate::dialect::postgres::proof::{self, Claims, Violation};
+use crate::dialect::postgres::removal::Preparation;
 use crate::dialect::postgres::warnings::{self, Warned};
 use crate::session::{NestingChecks as _, Phase};
 
@@ -25,11 +28,12 @@ impl PgSession {
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
+        next: &mut NextClaim<'_>,
     ) -> Result<(), StoreError> {
         if self.full_proofs_left > 0 {
             self.full_proofs_left -= 1;
         } else if self.claims.are_counted {
-            if self.commit_with_quick_proof(ids).await? {
+            if self.commit_with_quick_proof(consumer, ids, next).await? {
                 return Ok(());
             }
             self.full_proofs_left = FULL_PROOFS;
@@ -39,15 +43,45 @@ impl PgSession {
     }
 
     /// Returns `false`, with the transaction still open, if the proof was inconclusive.
-    async fn commit_with_quick_proof(&mut self, ids: &[&MessageId]) -> Result<bool, StoreError> {
+    async fn commit_with_quick_proof(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        next: &mut NextClaim<'_>,
+    ) -> Result<bool, StoreError> {
         self.check_locally(ids)?;
-        let sql = if self.is_batch { &self.protocol.finish_batch } else { &self.protocol.finish_one }.clone();
+        // Behind a pooler, a client that is always in a transaction would keep its server connection from the others.
+        let may_claim = self.is_prepared && !self.is_batch && self.removal != Preparation::Wanted;
+        let next = may_claim
+            .then(next)
+            .flatten()
+            .map(|id| ([consumer.as_str(), id.as_str()].map(Literal::text), id));
+        let finish = if self.is_batch { &self.protocol.finish_batch } else { &self.protocol.finish_one };
+        let sql = next.as_ref().map_or_else(
+            || finish.clone(),
+            |(arguments, _)| {
+                let begin = self.time_settings.after(&self.protocol.begin_one);
+                let claim = self.protocol.claim_one.call(true, &self.installed.tables, arguments);
+                AssertSqlSafe([finish.as_str(), begin.as_str(), &claim].join("; ")).into_sql_str()
+            },
+        );
         // sqlx will count the transaction as still open.
         self.close_on_drop();
-        let mut completed = 0;
+        let mut completed = Vec::new();
         let response =
             with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut completed)).await;
-        let warned = if completed >= proof::QUICK_STATEMENTS {
+        let warned = if let Some((arguments, id)) = next.filter(|_| completed.len() > proof::QUICK_STATEMENTS)
+        {
+            if matches!(response, Ok(Warned::No)) {
+                let is_new = completed.last() == Some(&1);
+                (self.phase, self.claims) = (Phase::Open, Claims::single(arguments, is_new));
+                self.claimed_ahead = Some((id, is_new));
+                return Ok(true);
+            }
+            // COMMIT has succeeded, but an error of the claim hides whether it warned.
+            self.roll_back_claim_ahead(|_| Fault::Unknown).await?;
+            Warned::Unknown
+        } else if completed.len() >= proof::QUICK_STATEMENTS {
             self.finish_call("commit", response, fault::of_commit, Phase::Idle)?
         } else if response.as_ref().is_err_and(proof::is_inconclusive) {
             let response = with_timeout(self.start_call(), proof::run(self.conn(), proof::UNDO)).await;
@@ -58,6 +92,15 @@ impl PgSession {
         };
         self.confirm_commit(warned).await?;
         Ok(true)
+    }
+
+    /// Unlike [`rollback`](aftercommit_inbox::Session::rollback), it has no handler's work to inspect.
+    pub(super) async fn roll_back_claim_ahead(
+        &mut self,
+        classify: fn(&sqlx::Error) -> Fault,
+    ) -> Result<(), StoreError> {
+        let response = with_timeout(self.start_call(), proof::run(self.conn(), "ROLLBACK")).await;
+        self.finish_call("rollback", response, classify, Phase::Idle)
     }
 
     pub(super) async fn full_proof(
@@ -113,7 +156,8 @@ impl PgSession {
             "{}; COMMIT",
             proof::check("true", self.shared.options.allow_unsafe_commit)
         ));
-        let response = with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut 0)).await;
+        let response =
+            with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut Vec::new())).await;
         if response.as_ref().err().and_then(Violation::of) == Some(Violation::NotDurable) {
             return self
                 .phase

@@ -53,7 +53,9 @@ impl PgSession {
         let check = proof::check("true", self.shared.options.allow_unsafe_commit);
         let sql = AssertSqlSafe(format!("{begin}; {write}; {check}; COMMIT"));
         let result =
-            match with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut 0)).await {
+            match with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut Vec::new()))
+                .await
+            {
                 Ok(Warned::No | Warned::Unknown) => Ok(()),
                 Ok(Warned::Yes) => Err(StoreError::new(fault, UNCONFIRMED)),
                 Err(source) if proof::Violation::of(&source) == Some(proof::Violation::NotDurable) => {
