@@ -27,7 +27,7 @@ pub(crate) use self::scan_hint::ScanHint;
 /// A key that is lower than every sequence and position.
 pub(crate) const BEFORE_ALL: &str = "-9223372036854775807";
 
-/// The first window exceeds the limit by this many events, since a concurrent claim may have locked some.
+/// The first window has twice the limit and this many events, since a concurrent claim may have locked some.
 const WINDOW_MARGIN: usize = 256;
 
 /// Windows grow up to this size while they yield too little, which bounds the duration of a statement.
@@ -54,7 +54,7 @@ pub(crate) struct Window<T> {
 /// What one statement claimed.
 pub(crate) struct Found<T> {
     pub(crate) events: Vec<(Cursor<T>, Claimed)>,
-    /// The window's last event, if the window was full.
+    /// The window's last event, if the window was full. It may be omitted if the window's first events have filled the claim.
     pub(crate) end: Option<Cursor<T>>,
 }
 
@@ -143,7 +143,7 @@ impl<S: WindowStore> Claim<'_, S> {
 
     async fn scan(&mut self, after: Option<Cursor<S::Time>>) -> Result<Scan<S::Time>, StoreError> {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let size = number(self.wanted.most.saturating_add(WINDOW_MARGIN));
+        let size = number(self.wanted.most.saturating_mul(2).saturating_add(WINDOW_MARGIN));
         let mut window = Window { after, size, min_queues: number(self.wanted.most / EVENTS_PER_QUEUE) };
         loop {
             let Found { events, end } =

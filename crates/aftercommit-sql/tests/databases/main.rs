@@ -7,6 +7,7 @@ mod database;
 mod consumers;
 mod harness;
 mod leases;
+mod outbox_order;
 mod postgres;
 mod producer;
 mod progress;

@@ -9,6 +9,7 @@ use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use sqlx::ConnectOptions as _;
 
 use super::{shared, store, within};
+use crate::stage::postgres::Stage;
 
 const BACKLOG: i64 = 5000;
 const READ: &str = "SELECT n_tup_upd, seq_tup_read + (SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes AS i \
@@ -19,6 +20,50 @@ async fn relay_one(outbox: &PgOutbox, number: u64) {
     let events = outbox.claim(&token, Duration::from_secs(60), &Wanted::new(1, &orders)).await.unwrap();
     assert_eq!(outbox.renew(&token, &[&events[0].id], Duration::from_secs(60)).await.unwrap(), 1);
     assert_eq!(outbox.complete(&token, &[&events[0].id]).await.unwrap(), 1);
+}
+
+/// Closes the outbox, and returns how many rows and index entries it has read, once its `updates` are counted.
+async fn rows_read(stage: &Stage, outbox: &PgOutbox, updates: i64) -> i64 {
+    // A backend reports its counters at the latest when it exits.
+    outbox.pool().close().await;
+    let (mut observer, mut pacer) = (stage.server().connect().await.unwrap(), Pacer::start());
+    let counted = async {
+        loop {
+            let query = sqlx::query_as::<_, (i64, i64)>(READ).bind(stage.schema());
+            match query.fetch_one(&mut observer).await.unwrap() {
+                (updated, read) if updated >= updates => return read,
+                _ => pacer.pause().await,
+            }
+        }
+    };
+    within(Duration::from_secs(60), "the statistics", counted).await
+}
+
+#[tokio::test]
+async fn a_claim_of_ordered_events_does_not_read_the_backlog() {
+    const EVENTS: i64 = 10_000;
+    for (aggregate, sequence) in [("n % 5", "n"), ("n / 2000", "n"), ("0", "n"), ("n % 5", "NULL")] {
+        let stage = shared().await;
+        let outbox = store(&stage, stage.options()).await.outbox();
+        let backlog = format!(
+            "ALTER TABLE {{s}}.outbox_events SET (autovacuum_enabled = off); INSERT INTO {{s}}.outbox_events \
+             (destination, aggregate_id, sequence) SELECT '', {aggregate}, {sequence} FROM generate_series(1, {EVENTS}) AS n"
+        );
+        stage.outside(&backlog).await.unwrap();
+        let (token, orders) = (Token::new("relay", 1), Orders::default());
+        for _ in 0..3 {
+            let events =
+                outbox.claim(&token, Duration::from_secs(60), &Wanted::new(50, &orders)).await.unwrap();
+            let ids = Vec::from_iter(events.iter().map(|event| event.id.as_str()));
+            assert_eq!(outbox.complete(&token, &ids).await.unwrap(), 50);
+        }
+        let read = rows_read(&stage, &outbox, 300).await;
+        assert!(
+            read < EVENTS / 2,
+            "{read} rows were read of aggregates {aggregate} with sequence {sequence}"
+        );
+        stage.strike().await.unwrap();
+    }
 }
 
 #[tokio::test]
@@ -45,23 +90,7 @@ async fn a_backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
             }
             relay_one(&outbox, number).await;
         }
-        // A backend reports its counters at the latest when it exits.
-        outbox.pool().close().await;
-        let (mut observer, mut pacer) = (stage.server().connect().await.unwrap(), Pacer::start());
-        let counted = async {
-            loop {
-                match sqlx::query_as::<_, (i64, i64)>(READ)
-                    .bind(stage.schema())
-                    .fetch_one(&mut observer)
-                    .await
-                    .unwrap()
-                {
-                    (150.., read) => return read,
-                    _ => pacer.pause().await,
-                }
-            }
-        };
-        let read = within(Duration::from_secs(60), "the statistics", counted).await;
+        let read = rows_read(&stage, &outbox, 150).await;
         assert!(read < BACKLOG, "{read} rows were read after {published} published events");
         stage.strike().await.unwrap();
     }

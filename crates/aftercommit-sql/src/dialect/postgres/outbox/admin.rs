@@ -54,7 +54,7 @@ impl OutboxAdmin for PgOutbox {
     }
 
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
-        let with_message = |row: &PgRow| Ok((entry(row)?, row::read(row)?.1.outgoing().message));
+        let with_message = |row: &PgRow| Ok((entry(row)?, row::read(row)?.outgoing().message));
         Ok(self.fetch("reading an event", |statement| statement.show(id), with_message).await?.pop())
     }
 

@@ -12,28 +12,28 @@ use super::super::fault;
 use super::{PgOutbox, row};
 use crate::outbox_claim::{BEFORE_ALL, Cursor, Found, ScanHint, Window, WindowStore};
 
-/// The placeholders of the statement, each before those that it contains.
+/// The next events of the queue `q`. A scheduled event without a sequence is not in its queue yet.
+const NEXT: &str = "CASE WHEN q.by_sequence THEN ARRAY(SELECT ctid FROM {events} WHERE {sequenced} AND {queue} \
+    AND sequence > q.key ORDER BY destination, sequence LIMIT {count}) \
+    ELSE ARRAY(SELECT ctid FROM {events} WHERE {unsequenced} AND {queue} AND position > q.key \
+    AND (claims > 0 OR next_attempt_at <= clock_timestamp()) ORDER BY destination, position LIMIT {count}) END";
+
+/// The other placeholders of the statement, each before those that it contains.
 ///
 /// Rows are reached by `ctid`, so no plan scans the whole table, however wrong its estimates. `IS TRUE` hides the rechecks from the
 /// planner: with the statistics of a drained outbox, it would take the index of due events for empty and read all of it.
 /// Likewise, ordering by a range of one destination rules out the unique index of sequences, which also holds published events.
 const PARTS: [(&str, &str); 9] = [
-    (
-        "{next}",
-        "CASE WHEN q.by_sequence THEN (SELECT ctid FROM {events} WHERE {sequenced} AND {queue} AND sequence > q.key \
-         ORDER BY destination, sequence LIMIT 1) \
-         ELSE (SELECT ctid FROM {events} WHERE {unsequenced} AND {queue} AND position > q.key \
-         AND (claims > 0 OR next_attempt_at <= clock_timestamp()) ORDER BY destination, position LIMIT 1) END",
-    ),
     ("{queue}", "aggregate_id = q.aggregate_id AND destination BETWEEN q.destination AND q.destination"),
     ("{sequenced}", "published_at IS NULL AND sequence IS NOT NULL"),
     ("{unsequenced}", "outcome IS NULL AND sequence IS NULL AND aggregate_id IS NOT NULL AND attempts = 0"),
     ("{first}", "ORDER BY aggregate_id, destination LIMIT 1"),
     (
         "{locked}",
-        "ctid AS place, aggregate_id, destination, q.by_sequence, coalesce(sequence, position) AS key, \
-         coalesce(octet_length(payload), 0) AS size",
+        "ctid AS place, aggregate_id, destination, q.by_sequence, coalesce(sequence, position) AS key, {size} AS size",
     ),
+    // It does not read the payload.
+    ("{size}", "coalesce(octet_length(payload), 0)"),
     (
         "{filters}",
         "$9 = ((destination, routing_key) IN (SELECT * FROM unnest($10::text[], $11::text[])) \
@@ -44,7 +44,9 @@ const PARTS: [(&str, &str); 9] = [
 ];
 
 pub(super) fn template() -> String {
-    PARTS.iter().fold(include_str!("claim.sql").to_owned(), |sql, (name, part)| sql.replace(name, part))
+    let next = |count| NEXT.replace("{count}", count);
+    let sql = include_str!("claim.sql").replace("{next 1}", &next("1")).replace("{next 10}", &next("10"));
+    PARTS.iter().fold(sql, |sql, (name, part)| sql.replace(name, part))
 }
 
 #[async_trait]
@@ -84,11 +86,10 @@ impl WindowStore for PgOutbox {
             .bind(window.min_queues)
             .bind(installed.tables.unsequenced.as_str());
         let mut rows = self.run(CALL, installed.outbox.begin_unsynced.clone(), query).await?;
-        // The window's end is a row without an event.
-        let end = rows.iter().rposition(|row| matches!(row.try_get::<Option<&str>, _>("event_id"), Ok(None)));
-        let end = end.map(|index| row::cursor(&rows.remove(index))).transpose();
-        let found = end
-            .and_then(|end| Ok(Found { events: rows.iter().map(row::read).collect::<Result<_, _>>()?, end }));
+        // The window's end is a last row without an event.
+        let end = rows.pop_if(|row| matches!(row.try_get::<Option<&str>, _>("event_id"), Ok(None)));
+        let found = row::read_all(&rows)
+            .and_then(|events| Ok(Found { events, end: end.as_ref().map(row::cursor).transpose()? }));
         found.map_err(|source| fault::error(Fault::Schema, CALL, source))
     }
 }

@@ -5,32 +5,51 @@ use std::time::Duration;
 use aftercommit_core::{Destination, Message};
 use aftercommit_outbox::{Backlog, Claimed};
 use bytes::Bytes;
-use sqlx::Row;
 use sqlx::postgres::PgRow;
+use sqlx::{Column, Row};
 use time::OffsetDateTime;
 
 use crate::outbox_claim::Cursor;
 use crate::row::headers;
 
-pub(super) fn read(row: &PgRow) -> Result<(Cursor<OffsetDateTime>, Claimed), sqlx::Error> {
-    let mut message = Message::default();
-    message.event_type = row.try_get("event_type")?;
-    message.schema_version = row.try_get("schema_version")?;
-    message.aggregate_id = row.try_get("aggregate_id")?;
-    message.trace_id = row.try_get("trace_id")?;
-    message.correlation_id = row.try_get("correlation_id")?;
-    message.key = row.try_get::<Option<Vec<u8>>, _>("partition_key")?.map(Bytes::from);
-    message.headers = headers(row.try_get("headers")?);
-    message.native = headers(row.try_get("native")?);
-    message.body = row.try_get::<Option<Vec<u8>>, _>("payload")?.map(Bytes::from);
-    message.occurred_at = Some(row.try_get("occurred_at")?);
-    let destination =
-        Destination { name: row.try_get("destination")?, routing_key: row.try_get("routing_key")? };
-    let mut event = Claimed::new(row.try_get::<String, _>("event_id")?, destination, message);
-    event.sequence = row.try_get("sequence")?;
-    event.attempts = row.try_get::<i32, _>("attempts")?.unsigned_abs();
-    event.claims = row.try_get::<i32, _>("claims")?.unsigned_abs();
-    Ok((cursor(row)?, event))
+/// Decodes rows that have the same columns. Looking them up by name for each row would cost more than decoding them.
+pub(super) fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sqlx::Error> {
+    let Some(first) = rows.first() else { return Ok(Vec::new()) };
+    let at = |name| first.try_column(name).map(Column::ordinal);
+    let (event_type, schema_version, aggregate_id) =
+        (at("event_type")?, at("schema_version")?, at("aggregate_id")?);
+    let (trace_id, correlation_id, occurred_at) =
+        (at("trace_id")?, at("correlation_id")?, at("occurred_at")?);
+    let (key, user_headers, native, payload) =
+        (at("partition_key")?, at("headers")?, at("native")?, at("payload")?);
+    let (name, routing_key, id, sequence) =
+        (at("destination")?, at("routing_key")?, at("event_id")?, at("sequence")?);
+    let (attempts, claims, due, position) =
+        (at("attempts")?, at("claims")?, at("next_attempt_at")?, at("position")?);
+    let read = |row: &PgRow| {
+        let mut message = Message::default();
+        message.event_type = row.try_get(event_type)?;
+        message.schema_version = row.try_get(schema_version)?;
+        message.aggregate_id = row.try_get(aggregate_id)?;
+        message.trace_id = row.try_get(trace_id)?;
+        message.correlation_id = row.try_get(correlation_id)?;
+        message.key = row.try_get::<Option<Vec<u8>>, _>(key)?.map(Bytes::from);
+        message.headers = headers(row.try_get(user_headers)?);
+        message.native = headers(row.try_get(native)?);
+        message.body = row.try_get::<Option<Vec<u8>>, _>(payload)?.map(Bytes::from);
+        message.occurred_at = Some(row.try_get(occurred_at)?);
+        let destination = Destination { name: row.try_get(name)?, routing_key: row.try_get(routing_key)? };
+        let mut event = Claimed::new(row.try_get::<String, _>(id)?, destination, message);
+        event.sequence = row.try_get(sequence)?;
+        event.attempts = row.try_get::<i32, _>(attempts)?.unsigned_abs();
+        event.claims = row.try_get::<i32, _>(claims)?.unsigned_abs();
+        Ok(((row.try_get(due)?, row.try_get(position)?), event))
+    };
+    rows.iter().map(read).collect()
+}
+
+pub(super) fn read(row: &PgRow) -> Result<Claimed, sqlx::Error> {
+    Ok(read_all(std::slice::from_ref(row))?.pop().ok_or(sqlx::Error::RowNotFound)?.1)
 }
 
 pub(super) fn cursor(row: &PgRow) -> Result<Cursor<OffsetDateTime>, sqlx::Error> {
