@@ -13,8 +13,9 @@ use crate::message::Message;
 ///   [`Broker::check`](crate::Broker::check).
 /// - **Results are matched to calls.** Each concurrent publish gets its own result. Returned messages are matched by a
 ///   nonce header, because ids may repeat or be absent.
-/// - **Sent in order.** If one task starts publishes with the same destination and key, they are sent in that order. One that
-///   fails can be overtaken.
+/// - **Sent in order.** If one task starts publishes with the same destination and key, they are sent in that order, where
+///   the destination keeps an order. One that fails, or that the client has to resend, can be overtaken. Copies for retry and
+///   dead-letter topics are exempt.
 /// - **Bounded.** A publish that exceeds the publisher's timeout returns [`PublishError::Unknown`].
 /// - **No hidden retry.** One call stores at most one copy, as far as the broker can tell. A client may resend only if
 ///   the broker deduplicates the copy.

@@ -2,7 +2,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use aftercommit_core::envelope::time_from_millis;
 use aftercommit_core::{HeaderValue, Headers, Message, Origin};
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use rdkafka::message::Message as Record;
 use tracing::warn;
 
@@ -13,6 +13,9 @@ const NULL: u32 = u32::MAX;
 
 /// Room for the lengths and a typical set of headers.
 const HEADER_ROOM: usize = 96;
+
+/// Up to this size, the body shares its allocation with the key and headers, and stays in memory if they outlive the delivery.
+const MAX_SHARED_BODY: usize = 4096;
 
 /// A record in one allocation, as it waits for delivery. A [`Message`] has about ten, and tens of thousands of those
 /// fragment the heap, which slows every thread.
@@ -47,11 +50,13 @@ impl Packed {
 
     pub(crate) fn into_message(self, topic: &str, partition: i32, offset: i64) -> Message {
         let mut message = Message::default();
-        // These are copied, because a slice that outlived the delivery would keep the body in memory.
-        let mut rest = &self.fields[..self.body.unwrap_or(self.fields.len())];
-        message.key = read(&mut rest).map(Bytes::copy_from_slice);
+        let mut rest = Bytes::from(self.fields);
+        message.body = self.body.map(|start| rest.split_off(start));
+        if message.body.as_ref().is_some_and(|body| body.len() > MAX_SHARED_BODY) {
+            rest = Bytes::copy_from_slice(&rest);
+        }
+        message.key = read(&mut rest);
         message.headers = read_headers(rest);
-        message.body = self.body.map(|start| Bytes::from(self.fields).split_off(start));
 
         let first = message.headers.remove(FIRST_TIMESTAMP).and_then(|value| value.as_str()?.parse().ok());
         if let Some(millis) = first.or(self.timestamp) {
@@ -81,10 +86,10 @@ pub(super) fn write_headers<H: rdkafka::message::Headers>(fields: &mut Vec<u8>, 
     }
 }
 
-pub(super) fn read_headers(mut fields: &[u8]) -> Headers {
+pub(super) fn read_headers(mut fields: Bytes) -> Headers {
     let header = || {
-        let name = String::from_utf8_lossy(read(&mut fields)?).into_owned();
-        let value = read(&mut fields).map(Bytes::copy_from_slice);
+        let name = String::from_utf8_lossy(&read(&mut fields)?).into_owned();
+        let value = read(&mut fields);
         Some((name, value.map_or(HeaderValue::Null, HeaderValue::Text)))
     };
     std::iter::from_fn(header).collect()
@@ -97,9 +102,8 @@ fn write(fields: &mut Vec<u8>, field: Option<&[u8]>) {
 }
 
 /// Takes the next field. Returns `None` if it is null, and at the end.
-fn read<'a>(fields: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (length, rest) = fields.split_first_chunk()?;
-    *fields = rest;
-    let length = Some(u32::from_ne_bytes(*length)).filter(|length| *length != NULL)?;
-    fields.split_off(..usize::try_from(length).ok()?)
+fn read(fields: &mut Bytes) -> Option<Bytes> {
+    let length = fields.try_get_u32_ne().ok().filter(|length| *length != NULL)?;
+    let length = usize::try_from(length).ok().filter(|length| *length <= fields.len())?;
+    Some(fields.split_to(length))
 }

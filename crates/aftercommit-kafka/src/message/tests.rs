@@ -308,7 +308,7 @@ impl rdkafka::message::Headers for Strange {
 fn a_header_with_a_name_that_is_not_text_stops_nothing() {
     let mut fields = Vec::new();
     super::incoming::write_headers(&mut fields, &Strange);
-    let headers = super::incoming::read_headers(&fields);
+    let headers = super::incoming::read_headers(fields.into());
     let expected =
         [("h", HeaderValue::text("x")), ("\u{fffd}", HeaderValue::Null), ("h", HeaderValue::text("x"))];
     let expected: Vec<_> = expected.iter().map(|(name, value)| (*name, value)).collect();

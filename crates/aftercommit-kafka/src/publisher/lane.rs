@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::ConfigError;
 use rdkafka::config::ClientConfig;
 use rdkafka::error::KafkaError;
-use rdkafka::producer::future_producer::Delivery;
+use rdkafka::producer::future_producer::{Delivery, DeliveryFuture};
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::Mutex;
 use tokio::task::{spawn_blocking, unconstrained};
@@ -57,8 +57,8 @@ impl Lane {
         let since = std::time::Instant::now();
         let (mut refreshed, mut renewed) = (false, false);
         loop {
-            let producer = self.producer().await?;
-            let error = match producer.enqueue(record) {
+            let (producer, enqueued) = self.enqueue(record, deadline).await?;
+            let error = match enqueued {
                 Ok(answer) => {
                     let answered = tokio::select! {
                         biased;
@@ -84,7 +84,6 @@ impl Lane {
                 Err(error) => error,
             };
             match code(&error) {
-                Some(Code::QueueFull) if Instant::now() < deadline => sleep(QUEUE_FULL_BACKOFF).await,
                 Some(code) if is_from_cached_metadata(code) && !refreshed => {
                     refreshed = true;
                     let (topic, timeout) = (record.topic.clone(), self.config.request_timeout);
@@ -101,9 +100,26 @@ impl Lane {
         }
     }
 
-    async fn producer(&self) -> Result<Arc<Producer>, Failure> {
-        // A task that has used up its budget would otherwise yield first, and a later publish could overtake this one.
+    /// Waits for room in the client's queue under a fair lock, so that a later record cannot overtake this one.
+    async fn enqueue(
+        &self,
+        record: &Prepared,
+        deadline: Instant,
+    ) -> Result<(Arc<Producer>, Result<DeliveryFuture, KafkaError>), Failure> {
+        // A task that has used up its budget would otherwise yield first, and lose its place.
         let mut current = unconstrained(self.producer.lock()).await;
+        loop {
+            let producer = self.producer(&mut current).await?;
+            match producer.enqueue(record) {
+                Err(error) if code(&error) == Some(Code::QueueFull) && Instant::now() < deadline => {
+                    sleep(QUEUE_FULL_BACKOFF).await;
+                }
+                enqueued => return Ok((producer, enqueued)),
+            }
+        }
+    }
+
+    async fn producer(&self, current: &mut Option<Arc<Producer>>) -> Result<Arc<Producer>, Failure> {
         if let Some(producer) = current.as_ref().filter(|producer| !producer.events.has_lost_brokers()) {
             return Ok(Arc::clone(producer));
         }
