@@ -21,7 +21,7 @@ use crate::error::Result;
 use crate::options::{Cell, Options};
 use crate::relay::Aggregates;
 use crate::report::{Report, Row};
-use crate::target::Target;
+use crate::target::{DELAY, Target};
 
 /// Measures the selected cells on one broker, printing progress to standard error.
 ///
@@ -55,7 +55,8 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Batch => vec![throughput::batch(target, options).await?],
         Cell::Remote => vec![throughput::remote(target, options).await?],
         Cell::BatchLoop => vec![throughput::batch_loop(target, options).await?],
-        Cell::Instances => instances::scaling(target, options).await?,
+        Cell::Instances => instances::scaling(target, options, DELAY).await?,
+        Cell::InstancesFar => instances::scaling(target, options, instances::FAR).await?,
         Cell::SlowKey => Vec::from_iter(slow_key::other_partitions(target, options).await?),
         Cell::Fifo => Vec::from_iter(fifo::against_normal(target, options).await?),
         Cell::Set => vec![throughput::set(target, options).await?],

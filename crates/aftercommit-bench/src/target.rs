@@ -15,7 +15,7 @@ use crate::report::Figure;
 pub(crate) const POSTGRES_URL: &str = "AFTERCOMMIT_POSTGRES_URL";
 
 /// What a remote database adds to each round trip.
-const DELAY: Duration = Duration::from_millis(2);
+pub(crate) const DELAY: Duration = Duration::from_millis(2);
 
 /// A broker that can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
@@ -143,8 +143,13 @@ impl Target {
 
     /// The same servers, with the database 2 ms away from the measured sides.
     pub(crate) async fn remote(&self) -> Result<Self> {
+        self.delayed(DELAY).await
+    }
+
+    /// The same with another delay.
+    pub(crate) async fn delayed(&self, delay: Duration) -> Result<Self> {
         let (host, port) = (self.postgres.get_host(), self.postgres.get_port());
-        let proxy = Proxy::start((host, port), DELAY).map_err(|error| {
+        let proxy = Proxy::start((host, port), delay).map_err(|error| {
             Error::new(format!("failed to start a TCP proxy for PostgreSQL at {host}:{port}: {error}"))
         })?;
         let remote = Self { proxy: Some(Arc::new(proxy)), ..self.clone() };

@@ -23,10 +23,13 @@ const COUNTS: [u32; 3] = [1, 2, 4];
 const PARTITIONS: usize = 12;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) async fn scaling(target: &Target, options: &Options) -> Result<Vec<Row>> {
+/// At this distance, four instances leave the CPUs of a small machine partly idle.
+pub(super) const FAR: Duration = Duration::from_millis(10);
+
+pub(super) async fn scaling(target: &Target, options: &Options, delay: Duration) -> Result<Vec<Row>> {
     // Frequent heartbeats only shorten the wait for the group.
     let query = format!("partitions={PARTITIONS}&heartbeat.interval.ms=200");
-    let target = target.with_query(Product::Kafka, &query).remote().await?;
+    let target = target.with_query(Product::Kafka, &query).delayed(delay).await?;
     let operator = (target.product == Product::Kafka)
         .then(|| block_in_place(|| Operator::at(target.bootstrap(), TIMEOUT)))
         .transpose()?;
@@ -43,7 +46,8 @@ pub(super) async fn scaling(target: &Target, options: &Options) -> Result<Vec<Ro
         rounds.push(rates);
     }
     let row = |index: usize, required, goal| {
-        let title = format!("{} instances ÷ one, default settings, 2 ms away", COUNTS[index]);
+        let title =
+            format!("{} instances ÷ one, default settings, {} ms away", COUNTS[index], delay.as_millis());
         let rates: Vec<_> = rounds.iter().map(|rates| [rates[index], rates[0]]).collect();
         Row::of_rates(&title, &rates, required, goal).part(COUNTS[index]).measured_on(&target)
     };

@@ -31,6 +31,8 @@ pub enum Cell {
     BatchLoop,
     /// Two and four instances with default settings ÷ one, with the database 2 ms away
     Instances,
+    /// The same with the database 10 ms away, which needs less CPU time
+    InstancesFar,
     /// Other partitions beside one slow key ÷ without it, on Kafka
     SlowKey,
     /// A FIFO topic ÷ a NORMAL topic, on RocketMQ
@@ -131,6 +133,7 @@ impl Subject {
                 Cell::Batch,
                 Cell::BatchLoop,
                 Cell::Instances,
+                Cell::InstancesFar,
                 Cell::SlowKey,
                 Cell::Fifo,
                 Cell::Set,
@@ -169,6 +172,7 @@ impl Subject {
             Cell::Duplicates,
             Cell::Growth,
             Cell::Publish,
+            Cell::InstancesFar,
             Cell::BacklogOne,
             Cell::BacklogMany,
             Cell::BacklogSerial,

@@ -9,13 +9,14 @@ use crate::target::Product;
 const ABSENT: &str = "–";
 
 /// The cells that are always shown, with their labels.
-const MAIN: [(&str, &str); 17] = [
+const MAIN: [(&str, &str); 18] = [
     ("one", "16 lanes ÷ plain"),
     ("remote", "The same, 2 ms away"),
     ("batch-loop", "`max_batch(50)` ÷ hand-written batches"),
     ("set", "Batch handler ÷ plain-batch"),
     ("ordered", "Ordered `consume` ÷ plain, 2 ms away"),
     ("instances-4", "Four instances ÷ one, 2 ms away"),
+    ("instances-far-4", "The same, 10 ms away"),
     ("contended", "Hot rows: `max_batch(50)` ÷ unbatched"),
     ("recovery", "After `kill -9` ÷ before"),
     ("slow-key", "Beside a slow key ÷ without"),
