@@ -2,7 +2,7 @@
 //!
 //! [`job`] groups the deliveries by id, [`admission`] decides when they start, and [`crash_loop`] guards the redelivered ones.
 //! [`execute`] runs each [`transaction`] that the [`plan`] yields, [`disposition`] settles the jobs, and [`failure`] retries or
-//! dead-letters the failed ones.
+//! dead-letters the failed ones. Under load, [`claim_ahead`] lets consecutive transactions share a round trip.
 
 pub(crate) mod admission;
 pub(crate) mod batch_size;

@@ -141,7 +141,10 @@ impl<S: OutboxStore> Lane<S> {
             kind: self.kind,
             refusals: Arc::clone(&self.refusals),
         };
-        let answered = self.batches.send(batch, permit).await;
+        let (answered, is_finished) = self.batches.send(batch, permit).await;
+        if !is_finished {
+            self.scan.record_unfinished_batch();
+        }
         self.adapt_batch_size(started.elapsed(), count, answered);
         Ok(count)
     }

@@ -229,6 +229,7 @@ impl<S: OutboxStore> Relay<S> {
             tasks.spawn(route_check.run());
         }
         let (rescan, refusals) = (RescanSignal::default(), Arc::new(Notify::new()));
+        let fresh_scan = ScanWindow::new(rescan.clone());
         let lane = |index: usize, kind: LaneKind| Lane {
             store: store.clone(),
             sender: Arc::clone(&sender),
@@ -236,7 +237,7 @@ impl<S: OutboxStore> Relay<S> {
             name: format!("{relay}/{index}"),
             routes: routes.clone(),
             claims: 0,
-            scan: ScanWindow::new(rescan.clone()),
+            scan: if kind == LaneKind::Fresh { fresh_scan.clone() } else { ScanWindow::new(rescan.clone()) },
             kind,
             last_active: Instant::now(),
             refusals: Arc::clone(&refusals),

@@ -74,8 +74,8 @@ impl Shared {
 pub(crate) struct RocketMqSource {
     shared: Arc<Shared>,
     order: Order,
-    /// Whether the group receives each queue in order, even if the topic does not keep a key in one queue.
-    is_orderly: bool,
+    /// Whether the group is orderly, and the prefetch allows several messages of one queue.
+    has_orderly_batches: bool,
     /// Only for dead letters, and with access to the brokers.
     lock: Option<ReaderLock>,
     _dropped: DropGuard,
@@ -104,7 +104,7 @@ impl RocketMqSource {
             shared.spawn(&shared.receiving, start_dead_letter_group(client, subscription.clone()));
         }
         source.order = if main.is_ordered { Order::PerKey } else { Order::None };
-        source.is_orderly = main.is_orderly;
+        source.has_orderly_batches = main.is_orderly && source.shared.buffer.prefetch > 1;
         main.start();
         retry.into_iter().for_each(Supervisor::start);
         Ok(source)
@@ -150,7 +150,7 @@ impl RocketMqSource {
         Self {
             shared: Arc::new(shared),
             order: Order::None,
-            is_orderly: false,
+            has_orderly_batches: false,
             lock: None,
             _dropped: dropped.drop_guard(),
         }
@@ -178,7 +178,7 @@ impl Source for RocketMqSource {
         let mut capabilities = Capabilities::new(PRODUCT, self.shared.buffer.prefetch);
         capabilities.settled = Settled::Confirmed;
         capabilities.order = self.order;
-        (capabilities.hint, capabilities.settlement) = if self.is_orderly {
+        (capabilities.hint, capabilities.settlement) = if self.has_orderly_batches {
             (Hint::FirstTime, Settlement::UpTo)
         } else {
             (Hint::Always, Settlement::Each)

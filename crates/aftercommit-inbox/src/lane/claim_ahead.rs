@@ -37,12 +37,7 @@ pub(super) fn take_next(
 impl<S: InboxStore> Lane<S> {
     /// Whether the current transaction may claim the next message.
     pub(super) fn may_claim_ahead(&self) -> bool {
-        let expiry = self.session.as_ref().and_then(|session| session.expires_at());
-        self.is_single
-            && self.sessions.is_none()
-            && self.limiter.is_none()
-            && !self.breaker.is_open()
-            && expiry.is_none_or(|at| std::time::Instant::now() < at)
+        self.is_single && self.sessions.is_none() && self.limiter.is_none() && !self.breaker.is_open()
     }
 
     /// Rolls back a claim that was sent ahead, so that the connection is idle and no other instance waits for it.

@@ -17,7 +17,7 @@ use crate::lane::claim_ahead::take_next;
 use crate::lane::job::{Failed, Job};
 use crate::lane::plan::{BatchPlan, Group};
 use crate::lane::transaction::{Transaction, TransactionEnd};
-use crate::store::{Fault, InboxStore, StoreError};
+use crate::store::{Fault, InboxStore, Session, StoreError};
 
 impl<S: InboxStore> Lane<S> {
     /// Handles decoded jobs and settles them.
@@ -109,6 +109,7 @@ impl<S: InboxStore> Lane<S> {
             return TransactionEnd::Store { error, handled: false };
         }
         let may_claim_ahead = self.may_claim_ahead();
+        let expiry = self.session.as_ref().and_then(Session::expires_at);
         let transaction = Transaction {
             store: &*self.store,
             handler,
@@ -119,7 +120,9 @@ impl<S: InboxStore> Lane<S> {
             stop: &self.stop,
         };
         let mut next = || {
-            let is_wanted = may_claim_ahead && !self.stop.is_cancelled();
+            // The lane replaces an expired session only between transactions.
+            let is_expired = expiry.is_some_and(|at| std::time::Instant::now() >= at);
+            let is_wanted = may_claim_ahead && !is_expired && !self.stop.is_cancelled();
             is_wanted.then(|| {
                 take_next((&self.dispatch, self.index), &self.settings, &self.consumer, &mut self.next)
             })?

@@ -2,6 +2,7 @@
 //!
 //! A slow confirmation delays only its own event: other results are recorded and the lane claims its next batch.
 
+use std::collections::HashSet;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,13 +19,16 @@ use crate::lane::record::OnFailed;
 use crate::lane::scan::RescanSignal;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::settings::Settings;
-use crate::sender::ordering::runs;
+use crate::sender::ordering::{Run, runs};
 use crate::sender::outcome::{Progress, PublishOutcome};
 use crate::sender::{SendPermit, Sender};
 use crate::store::{Claimed, OutboxStore, Token};
 
 /// How often results are recorded while other events are still in flight.
 const RECORD_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The number of events that are answered when the lane continues, and whether the batch has ended.
+type Resumed = (usize, bool);
 
 pub(crate) struct InFlightBatch<S> {
     pub(crate) store: RetryingStore<S>,
@@ -41,8 +45,8 @@ pub(crate) struct InFlightBatch<S> {
 
 impl<S: OutboxStore> InFlightBatch<S> {
     /// Publishes the events and holds their lease until the results are recorded. No transaction is open while waiting
-    /// for the broker. `resume` receives the number of answered events once the lane may continue.
-    pub(crate) async fn run(self, permit: SendPermit, resume: oneshot::Sender<usize>) {
+    /// for the broker. `resume` is signalled once the lane may continue.
+    pub(crate) async fn run(self, permit: SendPermit, resume: oneshot::Sender<Resumed>) {
         let runs = runs(&self.events, &self.settings.orders);
         let mut progress = Progress::new(permit.is_isolated(), self.store.stop.clone());
         progress.is_retry = self.kind == LaneKind::Retry;
@@ -52,15 +56,16 @@ impl<S: OutboxStore> InFlightBatch<S> {
             let publish = |run| self.sender.publish_run(run, &self.events, &self.lease, &progress);
             join_all(runs.iter().map(publish)).await;
         };
-        join(sending, self.record_until_done(&progress, &done, permit, resume)).await;
+        join(sending, self.record_until_done(&runs, &progress, &done, permit, resume)).await;
     }
 
     async fn record_until_done(
         &self,
+        runs: &[Run],
         progress: &Progress,
         done: &CancellationToken,
         permit: SendPermit,
-        resume: oneshot::Sender<usize>,
+        resume: oneshot::Sender<Resumed>,
     ) {
         let (sender, is_isolated) = (&self.sender, progress.is_isolated);
         let mut waiting = Some((permit, resume));
@@ -71,7 +76,7 @@ impl<S: OutboxStore> InFlightBatch<S> {
             let fresh = progress.take();
             sender.observe(is_isolated, &fresh);
             self.record_results(&fresh, is_isolated || sender.is_for_stalled()).await;
-            if waiting.is_none() && fresh.iter().any(|outcome| self.unblocks(outcome)) {
+            if waiting.is_none() && self.unblocks(&fresh, runs, is_done) {
                 // Lanes have already scanned past the unblocked events.
                 self.rescan.raise();
             }
@@ -84,7 +89,7 @@ impl<S: OutboxStore> InFlightBatch<S> {
                 && let Some((_permit, resume)) = waiting.take()
             {
                 // The lane may have ended.
-                let _ = resume.send(known.iter().filter(|outcome| outcome.is_answered()).count());
+                let _ = resume.send((known.iter().filter(|outcome| outcome.is_answered()).count(), is_done));
             }
             if is_done {
                 return;
@@ -93,10 +98,15 @@ impl<S: OutboxStore> InFlightBatch<S> {
         }
     }
 
-    /// Whether this outcome makes the event itself, or the next one of its aggregate, claimable.
-    fn unblocks(&self, outcome: &PublishOutcome) -> bool {
-        let is_published = matches!(outcome.result, Some(Ok(())));
-        !outcome.is_sent() || is_published && self.events[outcome.index].message.aggregate_id.is_some()
+    /// Whether these outcomes make an event itself claimable, or end a run and so unblock the next events of its aggregate.
+    fn unblocks(&self, outcomes: &[PublishOutcome], runs: &[Run], is_done: bool) -> bool {
+        let last_events: HashSet<_> = runs.iter().filter_map(|run| run.events.last()).collect();
+        outcomes.iter().any(|outcome| {
+            let has_aggregate = self.events[outcome.index].message.aggregate_id.is_some();
+            let ends_run =
+                matches!(outcome.result, Some(Ok(()))) && (is_done || last_events.contains(&outcome.index));
+            !outcome.is_sent() || has_aggregate && ends_run
+        })
     }
 
     /// Whether an event may have caused the missing confirmations, and so must be the only one in flight.
@@ -117,12 +127,12 @@ impl<S: OutboxStore> InFlightBatch<S> {
 pub(crate) struct InFlightBatches(JoinSet<()>);
 
 impl InFlightBatches {
-    /// Spawns a batch and waits until the lane may continue. Returns the number of events answered by then.
+    /// Spawns a batch and waits until the lane may continue.
     pub(crate) async fn send<S: OutboxStore>(
         &mut self,
         batch: InFlightBatch<S>,
         permit: SendPermit,
-    ) -> usize {
+    ) -> Resumed {
         let (resume, resumed) = oneshot::channel();
         self.0.spawn(batch.run(permit, resume));
         // A closed channel means that the task panicked; `drain_to` propagates that.

@@ -4,8 +4,8 @@
 //! slow. After such an *exhaustive* scan, claims read only the events that became due since. Full scans continue for a tenth of the
 //! time, to find events that committed late, were held by a dead relay or have been unblocked.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -18,7 +18,7 @@ const MAX_FULL_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// An event is due from the start of its transaction but visible only after the commit, so scans look back this far.
 const COMMITTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Tells all lanes that an older event has become claimable.
+/// Grants one full scan to each kind of lane, because an older event has become claimable.
 #[derive(Clone, Default)]
 pub(crate) struct RescanSignal(Arc<AtomicU64>);
 
@@ -28,11 +28,19 @@ impl RescanSignal {
     }
 }
 
-#[derive(Default)]
+/// One lane's view. Lanes that claim the same events have clones, and share the time for exhaustive scans.
+#[derive(Clone, Default)]
 pub(crate) struct ScanWindow {
-    /// The start and duration of the last full scan, if it was exhaustive.
-    exhaustive_scan: Option<(Instant, Duration)>,
+    shared: Arc<Mutex<Shared>>,
     pub(crate) rescan: RescanSignal,
+    /// Whether this lane's last full scan filled its claim, so that the next one is likely to stop early too.
+    has_more: bool,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// The start and duration of the last exhaustive scan.
+    exhaustive_scan: Option<(Instant, Duration)>,
     rescans_seen: u64,
 }
 
@@ -42,29 +50,40 @@ impl ScanWindow {
     }
 
     /// Returns how far back the next claim scans, or `None` for a full scan.
-    pub(crate) fn newer_than(&mut self) -> Option<Duration> {
-        let rescans_seen = self.rescan.0.load(Ordering::Relaxed);
-        if rescans_seen != self.rescans_seen {
-            self.rescans_seen = rescans_seen;
-            self.exhaustive_scan = None;
+    pub(crate) fn newer_than(&self) -> Option<Duration> {
+        let (mut shared, rescans) = (self.shared(), self.rescan.0.load(Ordering::Relaxed));
+        if std::mem::replace(&mut shared.rescans_seen, rescans) != rescans || self.has_more {
+            return None;
         }
-        let (started, took) = self.exhaustive_scan?;
+        let (started, took) = shared.exhaustive_scan?;
         let age = started.elapsed();
         (age < (took * FULL_SCAN_RATIO).min(MAX_FULL_SCAN_INTERVAL)).then(|| age + COMMITTED_WITHIN)
     }
 
     pub(crate) fn record_full_scan(&mut self, started: Instant, is_full: bool) {
-        self.exhaustive_scan = (!is_full).then(|| (started, started.elapsed()));
+        self.has_more = is_full;
+        if !is_full {
+            self.shared().exhaustive_scan = Some((started, started.elapsed()));
+        }
+    }
+
+    /// Notes that the lane continues while its batch is in flight, and still blocks the events behind it.
+    pub(crate) const fn record_unfinished_batch(&mut self) {
+        self.has_more = false;
     }
 
     /// How long the last full scan took if it was exhaustive, else zero.
     pub(crate) fn exhaustive_scan_took(&self) -> Duration {
-        self.exhaustive_scan.map(|(_, took)| took).unwrap_or_default()
+        self.shared().exhaustive_scan.filter(|_| !self.has_more).map(|(_, took)| took).unwrap_or_default()
     }
 
     /// Forces a full scan.
-    pub(crate) fn reset(&mut self) {
-        self.exhaustive_scan = None;
+    pub(crate) fn reset(&self) {
+        self.shared().exhaustive_scan = None;
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -94,6 +113,22 @@ mod tests {
         assert!(scan.newer_than().is_some());
         rescan.raise();
         assert_eq!(scan.newer_than(), None, "something old is due again");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_aggregate_with_a_backlog_causes_no_further_exhaustive_scans() {
+        let mut busy = ScanWindow::default();
+        let (mut idle, started) = (busy.clone(), Instant::now());
+        tokio::time::advance(Duration::from_secs(1)).await;
+        idle.record_full_scan(started, false);
+        for _ in 0..3 {
+            busy.rescan.raise();
+            assert_eq!(busy.newer_than(), None, "the aggregate's batch has ended");
+            busy.record_full_scan(Instant::now(), true);
+            assert!(idle.newer_than().is_some(), "the other lane has taken the aggregate");
+            busy.record_unfinished_batch();
+            assert!(busy.newer_than().is_some(), "its own batch blocks the aggregate");
+        }
     }
 
     #[tokio::test(start_paused = true)]
