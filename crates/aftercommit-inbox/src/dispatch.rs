@@ -81,7 +81,8 @@ impl Dispatch {
     pub(crate) fn push(&self, deliveries: impl IntoIterator<Item = Delivery>) -> usize {
         let mut state = self.lock();
         let now = Instant::now();
-        let dropped = deliveries.into_iter().map(|delivery| state.push(now, delivery)).sum();
+        let deliveries = deliveries.into_iter().enumerate();
+        let dropped = deliveries.map(|(index, delivery)| state.push(now, delivery, index == 0)).sum();
         let woken = state.wake();
         drop(state);
         self.wake_up(woken);
@@ -244,12 +245,14 @@ impl Dispatch {
 }
 
 impl State {
-    /// Returns the number of lost deliveries dropped.
-    fn push(&mut self, now: Instant, delivery: Delivery) -> usize {
+    /// Returns the number of lost deliveries dropped. Only the first of a poll looks for those, which is enough to bound the queues:
+    /// a lane skips any that remain.
+    fn push(&mut self, now: Instant, delivery: Delivery, is_first: bool) -> usize {
         self.newest = self.newest.max(Some(delivery.id()));
         self.is_partitioned |= delivery.partition_hash().is_some();
         let Some(delivery) = self.blocked.unblock_if_lost(delivery, &mut self.queues) else { return 1 };
-        let dropped = if self.queues.has_lost_before(&delivery) { self.queues.drop_lost() } else { 0 };
+        let dropped =
+            if is_first && self.queues.has_lost_before(&delivery) { self.queues.drop_lost() } else { 0 };
         if let Some(delivery) = self.blocked.hold(delivery) {
             self.queues.push_back(delivery, now);
         }

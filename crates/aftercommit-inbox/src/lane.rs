@@ -109,7 +109,7 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) lookahead: usize,
     /// Limits the next batch after one that exceeded its time budget, because all keys of a batch wait for its slow handlers.
     pub(crate) take_limit: usize,
-    /// Whether the current batch is one message, and the next will be too.
+    /// Whether the current batch is one message that needed no lookup before its claim, so that the next is likely the same.
     pub(crate) is_single: bool,
     /// The message that was [taken ahead](claim_ahead).
     pub(crate) next: Option<Begun>,
@@ -127,13 +127,10 @@ impl<S: InboxStore> Lane<S> {
             let ids = self.dispatch.begin(&mut batch);
             self.process(Begun { batch, ids }).await;
             while let Some(next) = self.next.take() {
-                (self.paused, self.outage, self.probe) = (None, None, None);
                 let next = self.resume(next).await;
                 self.process(next).await;
             }
             self.undo_claim_ahead().await;
-            // Resume receiving: only the next batch can show whether the database is still unavailable.
-            (self.paused, self.outage, self.probe) = (None, None, None);
             if self.stop.is_cancelled() {
                 return;
             }
@@ -185,6 +182,8 @@ impl<S: InboxStore> Lane<S> {
             self.dispatch.block(self.index, &mut self.blocked);
         }
         self.metrics.lost(self.dispatch.done(&ids));
+        // Resume receiving: only the next batch can show whether the database is still unavailable.
+        (self.paused, self.outage, self.probe) = (None, None, None);
     }
 
     /// Processes the jobs, with a start on record for each [suspect](crash_loop) meanwhile.

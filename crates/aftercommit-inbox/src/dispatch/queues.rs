@@ -1,5 +1,6 @@
 //! The queued deliveries. Partitions take turns, each in the order of arrival, and a key waits while a lane has it.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -230,9 +231,10 @@ impl Queues {
     pub(super) fn release_except(&mut self, lane: usize, kept: Option<&[u8]>) {
         let mut taken = std::mem::take(&mut self.taken[lane]);
         for key in taken.extract_if(.., |key| Some(&**key) != kept) {
-            match self.by_key.get(&key).and_then(VecDeque::front) {
-                Some(first) => drop(self.ready.insert(first.rank, Ready::Key(key))),
-                None => drop(self.by_key.remove(&key)),
+            let Entry::Occupied(queue) = self.by_key.entry(key) else { continue };
+            match queue.get().front() {
+                Some(first) => drop(self.ready.insert(first.rank, Ready::Key(Arc::clone(queue.key())))),
+                None => drop(queue.remove()),
             }
         }
         self.taken[lane] = taken;

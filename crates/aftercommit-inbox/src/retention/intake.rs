@@ -1,6 +1,7 @@
 //! Counts what one instance has received and settled, which not every broker reports.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,7 +21,34 @@ struct State {
     counts: Counts,
     is_fifo: bool,
     /// Numbered in the order of receipt.
-    unsettled: BTreeSet<u64>,
+    unsettled: Numbers,
+}
+
+/// A set of mostly consecutive numbers, with one bit for each. It changes twice per message, so it has to stay in the CPU's cache.
+#[derive(Default)]
+struct Numbers(BTreeMap<u64, u64>);
+
+impl Numbers {
+    const PER_WORD: u64 = u64::BITS as u64;
+
+    fn insert(&mut self, number: u64) {
+        *self.0.entry(number / Self::PER_WORD).or_default() |= 1 << (number % Self::PER_WORD);
+    }
+
+    fn remove(&mut self, number: u64) {
+        if let Entry::Occupied(mut word) = self.0.entry(number / Self::PER_WORD) {
+            *word.get_mut() &= !(1 << (number % Self::PER_WORD));
+            if *word.get() == 0 {
+                word.remove();
+            }
+        }
+    }
+
+    fn first(&self) -> Option<u64> {
+        self.0
+            .first_key_value()
+            .map(|(index, word)| index * Self::PER_WORD + u64::from(word.trailing_zeros()))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,7 +104,7 @@ impl Intake {
 
     pub(super) fn snapshot(&self) -> Counts {
         let State { counts, unsettled, .. } = &*self.state();
-        Counts { settled: unsettled.first().copied().unwrap_or(counts.received), ..*counts }
+        Counts { settled: unsettled.first().unwrap_or(counts.received), ..*counts }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -99,7 +127,7 @@ impl Unsettled {
 impl Drop for Unsettled {
     fn drop(&mut self) {
         let mut state = self.intake.state();
-        state.unsettled.remove(&self.number);
+        state.unsettled.remove(self.number);
         state.counts.losses += u64::from(self.is_lost);
     }
 }
@@ -124,5 +152,31 @@ impl Acker for Tracked {
 
     fn is_lost(&self) -> bool {
         self.0.is_lost()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use rand::SeedableRng as _;
+    use rand::rngs::StdRng;
+    use rand::seq::SliceRandom as _;
+
+    use super::Numbers;
+
+    #[test]
+    fn the_first_number_is_the_lowest_that_remains() {
+        for seed in 0..50 {
+            let (mut numbers, mut model) = (Numbers::default(), BTreeSet::from_iter(0..300));
+            (0..300).for_each(|number| numbers.insert(number));
+            let mut order = Vec::from_iter(0..300);
+            order.shuffle(&mut StdRng::seed_from_u64(seed));
+            for number in order {
+                numbers.remove(number);
+                model.remove(&number);
+                assert_eq!(numbers.first(), model.first().copied(), "seed {seed}");
+            }
+        }
     }
 }
