@@ -18,7 +18,7 @@ mod scan_hint;
 
 use std::time::{Duration, Instant};
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{StoreError, chain, inert};
 use aftercommit_outbox::{Claimed, Token, Wanted};
 use async_trait::async_trait;
 
@@ -83,11 +83,13 @@ pub(crate) async fn claim<S: WindowStore>(
 ) -> Result<Vec<Claimed>, StoreError> {
     let mut claim =
         Claim { store, token, lease, wanted: *wanted, started: Instant::now(), events: Vec::new() };
-    let searched = claim.search().await;
-    if claim.events.is_empty() {
-        searched?;
+    if let Err(error) = claim.search().await {
+        if claim.events.is_empty() {
+            return Err(error);
+        }
+        // These events would otherwise wait for their lease to expire.
+        tracing::warn!(error = %inert(chain(&error)), "failed to claim more events; publishing those already claimed");
     }
-    // After an error, these events would otherwise wait for their lease to expire.
     claim.events.sort_unstable_by_key(|(position, _)| *position);
     Ok(claim.events.into_iter().map(|(_, event)| event).collect())
 }

@@ -130,8 +130,7 @@ impl OutboxStore for SqliteOutbox {
     async fn check(&self) -> Result<(), StoreError> {
         self.inbox.check().await?;
         let index = self.inbox.query("SELECT 1 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'");
-        let found = index.fetch_optional(self.pool()).await;
-        if found.map_err(|source| self.decode_error("checking the tables", source))?.is_none() {
+        if self.inbox.read::<(i64,)>("checking the tables", index).await?.is_empty() {
             tracing::warn!(
                 "outbox events without a sequence may be published out of their aggregate's order, because an index is missing; run migrate()"
             );
@@ -167,14 +166,16 @@ impl OutboxStore for SqliteOutbox {
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
+        let mut has_due = false;
         let updates = events.iter().map(|event| {
             let update = UnsentUpdate::new(event);
+            has_due |= update.is_due();
             json!([event.id, update.after, update.counts, update.is_final, update.error])
         });
         let updates = Value::from_iter(updates).to_string();
         let query = sqlx::query(self.sql.put_back.clone()).bind(token.as_str()).bind(updates);
         let released = self.run("releasing unpublished events", query).await;
-        if events.iter().any(|event| UnsentUpdate::new(event).is_due()) {
+        if has_due {
             self.scan_hint.reset();
         }
         Ok(released?.len())
