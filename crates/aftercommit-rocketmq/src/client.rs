@@ -42,7 +42,6 @@ pub struct Route {
 #[derive(Clone, Debug)]
 pub struct BrokerRoute {
     pub(crate) name: String,
-    pub(crate) is_readable: bool,
     pub(crate) readable_queues: usize,
     pub(crate) is_writable: bool,
     pub(crate) has_write_only_queue: bool,
@@ -127,7 +126,6 @@ impl Client {
             types = queue.accept_message_types.into_iter().filter(|kind| *kind != 0).collect();
             let entry = brokers.entry(broker.name.clone()).or_insert_with(|| BrokerRoute {
                 name: broker.name,
-                is_readable: false,
                 readable_queues: 0,
                 is_writable: false,
                 has_write_only_queue: false,
@@ -135,7 +133,6 @@ impl Client {
                     .connection(reachable(&self.config.hosts, broker.endpoints.unwrap_or_default())),
             });
             let is_readable = matches!(queue.permission, permission::READ | permission::READ_WRITE);
-            entry.is_readable |= is_readable;
             entry.readable_queues += usize::from(is_readable);
             entry.has_write_only_queue |= queue.permission == permission::WRITE;
             entry.is_writable |= matches!(queue.permission, permission::WRITE | permission::READ_WRITE);

@@ -10,6 +10,9 @@ use std::time::Duration;
 use aftercommit_core::settings::{self, between};
 use aftercommit_core::{ConfigError, Secret};
 
+/// RocketMQ lets no client choose a shorter invisible time.
+pub(crate) const MIN_INVISIBLE_TIME: Duration = Duration::from_secs(10);
+
 /// Settings for a RocketMQ connection. The secret key appears neither in `Debug` output nor in errors.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -196,7 +199,7 @@ impl Config {
     /// # Errors
     /// Fails below 10 s and above 12 h, which are RocketMQ's limits.
     pub fn with_invisible_time(mut self, time: Duration) -> Result<Self, ConfigError> {
-        if !(Duration::from_secs(10)..=Duration::from_hours(12)).contains(&time) {
+        if !(MIN_INVISIBLE_TIME..=Duration::from_hours(12)).contains(&time) {
             return Err(invalid("the invisible time", "RocketMQ accepts 10 s (10000 in a URL) to 12 h"));
         }
         self.invisible_time = time;

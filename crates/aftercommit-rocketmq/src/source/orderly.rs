@@ -6,14 +6,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::client::MAX_BATCH;
-
-/// No client can choose a shorter invisible time.
-const MIN_INVISIBLE_TIME: Duration = Duration::from_secs(10);
+use crate::config::MIN_INVISIBLE_TIME;
 
 /// The size of an orderly poll. Each queue has an equal share of the prefetch, so that blocked queues leave room for the others.
 pub(super) fn poll_size(prefetch: usize, queues: usize) -> usize {
