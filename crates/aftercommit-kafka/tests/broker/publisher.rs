@@ -3,6 +3,7 @@ use std::time::Duration;
 use aftercommit_core::{Destination, Message, PublishError, Publisher};
 use aftercommit_kafka::Compression;
 use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use tokio::time::timeout;
 
 use crate::support::{
@@ -40,6 +41,19 @@ async fn a_receipt_says_where_the_record_is() {
         let receipt = send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
         assert_eq!((receipt.destination, receipt.position), (topic.to(), Some(format!("0/{offset}"))));
     }
+    topic.end().await;
+}
+
+#[tokio::test]
+async fn publishes_keep_their_order_while_the_client_queue_is_full() {
+    let topic = Topic::new("full", 1, &[]).await;
+    let small_queue = config().with_property("queue.buffering.max.messages", "2").unwrap();
+    let publisher = broker(small_queue).await.publisher().await.unwrap();
+    // Each confirmation frees a place in the queue and starts a new publish, while earlier ones are still waiting for a place.
+    let publishes = stream::iter(0..60).map(|_| send(&*publisher, topic.to(), Message::new("x")));
+    let positions: Vec<_> =
+        publishes.buffered(20).map(|receipt| receipt.unwrap().position.unwrap()).collect().await;
+    assert_eq!(positions, Vec::from_iter((0..60).map(|offset| format!("0/{offset}"))));
     topic.end().await;
 }
 
