@@ -1,6 +1,7 @@
 //! `consume` with `max_batch` on PostgreSQL sends many messages together, with the results of one at a time.
 
 use serde_json::json;
+use xtask::services::postgres::{Node, NodeOptions, Pooler};
 
 use crate::database::Database;
 use crate::job::Job;
@@ -40,8 +41,8 @@ fn message(n: usize) -> serde_json::Value {
 }
 
 /// Consumes the messages, and returns the job with its summary.
-fn consume(database: &Database, config: &str, messages: &[serde_json::Value]) -> (Job, String) {
-    let job = Job::new(Some(database.url()), SCHEMA, config);
+fn consume(url: String, config: &str, messages: &[serde_json::Value]) -> (Job, String) {
+    let job = Job::new(Some(url), SCHEMA, config);
     job.publish(messages.iter().map(ToString::to_string), &[]);
     let mut consumer = job.start(&[]);
     let last = format!("SELECT 'done' FROM inbox_messages WHERE message_id = '{}'", messages.len() - 1);
@@ -63,7 +64,7 @@ fn summary(log: &str) -> &str {
 #[test]
 fn a_batch_shares_its_round_trips_and_keeps_values_out_of_the_sql() {
     let database = Database::new();
-    let (job, _) = consume(&database, CONFIG, &Vec::from_iter((0..300).map(message)));
+    let (job, _) = consume(database.url(), CONFIG, &Vec::from_iter((0..300).map(message)));
     let queries: usize = job.rows("SELECT count(DISTINCT sent)::text FROM log")[0].parse().unwrap();
     assert_eq!(results(&job)[0].len(), 150);
     assert!(queries <= 50, "150 rows took {queries} queries");
@@ -84,8 +85,8 @@ fn order_row_counts_and_failures_are_those_of_single_messages() {
         messages[n][field] = value;
     }
     let databases = [Database::new(), Database::new()];
-    let (batched, batched_log) = consume(&databases[0], CONFIG, &messages);
-    let (single, single_log) = consume(&databases[1], &CONFIG.replace("max_batch = 100", ""), &messages);
+    let (batched, batched_log) = consume(databases[0].url(), CONFIG, &messages);
+    let (single, single_log) = consume(databases[1].url(), &CONFIG.replace("max_batch = 100", ""), &messages);
     assert_eq!(results(&batched), results(&single));
     assert_eq!(summary(&batched_log), summary(&single_log));
     assert!(summary(&batched_log).contains("dead-lettered 5, changed no row"), "{batched_log}");
@@ -95,11 +96,26 @@ fn order_row_counts_and_failures_are_those_of_single_messages() {
 }
 
 #[test]
+fn a_batch_shares_its_round_trips_behind_a_transaction_pooler() {
+    let mut messages = Vec::from_iter((0..300).map(message));
+    messages[121]["amount"] = json!(-5000);
+    let (node, database) = (Node::start(NodeOptions::default()).unwrap(), Database::new());
+    let pooler = Pooler::start(&node, 2).unwrap();
+    let (pooled, log) = consume(format!("{}?pgbouncer=true", pooler.url()), CONFIG, &messages);
+    let (direct, direct_log) = consume(database.url(), CONFIG, &messages);
+    assert_eq!(results(&pooled), results(&direct));
+    assert_eq!(summary(&log), summary(&direct_log));
+    assert!(summary(&log).contains("dead-lettered 1,"), "{log}");
+    let queries: usize = pooled.rows("SELECT count(DISTINCT sent)::text FROM log")[0].parse().unwrap();
+    assert!(queries <= 75, "149 rows took {queries} queries");
+}
+
+#[test]
 fn slow_statements_end_a_batch_early() {
     let database = Database::new();
     let config = "id = '/n'\nmax_batch = 100\n[on.'*']\nparams.n.integer = '/n'\n\
         sql = 'INSERT INTO log (n) SELECT :n FROM pg_sleep(0.06)'";
-    let (job, _) = consume(&database, config, &Vec::from_iter((0..7).map(message)));
+    let (job, _) = consume(database.url(), config, &Vec::from_iter((0..7).map(message)));
     assert_eq!(job.rows("SELECT string_agg(n::text, '' ORDER BY at) FROM log"), ["0123456"]);
     assert_eq!(job.rows("SELECT sent::text FROM log GROUP BY sent HAVING count(*) > 2"), [""; 0]);
 }

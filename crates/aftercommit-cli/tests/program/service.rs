@@ -6,6 +6,7 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row as _, SqliteConnection};
 
 use crate::run::Home;
@@ -97,7 +98,9 @@ pub(crate) fn query(url: &str, sql: &str) -> Vec<String> {
             conn.close().await.unwrap();
             rows.iter().map(|row| row.get(0)).collect()
         } else {
-            let rows = sql.fetch_all(&mut PgConnection::connect(url).await.unwrap()).await.unwrap();
+            // PgBouncer refuses this startup parameter.
+            let options = url.parse::<PgConnectOptions>().unwrap().extra_float_digits(None);
+            let rows = sql.fetch_all(&mut PgConnection::connect_with(&options).await.unwrap()).await.unwrap();
             rows.iter().map(|row| row.get(0)).collect()
         }
     })
