@@ -14,5 +14,5 @@ pub const LEASE: Duration = Duration::from_secs(3600);
 #[must_use]
 pub fn relay<S: OutboxStore>(store: S) -> Relay<S> {
     let relay = Relay::new(store).lanes(1).batch(BATCH).lease(LEASE).attempts(1);
-    relay.poll_every(Duration::from_millis(20)).shutdown_within(LEASE)
+    relay.poll_every(Duration::from_millis(20)).shutdown_timeout(LEASE)
 }

@@ -86,7 +86,7 @@ async fn start_on<S: OutboxStore>(
         ));
     });
     if let Some(consumer) = args.subscription()? {
-        relay = relay.reaching(consumer);
+        relay = relay.require_route(consumer);
     }
     relay.start(Arc::clone(broker)).await.map_err(failed)
 }

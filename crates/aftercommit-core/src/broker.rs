@@ -79,6 +79,11 @@ pub trait Broker: Send + Sync {
     /// ([`Delay::Native`](crate::Delay::Native)), but never for a zero delay.
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing>;
 
+    /// Returns the copy that retries or replays a message. This is the name for callers: a broker implements [`again`](Self::again).
+    fn retry_copy(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
+        self.again(subscription, message, after)
+    }
+
     /// Returns the dead-letter destination of this subscription's consumer.
     fn dead_letter(&self, subscription: &Subscription) -> Destination;
 
@@ -162,7 +167,7 @@ pub struct Finding {
     pub place: String,
     /// The problem and its effect on messages.
     pub what: String,
-    /// The suggested fix.
+    /// The earlier name of [`fix`](Self::fix).
     pub mend: String,
 }
 
@@ -195,6 +200,12 @@ impl Finding {
     #[must_use]
     pub fn unchecked(place: impl Into<String>, what: impl Into<String>, mend: impl Into<String>) -> Self {
         Self { concern: Concern::Unchecked, ..Self::warn(place, what, mend) }
+    }
+
+    /// Returns the suggested fix.
+    #[must_use]
+    pub fn fix(&self) -> &str {
+        &self.mend
     }
 
     fn new(severity: Severity, concern: Concern, [place, what, mend]: [String; 3]) -> Self {

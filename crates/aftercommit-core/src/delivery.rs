@@ -123,8 +123,19 @@ impl Delivery {
     ///
     /// # Cancel safety
     /// As [`Acker::give_back`].
-    pub async fn give_back(self, when: Redelivery) -> Result<Settled, SettleError> {
+    pub async fn release(self, when: Redelivery) -> Result<Settled, SettleError> {
         self.acker.give_back(when).await
+    }
+
+    /// The earlier name of [`release`](Self::release).
+    ///
+    /// # Errors
+    /// As that method.
+    ///
+    /// # Cancel safety
+    /// As that method.
+    pub async fn give_back(self, when: Redelivery) -> Result<Settled, SettleError> {
+        self.release(when).await
     }
 
     /// Returns the acker, for decorators and for code that may acknowledge.

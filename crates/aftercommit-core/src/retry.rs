@@ -32,10 +32,10 @@ pub struct RetryPolicy {
     dead_letters_block: bool,
 }
 
-/// The default for [`RetryPolicy::with_held`].
+/// The default for [`RetryPolicy::with_max_local_delay`].
 const DEFAULT_MAX_HELD: Duration = Duration::from_secs(5);
 
-/// The default for [`RetryPolicy::with_starts`].
+/// The default for [`RetryPolicy::with_crash_limit`].
 const DEFAULT_MAX_STARTS: u32 = 3;
 
 impl RetryPolicy {
@@ -70,9 +70,15 @@ impl RetryPolicy {
     ///
     /// Holding is fast and needs no copy, but occupies a prefetch slot. With zero, every retry uses a tier.
     #[must_use]
-    pub const fn with_held(mut self, longest: Duration) -> Self {
+    pub const fn with_max_local_delay(mut self, longest: Duration) -> Self {
         self.max_held = longest;
         self
+    }
+
+    /// The earlier name of [`with_max_local_delay`](Self::with_max_local_delay).
+    #[must_use]
+    pub const fn with_held(self, longest: Duration) -> Self {
+        self.with_max_local_delay(longest)
     }
 
     /// Sets how often the process may die while handling a message before the message is dead-lettered. Default: 3. The
@@ -80,12 +86,20 @@ impl RetryPolicy {
     ///
     /// # Errors
     /// [`ConfigError::Zero`] if `starts` is 0.
-    pub fn with_starts(mut self, starts: u32) -> Result<Self, ConfigError> {
+    pub fn with_crash_limit(mut self, starts: u32) -> Result<Self, ConfigError> {
         if starts == 0 {
             return Err(ConfigError::Zero { what: "the maximum number of starts per message" });
         }
         self.starts = starts;
         Ok(self)
+    }
+
+    /// The earlier name of [`with_crash_limit`](Self::with_crash_limit).
+    ///
+    /// # Errors
+    /// As that method.
+    pub fn with_starts(self, starts: u32) -> Result<Self, ConfigError> {
+        self.with_crash_limit(starts)
     }
 
     /// Preserves key order across retries.
@@ -149,7 +163,7 @@ impl RetryPolicy {
         self.blocks_keys
     }
 
-    /// Returns the limit set by [`with_starts`](Self::with_starts).
+    /// Returns the limit set by [`with_crash_limit`](Self::with_crash_limit).
     #[must_use]
     pub const fn starts(&self) -> u32 {
         self.starts
@@ -220,7 +234,7 @@ mod tests {
     fn a_zero_delay_is_refused() {
         assert!(RetryPolicy::new([Duration::ZERO]).is_err());
         assert!(RetryPolicy::default().with_class(FailureClass::Invariant, [Duration::ZERO]).is_err());
-        assert!(RetryPolicy::default().with_starts(0).is_err());
+        assert!(RetryPolicy::default().with_crash_limit(0).is_err());
         assert_eq!(RetryPolicy::new([]).unwrap().next(FailureClass::Transient, 1), Next::Exhausted);
     }
 
@@ -240,7 +254,10 @@ mod tests {
         let policy = RetryPolicy::new([SECOND * 60, SECOND, SECOND * 6, SECOND * 60]).unwrap();
         assert_eq!(policy.tiers(), [SECOND * 6, SECOND * 60]);
         assert_eq!(policy.longest_held(), SECOND);
-        assert_eq!(policy.clone().with_held(Duration::ZERO).tiers(), [SECOND, SECOND * 6, SECOND * 60]);
+        assert_eq!(
+            policy.clone().with_max_local_delay(Duration::ZERO).tiers(),
+            [SECOND, SECOND * 6, SECOND * 60]
+        );
         let blocking = policy.blocking_keys();
         assert_eq!((blocking.tiers(), blocking.longest_held()), (vec![], SECOND * 60));
     }

@@ -26,7 +26,7 @@ use crate::handler::{BatchHandler, Handler};
 use crate::lease::{LeaseHandler, LeaseStore, Leasing};
 use crate::rate_limit::RateLimit;
 use crate::retention::{Retention, RetentionStore};
-use crate::settle::parked::{OnParked, Parked};
+use crate::settle::parked::{OnDeadLetter, Parked};
 use crate::store::InboxStore;
 
 /// A transactional inbox consumer, configured and ready to start on any broker.
@@ -58,7 +58,7 @@ pub struct Consumer<S: InboxStore> {
     pub(crate) mode: Mode<S>,
     pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
     pub(crate) settings: Settings,
-    pub(crate) on_parked: Option<OnParked>,
+    pub(crate) on_dead_letter: Option<OnDeadLetter>,
 }
 
 impl<S: InboxStore> std::fmt::Debug for Consumer<S> {
@@ -118,12 +118,12 @@ impl<S: InboxStore> Consumer<S> {
     {
         let store = Arc::new(store);
         let mode = Mode::Leased(Arc::new(Leasing::new(Arc::clone(&store), handler)));
-        Self { store, mode, retention: None, settings: Settings::default(), on_parked: None }
+        Self { store, mode, retention: None, settings: Settings::default(), on_dead_letter: None }
     }
 
     fn with(store: S, handler: AnyHandler<S>) -> Self {
         let (mode, settings) = (Mode::Transactional(Arc::new(handler)), Settings::default());
-        Self { store: Arc::new(store), mode, retention: None, settings, on_parked: None }
+        Self { store: Arc::new(store), mode, retention: None, settings, on_dead_letter: None }
     }
 
     /// In lease mode, how long a lease lasts without renewal, and so how long a crashed instance delays its messages. It is
@@ -238,10 +238,16 @@ impl<S: InboxStore> Consumer<S> {
     /// How long a graceful shutdown waits for work in flight. Default: 30 s; in lease mode, at least the
     /// [deadline](Self::deadline) plus 5 s.
     #[must_use]
-    pub const fn shutdown_within(mut self, time: Duration) -> Self {
+    pub const fn shutdown_timeout(mut self, time: Duration) -> Self {
         self.settings.shutdown = time;
         self.settings.is_shutdown_set = true;
         self
+    }
+
+    /// The earlier name of [`shutdown_timeout`](Self::shutdown_timeout).
+    #[must_use]
+    pub const fn shutdown_within(self, time: Duration) -> Self {
+        self.shutdown_timeout(time)
     }
 
     /// How often the broker's topology is checked while running. Default: 60 s.
@@ -297,9 +303,15 @@ impl<S: InboxStore> Consumer<S> {
     /// Sets a callback for each dead-lettered message, for example to raise an alert. It runs once the dead letter
     /// is stored, and must not block. A panic in it is caught and logged.
     #[must_use]
-    pub fn on_parked(mut self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
-        self.on_parked = Some(Arc::new(callback));
+    pub fn on_dead_letter(mut self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
+        self.on_dead_letter = Some(Arc::new(callback));
         self
+    }
+
+    /// The earlier name of [`on_dead_letter`](Self::on_dead_letter).
+    #[must_use]
+    pub fn on_parked(self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
+        self.on_dead_letter(callback)
     }
 
     /// Checks the database and the broker, and starts consuming.

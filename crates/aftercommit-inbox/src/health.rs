@@ -51,10 +51,13 @@ pub(crate) struct RunHealth {
     pub(crate) waiting: Option<Waiting>,
 }
 
+/// The earlier name of [`HealthIssue`].
+pub use self::HealthIssue as Complaint;
+
 /// One reason that a consumer is not ready or not alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Complaint {
+pub struct HealthIssue {
     /// The component: `source`, `prefetch`, `database`, `handler`, `converter`, `circuit breaker`, `lease completion`,
     /// `stored failures`, `dead letters`, `tiers`, `topology`, `consumer` or `lane`.
     pub part: &'static str,
@@ -69,7 +72,7 @@ impl Health {
     /// needs is unavailable, a dead letter or retry cannot be published, the topology breaks the delivery guarantee, or it is
     /// shutting down. A [paused](Self::is_paused) consumer is ready, so that it can be deployed.
     #[must_use]
-    pub fn not_ready(&self) -> Vec<Complaint> {
+    pub fn not_ready(&self) -> Vec<HealthIssue> {
         self.collect(SubscriptionHealth::not_ready)
     }
 
@@ -83,7 +86,7 @@ impl Health {
     ///
     /// A broker or database outage is not such a reason, because the consumer recovers from it.
     #[must_use]
-    pub fn not_alive(&self) -> Vec<Complaint> {
+    pub fn not_alive(&self) -> Vec<HealthIssue> {
         self.collect(SubscriptionHealth::not_alive)
     }
 
@@ -99,7 +102,7 @@ impl Health {
         self.0.iter().all(SubscriptionHealth::is_paused)
     }
 
-    fn collect(&self, check: fn(&SubscriptionHealth) -> Vec<Complaint>) -> Vec<Complaint> {
+    fn collect(&self, check: fn(&SubscriptionHealth) -> Vec<HealthIssue>) -> Vec<HealthIssue> {
         let named = |subscription: &SubscriptionHealth| {
             let mut complaints = check(subscription);
             if self.0.len() > 1 {
@@ -139,25 +142,25 @@ impl SubscriptionHealth {
         self.pause.any() && self.status().run.is_none()
     }
 
-    pub(crate) fn not_ready(&self) -> Vec<Complaint> {
+    pub(crate) fn not_ready(&self) -> Vec<HealthIssue> {
         let mut complaints = self.not_alive();
         if complaints.is_empty() && self.stop.is_cancelled() {
-            complaints.push(Complaint { part: "consumer", reason: "shutting down".into() });
+            complaints.push(HealthIssue { part: "consumer", reason: "shutting down".into() });
         }
         let (is_pausing, status) = (self.pause.any(), self.status());
         let run = status.run.as_ref().filter(|_| !is_pausing);
         let signals = run.iter().flat_map(|run| &run.signals).chain(&self.signals);
         complaints.extend(
-            signals.filter_map(|signal| Some(Complaint { part: signal.part(), reason: signal.reason()? })),
+            signals.filter_map(|signal| Some(HealthIssue { part: signal.part(), reason: signal.reason()? })),
         );
         let full = run.and_then(|run| run.waiting.as_ref()?.full_reason());
-        complaints.extend(full.map(|reason| Complaint { part: "prefetch", reason }));
+        complaints.extend(full.map(|reason| HealthIssue { part: "prefetch", reason }));
         complaints
     }
 
-    fn not_alive(&self) -> Vec<Complaint> {
+    fn not_alive(&self) -> Vec<HealthIssue> {
         if self.ended.is_cancelled() {
-            return vec![Complaint { part: "consumer", reason: "stopped".into() }];
+            return vec![HealthIssue { part: "consumer", reason: "stopped".into() }];
         }
         let status = self.status();
         let Some(run) = &status.run else { return Vec::new() };
@@ -165,7 +168,7 @@ impl SubscriptionHealth {
         let stuck = run.lanes.iter().filter_map(Busy::busy_for).filter(|busy| *busy > self.stuck_after);
         stuck
             .filter(|_| !database_unavailable)
-            .map(|busy| Complaint { part: "lane", reason: format!("no progress for {busy:?}") })
+            .map(|busy| HealthIssue { part: "lane", reason: format!("no progress for {busy:?}") })
             .collect()
     }
 }
@@ -229,7 +232,7 @@ mod tests {
     async fn a_part_that_is_down_is_named() {
         let source = Signal::new("source", "connecting");
         let health = health(&source);
-        assert_eq!(health.not_ready()[0], Complaint { part: "source", reason: "connecting".into() });
+        assert_eq!(health.not_ready()[0], HealthIssue { part: "source", reason: "connecting".into() });
         assert!(std::panic::catch_unwind(|| health.is_alive()).unwrap());
         source.set_up();
         assert!(health.is_ready());

@@ -111,17 +111,29 @@ impl DeadLetters {
     /// [`LettersError::Stalled`] after a minute without a delivery. If the broker cannot report its backlog, this
     /// timeout ends the scan. A scan also waits up to a minute for another reader to finish.
     #[must_use]
-    pub const fn silence(mut self, time: Duration) -> Self {
+    pub const fn idle_timeout(mut self, time: Duration) -> Self {
         self.idle_timeout = time;
         self
+    }
+
+    /// The earlier name of [`idle_timeout`](Self::idle_timeout).
+    #[must_use]
+    pub const fn silence(self, time: Duration) -> Self {
+        self.idle_timeout(time)
     }
 
     /// The maximum number of skipped dead letters to hold before the scan stops. Default: 65,535. They stay
     /// unacknowledged until the scan is closed. It also limits how many are read ahead to restore their order.
     #[must_use]
-    pub const fn look_at(mut self, letters: u16) -> Self {
+    pub const fn max_skipped(mut self, letters: u16) -> Self {
         self.max_skipped = letters;
         self
+    }
+
+    /// The earlier name of [`max_skipped`](Self::max_skipped).
+    #[must_use]
+    pub const fn look_at(self, letters: u16) -> Self {
+        self.max_skipped(letters)
     }
 
     /// Starts a read-only scan, which removes no dead letter.

@@ -17,7 +17,7 @@ use futures_util::future::{BoxFuture, join_all, poll_immediate};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::parked::OnParked;
+use self::parked::OnDeadLetter;
 use self::waiting::Waiting;
 use crate::dispatch::blocked::DeadLetterGuard;
 use crate::evidence::{Evidence, settle};
@@ -69,7 +69,7 @@ pub(crate) struct Dependencies {
     /// The longest redelivery delay that the source supports.
     pub(crate) max_delay: Duration,
     pub(crate) waiting: Waiting,
-    pub(crate) on_parked: Option<OnParked>,
+    pub(crate) on_dead_letter: Option<OnDeadLetter>,
 }
 
 struct Shared {
@@ -207,7 +207,7 @@ impl Shared {
             }
             Action::Release(when) => {
                 let bytes = delivery.message.size();
-                let released = delivery.give_back(when).await;
+                let released = delivery.release(when).await;
                 if let (Ok(_), Redelivery::After(delay)) = (&released, when) {
                     self.deps.waiting.released(delay, bytes);
                 }
@@ -248,15 +248,15 @@ impl Shared {
 
     fn report_dead_letter(&self, diagnostics: &Diagnostics, destination: &Destination) {
         self.deps.metrics.parked(diagnostics.class);
-        if let Some(on_parked) = &self.deps.on_parked {
-            parked::notify(on_parked, diagnostics, destination);
+        if let Some(on_dead_letter) = &self.deps.on_dead_letter {
+            parked::notify(on_dead_letter, diagnostics, destination);
         }
     }
 
     async fn move_to_tier(&self, delivery: Delivery, mut diagnostics: Diagnostics, delay: Duration) {
         let Dependencies { broker, subscription, .. } = &self.deps;
         let copy = |diagnostics: &Diagnostics, delivery: &Delivery| {
-            broker.again(subscription, diagnostics.mark(&delivery.message), delay)
+            broker.retry_copy(subscription, diagnostics.mark(&delivery.message), delay)
         };
         if let Some((delivery, receipt)) =
             self.publish(delivery, &mut diagnostics, &self.tier_gate, Some(delay), copy).await
@@ -318,7 +318,7 @@ impl Shared {
                 break;
             }
         }
-        let released = delivery.give_back(Redelivery::Now).await;
+        let released = delivery.release(Redelivery::Now).await;
         self.record(&released);
         None
     }

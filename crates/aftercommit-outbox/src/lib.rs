@@ -32,4 +32,6 @@ pub use order::{Order, Orders};
 pub use relay::Relay;
 pub use relay::health::Health;
 pub use relay::running::Running;
-pub use store::{Backlog, Claimed, Destinations, OutboxStore, Place, Token, Unsent, Verdict, Wanted};
+pub use store::{
+    Backlog, ClaimRequest, Claimed, Destinations, OutboxStore, Place, Token, Unsent, Verdict, Wanted,
+};

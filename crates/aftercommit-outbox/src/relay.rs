@@ -148,7 +148,7 @@ impl<S: OutboxStore> Relay<S> {
         self
     }
 
-    /// Sets how often the relay measures the backlog, prunes old events and checks [required](Self::reaching)
+    /// Sets how often the relay measures the backlog, prunes old events and checks [required](Self::require_route)
     /// consumers. Default: 15 s.
     #[must_use]
     pub const fn check_every(mut self, time: Duration) -> Self {
@@ -166,9 +166,15 @@ impl<S: OutboxStore> Relay<S> {
 
     /// Sets how long a graceful shutdown waits for events in flight. Default: 45 s.
     #[must_use]
-    pub const fn shutdown_within(mut self, time: Duration) -> Self {
+    pub const fn shutdown_timeout(mut self, time: Duration) -> Self {
         self.settings.shutdown_timeout = time;
         self
+    }
+
+    /// The earlier name of [`shutdown_timeout`](Self::shutdown_timeout).
+    #[must_use]
+    pub const fn shutdown_within(self, time: Duration) -> Self {
+        self.shutdown_timeout(time)
     }
 
     /// Requires that events reach this consumer, since a confirmation proves only that some queue has an event.
@@ -176,9 +182,15 @@ impl<S: OutboxStore> Relay<S> {
     /// Its queue and bindings are checked at startup and periodically. Until they are verified, and while any is
     /// missing, nothing is published and the `routes` signal gives the reason.
     #[must_use]
-    pub fn reaching(mut self, consumer: Subscription) -> Self {
+    pub fn require_route(mut self, consumer: Subscription) -> Self {
         self.consumers.push(consumer);
         self
+    }
+
+    /// The earlier name of [`require_route`](Self::require_route).
+    #[must_use]
+    pub fn reaching(self, consumer: Subscription) -> Self {
+        self.require_route(consumer)
     }
 
     /// Sets a callback for each failed event, called after the failure is recorded. It must not block.

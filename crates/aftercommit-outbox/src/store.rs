@@ -64,7 +64,7 @@ pub trait OutboxStore: Send + Sync + 'static {
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &Wanted<'_>,
+        wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError>;
 
     /// Renews the lease of the events that `token` still holds to `lease` from now, and returns their number.
@@ -84,10 +84,13 @@ pub trait OutboxStore: Send + Sync + 'static {
     async fn backlog(&self) -> Result<Backlog, StoreError>;
 }
 
+/// The earlier name of [`ClaimRequest`].
+pub use self::ClaimRequest as Wanted;
+
 /// Selects which due events a claim takes. Events directly behind a selected one in its aggregate come with it.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-pub struct Wanted<'a> {
+pub struct ClaimRequest<'a> {
     /// The maximum number of events.
     pub most: usize,
     /// The claim stops once its payloads total this many bytes. The first event is returned whatever its size.
@@ -105,7 +108,7 @@ pub struct Wanted<'a> {
 /// Bounded because a relay keeps claimed events in memory.
 const BYTES: usize = 8 << 20;
 
-impl<'a> Wanted<'a> {
+impl<'a> ClaimRequest<'a> {
     /// Selects up to `most` due events or 8 MiB of payloads, for any destination.
     #[must_use]
     pub const fn new(most: usize, orders: &'a Orders) -> Self {

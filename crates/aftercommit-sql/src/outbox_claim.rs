@@ -19,7 +19,7 @@ mod scan_hint;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{StoreError, chain, inert};
-use aftercommit_outbox::{Claimed, Token, Wanted};
+use aftercommit_outbox::{ClaimRequest, Claimed, Token};
 use async_trait::async_trait;
 
 pub(crate) use self::scan_hint::ScanHint;
@@ -69,7 +69,7 @@ pub(crate) trait WindowStore: Sync {
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &Wanted<'_>,
+        wanted: &ClaimRequest<'_>,
         window: &Window<Self::Time>,
     ) -> Result<Found<Self::Time>, StoreError>;
 }
@@ -79,7 +79,7 @@ pub(crate) async fn claim<S: WindowStore>(
     store: &S,
     token: &Token,
     lease: Duration,
-    wanted: &Wanted<'_>,
+    wanted: &ClaimRequest<'_>,
 ) -> Result<Vec<Claimed>, StoreError> {
     let mut claim =
         Claim { store, token, lease, wanted: *wanted, started: Instant::now(), events: Vec::new() };
@@ -99,7 +99,7 @@ struct Claim<'a, S> {
     token: &'a Token,
     lease: Duration,
     /// Its limits are what remains.
-    wanted: Wanted<'a>,
+    wanted: ClaimRequest<'a>,
     started: Instant,
     events: Vec<(i64, Claimed)>,
 }
@@ -123,7 +123,7 @@ impl<T> Scan<T> {
 
 impl<S: WindowStore> Claim<'_, S> {
     async fn search(&mut self) -> Result<(), StoreError> {
-        let Wanted { newer_than, destinations, refused, .. } = self.wanted;
+        let ClaimRequest { newer_than, destinations, refused, .. } = self.wanted;
         // The hint describes only claims for nearly all due events.
         if newer_than.is_some() || destinations.is_only() || refused == Some(true) {
             return self.scan(None).await.map(drop);

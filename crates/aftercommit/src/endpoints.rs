@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Signal, inert};
-use aftercommit_inbox::{Complaint, metric};
+use aftercommit_inbox::{HealthIssue, metric};
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -170,7 +170,7 @@ impl Watched {
     }
 }
 
-fn describe(Complaint { part, reason, .. }: Complaint) -> String {
+fn describe(HealthIssue { part, reason, .. }: HealthIssue) -> String {
     format!("{part}: {reason}")
 }
 

@@ -22,10 +22,10 @@ async fn main() {
     };
     let broker = products::connect(url).await.unwrap();
     let consumer = Consumer::new(Database::existing(postgres, schema).inbox(), TestHandler)
-        .ids(IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() })
+        .ids(IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() })
         .lanes(4)
         .max_batch(5)
-        .on_parked(|parked| {
+        .on_dead_letter(|parked| {
             // Flush, because the next message may abort this process.
             let mut out = std::io::stdout().lock();
             writeln!(out, "parked {}", parked.class).and_then(|()| out.flush()).unwrap();

@@ -34,7 +34,8 @@ impl Shop {
         let store =
             SqliteInbox::open(folder.path().join("shop.db"), SqliteInboxOptions::default()).await.unwrap();
         store.migrate().await.unwrap();
-        let through_a_tier = RetryPolicy::new([Duration::from_secs(1)]).unwrap().with_held(Duration::ZERO);
+        let through_a_tier =
+            RetryPolicy::new([Duration::from_secs(1)]).unwrap().with_max_local_delay(Duration::ZERO);
         let orders = Subscription::new("billing", "traced").unwrap().with_retry(through_a_tier);
         broker.declare(&orders).await.unwrap();
         Self { store, broker, orders, _folder: folder }

@@ -136,7 +136,9 @@ async fn without_name_server() -> Done {
 }
 
 async fn retried() -> Done {
-    let setup = Setup::new(RetryPolicy::new([Duration::from_secs(1); 3])?.with_held(Duration::ZERO)).await?;
+    let setup =
+        Setup::new(RetryPolicy::new([Duration::from_secs(1); 3])?.with_max_local_delay(Duration::ZERO))
+            .await?;
     let handler = TestHandler::new(|_| Step::Fail);
     let running = setup.start(&handler).await?;
     until_true("the dead letter", PATIENCE, || outcomes(setup.subscription.consumer.as_str(), "parked") == 1)

@@ -122,8 +122,8 @@ impl<'a> Target<'a> {
             aftercommit::connect(&url).await.map_err(CliError::context("failed to connect to the broker"))
         };
         Ok(DeadLetters::new(self.wait_for_broker(connect).await?, subscription)
-            .silence(self.args.wait)
-            .look_at(self.args.look_at))
+            .idle_timeout(self.args.wait)
+            .max_skipped(self.args.look_at))
     }
 
     /// A number of the selected kind of message, in words.

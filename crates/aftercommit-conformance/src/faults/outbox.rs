@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::{Backlog, Claimed, Event, OutboxStore, Token, Unsent, Wanted};
+use aftercommit_outbox::{Backlog, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 
 use super::script::{Injected, Script, Seam};
 
@@ -48,7 +48,7 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &Wanted<'_>,
+        wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         let seam = if wanted.refused == Some(true) { Seam::ClaimRefused } else { Seam::Claim };
         self.script.across(seam, self.inner.claim(token, lease, wanted), unavailable).await

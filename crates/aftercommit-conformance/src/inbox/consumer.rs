@@ -59,7 +59,7 @@ impl<S: InboxStore> ConsumerSetup<S> {
         let store = FaultyStore::new(store, script.clone());
         let (outage, starts) = (store.outage(), store.starts());
         let consumer =
-            consumer(store).check_every(Duration::from_millis(200)).shutdown_within(Duration::from_secs(45));
+            consumer(store).check_every(Duration::from_millis(200)).shutdown_timeout(Duration::from_secs(45));
         Self { consumer, outage, starts }
     }
 

@@ -65,7 +65,7 @@ impl<S: InboxStore> TestContext<S> {
         let mut ids = Vec::new();
         if subscription.has_failures_at_broker() {
             let letters = DeadLetters::new(Arc::clone(&self.broker), subscription.clone());
-            let mut taking = letters.silence(self.stage.patience()).take(&Filter::new()).await?;
+            let mut taking = letters.idle_timeout(self.stage.patience()).take(&Filter::new()).await?;
             for _ in 0..count {
                 let taken = taking.next().await?.ok_or("a dead letter is missing")?;
                 ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));

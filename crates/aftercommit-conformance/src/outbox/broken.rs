@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxError, Fault, Headers, StoreError};
 use aftercommit_outbox::{
-    Backlog, Claimed, Destinations, Event, Order, Orders, OutboxStore, Token, Unsent, Verdict, Wanted,
+    Backlog, ClaimRequest, Claimed, Destinations, Event, Order, Orders, OutboxStore, Token, Unsent, Verdict,
 };
 use async_trait::async_trait;
 
@@ -128,7 +128,7 @@ impl Broken {
     }
 
     /// Distorts a claim request. `other` is storage for replacement orders.
-    fn distort_request<'a>(self, wanted: &Wanted<'a>, other: &'a mut Orders) -> Wanted<'a> {
+    fn distort_request<'a>(self, wanted: &ClaimRequest<'a>, other: &'a mut Orders) -> ClaimRequest<'a> {
         let mut wanted = *wanted;
         match self {
             Self::ClaimsFew => wanted.most = wanted.most.min(1000),
@@ -269,7 +269,7 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &Wanted<'_>,
+        wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         match self.broken {
             Broken::OutlivesRollbacks => self.restore_rolled_back().await.map_err(stage_error)?,
@@ -333,7 +333,7 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
             Broken::PrunesYoung => self.stage.pass(2 * age).await.map_err(stage_error)?,
             Broken::PrunesUnpublished => {
                 let (token, orders) = (Token::new("broken", 0), Orders::all(Order::None));
-                let left = self.inner.claim(&token, age, &Wanted::new(most, &orders)).await?;
+                let left = self.inner.claim(&token, age, &ClaimRequest::new(most, &orders)).await?;
                 let ids: Vec<_> = left.iter().map(|event| event.id.as_str()).collect();
                 self.inner.complete(&token, &ids).await?;
             }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Destination, Message};
-use aftercommit_outbox::{Claimed, Event, Orders, OutboxStore, Token, Unsent, Verdict, Wanted};
+use aftercommit_outbox::{ClaimRequest, Claimed, Event, Orders, OutboxStore, Token, Unsent, Verdict};
 
 use super::stage::OutboxStage;
 pub(crate) use crate::support::{TestResult, ensure};
@@ -40,10 +40,10 @@ impl<S: OutboxStore> TestContext<S> {
     }
 
     pub(crate) async fn claim_by(&self, orders: &Orders, most: usize) -> Result<Held, BoxError> {
-        self.claim_what(&Wanted::new(most, orders)).await
+        self.claim_what(&ClaimRequest::new(most, orders)).await
     }
 
-    pub(crate) async fn claim_what(&self, wanted: &Wanted<'_>) -> Result<Held, BoxError> {
+    pub(crate) async fn claim_what(&self, wanted: &ClaimRequest<'_>) -> Result<Held, BoxError> {
         let token = Token::new("trial", self.claims.fetch_add(1, Ordering::Relaxed));
         let events = self.store.claim(&token, LEASE, wanted).await?;
         Ok(Held { token, events })

@@ -62,9 +62,14 @@ pub enum MissingId {
     /// It is dead-lettered.
     #[default]
     DeadLetter,
-    /// It is handled under a generated id. **It is not deduplicated**: a redelivery gets another id and is handled
-    /// again.
+    /// The earlier name of [`GENERATE`](Self::GENERATE).
     MakeUp,
+}
+
+impl MissingId {
+    /// The message is handled under a generated id. **It is not deduplicated**: a redelivery gets another id and is handled
+    /// again.
+    pub const GENERATE: Self = Self::MakeUp;
 }
 
 /// The result of [`IdPolicy::resolve`].
@@ -116,7 +121,7 @@ impl IdPolicy {
     /// Finds the id of a message.
     ///
     /// # Errors
-    /// [`IdError`] if the id is invalid, or if it is missing and the policy is not [`MissingId::MakeUp`].
+    /// [`IdError`] if the id is invalid, or if it is missing and the policy is not [`MissingId::GENERATE`].
     pub fn resolve(&self, message: &Message) -> Result<Resolved, IdError> {
         match (self.find(message), self.missing) {
             (Err(IdError::Missing), MissingId::MakeUp) => Ok(Resolved::MakeUp),

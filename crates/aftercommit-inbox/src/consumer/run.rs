@@ -62,7 +62,8 @@ impl<S: InboxStore> Worker<S> {
     /// Spawns the lanes, which are idle until the supervisor runs.
     pub(super) fn start_run(&self, opened: Opened<S>) -> Supervisor {
         let Self { shared, subscription, health, metrics, breaker, .. } = self;
-        let Shared { consumer: Consumer { store, mode, settings, on_parked, .. }, broker, .. } = &**shared;
+        let Shared { consumer: Consumer { store, mode, settings, on_dead_letter, .. }, broker, .. } =
+            &**shared;
         let (Opened { publisher, source, mut sessions }, sizes) = (opened, self.sizes);
         let storage =
             self.failures.clone().map(|(store, bytes)| (Storage::new(store, Scope::of(subscription)), bytes));
@@ -92,7 +93,7 @@ impl<S: InboxStore> Worker<S> {
             reset_attempts,
             max_delay,
             waiting: waiting.clone(),
-            on_parked: on_parked.clone(),
+            on_dead_letter: on_dead_letter.clone(),
         });
         let poller = storage.clone().map(|(storage, bytes)| {
             Poller::new(storage, Arc::clone(&dispatch), metrics.clone(), settings, sizes, bytes)
@@ -212,7 +213,7 @@ impl<S: InboxStore> Worker<S> {
 
 /// Whether the broker has retry tiers. A broker that delays redeliveries in the source itself has none.
 fn has_tiers(broker: &dyn Broker, subscription: &Subscription) -> bool {
-    let has = |tier: &Duration| broker.again(subscription, Message::default(), *tier).is_some();
+    let has = |tier: &Duration| broker.retry_copy(subscription, Message::default(), *tier).is_some();
     subscription.retry.tiers().iter().all(has)
 }
 

@@ -180,10 +180,10 @@ impl Settings {
             ("the lease duration", format!("{:?} is out of range; use 100 ms to 24 hours", self.lease))
         } else if self.max_batch > 1 {
             ("max batch", "lease mode handles each message separately; set lanes for concurrency".to_owned())
-        } else if self.ids.missing == MissingId::MakeUp {
+        } else if self.ids.missing == MissingId::GENERATE {
             let reason = "a generated id changes on redelivery, so it can be neither leased nor used as an idempotency key; \
                 derive the id from the message with IdSource";
-            ("MissingId::MakeUp in lease mode", reason.to_owned())
+            ("MissingId::GENERATE in lease mode", reason.to_owned())
         } else {
             return Ok(());
         };
@@ -251,7 +251,10 @@ mod tests {
             (Settings { lease: Duration::MAX, ..default() }, "the lease duration"),
             (Settings { max_batch: 2, ..default() }, "max batch"),
             (
-                Settings { ids: IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() }, ..default() },
+                Settings {
+                    ids: IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() },
+                    ..default()
+                },
                 "MakeUp",
             ),
             (Settings { lanes: Some(usize::MAX), ..default() }, "prefetch"),

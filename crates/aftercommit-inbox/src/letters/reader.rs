@@ -33,12 +33,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum End {
-    /// The [idle timeout](super::DeadLetters::silence) expired, and the broker reports no more. Every dead letter was
+    /// The [idle timeout](super::DeadLetters::idle_timeout) expired, and the broker reports no more. Every dead letter was
     /// read, as far as the broker can tell.
     Silence,
     /// The limit of the [`Filter`] was reached. More may remain.
     Limit,
-    /// The [maximum number of skipped dead letters](super::DeadLetters::look_at) was reached. More may remain.
+    /// The [maximum number of skipped dead letters](super::DeadLetters::max_skipped) was reached. More may remain.
     #[serde(rename = "lookAt")]
     Full,
 }

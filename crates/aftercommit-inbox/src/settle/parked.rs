@@ -1,4 +1,4 @@
-//! The `on_parked` callback.
+//! The `on_dead_letter` callback.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use aftercommit_core::{ConsumerName, Destination, Diagnostics, FailureClass};
 
 use crate::lane::job::panic_text;
 
-/// A dead-lettered message, as passed to [`Consumer::on_parked`](crate::Consumer::on_parked).
+/// A dead-lettered message, as passed to [`Consumer::on_dead_letter`](crate::Consumer::on_dead_letter).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Parked {
@@ -25,9 +25,9 @@ pub struct Parked {
     pub place: Destination,
 }
 
-pub(crate) type OnParked = Arc<dyn Fn(&Parked) + Send + Sync>;
+pub(crate) type OnDeadLetter = Arc<dyn Fn(&Parked) + Send + Sync>;
 
-pub(crate) fn notify(on_parked: &OnParked, diagnostics: &Diagnostics, place: &Destination) {
+pub(crate) fn notify(on_dead_letter: &OnDeadLetter, diagnostics: &Diagnostics, place: &Destination) {
     let parked = Parked {
         consumer: diagnostics.consumer.clone(),
         message_id: diagnostics.message_id.clone(),
@@ -36,7 +36,7 @@ pub(crate) fn notify(on_parked: &OnParked, diagnostics: &Diagnostics, place: &De
         error: diagnostics.error.clone(),
         place: place.clone(),
     };
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| on_parked(&parked))) {
-        tracing::error!(panic = panic_text(&*panic), "on_parked callback panicked");
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| on_dead_letter(&parked))) {
+        tracing::error!(panic = panic_text(&*panic), "on_dead_letter callback panicked");
     }
 }

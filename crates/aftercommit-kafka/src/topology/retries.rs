@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     fn subscription(delays: &[Duration]) -> Subscription {
-        let policy = RetryPolicy::new(delays).unwrap().with_held(Duration::ZERO);
+        let policy = RetryPolicy::new(delays).unwrap().with_max_local_delay(Duration::ZERO);
         Subscription::new("billing", "orders").unwrap().with_retry(policy)
     }
 

@@ -22,7 +22,7 @@ const LONG: Duration = Duration::from_secs(8);
 const QUIET: Duration = Duration::from_secs(2);
 
 fn policy(delays: &[Duration]) -> RetryPolicy {
-    RetryPolicy::new(delays).unwrap().with_held(Duration::ZERO)
+    RetryPolicy::new(delays).unwrap().with_max_local_delay(Duration::ZERO)
 }
 
 fn subscription(consumer: &str, topic: &str) -> Subscription {

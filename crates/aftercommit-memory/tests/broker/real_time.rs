@@ -27,7 +27,7 @@ async fn assert_redelivered_when_due(delay: Delay) {
     publisher.publish(order()).await.unwrap();
     let mut source = broker.source(&subscription).await.unwrap();
     for delivery in source.recv(1).await.unwrap().into_vec() {
-        delivery.give_back(Redelivery::After(WAIT)).await.unwrap();
+        delivery.release(Redelivery::After(WAIT)).await.unwrap();
     }
     let start = Instant::now();
     let again = timeout(WAIT * 2, source.recv(1)).await.unwrap().unwrap();

@@ -6,7 +6,7 @@ use aftercommit_core::StoreError;
 use tokio::time::Instant;
 
 use crate::lane::{Lane, LaneKind};
-use crate::store::{Claimed, Destinations, OutboxStore, Token, Wanted};
+use crate::store::{ClaimRequest, Claimed, Destinations, OutboxStore, Token};
 
 impl<S: OutboxStore> Lane<S> {
     /// Updates the stalled destinations. A change makes older events claimable, so it forces a full scan.
@@ -64,7 +64,7 @@ impl<S: OutboxStore> Lane<S> {
         newer_than: Option<Duration>,
         destinations: Destinations<'_>,
     ) -> Result<(Vec<Claimed>, bool), StoreError> {
-        let mut wanted = Wanted::new(limit, &self.settings.orders);
+        let mut wanted = ClaimRequest::new(limit, &self.settings.orders);
         (wanted.newer_than, wanted.destinations) = (newer_than, destinations);
         wanted.refused = match self.kind {
             LaneKind::Fresh => Some(false),

@@ -39,7 +39,7 @@ impl Running {
         Self { signals, wake, stop, ended, task }
     }
 
-    /// Returns the health signals: `database`, `broker`, and `routes` if there are [required](crate::Relay::reaching)
+    /// Returns the health signals: `database`, `broker`, and `routes` if there are [required](crate::Relay::require_route)
     /// consumers. The relay recovers from outages by itself.
     #[must_use]
     pub fn signals(&self) -> &[Signal] {

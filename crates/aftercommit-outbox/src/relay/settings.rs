@@ -58,7 +58,7 @@ impl Settings {
             ("poll_every", self.poll_every.is_zero()),
             ("check_every", self.check_every.is_zero()),
             ("keep_published", self.retention.is_some_and(|retention| retention.is_zero())),
-            ("shutdown_within", self.shutdown_timeout.is_zero()),
+            ("shutdown_timeout", self.shutdown_timeout.is_zero()),
         ] {
             if zero {
                 return Err(ConfigError::Zero { what });

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     fn subscription(delays: impl Into<Vec<Duration>>) -> Subscription {
-        let retry = RetryPolicy::new(delays).unwrap().with_held(Duration::ZERO);
+        let retry = RetryPolicy::new(delays).unwrap().with_max_local_delay(Duration::ZERO);
         Subscription::new("billing", "orders").unwrap().with_retry(retry)
     }
 

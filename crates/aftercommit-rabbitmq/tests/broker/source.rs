@@ -73,7 +73,7 @@ async fn given_back_now_comes_again_at_once_and_spends_no_delivery_limit() {
         let delivery = one(&mut source).await;
         let expected = if round == 0 { Redelivered::No } else { Redelivered::Yes };
         assert_eq!(delivery.redelivered, expected, "round {round}");
-        assert_eq!(delivery.give_back(Redelivery::Now).await.unwrap(), Settled::Staged);
+        assert_eq!(delivery.release(Redelivery::Now).await.unwrap(), Settled::Staged);
     }
     ack(one(&mut source).await).await.unwrap();
     source.close().await.unwrap();

@@ -20,7 +20,7 @@ const LONGER: Duration = Duration::from_millis(1_500);
 const LONG: Duration = Duration::from_secs(3_600);
 
 fn retry(delays: &[Duration]) -> RetryPolicy {
-    RetryPolicy::new(delays).unwrap().with_held(Duration::ZERO)
+    RetryPolicy::new(delays).unwrap().with_max_local_delay(Duration::ZERO)
 }
 
 async fn queue(what: &str, delays: &[Duration]) -> Queue {

@@ -1,11 +1,12 @@
 //! The insertion order of events without a sequence, where it depends on plain SQL or on the optional index.
 
-use aftercommit_outbox::{Orders, OutboxStore, Token, Wanted};
+use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore, Token};
 
 use crate::database::{Database, HOUR, Store};
 
 async fn claim(outbox: &impl OutboxStore, most: usize) -> Vec<String> {
-    let claimed = outbox.claim(&Token::new("relay", 1), HOUR, &Wanted::new(most, &Orders::default())).await;
+    let claimed =
+        outbox.claim(&Token::new("relay", 1), HOUR, &ClaimRequest::new(most, &Orders::default())).await;
     claimed.unwrap().into_iter().map(|event| event.id).collect()
 }
 

@@ -3,7 +3,7 @@
 use aftercommit_conformance::store::StoreStage as _;
 use aftercommit_core::{Destination, Fault, Message};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::{Event, Orders, OutboxStore, Token, Wanted};
+use aftercommit_outbox::{ClaimRequest, Event, Orders, OutboxStore, Token};
 use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox, SqliteOutboxOptions};
 use sqlx::{Database, Pool};
 
@@ -22,7 +22,8 @@ async fn produce<D: Database>(outbox: &impl OutboxStore<Connection = D::Connecti
 }
 
 async fn claim(outbox: &impl OutboxStore, limit: usize) -> Vec<String> {
-    let claimed = outbox.claim(&Token::new("relay", 1), HOUR, &Wanted::new(limit, &Orders::default())).await;
+    let claimed =
+        outbox.claim(&Token::new("relay", 1), HOUR, &ClaimRequest::new(limit, &Orders::default())).await;
     claimed.unwrap().into_iter().map(|event| event.id).collect()
 }
 

@@ -111,7 +111,10 @@ async fn a_gap_that_does_not_close_spends_attempts<S: Store + SequenceStore + Cl
         let (sender, dead_letters) = std::sync::mpsc::channel();
         let consumer = consumer(&harness, |handler| handler.gap_timeout(Duration::from_millis(50))).await;
         let running = harness
-            .start(consumer.on_parked(move |dead| sender.send((dead.attempts, dead.error.clone())).unwrap()))
+            .start(
+                consumer
+                    .on_dead_letter(move |dead| sender.send((dead.attempts, dead.error.clone())).unwrap()),
+            )
             .await;
         expect_outcomes(&running, 1, 0, 2).await;
         stop(running).await;

@@ -7,7 +7,7 @@ use aftercommit_conformance::store::{Act, StoreStage};
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::{Fault, InboxStore, Session};
 use aftercommit_outbox::admin::{Filter, Status};
-use aftercommit_outbox::{Claimed, Orders, OutboxAdmin as _, OutboxStore as _, Token, Wanted};
+use aftercommit_outbox::{ClaimRequest, Claimed, Orders, OutboxAdmin as _, OutboxStore as _, Token};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions, SqliteSession};
 use sqlx::ConnectOptions as _;
 use sqlx::migrate::Migrator;
@@ -204,7 +204,7 @@ async fn unsafe_files_run_when_that_is_wanted() {
 async fn claimed(store: &SqliteInbox, rows: &'static str) -> Vec<Claimed> {
     sqlx::raw_sql(rows).execute(store.pool()).await.unwrap();
     let (token, orders) = (Token::new("relay", 1), Orders::default());
-    store.outbox().claim(&token, Duration::from_secs(60), &Wanted::new(10, &orders)).await.unwrap()
+    store.outbox().claim(&token, Duration::from_secs(60), &ClaimRequest::new(10, &orders)).await.unwrap()
 }
 
 /// Some programs write Latin-1, and SQLite stores those bytes.

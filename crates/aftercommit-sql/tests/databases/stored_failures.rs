@@ -162,7 +162,7 @@ async fn equal_messages_without_an_id_keep_their_own_rows<S: Store>(database: &D
         Harness::new(database, orders(RetryPolicy::new([Duration::from_millis(1); 2]).unwrap())).await;
     harness.recorder.fail("equal", 6, Failure::transient);
     harness.send([Message::new("equal"), Message::new("equal")]).await;
-    let ids = IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() };
+    let ids = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
     let running = harness.start(harness.consumer(Mode::Single).await.ids(ids)).await;
     harness.expect(0, &[(Dead, 2)]).await;
     assert_eq!(running.counts().get(Outcome::Retried), 4);

@@ -277,7 +277,7 @@ async fn a_retry_can_run_now_and_a_waiting_message_can_be_discarded<S: Store>(da
 }
 
 fn at_broker<S: Store>(harness: &Harness<'_, S>) -> DeadLetters {
-    DeadLetters::new(Arc::new(harness.broker.connect()), orders()).silence(Duration::from_millis(20))
+    DeadLetters::new(Arc::new(harness.broker.connect()), orders()).idle_timeout(Duration::from_millis(20))
 }
 
 async fn an_import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &Database<S>) {

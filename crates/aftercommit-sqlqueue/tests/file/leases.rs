@@ -130,7 +130,7 @@ async fn a_lease_does_not_write_the_body_again_and_an_ack_takes_it_along() {
     world.tamper("PRAGMA wal_checkpoint(TRUNCATE)").await;
     let mut source = world.source().await;
     let delivery = take(&mut source).await;
-    delivery.give_back(Redelivery::Now).await.unwrap();
+    delivery.release(Redelivery::Now).await.unwrap();
     let delivery = take(&mut source).await;
     let log = world.folder.path().join("queue.db-wal").metadata().unwrap().len();
     assert!((1..200_000).contains(&log), "{log} bytes in the WAL");

@@ -94,7 +94,7 @@ async fn removing_one_from_a_log_leaves_the_others_in_order() {
 #[tokio::test(start_paused = true)]
 async fn a_replay_does_not_pass_dead_letters_that_another_reader_holds() {
     let server = server().await;
-    let mut other = letters(&server).look_at(1).browse(&Filter::new()).await.unwrap();
+    let mut other = letters(&server).max_skipped(1).browse(&Filter::new()).await.unwrap();
     other.next().await.unwrap();
     let failed = letters(&server).run(&Filter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
     assert!(matches!(failed.error, LettersError::Stalled { .. }), "{failed:?}");
@@ -117,7 +117,7 @@ async fn the_rate_spaces_the_replays_and_a_limited_run_is_not_complete() {
 #[tokio::test(start_paused = true)]
 async fn a_transfer_removes_only_the_batches_that_were_stored() {
     let (server, mut stored) = (server().await, Vec::new());
-    let mut taking = letters(&server).look_at(3).take(&Filter::new()).await.unwrap();
+    let mut taking = letters(&server).max_skipped(3).take(&Filter::new()).await.unwrap();
     let store = |batch: Vec<Seen>| {
         std::future::ready(if stored.is_empty() {
             stored.extend(batch.into_iter().map(|seen| seen.letter.message_id.unwrap().to_string()));

@@ -51,7 +51,7 @@ impl Shop {
     }
 
     fn letters(&self) -> DeadLetters {
-        letters(&self.broker).inbox(self.inbox.clone()).silence(Duration::from_millis(200))
+        letters(&self.broker).inbox(self.inbox.clone()).idle_timeout(Duration::from_millis(200))
     }
 
     async fn effects(&self) -> i64 {

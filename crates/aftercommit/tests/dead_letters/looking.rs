@@ -50,7 +50,7 @@ async fn looking_changes_nothing() {
 #[tokio::test(start_paused = true)]
 async fn it_says_that_there_may_be_more_than_may_be_looked_at() {
     let broker = three().await;
-    let letters = letters(&broker).look_at(2);
+    let letters = letters(&broker).max_skipped(2);
     let mut browsing = letters.browse(&Filter::new().message_id("b")).await.unwrap();
     assert_eq!((seen(&mut browsing).await, browsing.end()), (vec![], Some(End::Full)));
 }

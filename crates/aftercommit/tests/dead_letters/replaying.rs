@@ -101,7 +101,7 @@ async fn two_operators_at_once_send_each_message_once() {
     let names: Vec<_> = (0..40).map(|number| format!("{number:02}")).collect();
     park_all(&broker, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let operator = async || {
-        let mut taking = letters(&broker).look_at(3).take(&Filter::new()).await.unwrap();
+        let mut taking = letters(&broker).max_skipped(3).take(&Filter::new()).await.unwrap();
         while let Some(letter) = taking.next().await.unwrap() {
             letter.replay().await.unwrap();
             tokio::task::yield_now().await;

@@ -63,7 +63,7 @@ async fn consume(world: &World, connection: &MemoryBroker, script: &Script, batc
     let running = Consumer::new(store, FaultyHandler::new(handler, script.clone()))
         .max_batch(batch)
         .lease_duration(Duration::from_millis(300))
-        .shutdown_within(Duration::from_secs(5))
+        .shutdown_timeout(Duration::from_secs(5))
         .start(broker, world.subscription.clone().with_retry(retry))
         .await
         .unwrap();

@@ -62,7 +62,7 @@ async fn h06_a_cancelled_future_leaves_no_connection_inside_a_transaction() {
 
 fn consumer(stage: &Stage, pool: &PgPool) -> aftercommit_inbox::Consumer<PgInbox> {
     let inbox = PgInbox::with_options(pool.clone(), stage.db.options());
-    let consumer = stage.consumer_on(inbox, writes_a_row()).shutdown_within(PATIENCE);
+    let consumer = stage.consumer_on(inbox, writes_a_row()).shutdown_timeout(PATIENCE);
     consumer.deadline(Some(Duration::from_millis(100)))
 }
 

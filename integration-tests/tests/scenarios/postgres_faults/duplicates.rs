@@ -36,7 +36,7 @@ fn slow(fails: bool, calls: &Arc<AtomicU32>, resume: &Arc<Notify>) -> impl Handl
 async fn two_copies(name: &str, fails: bool) -> (Stage, u32) {
     let stage = Stage::new(name).await;
     let (calls, resume) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
-    let soon = RetryPolicy::new([Duration::from_secs(1)]).unwrap().with_held(Duration::ZERO);
+    let soon = RetryPolicy::new([Duration::from_secs(1)]).unwrap().with_max_local_delay(Duration::ZERO);
     let subscription = stage.queue.subscription.clone().with_prefetch(1).unwrap().with_retry(soon);
     stage.queue.broker.declare(&subscription).await.unwrap();
     let mut running = Vec::new();

@@ -48,7 +48,7 @@ pub(crate) async fn exec<B: Books>(world: &World<B>, script: &Script, batch: usi
         .max_batch(batch)
         // The restart waits this long for the stored keys of a crashed run.
         .lease_duration(Duration::from_secs(1))
-        .shutdown_within(Duration::from_secs(5));
+        .shutdown_timeout(Duration::from_secs(5));
     let subscription = world.subscription.clone();
     let until = tokio_util::sync::CancellationToken::new();
     let stop = until.clone();

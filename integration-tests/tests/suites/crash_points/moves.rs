@@ -56,7 +56,7 @@ const IN_DATABASE: [Move; 4] = [
 
 /// Two retry tiers precede the dead letters.
 pub(super) fn tiers() -> Result<RetryPolicy, ConfigError> {
-    Ok(RetryPolicy::new([Duration::from_secs(1); 2])?.with_held(Duration::ZERO))
+    Ok(RetryPolicy::new([Duration::from_secs(1); 2])?.with_max_local_delay(Duration::ZERO))
 }
 
 pub(crate) fn trials(servers: [Arc<dyn BrokerFixture>; 3]) -> Vec<Trial> {

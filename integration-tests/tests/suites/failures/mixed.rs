@@ -48,8 +48,9 @@ fn ids(messages: usize, of: impl Fn(Kind) -> bool) -> Vec<String> {
 }
 
 fn subscription(name: &str) -> Subscription {
-    let tiers =
-        RetryPolicy::new([1, 2].map(Duration::from_secs)).expect("non-zero").with_held(Duration::ZERO);
+    let tiers = RetryPolicy::new([1, 2].map(Duration::from_secs))
+        .expect("non-zero")
+        .with_max_local_delay(Duration::ZERO);
     Subscription::new(name, name).expect("valid names").with_retry(tiers)
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
-use aftercommit_inbox::{Complaint, Consumer, Handled, Handler, Running};
+use aftercommit_inbox::{Consumer, Handled, Handler, HealthIssue, Running};
 use aftercommit_integration_tests::database::{Database, effect};
 use aftercommit_integration_tests::products::Product;
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
@@ -21,7 +21,7 @@ const TIER: Duration = Duration::from_secs(1);
 const OTHERS: usize = 200;
 
 fn subscription(name: &str) -> Subscription {
-    let tier = RetryPolicy::new([TIER]).expect("non-zero").with_held(Duration::ZERO);
+    let tier = RetryPolicy::new([TIER]).expect("non-zero").with_max_local_delay(Duration::ZERO);
     Subscription::new(name, name).expect("valid names").with_retry(tier)
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn tier(product: Product) -> Done {
 
 async fn is_held_until_repaired(setup: &Setup, running: &Running, part: &'static str) {
     let health = running.health();
-    let is_reported = || health.not_ready().iter().any(|complaint: &Complaint| complaint.part == part);
+    let is_reported = || health.not_ready().iter().any(|complaint: &HealthIssue| complaint.part == part);
     setup.publish(vec![named("bad")]).await;
     until_true("health reports the missing destination", PATIENCE, is_reported).await;
     let others: Vec<_> = (0..OTHERS).map(|number| format!("m{number:03}")).collect();

@@ -55,7 +55,7 @@ const TIERS: [Duration; 3] =
     [Duration::from_millis(1000), Duration::from_millis(2000), Duration::from_millis(3000)];
 
 fn subscription(name: &str) -> Subscription {
-    let tiers = RetryPolicy::new(TIERS).expect("non-zero").with_held(Duration::ZERO);
+    let tiers = RetryPolicy::new(TIERS).expect("non-zero").with_max_local_delay(Duration::ZERO);
     Subscription::new(name, name).expect("valid names").with_retry(tiers)
 }
 

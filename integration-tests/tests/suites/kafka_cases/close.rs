@@ -87,7 +87,7 @@ async fn what_is_out_is_lost_and_comes_again() -> Done {
     source.close().await?;
     for (number, delivery) in taken.into_iter().enumerate() {
         let settled = match number {
-            1 => delivery.give_back(Redelivery::Now).await,
+            1 => delivery.release(Redelivery::Now).await,
             _ => ack(delivery).await,
         };
         assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");

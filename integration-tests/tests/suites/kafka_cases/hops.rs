@@ -33,7 +33,7 @@ async fn letters(
     count: usize,
     replays: Option<&Database>,
 ) -> Result<Vec<(Letter, Arc<Message>)>, aftercommit_core::BoxError> {
-    let letters = DeadLetters::new(broker(config).await?, setup.subscription()).silence(PATIENCE);
+    let letters = DeadLetters::new(broker(config).await?, setup.subscription()).idle_timeout(PATIENCE);
     // The limit avoids waiting for the idle timeout, which must be long on a busy machine.
     let filter = Filter::new().limit(count);
     let mut found = Vec::new();

@@ -76,7 +76,7 @@ impl Setup {
 
     /// Retries with these delays, all through retry topics.
     pub(crate) async fn with_tiers(mut self, delays: &[Duration]) -> Result<Self, BoxError> {
-        self.retry = RetryPolicy::new(delays)?.with_held(Duration::ZERO);
+        self.retry = RetryPolicy::new(delays)?.with_max_local_delay(Duration::ZERO);
         let subscription = self.subscription().with_retry(self.retry.clone());
         broker(self.config()).await?.declare(&subscription).await?;
         Ok(self)
@@ -251,7 +251,7 @@ pub(crate) async fn start(
     let subscription = setup.subscription().with_retry(setup.retry.clone());
     // The timeouts in `config` may be too short for a busy broker, so retry.
     let started = until("a consumer", PATIENCE, || async {
-        let consumer = tune(handler.consumer(database).shutdown_within(PATIENCE));
+        let consumer = tune(handler.consumer(database).shutdown_timeout(PATIENCE));
         let started = async { consumer.start(broker(config.clone()).await?, subscription.clone()).await };
         match started.await {
             Err(error) if error.is_retryable() => Err(chain(&error)),

@@ -50,7 +50,7 @@ impl Setup {
 
     /// Sends every retry through the retry topic.
     pub(crate) async fn with_tier(mut self) -> Result<Self, BoxError> {
-        self.retry = self.retry.with_held(Duration::ZERO);
+        self.retry = self.retry.with_max_local_delay(Duration::ZERO);
         broker(self.config()).await?.declare(&self.subscription()).await?;
         Ok(self)
     }
@@ -168,7 +168,7 @@ pub(crate) async fn start(
     handler: &TestHandler,
     tune: Tune,
 ) -> Result<Running, BoxError> {
-    let consumer = handler.consumer(database).shutdown_within(Duration::from_secs(60));
+    let consumer = handler.consumer(database).shutdown_timeout(Duration::from_secs(60));
     Ok(tune(consumer).start(broker(config).await?, setup.subscription()).await?)
 }
 

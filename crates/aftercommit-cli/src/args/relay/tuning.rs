@@ -51,7 +51,7 @@ impl Tuning {
             self.delays.into_iter().fold(relay, |relay, (first, longest)| relay.delays(first, longest));
         let relay = self.poll_every.into_iter().fold(relay, Relay::poll_every);
         let relay = self.check_every.into_iter().fold(relay, Relay::check_every);
-        self.shutdown_timeout.into_iter().fold(relay, Relay::shutdown_within)
+        self.shutdown_timeout.into_iter().fold(relay, Relay::shutdown_timeout)
     }
 }
 

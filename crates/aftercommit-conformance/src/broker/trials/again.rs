@@ -28,7 +28,7 @@ async fn through_a_tier_it_comes_in_time_to_its_consumer_alone(stage: Arc<dyn St
 
 async fn expect_redelivery(stage: Arc<dyn Stage>, after: Duration) -> TestResult {
     let ctx = TestContext::open(stage).await?;
-    let policy = RetryPolicy::new([ctx.stage.delay()])?.with_held(Duration::ZERO);
+    let policy = RetryPolicy::new([ctx.stage.delay()])?.with_max_local_delay(Duration::ZERO);
     let (own, mut source) = open(&ctx, "first", &policy).await?;
     let (_, mut others) = open(&ctx, "second", &policy).await?;
     let mut message =

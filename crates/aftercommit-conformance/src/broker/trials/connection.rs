@@ -258,7 +258,7 @@ async fn what_is_held_at_close_comes_again(stage: Arc<dyn Stage>) -> TestResult 
     ctx.send_numbers(0..3).await?;
     let mut source = ctx.source().await?;
     for delivery in ctx.take(&mut source, 3).await? {
-        delivery.give_back(Redelivery::After(delay)).await?;
+        delivery.release(Redelivery::After(delay)).await?;
     }
     ctx.close_with(source, 3).await?;
     let mut source = ctx.source().await?;

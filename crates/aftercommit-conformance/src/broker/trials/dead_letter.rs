@@ -58,7 +58,7 @@ async fn looking_at_a_dead_letter_keeps_it(stage: Arc<dyn Stage>) -> TestResult 
     for _ in 0..3 {
         let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
         let delivery = ctx.take_one(&mut letters).await?;
-        delivery.give_back(Redelivery::Now).await?;
+        delivery.release(Redelivery::Now).await?;
         let delivery = ctx.take_one(&mut letters).await?;
         ensure!(body(&delivery) == "look", "unexpected message {}", body(&delivery));
         ctx.close(letters).await?;
@@ -75,7 +75,7 @@ async fn taking_a_dead_letter_removes_it(stage: Arc<dyn Stage>) -> TestResult {
         if body(&delivery) == "first" {
             ack(delivery).await?;
         } else {
-            delivery.give_back(Redelivery::Now).await?;
+            delivery.release(Redelivery::Now).await?;
         }
     }
     ctx.close(letters).await?;

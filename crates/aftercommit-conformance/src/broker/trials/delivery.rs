@@ -131,7 +131,7 @@ async fn prefetch_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResult {
     if let (Delay::Held { longest }, Some(delivery)) = (source.capabilities().delay, out.pop())
         && !longest.is_zero()
     {
-        delivery.give_back(Redelivery::After(longest)).await?;
+        delivery.release(Redelivery::After(longest)).await?;
         ctx.expect_no_delivery(&mut source).await?;
     }
     ctx.close_left(source, sent - 1, 1).await

@@ -21,8 +21,9 @@ const LONG_DELAY: Duration = Duration::from_hours(60 * 24);
 
 async fn only_the_source_is_created_and_required(stage: Arc<dyn Stage>) -> TestResult {
     let (broker, delay) = (stage.connect().await?, stage.delay());
-    let policy =
-        |delays: &[Duration]| RetryPolicy::new(delays).map(|policy| policy.with_held(Duration::ZERO));
+    let policy = |delays: &[Duration]| {
+        RetryPolicy::new(delays).map(|policy| policy.with_max_local_delay(Duration::ZERO))
+    };
     let at_broker = stage.subscription("first", "topic")?.with_prefetch(20)?.with_retry(policy(&[delay])?);
     let subscription = at_broker.clone().with_retry(policy(&[delay, LONG_DELAY])?).failures_in_database();
     broker.declare(&subscription).await?;
@@ -62,7 +63,8 @@ async fn only_the_source_is_created_and_required(stage: Arc<dyn Stage>) -> TestR
 async fn existing_tiers_are_drained(stage: Arc<dyn Stage>) -> TestResult {
     let mut ctx = TestContext::open(stage).await?;
     let delay = ctx.stage.delay();
-    let old = ctx.subscription.clone().with_retry(RetryPolicy::new([delay])?.with_held(Duration::ZERO));
+    let old =
+        ctx.subscription.clone().with_retry(RetryPolicy::new([delay])?.with_max_local_delay(Duration::ZERO));
     ctx.broker.declare(&old).await?;
     // This policy names no tier.
     ctx.subscription = old.clone().with_retry(RetryPolicy::default().blocking_keys()).failures_in_database();

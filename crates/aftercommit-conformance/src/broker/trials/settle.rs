@@ -124,7 +124,7 @@ async fn given_back_for_later_comes_when_due(stage: Arc<dyn Stage>) -> TestResul
     let start = loop {
         other += 1;
         let start = ctx.stage.now();
-        delivery.give_back(Redelivery::After(delay)).await?;
+        delivery.release(Redelivery::After(delay)).await?;
         ctx.send_numbers(other..other + 1).await?;
         let received = ctx.take_one(&mut source).await?;
         if body(&received) == other.to_string() {
@@ -194,7 +194,7 @@ async fn the_redelivered_hint_is_true(stage: Arc<dyn Stage>) -> TestResult {
         ensure!(delivery.redelivered == first, "{:?} on the first delivery", delivery.redelivered);
     }
     if let Some(delivery) = out.pop() {
-        delivery.give_back(Redelivery::Now).await?;
+        delivery.release(Redelivery::Now).await?;
     }
     let given_back = ctx.take_one(&mut source).await?;
     let reported = given_back.redelivered;
@@ -245,7 +245,7 @@ async fn an_acker_is_lost_with_what_it_came_over(stage: Arc<dyn Stage>) -> TestR
     for (at, delivery) in stale.into_iter().enumerate() {
         let answer = match at % 2 {
             0 => ack(delivery).await,
-            _ => delivery.give_back(Redelivery::Now).await,
+            _ => delivery.release(Redelivery::Now).await,
         };
         ensure!(matches!(answer, Err(SettleError::Lost { .. })), "a stale acker returned {answer:?}");
     }
@@ -269,7 +269,7 @@ async fn an_acker_is_lost_after_a_close(stage: Arc<dyn Stage>) -> TestResult {
     for (at, delivery) in stale.into_iter().enumerate() {
         let answer = match at {
             0 => ack(delivery).await,
-            _ => delivery.give_back(Redelivery::Now).await,
+            _ => delivery.release(Redelivery::Now).await,
         };
         ensure!(
             matches!(answer, Err(SettleError::Lost { .. })),

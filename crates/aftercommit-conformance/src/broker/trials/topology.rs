@@ -165,7 +165,7 @@ async fn a_check_finds_a_dropping_limit(stage: Arc<dyn Stage>) -> TestResult {
 async fn retries_and_dead_letters_accept_what_the_source_accepts(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let delay = ctx.stage.delay();
-    let policy = RetryPolicy::new([delay])?.with_held(Duration::ZERO);
+    let policy = RetryPolicy::new([delay])?.with_max_local_delay(Duration::ZERO);
     let subscription = ctx.stage.subscription("large", "large")?.with_prefetch(20)?.with_retry(policy);
     let size = ctx.stage.allow_large_messages(&subscription).await?;
     ctx.broker.declare(&subscription).await?;

@@ -26,8 +26,13 @@ async fn outage_dead_letters_nothing<S: InboxStore>(ctx: TestContext<S>) -> Test
 }
 
 async fn ten_thousand_outlast_an_outage_on_three_instances<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    outage(&ctx, RetryPolicy::new([1, 2].map(Duration::from_secs))?.with_held(Duration::ZERO), 10_000, 3)
-        .await
+    outage(
+        &ctx,
+        RetryPolicy::new([1, 2].map(Duration::from_secs))?.with_max_local_delay(Duration::ZERO),
+        10_000,
+        3,
+    )
+    .await
 }
 
 async fn ten_thousand_outlast_an_outage_in_order<S: InboxStore>(ctx: TestContext<S>) -> TestResult {

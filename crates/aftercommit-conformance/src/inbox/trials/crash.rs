@@ -51,7 +51,7 @@ async fn a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied
     }
     drop(session);
     let probe = ctx.probe(|_| Step::Apply);
-    let policy = short_retries().with_starts(STARTS)?;
+    let policy = short_retries().with_crash_limit(STARTS)?;
     let consumer = ctx.start_with(ctx.consumer(&probe).await?, policy).await?;
     ctx.until_empty().await?;
     consumer.counted(Outcome::Applied, 7)?;
@@ -69,7 +69,7 @@ async fn an_orderly_end_forgets_the_starts<S: InboxStore>(ctx: TestContext<S>) -
     ctx.send_ids(0..3).await?;
     deliver_once(&ctx, 3).await?;
     let probe = ctx.probe(|call| if call.id == id(1) && call.nth <= 4 { Step::Fail } else { Step::Apply });
-    let policy = RetryPolicy::new([Duration::from_millis(100); 5])?.with_starts(1)?;
+    let policy = RetryPolicy::new([Duration::from_millis(100); 5])?.with_crash_limit(1)?;
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_with(setup, policy).await?;
     ctx.until_empty().await?;

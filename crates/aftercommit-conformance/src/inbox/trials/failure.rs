@@ -365,7 +365,7 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
         );
     // All must fail before the first retry is due.
     let delay = ctx.delay() * 2;
-    let policy = RetryPolicy::new([delay; 1000])?.with_held(delay);
+    let policy = RetryPolicy::new([delay; 1000])?.with_max_local_delay(delay);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let broker = ctx.stage.connect().await?;
     let subscription = ctx.subscription.clone().with_retry(policy).with_prefetch(PREFETCH.into())?;

@@ -138,7 +138,7 @@ async fn h03_without_an_id_each_is_a_dead_letter<S: InboxStore>(ctx: TestContext
 async fn h03_made_up_ids_run_all<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     send_without_ids(&ctx).await?;
-    let policy = IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() };
+    let policy = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.ids(policy))).await?;
     ctx.until_empty().await?;
     consumer.counted(Outcome::Applied, 12)?;

@@ -179,7 +179,7 @@ async fn h27_what_is_applied_is_never_parked<S: InboxStore>(ctx: TestContext<S>)
 /// Delays scale with the stage's, because on a fast clock a slow commit could be mistaken for a delay.
 async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let delays = [ctx.delay() / 10, ctx.delay() / 5];
-    let policy = RetryPolicy::new(delays)?.with_held(delays[1]);
+    let policy = RetryPolicy::new(delays)?.with_max_local_delay(delays[1]);
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_with(setup, policy).await?;

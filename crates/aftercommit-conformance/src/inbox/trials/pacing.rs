@@ -40,7 +40,7 @@ async fn shutdown_does_not_wait_for_the_rate_limit<S: InboxStore>(ctx: TestConte
 }
 
 async fn named_delay_outlasts_the_longest_tier<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let retry = RetryPolicy::new([Duration::from_secs(1)])?.with_held(Duration::ZERO);
+    let retry = RetryPolicy::new([Duration::from_secs(1)])?.with_max_local_delay(Duration::ZERO);
     named_delay(&ctx, retry).await
 }
 

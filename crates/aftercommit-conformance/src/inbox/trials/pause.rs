@@ -87,7 +87,7 @@ async fn handler_that_outlasts_the_timeout_completes_once<S: FullStore>(ctx: Tes
     let (open, effect) = super::lease::gated();
     let (setup, calls) = ctx.leased(effect).await?;
     let consumer =
-        ctx.start(setup.set(|consumer| consumer.shutdown_within(Duration::from_millis(100)))).await?;
+        ctx.start(setup.set(|consumer| consumer.shutdown_timeout(Duration::from_millis(100)))).await?;
     ctx.send_ids(0..1).await?;
     ctx.within("the handler to start", until(|| calls.all().len() == 1)).await?;
     consumer.running.pause();

@@ -149,7 +149,7 @@ async fn h27_a_replay_after_a_prune_is_refused<S: FullStore>(ctx: TestContext<S>
         ensure!(kept.id.as_deref() == Some(b"pruned"), "kept {:?}", kept.id);
     } else {
         let letters = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone());
-        let mut taking = letters.inbox(store).silence(ctx.stage.patience()).take(&Filter::new()).await?;
+        let mut taking = letters.inbox(store).idle_timeout(ctx.stage.patience()).take(&Filter::new()).await?;
         for _ in 0..2 {
             let letter = taking.next().await?.ok_or("a dead letter is missing")?;
             let was_pruned = letter.message.id.as_deref() == Some(b"pruned");

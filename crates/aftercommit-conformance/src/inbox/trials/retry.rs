@@ -32,7 +32,7 @@ pub(super) async fn with_tiers<S: InboxStore>(
     ctx: &TestContext<S>,
     delays: &[Duration],
 ) -> Result<Subscription, BoxError> {
-    let policy = RetryPolicy::new(delays)?.with_held(Duration::ZERO);
+    let policy = RetryPolicy::new(delays)?.with_max_local_delay(Duration::ZERO);
     let subscription = ctx.subscription.clone().with_retry(policy);
     ctx.broker.declare(&subscription).await?;
     Ok(subscription)
@@ -246,14 +246,14 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     // The first confirm is delayed and the second is lost, so that dead letter is stored again.
     let late = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
     let script = late.at(ctx.dead_letter_seam(), Side::After, 1, Fault::LoseAnswer);
-    let setup = ctx.scripted_consumer(&probe, &script).await?.set(|consumer| consumer.on_parked(notify));
+    let setup = ctx.scripted_consumer(&probe, &script).await?.set(|consumer| consumer.on_dead_letter(notify));
     let consumer = ctx.start_scripted(setup, &script).await?;
     ctx.send(message(&id(0))).await?;
     ctx.within("the dead letter to be stored", script.delayed()).await?;
     tokio::time::sleep(ctx.stage.quiet()).await;
-    ensure!(names().is_empty(), "on_parked ran before the confirm: {:?}", names());
+    ensure!(names().is_empty(), "on_dead_letter ran before the confirm: {:?}", names());
     script.release();
-    ctx.within("the on_parked callback", until(|| !names().is_empty())).await?;
+    ctx.within("the on_dead_letter callback", until(|| !names().is_empty())).await?;
     for number in [1, 2, 9] {
         ctx.send(message(&id(number))).await?;
     }
@@ -262,7 +262,7 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     ctx.letters(2 + ctx.copies_if_repeated()).await?;
     let mut names = names();
     names.sort();
-    ensure!(names == ids(0..3), "on_parked ran for {names:?}");
+    ensure!(names == ids(0..3), "on_dead_letter ran for {names:?}");
     let place = if ctx.stores_failures() {
         Destination::new("inbox_failures")
     } else {
@@ -279,7 +279,7 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
 async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let subscription = with_tiers(&ctx, &[Duration::from_millis(200); 2]).await?;
     let probe = ctx.probe(|_| Step::Fail);
-    let policy = IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() };
+    let policy = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(policy));
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
     for _ in 0..2 {
@@ -295,8 +295,10 @@ async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S
 /// Neither new policy has the tier in which the messages wait. With `blocking_keys` there is no tier at all.
 async fn former_tiers_are_drained_after_a_policy_change<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let delay = ctx.stage.delay();
-    let policies =
-        [RetryPolicy::default().blocking_keys(), RetryPolicy::new([delay * 2])?.with_held(Duration::ZERO)];
+    let policies = [
+        RetryPolicy::default().blocking_keys(),
+        RetryPolicy::new([delay * 2])?.with_max_local_delay(Duration::ZERO),
+    ];
     for (numbers, policy) in [0..3, 3..6].into_iter().zip(policies) {
         let old = with_tiers(&ctx, &[delay; 100]).await?;
         let failing = ctx.probe(|_| Step::Fail);

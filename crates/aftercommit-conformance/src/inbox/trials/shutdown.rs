@@ -81,7 +81,7 @@ async fn while_a_failing_message_waits_it_ends_in_time<S: InboxStore>(ctx: TestC
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
     // Far longer than the shutdown timeout, even on a fast clock.
     let long = Duration::from_secs(600);
-    let policy = aftercommit_core::RetryPolicy::new([long])?.with_held(long);
+    let policy = aftercommit_core::RetryPolicy::new([long])?.with_max_local_delay(long);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_with(setup, policy).await?;
     ctx.send(message(&id(1))).await?;
@@ -103,7 +103,7 @@ async fn a_broker_that_does_not_answer_does_not_hold_it_up<S: InboxStore>(ctx: T
     let setup = ctx
         .consumer(&probe)
         .await?
-        .set(|consumer| consumer.lanes(1).max_batch(1).shutdown_within(Duration::from_millis(500)));
+        .set(|consumer| consumer.lanes(1).max_batch(1).shutdown_timeout(Duration::from_millis(500)));
     ctx.send_ids(0..50).await?;
     let consumer = ctx.start_scripted(setup, &script).await?;
     ctx.until_effects(1).await?;

@@ -19,7 +19,7 @@ async fn start_old<S: InboxStore>(
     ctx: &TestContext<S>,
     probe: &Arc<Probe<S>>,
 ) -> Result<(TestConsumer, Subscription), BoxError> {
-    let policy = RetryPolicy::new([ctx.stage.delay() / 2; 100])?.with_held(Duration::ZERO);
+    let policy = RetryPolicy::new([ctx.stage.delay() / 2; 100])?.with_max_local_delay(Duration::ZERO);
     let mut old = ctx.subscription.clone().with_retry(policy);
     old.failures = FailureStorage::Broker;
     ctx.broker.declare(&old).await?;

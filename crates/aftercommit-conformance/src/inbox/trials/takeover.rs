@@ -24,7 +24,7 @@ async fn a_live_lease_is_waited_for_and_then_taken_over<S: FullStore>(ctx: TestC
     let (store, crashed) = (ctx.ledger.store().await?, key(&id(1))?);
     acquire(&store, &crashed).await?;
     let (setup, calls) = ctx.leased(succeed).await?;
-    let consumer = ctx.start_with(setup, RetryPolicy::new([])?.with_starts(1)?).await?;
+    let consumer = ctx.start_with(setup, RetryPolicy::new([])?.with_crash_limit(1)?).await?;
     let sent = ctx.stage.now();
     ctx.send(message(&id(1))).await?;
     ctx.within(

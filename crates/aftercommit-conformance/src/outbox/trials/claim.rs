@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Message};
-use aftercommit_outbox::{Destinations, Event, Orders, OutboxStore, Place, Token, Unsent, Verdict, Wanted};
+use aftercommit_outbox::{
+    ClaimRequest, Destinations, Event, Orders, OutboxStore, Place, Token, Unsent, Verdict,
+};
 
 use super::cases;
 use crate::outbox::context::{LEASE, TestContext, TestResult, ensure, event, of};
@@ -67,10 +69,10 @@ async fn h08_a_lease_ends_by_the_databases_clock<S: OutboxStore>(ctx: TestContex
     let other = ctx.stage.store().await?;
     ctx.stage.pass(LEASE / 2).await?;
     let (token, orders) = (Token::new("other", 1), Orders::default());
-    let early = other.claim(&token, LEASE, &Wanted::new(10, &orders)).await?;
+    let early = other.claim(&token, LEASE, &ClaimRequest::new(10, &orders)).await?;
     ensure!(early.is_empty(), "a live lease was taken over");
     ctx.stage.pass(LEASE / 2 + SECOND).await?;
-    let late = other.claim(&token, LEASE, &Wanted::new(10, &orders)).await?;
+    let late = other.claim(&token, LEASE, &ClaimRequest::new(10, &orders)).await?;
     ensure!(late.len() == 1 && late[0].claims == 2, "the claim after expiry returned {late:?}");
     Ok(())
 }
@@ -117,7 +119,7 @@ async fn who_wants_what_is_new_gets_that_alone<S: OutboxStore>(ctx: TestContext<
     ctx.stage.pass(600 * SECOND).await?;
     ctx.write(&[event("new")?], true).await?;
     let orders = Orders::default();
-    let mut wanted = Wanted::new(10, &orders);
+    let mut wanted = ClaimRequest::new(10, &orders);
     wanted.newer_than = Some(300 * SECOND);
     ctx.claim_what(&wanted).await?.expect(&["b1", "b2", "new"])?;
     wanted.newer_than = None;
@@ -134,7 +136,7 @@ async fn what_was_refused_is_left_out_or_asked_for_alone<S: OutboxStore>(ctx: Te
     let put_back = [refused("1"), refused("a1"), Unsent::behind("a2"), Unsent::behind("2")];
     ctx.store.put_back(&held.token, &put_back).await?;
     let orders = Orders::default();
-    let mut wanted = Wanted::new(10, &orders);
+    let mut wanted = ClaimRequest::new(10, &orders);
     wanted.refused = Some(false);
     ctx.claim_what(&wanted).await?.expect(&["2"])?;
     wanted.refused = Some(true);
@@ -152,7 +154,7 @@ async fn large_events_are_claimed_a_few_at_a_time<S: OutboxStore>(ctx: TestConte
     }
     ctx.write(&events, true).await?;
     let orders = Orders::default();
-    let mut wanted = Wanted::new(10, &orders);
+    let mut wanted = ClaimRequest::new(10, &orders);
     wanted.bytes = 3000;
     let held = ctx.claim_what(&wanted).await?;
     ensure!(held.events.len() == 3, "a limit of 3000 bytes claimed {:?}", held.ids());
@@ -175,7 +177,7 @@ async fn destinations_are_left_out_or_asked_for_alone<S: OutboxStore>(ctx: TestC
         ctx.write(&[Event::new(place.clone(), message)?], true).await?;
     }
     let orders = Orders::default();
-    let mut wanted = Wanted::new(10, &orders);
+    let mut wanted = ClaimRequest::new(10, &orders);
     let places = places.map(Place::One);
     wanted.destinations = Destinations::Only(&places[1..2]);
     ctx.claim_what(&wanted).await?.expect(&["1"])?;

@@ -46,7 +46,8 @@ async fn while_a_consumer_cannot_be_reached_nothing_is_sent<S: OutboxStore>(
     ctx.broker.declare(&other).await?;
     ctx.stage.remove(Part::Route, &ctx.subscription).await?;
     ctx.write_ids(0..10).await?;
-    let relay = ctx.relay().await?.check_every(Duration::from_millis(50)).reaching(ctx.subscription.clone());
+    let relay =
+        ctx.relay().await?.check_every(Duration::from_millis(50)).require_route(ctx.subscription.clone());
     let relay = ctx.start(relay).await?;
     let is_down = relay.running.signals().iter().any(|signal| signal.part() == "routes" && !signal.is_up());
     ensure!(is_down, "the relay did not report the missing route");

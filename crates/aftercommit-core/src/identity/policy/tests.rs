@@ -42,7 +42,7 @@ fn a_function_returns_text_or_bytes() {
 
 #[test]
 fn only_a_missing_id_is_generated() {
-    let policy = IdPolicy { missing: MissingId::MakeUp, ..IdPolicy::default() };
+    let policy = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
     assert_eq!(own(&policy, &Message::new("")), Ok("made up".into()));
     let long = Message::new("").with_id("x".repeat(256));
     assert_eq!(own(&policy, &long), Err(IdError::TooLong { found: 256, most: 255 }));

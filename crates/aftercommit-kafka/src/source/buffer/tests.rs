@@ -214,7 +214,7 @@ async fn what_is_given_back_comes_when_due_and_first() {
     };
     let both = buffer.take(10).await.unwrap();
     for delivery in both {
-        delivery.give_back(Redelivery::After(LONGEST)).await.unwrap();
+        delivery.release(Redelivery::After(LONGEST)).await.unwrap();
     }
     let start = Instant::now();
     assert_eq!(bodies(buffer.take(10).await.unwrap()), ["0", "1"]);

@@ -131,7 +131,7 @@ async fn stale_ackers_are_lost_and_send_nothing() {
     let sent = setup.proxy.counts().to_server;
     for (n, delivery) in stale.into_iter().enumerate() {
         assert!(delivery.is_lost());
-        let result = if n % 2 == 0 { ack(delivery).await } else { delivery.give_back(Redelivery::Now).await };
+        let result = if n % 2 == 0 { ack(delivery).await } else { delivery.release(Redelivery::Now).await };
         assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
     }
     assert_no_delivery(&mut source).await;

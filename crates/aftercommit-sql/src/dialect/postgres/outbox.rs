@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::{Backlog, Claimed, Event, OutboxStore, Token, Unsent, Wanted};
+use aftercommit_outbox::{Backlog, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 use async_trait::async_trait;
 use sqlx::SqlStr;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
@@ -171,7 +171,7 @@ impl OutboxStore for PgOutbox {
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &Wanted<'_>,
+        wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         outbox_claim::claim(self, token, lease, wanted).await
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::{Backlog, Claimed, Event, OutboxStore, Token, Unsent, Wanted};
+use aftercommit_outbox::{Backlog, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::query::Query;
@@ -146,7 +146,7 @@ impl OutboxStore for SqliteOutbox {
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &Wanted<'_>,
+        wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         outbox_claim::claim(self, token, lease, wanted).await
     }

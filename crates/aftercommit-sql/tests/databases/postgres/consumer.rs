@@ -67,8 +67,8 @@ impl Service {
         let (broker, errors) = (crate::stage::broker(), Arc::<Mutex<Vec<_>>>::default());
         broker.declare(&subscription()).await.unwrap();
         let parked = Arc::clone(&errors);
-        let consumer =
-            Consumer::new(store, handler).on_parked(move |it| parked.lock().unwrap().push(it.error.clone()));
+        let consumer = Consumer::new(store, handler)
+            .on_dead_letter(move |it| parked.lock().unwrap().push(it.error.clone()));
         let running = tune(consumer).start(Arc::clone(&broker), subscription()).await.unwrap();
         Self { observer: stage.look().await.unwrap(), stage, broker, running, sent: 0, errors }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aftercommit_conformance::poll::Pacer;
 use aftercommit_conformance::store::StoreStage as _;
-use aftercommit_outbox::{Orders, OutboxStore as _, Token, Wanted};
+use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore as _, Token};
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use sqlx::ConnectOptions as _;
 
@@ -17,7 +17,7 @@ const READ: &str = "SELECT n_tup_upd, seq_tup_read + (SELECT sum(idx_tup_read)::
 
 async fn relay_one(outbox: &PgOutbox, number: u64) {
     let (token, orders) = (Token::new("relay", number), Orders::default());
-    let events = outbox.claim(&token, Duration::from_secs(60), &Wanted::new(1, &orders)).await.unwrap();
+    let events = outbox.claim(&token, Duration::from_secs(60), &ClaimRequest::new(1, &orders)).await.unwrap();
     assert_eq!(outbox.renew(&token, &[&events[0].id], Duration::from_secs(60)).await.unwrap(), 1);
     assert_eq!(outbox.complete(&token, &[&events[0].id]).await.unwrap(), 1);
 }
@@ -53,7 +53,7 @@ async fn a_claim_of_ordered_events_does_not_read_the_backlog() {
         let (token, orders) = (Token::new("relay", 1), Orders::default());
         for _ in 0..3 {
             let events =
-                outbox.claim(&token, Duration::from_secs(60), &Wanted::new(50, &orders)).await.unwrap();
+                outbox.claim(&token, Duration::from_secs(60), &ClaimRequest::new(50, &orders)).await.unwrap();
             let ids = Vec::from_iter(events.iter().map(|event| event.id.as_str()));
             assert_eq!(outbox.complete(&token, &ids).await.unwrap(), 50);
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::{Token, Wanted};
+use aftercommit_outbox::{ClaimRequest, Token};
 use async_trait::async_trait;
 use sqlx::Row as _;
 use time::OffsetDateTime;
@@ -61,7 +61,7 @@ impl WindowStore for PgOutbox {
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &Wanted<'_>,
+        wanted: &ClaimRequest<'_>,
         window: &Window<OffsetDateTime>,
     ) -> Result<Found<OffsetDateTime>, StoreError> {
         const CALL: &str = "claiming events";

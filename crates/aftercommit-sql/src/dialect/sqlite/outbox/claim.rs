@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_outbox::{Claimed, OutboxStore as _, Token, Unsent, Wanted};
+use aftercommit_outbox::{ClaimRequest, Claimed, OutboxStore as _, Token, Unsent};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::sqlite::SqliteRow;
@@ -73,7 +73,7 @@ impl WindowStore for SqliteOutbox {
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &Wanted<'_>,
+        wanted: &ClaimRequest<'_>,
         window: &Window<String>,
     ) -> Result<Found<String>, StoreError> {
         const CALL: &str = "claiming events";
