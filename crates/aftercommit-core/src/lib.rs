@@ -18,6 +18,7 @@
 //! | [`failure`], [`retry`], [`dead_letter`], [`origin`] | handler failures, retries and dead letters |
 //! | [`capabilities`], [`health`], [`progress`] | a broker's guarantees, health status and consumer positions |
 //! | [`trace`] | spans for processing and publishing, and W3C trace context |
+//! | [`sqlite`] | the check of the linked SQLite version |
 //! | [`backoff`], [`settings`], [`waiting`], [`budget`] | helpers for broker crates: backoff, URL parsing, bounded buffering |
 
 pub mod acker;
@@ -45,6 +46,7 @@ pub mod retry;
 mod secret;
 pub mod settings;
 pub mod source;
+pub mod sqlite;
 pub mod subscription;
 mod text;
 pub mod trace;

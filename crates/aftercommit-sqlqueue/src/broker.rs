@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::sqlite::{version_finding, warn_if_outdated};
 use aftercommit_core::{
     Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
 };
@@ -45,7 +46,9 @@ impl SqlQueue {
     /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
         let file = File::open(&config).await?;
-        Ok(Self { config: Arc::new(config), file })
+        let queue = Self { config: Arc::new(config), file };
+        warn_if_outdated(&queue.sqlite_version().await?);
+        Ok(queue)
     }
 
     /// Whether the file exists and is a queue file. Unlike [`connect`], this creates and changes nothing.
@@ -76,6 +79,11 @@ impl SqlQueue {
     #[cfg(test)]
     pub(crate) const fn file(&self) -> &Arc<File> {
         &self.file
+    }
+
+    async fn sqlite_version(&self) -> Result<String, BrokerError> {
+        let query = sqlx::query_scalar("SELECT sqlite_version()");
+        Ok(self.file.read(|conn| Box::pin(query.fetch_one(conn))).await?)
     }
 
     async fn open(
@@ -130,6 +138,12 @@ impl Broker for SqlQueue {
         let found =
             self.file.read(move |conn| Box::pin(async move { table::inspect(conn, &wanted).await })).await?;
         Ok(topology::findings(subscription, &found))
+    }
+
+    async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        let mut findings = self.check(subscription).await?;
+        findings.extend(version_finding(&self.sqlite_version().await?));
+        Ok(findings)
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {

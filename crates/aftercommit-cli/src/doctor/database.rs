@@ -34,9 +34,14 @@ pub(super) async fn check(url: &str, store: &StoreArgs, uses: Uses<'_>) -> Resul
             let tables = tables(inbox, &inbox.outbox(), uses).await;
             durability(inbox, store).await.map(|durability| [durability, tables].concat())
         }
-        // Durability is a setting of each connection, and aftercommit sets it.
+        // Its settings belong to each connection, and aftercommit sets them.
         #[cfg(feature = "sqlite")]
-        Database::Sqlite(inbox) => Ok(tables(inbox, &inbox.outbox(), uses).await),
+        Database::Sqlite(inbox) => {
+            let tables = tables(inbox, &inbox.outbox(), uses).await;
+            let durability = inbox.durability_findings().await;
+            let durability = durability.map_err(CliError::context("failed to check the database"));
+            durability.map(|durability| [durability, tables].concat())
+        }
     };
     let prepared = match uses.config {
         Some(config) => check_statements(&database, config).await,

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use aftercommit_core::sqlite::warn_if_outdated;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::AssertSqlSafe;
 use sqlx::sqlite::SqliteConnection;
@@ -22,6 +23,7 @@ pub(super) async fn run(
 ) -> Result<(), StoreError> {
     let (file, options) = (&*shared.file(), &shared.options);
     let failed = |source| fault::error(file, fault::of_statement(&source), "checking the settings", source);
+    warn_if_outdated(&version(conn).await.map_err(failed)?);
     let unsafe_setting = unsafe_setting(conn).await.map_err(failed)?;
     migrate::check(conn, file, options).await?;
     can_write(conn, write_lock, file, options).await?;
@@ -37,6 +39,10 @@ pub(super) async fn run(
         return Ok(());
     }
     Err(StoreError::new(Fault::Unsafe, what))
+}
+
+pub(super) async fn version(conn: &mut SqliteConnection) -> Result<String, sqlx::Error> {
+    sqlx::query_scalar("SELECT sqlite_version()").fetch_one(conn).await
 }
 
 async fn unsafe_setting(conn: &mut SqliteConnection) -> Result<Option<String>, sqlx::Error> {

@@ -2,7 +2,8 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use aftercommit_core::ConsumerName;
+use aftercommit_core::sqlite::version_finding;
+use aftercommit_core::{ConsumerName, Finding};
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
 use aftercommit_inbox::retention::ProgressStore;
@@ -162,6 +163,19 @@ impl SqliteInbox {
         let pending = migrate::pending(&mut *self.acquire().await?, &self.0.options).await;
         let pending = pending.map_err(|source| self.error("checking the tables", source))?;
         Ok(pending.iter().map(|addition| addition.name).collect())
+    }
+
+    /// Returns what [`check`](InboxStore::check) only logs: an SQLite library that can corrupt the file.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn durability_findings(&self) -> Result<Vec<Finding>, StoreError> {
+        let version = check::version(&mut *self.acquire().await?).await;
+        let version = version.map_err(|source| self.error("reading the version", source))?;
+        Ok(Vec::from_iter(version_finding(&version)))
     }
 
     /// Fails if a table of lease mode or retention is missing.
