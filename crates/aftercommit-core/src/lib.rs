@@ -74,5 +74,11 @@ pub use subscription::{Binding, ConfigError, FailureStorage, Subscription};
 pub use text::{inert, is_terminal_control};
 pub use waiting::Waiting;
 
+/// A boxed future.
+///
+/// The body of an `async fn` is compiled again in each crate that awaits it, together with everything that it awaits. A function
+/// that is not generic and returns this type is compiled only in its own crate, so large entry points delegate to one.
+pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 /// A client library's error, boxed so that its type stays out of the public API.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;

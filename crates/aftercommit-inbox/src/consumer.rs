@@ -3,6 +3,7 @@
 pub(crate) mod advice;
 mod lag;
 mod messages;
+mod monitors;
 mod run;
 pub(crate) mod running;
 pub(crate) mod settings;

@@ -8,8 +8,9 @@ mod held;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::{Capabilities, Delivery, Diagnostics, RetryPolicy, StoreError, chain, inert};
-use futures_util::future::BoxFuture;
+use aftercommit_core::{
+    BoxFuture, Capabilities, Delivery, Diagnostics, RetryPolicy, StoreError, chain, inert,
+};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
@@ -88,35 +89,37 @@ impl EarlyEvents {
     }
 
     /// Runs until the lanes have ended, and then leaves the events in the dispatch for the shutdown to release.
-    pub(crate) async fn run(
+    pub(crate) fn run(
         self,
         dispatch: Arc<Dispatch>,
         settler: Settler,
         metrics: Metrics,
         lanes: TaskTracker,
-    ) {
-        let mut interval = MIN_POLL;
-        while !lanes.is_empty() {
-            let is_known = self.read_progress().await;
-            metrics.lost(self.held().drop_lost());
-            let ready = self.held().take_ready();
-            interval = if ready.is_empty() { (interval * 2).min(MAX_POLL) } else { MIN_POLL };
-            dispatch.put_back(ready);
-            if is_known {
-                settler.submit(self.held().take_surplus());
-            }
-            let limit = if self.held().is_empty() { Duration::MAX } else { interval - MIN_POLL };
-            tokio::select! {
-                added = timeout(limit, self.0.added.notified()) => {
-                    if added.is_ok() {
-                        interval = MIN_POLL;
-                    }
-                    sleep(MIN_POLL).await;
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut interval = MIN_POLL;
+            while !lanes.is_empty() {
+                let is_known = self.read_progress().await;
+                metrics.lost(self.held().drop_lost());
+                let ready = self.held().take_ready();
+                interval = if ready.is_empty() { (interval * 2).min(MAX_POLL) } else { MIN_POLL };
+                dispatch.put_back(ready);
+                if is_known {
+                    settler.submit(self.held().take_surplus());
                 }
-                () = lanes.wait() => {}
+                let limit = if self.held().is_empty() { Duration::MAX } else { interval - MIN_POLL };
+                tokio::select! {
+                    added = timeout(limit, self.0.added.notified()) => {
+                        if added.is_ok() {
+                            interval = MIN_POLL;
+                        }
+                        sleep(MIN_POLL).await;
+                    }
+                    () = lanes.wait() => {}
+                }
             }
-        }
-        dispatch.put_back(self.held().take_all());
+            dispatch.put_back(self.held().take_all());
+        })
     }
 
     async fn read_progress(&self) -> bool {

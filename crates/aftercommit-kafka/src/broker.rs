@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::ordering_key;
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
+    BoxFuture, Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source,
+    Subscription,
 };
 use async_trait::async_trait;
 
@@ -44,12 +45,18 @@ impl Kafka {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
-        with_link(&config, |link| {
-            check_properties(link.config())?;
-            link.metadata(None).map(drop)
+        Self::connect_boxed(config).await
+    }
+
+    fn connect_boxed(config: Config) -> BoxFuture<'static, Result<Self, BrokerError>> {
+        Box::pin(async move {
+            with_link(&config, |link| {
+                check_properties(link.config())?;
+                link.metadata(None).map(drop)
+            })
+            .await?;
+            Ok(Self { config: Arc::new(config) })
         })
-        .await?;
-        Ok(Self { config: Arc::new(config) })
     }
 }
 

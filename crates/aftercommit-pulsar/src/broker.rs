@@ -2,7 +2,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
+    BoxFuture, Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source,
+    Subscription,
 };
 use async_trait::async_trait;
 use pulsar::TokioExecutor;
@@ -49,15 +50,21 @@ impl Pulsar {
     /// # Cancel safety
     /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
-        config.check()?;
-        config.bearer_token().await?;
-        let connected = client::open(&config, TokioExecutor, client::NEVER).await.map(drop);
-        // The client library does not report why a broker refuses a connection; the REST API does.
-        match (connected, topology::authenticate(&config).await) {
-            (_, Err(cause @ (BrokerError::Denied { .. } | BrokerError::Config(_)))) => Err(cause),
-            (Err(error), _) | (Ok(()), Err(error)) => Err(error),
-            (Ok(()), Ok(())) => Ok(Self { config: Arc::new(config), required: Arc::default() }),
-        }
+        Self::connect_boxed(config).await
+    }
+
+    fn connect_boxed(config: Config) -> BoxFuture<'static, Result<Self, BrokerError>> {
+        Box::pin(async move {
+            config.check()?;
+            config.bearer_token().await?;
+            let connected = client::open(&config, TokioExecutor, client::NEVER).await.map(drop);
+            // The client library does not report why a broker refuses a connection; the REST API does.
+            match (connected, topology::authenticate(&config).await) {
+                (_, Err(cause @ (BrokerError::Denied { .. } | BrokerError::Config(_)))) => Err(cause),
+                (Err(error), _) | (Ok(()), Err(error)) => Err(error),
+                (Ok(()), Ok(())) => Ok(Self { config: Arc::new(config), required: Arc::default() }),
+            }
+        })
     }
 }
 

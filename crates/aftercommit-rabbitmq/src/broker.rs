@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+    BoxFuture, Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
 };
 use async_trait::async_trait;
 
@@ -42,10 +42,16 @@ impl RabbitMq {
     /// # Cancel safety
     /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
-        config.validate()?;
-        Client::open(&config, "first connection").await?.close(None).await;
-        let config = Arc::new(config);
-        Ok(Self { settings: QueueSettings::new(Arc::clone(&config)), config })
+        Self::connect_boxed(config).await
+    }
+
+    fn connect_boxed(config: Config) -> BoxFuture<'static, Result<Self, BrokerError>> {
+        Box::pin(async move {
+            config.validate()?;
+            Client::open(&config, "first connection").await?.close(None).await;
+            let config = Arc::new(config);
+            Ok(Self { settings: QueueSettings::new(Arc::clone(&config)), config })
+        })
     }
 }
 

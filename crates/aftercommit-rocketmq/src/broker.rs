@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
+    BoxFuture, Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source,
+    Subscription,
 };
 use async_trait::async_trait;
 
@@ -44,9 +45,15 @@ impl RocketMq {
     /// # Cancel safety
     /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
-        let broker = Self { config: Arc::new(config) };
-        broker.client().await?;
-        Ok(broker)
+        Self::connect_boxed(config).await
+    }
+
+    fn connect_boxed(config: Config) -> BoxFuture<'static, Result<Self, BrokerError>> {
+        Box::pin(async move {
+            let broker = Self { config: Arc::new(config) };
+            broker.client().await?;
+            Ok(broker)
+        })
     }
 
     async fn client(&self) -> Result<Arc<Client>, BrokerError> {

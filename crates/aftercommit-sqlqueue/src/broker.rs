@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use aftercommit_core::sqlite::{version_finding, warn_if_outdated};
 use aftercommit_core::{
-    Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
+    BoxFuture, Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source,
+    Subscription,
 };
 use async_trait::async_trait;
 
@@ -45,10 +46,16 @@ impl SqlQueue {
     /// # Cancel safety
     /// See [`connect`].
     pub async fn connect(config: Config) -> Result<Self, BrokerError> {
-        let file = File::open(&config).await?;
-        let queue = Self { config: Arc::new(config), file };
-        warn_if_outdated(&queue.sqlite_version().await?);
-        Ok(queue)
+        Self::connect_boxed(config).await
+    }
+
+    fn connect_boxed(config: Config) -> BoxFuture<'static, Result<Self, BrokerError>> {
+        Box::pin(async move {
+            let file = File::open(&config).await?;
+            let queue = Self { config: Arc::new(config), file };
+            warn_if_outdated(&queue.sqlite_version().await?);
+            Ok(queue)
+        })
     }
 
     /// Whether the file exists and is a queue file. Unlike [`connect`], this creates and changes nothing.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use aftercommit_core::BoxFuture;
 use sqlx::sqlite::SqliteConnection;
 use tokio::sync::watch;
 
@@ -18,7 +19,7 @@ use crate::config::Config;
 use crate::error::FileError;
 use slot::ConnectionSlot;
 
-pub(crate) use open::{BoxFuture, has_tables};
+pub(crate) use open::has_tables;
 pub(crate) use write::Write;
 
 /// Shared by all brokers in this process that use the same file. SQLite has one write lock per file, so writes queue

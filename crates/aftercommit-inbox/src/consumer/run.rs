@@ -173,16 +173,10 @@ impl<S: InboxStore> Worker<S> {
         }
         lanes.close();
         let background = TaskTracker::new();
-        if let Some(poller) = poller {
-            background.spawn(lane_failure.watch(poller.run(stop.clone(), lanes.clone())));
-        } else {
-            background.spawn(lane_failure.watch(early.run(
-                Arc::clone(&dispatch),
-                settler.clone(),
-                metrics.clone(),
-                lanes.clone(),
-            )));
-        }
+        background.spawn(lane_failure.watch(match poller {
+            Some(poller) => poller.run(stop.clone(), lanes.clone()),
+            None => early.run(Arc::clone(&dispatch), settler.clone(), metrics.clone(), lanes.clone()),
+        }));
         background.close();
         tracing::info!(
             consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,

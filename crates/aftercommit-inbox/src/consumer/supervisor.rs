@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Delivery, Redelivered, Redelivery, Source, SourceError, inert};
+use aftercommit_core::{
+    BoxFuture, ConsumerName, Delivery, Redelivered, Redelivery, Source, SourceError, inert,
+};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -49,43 +51,45 @@ pub(crate) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(super) async fn supervise(mut self, prefetch: usize) -> Result<(), ConsumerError> {
-        // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
-        let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
-        let taken = self.receive(prefetch).await;
-        if taken.is_err() {
-            self.health.stop.cancel();
-        }
-        self.stop.cancel();
-        let limit = Instant::now() + self.settings.shutdown;
-        let mut left = self.dispatch.close();
-        left.append(&mut self.unloaded);
-        let action = if self.health.stop.is_cancelled() { "shutting down" } else { "pausing" };
-        tracing::info!(not_started = left.len(), "{action}; finishing messages in flight");
-        self.settler.submit(released(left));
-        let open = async {
-            self.lanes.wait().await;
-            let _ = tokio::time::timeout(
-                MAX_BACKGROUND_WAIT.min(self.settings.shutdown / 4),
-                self.background.wait(),
-            )
-            .await;
-            self.settler.submit(released(self.dispatch.close()));
-            self.settler.finished().await;
-        };
-        // The timeout only ends the wait; it does not abort the tasks.
-        let in_time = tokio::time::timeout_at(limit, open).await.is_ok();
-        // Closing releases all unsettled deliveries. If the broker does not respond, dropping the connection does.
-        let limit = limit.max(Instant::now() + MIN_CLOSE_TIMEOUT);
-        let closed = tokio::time::timeout_at(limit, self.source.close()).await;
-        taken?;
-        if self.lane_failure.has_failed() {
-            return Err(ConsumerError::LaneEnded);
-        }
-        match closed {
-            Ok(closed) if in_time => Ok(closed?),
-            _ => Err(ConsumerError::ShutdownTimedOut(self.settings.shutdown)),
-        }
+    pub(super) fn supervise(mut self, prefetch: usize) -> BoxFuture<'static, Result<(), ConsumerError>> {
+        Box::pin(async move {
+            // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
+            let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
+            let taken = self.receive(prefetch).await;
+            if taken.is_err() {
+                self.health.stop.cancel();
+            }
+            self.stop.cancel();
+            let limit = Instant::now() + self.settings.shutdown;
+            let mut left = self.dispatch.close();
+            left.append(&mut self.unloaded);
+            let action = if self.health.stop.is_cancelled() { "shutting down" } else { "pausing" };
+            tracing::info!(not_started = left.len(), "{action}; finishing messages in flight");
+            self.settler.submit(released(left));
+            let open = async {
+                self.lanes.wait().await;
+                let _ = tokio::time::timeout(
+                    MAX_BACKGROUND_WAIT.min(self.settings.shutdown / 4),
+                    self.background.wait(),
+                )
+                .await;
+                self.settler.submit(released(self.dispatch.close()));
+                self.settler.finished().await;
+            };
+            // The timeout only ends the wait; it does not abort the tasks.
+            let in_time = tokio::time::timeout_at(limit, open).await.is_ok();
+            // Closing releases all unsettled deliveries. If the broker does not respond, dropping the connection does.
+            let limit = limit.max(Instant::now() + MIN_CLOSE_TIMEOUT);
+            let closed = tokio::time::timeout_at(limit, self.source.close()).await;
+            taken?;
+            if self.lane_failure.has_failed() {
+                return Err(ConsumerError::LaneEnded);
+            }
+            match closed {
+                Ok(closed) if in_time => Ok(closed?),
+                _ => Err(ConsumerError::ShutdownTimedOut(self.settings.shutdown)),
+            }
+        })
     }
 
     async fn receive(&mut self, prefetch: usize) -> Result<(), SourceError> {

@@ -6,20 +6,18 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Signal, Subscription, chain, inert};
 use metrics::Gauge;
 use tokio::time::{sleep, timeout};
-use tokio_util::task::TaskTracker;
 
 use crate::breaker::Breaker;
 use crate::consumer::Consumer;
 use crate::consumer::advice::{Advisor, Limits, Load};
-use crate::consumer::lag::monitor_lag;
+use crate::consumer::monitors::Monitors;
 use crate::consumer::run::Opened;
 use crate::consumer::running::Running;
 use crate::consumer::settings::Sizes;
 use crate::consumer::supervisor::Supervisor;
-use crate::consumer::topology::monitor_topology;
 use crate::control::Agent;
 use crate::error::ConsumerError;
-use crate::failures::{FailureStore, monitor_totals};
+use crate::failures::FailureStore;
 use crate::health::{RunHealth, SubscriptionHealth};
 use crate::lane::admission::outage_backoff;
 use crate::lane::sessions::Sessions;
@@ -62,15 +60,7 @@ impl<S: InboxStore> Worker<S> {
     /// `opened` is `None` if the subscription starts paused.
     pub(super) fn spawn(mut self, agent: Option<Agent>, opened: Option<Opened<S>>) -> Running {
         let first = opened.map(|opened| self.start_run(opened));
-        self.spawn_monitors();
-        let reports = TaskTracker::new();
-        if let Some(agent) = agent {
-            reports.spawn(agent.run());
-        }
-        if let Some(reporter) = Reporter::new(&self) {
-            reports.spawn(reporter.run());
-        }
-        reports.close();
+        let reports = self.monitors(agent).spawn();
         let paused = source_gauge(name::PAUSED, &self.subscription, self.shared.broker.product());
         let (health, counts) = (self.health.clone(), self.metrics.counts());
         let task = tokio::spawn(async move {
@@ -83,18 +73,9 @@ impl<S: InboxStore> Worker<S> {
         Running::new(health, counts, task)
     }
 
-    fn spawn_monitors(&self) {
-        let Self { shared, subscription, health, topology, .. } = self;
-        let (broker, settings, stop) = (&shared.broker, &shared.consumer.settings, &health.stop);
-        if let Some((store, _)) = self.failures.clone() {
-            tokio::spawn(monitor_totals(
-                store,
-                subscription.consumer.clone(),
-                broker.product(),
-                stop.clone(),
-            ));
-        }
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&self.breaker).monitor_idleness()));
+    fn monitors(&self, agent: Option<Agent>) -> Monitors<'_> {
+        let Self { shared, subscription, health, topology, breaker, .. } = self;
+        let settings = &shared.consumer.settings;
         let limits = Limits {
             lanes: self.sizes.lanes,
             max_batch: settings.max_batch,
@@ -104,20 +85,18 @@ impl<S: InboxStore> Worker<S> {
         };
         // In lease mode the lanes wait for their handlers, and with a rate limit a growing lag is intended.
         let has_advice = !shared.consumer.mode.is_leased() && settings.rate_limit.is_none();
-        tokio::spawn(monitor_lag(
-            Arc::clone(broker),
-            subscription.clone(),
-            settings.lag_every,
-            has_advice.then(|| Advisor::new(self.load.clone(), limits)),
-            health.clone(),
-        ));
-        tokio::spawn(monitor_topology(
-            Arc::clone(broker),
-            subscription.clone(),
-            topology.clone(),
-            settings.check_every,
-            stop.clone(),
-        ));
+        Monitors {
+            broker: &shared.broker,
+            subscription,
+            settings,
+            health,
+            topology,
+            breaker,
+            failures: self.failures.clone().map(|(store, _)| store),
+            advisor: has_advice.then(|| Advisor::new(self.load.clone(), limits)),
+            agent,
+            reporter: Reporter::new(self),
+        }
     }
 
     async fn run(&mut self, mut next: Option<Supervisor>, paused: &Gauge) -> Result<(), ConsumerError> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aftercommit_core::{Fault, Signal, StoreError, chain, inert};
+use aftercommit_core::{BoxFuture, Fault, Signal, StoreError, chain, inert};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -116,35 +116,37 @@ impl Poller {
     }
 
     /// Loads rows until `stop`. Keeps the leases until the lanes have ended, and then releases them.
-    pub(crate) async fn run(mut self, stop: CancellationToken, lanes: TaskTracker) {
-        let mut has_failed = false;
-        while !lanes.is_empty() {
-            self.storage.schedule.next.send_replace(None);
-            let result = self.poll(stop.is_cancelled()).await;
-            match &result {
-                Ok(()) => self.health.set_up(),
-                // One dead connection or conflict is not yet an outage.
-                Err(error) if has_failed => self.report(error),
-                Err(_) => {}
+    pub(crate) fn run(mut self, stop: CancellationToken, lanes: TaskTracker) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut has_failed = false;
+            while !lanes.is_empty() {
+                self.storage.schedule.next.send_replace(None);
+                let result = self.poll(stop.is_cancelled()).await;
+                match &result {
+                    Ok(()) => self.health.set_up(),
+                    // One dead connection or conflict is not yet an outage.
+                    Err(error) if has_failed => self.report(error),
+                    Err(_) => {}
+                }
+                has_failed = result.is_err();
+                self.storage.schedule.poll_within(if self.leases.is_empty() {
+                    MAX_INTERVAL
+                } else {
+                    self.request.duration / 3
+                });
+                tokio::select! {
+                    () = self.wait() => {}
+                    () = lanes.wait() => {}
+                }
             }
-            has_failed = result.is_err();
-            self.storage.schedule.poll_within(if self.leases.is_empty() {
-                MAX_INTERVAL
-            } else {
-                self.request.duration / 3
-            });
-            tokio::select! {
-                () = self.wait() => {}
-                () = lanes.wait() => {}
+            self.collect_finished();
+            self.request.release.extend(self.leases.drain().map(|(key, _)| key));
+            if !self.request.release.is_empty()
+                && let Err(error) = self.lease(self.no_room()).await
+            {
+                self.report(&error);
             }
-        }
-        self.collect_finished();
-        self.request.release.extend(self.leases.drain().map(|(key, _)| key));
-        if !self.request.release.is_empty()
-            && let Err(error) = self.lease(self.no_room()).await
-        {
-            self.report(&error);
-        }
+        })
     }
 
     fn report(&self, error: &StoreError) {

@@ -1,7 +1,6 @@
 //! Opens connections and migrates the schema.
 
 use std::path::Path;
-use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqliteJournalMode, SqliteSynchronous};
@@ -9,8 +8,6 @@ use sqlx::{ConnectOptions as _, Connection as _};
 
 use crate::client::table;
 use crate::error::{FileError, FileFault};
-
-pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -1,7 +1,7 @@
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
-use aftercommit_core::{ConfigError, ConsumerName, Finding};
+use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Finding};
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
 use aftercommit_inbox::retention::ProgressStore;
@@ -101,18 +101,24 @@ impl PgInbox {
     ///
     /// # Cancel safety
     /// As for [`connect`](Self::connect).
-    pub async fn connect_with(url: &str, mut options: PgInboxOptions) -> Result<Self, StoreError> {
-        let refused = |error: ConfigError| StoreError::new(Fault::Refused, error.to_string());
-        let mut url = PgUrl::parse(url).map_err(refused)?;
-        if let (None, Some(schema)) = (&options.schema, &url.schema) {
-            options = options.schema(schema).map_err(refused)?;
-        }
-        options.named_statements &= !url.is_pooled;
-        url.pool_size = url.pool_size.or(options.pool_size);
-        let (servers, pool) = Servers::open(url, options.named_statements).await?;
-        let inbox = Self::from_parts(pool, options, Some(servers));
-        inbox.time_settings().await?;
-        Ok(inbox)
+    pub async fn connect_with(url: &str, options: PgInboxOptions) -> Result<Self, StoreError> {
+        Self::connect_boxed(url, options).await
+    }
+
+    fn connect_boxed(url: &str, mut options: PgInboxOptions) -> BoxFuture<'_, Result<Self, StoreError>> {
+        Box::pin(async move {
+            let refused = |error: ConfigError| StoreError::new(Fault::Refused, error.to_string());
+            let mut url = PgUrl::parse(url).map_err(refused)?;
+            if let (None, Some(schema)) = (&options.schema, &url.schema) {
+                options = options.schema(schema).map_err(refused)?;
+            }
+            options.named_statements &= !url.is_pooled;
+            url.pool_size = url.pool_size.or(options.pool_size);
+            let (servers, pool) = Servers::open(url, options.named_statements).await?;
+            let inbox = Self::from_parts(pool, options, Some(servers));
+            inbox.time_settings().await?;
+            Ok(inbox)
+        })
     }
 
     /// Creates or upgrades the inbox and outbox tables.
@@ -126,12 +132,18 @@ impl PgInbox {
     /// # Cancel safety
     /// A dropped future has applied either all migrations or none.
     pub async fn migrate(&self) -> Result<(), StoreError> {
-        // Detached, so that an error or a dropped future cannot return it to the pool inside a transaction.
-        let mut conn = self.acquire().await?.detach();
-        let target = self.installation_on(&mut conn).await?;
-        migrate::run(&mut conn, &target).await?;
-        self.0.installation.get_or_init(|| target);
-        Ok(())
+        self.migrate_boxed().await
+    }
+
+    fn migrate_boxed(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            // Detached, so that an error or a dropped future cannot return it to the pool inside a transaction.
+            let mut conn = self.acquire().await?.detach();
+            let target = self.installation_on(&mut conn).await?;
+            migrate::run(&mut conn, &target).await?;
+            self.0.installation.get_or_init(|| target);
+            Ok(())
+        })
     }
 
     /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix.

@@ -3,7 +3,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::sqlite::version_finding;
-use aftercommit_core::{ConsumerName, Finding};
+use aftercommit_core::{BoxFuture, ConsumerName, Finding};
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
 use aftercommit_inbox::retention::ProgressStore;
@@ -103,12 +103,17 @@ impl SqliteInbox {
         Self::connect(options.connect_existing(path.as_ref()), options).await
     }
 
-    async fn connect(file: SqliteConnectOptions, options: SqliteInboxOptions) -> Result<Self, StoreError> {
-        let path = file.get_filename().to_owned();
-        let pool = SqlitePoolOptions::new().max_connections(4).connect_with(file).await;
-        let pool =
-            pool.map_err(|source| fault::error(&path, Fault::Unavailable, "opening the database", source))?;
-        Ok(Self::with_options(pool, options))
+    fn connect(
+        file: SqliteConnectOptions,
+        options: SqliteInboxOptions,
+    ) -> BoxFuture<'static, Result<Self, StoreError>> {
+        Box::pin(async move {
+            let path = file.get_filename().to_owned();
+            let pool = SqlitePoolOptions::new().max_connections(4).connect_with(file).await;
+            let pool = pool
+                .map_err(|source| fault::error(&path, Fault::Unavailable, "opening the database", source))?;
+            Ok(Self::with_options(pool, options))
+        })
     }
 
     /// Creates an inbox on an existing pool, with default options.
@@ -139,15 +144,21 @@ impl SqliteInbox {
     /// # Cancel safety
     /// A dropped future has applied either all migrations or none.
     pub async fn migrate(&self) -> Result<(), StoreError> {
-        let mut conn = self.acquire().await?;
-        let db_file = self.db_file(&mut conn).await?;
-        let _guard = db_file.write_lock.lock().await;
-        let result = migrate::run(&mut conn, &self.0.file(), &self.0.options).await;
-        if result.is_err() {
-            // It may still be inside a transaction.
-            let _ = conn.close().await;
-        }
-        result
+        self.migrate_boxed().await
+    }
+
+    fn migrate_boxed(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let mut conn = self.acquire().await?;
+            let db_file = self.db_file(&mut conn).await?;
+            let _guard = db_file.write_lock.lock().await;
+            let result = migrate::run(&mut conn, &self.0.file(), &self.0.options).await;
+            if result.is_err() {
+                // It may still be inside a transaction.
+                let _ = conn.close().await;
+            }
+            result
+        })
     }
 
     /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without the prefix.
