@@ -47,11 +47,10 @@ use crate::store::InboxStore;
 /// #     store: impl aftercommit_inbox::InboxStore<Connection = PgConnection>,
 /// #     broker: std::sync::Arc<dyn Broker>,
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
-/// use aftercommit_inbox::{Consumer, shutdown_signal, typed};
+/// use aftercommit_inbox::{Consumer, shutdown_signal, typed_fn};
 ///
 /// let orders = Subscription::new("inventory", "orders")?;
-/// let handler = typed(|db: &mut PgConnection, order: &Order, _message| Box::pin(reserve_stock(db, order)));
-/// Consumer::new(store, handler).lanes(2).run(broker, orders, shutdown_signal()).await?;
+/// Consumer::new(store, typed_fn(reserve_stock)).lanes(2).run(broker, orders, shutdown_signal()).await?;
 /// # Ok(()) }
 /// ```
 pub struct Consumer<S: InboxStore> {

@@ -95,7 +95,7 @@ pub struct HandlerFn<F>(F);
 
 /// Creates a handler from a closure that takes the undecoded message and returns a boxed future.
 ///
-/// For a JSON body, use [`typed`](crate::typed), whose example shows the form of the closure.
+/// For an `async fn`, use [`raw_fn`](crate::raw_fn). The example of [`typed`](crate::typed) shows the form of the closure.
 pub const fn handler_fn<C, F>(f: F) -> HandlerFn<F>
 where
     F: for<'a> Fn(&'a mut C, &'a Message) -> BoxFuture<'a, Result<Handled, Failure>>,

@@ -5,13 +5,14 @@
 //! ```
 //!
 //! - A [`Consumer`] runs on a [`Broker`](aftercommit_core::Broker), with an [`InboxStore`] and a [`Handler`] or
-//!   [`BatchHandler`].
+//!   [`BatchHandler`], usually created from a plain [`async fn`](function).
 //! - The claim of a message id and the handler's writes commit in one transaction, or not at all.
 //! - A message is acknowledged only with [`evidence`]: a commit, an existing inbox record, or a confirmed or stored copy.
 //! - Retries and dead letters are kept at the broker, or [in the database](failures).
 //! - [`DeadLetters`] inspects, replays and discards the messages that failed permanently.
 //! - Each message has its own transaction unless [`Consumer::max_batch`] or [`Consumer::batch`] enables batching.
 //! - [`Consumer::leased`] is for effects outside the database, and [`Consumer::retention`] deletes old inbox records.
+//! - [`Deduplicator`] is the same inbox without a broker, for webhooks.
 //! - [`Consumer::circuit_breaker`] keeps the backlog through an outage, and [`control`] pauses consumers.
 
 pub mod admin;
@@ -19,11 +20,13 @@ mod breaker;
 mod consumer;
 pub mod control;
 mod convert;
+mod deduplicator;
 mod dispatch;
 mod early;
 mod error;
 pub mod evidence;
 pub mod failures;
+pub mod function;
 mod handler;
 pub mod health;
 mod lane;
@@ -41,7 +44,9 @@ pub use admin::InboxAdmin;
 pub use consumer::Consumer;
 pub use consumer::running::Running;
 pub use consumer::shutdown::shutdown_signal;
+pub use deduplicator::{Deduplicator, DeduplicatorBuilder, OnceError};
 pub use error::ConsumerError;
+pub use function::{leased_with_state, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn};
 pub use handler::decode::{cloud_event_data, json};
 pub use handler::router::Router;
 pub use handler::sequence::{Advance, SequenceStore, Sequenced, sequenced};

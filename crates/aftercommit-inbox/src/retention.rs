@@ -20,11 +20,12 @@ mod watermark;
 
 use std::time::Duration;
 
-use aftercommit_core::{ConfigError, Subscription};
+use aftercommit_core::{ConfigError, ConsumerName, Subscription};
 
 pub(crate) use intake::Intake;
 pub use progress::{ProgressReport, ProgressStore, Recorded, SourceProgress};
 pub use prune::{Prune, Pruned};
+pub(crate) use pruner::Pruner;
 pub(crate) use reporter::Reporter;
 pub use store::{Report, RetentionStore};
 
@@ -34,12 +35,17 @@ pub const MAX_AGE: Duration = Duration::from_hours(100 * 365 * 24);
 /// Brokers can take this long to notice a dead consumer and redeliver its messages.
 const REDELIVERY_TIME: Duration = Duration::from_hours(1);
 
+const WHAT: &str = "the inbox retention";
+
+const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_REPORT_INTERVAL: Duration = Duration::from_mins(1);
+
 /// How long a consumer keeps its inbox records; see [`Consumer::retention`](crate::Consumer::retention).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retention {
     pub(crate) age: Duration,
-    archive: bool,
+    pub(crate) archive: bool,
     ignores_broker: bool,
 }
 
@@ -79,24 +85,38 @@ impl Retention {
     /// [`ConfigError`] if it does not exceed the retry delays, or exceeds [`MAX_AGE`].
     pub fn apply_to(&self, subscription: &mut Subscription) -> Result<(), ConfigError> {
         let (age, retries) = (self.age, subscription.retry.longest());
-        let invalid = |reason| Err(ConfigError::Invalid { what: "the inbox retention", reason });
         if age <= retries {
-            return invalid(format!(
+            let reason = format!(
                 "{age:?} does not exceed the retry delays, {retries:?} in total, so a retried copy could be handled twice; \
                  raise the retention or shorten the delays"
-            ));
+            );
+            return Err(ConfigError::Invalid { what: WHAT, reason });
         }
-        if age > MAX_AGE {
-            return invalid("it exceeds 100 years; leave it unset to keep records for ever".to_owned());
+        self.check(&subscription.consumer)?;
+        subscription.inbox_retention = (!self.ignores_broker).then_some(age);
+        Ok(())
+    }
+
+    pub(crate) fn check(&self, consumer: &ConsumerName) -> Result<(), ConfigError> {
+        if self.age.is_zero() {
+            return Err(ConfigError::Zero { what: WHAT });
         }
-        if age < REDELIVERY_TIME {
+        if self.age > MAX_AGE {
+            let reason = "it exceeds 100 years; leave it unset to keep records for ever".to_owned();
+            return Err(ConfigError::Invalid { what: WHAT, reason });
+        }
+        if self.age < REDELIVERY_TIME {
             tracing::warn!(
-                consumer = %subscription.consumer, retention = ?age,
+                %consumer, retention = ?self.age,
                 "the inbox retention is under an hour; a message that the broker redelivers later is handled twice"
             );
         }
-        subscription.inbox_retention = (!self.ignores_broker).then_some(age);
         Ok(())
+    }
+
+    /// How often an instance records its progress.
+    pub(crate) fn report_interval(&self) -> Duration {
+        (self.age / 30).clamp(MIN_REPORT_INTERVAL, MAX_REPORT_INTERVAL)
     }
 }
 

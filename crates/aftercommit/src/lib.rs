@@ -9,7 +9,7 @@
 #![cfg_attr(feature = "sqlite", doc = "```no_run")]
 #![cfg_attr(not(feature = "sqlite"), doc = "```ignore")]
 //! use aftercommit::sql::{SqliteInbox, sqlx};
-//! use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed};
+//! use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed_fn};
 //!
 //! #[derive(serde::Deserialize)]
 //! struct Order {
@@ -27,7 +27,7 @@
 //! let broker = aftercommit::connect("amqp://localhost").await?;
 //! let orders = Subscription::new("shipping", "shipping.orders")?.with_binding("orders", "order.created").failures_in_database();
 //! broker.declare(&orders).await?;
-//! let consumer = Consumer::new(inbox, typed(|db, order, _| Box::pin(ship(db, order))));
+//! let consumer = Consumer::new(inbox, typed_fn(ship));
 //! consumer.run(broker, orders, shutdown_signal()).await?;
 //! # Ok(()) }
 //! ```
@@ -97,8 +97,9 @@ pub use aftercommit_core::{
     MissingId, Outgoing, Publisher, RetryPolicy, Subscription,
 };
 pub use aftercommit_inbox::{
-    BatchHandler, Consumer, ConsumerError, DeadLetters, Handled, Handler, Health, Lease, LeaseHandler,
-    Outcome, Retention, Router, Running, SequenceStore, batch_fn, handler_fn, lease_fn, leased, sequenced,
-    shutdown_signal, typed, typed_with,
+    BatchHandler, Consumer, ConsumerError, DeadLetters, Deduplicator, Handled, Handler, Health, Lease,
+    LeaseHandler, OnceError, Outcome, Retention, Router, Running, SequenceStore, batch_fn, handler_fn,
+    lease_fn, leased, leased_with_state, raw_batch_fn, raw_fn, sequenced, shutdown_signal, typed,
+    typed_batch_fn, typed_fn, typed_with, typed_with_fn,
 };
 pub use connect::{ConnectError, PRODUCTS, Product, connect, product_of};

@@ -166,7 +166,7 @@ impl Settings {
         Ok(Sizes { lanes, prefetch })
     }
 
-    fn transactional_lanes(&self, most: usize) -> Result<usize, ConfigError> {
+    pub(crate) fn transactional_lanes(&self, most: usize) -> Result<usize, ConfigError> {
         match self.lanes.unwrap_or_else(|| most.min(DEFAULT_LANES)) {
             found if found > most => {
                 Err(ConfigError::TooLarge { what: "lanes (limited to the pool size less two)", found, most })

@@ -1,5 +1,7 @@
 //! Decoders for message bodies.
 
+use std::sync::Arc;
+
 use aftercommit_core::body::{MAX_JSON_DEPTH, is_too_deep, json_text};
 use aftercommit_core::cloud_events::{self, Attributes};
 use aftercommit_core::{Failure, Message};
@@ -18,14 +20,17 @@ pub fn json<T: DeserializeOwned>(message: &Message) -> Result<T, Failure> {
 /// Decodes the JSON data of a CloudEvent: the body in binary mode, and its `data` or `data_base64` in structured mode.
 ///
 /// ```
+/// # use aftercommit_core::Failure;
 /// # struct PgConnection;
 /// # #[derive(serde::Deserialize)]
 /// # struct Order {}
-/// use aftercommit_inbox::{Handled, cloud_event_data, typed_with};
+/// # async fn bill(db: &mut PgConnection, order: &Order) -> Result<Handled, Failure> { Ok(Handled::Applied) }
+/// # fn example(inbox: impl aftercommit_inbox::InboxStore<Connection = PgConnection>) {
+/// use aftercommit_inbox::{Consumer, cloud_event_data, typed_with_fn};
 ///
-/// let handler = typed_with(cloud_event_data::<Order>, |_db: &mut PgConnection, _order: &Order, _message| {
-///     Box::pin(async { Ok(Handled::Applied) })
-/// });
+/// let consumer = Consumer::new(inbox, typed_with_fn(cloud_event_data::<Order>, bill));
+/// # }
+/// # use aftercommit_inbox::Handled;
 /// ```
 ///
 /// # Errors
@@ -42,6 +47,18 @@ pub fn cloud_event_data<T: DeserializeOwned>(message: &Message) -> Result<T, Fai
         Some(data) => parse(&data.map_err(|error| invalid.with_source(error))?),
         None => T::deserialize(&event["data"]).map_err(|error| invalid.with_source(error)),
     }
+}
+
+/// Runs an application's decoder once per message.
+pub(crate) fn decode_with<T: Send + Sync + 'static>(
+    decode: &impl Fn(&Message) -> Result<T, Failure>,
+    message: &Message,
+) -> Result<Arc<T>, Failure> {
+    // `?` in a decoder would otherwise retry a body that can never decode.
+    message.decode_once(decode).map_err(|failure| match failure.is_stated() {
+        true => failure,
+        false => Failure::poison(format!("the body does not decode: {}", failure.chain())),
+    })
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {

@@ -1,14 +1,13 @@
 //! Handlers that take a decoded body.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
 
 use aftercommit_core::{Failure, Message};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 
-use crate::handler::decode::json;
+use crate::handler::decode::{decode_with, json};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
 
@@ -24,7 +23,8 @@ impl<T, F> std::fmt::Debug for Typed<T, F> {
     }
 }
 
-/// Creates a handler from a closure that takes the [JSON body](json) decoded as `T`.
+/// Creates a handler from a closure that takes the [JSON body](json) decoded as `T`. For an `async fn`, use
+/// [`typed_fn`](crate::typed_fn).
 ///
 /// A body that does not decode is poison: the message is dead-lettered before it is claimed, and the closure is not
 /// called.
@@ -121,20 +121,6 @@ where
     TypedWith { decode, handle }
 }
 
-impl<T, D, F> TypedWith<D, F>
-where
-    T: Send + Sync + 'static,
-    D: Fn(&Message) -> Result<T, Failure>,
-{
-    fn body(&self, message: &Message) -> Result<Arc<T>, Failure> {
-        // `?` in a decoder would otherwise retry a body that can never decode.
-        message.decode_once(&self.decode).map_err(|failure| match failure.is_stated() {
-            true => failure,
-            false => Failure::poison(format!("the body does not decode: {}", failure.chain())),
-        })
-    }
-}
-
 #[async_trait]
 impl<S, T, D, F> Handler<S> for TypedWith<D, F>
 where
@@ -147,11 +133,11 @@ where
         + 'static,
 {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.body(message).map(drop)
+        decode_with(&self.decode, message).map(drop)
     }
 
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
-        let body = self.body(message)?;
+        let body = decode_with(&self.decode, message)?;
         (self.handle)(db, &body, message).await
     }
 }

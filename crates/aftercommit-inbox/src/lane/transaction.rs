@@ -260,7 +260,7 @@ pub(crate) async fn has_record<S: Session>(
 
 /// Begins a transaction and claims the ids. No handler has run yet, so no message causes a refusal here: a missing
 /// privilege or table pauses consumption instead of dead-lettering healthy messages.
-async fn claim<S: Session>(
+pub(crate) async fn claim<S: Session>(
     session: &mut S,
     consumer: &ConsumerName,
     ids: &[&MessageId],

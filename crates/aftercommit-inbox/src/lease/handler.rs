@@ -59,7 +59,7 @@ pub struct Leased<T, F> {
 /// Creates a lease handler from an async function that takes the JSON body as a `T`.
 ///
 /// A body that does not decode is poison. The function returns [`Handled`], or any value for
-/// [`commit_with`](Leased::commit_with). Pass the handler to [`Consumer::leased`](crate::Consumer::leased).
+/// [`commit_with_fn`](Leased::commit_with_fn). Pass the handler to [`Consumer::leased`](crate::Consumer::leased).
 ///
 /// ```
 /// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }
@@ -89,8 +89,8 @@ where
 }
 
 impl<T, F> Leased<T, F> {
-    /// Adds writes that commit with the inbox record. `complete` takes the connection, the function's result and the message;
-    /// see [`LeaseHandler::complete`].
+    /// Like [`commit_with_fn`](Self::commit_with_fn), for a closure that takes the connection, the function's result and the
+    /// message, and returns a boxed future.
     pub const fn commit_with<C, O, Fut, G>(self, complete: G) -> CommitWith<T, F, G>
     where
         F: Fn(T, Lease) -> Fut,
@@ -100,7 +100,11 @@ impl<T, F> Leased<T, F> {
         CommitWith { leased: self, complete }
     }
 
-    fn call<Fut>(&self, lease: &Lease) -> Result<Fut, Failure>
+    pub(crate) fn validate(&self, message: &Message) -> Result<(), Failure> {
+        (self.decode)(message).map(drop)
+    }
+
+    pub(crate) fn call<Fut>(&self, lease: &Lease) -> Result<Fut, Failure>
     where
         F: Fn(T, Lease) -> Fut,
     {
@@ -119,7 +123,7 @@ where
     type Output = Handled;
 
     fn decode(&self, message: &Message) -> Result<(), Failure> {
-        (self.decode)(message).map(drop)
+        self.validate(message)
     }
 
     async fn handle(&self, lease: &Lease) -> Result<Handled, Failure> {
@@ -158,7 +162,7 @@ where
     type Output = O;
 
     fn decode(&self, message: &Message) -> Result<(), Failure> {
-        (self.leased.decode)(message).map(drop)
+        self.leased.validate(message)
     }
 
     async fn handle(&self, lease: &Lease) -> Result<O, Failure> {

@@ -2,21 +2,19 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{chain, inert};
+use aftercommit_core::{Subscription, chain, inert};
 use metrics::Gauge;
 use time::OffsetDateTime;
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{Prune, Pruned, Recorded, Report, RetentionStore, SourceProgress};
-use crate::consumer::worker::Worker;
+use super::{Prune, Pruned, Recorded, Report, Retention, RetentionStore, SourceProgress};
 use crate::metrics::{Metrics, name, source_gauge};
-use crate::store::InboxStore;
 
 const MIN_WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
-pub(super) struct Pruner {
+pub(crate) struct Pruner {
     store: Arc<dyn RetentionStore>,
     settings: Report,
     metrics: Metrics,
@@ -30,37 +28,42 @@ pub(super) struct Pruner {
 }
 
 impl Pruner {
-    pub(super) fn new<S: InboxStore>(worker: &Worker<S>) -> Option<Self> {
-        let Worker { shared, subscription, health, metrics, .. } = worker;
-        let (retention, store) = shared.consumer.retention.clone()?;
+    pub(crate) fn new(
+        retention: Retention,
+        store: Arc<dyn RetentionStore>,
+        subscription: &Subscription,
+        broker: &'static str,
+        metrics: Metrics,
+        stop: CancellationToken,
+    ) -> Self {
         let settings = Report {
             archives: retention.archive,
             ..Report::new(subscription.consumer.clone(), retention.age)
         };
         let [lag, blocked] = [name::RETENTION_LAG, name::RETENTION_BLOCKED]
-            .map(|name| source_gauge(name, subscription, shared.broker.product()));
+            .map(|name| source_gauge(name, subscription, broker));
         lag.set(f64::NAN);
-        Some(Self {
+        Self {
             first_prune_at: Instant::now() + settings.quiet,
             warn_at: Instant::now(),
             store,
             settings,
-            metrics: metrics.clone(),
+            metrics,
             lag,
             blocked,
-            stop: health.stop.clone(),
+            stop,
             pruning: None,
-        })
+        }
     }
 
     /// Returns the interval between prunes if this instance can start one.
-    pub(super) fn request(&self) -> Option<Duration> {
+    pub(crate) fn request(&self) -> Option<Duration> {
         let is_free = self.pruning.as_ref().is_none_or(JoinHandle::is_finished);
         (is_free && Instant::now() >= self.first_prune_at).then_some(self.settings.interval)
     }
 
     /// `obstacle` is why this instance's own watermark did not advance.
-    pub(super) fn update(&mut self, recorded: &Result<Recorded, String>, obstacle: Option<String>) {
+    pub(crate) fn update(&mut self, recorded: &Result<Recorded, String>, obstacle: Option<String>) {
         let recorded = match recorded {
             Ok(recorded) => recorded,
             Err(error) => return self.report(None, Some(error.clone())),

@@ -10,14 +10,11 @@ use tokio::time::{sleep, timeout};
 
 use super::pruner::Pruner;
 use super::watermark::Watermark;
-use super::{Intake, ProgressReport, ProgressStore, REDELIVERY_TIME, Recorded};
+use super::{Intake, MAX_REPORT_INTERVAL, ProgressReport, ProgressStore, REDELIVERY_TIME, Recorded};
 use crate::consumer::worker::{Shared, Worker};
 use crate::health::SubscriptionHealth;
 use crate::lease::new_token;
 use crate::store::InboxStore;
-
-const MIN_INTERVAL: Duration = Duration::from_millis(250);
-const MAX_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The interval grows from this, so that an instance that lives for a minute records progress too.
 const FIRST_INTERVAL: Duration = Duration::from_secs(3);
@@ -42,12 +39,12 @@ pub(crate) struct Reporter {
 impl Reporter {
     /// Returns `None` if the consumer has no retention and does not measure its lag.
     pub(crate) fn new<S: InboxStore>(worker: &Worker<S>) -> Option<Self> {
-        let Worker { shared, subscription, health, intake, .. } = worker;
+        let Worker { shared, subscription, health, intake, metrics, .. } = worker;
         let Shared { consumer, broker, .. } = &**shared;
         let retention = consumer.retention.as_ref().map(|(retention, _)| *retention);
         let interval = match retention {
-            Some(retention) => (retention.age / 30).clamp(MIN_INTERVAL, MAX_INTERVAL),
-            None => consumer.settings.lag_every.map(|_| MAX_INTERVAL)?,
+            Some(retention) => retention.report_interval(),
+            None => consumer.settings.lag_every.map(|_| MAX_REPORT_INTERVAL)?,
         };
         Some(Self {
             store: consumer.store.progress_store(),
@@ -55,7 +52,16 @@ impl Reporter {
             subscription: subscription.clone(),
             health: health.clone(),
             intake: Arc::clone(intake),
-            pruner: Pruner::new(worker),
+            pruner: consumer.retention.clone().map(|(retention, store)| {
+                Pruner::new(
+                    retention,
+                    store,
+                    subscription,
+                    broker.product(),
+                    metrics.clone(),
+                    health.stop.clone(),
+                )
+            }),
             interval,
             watermark: Watermark::default(),
             report: ProgressReport {

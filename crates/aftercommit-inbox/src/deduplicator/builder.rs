@@ -1,0 +1,111 @@
+//! The settings and startup checks of a [`Deduplicator`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{ConfigError, Subscription};
+use tokio_util::sync::CancellationToken;
+
+use super::in_flight::InFlight;
+use super::{Deduplicator, Shared, pruning};
+use crate::consumer::settings::Settings;
+use crate::error::ConsumerError;
+use crate::lane::sessions::Sessions;
+use crate::metrics::Metrics;
+use crate::retention::{Retention, RetentionStore};
+use crate::store::InboxStore;
+
+/// In place of a broker and a queue, in metric labels and `inbox_sources`.
+pub(super) const BROKER: &str = "none";
+const SOURCE: &str = "direct";
+
+/// Configures a [`Deduplicator`].
+#[non_exhaustive]
+pub struct DeduplicatorBuilder<S> {
+    store: Arc<S>,
+    consumer: String,
+    lanes: Option<usize>,
+    deadline: Duration,
+    retention: Option<(Retention, Arc<dyn RetentionStore>)>,
+}
+
+impl<S: InboxStore> DeduplicatorBuilder<S> {
+    pub(super) fn new(store: S, consumer: String) -> Self {
+        Self {
+            store: Arc::new(store),
+            consumer,
+            lanes: None,
+            deadline: Duration::from_secs(60),
+            retention: None,
+        }
+    }
+
+    /// How many transactions run concurrently; further calls wait. Default: 4, or the pool's size less two if that is smaller.
+    #[must_use]
+    pub const fn lanes(mut self, lanes: usize) -> Self {
+        self.lanes = Some(lanes);
+        self
+    }
+
+    /// The timeout of one closure, and of the wait for another process's transaction with the same id. Default: 60 s.
+    #[must_use]
+    pub const fn deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = deadline;
+        self
+    }
+
+    /// Deletes old inbox records in the background, until the last clone is dropped. Default: records are kept for ever.
+    ///
+    /// The sender's backlog is unknown here, so the retention must exceed the longest time for which it keeps or resends a message.
+    #[must_use]
+    pub fn retention(mut self, retention: impl Into<Retention>) -> Self
+    where
+        S: RetentionStore,
+    {
+        self.retention = Some((retention.into(), self.store.clone()));
+        self
+    }
+
+    /// Checks the settings and the database.
+    ///
+    /// # Errors
+    /// [`ConsumerError`], naming the setting, table or privilege that is missing or wrong.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it changes nothing.
+    pub async fn start(self) -> Result<Deduplicator<S>, ConsumerError> {
+        let Self { store, consumer, lanes, deadline, retention } = self;
+        let subscription = Subscription::new(consumer, SOURCE)?;
+        let lanes = Settings { lanes, ..Settings::default() }.transactional_lanes(store.max_sessions())?;
+        if lanes == 0 || deadline.is_zero() {
+            return Err(ConfigError::Zero { what: if lanes == 0 { "lanes" } else { "the deadline" } }.into());
+        }
+        store.check().await?;
+        let (metrics, stop) = (Metrics::new(&subscription.consumer, BROKER), CancellationToken::new());
+        if let Some((retention, records)) = retention {
+            retention.check(&subscription.consumer)?;
+            records.check_retention().await?;
+            let progress = store.progress_store().ok_or_else(|| ConfigError::Invalid {
+                what: "the inbox retention",
+                reason: "the store cannot record progress; implement InboxStore::progress_store".to_owned(),
+            })?;
+            progress.check().await?;
+            pruning::spawn(retention, records, progress, &subscription, metrics.clone(), stop.clone());
+        }
+        Ok(Deduplicator(Arc::new(Shared {
+            store,
+            consumer: subscription.consumer,
+            deadline,
+            sessions: Sessions::new(lanes),
+            in_flight: InFlight::default(),
+            metrics,
+            _pruning: stop.drop_guard(),
+        })))
+    }
+}
+
+impl<S> std::fmt::Debug for DeduplicatorBuilder<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DeduplicatorBuilder").field("consumer", &self.consumer).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,46 @@
+//! Lets the calls of one process with the same id run one at a time.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use aftercommit_core::MessageId;
+use tokio_util::sync::CancellationToken;
+
+/// Each id's token is cancelled when its call has ended.
+#[derive(Default)]
+pub(super) struct InFlight(Mutex<HashMap<MessageId, CancellationToken>>);
+
+pub(super) struct Turn<'a>(&'a InFlight, &'a MessageId);
+
+impl InFlight {
+    /// Cancel safe.
+    pub(super) async fn enter<'a>(&'a self, id: &'a MessageId) -> Turn<'a> {
+        while let Some(ended) = self.try_enter(id) {
+            ended.cancelled().await;
+        }
+        Turn(self, id)
+    }
+
+    /// Returns the token of the call that has the id, if there is one.
+    fn try_enter(&self, id: &MessageId) -> Option<CancellationToken> {
+        match self.calls().entry(id.clone()) {
+            Entry::Occupied(call) => Some(call.get().clone()),
+            Entry::Vacant(free) => {
+                free.insert(CancellationToken::new());
+                None
+            }
+        }
+    }
+
+    fn calls(&self) -> MutexGuard<'_, HashMap<MessageId, CancellationToken>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        let ended = self.0.calls().remove(self.1);
+        ended.inspect(CancellationToken::cancel);
+    }
+}

@@ -1,0 +1,51 @@
+//! Prunes as a consumer does whose source is always consumed through the present.
+//!
+//! So instances take turns, the longest retention applies, and a broker's backlog under the same consumer name holds pruning back.
+
+use std::sync::Arc;
+
+use aftercommit_core::{Subscription, chain};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::builder::BROKER;
+use crate::lease::new_token;
+use crate::metrics::Metrics;
+use crate::retention::{ProgressReport, ProgressStore, Pruner, Retention, RetentionStore};
+
+pub(super) fn spawn(
+    retention: Retention,
+    records: Arc<dyn RetentionStore>,
+    progress: Arc<dyn ProgressStore>,
+    subscription: &Subscription,
+    metrics: Metrics,
+    stop: CancellationToken,
+) {
+    let interval = retention.report_interval();
+    let mut pruner = Pruner::new(retention, records, subscription, BROKER, metrics, stop.clone());
+    let mut report = ProgressReport {
+        retention: Some(retention.age),
+        archives: retention.archive,
+        expires_in: interval * 3,
+        ..ProgressReport::new(subscription.consumer.clone(), BROKER, &subscription.source, &new_token())
+    };
+    tokio::spawn(async move {
+        loop {
+            report.prune_interval = pruner.request();
+            let recorded = progress.record(&report).await.map_err(|error| chain(&error));
+            // The first report only reads the database's clock.
+            let is_first = report.consumed_through.is_none();
+            if let Ok(recorded) = &recorded {
+                (report.delivered_through, report.consumed_through) =
+                    (Some(recorded.now), Some(recorded.now));
+                if is_first {
+                    continue;
+                }
+            }
+            pruner.update(&recorded, None);
+            if stop.run_until_cancelled(sleep(interval)).await.is_none() {
+                return;
+            }
+        }
+    });
+}
