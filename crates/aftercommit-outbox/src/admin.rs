@@ -24,6 +24,13 @@ pub trait OutboxAdmin: Send + Sync {
     /// Published events, if requested, come newest first.
     async fn list(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError>;
 
+    /// Lists up to `most` [scheduled](crate::OutboxStore::schedule) events, soonest first. They are pending, with their time as
+    /// [`next_attempt_at`](Entry::next_attempt_at). The other methods see them only once they are due. Default: none.
+    async fn list_scheduled(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError> {
+        let _ = (filter, most);
+        Ok(Vec::new())
+    }
+
     /// Returns an event of any status with its message, or `None` if the id is unknown.
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError>;
 

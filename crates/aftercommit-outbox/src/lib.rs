@@ -7,7 +7,8 @@
 //! ```
 //!
 //! - [`Event`] is a message, its destination and an optional sequence number.
-//! - [`OutboxStore`] is the database interface: [`append`](OutboxStore::append) for producers, the rest for the relay.
+//! - [`OutboxStore`] is the database interface: [`append`](OutboxStore::append), [`schedule`](OutboxStore::schedule) and
+//!   [`cancel`](OutboxStore::cancel) for producers, the rest for the relay.
 //! - [`Relay`] publishes committed events and marks each as published once the broker confirms it.
 //! - [`OutboxAdmin`] lets operators list, retry and discard events.
 //!
@@ -33,5 +34,6 @@ pub use relay::Relay;
 pub use relay::health::Health;
 pub use relay::running::Running;
 pub use store::{
-    Backlog, ClaimRequest, Claimed, Destinations, OutboxStore, Place, Token, Unsent, Verdict, Wanted,
+    Backlog, Cancellation, ClaimRequest, Claimed, Destinations, OutboxStore, Place, Token, Unsent, Verdict,
+    Wanted,
 };

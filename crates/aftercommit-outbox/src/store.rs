@@ -1,9 +1,9 @@
 //! The database interface for producers and relays.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use aftercommit_core::envelope::header;
-use aftercommit_core::{Destination, Message, Outgoing, StoreError};
+use aftercommit_core::{Destination, Fault, Message, Outgoing, StoreError};
 use async_trait::async_trait;
 
 use crate::event::Event;
@@ -26,7 +26,7 @@ use crate::order::Orders;
 /// from a failed `claim` are free again after the lease, and a failed `renew` never shortens the lease.
 ///
 /// # Cancel safety
-/// Every method except [`append`](Self::append) is atomic if cancelled.
+/// Every method that takes no connection is atomic if cancelled.
 #[async_trait]
 pub trait OutboxStore: Send + Sync + 'static {
     /// The driver's connection type, as the producer uses it.
@@ -38,21 +38,65 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Checks the schema and database settings before anything is claimed. Read-only.
     ///
     /// # Errors
-    /// [`Fault::Schema`](aftercommit_core::Fault::Schema) if the tables are missing or have another version, and
-    /// [`Fault::Unsafe`](aftercommit_core::Fault::Unsafe) if a commit could be lost; both name the fix.
-    /// [`Fault::Unavailable`](aftercommit_core::Fault::Unavailable) if the database is unreachable.
+    /// [`Fault::Schema`] if the tables are missing or have another version, and
+    /// [`Fault::Unsafe`] if a commit could be lost; both name the fix.
+    /// [`Fault::Unavailable`] if the database is unreachable.
     async fn check(&self) -> Result<(), StoreError>;
 
     /// Appends events in the connection's open transaction: one started with the driver's `begin`, or an inbox
     /// handler's.
     ///
     /// # Errors
-    /// [`Fault::Refused`](aftercommit_core::Fault::Refused) outside a transaction, or for a duplicate id or a duplicate
+    /// [`Fault::Refused`] outside a transaction, or for a duplicate id or a duplicate
     /// sequence within an aggregate. Roll the transaction back.
     ///
     /// # Cancel safety
     /// If cancelled, roll the transaction back, as with any other statement.
     async fn append(&self, db: &mut Self::Connection, events: &[Event]) -> Result<(), StoreError>;
+
+    /// Like [`append`](Self::append), for events that are published no earlier than `not_before`, by the database's clock.
+    ///
+    /// Until then they are not part of the [backlog](Self::backlog) and block nothing. They then follow the events that their
+    /// aggregate has at that time. The default refuses, so a store that cannot schedule never publishes early.
+    ///
+    /// ```
+    /// # use std::time::{Duration, SystemTime};
+    /// # use aftercommit_core::{Destination, Message};
+    /// # use aftercommit_outbox::{Cancellation, Event, OutboxStore};
+    /// # async fn example<S: OutboxStore>(outbox: &S, tx: &mut S::Connection) -> Result<(), aftercommit_core::BoxError> {
+    /// let expiry = Event::new(Destination::new("orders"), Message::new("{}").with_id("order-7-expired"))?;
+    /// outbox.schedule(tx, &[expiry], SystemTime::now() + Duration::from_mins(15)).await?;
+    /// // In the transaction that records the payment:
+    /// let is_in_time = outbox.cancel(tx, "order-7-expired").await? == Cancellation::Cancelled;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`append`](Self::append), and [`Fault::Refused`] for an event with a sequence or if the store cannot schedule.
+    ///
+    /// # Cancel safety
+    /// As [`append`](Self::append).
+    async fn schedule(
+        &self,
+        db: &mut Self::Connection,
+        events: &[Event],
+        not_before: SystemTime,
+    ) -> Result<(), StoreError> {
+        let _ = (db, events, not_before);
+        Err(cannot_schedule(self.product()))
+    }
+
+    /// Deletes a [scheduled](Self::schedule) event in the connection's transaction, unless a relay has taken it.
+    ///
+    /// # Errors
+    /// [`Fault::Refused`] if the store cannot schedule. After any error, roll the transaction back.
+    ///
+    /// # Cancel safety
+    /// As [`append`](Self::append).
+    async fn cancel(&self, db: &mut Self::Connection, id: &str) -> Result<Cancellation, StoreError> {
+        let _ = (db, id);
+        Err(cannot_schedule(self.product()))
+    }
 
     /// Leases the due events that match `wanted`, preferring those that have been due longest, and returns them in insertion
     /// order. It returns less than the limits allow only if it found nothing else to claim.
@@ -82,6 +126,26 @@ pub trait OutboxStore: Send + Sync + 'static {
 
     /// Measures the unpublished events.
     async fn backlog(&self) -> Result<Backlog, StoreError>;
+}
+
+fn cannot_schedule(product: &str) -> StoreError {
+    let what = format!(
+        "the {product} store cannot schedule events; implement or forward OutboxStore::schedule and cancel"
+    );
+    StoreError::new(Fault::Refused, what)
+}
+
+/// The result of [`OutboxStore::cancel`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[must_use = "the event may be published nevertheless"]
+pub enum Cancellation {
+    /// The event is never published, provided that the transaction commits.
+    Cancelled,
+    /// The event is no longer scheduled, or never was: it has been published or is about to be.
+    TooLate,
+    /// No event has this id. It was never committed, was already cancelled, or was published and pruned.
+    NotFound,
 }
 
 /// The earlier name of [`ClaimRequest`].

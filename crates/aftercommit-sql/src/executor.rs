@@ -12,6 +12,7 @@ use sqlx::{ColumnIndex, Decode, Encode, Type, TypeInfo as _, ValueRef as _};
 use time::OffsetDateTime;
 
 use crate::clock::Clock;
+use crate::names::{Name, Tables};
 
 pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 
@@ -41,9 +42,10 @@ pub(crate) trait Database: Send + Sync {
         if self.allows(table, privileges).await? {
             return Ok(());
         }
-        let (name, privileges) = (table.trim_matches(['{', '}']), privileges.join(", "));
+        let (name, privileges) = (Tables::new(None, &Name::default()).fill(table), privileges.join(", "));
         let what = format!(
-            "table inbox_{name} is missing or not accessible; run migrate(), and on PostgreSQL grant {privileges} on it"
+            "table {} is missing or not accessible; run migrate(), and on PostgreSQL grant {privileges} on it",
+            name.trim_matches('"')
         );
         Err(StoreError::new(Fault::Schema, what))
     }

@@ -30,6 +30,10 @@ pub(crate) fn classify_chain(
             return Some(fault);
         }
         next = error.source();
+        #[cfg(feature = "sea-orm")]
+        if let Some(source) = crate::sea_orm::source_of(error) {
+            next = Some(source);
+        }
     }
     None
 }

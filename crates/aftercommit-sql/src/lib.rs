@@ -4,7 +4,8 @@
 //! your pool or opens its own. Its migrations are separate from `sqlx::migrate!` and create ordinary tables that you
 //! can query: `inbox_messages` (handled messages), `inbox_attempts` (failure and start counters), `inbox_sequences`
 //! (the position of each aggregate), `inbox_failures` (retries and dead letters), `inbox_failure_keys`, `inbox_aggregates`,
-//! `inbox_leases`, `inbox_retention`, `inbox_sources`, `inbox_archive`, `inbox_pauses`, `inbox_instances` and `outbox_events`.
+//! `inbox_leases`, `inbox_retention`, `inbox_sources`, `inbox_archive`, `inbox_pauses`, `inbox_instances`, `outbox_events` and `outbox_scheduled`.
+//! [`OutboxSql`] needs no feature, and `sea-orm` lets handlers use SeaORM.
 //!
 //! ```no_run
 //! # #[cfg(feature = "postgres")]
@@ -44,6 +45,7 @@ mod control;
 mod counters;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod dialect;
+mod encode;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod executor;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
@@ -56,12 +58,12 @@ mod inbox_admin;
 mod lease;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod migration;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod names;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod outbox_admin;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod outbox_claim;
+mod outbox_sql;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod progress;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
@@ -69,18 +71,25 @@ mod retention;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod row;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod scheduler;
+#[cfg(all(feature = "sea-orm", any(feature = "postgres", feature = "sqlite")))]
+pub mod sea_orm;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod sequences;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod session;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod url;
 
+#[cfg(all(feature = "sea-orm", any(feature = "postgres", feature = "sqlite")))]
+pub use self::sea_orm::{SeaOrmConnection, SeaOrmSavepoint};
 #[cfg(feature = "postgres")]
 pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, PgSession};
 #[cfg(feature = "sqlite")]
 pub use dialect::sqlite::{
     SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteSession,
 };
+pub use outbox_sql::{OutboxSql, Statement};
 /// The version of sqlx whose connections handlers receive.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub use sqlx;

@@ -26,14 +26,15 @@ pub(crate) struct Addition {
 /// The [`Addition`]s of a dialect.
 macro_rules! additions {
     ($dialect:literal) => {
-        $crate::migration::additions!($dialect: "leases", "retention", "archive", "failures", "failure_keys", "aggregates",
-            "sources", "pauses", "instances")
+        $crate::migration::additions!($dialect: "inbox" "leases", "inbox" "retention", "inbox" "archive", "inbox" "failures",
+            "inbox" "failure_keys", "inbox" "aggregates", "inbox" "sources", "inbox" "pauses", "inbox" "instances",
+            "outbox" "scheduled")
     };
-    ($dialect:literal: $($name:literal),+) => {
+    ($dialect:literal: $($side:literal $name:literal),+) => {
         &[$($crate::migration::Addition {
-            name: concat!("inbox_", $name),
+            name: concat!($side, "_", $name),
             table: concat!("{", $name, "}"),
-            sql: include_str!(concat!("../../../migrations/", $dialect, "/additive/inbox_", $name, ".sql")),
+            sql: include_str!(concat!("../../../migrations/", $dialect, "/additive/", $side, "_", $name, ".sql")),
         }),+]
     };
 }

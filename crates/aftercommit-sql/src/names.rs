@@ -1,8 +1,7 @@
 //! Table names. They are interpolated into SQL, so they are validated and quoted.
 
-use std::sync::Arc;
-
 use aftercommit_core::ConfigError;
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 use sqlx::{AssertSqlSafe, SqlSafeStr as _, SqlStr};
 
 /// The tables, qualified and quoted.
@@ -13,6 +12,7 @@ pub(crate) struct Tables {
     messages_regclass: String,
     pub(crate) attempts: String,
     pub(crate) events: String,
+    pub(crate) scheduled: String,
     /// The index of the events that are published in insertion order.
     #[cfg(feature = "postgres")]
     pub(crate) unsequenced: String,
@@ -43,6 +43,7 @@ impl Tables {
             messages_regclass: format!("E'{escaped}'::regclass"),
             attempts: table("inbox_attempts"),
             events: table("outbox_events"),
+            scheduled: table("outbox_scheduled"),
             #[cfg(feature = "postgres")]
             unsequenced: table("outbox_unsequenced"),
             sequences: table("inbox_sequences"),
@@ -66,6 +67,7 @@ impl Tables {
             .replace("{messages}", &self.messages)
             .replace("{attempts}", &self.attempts)
             .replace("{events}", &self.events)
+            .replace("{scheduled}", &self.scheduled)
             .replace("{sequences}", &self.sequences)
             .replace("{versions}", &self.versions)
             .replace("{leases}", &self.leases)
@@ -80,14 +82,16 @@ impl Tables {
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.
+    #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(crate) fn sql(&self, template: &str) -> SqlStr {
         shared_sql(self.fill(template))
     }
 }
 
 /// Makes SQL cheap to clone. The text must come from this crate, apart from names that this module has quoted.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) fn shared_sql(sql: String) -> SqlStr {
-    AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str()
+    AssertSqlSafe(std::sync::Arc::<str>::from(sql)).into_sql_str()
 }
 
 pub(crate) fn quoted(name: &str) -> String {
@@ -103,7 +107,6 @@ impl Name {
     const MAX_LEN: usize = 63;
     const LONGEST_SUFFIX: usize = "inbox_schema_versions".len();
 
-    #[cfg(feature = "postgres")]
     pub(crate) fn schema(name: impl Into<String>) -> Result<Self, ConfigError> {
         Self::checked("the schema name", name.into(), Self::MAX_LEN)
     }

@@ -55,6 +55,13 @@ const ENTRY: &str = "position, event_id, status, destination, routing_key, event
     ORDER BY other.sequence LIMIT 1) END AS waits_for, \
     CASE WHEN status <> 'published' THEN {next} END AS holds_up";
 
+/// The columns of [`ENTRY`]. `nullif` gives a NULL the type of the dialect's timestamps.
+const SCHEDULED: &str = "SELECT position, event_id, 'pending' AS status, destination, routing_key, event_type, aggregate_id, \
+    CAST(NULL AS bigint) AS sequence, occurred_at, 0 AS attempts, 0 AS claims, CAST(NULL AS text) AS last_error, \
+    not_before AS next_attempt_at, CAST(NULL AS text) AS claim_token, nullif(not_before, not_before) AS locked_until, \
+    nullif(not_before, not_before) AS published_at, CAST(length(payload) AS bigint) AS size, CAST(NULL AS text) AS waits_for, \
+    CAST(NULL AS text) AS holds_up FROM {scheduled}";
+
 const NEXT: &str = "(SELECT other.event_id FROM {events} AS other \
     WHERE other.aggregate_id = {events}.aggregate_id AND other.destination = {events}.destination \
     AND other.sequence > {events}.sequence AND other.published_at IS NULL ORDER BY other.sequence LIMIT 1)";
@@ -96,6 +103,12 @@ where
             self.push(") AS part");
         }
         self.push(" LIMIT ").bind(limit);
+        self.query
+    }
+
+    pub(crate) fn list_scheduled(mut self, filter: &Filter, limit: i64) -> QueryBuilder<DB> {
+        self.push("SELECT * FROM (").push(SCHEDULED).push(") AS scheduled WHERE true").push_filter(filter);
+        self.push(" ORDER BY next_attempt_at, position LIMIT ").bind(limit);
         self.query
     }
 

@@ -2,8 +2,8 @@
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::headers::json;
-use aftercommit_core::{Fault, Headers, StoreError, trace};
-use aftercommit_outbox::{Event, Unsent, Verdict};
+use aftercommit_core::{Fault, Headers, StoreError};
+use aftercommit_outbox::{Unsent, Verdict};
 
 /// The header that carries the raw text of headers that cannot be parsed.
 const UNREADABLE: &str = "aftercommit-unreadable-headers";
@@ -17,17 +17,6 @@ pub(crate) fn headers(text: Option<String>) -> Headers {
         let mut headers = Headers::new();
         headers.append(UNREADABLE, text);
         headers
-    })
-}
-
-/// Encodes an event's headers, with the caller's trace context, and its native properties for storage.
-pub(crate) fn encode_headers(event: &Event) -> Result<(Option<String>, Option<String>), StoreError> {
-    let message = event.message();
-    let headers = trace::with_current_context(&message.headers);
-    let both = json::encode(&headers).and_then(|headers| Ok((headers, json::encode(&message.native)?)));
-    both.map_err(|error| {
-        StoreError::new(Fault::Refused, format!("failed to encode the headers of event {}", event.id()))
-            .with_source(error)
     })
 }
 

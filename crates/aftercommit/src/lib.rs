@@ -49,6 +49,8 @@
 //! | `postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
 //! | `postgres-tls` | TLS for PostgreSQL, with rustls and the system's root certificates |
 //! | `sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
+//! | `sea-orm` | [`sql::SeaOrmConnection`]: SeaORM 2 in handlers, with `postgres` or `sqlite` |
+//! | `outbox-sql` | Only [`sql::OutboxSql`], to append events with any driver; `postgres`, `sqlite` and `sea-orm` include it |
 //! | `avro` | [`avro`](mod@avro): Avro bodies as JSON, with schemas from a Schema Registry |
 //! | `otel` | [W3C trace context](aftercommit_core::trace) from the producer to the handler, with tracing-opentelemetry |
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
@@ -62,6 +64,7 @@
         feature = "memory",
         feature = "postgres",
         feature = "sqlite",
+        feature = "sea-orm",
         feature = "avro",
         feature = "endpoints"
     )),
@@ -87,7 +90,7 @@ pub use aftercommit_pulsar as pulsar;
 pub use aftercommit_rabbitmq as rabbitmq;
 #[cfg(feature = "rocketmq")]
 pub use aftercommit_rocketmq as rocketmq;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "postgres", feature = "sqlite", feature = "outbox-sql"))]
 pub use aftercommit_sql as sql;
 #[cfg(feature = "sqlqueue")]
 pub use aftercommit_sqlqueue as sqlqueue;

@@ -18,7 +18,8 @@ Examples:
 const LIST_EXAMPLES: &str = "\
 Examples:
   aftercommit outbox list --database sqlite:shop.db
-  aftercommit outbox list --database sqlite:shop.db --status published --aggregate order-17 --json";
+  aftercommit outbox list --database sqlite:shop.db --status published --aggregate order-17 --json
+  aftercommit outbox list --database sqlite:shop.db --scheduled";
 const SHOW_EXAMPLES: &str = "\
 Examples:
   aftercommit outbox show --database sqlite:shop.db --id evt-17
@@ -178,6 +179,9 @@ pub(crate) struct ListArgs {
     /// Only events in this status (default: all but published)
     #[arg(long, value_enum)]
     status: Option<StatusName>,
+    /// List the scheduled events instead, soonest first
+    #[arg(long, conflicts_with = "status")]
+    pub(crate) scheduled: bool,
     /// Maximum number of events to list
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) limit: usize,

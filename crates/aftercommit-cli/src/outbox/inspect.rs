@@ -19,7 +19,9 @@ pub(super) async fn list(
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
     // One more shows whether the list is complete.
-    let query = async { outbox.list(filter, args.limit.saturating_add(1)).await.map_err(failed) };
+    let limit = args.limit.saturating_add(1);
+    let list = if args.scheduled { outbox.list_scheduled(filter, limit) } else { outbox.list(filter, limit) };
+    let query = async { list.await.map_err(failed) };
     let mut entries = unless_stopped(stop, query).await?;
     let is_truncated = entries.len() > args.limit;
     entries.truncate(args.limit);
@@ -32,7 +34,7 @@ pub(super) async fn list(
         format::table(&entries).iter().for_each(output::out);
     }
     let end = if is_truncated { "; stopped at the limit (--limit)" } else { "" };
-    output::err(format!("{}{end}", summary(entries.len(), is_truncated, filter)));
+    output::err(format!("{}{end}", summary(entries.len(), is_truncated || args.scheduled, filter)));
     if entries.iter().any(|entry| entry.status == Status::Failed) {
         let store = &args.events.store;
         let (retry, discard) = (shell::outbox(store, "retry"), shell::outbox(store, "discard"));
@@ -43,9 +45,9 @@ pub(super) async fn list(
     Ok(exit::OK)
 }
 
-fn summary(events: usize, is_truncated: bool, filter: &Filter) -> String {
+fn summary(events: usize, is_partial: bool, filter: &Filter) -> String {
     match events {
-        0 if is_truncated => "0 events".to_owned(),
+        0 if is_partial => "0 events".to_owned(),
         0 if *filter == Filter::default() => "no unpublished events".to_owned(),
         0 => "no matching events".to_owned(),
         1 => "1 event".to_owned(),
@@ -60,8 +62,8 @@ pub(super) async fn show(
 ) -> Result<u8, CliError> {
     let query = async { outbox.show(&args.id).await.map_err(failed) };
     let Some((entry, message)) = unless_stopped(stop, query).await? else {
-        const CAUSES: &str =
-            "it may have been published and deleted after its retention, or its transaction was rolled back";
+        const CAUSES: &str = "it may be scheduled (see `outbox list --scheduled`), or published and deleted after its retention, or its transaction \
+             was rolled back";
         output::err(format!("{NOT_FOUND}: {CAUSES}"));
         if args.events.json {
             output::out(exit::error_object(NOT_FOUND, Some(CAUSES), exit::FAILED));

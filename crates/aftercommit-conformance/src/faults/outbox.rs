@@ -1,11 +1,11 @@
 //! Fault injection for outbox stores.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::{Backlog, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
+use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 
 use super::script::{Injected, Script, Seam};
 
@@ -42,6 +42,19 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
 
     async fn append(&self, db: &mut S::Connection, events: &[Event]) -> Result<(), StoreError> {
         self.inner.append(db, events).await
+    }
+
+    async fn schedule(
+        &self,
+        db: &mut S::Connection,
+        events: &[Event],
+        not_before: SystemTime,
+    ) -> Result<(), StoreError> {
+        self.inner.schedule(db, events, not_before).await
+    }
+
+    async fn cancel(&self, db: &mut S::Connection, id: &str) -> Result<Cancellation, StoreError> {
+        self.inner.cancel(db, id).await
     }
 
     async fn claim(

@@ -107,6 +107,7 @@ pub(super) async fn durability(
             &tables.messages,
             &tables.attempts,
             &tables.events,
+            &tables.scheduled,
             &tables.leases,
             &tables.failures,
             &tables.failure_keys,

@@ -9,11 +9,11 @@ mod row;
 mod statements;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::{Backlog, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
+use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 use async_trait::async_trait;
 use sqlx::SqlStr;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
@@ -26,6 +26,8 @@ use super::store::PgInbox;
 use super::{fault, standalone};
 use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::row::UnsentUpdate;
+use crate::scheduler::Scheduler;
+use append::Producer;
 use prune_hint::PruneHint;
 pub(super) use statements::Statements;
 
@@ -55,6 +57,7 @@ pub(super) use statements::Statements;
 #[derive(Clone)]
 pub struct PgOutbox {
     inbox: PgInbox,
+    scheduler: Arc<Scheduler>,
     scan_hint: Arc<ScanHint<Cursor<OffsetDateTime>>>,
     prune_hint: Arc<PruneHint>,
 }
@@ -113,7 +116,7 @@ impl PgOutbox {
     }
 
     pub(super) fn from_inbox(inbox: PgInbox) -> Self {
-        Self { inbox, scan_hint: Arc::default(), prune_hint: Arc::default() }
+        Self { inbox, scheduler: Arc::default(), scan_hint: Arc::default(), prune_hint: Arc::default() }
     }
 
     /// Runs one statement in its own transaction.
@@ -163,8 +166,20 @@ impl OutboxStore for PgOutbox {
     }
 
     async fn append(&self, db: &mut PgConnection, events: &[Event]) -> Result<(), StoreError> {
-        let installed = self.inbox.installation_on(db).await?;
-        append::run(db, installed.outbox.append.clone(), events, self.inbox.options().named_statements).await
+        Producer::new(&self.inbox, db).await?.append(events).await
+    }
+
+    async fn schedule(
+        &self,
+        db: &mut PgConnection,
+        events: &[Event],
+        not_before: SystemTime,
+    ) -> Result<(), StoreError> {
+        Producer::new(&self.inbox, db).await?.schedule(events, not_before).await
+    }
+
+    async fn cancel(&self, db: &mut PgConnection, id: &str) -> Result<Cancellation, StoreError> {
+        Producer::new(&self.inbox, db).await?.cancel(id).await
     }
 
     async fn claim(
@@ -173,6 +188,8 @@ impl OutboxStore for PgOutbox {
         lease: Duration,
         wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
+        let installed = self.inbox.installation().await?;
+        self.scheduler.before_claim(&self.inbox, &installed.outbox.scheduler_lock, wanted).await?;
         outbox_claim::claim(self, token, lease, wanted).await
     }
 
@@ -226,8 +243,9 @@ impl OutboxStore for PgOutbox {
     async fn backlog(&self) -> Result<Backlog, StoreError> {
         let installed = self.inbox.installation().await?;
         let begin = installed.sql.begin_durable.clone();
-        self.fetch_one("counting events", begin, sqlx::query(installed.outbox.backlog.clone()), row::backlog)
-            .await
+        let query = sqlx::query(installed.outbox.backlog.clone());
+        let backlog = self.fetch_one("counting events", begin, query, row::backlog).await?;
+        self.scheduler.add_overdue(&self.inbox, backlog).await
     }
 }
 

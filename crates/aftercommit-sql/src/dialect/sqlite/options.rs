@@ -12,7 +12,7 @@ use crate::names::{Name, Tables};
 /// writers until it is killed.
 #[derive(Clone, Debug)]
 pub struct SqliteInboxOptions {
-    prefix: Name,
+    pub(super) prefix: Name,
     busy_timeout: Duration,
     pub(super) allow_unsafe_commit: bool,
 }

@@ -8,11 +8,11 @@ mod statements;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::{Backlog, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
+use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::query::Query;
@@ -23,6 +23,7 @@ use super::store::SqliteInbox;
 use super::{fault, standalone};
 use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::row::UnsentUpdate;
+use crate::scheduler::Scheduler;
 use statements::Statements;
 
 /// A transactional outbox in an SQLite file. Cheap to clone.
@@ -51,6 +52,7 @@ use statements::Statements;
 pub struct SqliteOutbox {
     inbox: SqliteInbox,
     sql: Arc<Statements>,
+    scheduler: Arc<Scheduler>,
     scan_hint: Arc<ScanHint<Cursor<String>>>,
 }
 
@@ -101,7 +103,7 @@ impl SqliteOutbox {
 
     pub(super) fn from_inbox(inbox: SqliteInbox) -> Self {
         let sql = Arc::new(Statements::new(inbox.options()));
-        Self { inbox, sql, scan_hint: Arc::default() }
+        Self { inbox, sql, scheduler: Arc::default(), scan_hint: Arc::default() }
     }
 
     /// Runs one statement in its own transaction.
@@ -142,12 +144,27 @@ impl OutboxStore for SqliteOutbox {
         append::run(db, &self.sql, events).await
     }
 
+    async fn schedule(
+        &self,
+        db: &mut SqliteConnection,
+        events: &[Event],
+        not_before: SystemTime,
+    ) -> Result<(), StoreError> {
+        append::schedule(db, &self.sql, events, not_before).await
+    }
+
+    async fn cancel(&self, db: &mut SqliteConnection, id: &str) -> Result<Cancellation, StoreError> {
+        append::cancel(db, &self.sql, id).await
+    }
+
     async fn claim(
         &self,
         token: &Token,
         lease: Duration,
         wanted: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
+        // The write lock already keeps moves apart.
+        self.scheduler.before_claim(&self.inbox, "true", wanted).await?;
         outbox_claim::claim(self, token, lease, wanted).await
     }
 
@@ -191,7 +208,9 @@ impl OutboxStore for SqliteOutbox {
         const CALL: &str = "counting events";
         let rows = self.run(CALL, sqlx::query(self.sql.backlog.clone())).await?;
         let backlog = rows.first().ok_or(sqlx::Error::RowNotFound).and_then(row::backlog);
-        backlog.map_err(|source| self.decode_error(CALL, source))
+        self.scheduler
+            .add_overdue(&self.inbox, backlog.map_err(|source| self.decode_error(CALL, source))?)
+            .await
     }
 }
 

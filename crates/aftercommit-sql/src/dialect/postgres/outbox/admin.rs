@@ -53,6 +53,15 @@ impl OutboxAdmin for PgOutbox {
         self.fetch("listing events", |statement| statement.list(filter, row_limit(limit)), entry).await
     }
 
+    async fn list_scheduled(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+        self.fetch(
+            "listing scheduled events",
+            |statement| statement.list_scheduled(filter, row_limit(limit)),
+            entry,
+        )
+        .await
+    }
+
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
         let with_message = |row: &PgRow| Ok((entry(row)?, row::read(row)?.outgoing().message));
         Ok(self.fetch("reading an event", |statement| statement.show(id), with_message).await?.pop())

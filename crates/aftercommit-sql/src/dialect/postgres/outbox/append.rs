@@ -1,46 +1,114 @@
-//! Appends any number of events with one statement, in the caller's transaction.
+//! Appends, schedules and cancels events in the caller's transaction. Any number of events take one statement.
+
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use aftercommit_core::StoreError;
-use aftercommit_outbox::Event;
+use aftercommit_outbox::{Cancellation, Event};
 use sqlx::SqlStr;
-use sqlx::postgres::{PgConnection, PgTransactionManager};
+use sqlx::postgres::{PgArguments, PgConnection, PgTransactionManager, Postgres};
+use sqlx::query::Query;
 use sqlx_core::transaction::TransactionManager;
 use time::OffsetDateTime;
 
 use super::super::fault;
-use crate::row::{encode_headers, not_in_transaction};
+use super::super::installation::Installation;
+use super::super::store::PgInbox;
+use crate::encode::{encode_headers, encode_not_before};
+use crate::row::not_in_transaction;
+use crate::scheduler::{missed, require_unused};
 
-pub(super) async fn run(
-    db: &mut PgConnection,
-    sql: SqlStr,
-    events: &[Event],
-    named: bool,
-) -> Result<(), StoreError> {
-    if PgTransactionManager::get_transaction_depth(db) == 0 {
-        return Err(not_in_transaction());
+pub(super) struct Producer<'a> {
+    db: &'a mut PgConnection,
+    installed: Arc<Installation>,
+    named_statements: bool,
+}
+
+impl<'a> Producer<'a> {
+    pub(super) async fn new(inbox: &PgInbox, db: &'a mut PgConnection) -> Result<Self, StoreError> {
+        let installed = inbox.installation_on(db).await?;
+        Ok(Self { db, installed, named_statements: inbox.options().named_statements })
     }
-    let mut columns = Columns::default();
-    for event in events {
-        columns.push(event)?;
+
+    pub(super) async fn append(mut self, events: &[Event]) -> Result<(), StoreError> {
+        let insert = self.insert(self.installed.outbox.append.clone(), events)?;
+        self.execute("appending events", insert).await.map(drop)
     }
-    let query = sqlx::query(sql)
-        .bind(columns.event_id)
-        .bind(columns.aggregate_id)
-        .bind(columns.sequence)
-        .bind(columns.event_type)
-        .bind(columns.schema_version)
-        .bind(columns.trace_id)
-        .bind(columns.correlation_id)
-        .bind(columns.destination)
-        .bind(columns.routing_key)
-        .bind(columns.partition_key)
-        .bind(columns.headers)
-        .bind(columns.native)
-        .bind(columns.payload)
-        .bind(columns.occurred_at)
-        .persistent(named);
-    let written = query.execute(db).await;
-    written.map(drop).map_err(|source| fault::error(fault::of_statement(&source), "appending events", source))
+
+    pub(super) async fn schedule(
+        mut self,
+        events: &[Event],
+        not_before: SystemTime,
+    ) -> Result<(), StoreError> {
+        const CALL: &str = "scheduling events";
+        let insert = self
+            .insert(self.installed.outbox.schedule.clone(), events)?
+            .bind(encode_not_before(events, not_before)?);
+        let ids = Vec::from_iter(events.iter().map(|event| event.id().as_str()));
+        require_unused(self.find(CALL, &ids).await?.as_ref())?;
+        self.execute(CALL, insert).await.map(drop)
+    }
+
+    /// The lookup is a second statement, so that it sees a move or a cancellation for which the first has waited. Neither is
+    /// prepared, because a plan for an empty table would go on scanning it.
+    pub(super) async fn cancel(mut self, id: &str) -> Result<Cancellation, StoreError> {
+        const CALL: &str = "cancelling an event";
+        if self
+            .execute(CALL, sqlx::query(self.installed.outbox.cancel.clone()).bind(id).persistent(false))
+            .await?
+            > 0
+        {
+            return Ok(Cancellation::Cancelled);
+        }
+        Ok(missed(self.find(CALL, &[id]).await?.as_ref()))
+    }
+
+    fn insert(
+        &self,
+        sql: SqlStr,
+        events: &[Event],
+    ) -> Result<Query<'static, Postgres, PgArguments>, StoreError> {
+        if PgTransactionManager::get_transaction_depth(self.db) == 0 {
+            return Err(not_in_transaction());
+        }
+        let mut columns = Columns::default();
+        for event in events {
+            columns.push(event)?;
+        }
+        Ok(sqlx::query(sql)
+            .bind(columns.event_id)
+            .bind(columns.aggregate_id)
+            .bind(columns.sequence)
+            .bind(columns.event_type)
+            .bind(columns.schema_version)
+            .bind(columns.trace_id)
+            .bind(columns.correlation_id)
+            .bind(columns.destination)
+            .bind(columns.routing_key)
+            .bind(columns.partition_key)
+            .bind(columns.headers)
+            .bind(columns.native)
+            .bind(columns.payload)
+            .bind(columns.occurred_at)
+            .persistent(self.named_statements))
+    }
+
+    /// Returns the number of affected rows.
+    async fn execute(
+        &mut self,
+        call: &'static str,
+        query: Query<'_, Postgres, PgArguments>,
+    ) -> Result<u64, StoreError> {
+        let result = query.execute(&mut *self.db).await;
+        Ok(result.map_err(|source| fault::error(fault::of_statement(&source), call, source))?.rows_affected())
+    }
+
+    /// Returns one of the ids that the outbox has.
+    async fn find(&mut self, call: &'static str, ids: &[&str]) -> Result<Option<String>, StoreError> {
+        let query = sqlx::query_scalar(self.installed.outbox.find.clone()).bind(ids).persistent(false);
+        let found = query.fetch_optional(&mut *self.db).await;
+        found.map_err(|source| fault::error(fault::of_statement(&source), call, source))
+    }
 }
 
 #[derive(Default)]

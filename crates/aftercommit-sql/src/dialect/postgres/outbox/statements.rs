@@ -3,6 +3,7 @@
 use sqlx::SqlStr;
 
 use super::super::options::PgInboxOptions;
+use super::super::prepared::Literal;
 use super::super::statements::{begin_durable, begin_unsynced};
 use super::claim;
 use crate::names::{Tables, shared_sql};
@@ -12,6 +13,10 @@ pub(in super::super) struct Statements {
     pub(super) begin_unsynced: SqlStr,
     pub(super) begin_durable: SqlStr,
     pub(super) append: SqlStr,
+    pub(super) schedule: SqlStr,
+    pub(super) cancel: SqlStr,
+    pub(super) find: SqlStr,
+    pub(super) scheduler_lock: String,
     pub(super) claim: SqlStr,
     pub(super) renew: SqlStr,
     pub(super) complete: SqlStr,
@@ -21,9 +26,9 @@ pub(in super::super) struct Statements {
 }
 
 /// Rows get their positions in the order of the arrays.
-const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, event_type, schema_version, trace_id, \
+const INSERT: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event_type, schema_version, trace_id, \
     correlation_id, destination, routing_key, partition_key, headers, native, payload, occurred_at) \
-    SELECT event_id, aggregate_id, sequence, event_type, schema_version, trace_id, correlation_id, destination, \
+    SELECT event_id, aggregate_id, {value}, event_type, schema_version, trace_id, correlation_id, destination, \
     routing_key, partition_key, headers::json, native::json, payload, coalesce(occurred_at, now()) \
     FROM unnest($1::text[], $2::text[], $3::bigint[], $4::text[], $5::text[], $6::text[], $7::text[], $8::text[], \
     $9::text[], $10::bytea[], $11::text[], $12::text[], $13::bytea[], $14::timestamptz[]) AS given \
@@ -65,8 +70,8 @@ const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NU
     (SELECT count(*) FROM {events} WHERE outcome = 'failed'), \
     coalesce(greatest((SELECT extract(epoch FROM now() - next_attempt_at)::float8 FROM {events} WHERE {due} \
     ORDER BY next_attempt_at LIMIT 1), \
-    (SELECT extract(epoch FROM now() - min(occurred_at))::float8 FROM (SELECT occurred_at FROM {events} \
-    WHERE outcome IS NULL AND next_attempt_at > now() ORDER BY next_attempt_at DESC LIMIT 1000) AS put_off)), 0)";
+    (SELECT extract(epoch FROM now() - min(occurred_at))::float8 FROM (SELECT occurred_at, claims FROM {events} \
+    WHERE outcome IS NULL AND next_attempt_at > now() ORDER BY next_attempt_at DESC LIMIT 1000) AS postponed WHERE claims > 0)), 0)";
 
 /// Forces the index plan. A plan made for an empty outbox keeps scanning the whole table until the next ANALYZE: two
 /// seconds per claim at 40,000 events. Disabling plan types inflates the estimated cost, which would trigger seconds of
@@ -77,11 +82,21 @@ const BY_INDEX: &str = "SET LOCAL plan_cache_mode = force_generic_plan; SET LOCA
 impl Statements {
     pub(in super::super) fn new(options: &PgInboxOptions, tables: &Tables) -> Self {
         let sql = |text: &str| tables.sql(&text.replace("{due}", DUE));
+        let insert = |table, when, value| {
+            sql(&INSERT.replace("{table}", table).replace("{when}", when).replace("{value}", value))
+        };
         let by_index = |begin: &str| shared_sql(format!("{begin}; {BY_INDEX}"));
         Self {
             begin_unsynced: by_index(&begin_unsynced(options)),
             begin_durable: by_index(&begin_durable(options)),
-            append: sql(APPEND),
+            append: insert("{events}", "sequence", "sequence"),
+            schedule: insert("{scheduled}", "not_before", "$15::text::timestamptz"),
+            cancel: sql("DELETE FROM {scheduled} WHERE event_id = $1"),
+            find: sql("SELECT event_id FROM {events} WHERE event_id = ANY ($1::text[])"),
+            scheduler_lock: format!(
+                "(SELECT pg_try_advisory_xact_lock(hashtextextended({}, 0)))",
+                Literal::text(&format!("aftercommit {}", tables.scheduled)).into_sql()
+            ),
             claim: sql(&claim::template()),
             renew: sql(RENEW),
             complete: sql(COMPLETE),

@@ -1,55 +1,98 @@
-//! Appends events in the caller's transaction.
+//! Appends, schedules and cancels events in the caller's transaction.
 
 use std::path::PathBuf;
+use std::time::SystemTime;
 
-use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::Event;
+use aftercommit_core::StoreError;
+use aftercommit_outbox::{Cancellation, Event};
+use sqlx::AssertSqlSafe;
 use sqlx::sqlite::{SqliteConnection, SqliteTransactionManager};
 use sqlx_core::transaction::TransactionManager;
-use time::format_description::well_known::Rfc3339;
 
 use super::super::{fault, store};
 use super::statements::Statements;
-use crate::row::{encode_headers, not_in_transaction};
+use crate::outbox_sql::Statement;
+use crate::row::not_in_transaction;
+use crate::scheduler::{missed, require_unused};
 
 pub(super) async fn run(
     db: &mut SqliteConnection,
     sql: &Statements,
     events: &[Event],
 ) -> Result<(), StoreError> {
-    if SqliteTransactionManager::get_transaction_depth(db) == 0 {
-        return Err(not_in_transaction());
-    }
+    require_transaction(db)?;
     for event in events {
-        write(db, sql, event).await?;
+        execute(db, "appending events", sql.producer.append(event)?).await?;
     }
     Ok(())
 }
 
-async fn write(db: &mut SqliteConnection, sql: &Statements, event: &Event) -> Result<(), StoreError> {
-    let (message, (headers, native)) = (event.message(), encode_headers(event)?);
-    let occurred_at = message.occurred_at.map(|at| at.format(&Rfc3339)).transpose().map_err(|error| {
-        let what = format!("failed to format the timestamp of event {}", event.id());
-        StoreError::new(Fault::Refused, what).with_source(error)
-    })?;
-    let query = sqlx::query(sql.append.clone())
-        .bind(event.id().as_str())
-        .bind(message.aggregate_id.as_deref())
-        .bind(event.sequence())
-        .bind(message.event_type.as_deref())
-        .bind(message.schema_version.as_deref())
-        .bind(message.trace_id.as_deref())
-        .bind(message.correlation_id.as_deref())
-        .bind(&event.destination().name)
-        .bind(&event.destination().routing_key)
-        .bind(message.key.as_deref())
-        .bind(headers)
-        .bind(native)
-        .bind(message.body.as_deref())
-        .bind(occurred_at);
-    let Err(source) = query.execute(&mut *db).await else {
-        return Ok(());
-    };
+pub(super) async fn schedule(
+    db: &mut SqliteConnection,
+    sql: &Statements,
+    events: &[Event],
+    not_before: SystemTime,
+) -> Result<(), StoreError> {
+    const CALL: &str = "scheduling events";
+    require_transaction(db)?;
+    let statements: Result<Vec<_>, _> =
+        events.iter().map(|event| sql.producer.schedule(event, not_before)).collect();
+    for event in events {
+        require_unused(find(db, CALL, sql, event.id().as_str()).await?.as_ref())?;
+    }
+    for statement in statements? {
+        execute(db, CALL, statement).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn cancel(
+    db: &mut SqliteConnection,
+    sql: &Statements,
+    id: &str,
+) -> Result<Cancellation, StoreError> {
+    const CALL: &str = "cancelling an event";
+    if execute(db, CALL, sql.producer.cancel(id)).await? > 0 {
+        return Ok(Cancellation::Cancelled);
+    }
+    Ok(missed(find(db, CALL, sql, id).await?.as_ref()))
+}
+
+fn require_transaction(db: &SqliteConnection) -> Result<(), StoreError> {
+    if SqliteTransactionManager::get_transaction_depth(db) == 0 { Err(not_in_transaction()) } else { Ok(()) }
+}
+
+/// Returns the number of affected rows.
+async fn execute(
+    db: &mut SqliteConnection,
+    call: &'static str,
+    statement: Statement,
+) -> Result<u64, StoreError> {
+    let query = statement
+        .text
+        .into_iter()
+        .fold(sqlx::query(AssertSqlSafe(statement.sql)), |query, text| query.bind(text));
+    let query = statement.binary.into_iter().fold(query, |query, bytes| query.bind(bytes));
+    match query.execute(&mut *db).await {
+        Ok(result) => Ok(result.rows_affected()),
+        Err(source) => Err(error(db, call, source).await),
+    }
+}
+
+/// Returns the id if the outbox has it.
+async fn find(
+    db: &mut SqliteConnection,
+    call: &'static str,
+    sql: &Statements,
+    id: &str,
+) -> Result<Option<String>, StoreError> {
+    match sqlx::query_scalar(sql.find.clone()).bind(id).fetch_optional(&mut *db).await {
+        Ok(found) => Ok(found),
+        Err(source) => Err(error(db, call, source).await),
+    }
+}
+
+async fn error(db: &mut SqliteConnection, call: &'static str, source: sqlx::Error) -> StoreError {
     let file = store::file(db).await.ok().flatten().unwrap_or_else(PathBuf::new);
-    Err(fault::error(&file, fault::of_own(&source), "appending events", source))
+    fault::error(&file, fault::of_own(&source), call, source)
 }

@@ -4,9 +4,11 @@ use sqlx::SqlStr;
 
 use super::super::options::SqliteInboxOptions;
 use super::claim;
+use crate::outbox_sql::{Backend, OutboxSql};
 
 pub(super) struct Statements {
-    pub(super) append: SqlStr,
+    pub(super) producer: OutboxSql,
+    pub(super) find: SqlStr,
     pub(super) claim: SqlStr,
     pub(super) window_end: SqlStr,
     pub(super) renew: SqlStr,
@@ -16,11 +18,6 @@ pub(super) struct Statements {
     pub(super) prune: SqlStr,
     pub(super) backlog: SqlStr,
 }
-
-const APPEND: &str = "INSERT INTO {events} (event_id, aggregate_id, sequence, event_type, schema_version, trace_id, \
-    correlation_id, destination, routing_key, partition_key, headers, native, payload, occurred_at) \
-    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, \
-    coalesce(?14, strftime('%Y-%m-%dT%H:%M:%fZ', 'now')))";
 
 /// Unpublished and due, with no lease or an expired one.
 const DUE: &str = "outcome IS NULL AND next_attempt_at <= strftime('%Y-%m-%dT%H:%M:%fZ', 'now') \
@@ -55,16 +52,17 @@ const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NU
     (SELECT count(*) FROM {events} WHERE outcome = 'failed'), \
     max(coalesce((SELECT (julianday('now') - julianday(next_attempt_at)) * 86400.0 FROM {events} WHERE {due} \
     ORDER BY next_attempt_at LIMIT 1), 0.0), \
-    coalesce((SELECT (julianday('now') - min(julianday(occurred_at))) * 86400.0 FROM (SELECT occurred_at FROM {events} \
+    coalesce((SELECT (julianday('now') - min(julianday(occurred_at))) * 86400.0 FROM (SELECT occurred_at, claims FROM {events} \
     WHERE outcome IS NULL AND next_attempt_at > strftime('%Y-%m-%dT%H:%M:%fZ', 'now') \
-    ORDER BY next_attempt_at DESC LIMIT 1000)), 0.0))";
+    ORDER BY next_attempt_at DESC LIMIT 1000) WHERE claims > 0), 0.0))";
 
 impl Statements {
     pub(super) fn new(options: &SqliteInboxOptions) -> Self {
         let tables = options.tables();
         let sql = |text: &str| tables.sql(&text.replace("{due}", DUE));
         Self {
-            append: sql(APPEND),
+            producer: OutboxSql::new(Backend::Sqlite, None, options.prefix.clone()),
+            find: sql("SELECT event_id FROM {events} WHERE event_id = ?1"),
             claim: sql(&claim::template(claim::CLAIM)),
             window_end: sql(&claim::template(claim::WINDOW_END)),
             renew: sql(RENEW),

@@ -1,0 +1,168 @@
+//! The producer's statements as text and plain parameters, for any database driver.
+
+use std::time::SystemTime;
+
+use aftercommit_core::{ConfigError, Fault, StoreError};
+use aftercommit_outbox::Event;
+use time::format_description::well_known::Rfc3339;
+
+use crate::encode::{encode_headers, encode_not_before};
+use crate::names::{Name, Tables};
+
+/// `{when}` is the column `sequence` or `not_before`.
+const POSTGRES: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event_type, schema_version, trace_id, \
+    correlation_id, destination, routing_key, headers, native, occurred_at, partition_key, payload) \
+    VALUES ($1::text, $2::text, $3::text::{type}, $4::text, $5::text, $6::text, $7::text, $8::text, $9::text, \
+    $10::text::json, $11::text::json, coalesce($12::text::timestamptz, now()), $13::bytea, $14::bytea)";
+
+const SQLITE: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event_type, schema_version, trace_id, \
+    correlation_id, destination, routing_key, headers, native, occurred_at, partition_key, payload) \
+    VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, coalesce(?12, strftime('%Y-%m-%dT%H:%M:%fZ', 'now')), ?13, ?14)";
+
+/// Creates the statements that append, schedule and cancel events, for you to run with any driver.
+///
+/// **Run them in the transaction of the change that the event describes.** Unlike
+/// [`OutboxStore::append`](aftercommit_outbox::OutboxStore::append), they cannot check that.
+///
+/// ```
+/// use aftercommit_core::{Destination, Message};
+/// use aftercommit_outbox::Event;
+/// use aftercommit_sql::OutboxSql;
+///
+/// let event = Event::new(Destination::new("orders"), Message::new("{}").with_id("order-7-created"))?;
+/// let statement = OutboxSql::postgres().schema("shop")?.append(&event)?;
+/// assert!(statement.sql.starts_with(r#"INSERT INTO "shop"."outbox_events""#));
+/// assert_eq!(statement.text[0].as_deref(), Some("order-7-created"));
+/// # Ok::<_, aftercommit_core::BoxError>(())
+/// ```
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct OutboxSql {
+    backend: Backend,
+    schema: Option<Name>,
+    prefix: Name,
+    append: String,
+    schedule: String,
+    cancel: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Backend {
+    Postgres,
+    Sqlite,
+}
+
+/// SQL and its parameters. Bind all of `text` in order, and then all of `binary`. `None` is NULL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Statement {
+    /// The same text for every event, so a driver can prepare it once. It contains nothing from the event.
+    pub sql: String,
+    /// The first parameters, of type `text`.
+    pub text: Vec<Option<String>>,
+    /// The remaining parameters, of type `bytea` or `BLOB`.
+    pub binary: Vec<Option<Vec<u8>>>,
+    pub(crate) backend: Backend,
+}
+
+impl OutboxSql {
+    /// For PostgreSQL. Without a [`schema`](Self::schema), the connection's `search_path` finds the tables.
+    #[must_use]
+    pub fn postgres() -> Self {
+        Self::new(Backend::Postgres, None, Name::default())
+    }
+
+    /// For SQLite.
+    #[must_use]
+    pub fn sqlite() -> Self {
+        Self::new(Backend::Sqlite, None, Name::default())
+    }
+
+    /// Sets the schema of the tables; on SQLite, the name of an attached database.
+    ///
+    /// # Errors
+    /// [`ConfigError`] unless it is an ASCII identifier of at most 63 bytes.
+    pub fn schema(self, schema: impl Into<String>) -> Result<Self, ConfigError> {
+        Ok(Self::new(self.backend, Some(Name::schema(schema)?), self.prefix))
+    }
+
+    /// Sets the prefix with which the tables were migrated.
+    ///
+    /// # Errors
+    /// [`ConfigError`] unless it is empty or an ASCII identifier of at most 42 bytes.
+    pub fn table_prefix(self, prefix: impl Into<String>) -> Result<Self, ConfigError> {
+        Ok(Self::new(self.backend, self.schema, Name::prefix(prefix)?))
+    }
+
+    pub(crate) fn new(backend: Backend, schema: Option<Name>, prefix: Name) -> Self {
+        let tables = Tables::new(schema.as_ref().map(Name::as_str), &prefix);
+        let (template, id) =
+            if backend == Backend::Postgres { (POSTGRES, "$1::text") } else { (SQLITE, "?1") };
+        let insert = |table, column, column_type| {
+            tables.fill(
+                &template.replace("{table}", table).replace("{when}", column).replace("{type}", column_type),
+            )
+        };
+        Self {
+            append: insert("{events}", "sequence", "bigint"),
+            schedule: insert("{scheduled}", "not_before", "timestamptz"),
+            cancel: format!("DELETE FROM {} WHERE event_id = {id}", tables.scheduled),
+            backend,
+            schema,
+            prefix,
+        }
+    }
+
+    /// Returns the statement that appends an event, with the current span's trace context.
+    ///
+    /// # Errors
+    /// [`Fault::Refused`] if the headers or the timestamp cannot be stored.
+    pub fn append(&self, event: &Event) -> Result<Statement, StoreError> {
+        self.insert(&self.append, event, event.sequence().map(|sequence| sequence.to_string()))
+    }
+
+    /// Returns the statement that [schedules](aftercommit_outbox::OutboxStore::schedule) an event.
+    ///
+    /// # Errors
+    /// As [`append`](Self::append), and if the event has a sequence or the time is outside the years 1970 to 9999.
+    pub fn schedule(&self, event: &Event, not_before: SystemTime) -> Result<Statement, StoreError> {
+        self.insert(&self.schedule, event, Some(encode_not_before(std::slice::from_ref(event), not_before)?))
+    }
+
+    /// Returns the statement that [cancels](aftercommit_outbox::OutboxStore::cancel) a scheduled event. It affects one row if it is in
+    /// time, and otherwise none.
+    #[must_use]
+    pub fn cancel(&self, id: &str) -> Statement {
+        Statement {
+            sql: self.cancel.clone(),
+            text: vec![Some(id.to_owned())],
+            binary: Vec::new(),
+            backend: self.backend,
+        }
+    }
+
+    fn insert(&self, sql: &str, event: &Event, when: Option<String>) -> Result<Statement, StoreError> {
+        let (message, destination) = (event.message(), event.destination());
+        let (headers, native) = encode_headers(event)?;
+        let occurred_at = message.occurred_at.map(|at| at.format(&Rfc3339)).transpose().map_err(|error| {
+            let what = format!("failed to format the timestamp of event {}", event.id());
+            StoreError::new(Fault::Refused, what).with_source(error)
+        })?;
+        let text = vec![
+            Some(event.id().as_str().to_owned()),
+            message.aggregate_id.clone(),
+            when,
+            message.event_type.clone(),
+            message.schema_version.clone(),
+            message.trace_id.clone(),
+            message.correlation_id.clone(),
+            Some(destination.name.clone()),
+            Some(destination.routing_key.clone()),
+            headers,
+            native,
+            occurred_at,
+        ];
+        let binary = [&message.key, &message.body].map(|bytes| bytes.as_deref().map(<[u8]>::to_vec)).into();
+        Ok(Statement { sql: sql.to_owned(), text, binary, backend: self.backend })
+    }
+}

@@ -1,0 +1,171 @@
+//! Moves scheduled events to the outbox when they are due.
+//!
+//! They wait in their own table, because a claim would have to read past them in the index of their aggregate. The move commits
+//! durably before any of them can be claimed, so a cancellation that finds the row is in time, even after a crash of the database.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use aftercommit_core::{Fault, StoreError, chain, inert};
+use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest};
+
+use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, list};
+
+/// Below the relay's default poll interval, so that each round of polls checks once.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The wait after finding the table missing or inaccessible.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What an event keeps, apart from its id.
+const COLUMNS: &str = "aggregate_id, event_type, schema_version, trace_id, correlation_id, destination, routing_key, \
+    partition_key, headers, native, payload, occurred_at";
+
+/// The limit on events per move, which bounds the statement's length.
+const MAX_EVENTS: usize = 5_000;
+
+#[derive(Default)]
+pub(crate) struct Scheduler {
+    next_check: Mutex<Option<Instant>>,
+    is_accessible: AtomicBool,
+    has_warned: AtomicBool,
+}
+
+impl Scheduler {
+    /// Moves at most as many events as the claim asks for, so that many due at once do not delay all others.
+    ///
+    /// `lock` is a condition that holds in only one transaction at a time. Concurrent moves could reorder an aggregate's events.
+    pub(crate) async fn before_claim(
+        &self,
+        db: &dyn Database,
+        lock: &str,
+        request: &ClaimRequest<'_>,
+    ) -> Result<(), StoreError> {
+        if request.destinations.is_only() || request.refused == Some(true) || !self.take_turn() {
+            return Ok(());
+        }
+        let wait = match self.move_due(db, lock, request).await {
+            Ok(true) => Duration::ZERO,
+            Ok(false) => return Ok(()),
+            // A relay that was upgraded before its database must still publish the other events.
+            Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused) => {
+                self.is_accessible.store(false, Relaxed);
+                if !self.has_warned.swap(true, Relaxed) {
+                    tracing::warn!(error = %inert(chain(&error)), "scheduled events cannot be published");
+                }
+                RECHECK_INTERVAL
+            }
+            Err(error) => return Err(error),
+        };
+        *self.next_check() = Some(Instant::now() + wait);
+        Ok(())
+    }
+
+    /// Adds the events that are due but have not been moved.
+    pub(crate) async fn add_overdue(
+        &self,
+        db: &dyn Database,
+        backlog: Backlog,
+    ) -> Result<Backlog, StoreError> {
+        if !db.allows("{scheduled}", &["SELECT"]).await? {
+            return Ok(backlog);
+        }
+        let clock = &db.dialect().clock;
+        let wait = clock.micros_between("min(not_before)", clock.now);
+        let sql = format!("SELECT count(*), {wait} FROM {{scheduled}} WHERE not_before <= {}", clock.now);
+        let rows = db.select("counting scheduled events", &sql, &[]).await?;
+        let column = |index| rows.first().and_then(|row| row.int(index)).unwrap_or(0).max(0).unsigned_abs();
+        let oldest = backlog.oldest.max(Duration::from_micros(column(1)));
+        Ok(Backlog::new(backlog.pending + column(0), backlog.failed, oldest))
+    }
+
+    fn take_turn(&self) -> bool {
+        let (mut next_check, now) = (self.next_check(), Instant::now());
+        let is_due = next_check.is_none_or(|at| at <= now);
+        if is_due {
+            *next_check = Some(now + CHECK_INTERVAL);
+        }
+        is_due
+    }
+
+    /// Returns whether it moved an event.
+    async fn move_due(
+        &self,
+        db: &dyn Database,
+        lock: &str,
+        request: &ClaimRequest<'_>,
+    ) -> Result<bool, StoreError> {
+        const CALL: &str = "moving scheduled events to the outbox";
+        if !self.is_accessible.load(Relaxed) {
+            db.require("{scheduled}", READ_WRITE).await?;
+            self.is_accessible.store(true, Relaxed);
+        }
+        let Dialect { clock, for_update_skip_locked, .. } = db.dialect();
+        let (due, order) =
+            (format!("{{scheduled}} WHERE not_before <= {}", clock.now), "ORDER BY not_before, position");
+        // Without the write lock of SQLite.
+        let mut rows = db.select(CALL, &format!("SELECT 1 FROM {due} {order} LIMIT 1"), &[]).await?;
+        if !rows.is_empty() {
+            let select = format!(
+                "SELECT position, coalesce(length(payload), 0), \
+                 (SELECT count(*) FROM {{events}} AS e WHERE e.event_id = {{scheduled}}.event_id) \
+                 FROM {due} AND {lock} {order} LIMIT {} {for_update_skip_locked}",
+                request.most.min(MAX_EVENTS)
+            );
+            let mut writer = db.writer().await?;
+            rows = writer.write(CALL, &select, &[]).await?;
+            if !rows.is_empty() {
+                writer.write(CALL, &move_sql(within(&rows, request.bytes)), &[]).await?;
+            }
+            writer
+                .commit(CALL, if rows.is_empty() { Durability::Unsynced } else { Durability::Full })
+                .await?;
+        }
+        self.has_warned.store(false, Relaxed);
+        Ok(!rows.is_empty())
+    }
+
+    fn next_check(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.next_check.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The first rows, up to the one whose payload reaches the limit.
+fn within(rows: &[Row], bytes: usize) -> &[Row] {
+    let mut left = i64::try_from(bytes).unwrap_or(i64::MAX);
+    let last = rows.iter().position(|row| {
+        left -= row.int(1).unwrap_or(0);
+        left <= 0
+    });
+    last.map_or(rows, |last| &rows[..=last])
+}
+
+/// An event whose id is already in the outbox is kept as a failed one with a new id, so that it neither is lost nor blocks the others.
+fn move_sql(rows: &[Row]) -> String {
+    let positions =
+        |is_taken| list(rows.iter().filter(|row| row.is_true(2) == is_taken).filter_map(|row| row.int(0)));
+    let (free, taken) = (positions(false), positions(true));
+    format!(
+        "INSERT INTO {{events}} (event_id, {COLUMNS}) SELECT event_id, {COLUMNS} FROM {{scheduled}} \
+         WHERE position IN ({free}) ORDER BY not_before, position; \
+         INSERT INTO {{events}} (status, last_error, {COLUMNS}) SELECT 'failed', 'this event was scheduled with the id ' || event_id \
+         || ', which another event has; retry it to publish it with its new id, or discard it', {COLUMNS} FROM {{scheduled}} \
+         WHERE position IN ({taken}); \
+         DELETE FROM {{scheduled}} WHERE position IN ({free}, {taken})"
+    )
+}
+
+/// The result of a cancellation that deleted no row. `in_outbox` is the event's id, if the outbox has it.
+pub(crate) const fn missed(in_outbox: Option<&String>) -> Cancellation {
+    if in_outbox.is_some() { Cancellation::TooLate } else { Cancellation::NotFound }
+}
+
+/// Fails if the outbox has the id of an event to be scheduled.
+pub(crate) fn require_unused(in_outbox: Option<&String>) -> Result<(), StoreError> {
+    in_outbox.map_or(Ok(()), |id| {
+        let what =
+            format!("failed to schedule event {}: the outbox already has this id; use a new one", inert(id));
+        Err(StoreError::new(Fault::Refused, what))
+    })
+}

@@ -1,0 +1,162 @@
+//! SeaORM's nested transactions, as savepoints.
+
+use std::fmt::{Debug, Display};
+use std::sync::{Arc, PoisonError};
+
+use aftercommit_core::BoxFuture;
+use async_trait::async_trait;
+use sea_orm::{
+    AccessMode, DbErr, IsolationLevel, TransactionError, TransactionOptions, TransactionSession,
+    TransactionTrait,
+};
+use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
+
+use super::{Driver, SeaOrmConnection, SeaOrmSavepoint, exec_error};
+
+/// Identifies a savepoint. Its depth would not, because a later one can have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Savepoint(u64);
+
+/// What a connection shares with its savepoints.
+pub(super) struct Shared<'c, C: Driver> {
+    connection: Mutex<&'c mut C>,
+    stack: std::sync::Mutex<Stack>,
+}
+
+#[derive(Default)]
+struct Stack {
+    /// The open savepoints, outermost first, and whether each was dropped. Its rollback waits for the next use of the connection.
+    open: Vec<(Savepoint, bool)>,
+    created: u64,
+}
+
+impl Stack {
+    fn index_of(&self, savepoint: Option<Savepoint>) -> Option<usize> {
+        self.open.iter().position(|(open, _)| Some(*open) == savepoint)
+    }
+
+    fn roll_back_dropped(&mut self, connection: &mut impl Driver) {
+        if let Some(first) = self.open.iter().position(|(_, is_dropped)| *is_dropped) {
+            self.open.drain(first..).for_each(|_| connection.queue_rollback());
+        }
+    }
+}
+
+impl<'c, C: Driver> Shared<'c, C> {
+    pub(super) fn new(connection: &'c mut C) -> Self {
+        Self { connection: Mutex::new(connection), stack: std::sync::Mutex::default() }
+    }
+
+    /// Fails if the savepoint has ended, because its statements would become part of another transaction.
+    pub(super) async fn lock(&self, savepoint: Option<Savepoint>) -> Result<MappedMutexGuard<'_, C>, DbErr> {
+        let mut connection = MutexGuard::map(self.connection.lock().await, |connection| &mut **connection);
+        let mut stack = self.stack();
+        stack.roll_back_dropped(&mut *connection);
+        if savepoint.is_some() && stack.index_of(savepoint).is_none() {
+            return Err(DbErr::Custom("the nested transaction was rolled back with its parent".to_owned()));
+        }
+        Ok(connection)
+    }
+
+    fn stack(&self) -> std::sync::MutexGuard<'_, Stack> {
+        self.stack.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<C: Driver> Drop for Shared<'_, C> {
+    fn drop(&mut self) {
+        let stack = self.stack.get_mut().unwrap_or_else(PoisonError::into_inner);
+        stack.roll_back_dropped(&mut **self.connection.get_mut());
+    }
+}
+
+impl<C: Driver, const IS_SAVEPOINT: bool> Drop for SeaOrmConnection<'_, C, IS_SAVEPOINT> {
+    fn drop(&mut self) {
+        let mut stack = self.shared.stack();
+        if let Some(index) = stack.index_of(self.savepoint) {
+            stack.open[index].1 = true;
+        }
+    }
+}
+
+#[async_trait]
+impl<C: Driver> TransactionSession for SeaOrmSavepoint<'_, C> {
+    async fn commit(self) -> Result<(), DbErr> {
+        let mut connection = self.shared.lock(self.savepoint).await?;
+        if self.shared.stack().open.last().map(|(innermost, _)| *innermost) != self.savepoint {
+            let what =
+                "failed to commit a nested transaction: one that began later is still open; end that first";
+            return Err(DbErr::Custom(what.to_owned()));
+        }
+        connection.commit_nested().await.map_err(exec_error)?;
+        self.shared.stack().open.pop();
+        Ok(())
+    }
+
+    async fn rollback(self) -> Result<(), DbErr> {
+        let mut connection = self.shared.lock(None).await?;
+        while self.shared.stack().index_of(self.savepoint).is_some() {
+            connection.roll_back_nested().await.map_err(exec_error)?;
+            self.shared.stack().open.pop();
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl<'c, C: Driver, const IS_SAVEPOINT: bool> TransactionTrait for SeaOrmConnection<'c, C, IS_SAVEPOINT> {
+    type Transaction = SeaOrmSavepoint<'c, C>;
+
+    async fn begin(&self) -> Result<Self::Transaction, DbErr> {
+        let mut connection = self.shared.lock(self.savepoint).await?;
+        connection.begin_nested().await.map_err(exec_error)?;
+        let mut stack = self.shared.stack();
+        stack.created += 1;
+        let savepoint = Savepoint(stack.created);
+        stack.open.push((savepoint, false));
+        Ok(SeaOrmConnection { shared: Arc::clone(&self.shared), savepoint: Some(savepoint) })
+    }
+
+    async fn begin_with_config(
+        &self,
+        isolation_level: Option<IsolationLevel>,
+        access_mode: Option<AccessMode>,
+    ) -> Result<Self::Transaction, DbErr> {
+        if isolation_level.is_some() || access_mode == Some(AccessMode::ReadOnly) {
+            let what = "a nested transaction cannot change the isolation level or access mode; use begin() without them";
+            return Err(DbErr::Custom(what.to_owned()));
+        }
+        self.begin().await
+    }
+
+    async fn begin_with_options(&self, options: TransactionOptions) -> Result<Self::Transaction, DbErr> {
+        self.begin_with_config(options.isolation_level, options.access_mode).await
+    }
+
+    async fn transaction<F, T, E>(&self, callback: F) -> Result<T, TransactionError<E>>
+    where
+        F: for<'t> FnOnce(&'t Self::Transaction) -> BoxFuture<'t, Result<T, E>> + Send,
+        T: Send,
+        E: Display + Debug + Send,
+    {
+        self.transaction_with_config(callback, None, None).await
+    }
+
+    async fn transaction_with_config<F, T, E>(
+        &self,
+        callback: F,
+        isolation_level: Option<IsolationLevel>,
+        access_mode: Option<AccessMode>,
+    ) -> Result<T, TransactionError<E>>
+    where
+        F: for<'t> FnOnce(&'t Self::Transaction) -> BoxFuture<'t, Result<T, E>> + Send,
+        T: Send,
+        E: Display + Debug + Send,
+    {
+        let savepoint = self.begin_with_config(isolation_level, access_mode).await?;
+        // After an error it is rolled back by the drop. A failing rollback would hide that error, such as a deadlock.
+        let value = callback(&savepoint).await.map_err(TransactionError::Transaction)?;
+        savepoint.commit().await?;
+        Ok(value)
+    }
+}
