@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
-use aftercommit::inbox::json;
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{BatchHandler, Consumer, Failure, Handled, Message, Subscription, shutdown_signal};
+use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed_batch_fn};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -31,40 +30,24 @@ const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS stock (item TEXT PRIMARY KEY, available INTEGER NOT NULL);
     CREATE TABLE IF NOT EXISTS reservations (order_id TEXT NOT NULL, status TEXT NOT NULL)";
 
-struct Reserve;
+/// A message that does not decode is dead-lettered alone, and is not part of any batch.
+async fn reserve(db: &mut sqlx::SqliteConnection, orders: &[&Order]) -> Result<Vec<Handled>, Failure> {
+    // On PostgreSQL, add FOR UPDATE. SQLite has only one writer at a time.
+    let select = sqlx::query_scalar("SELECT available FROM stock WHERE item = 'widget'");
+    let available: u32 = select.fetch_one(&mut *db).await?;
+    let reserved = available.min(orders.len().try_into()?);
+    let update = sqlx::query("UPDATE stock SET available = available - $1 WHERE item = 'widget'");
+    update.bind(reserved).execute(&mut *db).await?;
 
-#[async_trait::async_trait]
-impl BatchHandler<SqliteInbox> for Reserve {
-    /// A message that fails here is dead-lettered alone and does not roll back its batch.
-    fn decode(&self, message: &Message) -> Result<(), Failure> {
-        message.decode_once(json::<Order>).map(drop)
-    }
-
-    async fn handle(
-        &self,
-        db: &mut sqlx::SqliteConnection,
-        messages: &[&Message],
-    ) -> Result<Vec<Handled>, Failure> {
-        let orders = messages.iter().map(|message| message.decode_once(json::<Order>));
-        let orders = orders.collect::<Result<Vec<_>, _>>()?;
-
-        // On PostgreSQL, add FOR UPDATE. SQLite has only one writer at a time.
-        let select = sqlx::query_scalar("SELECT available FROM stock WHERE item = 'widget'");
-        let available: u32 = select.fetch_one(&mut *db).await?;
-        let reserved = available.min(orders.len().try_into()?);
-        let update = sqlx::query("UPDATE stock SET available = available - $1 WHERE item = 'widget'");
-        update.bind(reserved).execute(&mut *db).await?;
-
-        let mut results = vec![Handled::Applied; reserved.try_into()?];
-        results.resize(orders.len(), Handled::Rejected);
-        let mut insert = sqlx::QueryBuilder::<sqlx::Sqlite>::new("INSERT INTO reservations ");
-        insert.push_values(orders.iter().zip(&results), |mut row, (order, handled)| {
-            let status = if *handled == Handled::Applied { "reserved" } else { "rejected" };
-            row.push_bind(&order.order_id).push_bind(status);
-        });
-        insert.build().execute(db).await?;
-        Ok(results)
-    }
+    let mut results = vec![Handled::Applied; reserved.try_into()?];
+    results.resize(orders.len(), Handled::Rejected);
+    let mut insert = sqlx::QueryBuilder::<sqlx::Sqlite>::new("INSERT INTO reservations ");
+    insert.push_values(orders.iter().zip(&results), |mut row, (order, handled)| {
+        let status = if *handled == Handled::Applied { "reserved" } else { "rejected" };
+        row.push_bind(&order.order_id).push_bind(status);
+    });
+    insert.build().execute(db).await?;
+    Ok(results)
 }
 
 #[tokio::main]
@@ -88,6 +71,6 @@ async fn main() -> anyhow::Result<()> {
     broker.declare(&orders).await?;
 
     println!("consuming from {}; stop with Ctrl-C", orders.source);
-    let consumer = Consumer::batch(inbox, Reserve).max_batch(100);
+    let consumer = Consumer::batch(inbox, typed_batch_fn(reserve)).max_batch(100);
     Ok(consumer.run(broker, orders, shutdown_signal()).await?)
 }

@@ -1,5 +1,5 @@
 //! Creates exactly one parcel for each order.
-use aftercommit::{Consumer, Failure, Handled, Retention, Subscription, sql::PgInbox, sql::sqlx, typed};
+use aftercommit::{Consumer, Failure, Handled, Retention, Subscription, sql::PgInbox, sql::sqlx, typed_fn};
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Order {
@@ -20,6 +20,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let orders = Subscription::new("shipping", "shipping")?.with_binding("orders.events", "order.created");
     let orders = orders.failures_in_database();
     broker.declare(&orders).await?;
-    let consumer = Consumer::new(store, typed(|db, order, _| Box::pin(ship(db, order))));
+    let consumer = Consumer::new(store, typed_fn(ship));
     Ok(consumer.retention(Retention::days(7)).run(broker, orders, aftercommit::shutdown_signal()).await?)
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed};
+use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed_fn};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -69,6 +69,6 @@ async fn main() -> anyhow::Result<()> {
     broker.declare(&orders).await?;
 
     println!("consuming from {}; stop with Ctrl-C", orders.source);
-    let consumer = Consumer::new(inbox, typed(|db, order, _| Box::pin(reserve(db, order))));
+    let consumer = Consumer::new(inbox, typed_fn(reserve));
     Ok(consumer.run(broker, orders, shutdown_signal()).await?)
 }

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, Failure, Handled, Lease, RetryPolicy, Subscription, leased, shutdown_signal};
+use aftercommit::{
+    Consumer, Failure, Handled, Lease, RetryPolicy, Subscription, leased_with_state, shutdown_signal,
+};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -32,9 +34,14 @@ struct Charge {
     id: String,
 }
 
+struct Provider {
+    http: ureq::Agent,
+    url: String,
+}
+
 /// Runs outside any transaction, and again after a failure or crash. The idempotency key makes that harmless.
-async fn charge(http: ureq::Agent, url: String, order: Order, lease: Lease) -> Result<Charge, Failure> {
-    let request = http.post(url).header("Idempotency-Key", lease.idempotency_key());
+async fn charge(order: Order, lease: Lease, provider: &Provider) -> Result<Charge, Failure> {
+    let request = provider.http.post(&provider.url).header("Idempotency-Key", lease.idempotency_key());
     let body = order.order_id.clone();
     let id = tokio::task::spawn_blocking(move || request.send(body)?.body_mut().read_to_string()).await??;
     Ok(Charge { order_id: order.order_id, id })
@@ -73,8 +80,7 @@ async fn main() -> anyhow::Result<()> {
     println!("consuming from {}; stop with Ctrl-C", orders.source);
     let timeout = Some(Duration::from_secs(10));
     let http = ureq::Agent::config_builder().proxy(None).timeout_global(timeout).build().new_agent();
-    let handler = leased(move |order, lease| charge(http.clone(), args.provider.clone(), order, lease))
-        .commit_with(|db, charge, _| Box::pin(record(db, charge)));
+    let handler = leased_with_state(Provider { http, url: args.provider }, charge).commit_with_fn(record);
     // While the provider is unavailable, the orders wait instead of becoming dead letters.
     Ok(Consumer::leased(inbox, handler).circuit_breaker().run(broker, orders, shutdown_signal()).await?)
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, Failure, Handled, Router, Subscription, shutdown_signal, typed};
+use aftercommit::{Consumer, Failure, Handled, Router, Subscription, shutdown_signal, typed_fn};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -27,6 +27,14 @@ struct Order {
 #[derive(Deserialize)]
 struct OrderV2 {
     order: String,
+}
+
+async fn create_v1(db: &mut sqlx::SqliteConnection, event: &Order) -> Result<Handled, Failure> {
+    create(db, &event.order_id).await
+}
+
+async fn create_v2(db: &mut sqlx::SqliteConnection, event: &OrderV2) -> Result<Handled, Failure> {
+    create(db, &event.order).await
 }
 
 async fn create(db: &mut sqlx::SqliteConnection, order_id: &str) -> Result<Handled, Failure> {
@@ -66,8 +74,8 @@ async fn main() -> anyhow::Result<()> {
 
     println!("consuming from {}; stop with Ctrl-C", orders.source);
     let router = Router::new()
-        .on("order.created", 1, typed(|db, event: &Order, _| Box::pin(create(db, &event.order_id))))
-        .on("order.created", 2, typed(|db, event: &OrderV2, _| Box::pin(create(db, &event.order))))
-        .on("order.cancelled", 1, typed(|db, event, _| Box::pin(cancel(db, event))));
+        .on("order.created", 1, typed_fn(create_v1))
+        .on("order.created", 2, typed_fn(create_v2))
+        .on("order.cancelled", 1, typed_fn(cancel));
     Ok(Consumer::new(inbox, router).run(broker, orders, shutdown_signal()).await?)
 }

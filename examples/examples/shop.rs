@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit::outbox::{Event, EventError, OutboxStore, Relay};
 use aftercommit::sql::{SqliteInbox, SqliteOutbox, sqlx};
-use aftercommit::{Consumer, Destination, Failure, Handled, Message, Subscription, typed};
+use aftercommit::{Consumer, Destination, Failure, Handled, Message, Subscription, typed_fn};
 use anyhow::Context;
 use clap::Parser;
 use serde::Deserialize;
@@ -32,7 +32,6 @@ struct Order {
 }
 
 /// A service's outbox, and where its events go.
-#[derive(Clone)]
 struct Events {
     outbox: SqliteOutbox,
     destination: Destination,
@@ -55,7 +54,11 @@ async fn create_order(pool: &sqlx::SqlitePool, events: &Events) -> anyhow::Resul
 }
 
 /// Inventory service: the inbox record, the new stock level and the reply commit together.
-async fn reserve(db: &mut sqlx::SqliteConnection, events: Events, order: &Order) -> Result<Handled, Failure> {
+async fn reserve(
+    db: &mut sqlx::SqliteConnection,
+    order: &Order,
+    events: &Events,
+) -> Result<Handled, Failure> {
     let take = sqlx::query("UPDATE stock SET available = available - 1 WHERE available > 0");
     let (status, handled) = match take.execute(&mut *db).await?.rows_affected() {
         0 => ("rejected", Handled::Rejected),
@@ -115,8 +118,8 @@ async fn main() -> anyhow::Result<()> {
     broker.declare(&replies).await?;
 
     let events = Events { outbox: inventory.outbox(), destination: to_orders };
-    let reserving = typed(move |db, order, _| Box::pin(reserve(db, events.clone(), order)));
-    let updating = typed(|db, reply, _| Box::pin(update_order(db, reply)));
+    let reserving = typed_fn(reserve).with_state(events);
+    let updating = typed_fn(update_order);
     let consumers = [
         Consumer::new(inventory.clone(), reserving).start(broker.clone(), requests).await?,
         Consumer::new(orders.clone(), updating).start(broker.clone(), replies).await?,

@@ -3,7 +3,7 @@
 use aftercommit::outbox::{Event, OutboxStore, Relay};
 use aftercommit::sql::{SqliteInbox, SqliteOutbox, sqlx};
 use aftercommit::{Broker, Consumer, Destination, Failure, Handled, Message, Outgoing, Subscription};
-use aftercommit::{shutdown_signal, typed};
+use aftercommit::{shutdown_signal, typed_fn};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Order {
@@ -12,8 +12,8 @@ struct Order {
 
 async fn ship(
     db: &mut sqlx::SqliteConnection,
-    outbox: SqliteOutbox,
     order: &Order,
+    outbox: &SqliteOutbox,
 ) -> Result<Handled, Failure> {
     sqlx::query("INSERT INTO parcels (order_id) VALUES ($1)").bind(&order.id).execute(&mut *db).await?;
 
@@ -63,11 +63,10 @@ async fn main() -> anyhow::Result<()> {
     }
 
     let inbox = open_database("shipping.db".as_ref()).await?;
-    let outbox = inbox.outbox();
-    let relay = Relay::new(outbox.clone());
-    let handler = typed(move |db, order, _| Box::pin(ship(db, outbox.clone(), order)));
+    let relay = Relay::new(inbox.outbox());
+    let handler = typed_fn(ship).with_state(inbox.outbox());
     let shipping = Consumer::new(inbox.clone(), handler).circuit_breaker();
-    let notifier = Consumer::new(inbox, typed(|db, order, _| Box::pin(notify(db, order))));
+    let notifier = Consumer::new(inbox, typed_fn(notify));
 
     println!("waiting for orders; stop with Ctrl-C");
     tokio::try_join!(
@@ -88,7 +87,7 @@ mod tests {
         let inbox = open_database(&folder.path().join("test.db")).await?;
         let mut tx = inbox.pool().begin().await?;
 
-        let handled = ship(&mut tx, inbox.outbox(), &Order { id: "7".into() }).await;
+        let handled = ship(&mut tx, &Order { id: "7".into() }, &inbox.outbox()).await;
 
         assert!(matches!(handled, Ok(Handled::Applied)), "{handled:?}");
         let sql = "SELECT order_id, event_id FROM parcels, outbox_events";

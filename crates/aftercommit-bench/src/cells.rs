@@ -71,6 +71,7 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Halves => vec![relay::halves(target, options).await?],
         Cell::Two => vec![relay::two(target, options).await?],
         Cell::Published => vec![relay::published(target, options).await?],
+        Cell::Scheduled => vec![relay::scheduled(target, options).await?],
         Cell::Held => vec![relay::held(target, options).await?],
         Cell::Stuck => vec![relay::stuck(target, options).await?],
         Cell::Stale => vec![relay::stale(target, options).await?],

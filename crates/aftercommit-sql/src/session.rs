@@ -8,7 +8,7 @@ use sqlx_core::transaction::TransactionManager;
 /// sqlx's nesting depth inside the store's transaction.
 pub(crate) const IN_TRANSACTION: usize = 1;
 /// sqlx's nesting depth inside the store's savepoint.
-const IN_SAVEPOINT: usize = 2;
+pub(crate) const IN_SAVEPOINT: usize = 2;
 
 /// The state of a session. Only an idle session may return its connection to the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

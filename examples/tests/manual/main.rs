@@ -26,6 +26,12 @@ fn the_blocks_of_getting_started_are_the_tested_program() {
 }
 
 #[test]
+fn the_webhook_page_quotes_the_tested_program() {
+    let code = std::fs::read_to_string(root().join("examples/examples/webhook.rs")).unwrap();
+    assert_eq!(Page::read("docs/webhooks.md").blocks("rust"), [code.as_str()]);
+}
+
+#[test]
 fn relative_links_resolve() {
     let (found, broken) = links::check(&pages());
     assert!(found > 30, "only {found} links: are they still written like this?");

@@ -1,6 +1,14 @@
 //! Runs the examples as a reader does: as processes, on each broker.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
+#[cfg(all(
+    feature = "kafka",
+    feature = "pulsar",
+    feature = "rabbitmq",
+    feature = "rocketmq",
+    feature = "postgres"
+))]
+mod outside;
 mod process;
 mod scenarios;
 #[cfg(all(
@@ -38,6 +46,12 @@ fn every_order_of_the_shop_gets_one_reply() {
 #[test]
 fn getting_started_ships_each_order_once() {
     scenarios::getting_started(&Project::on_queue_file());
+}
+
+#[test]
+fn concurrent_copies_of_a_webhook_have_one_effect() {
+    let project = Project::on_queue_file();
+    scenarios::send_webhooks(&mut project.command("webhook", &[]), project.folder.path());
 }
 
 #[test]

@@ -53,7 +53,7 @@ impl Project {
         let mut command = Command::new(path(example));
         match example {
             "consumer" | "getting-started" => command.env("BROKER_URL", &self.broker),
-            "payment_provider" => &mut command,
+            "payment_provider" | "webhook" => &mut command,
             _ => command.args(["--broker", &self.broker]),
         };
         command.args(arguments).current_dir(&self.folder).stdin(Stdio::null());

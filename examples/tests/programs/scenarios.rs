@@ -1,21 +1,27 @@
 //! What each example must do, on any broker.
 
+use std::path::Path;
+use std::process::Command;
+
 use aftercommit::sql::sqlx::{self, Connection};
 use aftercommit::{Destination, Message, Outgoing};
 
-use crate::process::{Project, until};
+use crate::process::{Process, Project, until};
 
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(future)
 }
 
+fn number(file: &Path, sql: &'static str) -> i64 {
+    block_on(async {
+        let mut db = sqlx::SqliteConnection::connect(&format!("sqlite:{}", file.display())).await.unwrap();
+        sqlx::query_scalar(sql).fetch_one(&mut db).await.unwrap()
+    })
+}
+
 impl Project {
     fn number(&self, file: &str, sql: &'static str) -> i64 {
-        let url = format!("sqlite:{}", self.folder.path().join(file).display());
-        block_on(async {
-            let mut db = sqlx::SqliteConnection::connect(&url).await.unwrap();
-            sqlx::query_scalar(sql).fetch_one(&mut db).await.unwrap()
-        })
+        number(&self.folder.path().join(file), sql)
     }
 
     fn has_routes(&self) -> bool {
@@ -106,6 +112,34 @@ pub(crate) fn payments(project: &Project) {
 
 pub(crate) fn shop(project: &Project) {
     assert_eq!(project.run("shop", &["--orders", "200"]).unwrap(), "reserved 190\nrejected 10\n");
+}
+
+/// `webhook`: 50 concurrent copies of one payment, sent to two processes on one file.
+pub(crate) fn send_webhooks(program: &mut Command, folder: &Path) {
+    let servers = [(); 2].map(|()| {
+        let process = Process::start(program.env("LISTEN", "127.0.0.1:0"));
+        let url = process.line().trim_start_matches("listening on ").to_owned();
+        (process, url)
+    });
+    let http = ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().new_agent();
+    let post = |url: &str, body: &str| {
+        let mut response = http.post(url).content_type("application/json").send(body).unwrap();
+        let payments = number(&folder.join("webhook.db"), "SELECT count(*) FROM payments");
+        (response.status().as_u16(), response.body_mut().read_to_string().unwrap(), payments)
+    };
+    let mut responses = std::thread::scope(|scope| {
+        let urls = servers.iter().map(|(_, url)| url.as_str()).cycle().take(50);
+        let copies =
+            Vec::from_iter(urls.map(|url| scope.spawn(|| post(url, r#"{"id": "evt-1", "cents": 490}"#))));
+        Vec::from_iter(copies.into_iter().map(|copy| copy.join().unwrap()))
+    });
+    responses.sort();
+    assert_eq!(responses[0], (200, "applied\n".to_owned(), 1));
+    assert_eq!(responses[1..], vec![(200, "duplicate\n".to_owned(), 1); 49]);
+    assert_eq!(post(&servers[0].1, r#"{"id": "", "cents": 1}"#), (422, "invalid\n".to_owned(), 1));
+    for (process, _) in servers {
+        process.stop("TERM");
+    }
 }
 
 /// The steps of docs/getting-started.md.

@@ -151,10 +151,10 @@ impl Drop for VirtualHost {
     }
 }
 
-struct Database(String);
+pub(crate) struct Database(String);
 
 impl Database {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let name = unique_name();
         Self::administer(format!("CREATE DATABASE {name}"));
         Self(name)
@@ -168,11 +168,11 @@ impl Database {
         });
     }
 
-    fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("{}/{}", postgres::url().unwrap().rsplit_once('/').unwrap().0, self.0)
     }
 
-    fn count(&self, table: &str) -> i64 {
+    pub(crate) fn count(&self, table: &str) -> i64 {
         block_on(async {
             let mut db = PgConnection::connect(&self.url()).await.unwrap();
             let sql = AssertSqlSafe(format!("SELECT count(*) FROM {table}"));

@@ -12,7 +12,7 @@ use aftercommit_sql::{PgInbox, PgInboxOptions};
 use async_trait::async_trait;
 use tokio::sync::Mutex;
 
-use super::failures;
+use super::{entity, failures};
 
 /// The shared server, with a new schema for each test that is dropped at its end.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,23 +27,44 @@ impl Books for PostgresBooks {
     }
 
     async fn open(&self, _trial: &str) -> Result<Arc<dyn Ledger<PgInbox>>, BoxError> {
-        let server = PgConnectOptions::from_str(&xtask::services::postgres::url()?)
-            .map_err(|_| "AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL")?;
-        let schema = format!("trial_{}", uuid::Uuid::new_v4().simple());
-        let address = format!("{}:{}", server.get_host(), server.get_port());
-        let mut db = server.connect().await.map_err(|error| {
-            format!("PostgreSQL at {address} cannot be reached ({error}): run `cargo xtask services up`")
-        })?;
-        let sql = format!(
-            "CREATE SCHEMA {schema}; SET search_path = {schema}; CREATE TABLE {schema}.effects \
+        open(false).await
+    }
+}
+
+/// Like [`PostgresBooks`], with handlers that write through SeaORM entities and nested transactions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SeaOrmBooks;
+
+#[async_trait]
+impl Books for SeaOrmBooks {
+    type Store = PgInbox;
+
+    fn product(&self) -> &'static str {
+        "sea_orm"
+    }
+
+    async fn open(&self, _trial: &str) -> Result<Arc<dyn Ledger<PgInbox>>, BoxError> {
+        open(true).await
+    }
+}
+
+async fn open(uses_sea_orm: bool) -> Result<Arc<dyn Ledger<PgInbox>>, BoxError> {
+    let server = PgConnectOptions::from_str(&xtask::services::postgres::url()?)
+        .map_err(|_| "AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL")?;
+    let schema = format!("trial_{}", uuid::Uuid::new_v4().simple());
+    let address = format!("{}:{}", server.get_host(), server.get_port());
+    let mut db = server.connect().await.map_err(|error| {
+        format!("PostgreSQL at {address} cannot be reached ({error}): run `cargo xtask services up`")
+    })?;
+    let sql = format!(
+        "CREATE SCHEMA {schema}; SET search_path = {schema}; CREATE TABLE {schema}.effects \
              (number bigserial, consumer text NOT NULL, id bytea NOT NULL, note text NOT NULL); \
              CREATE TABLE {schema}.taken (one integer PRIMARY KEY); INSERT INTO {schema}.taken VALUES (1)"
-        );
-        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await?;
-        let ledger = PgLedger { server, schema, observer: Mutex::new(db) };
-        ledger.store().await?.migrate().await?;
-        Ok(Arc::new(ledger))
-    }
+    );
+    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await?;
+    let ledger = PgLedger { server, schema, observer: Mutex::new(db), uses_sea_orm };
+    ledger.store().await?.migrate().await?;
+    Ok(Arc::new(ledger))
 }
 
 struct PgLedger {
@@ -51,6 +72,7 @@ struct PgLedger {
     schema: String,
     /// Kept open because tests poll, and the server starts a process for each connection.
     observer: Mutex<PgConnection>,
+    uses_sea_orm: bool,
 }
 
 impl PgLedger {
@@ -78,6 +100,9 @@ impl Ledger<PgInbox> for PgLedger {
     }
 
     async fn record(&self, db: &mut PgConnection, effect: &Effect) -> Result<(), Failure> {
+        if self.uses_sea_orm {
+            return Ok(entity::record(db, effect).await?);
+        }
         sqlx::query("INSERT INTO effects (consumer, id, note) VALUES ($1, $2, $3)")
             .bind(&effect.consumer)
             .bind(&effect.id)

@@ -46,6 +46,20 @@ pub(super) async fn published(target: &Target, options: &Options) -> Result<Row>
     Ok(row)
 }
 
+/// With ten scheduled events for each that is published.
+pub(super) async fn scheduled(target: &Target, options: &Options) -> Result<Row> {
+    let ([full, empty], events) =
+        ([Fixture::open(target).await?, Fixture::open(target).await?], options.events.saturating_mul(10));
+    Outbox::open(target, &full.name).await?.add_scheduled(events).await?;
+    let title = format!("with {events} scheduled events ÷ without");
+    // Both outboxes keep the events of earlier rounds.
+    let sides = [Variant::Beside(&full.name), Variant::Beside(&empty.name)];
+    let row = compare(target, options, &title, sides, [Some(0.9), Some(1.0)]).await?;
+    full.close(None).await?;
+    empty.close(None).await?;
+    Ok(row)
+}
+
 /// With a transaction that blocks vacuum.
 pub(super) async fn held(target: &Target, options: &Options) -> Result<Row> {
     let title = "with a long-running transaction ÷ without";

@@ -61,6 +61,8 @@ pub enum Cell {
     Two,
     /// With --rows published events in the table ÷ without
     Published,
+    /// With 1000000 events scheduled for tomorrow ÷ without
+    Scheduled,
     /// With a long-running transaction ÷ without
     Held,
     /// With 100000 events of 20000 blocked aggregates ÷ without
@@ -150,6 +152,7 @@ impl Subject {
                 Cell::Halves,
                 Cell::Two,
                 Cell::Published,
+                Cell::Scheduled,
                 Cell::Held,
                 Cell::Stuck,
                 Cell::Stale,

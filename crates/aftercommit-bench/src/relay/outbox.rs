@@ -47,6 +47,9 @@ const PUBLISHED: &str = "INSERT INTO outbox_events (destination, payload, status
     SELECT 'long ago', '\\x7b7d', 'published', now() - interval '1 day', 1 \
     FROM generate_series($1::bigint, $2::bigint)";
 
+const SCHEDULED: &str = "INSERT INTO outbox_scheduled (destination, payload, aggregate_id, not_before) \
+    SELECT 'tomorrow', '\\x7b7d', 'order-' || n % 100, now() + interval '1 day' FROM generate_series(1, $1::bigint) AS n";
+
 const PENDING: &str = "INSERT INTO outbox_events (event_type, destination, routing_key, payload) \
     SELECT 'order.created', $1, $2, $3 FROM generate_series(1, $4::bigint)";
 
@@ -93,6 +96,14 @@ impl Outbox {
                 .await?;
             eprintln!("inserted {last} of {rows} published events");
         }
+        Ok(())
+    }
+
+    /// Adds events that are due tomorrow.
+    pub(crate) async fn add_scheduled(&mut self, events: u32) -> Result<()> {
+        eprintln!("inserting {events} scheduled events");
+        sqlx::query(SCHEDULED).bind(i64::from(events)).execute(&mut self.database).await?;
+        raw_sql("VACUUM (ANALYZE) outbox_scheduled").execute(&mut self.database).await?;
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use crate::target::Product;
 const ABSENT: &str = "–";
 
 /// The cells that are always shown, with their labels.
-const MAIN: [(&str, &str); 18] = [
+const MAIN: [(&str, &str); 19] = [
     ("one", "16 lanes ÷ plain"),
     ("remote", "The same, 2 ms away"),
     ("batch-loop", "`max_batch(50)` ÷ hand-written batches"),
@@ -25,6 +25,7 @@ const MAIN: [(&str, &str); 18] = [
     ("large-pruning", "The same while pruning"),
     ("backlog", "Sequenced relay: 150,000 waiting ÷ 10,000"),
     ("stale", "Relay: stale statistics ÷ fresh"),
+    ("scheduled", "Relay: a million scheduled events ÷ none"),
     ("bare", "Relay ÷ bare publish"),
     ("bodies", "Peak MiB, large messages"),
     ("partitions", "Peak MiB, 100 partitions"),

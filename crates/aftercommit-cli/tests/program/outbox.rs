@@ -114,6 +114,13 @@ fn in_a_file() {
     prints(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(0), &["no unpublished events"]);
     sqlite(&home, "shop.db", &EVENTS.replace("{bytes}", "BLOB"));
     scenario(&home, &place);
+    let scheduled =
+        |words: &[&str]| home.run(&[&["outbox", "list", "--scheduled"], &place[..], words].concat());
+    prints(&scheduled(&[]).expect(0), &["0 events"]);
+    let insert = "INSERT INTO outbox_scheduled (event_id, destination, not_before) VALUES ('later', 'orders', '2100-01-01T00:00:00.000Z')";
+    sqlite(&home, "shop.db", insert);
+    prints(&scheduled(&["--destination", "orders"]).expect(0), &["later", "due 2100-01-01", "1 event"]);
+    prints(&scheduled(&["--destination", "audit"]).expect(0), &["0 events"]);
     prints(&home.run(&["outbox", "list"]).expect(2), &["missing URL; pass --database"]);
 }
 

@@ -5,13 +5,19 @@
 mod database;
 
 mod consumers;
+mod deduplicator;
+mod functions;
 mod harness;
 mod leases;
 mod outbox_order;
+mod outbox_sql;
 mod postgres;
 mod producer;
+mod producing;
 mod progress;
 mod retention;
+mod scheduled;
+mod sea_orm_handlers;
 mod sequences;
 mod sqlite;
 mod sqlite_files;

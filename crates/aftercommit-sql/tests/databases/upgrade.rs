@@ -9,7 +9,7 @@ use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 use crate::database::{HOUR, Store, billing, key};
 use crate::stage::postgres;
 
-const ADDED: [&str; 9] = [
+const ADDED: [&str; 10] = [
     "inbox_leases",
     "inbox_retention",
     "inbox_archive",
@@ -19,6 +19,7 @@ const ADDED: [&str; 9] = [
     "inbox_sources",
     "inbox_pauses",
     "inbox_instances",
+    "outbox_scheduled",
 ];
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.

@@ -17,7 +17,9 @@ use super::hooks::Hooks;
 use super::statements::BEGIN;
 use super::store::Shared;
 use crate::counters::{self, Counters as _, Update};
-use crate::session::{NestingChecks, Phase, claim_results, roll_back_to, roll_back_to_savepoint};
+use crate::session::{
+    IN_SAVEPOINT, IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to, roll_back_to_savepoint,
+};
 
 /// A [`Session`] on one SQLite connection.
 ///
@@ -102,6 +104,17 @@ impl SqliteSession {
         Ok(value)
     }
 
+    /// Waits for the rollback of a nested transaction that a handler has dropped. sqlx lowers its depth only when its worker thread
+    /// has run that.
+    async fn finish_dropped(&mut self, call: &'static str, depth: usize) -> Result<(), StoreError> {
+        if self.depth() <= depth {
+            return Ok(());
+        }
+        let phase = std::mem::replace(&mut self.phase, Phase::InCall);
+        let response = self.conn().ping().await;
+        self.finish_call(call, response, fault::of_statement, phase)
+    }
+
     fn holds(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> bool {
         ids.iter().all(|id| self.held.contains(&(consumer.clone(), (*id).clone())))
     }
@@ -170,8 +183,10 @@ impl Session for SqliteSession {
     }
 
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
+        const CALL: &str = "checking the transaction";
+        self.finish_dropped(CALL, IN_TRANSACTION).await?;
         self.expect_not_rolled_back()?;
-        self.expect_top_level("checking the transaction")
+        self.expect_top_level(CALL)
     }
 
     fn connection(&mut self) -> &mut SqliteConnection {
@@ -192,6 +207,7 @@ impl Session for SqliteSession {
 
     async fn release(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], "release")?;
+        self.finish_dropped("release", IN_SAVEPOINT).await?;
         self.expect_not_rolled_back()?;
         self.expect_innermost_savepoint()?;
         self.phase = Phase::InCall;
@@ -227,6 +243,7 @@ impl Session for SqliteSession {
 
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open, Phase::Proved], "the proof")?;
+        self.finish_dropped("the proof", IN_TRANSACTION).await?;
         self.expect_top_level("the proof")?;
         let query = sqlx::query_scalar::<_, i64>(self.shared.sql.prove.clone())
             .bind(consumer.as_str())

@@ -1,0 +1,247 @@
+//! The inbox without a broker.
+
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use aftercommit_conformance::store::{Act, Lost};
+use aftercommit_core::{Failure, Fault};
+use aftercommit_inbox::retention::ProgressReport;
+use aftercommit_inbox::{ConsumerError, Deduplicator, OnceError, Retention, RetentionStore};
+use aftercommit_sql::PgInbox;
+use futures_util::future::join_all;
+use tokio::sync::Notify;
+
+use crate::database::{Database, HOUR, Store, billing};
+use crate::harness::eventually;
+
+on_both!(
+    concurrent_copies_have_one_effect_and_wait_for_its_commit,
+    failed_call_leaves_nothing_and_a_waiting_copy_applies,
+    dropped_or_timed_out_call_leaves_nothing,
+    closure_that_ends_the_transaction_is_not_reported_as_applied,
+    ids_are_validated_and_scoped_by_consumer,
+    retention_prunes_unless_a_source_of_the_consumer_is_behind,
+    invalid_settings_are_refused,
+);
+
+/// With its own pool, as another process has.
+async fn instance<S: Store>(database: &Database<S>) -> Deduplicator<S> {
+    Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing").start().await.unwrap()
+}
+
+async fn act<S: Store>(database: &Database<S>, db: &mut S::Connection, act: Act<'_>) -> Result<(), Failure> {
+    database.stage.act(db, act).await.map_err(|error| Failure::caused_by("the statement failed", error))
+}
+
+async fn apply<S: Store>(
+    database: &Database<S>,
+    inbox: &Deduplicator<S>,
+    id: &str,
+) -> Result<Option<()>, OnceError> {
+    inbox.once(id, async |db| act(database, db, Act::Effect(id)).await).await
+}
+
+async fn concurrent_copies_have_one_effect_and_wait_for_its_commit<S: Store>(database: &Database<S>) {
+    let instances = [instance(database).await, instance(database).await, instance(database).await];
+    let (calls, entered, release) = (AtomicUsize::new(0), Notify::new(), Notify::new());
+    let copy = async |inbox: &Deduplicator<S>| {
+        let effect = async |db: &mut S::Connection| {
+            calls.fetch_add(1, SeqCst);
+            act(database, db, Act::Effect("paid")).await?;
+            entered.notify_one();
+            release.notified().await;
+            Ok(())
+        };
+        let result = inbox.once("evt-1", effect).await.unwrap();
+        assert!(
+            database.stage.effects().await.unwrap().contains(&"paid".to_owned()),
+            "answered before the commit"
+        );
+        result
+    };
+    let others = async {
+        entered.notified().await;
+        if database.store.max_sessions() > 1 {
+            // One copy of each instance is at the database, and the others leave their lanes to other ids.
+            eventually(async || database.stage.open_transactions().await.unwrap(), instances.len()).await;
+            for (inbox, id) in instances.iter().zip(["a", "b", "c"]) {
+                assert_eq!(apply(database, inbox, id).await.unwrap(), Some(()));
+            }
+        }
+        release.notify_one();
+    };
+    let (results, ()) = tokio::join!(join_all(instances.iter().cycle().take(50).map(copy)), others);
+    assert_eq!((results.iter().flatten().count(), calls.load(SeqCst)), (1, 1));
+    assert_eq!(database.stage.effects().await.unwrap().iter().filter(|effect| *effect == "paid").count(), 1);
+}
+
+async fn failed_call_leaves_nothing_and_a_waiting_copy_applies<S: Store>(database: &Database<S>) {
+    let (inbox, other) = (instance(database).await, instance(database).await);
+    for (id, failure, is_retryable) in
+        [("a", Failure::transient("later"), true), ("b", Failure::poison("never"), false)]
+    {
+        let entered = Notify::new();
+        let fail = async |db: &mut S::Connection| {
+            entered.notify_one();
+            act(database, db, Act::Effect("undone")).await?;
+            Err::<(), _>(failure)
+        };
+        let copy = async {
+            entered.notified().await;
+            apply(database, &other, id).await
+        };
+        let (failed, copy) = tokio::join!(inbox.once(id, fail), copy);
+        let error = failed.unwrap_err();
+        assert!(matches!(error, OnceError::Failed(_)) && error.is_retryable() == is_retryable, "{error:?}");
+        assert_eq!(copy.unwrap(), Some(()));
+    }
+    assert_eq!(database.stage.effects().await.unwrap(), ["a", "b"]);
+}
+
+async fn dropped_or_timed_out_call_leaves_nothing<S: Store>(database: &Database<S>) {
+    let entered = Notify::new();
+    let hang = async |db: &mut S::Connection| {
+        act(database, db, Act::Effect("undone")).await?;
+        entered.notify_one();
+        std::future::pending::<Result<(), Failure>>().await
+    };
+    let inbox = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing")
+        .lanes(1)
+        .start()
+        .await
+        .unwrap();
+    tokio::select! {
+        result = inbox.once("a", &hang) => panic!("{result:?}"),
+        () = entered.notified() => {}
+    }
+    assert_eq!(apply(database, &inbox, "a").await.unwrap(), Some(()));
+
+    let hasty = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing")
+        .deadline(Duration::from_millis(50));
+    let error = hasty.start().await.unwrap().once("b", &hang).await.unwrap_err();
+    assert!(matches!(error, OnceError::DeadlineExceeded(_)) && error.is_retryable(), "{error:?}");
+    assert_eq!(apply(database, &inbox, "b").await.unwrap(), Some(()));
+    assert_eq!(database.stage.effects().await.unwrap(), ["a", "b"]);
+}
+
+async fn closure_that_ends_the_transaction_is_not_reported_as_applied<S: Store>(database: &Database<S>) {
+    let inbox = instance(database).await;
+    let roll_back = async |db: &mut S::Connection| {
+        act(database, db, Act::Effect("undone")).await?;
+        act(database, db, Act::Rollback).await
+    };
+    let error = inbox.once("a", roll_back).await.unwrap_err();
+    assert!(matches!(&error, OnceError::Store(error) if error.fault() == Fault::Aborted), "{error:?}");
+    assert_eq!(apply(database, &inbox, "a").await.unwrap(), Some(()));
+    assert_eq!(database.stage.effects().await.unwrap(), ["a"]);
+}
+
+async fn ids_are_validated_and_scoped_by_consumer<S: Store>(database: &Database<S>) {
+    let inbox = instance(database).await;
+    for id in ["", &"x".repeat(256), "a\0b"] {
+        let error = apply(database, &inbox, id).await.unwrap_err();
+        assert!(matches!(error, OnceError::Id(_)) && !error.is_retryable(), "{error:?}");
+    }
+    let other =
+        Deduplicator::builder(database.stage.store(6).await.unwrap(), "shipping").start().await.unwrap();
+    for (inbox, id, expected) in
+        [(&inbox, "a", Some(())), (&inbox, "A", Some(())), (&other, "a", Some(())), (&inbox, "a", None)]
+    {
+        assert_eq!(apply(database, inbox, id).await.unwrap(), expected, "{id}");
+    }
+}
+
+async fn retention_prunes_unless_a_source_of_the_consumer_is_behind<S: Store + RetentionStore>(
+    database: &Database<S>,
+) {
+    let progress = database.store.progress_store().unwrap();
+    let mut behind = ProgressReport::new(billing(), "kafka", "orders", "another instance");
+    behind.consumed_through = Some(time::OffsetDateTime::now_utc() - HOUR);
+    progress.record(&behind).await.unwrap();
+    let inbox = instance(database).await;
+    apply(database, &inbox, "before the backlog").await.unwrap();
+    database.pass(HOUR * 2).await;
+    apply(database, &inbox, "during the backlog").await.unwrap();
+    database.pass(HOUR / 2).await;
+
+    let builder = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing");
+    let _pruning = builder.retention(Duration::from_secs(5)).start().await.unwrap();
+    let ids = async || Vec::from_iter(database.stage.claims().await.unwrap().into_iter().map(|(_, id)| id));
+    eventually(&ids, vec!["during the backlog".to_owned()]).await;
+    progress.forget(&billing(), "kafka", "orders").await.unwrap();
+    eventually(&ids, Vec::new()).await;
+}
+
+async fn invalid_settings_are_refused<S: Store + RetentionStore>(database: &Database<S>) {
+    let builder = async |name| Deduplicator::builder(database.stage.store(6).await.unwrap(), name);
+    for invalid in [
+        builder("").await,
+        builder("billing").await.lanes(0),
+        builder("billing").await.lanes(5),
+        builder("billing").await.deadline(Duration::ZERO),
+        builder("billing").await.retention(Retention::days(0)),
+    ] {
+        assert!(matches!(invalid.start().await, Err(ConsumerError::Config(_))));
+    }
+}
+
+#[tokio::test]
+async fn database_faults_are_told_from_failures_and_a_repeated_call_is_safe() {
+    let database = Database::postgres().await;
+    let inbox = instance(&database).await;
+    let fault = |result: Result<Option<()>, OnceError>| match result {
+        Err(OnceError::Store(error)) => error.fault(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(
+        fault(inbox.once("a", async |db| act(&database, db, Act::ForeignConflict).await).await),
+        Fault::Conflict
+    );
+    let ignore_error = async |db: &mut sqlx::PgConnection| act(&database, db, Act::Fail).await.or(Ok(()));
+    assert_eq!(fault(inbox.once("a", ignore_error).await), Fault::Aborted);
+    assert_eq!(apply(&database, &inbox, "a").await.unwrap(), Some(()));
+
+    database.stage.kill().await.unwrap();
+    assert_eq!(
+        apply(&database, &inbox, "b").await.unwrap(),
+        Some(()),
+        "an idle connection that was closed is replaced"
+    );
+
+    for (id, lost, again) in [("c", Lost::Request, Some(())), ("d", Lost::Answer, None)] {
+        let losing = Deduplicator::builder(database.stage.losing(lost).await.unwrap(), "billing")
+            .start()
+            .await
+            .unwrap();
+        assert_eq!(fault(apply(&database, &losing, id).await), Fault::Unknown);
+        assert_eq!(apply(&database, &inbox, id).await.unwrap(), again);
+    }
+    assert_eq!(database.stage.effects().await.unwrap(), ["a", "b", "c", "d"]);
+    database.remove().await;
+}
+
+#[tokio::test]
+async fn copy_outlasts_the_lock_timeout_while_another_process_has_the_id() {
+    let database = Database::postgres().await;
+    let options =
+        aftercommit_sql::PgInboxOptions::default().schema(database.store.schema().await.unwrap()).unwrap();
+    let store = PgInbox::with_options(
+        database.store.pool().clone(),
+        options.lock_timeout(Duration::from_millis(10)).unwrap(),
+    );
+    let (first, second) =
+        (instance(&database).await, Deduplicator::builder(store, "billing").start().await.unwrap());
+    let entered = Notify::new();
+    let slow = async |db: &mut sqlx::PgConnection| {
+        entered.notify_one();
+        sqlx::query("SELECT pg_sleep(0.5)").execute(db).await?;
+        Ok(())
+    };
+    let copy = async {
+        entered.notified().await;
+        apply(&database, &second, "a").await
+    };
+    let (first, copy) = tokio::join!(first.once("a", slow), copy);
+    assert_eq!((first.unwrap(), copy.unwrap()), (Some(()), None));
+    database.remove().await;
+}

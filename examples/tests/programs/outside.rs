@@ -1,0 +1,132 @@
+//! Builds the manual's programs as a reader does: outside the checkout, from the blocks of one page.
+
+use std::path::Path;
+use std::process::{Command, Output};
+
+use aftercommit::outbox::OutboxAdmin as _;
+use aftercommit::outbox::admin::Filter;
+use aftercommit::sql::PgOutbox;
+
+use crate::process::{Process, until};
+use crate::scenarios::{block_on, send_webhooks};
+use crate::servers::Database;
+
+struct Reader {
+    folder: tempfile::TempDir,
+    manifest: String,
+    code: String,
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+/// The workspace's, so that the dependencies are not built again.
+fn target() -> &'static Path {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
+}
+
+impl Reader {
+    /// Takes the page's manifest with this package name, and the blocks of Rust up to the next manifest.
+    fn new(page: &str, package: &str) -> Self {
+        let text = std::fs::read_to_string(root().join("docs").join(page)).unwrap();
+        let mut programs = text.split("\n```toml\n");
+        let program =
+            programs.find(|it| it.starts_with(&format!("[package]\nname = \"{package}\""))).unwrap();
+        let block = |text: &str| text[..=text.find("\n```").unwrap()].to_owned();
+        let code = program.split("\n```rust\n").skip(1).map(block).collect::<Vec<_>>().join("\n");
+        Self { folder: tempfile::tempdir().unwrap(), manifest: block(program), code }
+    }
+
+    fn compile(&self) -> Output {
+        let folder = self.folder.path();
+        std::fs::create_dir_all(folder.join("src")).unwrap();
+        let manifest = self.manifest.replace("\"../aftercommit/", &format!("\"{}/", root().display()));
+        std::fs::write(folder.join("Cargo.toml"), manifest + "\n[lints.rust]\nwarnings = \"deny\"\n")
+            .unwrap();
+        std::fs::write(folder.join("src/main.rs"), &self.code).unwrap();
+        std::fs::copy(root().join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
+        // Other tests have timeouts.
+        let mut cargo = Command::new("nice");
+        cargo.args([env!("CARGO"), "build", "--quiet", "--config", "profile.dev.debug=false"]);
+        cargo.env("CARGO_TARGET_DIR", target()).env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        cargo.current_dir(folder).output().unwrap()
+    }
+
+    fn build(&self) -> Command {
+        let output = self.compile();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let mut program = Command::new(target().join("debug").join(self.manifest.split('"').nth(1).unwrap()));
+        program.current_dir(self.folder.path());
+        program
+    }
+}
+
+#[test]
+fn webhook_page_records_each_payment_once() {
+    let reader = Reader::new("webhooks.md", "payments-webhook");
+    send_webhooks(&mut reader.build(), reader.folder.path());
+}
+
+#[test]
+fn sea_orm_page_ships_each_order_once() {
+    let (reader, database) = (Reader::new("sea-orm.md", "shipping-sea-orm"), Database::new());
+    let mut program = reader.build();
+    let process = Process::start(program.env("DATABASE_URL", database.url()).args(["7", "8"]));
+    process.line();
+    until("both parcels", || database.count("parcels") == 2);
+    process.stop("INT");
+    assert_eq!(database.count("parcels WHERE has_gift"), 1);
+}
+
+#[test]
+fn driver_pages_append_and_schedule_in_their_transaction() {
+    for package in ["orders-tokio-postgres", "orders-diesel"] {
+        let (reader, database) = (Reader::new("other-drivers.md", package), Database::new());
+        let mut program = reader.build();
+        block_on(async {
+            let outbox = PgOutbox::connect(&database.url()).await.unwrap();
+            outbox.migrate().await.unwrap();
+            // The second run fails on the event's id, and must not leave its order behind.
+            for succeeds in [true, false] {
+                let output = program.env("DATABASE_URL", database.url()).output().unwrap();
+                assert_eq!(output.status.success(), succeeds, "{package}: {output:?}");
+            }
+            let (_, message) = outbox.show("order-7-created").await.unwrap().unwrap();
+            assert_eq!(message.body.unwrap(), r#"{"id":7}"#);
+            assert_eq!(outbox.list_scheduled(&Filter::default(), 10).await.unwrap().len(), 1);
+        });
+        assert_eq!(database.count("orders"), 1, "{package}");
+    }
+}
+
+/// The tutorial is the project for the two mistakes below.
+#[test]
+fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
+    let mut reader = Reader::new("getting-started.md", "shipping");
+    let stderr =
+        |reader: &Reader| String::from_utf8(reader.build().arg("1001").output().unwrap().stderr).unwrap();
+    assert_eq!(stderr(&reader), "");
+
+    let correct = reader.code.clone();
+    for (right, wrong) in [
+        ("typed_fn(ship).with_state(inbox.outbox())", "typed_fn(ship)"),
+        ("typed_fn(notify)", "typed_fn(notify).with_state(7)"),
+        ("_db: &mut sqlx::SqliteConnection, order: &Order", "_db: &mut sqlx::SqliteConnection, order: Order"),
+        ("_db: &mut sqlx::SqliteConnection, ", ""),
+    ] {
+        assert!(correct.contains(right), "{right}");
+        reader.code = correct.replace(right, wrong);
+        let errors = String::from_utf8(reader.compile().stderr).unwrap();
+        assert!(
+            errors.contains("does not have the signature of an aftercommit handler"),
+            "{wrong}: {errors}"
+        );
+    }
+
+    reader.code = correct;
+    reader.manifest = reader
+        .manifest
+        .replace("[dependencies]\n", "[dependencies]\nold = { package = \"sqlx\", version = \"0.8\" }\n");
+    assert!(stderr(&reader).contains("SQLite 3.46.0: before 3.51.3"));
+}
