@@ -78,50 +78,53 @@ impl<S: InboxStore> Deduplicator<S> {
         id: &str,
         effect: impl AsyncFnOnce(&mut S::Connection) -> Result<T, Failure>,
     ) -> Result<Option<T>, OnceError> {
-        let shared = &*self.0;
+        let Shared { metrics, in_flight, .. } = &*self.0;
         let id = MessageId::new(id)?;
         // Copies of a slow message wait without a connection, so that they do not delay other ids.
-        let _turn = shared.in_flight.enter(&id).await;
-        let mut lane = shared.sessions.for_lane();
-        let (mut session, is_new) = shared.claim(lane.take().await, &id).await?;
-        let value = if is_new {
-            match timeout(shared.deadline, effect(session.connection())).await {
-                Ok(Ok(value)) => Some(value),
-                Ok(Err(failure)) => {
-                    let error = OnceError::of_effect(failure, &*shared.store);
-                    if error.is_connection_usable() && session.rollback().await.is_ok() {
-                        lane.put(Some(session), true);
-                    } else {
-                        session.discard();
-                    }
-                    return Err(error);
-                }
-                Err(_) => {
-                    session.discard();
-                    return Err(OnceError::DeadlineExceeded(shared.deadline));
-                }
-            }
-        } else {
-            None
-        };
-        // A duplicate's rollback waits until the existing record is durable.
-        let ended = if is_new {
-            session.prove_and_commit(&shared.consumer, &[&id]).await
-        } else {
-            session.rollback().await
-        };
-        if let Err(error) = ended {
-            session.discard();
-            shared.metrics.fault(error.fault());
-            return Err(error.into());
+        let _turn = in_flight.enter(&id).await;
+        let result = self.0.transact(&id, effect).await;
+        match &result {
+            Ok(Some(_)) => metrics.outcome(Outcome::Applied),
+            Ok(None) => metrics.outcome(Outcome::Duplicate),
+            Err(OnceError::Store(error)) => metrics.fault(error.fault()),
+            Err(_) => {}
         }
-        lane.put(Some(session), true);
-        shared.metrics.outcome(if is_new { Outcome::Applied } else { Outcome::Duplicate });
-        Ok(value)
+        result
     }
 }
 
 impl<S: InboxStore> Shared<S> {
+    /// A session that is dropped inside its transaction closes its connection.
+    async fn transact<T>(
+        &self,
+        id: &MessageId,
+        effect: impl AsyncFnOnce(&mut S::Connection) -> Result<T, Failure>,
+    ) -> Result<Option<T>, OnceError> {
+        let mut lane = self.sessions.for_lane();
+        let (mut session, is_new) = self.claim(lane.take().await, id).await?;
+        if !is_new {
+            // This waits until the existing record is durable.
+            session.rollback().await?;
+            lane.put(Some(session), true);
+            return Ok(None);
+        }
+        let called = timeout(self.deadline, effect(session.connection())).await;
+        match called.map_err(|_| OnceError::DeadlineExceeded(self.deadline))? {
+            Ok(value) => {
+                session.prove_and_commit(&self.consumer, &[id]).await?;
+                lane.put(Some(session), true);
+                Ok(Some(value))
+            }
+            Err(failure) => {
+                let error = OnceError::of_effect(failure, &*self.store);
+                if error.is_connection_usable() && session.rollback().await.is_ok() {
+                    lane.put(Some(session), true);
+                }
+                Err(error)
+            }
+        }
+    }
+
     /// Begins a transaction and claims the id. Returns whether the claim is new.
     async fn claim(
         &self,
@@ -133,13 +136,12 @@ impl<S: InboxStore> Shared<S> {
             let is_reused = idle.is_some();
             let mut session = match idle.take() {
                 Some(session) => session,
-                None => self.store.open().await.inspect_err(|error| self.metrics.fault(error.fault()))?,
+                None => self.store.open().await?,
             };
             let error = match claim(&mut session, &self.consumer, &[id]).await {
                 Ok(claimed) => return Ok((session, claimed == [true])),
                 Err(error) => error,
             };
-            self.metrics.fault(error.fault());
             // Another process may hold the claim for longer than the lock timeout.
             if error.fault() == Fault::Conflict && started.elapsed() < self.deadline {
                 if session.rollback().await.is_ok() {

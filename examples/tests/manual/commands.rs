@@ -67,7 +67,7 @@ fn validate(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), S
             features_exist("crates/aftercommit-cli", option("--features").unwrap_or_default())
         }
         // In the reader's own project.
-        ["run"] | ["new" | "test" | "install", ..] => Ok(()),
+        ["run"] | ["new" | "test" | "install" | "update", ..] => Ok(()),
         ["run", ..] => {
             let (Some("examples"), Some(example)) = (folder, option("--example")) else {
                 return Err(

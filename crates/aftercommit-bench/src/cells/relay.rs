@@ -37,7 +37,7 @@ pub(super) async fn two(target: &Target, options: &Options) -> Result<Row> {
 
 /// With many published events still in the table.
 pub(super) async fn published(target: &Target, options: &Options) -> Result<Row> {
-    let full = Fixture::open(target).await?;
+    let full = schema(target).await?;
     Outbox::open(target, &full.name).await?.add_published(options.rows).await?;
     let title = format!("with {} published events ÷ without", options.rows);
     let sides = [Variant::Beside(&full.name), Variant::Relays(1)];
@@ -49,7 +49,7 @@ pub(super) async fn published(target: &Target, options: &Options) -> Result<Row>
 /// With ten scheduled events for each that is published.
 pub(super) async fn scheduled(target: &Target, options: &Options) -> Result<Row> {
     let ([full, empty], events) =
-        ([Fixture::open(target).await?, Fixture::open(target).await?], options.events.saturating_mul(10));
+        ([schema(target).await?, schema(target).await?], options.events.saturating_mul(10));
     Outbox::open(target, &full.name).await?.add_scheduled(events).await?;
     let title = format!("with {events} scheduled events ÷ without");
     // Both outboxes keep the events of earlier rounds.
@@ -76,6 +76,13 @@ pub(super) async fn stuck(target: &Target, options: &Options) -> Result<Row> {
 pub(super) async fn stale(target: &Target, options: &Options) -> Result<Row> {
     let sides = [false, true].map(|is_analysed| Variant::Backlog { is_analysed });
     compare(target, options, "with stale statistics ÷ fresh", sides, [Some(0.9), Some(1.0)]).await
+}
+
+/// A fixture whose schema outlasts the runs. Its queue is declared only because closing deletes it.
+async fn schema(target: &Target) -> Result<Fixture> {
+    let fixture = Fixture::open(target).await?;
+    fixture.declare().await?;
+    Ok(fixture)
 }
 
 async fn compare(

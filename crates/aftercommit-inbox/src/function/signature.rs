@@ -29,6 +29,7 @@ impl<X> std::fmt::Debug for State<X> {
     label = "expected an `async fn({A}, {B}, …) -> Result<{Output}, Failure>`",
     note = "typed_fn takes `async fn(&mut Connection, &T)`, optionally followed by `&Message`; raw_fn takes `async fn(&mut Connection, &Message)`",
     note = "the batch forms take `&[&T]` or `&[&Message]` and return `Vec<Handled>`",
+    note = "leased_with_state takes `async fn(T, Lease, &State)`; commit_with_fn takes `async fn(&mut Connection, &Output)`",
     note = "a last parameter `&State` needs `.with_state(state)`, and `.with_state(state)` needs that parameter",
     note = "the future must be `Send`: hold no `Rc` or `std::sync::MutexGuard` across an `.await`",
     note = "a closure needs annotated parameters and cannot borrow what it captures; pass that as state"

@@ -9,7 +9,8 @@ use aftercommit_sql::SeaOrmConnection;
 use aftercommit_sql::sea_orm::Driver;
 use sea_orm::{
     ActiveModelTrait as _, ConnAcquireErr, ConnectionTrait, DbBackend, DbErr, EntityTrait as _,
-    IsolationLevel, QueryOrder as _, Set, SqlErr, TransactionSession as _, TransactionTrait as _,
+    IsolationLevel, PaginatorTrait as _, QueryOrder as _, Set, SqlErr, TransactionSession as _,
+    TransactionTrait as _,
 };
 use tokio::sync::Barrier;
 
@@ -133,7 +134,7 @@ async fn savepoints_keep_only_what_was_committed<S: Producing<Connection: Driver
         db.begin_with_config(Some(IsolationLevel::Serializable), None).await.unwrap_err();
         insert(&db.begin().await?, 15).await?;
         insert(db, 4).await?;
-        insert(&db.begin().await?.begin().await.unwrap(), 16).await.ok();
+        insert(&db.begin().await?.begin().await?, 16).await?;
         Ok(())
     });
     applied.await.unwrap();
@@ -151,6 +152,37 @@ async fn events_follow_their_savepoint<S: Producing<Connection: Driver>>(databas
     });
     applied.await.unwrap();
     assert_eq!(publish_ids(&outbox, 10).await, ["by sqlx", "by statement"]);
+}
+
+/// These futures must be `Send`, which the compiler can fail to prove for closures and borrowed connections.
+#[tokio::test]
+async fn entities_work_in_handlers_and_spawned_tasks() {
+    async fn save(db: &mut sqlx::SqliteConnection, id: &i32) -> Result<Handled, Failure> {
+        let (db, id) = (SeaOrmConnection::new(db), *id);
+        db.transaction(|tx| {
+            Box::pin(async move { parcel::ActiveModel::builder().set_id(id).insert(tx).await })
+        })
+        .await?;
+        assert_eq!(parcel::Entity::find().paginate(&db, 10).num_items().await?, u64::try_from(id)?);
+        Ok(Handled::Applied)
+    }
+    let database = Database::sqlite().await;
+    let harness =
+        Harness::new(&database, Subscription::new("billing", "orders").unwrap().failures_in_database()).await;
+    harness.send([aftercommit_core::Message::new("1").with_id("a")]).await;
+    let running = harness.start(Consumer::new(harness.store().await, typed_fn(save))).await;
+    harness.expect(1, &[]).await;
+    stop(running).await;
+
+    let inbox = Deduplicator::builder(harness.store().await, "billing").start().await.unwrap();
+    let webhook = tokio::spawn(async move {
+        let id = 2;
+        inbox.once("b", async |db| Ok(insert(&SeaOrmConnection::new(db), id).await?)).await?;
+        inbox.once("c", async |db| save(db, &(id + 1)).await).await
+    });
+    assert_eq!(webhook.await.unwrap().unwrap(), Some(Handled::Applied));
+    assert_eq!(stored(&database).await, [1, 2, 3]);
+    database.remove().await;
 }
 
 #[tokio::test]
