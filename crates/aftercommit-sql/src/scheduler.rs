@@ -15,7 +15,7 @@ use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, list};
 /// Below the relay's default poll interval, so that each round of polls checks once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The wait after finding the table missing or inaccessible.
+/// The wait after the table could not be used.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What an event keeps, apart from its id.
@@ -48,8 +48,8 @@ impl Scheduler {
         let wait = match self.move_due(db, lock, request).await {
             Ok(true) => Duration::ZERO,
             Ok(false) => return Ok(()),
-            // A relay that was upgraded before its database must still publish the other events.
-            Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused) => {
+            // The other events must still be published while this table is missing, inaccessible or locked.
+            Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused | Fault::Conflict) => {
                 self.is_accessible.store(false, Relaxed);
                 if !self.has_warned.swap(true, Relaxed) {
                     tracing::warn!(error = %inert(chain(&error)), "scheduled events cannot be published");

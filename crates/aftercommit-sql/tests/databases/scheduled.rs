@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use aftercommit_core::Fault;
 use aftercommit_outbox::admin::{Batch, Filter, Status};
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Orders, OutboxAdmin as _, OutboxStore, Token};
+use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use futures_util::future::join_all;
 
 use crate::database::{Database, HOUR};
@@ -233,5 +234,23 @@ async fn open_cancellation_holds_back_only_its_event() {
     };
     assert_eq!(tokio::join!(cancel(store, "a"), second).0, Cancellation::NotFound);
     assert_eq!(publish_ids(&store.outbox(), 10).await, [""; 0]);
+    database.remove().await;
+}
+
+#[tokio::test]
+async fn locked_table_does_not_stop_other_events() {
+    let database = Database::postgres().await;
+    let schema = database.store.schema().await.unwrap();
+    let options =
+        PgInboxOptions::default().schema(&schema).unwrap().lock_timeout(Duration::from_millis(50)).unwrap();
+    let outbox = PgOutbox::with_options(database.store.pool().clone(), options);
+    append(&database.store, "a").await;
+    let mut tx = database.store.transaction().await;
+    sqlx::raw_sql(sqlx::AssertSqlSafe(format!("LOCK {schema}.outbox_scheduled")))
+        .execute(&mut *tx)
+        .await
+        .unwrap();
+    assert_eq!(publish_ids(&outbox, 10).await, ["a"]);
+    tx.rollback().await.unwrap();
     database.remove().await;
 }

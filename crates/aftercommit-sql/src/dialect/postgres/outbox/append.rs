@@ -53,11 +53,8 @@ impl<'a> Producer<'a> {
     /// prepared, because a plan for an empty table would go on scanning it.
     pub(super) async fn cancel(mut self, id: &str) -> Result<Cancellation, StoreError> {
         const CALL: &str = "cancelling an event";
-        if self
-            .execute(CALL, sqlx::query(self.installed.outbox.cancel.clone()).bind(id).persistent(false))
-            .await?
-            > 0
-        {
+        let delete = sqlx::query(self.installed.outbox.cancel.clone()).bind(id).persistent(false);
+        if self.execute(CALL, delete).await? > 0 {
             return Ok(Cancellation::Cancelled);
         }
         Ok(missed(self.find(CALL, &[id]).await?.as_ref()))
