@@ -255,7 +255,7 @@ mod tests {
                     ids: IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() },
                     ..default()
                 },
-                "MakeUp",
+                "GENERATE",
             ),
             (Settings { lanes: Some(usize::MAX), ..default() }, "prefetch"),
         ] {
