@@ -17,6 +17,7 @@
 //!
 //! All functions block. In async code, call them through `spawn_blocking`.
 
+pub mod browser;
 pub mod conda;
 mod error;
 pub mod ports;

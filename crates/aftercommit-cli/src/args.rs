@@ -1,5 +1,7 @@
 //! The command-line arguments. The doc comments on commands and fields are the `--help` texts.
 
+mod audit;
+mod console;
 mod consume;
 pub(crate) mod consumer;
 mod dlq;
@@ -19,6 +21,8 @@ use aftercommit_diagnostics::check_database_url;
 use clap::{Parser, Subcommand};
 
 use crate::error::CliError;
+pub(crate) use audit::AuditArgs;
+pub(crate) use console::ConsoleArgs;
 pub(crate) use consume::{ConsumeArgs, SampleArgs};
 pub(crate) use dlq::{
     ActionArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs, StatsArgs, TransferArgs,
@@ -67,6 +71,10 @@ pub(crate) enum Command {
     Consume(Box<ConsumeArgs>),
     /// List running consumers, and pause or resume them
     Consumer(Box<consumer::ConsumerArgs>),
+    /// Serve a web console to find why messages failed, replay them, and pause consumers
+    Console(Box<ConsoleArgs>),
+    /// List who replayed, discarded, paused or changed what, the newest first
+    Audit(AuditArgs),
     /// Publish each line of a JSON Lines file as a message, and wait for the broker's confirmations
     Publish(PublishArgs),
     /// Check a broker, a database and a retention for settings that can lose messages, without changing anything
@@ -99,6 +107,7 @@ impl Command {
             Self::Demo(args) => args.run.json,
             Self::Lab(args) => args.run.json,
             Self::Consumer(args) => args.command.target().json,
+            Self::Audit(args) => args.json,
             Self::Publish(args) => args.json,
             Self::Doctor(args) => args.json,
             Self::Dlq(args) => args.command.letters().json,

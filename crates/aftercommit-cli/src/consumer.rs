@@ -4,9 +4,11 @@ mod list;
 
 use std::time::{Duration, Instant};
 
+use aftercommit::admin::Operation;
 use aftercommit::core::ConsumerName;
 use aftercommit::inbox::control::{ConsumerControl, InstanceState};
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 
 use crate::args::consumer::{ConsumerCommand, PauseArgs, TargetArgs};
 use crate::config::{Config, database_url, missing_url};
@@ -14,7 +16,7 @@ use crate::database::Database;
 use crate::error::CliError;
 use crate::inbox::{LABEL, failed, printable};
 use crate::interrupt::{stoppable, unless_stopped};
-use crate::{exit, output};
+use crate::{audit, exit, output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -40,7 +42,9 @@ async fn execute(
     database: &Database,
 ) -> Result<u8, CliError> {
     match (command, consumer) {
-        (ConsumerCommand::List(target), _) => list::run(&*database.control()?, consumer, target.json).await,
+        (ConsumerCommand::List(target), _) => {
+            list::run(database.admin()?.control(), consumer, target.json).await
+        }
         (ConsumerCommand::Pause(args), Some(consumer)) => pause(args, consumer, database).await,
         (ConsumerCommand::Resume(target), Some(consumer)) => resume(target, consumer, database).await,
         (_, None) => {
@@ -56,7 +60,8 @@ async fn require_known(
     database: &Database,
     hint: &str,
 ) -> Result<(), CliError> {
-    let control = database.control()?;
+    let admin = database.admin()?;
+    let control = admin.control();
     if target.consumer.is_none()
         || !control.instances(Some(consumer)).await.map_err(failed)?.is_empty()
         || !control.pauses(Some(consumer)).await.map_err(failed)?.is_empty()
@@ -74,11 +79,22 @@ async fn pause(args: &PauseArgs, consumer: &ConsumerName, database: &Database) -
     if !args.force {
         require_known(&args.target, consumer, database, ", or pass --force").await?;
     }
-    let (control, name) = (database.control()?, printable(consumer.as_str()));
+    let admin = database.admin()?;
+    let (control, name) = (admin.control(), printable(consumer.as_str()));
     let earlier = control.pauses(Some(consumer)).await.map_err(failed)?.pop();
     let reason = args.reason.clone().or(earlier.map(|pause| pause.reason)).unwrap_or_default();
-    control.pause(consumer, &reason).await.map_err(failed)?;
-    let [paused, pending, unresponsive] = wait(&*control, consumer, args.wait.unwrap_or_default()).await?;
+    let recording = audit::record(
+        &admin,
+        &Operation::Pause(consumer.as_str(), &reason),
+        false,
+        &CancellationToken::new(),
+    )
+    .await?;
+    recording
+        .run(async { control.pause(consumer, &reason).await.map(|()| recording.set_changed(1)) })
+        .await
+        .map_err(failed)?;
+    let [paused, pending, unresponsive] = wait(control, consumer, args.wait.unwrap_or_default()).await?;
     if args.target.json {
         let instances = json!({ "paused": paused, "pausing": pending, "unresponsive": unresponsive });
         output::out(
@@ -127,8 +143,18 @@ async fn wait(
 
 async fn resume(target: &TargetArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CliError> {
     require_known(target, consumer, database, "").await?;
-    let (was_paused, name) =
-        (database.control()?.resume(consumer).await.map_err(failed)?, printable(consumer.as_str()));
+    let admin = database.admin()?;
+    let recording =
+        audit::record(&admin, &Operation::Resume(consumer.as_str()), false, &CancellationToken::new())
+            .await?;
+    let resume = async {
+        admin
+            .control()
+            .resume(consumer)
+            .await
+            .inspect(|was_paused| recording.set_changed((*was_paused).into()))
+    };
+    let (was_paused, name) = (recording.run(resume).await.map_err(failed)?, printable(consumer.as_str()));
     if target.json {
         output::out(json!({ "consumer": consumer.as_str(), "paused": false, "wasPaused": was_paused }));
     } else if was_paused {

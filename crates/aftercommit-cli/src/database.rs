@@ -2,19 +2,16 @@
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit::admin::Admin;
 use aftercommit::core::{ConsumerName, StoreError};
-use aftercommit::inbox::control::ConsumerControl;
-use aftercommit::inbox::failures::StoredFailures;
-use aftercommit::inbox::retention::ProgressStore;
-use aftercommit::inbox::{InboxAdmin, InboxStore as _};
-use aftercommit::outbox::OutboxAdmin;
+use aftercommit::inbox::InboxStore as _;
 #[cfg(feature = "postgres")]
 use aftercommit::sql::PgInbox;
 #[cfg(feature = "sqlite")]
 use aftercommit::sql::{SqliteInbox, sqlite_file};
+use aftercommit_diagnostics::{Advice, describe};
 
 use crate::args::StoreArgs;
 use crate::error::CliError;
@@ -73,41 +70,31 @@ impl Database {
         }
     }
 
-    pub(crate) const fn inbox(&self) -> &dyn InboxAdmin {
-        match *self {
+    pub(crate) fn admin(&self) -> Result<Admin, CliError> {
+        let admin: Result<Admin, StoreError> = match *self {
             #[cfg(feature = "postgres")]
-            Self::Postgres(ref inbox) => inbox,
+            Self::Postgres(ref inbox) => Admin::new(inbox.clone(), inbox.outbox()),
             #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref inbox) => inbox,
-        }
+            Self::Sqlite(ref inbox) => Admin::new(inbox.clone(), inbox.outbox()),
+        };
+        let admin = admin.map_err(|error| CliError::new(error, None))?;
+        Ok(admin.explain_with(|error| {
+            (describe(error), Some(Advice::of(Some(error), Some("")).text).filter(|text| !text.is_empty()))
+        }))
     }
 
-    pub(crate) fn failures(&self) -> Result<StoredFailures, CliError> {
+    /// Where it is, without credentials.
+    #[cfg(feature = "console")]
+    pub(crate) fn name(&self) -> String {
         match *self {
             #[cfg(feature = "postgres")]
             Self::Postgres(ref inbox) => {
-                StoredFailures::new(inbox).map_err(|error| CliError::new(error, None))
+                let options = inbox.pool().connect_options();
+                let database = options.get_database().unwrap_or_else(|| options.get_username());
+                format!("{database} on {}:{}", options.get_host(), options.get_port())
             }
             #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref inbox) => StoredFailures::new(inbox).map_err(|error| CliError::new(error, None)),
-        }
-    }
-
-    pub(crate) fn control(&self) -> Result<Arc<dyn ConsumerControl>, CliError> {
-        match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(ref inbox) => inbox.consumer_control().ok_or_else(unsupported),
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref inbox) => inbox.consumer_control().ok_or_else(unsupported),
-        }
-    }
-
-    pub(crate) fn progress(&self) -> Result<Arc<dyn ProgressStore>, CliError> {
-        match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(ref inbox) => inbox.progress_store().ok_or_else(unsupported),
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref inbox) => inbox.progress_store().ok_or_else(unsupported),
+            Self::Sqlite(ref inbox) => inbox.pool().connect_options().get_filename().display().to_string(),
         }
     }
 
@@ -117,15 +104,6 @@ impl Database {
             Self::Postgres(ref inbox) => inbox.is_empty_for(consumer).await,
             #[cfg(feature = "sqlite")]
             Self::Sqlite(ref inbox) => inbox.is_empty_for(consumer).await,
-        }
-    }
-
-    pub(crate) fn outbox(&self) -> Box<dyn OutboxAdmin> {
-        match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(ref inbox) => Box::new(inbox.outbox()),
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref inbox) => Box::new(inbox.outbox()),
         }
     }
 
@@ -143,10 +121,6 @@ impl Database {
             Self::Sqlite(inbox) => inbox.pool().close().await,
         }
     }
-}
-
-fn unsupported() -> CliError {
-    CliError::failed("this database does not support the command", "check the database URL")
 }
 
 #[cfg(any(feature = "sqlqueue", feature = "sqlite"))]

@@ -1,5 +1,8 @@
 //! The `demo` command.
 
+#[cfg(all(feature = "console", feature = "sqlite", feature = "sqlqueue"))]
+mod shop;
+
 use aftercommit_lab::{Demo, Figures, Program};
 
 use crate::args::{DemoArgs, Order};
@@ -10,6 +13,12 @@ use crate::lab::Progress;
 use crate::output;
 
 pub(crate) async fn run(args: DemoArgs) -> Result<u8, CliError> {
+    if args.console {
+        #[cfg(all(feature = "console", feature = "sqlite", feature = "sqlqueue"))]
+        return shop::run(args.listen.as_deref()).await;
+        #[cfg(not(all(feature = "console", feature = "sqlite", feature = "sqlqueue")))]
+        return Err(CliError::NotCompiled(vec!["console", "sqlite", "sqlqueue"]));
+    }
     let interrupted = interrupted(CLEANING_UP)?;
     let (broker, database) = args.run.urls(None)?;
     let demo = Demo {

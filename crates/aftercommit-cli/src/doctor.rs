@@ -2,17 +2,16 @@
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod database;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-mod failures;
 mod report;
 
 use std::time::Duration;
 
 use aftercommit::core::Finding;
 use aftercommit::{Retention, Subscription};
+use tokio_util::sync::CancellationToken;
 
 use self::report::{Area, Report};
-use crate::args::{DoctorArgs, format_duration};
+use crate::args::{DoctorArgs, StoreArgs, format_duration};
 use crate::config::{Config, broker_url, database_url};
 use crate::database::require_queue_file;
 use crate::error::CliError;
@@ -32,50 +31,95 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
             "nothing to check; pass --broker URL, --database URL or --config FILE".to_owned(),
         ));
     }
-    let (mut subscriptions, retention) = match &config {
+    let (subscriptions, retention) = match &config {
         Some(config) => (config.subscriptions.clone(), config.retention),
         None => (Vec::from_iter(args.subscription()?), args.retention),
     };
+    let subject = Subject { broker, database, config, subscriptions, retention, store: args.store.clone() };
     // Safe to abort at any point, because it only reads.
-    stoppable("stopping", async |stop| {
-        let mut report = Report::default();
+    stoppable("stopping", async |stop| Ok(subject.check(Some(stop)).await?.print(args.json))).await
+}
+
+/// What is checked.
+pub(crate) struct Subject {
+    broker: Option<String>,
+    database: Option<String>,
+    config: Option<Config>,
+    subscriptions: Vec<Subscription>,
+    retention: Option<Duration>,
+    store: StoreArgs,
+}
+
+impl Subject {
+    /// The console works without the broker, so a URL that lacks its secrets or its feature only leaves that unchecked.
+    #[cfg(feature = "console")]
+    pub(crate) fn of_console(
+        database: String,
+        config: Option<Config>,
+        retention: Option<Duration>,
+        store: &StoreArgs,
+    ) -> Self {
+        let broker = config.as_ref().and_then(|config| {
+            let url = broker_url(None, Some(config));
+            url.inspect_err(|error| {
+                crate::output::warn(format!("the doctor page will not check the broker: {error}"))
+            })
+            .ok()?
+        });
+        let subscriptions = config.as_ref().map(|config| config.subscriptions.clone()).unwrap_or_default();
+        Self { broker, database: Some(database), config, subscriptions, retention, store: store.clone() }
+    }
+
+    #[cfg(feature = "console")]
+    pub(crate) async fn findings(self: std::sync::Arc<Self>) -> Vec<Finding> {
+        let failed = |error: CliError| {
+            vec![Finding::unchecked("everything", error.to_string(), error.advice().unwrap_or_default())]
+        };
+        self.check(None).await.map_or_else(failed, Report::into_findings)
+    }
+
+    /// With `stop`, it tells the terminal what it waits for.
+    async fn check(&self, stop: Option<&CancellationToken>) -> Result<Report, CliError> {
+        let (mut report, mut subscriptions) = (Report::default(), self.subscriptions.clone());
         // First, because the broker's check compares the retention with its own.
         // Every subscription has the same finding.
-        let findings = Vec::from_iter(subscriptions.iter_mut().map(|it| check_retention(retention, it)));
+        let findings = Vec::from_iter(subscriptions.iter_mut().map(|it| check_retention(self.retention, it)));
         if let Some(finding) = findings.into_iter().next() {
             report.add(Area::Retention, finding);
         }
-        match &broker {
-            Some(url) => {
-                let checked = unless_stopped(stop, "the broker", check_broker(url, &subscriptions)).await;
-                report.add_result(Area::Broker, checked)?;
-            }
+        match &self.broker {
+            Some(url) => report.add_result(
+                Area::Broker,
+                wait(stop, "the broker", check_broker(url, &subscriptions)).await,
+            )?,
             None => report.add(Area::Broker, [not_given("broker")]),
         }
-        match &database {
+        match &self.database {
             #[cfg(any(feature = "postgres", feature = "sqlite"))]
-            Some(url) => {
-                let uses = database::Uses {
-                    subscriptions: &subscriptions,
-                    retention: retention.is_some(),
-                    config: config.as_ref(),
-                };
-                let checked =
-                    unless_stopped(stop, "the database", database::check(url, &args.store, uses)).await;
-                report.add_result(Area::Database, checked)?;
-            }
+            Some(url) => report
+                .add_result(Area::Database, wait(stop, "the database", database::check(url, self)).await)?,
             _ => report.add(Area::Database, [not_given("database")]),
         }
-        Ok(report.print(args.json))
-    })
-    .await
+        Ok(report)
+    }
+}
+
+async fn wait<T>(
+    stop: Option<&CancellationToken>,
+    target: &str,
+    check: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
+    match stop {
+        Some(stop) => unless_stopped(stop, target, check).await,
+        None => check.await,
+    }
 }
 
 fn not_given(what: &str) -> Finding {
     Finding::unchecked(
         format!("the {what}"),
         "no URL was given, so its settings are unknown",
-        format!("pass --{what} URL"),
+        format!("run `aftercommit doctor` with --{what} URL"),
     )
 }
 

@@ -25,14 +25,15 @@ pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
         let url = records.database()?;
         let opened = Database::open(&url, &records.store, LABEL);
         let database = unless_stopped(stop, "the database", opened).await?;
-        let inbox = database.inbox();
+        let admin = &database.admin()?;
+        let inbox = admin.inbox();
         let done = match command {
             RecordsCommand::List(args) => entries::list(args, inbox, stop).await,
-            RecordsCommand::Show(args) => show::run(args, &database, stop).await,
+            RecordsCommand::Show(args) => show::run(args, admin, stop).await,
             RecordsCommand::Stats(args) => stats::run(args, inbox, stop).await,
-            RecordsCommand::Prune(args) => prune::run(args, inbox, stop).await,
+            RecordsCommand::Prune(args) => prune::run(args, admin, stop).await,
             RecordsCommand::Forget(args) => {
-                unless_stopped(stop, "the database", forget::run(args, &database)).await
+                unless_stopped(stop, "the database", forget::run(args, admin, stop)).await
             }
         };
         database.close().await;

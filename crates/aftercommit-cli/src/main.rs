@@ -1,12 +1,20 @@
 //! The `aftercommit` program: a consumer, a publisher, a relay, migrations, operator commands for inboxes, outboxes and
-//! dead letters, a demo and crash experiments.
+//! dead letters, a web console, a demo and crash experiments.
 #![cfg_attr(
-    not(all(feature = "config", feature = "endpoints", any(feature = "postgres", feature = "sqlite"))),
+    not(all(
+        feature = "config",
+        feature = "console",
+        feature = "endpoints",
+        any(feature = "postgres", feature = "sqlite")
+    )),
     allow(unused, reason = "without these features, some commands only report that they need them")
 )]
 
 mod args;
+mod audit;
 mod config;
+#[cfg(feature = "console")]
+mod console;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod consume;
 mod consumer;
@@ -87,6 +95,11 @@ async fn run(command: Command) -> ExitCode {
         #[cfg(any(feature = "postgres", feature = "sqlite"))]
         Command::Init(args) => init::run(&args).await,
         Command::Consumer(args) => consumer::run(&args.command).await,
+        #[cfg(feature = "console")]
+        Command::Console(args) => console::run(&args).await,
+        #[cfg(not(feature = "console"))]
+        Command::Console(_) => Err(CliError::NotCompiled(vec!["console"])),
+        Command::Audit(args) => audit::run(&args).await,
         Command::Publish(args) => publish::run(&args).await,
         Command::Doctor(args) => doctor::run(&args).await,
         Command::Relay(args) => relay::run(&args).await,

@@ -26,15 +26,14 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
         let url = events.database()?;
         let opened = Database::open(&url, &events.store, LABEL);
         let database = unless_stopped(stop, opened).await?;
-        let outbox = &*database.outbox();
+        let admin = &database.admin()?;
+        let outbox = admin.outbox();
         let done = match command {
             OutboxCommand::List(args) => inspect::list(args, &filter, outbox, stop).await,
             OutboxCommand::Show(args) => inspect::show(args, outbox, stop).await,
             OutboxCommand::Stats(args) => inspect::stats(args, &filter, outbox, stop).await,
-            OutboxCommand::Retry(args) => {
-                action::run(Action::Retry, &args.action, filter, outbox, stop).await
-            }
-            OutboxCommand::Discard(args) => action::run(Action::Discard, args, filter, outbox, stop).await,
+            OutboxCommand::Retry(args) => action::run(Action::Retry, &args.action, filter, admin, stop).await,
+            OutboxCommand::Discard(args) => action::run(Action::Discard, args, filter, admin, stop).await,
         };
         database.close().await;
         done

@@ -1,11 +1,13 @@
 //! Read-only inspection of the inbox, for operators.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{Finding, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
+use crate::audit::AuditLog;
 use crate::retention::{MAX_AGE, RetentionStore, SourceProgress};
 
 /// Queries for operators. They block no consumer, and read the whole inbox unless both consumer and id are given.
@@ -33,6 +35,28 @@ pub trait InboxAdmin: RetentionStore {
     /// [`StoreError`] if the query fails.
     async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
         self.stats(consumer).await
+    }
+
+    /// Returns the sorted names of the consumers that have records, attempts or stored messages. The SQL stores need one index lookup
+    /// for each; the default calls [`stats`](Self::stats).
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn consumers(&self) -> Result<Vec<String>, StoreError> {
+        Ok(self.stats(None).await?.into_iter().map(|summary| summary.consumer).collect())
+    }
+
+    /// Reports the database's settings that can lose commits. Default: none.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    async fn diagnose(&self) -> Result<Vec<Finding>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    /// Returns the [audit log](crate::audit). Default: `None`.
+    fn audit_log(&self) -> Option<Arc<dyn AuditLog>> {
+        None
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use agent::Agent;
-pub use store::{ConsumerControl, Instance, InstanceState, Pause};
+pub use store::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 
 /// Pauses and resumes a [`Running`](crate::Running) consumer from another task. Clones control the same consumer.
 #[derive(Clone, Debug)]

@@ -16,6 +16,7 @@
 //! - [`Consumer::circuit_breaker`] keeps the backlog through an outage, and [`control`] pauses consumers.
 
 pub mod admin;
+pub mod audit;
 mod breaker;
 mod consumer;
 pub mod control;

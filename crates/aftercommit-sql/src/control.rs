@@ -1,8 +1,8 @@
-//! Pauses in `inbox_pauses`, and heartbeats in `inbox_instances`.
+//! Pauses in `inbox_pauses`, heartbeats in `inbox_instances`, and counts in `inbox_activity`.
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{ConsumerName, StoreError};
-use aftercommit_inbox::control::{ConsumerControl, Instance, InstanceState, Pause};
+use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
+use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 use async_trait::async_trait;
 
 use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, or_null};
@@ -15,6 +15,11 @@ impl ControlTables {
             || "true".to_owned(),
             |name| format!("consumer_name = {}", (self.0.dialect().text)(name.as_str())),
         )
+    }
+
+    fn current_minute(&self) -> String {
+        let clock = &self.0.dialect().clock;
+        format!("{} / 60000000", (clock.micros_of)(clock.now))
     }
 
     fn key(&self, instance: &Instance) -> [String; 3] {
@@ -98,6 +103,44 @@ impl ConsumerControl for ControlTables {
         );
         self.0.change("deregistering an instance", &sql, Durability::Unsynced).await.map(drop)
     }
+
+    async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError> {
+        // A failed statement would be logged by the server with every heartbeat.
+        self.0.require("{activity}", READ_WRITE).await?;
+        let Activity { consumer, source, failures, handled, retried, dead_lettered, .. } = activity;
+        let ([consumer, source], minute) =
+            ([&**consumer, source].map(self.0.dialect().text), self.current_minute());
+        let storage = if *failures == FailureStorage::Database { "database" } else { "broker" };
+        let sql = format!(
+            "DELETE FROM {{activity}} WHERE consumer_name = {consumer} AND minute <= {minute} - {}; \
+             INSERT INTO {{activity}} AS a (consumer_name, source, minute, failure_storage, handled, retried, dead_lettered) \
+             VALUES ({consumer}, {source}, {minute}, '{storage}', {handled}, {retried}, {dead_lettered}) \
+             ON CONFLICT (consumer_name, source, minute) DO UPDATE SET (failure_storage, handled, retried, dead_lettered) = \
+             ('{storage}', a.handled + {handled}, a.retried + {retried}, a.dead_lettered + {dead_lettered})",
+            Activity::MINUTES
+        );
+        self.0.change("recording the activity", &sql, Durability::Unsynced).await.map(drop)
+    }
+
+    async fn activity(&self) -> Result<Vec<Activity>, StoreError> {
+        if !self.0.allows("{activity}", &["SELECT"]).await? {
+            return Ok(Vec::new());
+        }
+        let sql = format!(
+            "SELECT consumer_name, source, failure_storage = 'database', {} - minute, handled, retried, dead_lettered \
+             FROM {{activity}} ORDER BY consumer_name, source, minute",
+            self.current_minute()
+        );
+        Ok(self.0.select("reading the activity", &sql, &[]).await?.iter().map(decode_activity).collect())
+    }
+}
+
+fn decode_activity(row: &Row) -> Activity {
+    let mut it = Activity::default();
+    (it.consumer, it.source) = (row.string(0), row.string(1));
+    it.failures = if row.is_true(2) { FailureStorage::Database } else { FailureStorage::Broker };
+    [it.minutes_ago, it.handled, it.retried, it.dead_lettered] = [3, 4, 5, 6].map(|column| row.count(column));
+    it
 }
 
 fn decode_instance(row: &Row) -> Instance {

@@ -164,6 +164,11 @@ impl Row {
         if let Value::Int(value) = self.0.get(index)? { *value } else { None }
     }
 
+    /// NULL and negative numbers become 0.
+    pub(crate) fn count(&self, index: usize) -> u64 {
+        self.int(index).and_then(|count| count.try_into().ok()).unwrap_or(0)
+    }
+
     pub(crate) fn time(&self, index: usize) -> Option<OffsetDateTime> {
         OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.int(index)?) * 1000).ok()
     }

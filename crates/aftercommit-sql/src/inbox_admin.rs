@@ -121,6 +121,29 @@ pub(crate) async fn with_sources(
     Ok(summaries)
 }
 
+/// A recursive query `alias (name)` of a table's consumers and a final NULL, with one index lookup for each.
+fn consumers_in(table: &str, alias: &str) -> String {
+    format!(
+        "{alias} (name) AS (SELECT min(consumer_name) FROM {table} UNION ALL \
+         SELECT (SELECT min(consumer_name) FROM {table} WHERE consumer_name > {alias}.name) FROM {alias} WHERE {alias}.name IS NOT NULL)"
+    )
+}
+
+pub(crate) async fn consumers(db: &dyn Database) -> Result<Vec<String>, StoreError> {
+    let mut tables = vec![("{messages}", "m"), ("{attempts}", "a"), ("{leases}", "l"), ("{archive}", "r")];
+    if db.allows("{failures}", &["SELECT"]).await? {
+        tables.push(("{failures}", "f"));
+    }
+    let (queries, names): (Vec<_>, Vec<_>) = tables
+        .into_iter()
+        .map(|(table, alias)| {
+            (consumers_in(table, alias), format!("SELECT name FROM {alias} WHERE name IS NOT NULL"))
+        })
+        .unzip();
+    let sql = format!("WITH RECURSIVE {} {} ORDER BY 1", queries.join(", "), names.join(" UNION "));
+    Ok(db.select("listing the consumers", &sql, &[]).await?.iter().map(|row| row.string(0)).collect())
+}
+
 /// Finds the consumers with one index lookup each, and reads records only for those that do not report their progress.
 pub(crate) async fn retention_states(
     db: &dyn Database,
@@ -131,10 +154,9 @@ pub(crate) async fn retention_states(
     let condition =
         consumer.map_or_else(|| "IS NOT NULL".to_owned(), |consumer| format!("= {}", text(consumer)));
     let times = [clock.now, "caught_up_at", "pruned_through"].map(clock.micros_of).join(", ");
+    let with_records = consumers_in("{messages}", "m");
     let sql = format!(
-        "WITH RECURSIVE m (name) AS (SELECT min(consumer_name) FROM {{messages}} UNION ALL \
-         SELECT (SELECT min(consumer_name) FROM {{messages}} WHERE consumer_name > m.name) FROM m WHERE m.name IS NOT NULL) \
-         SELECT name, {times}, CAST(retention_seconds * 1000 AS bigint), archives \
+        "WITH RECURSIVE {with_records} SELECT name, {times}, CAST(retention_seconds * 1000 AS bigint), archives \
          FROM (SELECT name FROM m UNION SELECT consumer_name FROM {{attempts}} UNION SELECT consumer_name FROM {{retention}}) AS c \
          LEFT JOIN {{retention}} AS r ON r.consumer_name = c.name WHERE name {condition} ORDER BY 1"
     );

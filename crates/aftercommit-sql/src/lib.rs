@@ -4,7 +4,8 @@
 //! your pool or opens its own. Its migrations are separate from `sqlx::migrate!` and create ordinary tables that you
 //! can query: `inbox_messages` (handled messages), `inbox_attempts` (failure and start counters), `inbox_sequences`
 //! (the position of each aggregate), `inbox_failures` (retries and dead letters), `inbox_failure_keys`, `inbox_aggregates`,
-//! `inbox_leases`, `inbox_retention`, `inbox_sources`, `inbox_archive`, `inbox_pauses`, `inbox_instances`, `outbox_events` and `outbox_scheduled`.
+//! `inbox_leases`, `inbox_retention`, `inbox_sources`, `inbox_archive`, `inbox_pauses`, `inbox_instances`,
+//! `inbox_activity`, `inbox_audit`, `outbox_events` and `outbox_scheduled`.
 //! [`OutboxSql`] needs no feature, and `sea-orm` lets handlers use SeaORM.
 //!
 //! ```no_run
@@ -37,6 +38,8 @@
 //!
 //! Failover to an asynchronous standby loses the commits that it had not received. No check can detect that.
 
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod audit;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod clock;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]

@@ -24,6 +24,8 @@ pub(crate) struct Tables {
     pub(crate) failures: String,
     pub(crate) failure_keys: String,
     pub(crate) aggregates: String,
+    activity: String,
+    audit: String,
     instances: String,
     pauses: String,
     sources: String,
@@ -54,6 +56,8 @@ impl Tables {
             failures: table("inbox_failures"),
             failure_keys: table("inbox_failure_keys"),
             aggregates: table("inbox_aggregates"),
+            activity: table("inbox_activity"),
+            audit: table("inbox_audit"),
             instances: table("inbox_instances"),
             pauses: table("inbox_pauses"),
             sources: table("inbox_sources"),
@@ -76,6 +80,8 @@ impl Tables {
             .replace("{failures}", &self.failures)
             .replace("{failure_keys}", &self.failure_keys)
             .replace("{aggregates}", &self.aggregates)
+            .replace("{activity}", &self.activity)
+            .replace("{audit}", &self.audit)
             .replace("{instances}", &self.instances)
             .replace("{pauses}", &self.pauses)
             .replace("{sources}", &self.sources)

@@ -54,6 +54,8 @@
 //! | `avro` | [`avro`](mod@avro): Avro bodies as JSON, with schemas from a Schema Registry |
 //! | `otel` | [W3C trace context](aftercommit_core::trace) from the producer to the handler, with tracing-opentelemetry |
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
+//! | `console` | [`console`](mod@console): the web console as an axum router |
+//! | `admin` | [`admin`](mod@admin): the audited operations and reports behind the console and the CLI; `console` includes it |
 #![cfg_attr(
     not(all(
         feature = "rabbitmq",
@@ -66,7 +68,8 @@
         feature = "sqlite",
         feature = "sea-orm",
         feature = "avro",
-        feature = "endpoints"
+        feature = "endpoints",
+        feature = "console"
     )),
     allow(rustdoc::broken_intra_doc_links)
 )]
@@ -75,8 +78,12 @@ mod connect;
 #[cfg(feature = "endpoints")]
 pub mod endpoints;
 
+#[cfg(feature = "admin")]
+pub use aftercommit_admin as admin;
 #[cfg(feature = "avro")]
 pub use aftercommit_avro as avro;
+#[cfg(feature = "console")]
+pub use aftercommit_console as console;
 pub use aftercommit_core as core;
 pub use aftercommit_inbox as inbox;
 #[cfg(feature = "kafka")]

@@ -20,23 +20,24 @@ const LAB_USERS: &[&str] = &["demo.rs", "lab.rs"];
 /// The workspace crates (without the prefix) that `name` may depend on; `None` if it has no rule.
 fn allowed(name: &str) -> Option<Vec<&'static str>> {
     let libraries = || {
-        let own = ["", "core", "inbox", "outbox", "sql", "avro", "conformance"];
+        let own = ["", "core", "inbox", "outbox", "sql", "avro", "admin", "console", "conformance"];
         BROKERS.iter().copied().chain(own).collect::<Vec<_>>()
     };
     let with = |more: &[&'static str]| Some(libraries().into_iter().chain(more.iter().copied()).collect());
     match name {
         "core" | "xtask" => Some(vec![]),
         "inbox" | "outbox" | "avro" => Some(vec!["core"]),
-        "sql" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
+        "sql" | "admin" | "conformance" => Some(vec!["core", "inbox", "outbox"]),
+        "console" => Some(vec!["core", "inbox", "outbox", "admin"]),
         broker if BROKERS.contains(&broker) => Some(vec!["core"]),
         // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
         "diagnostics" => Some(vec![""]),
-        "examples" | "console" => with(&[]),
+        "examples" => with(&[]),
         "bench" => with(&["xtask"]),
         "lab" => with(&["diagnostics"]),
         "integration-tests" => with(&["lab", "xtask"]),
-        "cli" => with(&["console", "diagnostics", "lab", "bench"]),
+        "cli" => with(&["diagnostics", "lab", "bench"]),
         _ => None,
     }
 }
@@ -44,7 +45,7 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
 /// The broker and database clients that `name` may depend on; `None` allows any.
 fn allowed_clients(name: &str) -> Option<&'static [&'static str]> {
     Some(match name {
-        "core" | "inbox" | "outbox" | "avro" | "memory" => &[],
+        "core" | "inbox" | "outbox" | "avro" | "admin" | "console" | "memory" => &[],
         "sqlqueue" => &["sqlx"],
         "rabbitmq" => &["lapin"],
         "kafka" => &["rdkafka"],

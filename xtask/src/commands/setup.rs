@@ -83,6 +83,7 @@ fn missing() -> Vec<Need> {
         need("protoc", &["protobuf-compiler"], on_path("protoc")),
         need("Prometheus and promtool", &["prometheus"], on_path("prometheus") && on_path("promtool")),
         need("PgBouncer", &["pgbouncer"], services::postgres::Pooler::is_installed()),
+        need("Chromium and ChromeDriver", &["chromium-driver"], xtask::browser::is_installed()),
         need("python3 with pika", &["python3", "python3-pika"], python::with_pika().is_ok()),
         need(
             "python3 with confluent_kafka",

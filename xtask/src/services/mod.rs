@@ -3,7 +3,7 @@
 pub mod apicurio;
 mod certificates;
 mod distribution;
-mod jars;
+pub(crate) mod jars;
 pub mod kafka;
 mod place;
 pub mod postgres;

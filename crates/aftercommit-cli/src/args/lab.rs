@@ -11,6 +11,7 @@ use crate::error::CliError;
 const DEMO_EXAMPLES: &str = "\
 Examples:
   aftercommit demo
+  aftercommit demo --console
   aftercommit demo --seed 7 --json
   aftercommit demo --order confirm-first
   aftercommit demo --broker amqp://guest:guest@localhost:5672 --database postgres://app@localhost/shop
@@ -77,6 +78,12 @@ pub(crate) struct DemoArgs {
     /// Order of commit and acknowledgement; `confirm-first` breaks the guarantee on purpose
     #[arg(long, value_enum, default_value_t = Order::CommitFirst)]
     pub(crate) order: Order,
+    /// Instead, run a shop with live orders, some of which fail, and serve the web console for it until stopped. It needs no server
+    #[arg(long, conflicts_with_all = ["broker", "database", "json", "seed", "order"])]
+    pub(crate) console: bool,
+    /// The console's loopback address (default: 127.0.0.1:8740, or a free port if that is taken)
+    #[arg(long, value_name = "ADDR", requires = "console")]
+    pub(crate) listen: Option<String>,
 }
 
 fn seed(text: &str) -> Result<u64, String> {

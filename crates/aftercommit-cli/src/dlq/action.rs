@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use aftercommit::admin::{Admin, Operation, Recording};
+use aftercommit::core::FailureStorage;
 use aftercommit::inbox::failures::{Query, StoredFailures};
 use aftercommit::inbox::letters::{
     Bulk, End, Filter, IfHandled, Incomplete, Letter, Objection, Outcome, Summary,
@@ -13,7 +15,7 @@ use super::{failed, inbox, store_failed};
 use crate::args::{ActionArgs, ReplayArgs};
 use crate::database::Purpose;
 use crate::error::CliError;
-use crate::output;
+use crate::{audit, output};
 
 const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
 
@@ -57,11 +59,13 @@ impl Job<'_> {
         let mut report = Report::new(args, target, action);
         let progress = |letter: &Letter, outcome, summary: &Summary| report.record(letter, outcome, summary);
         let ran = if target.is_database {
-            let ran = target.with_failures(Purpose::Operator, async |failures| {
-                let Some(query) = self.select(&failures, filter).await? else {
+            let ran = target.with_admin(Purpose::Operator, async |admin| {
+                let admin = admin.retention(retention);
+                let Some(query) = self.select(admin.failures(), filter).await? else {
                     return Ok(Ok(self.nothing()));
                 };
-                Ok(failures.retention(retention).run(&query, &bulk, progress).await)
+                let recording = self.record(&admin, &query, FailureStorage::Database).await?;
+                Ok(recording.run(admin.failures().run(&query, &bulk, counting(&recording, progress))).await)
             });
             ran.await?
         } else {
@@ -94,6 +98,19 @@ impl Job<'_> {
         Ok(Some(query))
     }
 
+    async fn record(
+        &self,
+        admin: &Admin,
+        query: &Query,
+        storage: FailureStorage,
+    ) -> Result<Recording, CliError> {
+        let operation = match self.action {
+            Action::Replay(if_handled) => Operation::Replay(query, storage, if_handled),
+            Action::Discard => Operation::Discard(query, storage),
+        };
+        audit::record(admin, &operation, self.args.dry_run, self.target.stop).await
+    }
+
     fn nothing(&self) -> Summary {
         let mut summary = Summary::default();
         (summary.dry_run, summary.end, summary.complete) = (self.args.dry_run, Some(End::Silence), true);
@@ -115,6 +132,9 @@ impl Job<'_> {
                 "not checking for messages that were already handled; pass --database to check the consumer's inbox",
             );
         }
+        if !self.args.dry_run && target.database_url()?.is_none() {
+            output::err("not recording this change in the audit log; pass --database for that");
+        }
         let database = match inbox::attach(&mut letters, target).await {
             // A discard needs no database, and the variable may be set for other commands.
             Err(error) if !is_replay && target.args.database.is_none() && !target.stop.is_cancelled() => {
@@ -123,14 +143,35 @@ impl Job<'_> {
             }
             attached => attached?,
         };
-        let ran = match target.wait_for_broker(async { letters.take(filter).await.map_err(failed) }).await {
-            Ok(taking) => Ok(taking.run(bulk, progress).await),
-            Err(error) => Err(error),
-        };
+        let ran = async {
+            let recording = match &database {
+                Some(database) => {
+                    self.record(&database.admin()?, &target.query(filter.clone()), FailureStorage::Broker)
+                        .await?
+                }
+                None => Recording::disabled(target.stop.clone()),
+            };
+            match target.wait_for_broker(async { letters.take(filter).await.map_err(failed) }).await {
+                Ok(taking) => Ok(recording.run(taking.run(bulk, counting(&recording, progress))).await),
+                Err(error) => recording.run(async { Err(error) }).await,
+            }
+        }
+        .await;
         if let Some(database) = database {
             database.close().await;
         }
         ran
+    }
+}
+
+/// Also reports each outcome to the audit log.
+fn counting(
+    recording: &Recording,
+    mut progress: impl FnMut(&Letter, Outcome, &Summary),
+) -> impl FnMut(&Letter, Outcome, &Summary) {
+    move |letter, outcome, summary| {
+        recording.count(&outcome);
+        progress(letter, outcome, summary);
     }
 }
 

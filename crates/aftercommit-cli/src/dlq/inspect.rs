@@ -1,5 +1,6 @@
 //! `dlq list` and `dlq show`.
 
+use aftercommit::admin::Admin;
 use aftercommit::core::StoreError;
 use aftercommit::core::dead_letter::HEADER_PREFIX;
 use aftercommit::inbox::failures::StoredFailures;
@@ -75,9 +76,10 @@ pub(super) async fn query<T>(
     target: &Target<'_>,
     read: impl AsyncFnOnce(StoredFailures) -> Result<T, StoreError>,
 ) -> Result<T, CliError> {
-    let read =
-        async |failures| target.wait_for_database(async { read(failures).await.map_err(store_failed) }).await;
-    target.with_failures(Purpose::Operator, read).await
+    let read = async |admin: Admin| {
+        target.wait_for_database(async { read(admin.failures().clone()).await.map_err(store_failed) }).await
+    };
+    target.with_admin(Purpose::Operator, read).await
 }
 
 /// Calls `visit` for each matching dead letter at the broker.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use aftercommit::admin::Admin;
 use aftercommit::core::FailureStorage;
-use aftercommit::inbox::failures::{Query, State, StoredFailures};
+use aftercommit::inbox::failures::{Query, State};
 use aftercommit::inbox::letters::{DeadLetters, Filter};
 use aftercommit::{RetryPolicy, Subscription};
 use tokio_util::sync::CancellationToken;
@@ -70,14 +71,14 @@ impl<'a> Target<'a> {
         self.wait_for_database(Database::open_for(purpose, &url, &self.args.store, LABEL)).await
     }
 
-    /// Opens the database for one operation on its failure table.
-    pub(super) async fn with_failures<T>(
+    /// Opens the database for one operation.
+    pub(super) async fn with_admin<T>(
         &self,
         purpose: Purpose,
-        operation: impl AsyncFnOnce(StoredFailures) -> Result<T, CliError>,
+        operation: impl AsyncFnOnce(Admin) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
         let database = self.open_database(purpose).await?;
-        let done = async { operation(database.failures()?).await }.await;
+        let done = async { operation(database.admin()?).await }.await;
         database.close().await;
         done
     }

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::time::Instant;
 
+use aftercommit::admin::Operation;
 use aftercommit::inbox::failures::admin::{Detail, Imported};
 use aftercommit::inbox::letters::End;
 use futures_util::TryStreamExt as _;
@@ -16,7 +17,7 @@ use super::{PROGRESS_INTERVAL, failed, store_failed};
 use crate::args::TransferArgs;
 use crate::database::Purpose;
 use crate::error::CliError;
-use crate::{exit, output};
+use crate::{audit, exit, output};
 
 pub(super) async fn export(args: &TransferArgs, target: &Target<'_>) -> Result<u8, CliError> {
     let (filter, mut count) = (args.filter(), 0_usize);
@@ -26,8 +27,8 @@ pub(super) async fn export(args: &TransferArgs, target: &Target<'_>) -> Result<u
     };
     let scan = if target.is_database {
         let query = target.query(filter);
-        let exported = target.with_failures(Purpose::Operator, async |failures| {
-            let mut details = pin!(failures.export(&query).map_err(store_failed));
+        let exported = target.with_admin(Purpose::Operator, async |admin| {
+            let mut details = pin!(admin.failures().export(&query).map_err(store_failed));
             while output::is_open()
                 && let Some(detail) = target.wait_for_database(details.try_next()).await?
             {
@@ -60,8 +61,16 @@ pub(super) async fn import(args: &TransferArgs, target: &Target<'_>) -> Result<u
         }
     };
     // As for a consumer, an acknowledgement follows each commit.
-    let imported = target.with_failures(Purpose::Service, async |failures| {
-        Ok(failures.import(&target.open_broker().await?, &args.filter(), target.stop, progress).await)
+    let imported = target.with_admin(Purpose::Service, async |admin| {
+        let (letters, filter) = (target.open_broker().await?, args.filter());
+        let recording =
+            audit::record(&admin, &Operation::Import(&target.query(filter.clone())), false, target.stop)
+                .await?;
+        let progress = |totals: &Imported| {
+            recording.set_changed(totals.imported);
+            progress(totals);
+        };
+        Ok(recording.run(admin.failures().import(&letters, &filter, target.stop, progress)).await)
     });
     Ok(match imported.await? {
         Ok(totals) => report(target, &totals, totals.end.is_none().then_some(&CliError::Interrupted)),

@@ -1,6 +1,7 @@
 //! Collects and prints the findings.
 
-use aftercommit::core::{Concern, Finding, Severity, inert};
+use aftercommit::admin::doctor::Level;
+use aftercommit::core::{Finding, inert};
 use serde_json::json;
 
 use crate::error::CliError;
@@ -19,38 +20,6 @@ impl Area {
             Self::Broker => "broker",
             Self::Database => "database",
             Self::Retention => "retention",
-        }
-    }
-}
-
-/// In the order of the output.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Level {
-    /// A consumer refuses to start.
-    Error,
-    Risk,
-    Warning,
-    Unchecked,
-}
-
-impl Level {
-    const ALL: [Self; 4] = [Self::Error, Self::Risk, Self::Warning, Self::Unchecked];
-
-    const fn of(finding: &Finding) -> Self {
-        match (finding.severity, finding.concern) {
-            (Severity::Refuse, _) => Self::Error,
-            (_, Concern::Loss) => Self::Risk,
-            (_, Concern::Unchecked) => Self::Unchecked,
-            _ => Self::Warning,
-        }
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Error => "error",
-            Self::Risk => "risk",
-            Self::Warning => "warning",
-            Self::Unchecked => "unchecked",
         }
     }
 }
@@ -84,11 +53,17 @@ impl Report {
         Ok(())
     }
 
+    #[cfg(feature = "console")]
+    pub(super) fn into_findings(self) -> Vec<Finding> {
+        self.findings.into_iter().map(|(_, finding)| finding).collect()
+    }
+
     /// Returns the exit code.
     pub(super) fn print(mut self, as_json: bool) -> u8 {
         self.findings.sort_by_key(|(_, finding)| Level::of(finding));
         let count = |level| self.findings.iter().filter(|(_, finding)| Level::of(finding) == level).count();
-        let [errors, risks, warnings, unchecked] = Level::ALL.map(count);
+        let [errors, risks, warnings, unchecked] =
+            [Level::Error, Level::Risk, Level::Warning, Level::Unchecked].map(count);
         let (code, verdict) = match (errors + risks, self.is_incomplete) {
             (0, false) => (exit::OK, "no risk of loss in what was checked"),
             (0, true) => (exit::NOT_RUN, "a server could not be checked"),
@@ -96,7 +71,7 @@ impl Report {
         };
         if as_json {
             let findings = self.findings.iter().map(|(area, finding)| {
-                let (level, Finding { place, what, mend, .. }) = (Level::of(finding).name(), finding);
+                let (level, Finding { place, what, mend, .. }) = (Level::of(finding).as_str(), finding);
                 json!({ "level": level, "area": area.name(), "place": place, "consequence": what, "fix": mend })
             });
             output::out(json!({ "findings": findings.collect::<Vec<_>>(), "exitCode": code }));
@@ -104,7 +79,7 @@ impl Report {
         }
         for (_, finding) in &self.findings {
             let [place, what, fix] = [&finding.place, &finding.what, &finding.mend].map(inert);
-            output::out(format!("{}: {place}\n  {what}\n  fix: {fix}\n", Level::of(finding).name()));
+            output::out(format!("{}: {place}\n  {what}\n  fix: {fix}\n", Level::of(finding).as_str()));
         }
         output::out(format!(
             "errors {errors}, risks {risks}, warnings {warnings}, unchecked {unchecked}: {verdict}"

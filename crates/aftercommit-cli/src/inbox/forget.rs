@@ -1,17 +1,18 @@
 //! `inbox forget`.
 
+use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 
 use super::{failed, printable};
 use crate::args::inbox::ForgetArgs;
-use crate::database::Database;
 use crate::error::CliError;
-use crate::{exit, output};
+use crate::{audit, exit, output};
 
-pub(super) async fn run(args: &ForgetArgs, database: &Database) -> Result<u8, CliError> {
+pub(super) async fn run(args: &ForgetArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {
     let (store, consumer) =
-        (database.progress()?, ConsumerName::new(args.records.consumer().unwrap_or_default())?);
+        (admin.progress(), ConsumerName::new(args.records.consumer().unwrap_or_default())?);
     let sources = store.sources(&consumer).await.map_err(failed)?;
     let [name, source] = [consumer.as_str(), &args.source].map(printable);
     // After a move to another broker, the same name is both retired and in use.
@@ -29,9 +30,16 @@ pub(super) async fn run(args: &ForgetArgs, database: &Database) -> Result<u8, Cl
             advice,
         ));
     }
-    for it in &selected {
-        store.forget(&consumer, &it.broker, &it.source).await.map_err(failed)?;
-    }
+    let recording =
+        audit::record(admin, &Operation::Forget(consumer.as_str(), &args.source), false, stop).await?;
+    let forget = async {
+        for it in &selected {
+            store.forget(&consumer, &it.broker, &it.source).await.map_err(failed)?;
+            recording.add_changed(1);
+        }
+        Ok::<_, CliError>(())
+    };
+    recording.run(forget).await?;
     let brokers = Vec::from_iter(selected.iter().map(|it| printable(&it.broker)));
     if args.records.json {
         output::out(json!({ "consumer": consumer.as_str(), "source": args.source, "brokers": brokers }));

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
-use aftercommit::inbox::InboxAdmin;
 use aftercommit::inbox::admin::Summary;
 use aftercommit::inbox::retention::{MAX_AGE, Prune, Pruned, SourceProgress};
 use serde_json::{Value, json};
@@ -15,16 +15,12 @@ use crate::args::format_duration;
 use crate::args::inbox::PruneArgs;
 use crate::error::CliError;
 use crate::table::{at, or_dash, to_the_second};
-use crate::{exit, output};
+use crate::{audit, exit, output};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(
-    args: &PruneArgs,
-    inbox: &dyn InboxAdmin,
-    stop: &CancellationToken,
-) -> Result<u8, CliError> {
-    let summaries = read(stop, inbox.retention_states(args.records.consumer())).await?;
+pub(super) async fn run(args: &PruneArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {
+    let summaries = read(stop, admin.inbox().retention_states(args.records.consumer())).await?;
     if summaries.is_empty() {
         output::err("no inbox records");
     }
@@ -33,7 +29,7 @@ pub(super) async fn run(
         let requested = summary.now - args.older_than.min(MAX_AGE);
         let cutoff = if args.force { Some(requested) } else { summary.cutoff(args.older_than) };
         let mut job = Job { args, summary, cutoff, pruned: Pruned::default() };
-        result = job.run(inbox, stop).await;
+        result = job.run(admin, stop).await;
         consumers.push(job.report(requested));
         if result.is_err() {
             break;
@@ -60,19 +56,29 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run(&mut self, inbox: &dyn InboxAdmin, stop: &CancellationToken) -> Result<(), CliError> {
+    async fn run(&mut self, admin: &Admin, stop: &CancellationToken) -> Result<(), CliError> {
         let Some(cutoff) = self.cutoff else { return Ok(()) };
         let mut prune = Prune::new(ConsumerName::new(&self.summary.consumer)?, cutoff);
         (prune.archive, prune.dry_run) = (self.archives(), self.args.dry_run);
+        let recording =
+            audit::record(admin, &Operation::Prune(&self.summary.consumer, cutoff), prune.dry_run, stop)
+                .await?;
         let mut last_progress = Instant::now();
-        let progress = |pruned| {
+        let progress = |pruned: Pruned| {
+            recording.set_changed(pruned.records);
             self.pruned = pruned;
             if last_progress.elapsed() >= PROGRESS_INTERVAL {
                 last_progress = Instant::now();
                 output::err(format!("{} so far", self.counted()));
             }
         };
-        self.pruned = prune.run(inbox, stop, progress).await.map_err(failed)?;
+        let run = async {
+            prune
+                .run(admin.inbox(), stop, progress)
+                .await
+                .inspect(|pruned| recording.set_changed(pruned.records))
+        };
+        self.pruned = recording.run(run).await.map_err(failed)?;
         if stop.is_cancelled() { Err(CliError::Interrupted) } else { Ok(()) }
     }
 

@@ -1,31 +1,31 @@
 //! `inbox show`.
 
-use aftercommit::core::StoreError;
-use aftercommit::inbox::admin::{Entry, Filter, State};
+use aftercommit::admin::Admin;
+use aftercommit::inbox::admin::{Entry, State};
+use aftercommit::inbox::failures;
 use aftercommit::inbox::failures::admin::Detail;
-use aftercommit::inbox::failures::{self, Query, StoredFailures};
-use futures_util::TryStreamExt as _;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::{entries, printable, read};
 use crate::args::inbox::ShowArgs;
-use crate::database::Database;
 use crate::dlq::format::history_fields;
 use crate::error::CliError;
 use crate::table::at;
 use crate::{exit, output};
 
-pub(super) async fn run(
-    args: &ShowArgs,
-    database: &Database,
-    stop: &CancellationToken,
-) -> Result<u8, CliError> {
-    let mut filter = Filter::default();
-    (filter.consumer, filter.id) = (args.records.consumer().map(str::to_owned), Some(args.id.clone()));
+pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {
+    let (consumer, id) = (args.records.consumer(), &args.id);
+    let stored = async {
+        if admin.failures().is_readable().await? {
+            admin.stored_messages(consumer, id).await.map(Some)
+        } else {
+            Ok(None)
+        }
+    };
     // In this order, so that a message that is handled in between is found.
-    let rows = read(stop, stored(&database.failures()?, &filter)).await?;
-    let entries = read(stop, database.inbox().list(&filter, usize::MAX)).await?;
+    let rows = read(stop, stored).await?;
+    let entries = read(stop, admin.inbox_entries(consumer, id)).await?;
     let has_read_rows = rows.is_some();
     let messages = combine(entries, rows.unwrap_or_default(), &args.id);
     if messages.is_empty() {
@@ -50,20 +50,6 @@ pub(super) async fn run(
         output::out(messages.iter().map(details).collect::<Vec<_>>().join("\n\n"));
     }
     Ok(exit::OK)
-}
-
-/// The message's rows in the failure table, or `None` without access to that.
-async fn stored(failures: &StoredFailures, filter: &Filter) -> Result<Option<Vec<Detail>>, StoreError> {
-    if !failures.is_readable().await? {
-        return Ok(None);
-    }
-    let mut rows = Vec::new();
-    for state in failures::State::ALL {
-        let mut query = Query::default().state(*state);
-        (query.consumer, query.message_id) = (filter.consumer.clone(), filter.id.clone());
-        rows.extend(failures.export(&query).try_collect::<Vec<_>>().await?);
-    }
-    Ok(Some(rows))
 }
 
 /// Assigns each row to its consumer's entry. A message that was imported, or has not run yet, has no entry of its own.

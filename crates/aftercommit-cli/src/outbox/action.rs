@@ -1,6 +1,6 @@
 //! `outbox retry` and `outbox discard`.
 
-use aftercommit::outbox::OutboxAdmin;
+use aftercommit::admin::{Admin, EventAction, Operation};
 use aftercommit::outbox::admin::{Batch, Entry, Filter, Status};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
@@ -8,11 +8,9 @@ use tokio_util::sync::CancellationToken;
 use super::report::Report;
 use super::{NOT_FOUND, failed};
 use crate::args::outbox::ActionArgs;
+use crate::audit;
 use crate::error::CliError;
 use crate::table::{or_dash, to_the_second};
-
-/// Small enough to keep row locks short.
-const BATCH: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
@@ -34,45 +32,25 @@ pub(super) async fn run(
     action: Action,
     args: &ActionArgs,
     filter: Filter,
-    outbox: &dyn OutboxAdmin,
+    admin: &Admin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
     let mut report = Report::new(args, action);
-    let batch = Batch { filter, after: 0, most: BATCH, dry_run: args.dry_run };
-    let done = process(action, batch, outbox, &mut report, stop).await;
+    let action = if action == Action::Retry { EventAction::Retry } else { EventAction::Discard };
+    let recording = audit::record(admin, &Operation::Events(action, &filter), args.dry_run, stop).await?;
+    let batch = Batch { filter, after: 0, most: report.remaining(), dry_run: args.dry_run };
+    let done =
+        recording.run(admin.change_events(action, batch, &recording, |entry| report.done(entry))).await;
+    let done = done
+        .map_err(failed)
+        .and_then(|is_complete| if is_complete { Ok(()) } else { Err(CliError::Interrupted) });
     let skip_reason = match &args.filter.id {
-        Some(id) if done.is_ok() && report.is_empty() => Some(reason(outbox.show(id).await.map_err(failed)?)),
+        Some(id) if done.is_ok() && report.is_empty() => {
+            Some(reason(admin.outbox().show(id).await.map_err(failed)?))
+        }
         _ => None,
     };
     Ok(report.finish(done.err().as_ref(), skip_reason))
-}
-
-async fn process(
-    action: Action,
-    mut batch: Batch,
-    outbox: &dyn OutboxAdmin,
-    report: &mut Report<'_>,
-    stop: &CancellationToken,
-) -> Result<(), CliError> {
-    loop {
-        batch.most = report.remaining().min(BATCH);
-        if batch.most == 0 {
-            return Ok(());
-        }
-        if stop.is_cancelled() {
-            return Err(CliError::Interrupted);
-        }
-        let changed = match action {
-            Action::Retry => outbox.retry(&batch).await,
-            Action::Discard => outbox.discard(&batch).await,
-        };
-        let changed = changed.map_err(failed)?;
-        changed.iter().for_each(|entry| report.done(entry));
-        match changed.last() {
-            Some(last) if changed.len() == batch.most => batch.after = last.position,
-            _ => return Ok(()),
-        }
-    }
 }
 
 /// Why the event named by `--id` was not changed.

@@ -28,7 +28,7 @@ pub(super) async fn inspect(url: &str, store: &StoreArgs, findings: &Findings) -
     }
     let result = async {
         let database = Database::open(url, store, LABEL).await?;
-        let reasons = query_outbox(&*database.outbox(), findings).await;
+        let reasons = query_outbox(database.admin()?.outbox(), findings).await;
         database.close().await;
         reasons.map_err(|error| match error.fault() {
             // A missing outbox is an error only if an option named one.

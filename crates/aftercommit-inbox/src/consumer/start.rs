@@ -60,7 +60,10 @@ pub(crate) async fn start<S: InboxStore>(
             .consumer_control()
             .filter(|_| shared.consumer.settings.operator_control)
         {
-            Some(store) => Some(Agent::start(store, subscription, &instance, worker.health.clone()).await?),
+            Some(store) => Some(
+                Agent::start(store, subscription, &instance, worker.health.clone(), worker.metrics.counts())
+                    .await?,
+            ),
             None => None,
         };
         let opened = if worker.health.pause.any() { None } else { Some(worker.open().await?) };

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Fault, StoreError, Subscription, chain, inert};
+use aftercommit_core::{ConsumerName, FailureStorage, Fault, StoreError, Subscription, chain, inert};
 use tokio::time::{Instant, sleep};
 
-use super::{ConsumerControl, Instance, InstanceState};
+use super::{Activity, ConsumerControl, Instance, InstanceState};
 use crate::health::SubscriptionHealth;
+use crate::metrics::outcome::{Counts, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -19,6 +20,8 @@ pub(crate) struct Agent {
     consumer: ConsumerName,
     identity: Instance,
     health: SubscriptionHealth,
+    counts: Counts,
+    failures: FailureStorage,
     has_tables: bool,
 }
 
@@ -29,6 +32,7 @@ impl Agent {
         subscription: &Subscription,
         id: &str,
         health: SubscriptionHealth,
+        counts: Counts,
     ) -> Result<Self, StoreError> {
         let consumer = subscription.consumer.clone();
         let has_tables = match store.check().await {
@@ -45,7 +49,8 @@ impl Agent {
             id: id.to_owned(),
             ..Instance::default()
         };
-        let agent = Self { store, consumer, identity, health, has_tables };
+        let agent =
+            Self { store, consumer, identity, health, counts, failures: subscription.failures, has_tables };
         if has_tables {
             agent.read_pause().await?;
         }
@@ -97,13 +102,16 @@ impl Agent {
     }
 
     async fn send_heartbeats(&self) {
-        let (mut recorded, mut due) = (None, Instant::now());
+        let (mut recorded, mut due, mut reported) = (None, Instant::now(), [0; 3]);
         loop {
             let instance = self.instance();
             if recorded.as_ref() != Some(&instance) || Instant::now() >= due {
                 // The lanes report an unavailable database.
                 match self.store.heartbeat(&instance).await {
-                    Ok(()) => (recorded, due) = (Some(instance), Instant::now() + HEARTBEAT_INTERVAL),
+                    Ok(()) => {
+                        (recorded, due) = (Some(instance), Instant::now() + HEARTBEAT_INTERVAL);
+                        self.report_activity(&mut reported).await;
+                    }
                     Err(error) => {
                         tracing::debug!(error = %inert(chain(&error)), "failed to record a heartbeat")
                     }
@@ -115,6 +123,30 @@ impl Agent {
         }
         if let Err(error) = self.store.deregister(&self.identity).await {
             tracing::debug!(error = %inert(chain(&error)), "failed to deregister the instance; it will expire");
+        }
+        self.report_activity(&mut reported).await;
+    }
+
+    /// Records the outcomes since those that were `reported`.
+    async fn report_activity(&self, reported: &mut [u64; 3]) {
+        let [applied, rejected, retried, dead] =
+            [Outcome::Applied, Outcome::Rejected, Outcome::Retried, Outcome::Parked]
+                .map(|it| self.counts.get(it));
+        let totals = [applied + rejected, retried, dead];
+        let [handled, retried, dead_lettered] = std::array::from_fn(|index| totals[index] - reported[index]);
+        let Instance { consumer, source, .. } = self.identity.clone();
+        let activity = Activity {
+            consumer,
+            source,
+            minutes_ago: 0,
+            failures: self.failures,
+            handled,
+            retried,
+            dead_lettered,
+        };
+        match self.store.record_activity(&activity).await {
+            Ok(()) => *reported = totals,
+            Err(error) => tracing::debug!(error = %inert(chain(&error)), "failed to record the activity"),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
@@ -35,6 +35,38 @@ pub trait ConsumerControl: Send + Sync {
 
     /// Deletes an instance that has stopped.
     async fn deregister(&self, instance: &Instance) -> Result<(), StoreError>;
+
+    /// Adds to the current minute's counts, and deletes the consumer's minutes before the last [`Activity::MINUTES`].
+    async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError>;
+
+    /// Returns the recorded minutes, sorted by consumer, source and time. A consumer that has stopped keeps its last ones. There are none
+    /// without access to their table.
+    async fn activity(&self) -> Result<Vec<Activity>, StoreError>;
+}
+
+/// What the instances of one subscription did in one minute.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Activity {
+    /// The consumer.
+    pub consumer: String,
+    /// The queue or topic.
+    pub source: String,
+    /// 0 for the current minute of the database's clock. The store sets it.
+    pub minutes_ago: u64,
+    /// Where the instance that reported last keeps its retries and dead letters.
+    pub failures: FailureStorage,
+    /// Messages that were applied or rejected.
+    pub handled: u64,
+    /// Attempts that are followed by another.
+    pub retried: u64,
+    /// New dead letters.
+    pub dead_lettered: u64,
+}
+
+impl Activity {
+    /// The number of minutes that are kept.
+    pub const MINUTES: u64 = 60;
 }
 
 /// An operator's pause of a consumer.

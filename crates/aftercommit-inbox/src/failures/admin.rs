@@ -12,6 +12,8 @@ use std::sync::Arc;
 use aftercommit_core::{Fault, StoreError};
 use futures_util::{Stream, TryStreamExt as _, stream};
 
+pub use bulk::retry_conflicts;
+pub(crate) use entry::serialize_time;
 pub use entry::{Detail, Entry, HistoryItem, Page};
 pub use import::Imported;
 pub use query::{Cursor, Query};
@@ -127,6 +129,18 @@ impl StoredFailures {
         Ok(self.store.matches(query).await?.consumers)
     }
 
+    /// Like [`count`](Self::count), with the [span](Query::span) that limits a later run to these matches.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    pub async fn select(&self, query: &Query) -> Result<Matches, StoreError> {
+        self.store.matches(query).await
+    }
+
+    async fn span(&self, query: &Query) -> Result<Option<Span>, StoreError> {
+        if query.span.is_some() { Ok(query.span) } else { Ok(self.store.matches(query).await?.span) }
+    }
+
     /// Groups the matches by cause, and returns the [`Query::limit`] largest groups (default: 100). It reads every match.
     ///
     /// # Errors
@@ -154,7 +168,7 @@ impl StoredFailures {
     ) -> impl Stream<Item = Result<Detail, StoreError>> + Send + 'a {
         let batches =
             stream::try_unfold((None, query.limit.unwrap_or(usize::MAX)), move |(span, left)| async move {
-                let span = if span.is_some() { span } else { self.store.matches(query).await?.span };
+                let span = if span.is_some() { span } else { self.span(query).await? };
                 let Some(mut span) = span else { return Ok::<_, StoreError>(None) };
                 let (entries, mut bytes) = (self.store.scan(query, span, left.min(BATCH_ROWS)).await?, 0);
                 let fitting = entries.iter().take_while(|entry| {

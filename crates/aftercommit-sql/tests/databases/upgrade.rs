@@ -9,7 +9,7 @@ use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 use crate::database::{HOUR, Store, billing, key};
 use crate::stage::postgres;
 
-const ADDED: [&str; 10] = [
+const ADDED: [&str; 12] = [
     "inbox_leases",
     "inbox_retention",
     "inbox_archive",
@@ -20,6 +20,8 @@ const ADDED: [&str; 10] = [
     "inbox_pauses",
     "inbox_instances",
     "outbox_scheduled",
+    "inbox_activity",
+    "inbox_audit",
 ];
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.

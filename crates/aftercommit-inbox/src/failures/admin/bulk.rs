@@ -61,10 +61,10 @@ impl Run<'_> {
         mut progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<Option<End>, StoreError> {
         let (store, query, bulk) = (&self.failures.store, self.query, self.bulk);
-        let Some(matches) = bulk.stop.run_until_cancelled(store.matches(query)).await else {
+        let Some(span) = bulk.stop.run_until_cancelled(self.failures.span(query)).await else {
             return Ok(None);
         };
-        let Some(mut span) = matches?.span else { return Ok(Some(End::Silence)) };
+        let Some(mut span) = span? else { return Ok(Some(End::Silence)) };
         let rate = bulk.rate.filter(|_| !bulk.dry_run).map(NonZeroU32::get);
         let size = rate.map_or(BATCH_ROWS, |rate| (rate as usize / BATCHES_PER_SECOND).clamp(1, BATCH_ROWS));
         let (mut left, mut due) = (query.limit.unwrap_or(usize::MAX), Instant::now());
@@ -161,8 +161,14 @@ impl Run<'_> {
     }
 }
 
-/// A running consumer may be using the same rows or SQLite file.
-pub(super) async fn retry_conflicts<T, F: Future<Output = Result<T, StoreError>>>(
+/// Repeats an operator's write for about 10 s after a [`Fault::Conflict`]: a running consumer may be using the same rows or SQLite file.
+///
+/// # Errors
+/// The last error of `call`.
+///
+/// # Cancel safety
+/// As `call`.
+pub async fn retry_conflicts<T, F: Future<Output = Result<T, StoreError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, StoreError> {
     for conflicts in 0..MAX_CONFLICTS {

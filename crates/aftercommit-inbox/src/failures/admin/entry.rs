@@ -176,7 +176,7 @@ fn rfc3339(time: Option<OffsetDateTime>) -> Option<String> {
 }
 
 #[expect(clippy::ref_option, reason = "serde passes a reference to the field")]
-pub(super) fn serialize_time<S: Serializer>(
+pub(crate) fn serialize_time<S: Serializer>(
     time: &Option<OffsetDateTime>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use aftercommit_core::FailureClass;
 use time::OffsetDateTime;
 
+use super::Span;
 use crate::failures::State;
 use crate::letters::Filter;
 
@@ -32,6 +33,10 @@ pub struct Query {
     pub newer_than: Option<Duration>,
     /// See [`Filter::error`].
     pub error: Option<String>,
+    /// Selects exactly this [cause](super::Cause::cause). An empty one selects the messages without an error.
+    pub cause: Option<String>,
+    /// Limits a run or an export to the rows that an earlier [count](super::StoredFailures::select) included. Other calls ignore it.
+    pub span: Option<Span>,
     /// See [`Filter::key`].
     pub key: Option<Vec<u8>>,
     /// The maximum number of results.
@@ -55,6 +60,8 @@ impl Query {
             older_than,
             newer_than,
             error,
+            cause: None,
+            span: None,
             key,
             limit,
         }

@@ -93,12 +93,14 @@ pub struct Span {
     pub last: i64,
     /// The latest due time. That of a dead letter is when it became one.
     pub due_by: OffsetDateTime,
+    /// The latest [time](super::Cursor::at) of a failure or arrival. A retry's due time is in the future, and cannot tell that it is new.
+    pub failed_by: OffsetDateTime,
 }
 
 impl Span {
     /// Creates a span.
     #[must_use]
-    pub const fn new(first: i64, last: i64, due_by: OffsetDateTime) -> Self {
-        Self { first, last, due_by }
+    pub const fn new(first: i64, last: i64, due_by: OffsetDateTime, failed_by: OffsetDateTime) -> Self {
+        Self { first, last, due_by, failed_by }
     }
 }

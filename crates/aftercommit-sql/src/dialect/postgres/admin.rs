@@ -1,12 +1,16 @@
 //! The operator's queries for PostgreSQL.
 
-use aftercommit_core::ConsumerName;
+use std::sync::Arc;
+
+use aftercommit_core::{ConsumerName, Finding};
 use aftercommit_inbox::admin::{Entry, Filter, Summary};
+use aftercommit_inbox::audit::AuditLog;
 use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use super::store::PgInbox;
+use crate::audit::AuditTable;
 use crate::clock::Clock;
 use crate::failures::admin::{AdminDatabase, Syntax};
 use crate::inbox_admin;
@@ -29,6 +33,18 @@ impl InboxAdmin for PgInbox {
 
     async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
         inbox_admin::retention_states(self, consumer).await
+    }
+
+    async fn consumers(&self) -> Result<Vec<String>, StoreError> {
+        inbox_admin::consumers(self).await
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Finding>, StoreError> {
+        self.durability_findings().await
+    }
+
+    fn audit_log(&self) -> Option<Arc<dyn AuditLog>> {
+        Some(Arc::new(AuditTable(Box::new(self.clone()))))
     }
 }
 

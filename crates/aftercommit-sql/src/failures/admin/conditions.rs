@@ -38,7 +38,8 @@ pub(super) fn matching(db: &dyn AdminDatabase, query: &Query) -> String {
 
 /// Whether a row that is found by its id has kept its state since a run began.
 pub(super) fn is_unchanged(dialect: &Dialect, state: State, span: Span) -> String {
-    format!("state || '' = '{}' AND due_at <= {}", state.as_str(), dialect.clock.at(span.due_by))
+    let [due_by, failed_by] = [span.due_by, span.failed_by].map(|time| dialect.clock.at(time));
+    format!("state || '' = '{}' AND due_at <= {due_by} AND {TIME} <= {failed_by}", state.as_str())
 }
 
 /// Every condition but the state.
@@ -79,6 +80,7 @@ pub(super) fn within_group(db: &dyn AdminDatabase, query: &Query) -> String {
     let error = query.error.as_ref().map(|error| text(dialect, &error.to_ascii_lowercase()));
     all([
         query.key.as_ref().map(|key| format!("message_key = {}", (db.syntax().bytes)(key))),
+        equals(dialect, "coalesce(cause, '')", query.cause.as_deref()),
         query.older_than.map(|age| format!("{TIME} < {}", dialect.clock.ago(age))),
         query.newer_than.map(|age| format!("{TIME} >= {}", dialect.clock.ago(age))),
         query.older_than.or(query.newer_than).map(|_| "last_failed_at IS NOT NULL".to_owned()),

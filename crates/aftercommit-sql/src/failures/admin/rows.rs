@@ -65,8 +65,3 @@ pub(super) fn ids(rows: &[Row]) -> Vec<i64> {
 pub(super) fn text(row: &Row, column: usize) -> Option<String> {
     row.text(column).map(str::to_owned)
 }
-
-/// NULL and negative numbers become 0.
-pub(super) fn count(row: &Row, column: usize) -> u64 {
-    row.int(column).and_then(|count| count.try_into().ok()).unwrap_or(0)
-}

@@ -73,7 +73,7 @@ fn indexes(db: &dyn AdminDatabase, query: &Query) -> Vec<Index> {
         name: format!("({}{suffix})", GROUP[..columns].join(&separator)),
         columns,
     };
-    let by_cause = (key.is_none() && query.error.is_some()).then_some(GROUP.len());
+    let by_cause = (key.is_none() && (query.error.is_some() || query.cause.is_some())).then_some(GROUP.len());
     by_cause.into_iter().chain([GROUP.len() - 1]).map(index).collect()
 }
 
@@ -112,6 +112,7 @@ fn may_match(query: &Query, name: &str, columns: usize) -> bool {
     let wanted =
         [query.event_type.as_deref(), query.class.map(|class| class.as_str()), query.source.as_deref()];
     wanted.into_iter().zip(values).all(|(wanted, value)| wanted.is_none_or(|wanted| wanted == value))
+        && cause.zip(query.cause.as_ref()).is_none_or(|(cause, wanted)| cause == wanted)
         && cause
             .zip(query.error.as_ref())
             .is_none_or(|(cause, text)| cause.is_empty() || may_contain(cause, text))

@@ -3,21 +3,28 @@
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::{Backlog, Cause, Matches, Query, Span, Stats};
 
-use super::rows::{count, text};
+use super::rows::text;
 use super::{Admin, conditions};
 use crate::executor::{Row, list};
 
 pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, StoreError> {
     let sql = format!(
         "SELECT consumer_name || '', count(*), min(id), max(id), {} FROM {{failures}} WHERE {} GROUP BY 1 ORDER BY 1",
-        (admin.0.dialect().clock.micros_of)("max(due_at)"),
+        list(["max(due_at)", &format!("max({})", conditions::TIME)].map(admin.0.dialect().clock.micros_of)),
         conditions::matching(&*admin.0, query),
     );
     let (rows, mut matches) = (admin.read(&sql).await?, Matches::default());
-    matches.consumers = rows.iter().filter_map(|row| Some((text(row, 0)?, count(row, 1)))).collect();
-    let spans = rows.iter().filter_map(|row| Some(Span::new(row.int(2)?, row.int(3)?, row.time(4)?)));
-    matches.span =
-        spans.reduce(|a, b| Span::new(a.first.min(b.first), a.last.max(b.last), a.due_by.max(b.due_by)));
+    matches.consumers = rows.iter().filter_map(|row| Some((text(row, 0)?, row.count(1)))).collect();
+    let spans =
+        rows.iter().filter_map(|row| Some(Span::new(row.int(2)?, row.int(3)?, row.time(4)?, row.time(5)?)));
+    matches.span = spans.reduce(|a, b| {
+        Span::new(
+            a.first.min(b.first),
+            a.last.max(b.last),
+            a.due_by.max(b.due_by),
+            a.failed_by.max(b.failed_by),
+        )
+    });
     Ok(matches)
 }
 
@@ -32,7 +39,7 @@ pub(super) async fn causes(admin: &Admin, query: &Query, limit: usize) -> Result
     for row in &admin.read(&sql).await? {
         let mut cause = Cause::default();
         (cause.consumer, cause.count, stats.total) =
-            (text(row, 0).unwrap_or_default(), count(row, 3), count(row, 7));
+            (text(row, 0).unwrap_or_default(), row.count(3), row.count(7));
         [cause.failure_class, cause.cause, cause.example] = [1, 2, 4].map(|column| text(row, column));
         (cause.oldest, cause.newest) = (row.time(5), row.time(6));
         stats.causes.push(cause);
@@ -56,8 +63,8 @@ pub(super) async fn backlogs(admin: &Admin, query: &Query) -> Result<Vec<Backlog
     let backlog = |row: &Row| {
         let mut backlog = Backlog::default();
         [backlog.consumer, backlog.source] = [0, 1].map(|column| text(row, column).unwrap_or_default());
-        [backlog.waiting, backlog.retrying, backlog.early] = [2, 3, 4].map(|column| count(row, column));
-        backlog.overdue_seconds = count(row, 5) / 1_000_000;
+        [backlog.waiting, backlog.retrying, backlog.early] = [2, 3, 4].map(|column| row.count(column));
+        backlog.overdue_seconds = row.count(5) / 1_000_000;
         backlog
     };
     Ok(admin.read(&sql).await?.iter().map(backlog).collect())

@@ -1,0 +1,108 @@
+//! What the database records about each consumer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
+use aftercommit_inbox::control::{Activity, Instance, InstanceState, Pause};
+use aftercommit_inbox::failures::Totals;
+
+use crate::Admin;
+
+/// A consumer's state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConsumerReport {
+    /// Its name.
+    pub name: String,
+    /// An operator's pause.
+    pub pause: Option<Pause>,
+    /// Its instances.
+    pub instances: Vec<Instance>,
+    /// Its last recorded minutes, sorted by source and time.
+    pub activity: Vec<Activity>,
+}
+
+impl ConsumerReport {
+    /// The lag of all its sources together, if a responsive instance knows each.
+    #[must_use]
+    pub fn lag(&self) -> Option<u64> {
+        let mut sources = BTreeMap::new();
+        for instance in self.instances.iter().filter(|it| it.state != InstanceState::Unresponsive) {
+            let lag: &mut Option<u64> = sources.entry(&instance.source).or_default();
+            *lag = instance.lag.max(*lag);
+        }
+        sources.into_values().reduce(|sum, lag| Some(sum? + lag?))?
+    }
+
+    /// Where each source last kept its retries and dead letters. Empty if no instance has recorded that.
+    #[must_use]
+    pub fn storages(&self) -> BTreeMap<&str, FailureStorage> {
+        self.activity.iter().map(|minute| (minute.source.as_str(), minute.failures)).collect()
+    }
+}
+
+impl Admin {
+    /// Reports every known consumer, sorted by name, in a time that does not depend on the number of messages.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn consumers(&self) -> Result<Vec<ConsumerReport>, StoreError> {
+        let (instances, pauses) = (self.control.instances(None).await?, self.control.pauses(None).await?);
+        let (activity, mut names) =
+            (self.control.activity().await?, BTreeSet::from_iter(self.inbox.consumers().await?));
+        names.extend(instances.iter().map(|it| it.consumer.clone()));
+        names.extend(pauses.iter().map(|it| it.consumer.clone()));
+        names.extend(activity.iter().map(|it| it.consumer.clone()));
+        let report = |name: String| ConsumerReport {
+            pause: pauses.iter().find(|it| it.consumer == name).cloned(),
+            instances: instances.iter().filter(|it| it.consumer == name).cloned().collect(),
+            activity: activity.iter().filter(|it| it.consumer == name).cloned().collect(),
+            name,
+        };
+        Ok(names.into_iter().map(report).collect())
+    }
+
+    /// Counts the stored messages of each consumer that the inbox knows. It reads an index entry of every one.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn stored_totals(&self) -> Result<BTreeMap<String, Totals>, StoreError> {
+        let mut totals = BTreeMap::new();
+        for name in self.inbox.consumers().await? {
+            if let Ok(consumer) = ConsumerName::new(&name) {
+                totals.insert(name, self.failure_store.totals(&consumer).await?);
+            }
+        }
+        Ok(totals)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lag(instances: &[(&str, InstanceState, Option<u64>)]) -> Option<u64> {
+        let instance = |(source, state, lag): &(&str, _, _)| {
+            let mut instance = Instance::default();
+            (instance.source, instance.state, instance.lag) = ((*source).to_owned(), *state, *lag);
+            instance
+        };
+        ConsumerReport { instances: instances.iter().map(instance).collect(), ..ConsumerReport::default() }
+            .lag()
+    }
+
+    #[test]
+    fn lag_counts_each_source_once_and_is_unknown_rather_than_partial() {
+        use InstanceState::{Running, Unresponsive};
+        assert_eq!(lag(&[("a", Running, Some(5)), ("a", Running, None), ("b", Running, Some(2))]), Some(7));
+        assert_eq!(lag(&[("a", Running, Some(5)), ("a", Unresponsive, Some(900))]), Some(5));
+        assert_eq!(lag(&[("a", Running, Some(5)), ("b", Running, None)]), None);
+        assert_eq!(lag(&[]), None);
+    }
+}

@@ -1,0 +1,139 @@
+//! The database's startup checks as findings, without a start.
+
+use aftercommit_core::{Concern, Finding, Severity, StoreError, Subscription};
+use aftercommit_inbox::failures::Query;
+use aftercommit_inbox::failures::admin::Backlog;
+
+use crate::Admin;
+
+const FIX: &str =
+    "fix the cause named; `aftercommit migrate` creates missing tables, as does the first start of `consume`";
+
+/// A due message that has had no instance for this long is overdue. Well above the interval at which an instance polls.
+pub const MIN_OVERDUE_SECONDS: u64 = 60;
+
+/// How urgent a finding is, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Level {
+    /// A consumer refuses to start.
+    Error,
+    /// Messages can be lost.
+    Risk,
+    /// Messages can be delayed or redelivered, or a table grows.
+    Warning,
+    /// A setting cannot be seen.
+    Unchecked,
+}
+
+impl Level {
+    /// The level of a finding.
+    #[must_use]
+    pub const fn of(finding: &Finding) -> Self {
+        match (finding.severity, finding.concern) {
+            (Severity::Refuse, _) => Self::Error,
+            (_, Concern::Loss) => Self::Risk,
+            (_, Concern::Unchecked) => Self::Unchecked,
+            _ => Self::Warning,
+        }
+    }
+
+    /// The level's name.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Risk => "risk",
+            Self::Warning => "warning",
+            Self::Unchecked => "unchecked",
+        }
+    }
+}
+
+/// What is known to use the database. By default, a consumer or a relay may.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Uses<'a> {
+    /// The subscriptions of one consumer.
+    pub subscriptions: &'a [Subscription],
+    /// Whether it has a retention.
+    pub retention: bool,
+    /// Whether the outbox need not be checked.
+    pub skips_outbox: bool,
+}
+
+impl Admin {
+    /// Checks the tables and privileges, and finds stored messages that no instance takes.
+    /// [`InboxAdmin::diagnose`](aftercommit_inbox::InboxAdmin::diagnose) checks the server's settings.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn check_tables(&self, uses: Uses<'_>) -> Vec<Finding> {
+        let mut consumer = self.inbox.check_start().await;
+        if consumer.is_ok() && uses.retention {
+            consumer = self.inbox.check_retention().await;
+        }
+        if consumer.is_ok() && uses.subscriptions.iter().any(|it| !it.has_failures_at_broker()) {
+            consumer = self.failure_store.check().await;
+        }
+        let mut others =
+            if consumer.is_ok() { self.check_backlogs(uses.subscriptions).await } else { Vec::new() };
+        if consumer.is_ok()
+            && uses.retention
+            && let Err(error) = self.progress.check().await
+        {
+            let what = format!("nothing is pruned: {}", self.explain(&error).0);
+            others.push(Finding::warn("the inbox retention", what, FIX));
+        }
+        let relay = if uses.skips_outbox { Ok(()) } else { self.outbox.check_start().await };
+        // A service may need only one of the two, and have no privileges on the other.
+        let is_needed = [
+            !uses.subscriptions.is_empty() || relay.is_err(),
+            uses.subscriptions.is_empty() && consumer.is_err(),
+        ];
+        let checks = [("the inbox", consumer), ("the outbox", relay)];
+        let finding = |((place, checked), is_needed): ((_, Result<(), StoreError>), bool)| {
+            let (cause, advice) = self.explain(&checked.err()?);
+            let create = if is_needed { Finding::refuse } else { Finding::warn };
+            Some(create(place, format!("it cannot be used as it is: {cause}"), advice.unwrap_or(FIX)))
+        };
+        checks.into_iter().zip(is_needed).filter_map(finding).chain(others).collect()
+    }
+
+    async fn check_backlogs(&self, subscriptions: &[Subscription]) -> Vec<Finding> {
+        let mut query = Query::default();
+        query.consumer = subscriptions.first().map(|subscription| subscription.consumer.to_string());
+        let backlogs = async {
+            if self.failures.is_readable().await? {
+                self.failures.backlogs(&query).await
+            } else {
+                Ok(Vec::new())
+            }
+        };
+        match backlogs.await {
+            Ok(backlogs) => {
+                backlogs.iter().filter_map(|backlog| check_backlog(backlog, subscriptions)).collect()
+            }
+            Err(error) => {
+                vec![Finding::unchecked("stored messages", self.explain(&error).0, "fix the cause named")]
+            }
+        }
+    }
+}
+
+fn check_backlog(backlog: &Backlog, subscriptions: &[Subscription]) -> Option<Finding> {
+    const FIX: &str = "run this consumer on this source with failures in the database until `aftercommit dlq stats` shows none waiting";
+    let place = format!("the stored messages of {} from {}", backlog.consumer, backlog.source);
+    let count = backlog.waiting + backlog.retrying + backlog.early;
+    if subscriptions.iter().any(|it| it.has_failures_at_broker() && it.source == backlog.source) {
+        let what = format!(
+            "the database has {count} waiting, and a consumer with failures at the broker never handles them"
+        );
+        return Some(Finding::risk(place, what, FIX));
+    }
+    let overdue = backlog.overdue_seconds;
+    let what = format!(
+        "the database has {count} waiting, and no instance has taken one that has been due for {overdue}s"
+    );
+    (overdue >= MIN_OVERDUE_SECONDS).then(|| Finding::warn(place, what, FIX))
+}

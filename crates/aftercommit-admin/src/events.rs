@@ -1,0 +1,162 @@
+//! Retries and discards outbox events.
+
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::failures::admin::retry_conflicts;
+use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::{Admin, Recording};
+
+/// Small enough to keep row locks short.
+const BATCH: usize = 1000;
+
+/// What to do with outbox events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum EventAction {
+    /// See [`OutboxAdmin::retry`](aftercommit_outbox::OutboxAdmin::retry).
+    Retry,
+    /// See [`OutboxAdmin::discard`](aftercommit_outbox::OutboxAdmin::discard).
+    Discard,
+}
+
+/// Identifies the events that were counted. The outbox does not record when an event failed, so a position alone would also
+/// include an earlier event that fails later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EventSelection {
+    /// Their number.
+    pub count: u64,
+    /// The last one's position.
+    pub last: i64,
+    /// A digest of their ids.
+    pub digest: u64,
+}
+
+impl EventSelection {
+    fn add(&mut self, entry: &Entry) {
+        let hash = Sha256::new().chain_update(self.digest.to_be_bytes()).chain_update(&entry.id).finalize();
+        let digest = u64::from_be_bytes(std::array::from_fn(|index| hash[index]));
+        *self = Self { count: self.count + 1, last: entry.position, digest };
+    }
+}
+
+impl Admin {
+    /// Changes at most `batch.most` events in several transactions, and passes each to `changed`. Returns `false` if it was stopped.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a statement fails. Calling it again continues.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: each event changes atomically.
+    pub async fn change_events(
+        &self,
+        action: EventAction,
+        mut batch: Batch,
+        recording: &Recording,
+        mut changed: impl FnMut(&Entry),
+    ) -> Result<bool, StoreError> {
+        let mut left = batch.most;
+        while left > 0 {
+            if recording.stop().is_cancelled() {
+                return Ok(false);
+            }
+            batch.most = left.min(BATCH);
+            let entries = self.change_batch(action, &batch).await?;
+            entries.iter().for_each(&mut changed);
+            recording.add_changed(entries.len() as u64);
+            let Some(last) = entries.last().filter(|_| entries.len() == batch.most) else { break };
+            (batch.after, left) = (last.position, left - batch.most);
+        }
+        Ok(true)
+    }
+
+    async fn change_batch(&self, action: EventAction, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+        match action {
+            EventAction::Retry => self.outbox.retry(batch).await,
+            EventAction::Discard => self.outbox.discard(batch).await,
+        }
+    }
+
+    /// Lists at most `limit` failed events after a position for which `is_wanted` holds, in insertion order.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn failed_events(
+        &self,
+        filter: &Filter,
+        after: i64,
+        limit: usize,
+        mut is_wanted: impl FnMut(&Entry) -> bool,
+    ) -> Result<Vec<Entry>, StoreError> {
+        let mut batch = Batch { filter: filter.clone(), after, most: limit.min(BATCH), dry_run: true };
+        batch.filter.status = Some(Status::Failed);
+        let mut found = Vec::new();
+        while found.len() < limit {
+            let entries = self.outbox.discard(&batch).await?;
+            let next = entries.last().filter(|_| entries.len() == batch.most).map(|last| last.position);
+            found.extend(entries.into_iter().filter(&mut is_wanted));
+            let Some(next) = next else { break };
+            (batch.after, batch.most) = (next, BATCH);
+        }
+        found.truncate(limit);
+        Ok(found)
+    }
+
+    /// Counts the failed events that match, for [`change_selected_events`](Self::change_selected_events).
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn select_events(&self, filter: &Filter) -> Result<EventSelection, StoreError> {
+        let mut selection = EventSelection::default();
+        let count = |entry: &Entry| {
+            selection.add(entry);
+            false
+        };
+        self.failed_events(filter, 0, usize::MAX, count).await?;
+        Ok(selection)
+    }
+
+    /// Changes exactly the events that were counted, each by its id.
+    ///
+    /// # Errors
+    /// [`Fault::Refused`], before any change, if other events now match in their place. [`StoreError`] if a statement fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: each event changes atomically.
+    pub async fn change_selected_events(
+        &self,
+        action: EventAction,
+        filter: &Filter,
+        selection: EventSelection,
+        recording: &Recording,
+    ) -> Result<(), StoreError> {
+        let (mut current, mut ids) = (EventSelection::default(), Vec::new());
+        let collect = |entry: &Entry| {
+            if entry.position <= selection.last {
+                current.add(entry);
+                ids.push(entry.id.clone());
+            }
+            false
+        };
+        self.failed_events(filter, 0, usize::MAX, collect).await?;
+        if current != selection {
+            let what = "nothing was changed, because the failed events are no longer those that were counted; select them again";
+            return Err(StoreError::new(Fault::Refused, what));
+        }
+        for id in ids.into_iter().take_while(|_| !recording.stop().is_cancelled()) {
+            let mut batch = Batch::new(Filter::default(), 1);
+            (batch.filter.id, batch.filter.status) = (Some(id), Some(Status::Failed));
+            recording.add_changed(retry_conflicts(|| self.change_batch(action, &batch)).await?.len() as u64);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,184 @@
+//! What operators do with an aftercommit inbox and outbox. The CLI and the web console both call it.
+//!
+//! [`Admin`] gives access to one database. Its reports only read, and each change runs inside a [`Recording`] in the audit log:
+//!
+//! ```no_run
+//! # async fn example(admin: aftercommit_admin::Admin) -> Result<(), aftercommit_core::BoxError> {
+//! use aftercommit_admin::{Operation, Operator};
+//! use aftercommit_core::FailureStorage;
+//! use aftercommit_inbox::failures::Query;
+//! use aftercommit_inbox::letters::{Bulk, IfHandled};
+//!
+//! let query = Query::default().consumer("billing");
+//! let replay = Operation::Replay(&query, FailureStorage::Database, IfHandled::Keep);
+//! let recording = admin.record(&Operator::new("alice", "script"), &replay, None, Default::default()).await?;
+//! let bulk = Bulk::replay().stop_on(recording.stop().clone());
+//! recording.run(admin.failures().run(&query, &bulk, |_, outcome, _| recording.count(&outcome))).await?;
+//! # Ok(()) }
+//! ```
+
+mod consumers;
+pub mod doctor;
+mod events;
+mod operation;
+mod recording;
+mod trace;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{BoxFuture, Fault, StoreError, chain};
+use aftercommit_inbox::audit::AuditLog;
+use aftercommit_inbox::control::ConsumerControl;
+use aftercommit_inbox::failures::{FailureStore, StoredFailures};
+use aftercommit_inbox::retention::ProgressStore;
+use aftercommit_inbox::{InboxAdmin, InboxStore};
+use aftercommit_outbox::{Backlog, OutboxAdmin, OutboxStore};
+
+pub use consumers::ConsumerReport;
+pub use events::{EventAction, EventSelection};
+pub use operation::{Operation, Operator};
+pub use recording::Recording;
+pub use trace::Trace;
+
+/// Describes an error in one line, and gives specific advice if there is any.
+pub type Explain = fn(&StoreError) -> (String, Option<&'static str>);
+
+/// The inbox and outbox of one database. Clones share the stores.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Admin {
+    inbox: Arc<dyn Inbox>,
+    outbox: Arc<dyn Outbox>,
+    failures: StoredFailures,
+    failure_store: Arc<dyn FailureStore>,
+    control: Arc<dyn ConsumerControl>,
+    progress: Arc<dyn ProgressStore>,
+    audit: Arc<dyn AuditLog>,
+    explain: Explain,
+}
+
+impl Admin {
+    /// Takes an inbox and its outbox, as in `Admin::new(store.clone(), store.outbox())`.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`] if a custom store lacks one of the optional parts that operators need.
+    pub fn new(
+        inbox: impl InboxStore + InboxAdmin,
+        outbox: impl OutboxStore + OutboxAdmin,
+    ) -> Result<Self, StoreError> {
+        let missing = |method| {
+            let what =
+                format!("the {} store does not support operators; implement its `{method}`", inbox.product());
+            StoreError::new(Fault::Schema, what)
+        };
+        Ok(Self {
+            failures: StoredFailures::new(&inbox)?,
+            failure_store: inbox.failure_store().ok_or_else(|| missing("failure_store"))?,
+            control: inbox.consumer_control().ok_or_else(|| missing("consumer_control"))?,
+            progress: inbox.progress_store().ok_or_else(|| missing("progress_store"))?,
+            audit: inbox.audit_log().ok_or_else(|| missing("audit_log"))?,
+            inbox: Arc::new(inbox),
+            outbox: Arc::new(outbox),
+            explain: |error| (chain(error), None),
+        })
+    }
+
+    /// As [`StoredFailures::retention`]. Default: 7 days.
+    #[must_use]
+    pub fn retention(self, age: Duration) -> Self {
+        Self { failures: self.failures.retention(age), ..self }
+    }
+
+    /// Sets how errors are put into words. Default: the error and its sources, without advice.
+    #[must_use]
+    pub fn explain_with(self, explain: Explain) -> Self {
+        Self { explain, ..self }
+    }
+
+    /// Puts an error into [words](Explain).
+    #[must_use]
+    pub fn explain(&self, error: &StoreError) -> (String, Option<&'static str>) {
+        (self.explain)(error)
+    }
+
+    /// The inbox's records.
+    #[must_use]
+    pub fn inbox(&self) -> &dyn InboxAdmin {
+        &*self.inbox
+    }
+
+    /// The outbox's events.
+    #[must_use]
+    pub fn outbox(&self) -> &dyn OutboxAdmin {
+        &*self.outbox
+    }
+
+    /// The dead letters and waiting messages.
+    #[must_use]
+    pub const fn failures(&self) -> &StoredFailures {
+        &self.failures
+    }
+
+    /// The pauses and instances.
+    #[must_use]
+    pub fn control(&self) -> &dyn ConsumerControl {
+        &*self.control
+    }
+
+    /// The sources' progress.
+    #[must_use]
+    pub fn progress(&self) -> &dyn ProgressStore {
+        &*self.progress
+    }
+
+    /// The audit log.
+    #[must_use]
+    pub fn audit_log(&self) -> &dyn AuditLog {
+        &*self.audit
+    }
+
+    /// As [`OutboxStore::backlog`]. It reads every unpublished event.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn backlog(&self) -> Result<Backlog, StoreError> {
+        self.outbox.current_backlog().await
+    }
+}
+
+impl std::fmt::Debug for Admin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Admin").field("failures", &self.failures).finish_non_exhaustive()
+    }
+}
+
+/// The part of [`InboxStore`] that does not depend on the driver's types.
+trait Inbox: InboxAdmin {
+    fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+}
+
+impl<S: InboxStore + InboxAdmin> Inbox for S {
+    fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.check()
+    }
+}
+
+/// The same for [`OutboxStore`].
+trait Outbox: OutboxAdmin {
+    fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+    fn current_backlog(&self) -> BoxFuture<'_, Result<Backlog, StoreError>>;
+}
+
+impl<S: OutboxStore + OutboxAdmin> Outbox for S {
+    fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.check()
+    }
+
+    fn current_backlog(&self) -> BoxFuture<'_, Result<Backlog, StoreError>> {
+        self.backlog()
+    }
+}

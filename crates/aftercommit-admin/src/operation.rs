@@ -1,0 +1,137 @@
+//! Describes a change for the audit log.
+
+use std::fmt::Debug;
+
+use aftercommit_core::FailureStorage;
+use aftercommit_inbox::audit::Change;
+use aftercommit_inbox::failures::{Query, State};
+use aftercommit_inbox::letters::IfHandled;
+use aftercommit_outbox::admin::{Filter, Status};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::EventAction;
+
+/// Who makes a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Operator {
+    /// The name.
+    pub name: String,
+    /// What the operator uses, such as `console` or `cli`.
+    pub origin: &'static str,
+}
+
+impl Operator {
+    /// Creates an operator.
+    #[must_use]
+    pub fn new(name: impl Into<String>, origin: &'static str) -> Self {
+        Self { name: name.into(), origin }
+    }
+}
+
+/// A change that an operator can make.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Operation<'a> {
+    /// Pauses a consumer, for a reason.
+    Pause(&'a str, &'a str),
+    /// Resumes a consumer.
+    Resume(&'a str),
+    /// Replays messages.
+    Replay(&'a Query, FailureStorage, IfHandled),
+    /// Discards messages.
+    Discard(&'a Query, FailureStorage),
+    /// Moves dead letters from the broker to the database.
+    Import(&'a Query),
+    /// Retries or discards outbox events.
+    Events(EventAction, &'a Filter),
+    /// Deletes or archives a consumer's inbox records that are older than a time.
+    Prune(&'a str, OffsetDateTime),
+    /// Forgets a consumer's source.
+    Forget(&'a str, &'a str),
+}
+
+impl Operation<'_> {
+    /// What it applies to, in words.
+    #[must_use]
+    pub fn target(&self) -> String {
+        match *self {
+            Self::Pause(consumer, "") | Self::Resume(consumer) => format!("consumer {consumer}"),
+            Self::Pause(consumer, reason) => format!("consumer {consumer}, because: {reason}"),
+            Self::Replay(query, storage, IfHandled::Replay) => {
+                messages(query, storage) + ", without checking the inbox"
+            }
+            Self::Replay(query, storage, IfHandled::Discard) => {
+                messages(query, storage) + ", discarding handled ones"
+            }
+            Self::Replay(query, storage, _) | Self::Discard(query, storage) => messages(query, storage),
+            Self::Import(query) => messages(query, FailureStorage::Broker),
+            Self::Events(_, filter) => events(filter),
+            Self::Prune(consumer, cutoff) => {
+                format!("inbox records of {consumer} before {}", cutoff.format(&Rfc3339).unwrap_or_default())
+            }
+            Self::Forget(consumer, source) => format!("source {source} of {consumer}"),
+        }
+    }
+
+    pub(crate) fn by(&self, operator: &Operator, selected: Option<u64>) -> Change {
+        let (action, message_id) = match *self {
+            Self::Pause(..) => ("pause", None),
+            Self::Resume(_) => ("resume", None),
+            Self::Replay(query, ..) => ("replay", query.message_id.clone()),
+            Self::Discard(query, _) => ("discard", query.message_id.clone()),
+            Self::Import(query) => ("import", query.message_id.clone()),
+            Self::Events(EventAction::Retry, filter) => ("retry", filter.id.clone()),
+            Self::Events(EventAction::Discard, filter) => ("discard", filter.id.clone()),
+            Self::Prune(..) => ("prune", None),
+            Self::Forget(..) => ("forget", None),
+        };
+        let mut change = Change::default();
+        (change.operator, change.origin) = (operator.name.clone(), operator.origin.to_owned());
+        (change.action, change.target) = (action.to_owned(), self.target());
+        (change.message_id, change.selected) = (message_id, selected);
+        change
+    }
+}
+
+fn messages(query: &Query, storage: FailureStorage) -> String {
+    let noun = match query.state {
+        State::Dead => "dead letters".to_owned(),
+        state => format!("{} messages", state.as_str()),
+    };
+    let consumer = query.consumer.as_deref().unwrap_or("all consumers");
+    let place = if storage == FailureStorage::Broker { " at the broker" } else { "" };
+    let conditions = [
+        condition("source", query.source.as_ref()),
+        condition("id", query.message_id.as_ref()),
+        condition("position", query.position.as_ref().filter(|_| query.message_id.is_none())),
+        condition("class", query.class.map(|class| class.as_str())),
+        condition("type", query.event_type.as_ref()),
+        condition("key", query.key.as_deref().map(String::from_utf8_lossy)),
+        condition("cause", query.cause.as_ref()),
+        condition("error containing", query.error.as_ref()),
+        condition("older than", query.older_than),
+        condition("newer than", query.newer_than),
+    ];
+    format!("{noun} of {consumer}{place}{}", conditions.concat())
+}
+
+fn events(filter: &Filter) -> String {
+    let status = if filter.id.is_some() { filter.status } else { filter.status.or(Some(Status::Failed)) };
+    let status = status.map(|status| format!("{} ", status.as_str())).unwrap_or_default();
+    let conditions = [
+        condition("id", filter.id.as_ref()),
+        condition("destination", filter.destination.as_ref()),
+        condition("type", filter.event_type.as_ref()),
+        condition("aggregate", filter.aggregate_id.as_ref()),
+        condition("older than", filter.older_than),
+        condition("newer than", filter.newer_than),
+    ];
+    format!("{status}outbox events{}", conditions.concat())
+}
+
+/// `Debug` quotes a text, so that it cannot pass for further conditions.
+fn condition(name: &str, value: Option<impl Debug>) -> String {
+    value.map(|value| format!(", {name} {value:?}")).unwrap_or_default()
+}

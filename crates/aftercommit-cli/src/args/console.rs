@@ -1,0 +1,52 @@
+//! The arguments of `console`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::StoreArgs;
+use super::duration::parse_duration;
+use super::url::SecretUrl;
+
+const EXAMPLES: &str = "\
+Examples:
+  aftercommit console --database postgres://app@localhost/shop
+  aftercommit console --config stock.toml --read-only
+  aftercommit console --config stock.toml --listen 0.0.0.0:8740 --credentials users.txt --allow-host console.shop.internal
+
+Without credentials it listens only on loopback, and prints a link with a random token.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ConsoleArgs {
+    /// Take the database, the retention and the doctor's checks from this config file of `consume`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Database URL: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    #[arg(long, value_name = "URL")]
+    pub(crate) database: Option<SecretUrl>,
+    /// The address to listen on (default: 127.0.0.1:8740, or a free port if that is taken). Beyond loopback it needs credentials
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) listen: Option<String>,
+    /// A file with one NAME:PASSWORD per line, for HTTP basic authentication [env, with the file's content: AFTERCOMMIT_CONSOLE_CREDENTIALS]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) credentials: Option<PathBuf>,
+    /// Also accept requests for this host name, besides localhost and IP addresses (repeatable)
+    #[arg(long, value_name = "NAME", value_parser = parse_host)]
+    pub(crate) allow_host: Vec<String>,
+    /// Refuse every change
+    #[arg(long)]
+    pub(crate) read_only: bool,
+    /// How long the inbox keeps its records; a replay keeps older dead letters unless told otherwise (default: the config file's
+    /// `retention`, else 7d)
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    pub(crate) retention: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+fn parse_host(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("expected a host name without a scheme or wildcard, such as console.shop.internal")
+}

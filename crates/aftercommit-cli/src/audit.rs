@@ -1,0 +1,88 @@
+//! Records the commands' changes in the audit log, and lists it.
+
+use aftercommit::admin::{Admin, Operation, Operator, Recording};
+use aftercommit::core::Fault;
+use aftercommit::inbox::audit::{Entry, Filter};
+use aftercommit_diagnostics::describe;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use crate::args::AuditArgs;
+use crate::config::{Config, database_url, missing_url};
+use crate::database::{Database, DatabaseLabel};
+use crate::error::CliError;
+use crate::inbox::{failed, printable};
+use crate::interrupt::{stoppable, unless_stopped};
+use crate::table::{aligned, or_dash, to_the_second};
+use crate::{exit, output};
+
+/// The name of the person who runs this program.
+pub(crate) fn operator_name() -> String {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    variable("AFTERCOMMIT_OPERATOR").unwrap_or_else(|| {
+        let user = variable("SUDO_USER").or_else(|| whoami::username().ok());
+        [user, whoami::hostname().ok()].map(|part| part.unwrap_or_else(|| "unknown".to_owned())).join("@")
+    })
+}
+
+/// Begins a change's entry. A database of an earlier release has no audit log, and the commands must still work on it.
+pub(crate) async fn record(
+    admin: &Admin,
+    operation: &Operation<'_>,
+    is_dry_run: bool,
+    stop: &CancellationToken,
+) -> Result<Recording, CliError> {
+    if is_dry_run {
+        return Ok(Recording::disabled(stop.clone()));
+    }
+    match admin.record(&Operator::new(operator_name(), "cli"), operation, None, stop.clone()).await {
+        Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused) => {
+            output::err(format!("not recording this change in the audit log: {}", describe(&error)));
+            Ok(Recording::disabled(stop.clone()))
+        }
+        result => result.map_err(failed),
+    }
+}
+
+/// The `audit` command.
+pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CliError> {
+    let config = args.config.as_deref().map(Config::load).transpose()?;
+    let url =
+        database_url(args.database.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("database"))?;
+    stoppable("closing the database", async |stop| {
+        let database =
+            unless_stopped(stop, "the database", Database::open(&url, &args.store, DatabaseLabel::ONLY))
+                .await?;
+        let mut filter = Filter::default();
+        filter.message_id.clone_from(&args.id);
+        let list = async { database.admin()?.audit_log().list(&filter, args.limit).await.map_err(failed) };
+        let entries = unless_stopped(stop, "the database", list).await;
+        database.close().await;
+        print(&entries?, args.json);
+        Ok(exit::OK)
+    })
+    .await
+}
+
+fn print(entries: &[Entry], as_json: bool) {
+    let row = |Entry { change, progress, started_at, .. }: &Entry| {
+        let note = if progress.note.is_empty() { String::new() } else { format!(" ({})", progress.note) };
+        [
+            or_dash(to_the_second(*started_at)),
+            printable(&change.operator),
+            printable(&change.origin),
+            progress.status.as_str().to_owned(),
+            progress.changed.to_string(),
+            printable(&format!("{} {}{note}", change.action, change.target)),
+        ]
+    };
+    if as_json {
+        output::out(json!({ "changes": entries }));
+    } else if entries.is_empty() {
+        output::err("no recorded changes");
+    } else {
+        aligned(["STARTED", "OPERATOR", "FROM", "STATUS", "CHANGED", "CHANGE"], entries.iter().map(row))
+            .iter()
+            .for_each(output::out);
+    }
+}

@@ -1,0 +1,113 @@
+//! The `console` command.
+
+mod credentials;
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use aftercommit::admin::Admin;
+use aftercommit::console::{Access, Console, User};
+use tokio::net::{TcpListener, lookup_host};
+use tokio_util::sync::CancellationToken;
+
+use crate::args::ConsoleArgs;
+use crate::audit::operator_name;
+use crate::config::{Config, database_url, missing_url};
+use crate::database::{Database, DatabaseLabel};
+use crate::doctor::Subject;
+use crate::error::CliError;
+use crate::interrupt::{stoppable, unless_stopped};
+use crate::{exit, output};
+
+const DEFAULT_PORT: u16 = 8740;
+
+pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CliError> {
+    let config = args.config.as_deref().map(Config::load).transpose()?;
+    let url =
+        database_url(args.database.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("database"))?;
+    let retention = args.retention.or_else(|| config.as_ref()?.retention);
+    let server =
+        Server::bind(args.listen.as_deref(), credentials::load(args.credentials.as_deref())?).await?;
+    // Safe to abort at any point, because changes commit in batches.
+    stoppable("finishing the current batch", async |stop| {
+        let database =
+            unless_stopped(stop, "the database", Database::open(&url, &args.store, DatabaseLabel::ONLY))
+                .await?;
+        let admin = retention.into_iter().fold(database.admin()?, Admin::retention);
+        let (name, subject) =
+            (database.name(), Arc::new(Subject::of_console(url, config, retention, &args.store)));
+        let configure = |console: Console| {
+            let console = args
+                .allow_host
+                .iter()
+                .fold(console, Console::allow_host)
+                .name(name)
+                .read_only(args.read_only);
+            console.doctor(move || Arc::clone(&subject).findings())
+        };
+        let served = server.serve(admin, configure, stop).await;
+        database.close().await;
+        served
+    })
+    .await
+}
+
+/// A bound address, and the credentials that it needs.
+pub(crate) struct Server {
+    listener: TcpListener,
+    host: Option<String>,
+    passwords: Option<Access>,
+}
+
+impl Server {
+    pub(crate) async fn bind(address: Option<&str>, passwords: Option<Access>) -> Result<Self, CliError> {
+        let addresses = match address {
+            None => [DEFAULT_PORT, 0].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port))).to_vec(),
+            Some(address) => Vec::from_iter(lookup_host(address).await.map_err(|error| {
+                let cause = if error.kind() == ErrorKind::InvalidInput { String::new() } else { format!(": {error}") };
+                CliError::Usage(format!("invalid --listen {address:?}{cause}; expected HOST:PORT, such as 127.0.0.1:{DEFAULT_PORT}"))
+            })?),
+        };
+        let is_local = addresses.iter().all(|address| address.ip().is_loopback());
+        if !is_local && passwords.is_none() {
+            return Err(CliError::Usage(format!(
+                "other machines can reach this --listen address, so the console needs credentials; pass --credentials FILE or set {}",
+                credentials::VARIABLE
+            )));
+        }
+        let listener = TcpListener::bind(&addresses[..]).await.map_err(|error| {
+            let what = format!("failed to listen on {}: {error}", address.unwrap_or("127.0.0.1"));
+            CliError::failed(what, "pass --listen a free port on an address of this machine")
+        })?;
+        if !is_local {
+            output::warn(
+                "passwords and messages are sent unencrypted, unless a proxy in front terminates TLS",
+            );
+        }
+        let host = address.and_then(|address| Some(address.rsplit_once(':')?.0.to_owned()));
+        Ok(Self { listener, host, passwords })
+    }
+
+    /// Prints the link, and serves until `stop` is cancelled.
+    pub(crate) async fn serve(
+        self,
+        admin: Admin,
+        configure: impl FnOnce(Console) -> Console,
+        stop: &CancellationToken,
+    ) -> Result<u8, CliError> {
+        let address = self.listener.local_addr().map_err(CliError::context("failed to listen"))?;
+        let (access, query) = self.passwords.map_or_else(
+            || {
+                let (access, token) = Access::random_token(User::new(operator_name()));
+                (access, format!("?token={}", token.expose()))
+            },
+            |access| (access, String::new()),
+        );
+        output::err("the console is at this link; press Ctrl-C to stop");
+        output::out(format!("http://{address}/{query}"));
+        let console = configure(self.host.into_iter().fold(Console::new(admin, access), Console::allow_host));
+        console.serve(self.listener, stop.clone()).await.map_err(CliError::context("the console failed"))?;
+        Ok(exit::OK)
+    }
+}

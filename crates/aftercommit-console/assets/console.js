@@ -1,0 +1,74 @@
+// @ts-check
+// Refreshes the parts of a page that are marked `data-live`. Links and forms work without this script.
+"use strict";
+
+const TIMEOUT_MS = 8000;
+const RETRY_MS = 2000;
+
+const main = /** @type {HTMLElement} */ (document.getElementById("main"));
+const stale = /** @type {HTMLElement} */ (document.getElementById("stale"));
+
+/** Between the press and the release of a button, replacing it would swallow the click. */
+let isPressed = false;
+addEventListener("pointerdown", () => (isPressed = true));
+for (const name of ["pointerup", "pointercancel", "contextmenu", "blur"]) addEventListener(name, () => (isPressed = false));
+
+/** @param {string} reason */
+function markStale(reason) {
+  const text = `This data is stale: it was read at ${main.dataset.readAt}. ${reason}`;
+  // A screen reader announces every change.
+  if (stale.textContent !== text) stale.textContent = text;
+  stale.hidden = false;
+}
+
+/** @param {Document} page */
+function replace(page) {
+  const focused = document.activeElement;
+  const selector = focused?.id ? `#${CSS.escape(focused.id)}` : `a[href="${CSS.escape(focused?.getAttribute("href") ?? "")}"]`;
+  const index = focused ? [...document.querySelectorAll(selector)].indexOf(focused) : -1;
+  for (const part of document.querySelectorAll("[data-live]")) {
+    const fresh = page.getElementById(part.id);
+    for (const open of part.querySelectorAll("details[open]")) page.getElementById(open.id)?.setAttribute("open", "");
+    if (fresh && !fresh.isEqualNode(part)) part.replaceWith(fresh);
+  }
+  /** @type {HTMLElement | undefined} */ (document.querySelectorAll(selector)[index])?.focus({ preventScroll: true });
+  const { readAt, refresh = "" } = /** @type {HTMLElement} */ (page.getElementById("main")).dataset;
+  Object.assign(main.dataset, { readAt, refresh });
+  document.title = page.title;
+  stale.hidden = true;
+}
+
+/** @returns {string | undefined} Why the page must not change now. */
+function reasonToWait() {
+  if (document.querySelector("#auto-refresh:not(:checked)")) return "Automatic refresh is off.";
+  if (document.getSelection()?.toString()) return "It is not refreshed while text is selected.";
+  return document.hidden ? "It is not refreshed in the background." : undefined;
+}
+
+async function load() {
+  // `fetch` refuses an address that has a name and password.
+  const response = await fetch(location.origin + location.pathname + location.search, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const text = await response.text();
+  const page = new DOMParser().parseFromString(text, "text/html");
+  const problem = page.querySelector("#content > .problem .text")?.textContent;
+  if (!page.querySelector("main[data-read-at]")) {
+    markStale(response.status === 401 ? text : `The console responded with status ${response.status}.`);
+  } else if (!response.ok && !document.querySelector("#content > .problem:only-child")) {
+    markStale(`Cannot read the database: ${problem}`);
+  } else if (!isPressed && !reasonToWait()) {
+    // The filter of a list is not live, and an error page has none.
+    if (response.ok && page.querySelector(".filter") && !document.querySelector(".filter")) location.reload();
+    replace(page);
+  }
+}
+
+async function refresh() {
+  while (main.dataset.refresh) {
+    await new Promise((resolve) => setTimeout(resolve, stale.hidden ? Number(main.dataset.refresh) : RETRY_MS));
+    const reason = reasonToWait();
+    if (reason) markStale(reason);
+    else await load().catch(() => markStale("The console does not respond."));
+  }
+}
+
+refresh();

@@ -1,0 +1,80 @@
+//! One outbox event.
+
+use aftercommit_outbox::admin::{Entry, Filter, Status};
+use askama::Template;
+use serde::Deserialize;
+use time::OffsetDateTime;
+
+use super::{Badge, Layout, PageResult, Tone, download, render};
+use crate::content::{Content, envelope, fields};
+use crate::error::PageError;
+use crate::format::Time as _;
+use crate::request::{Params, Session, link};
+
+#[derive(Deserialize)]
+pub(super) struct Target {
+    id: String,
+}
+
+#[derive(Template)]
+#[template(path = "event.html")]
+struct Event {
+    layout: Layout,
+    status: Badge,
+    entry: Entry,
+    fields: Vec<(&'static str, String)>,
+    /// `None` for a scheduled event.
+    content: Option<Content>,
+}
+
+fn not_found() -> PageError {
+    let what = "The outbox has no event with this id: it was discarded, or published and then deleted.";
+    PageError::not_found(what, "Search for the id to see what is recorded.")
+}
+
+pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
+    let (outbox, mut filter) = (session.admin().outbox(), Filter::default());
+    filter.id = Some(id.clone());
+    let (entry, message) = match outbox.show(&id).await? {
+        Some((entry, message)) => (entry, Some(message)),
+        None => (outbox.list_scheduled(&filter, 1).await?.pop().ok_or_else(not_found)?, None),
+    };
+    let time = |time: Option<OffsetDateTime>| time.map(|_| time.absolute());
+    let own = [
+        ("Destination", Some(destination(&entry))),
+        ("Type", entry.event_type.clone()),
+        ("Aggregate", entry.aggregate_id.clone()),
+        ("Sequence", entry.sequence.map(|sequence| sequence.to_string())),
+        ("Failed attempts", Some(entry.attempts.to_string())),
+        ("Occurred", time(entry.occurred_at)),
+        ("Due", time(entry.next_attempt_at.filter(|_| entry.status == Status::Pending))),
+        ("Claimed until", time(entry.held_until)),
+        ("Published", time(entry.published_at)),
+    ];
+    Ok(render(&Event {
+        layout: Layout::new(&session, "outbox", &id),
+        status: if message.is_some() { status(&entry.status) } else { Tone::Neutral.badge("Scheduled") },
+        fields: fields(own.into_iter().chain(message.iter().flat_map(envelope))),
+        content: message.map(|message| Content::new(&message, link("event-body", &[("id", &id)]))),
+        entry,
+    }))
+}
+
+pub(super) async fn body(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
+    Ok(download(&session.admin().outbox().show(&id).await?.ok_or_else(not_found)?.1))
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "templates pass references")]
+pub(super) const fn status(status: &Status) -> Badge {
+    match status {
+        Status::Pending => Tone::Neutral.badge("Pending"),
+        Status::Processing => Tone::Neutral.badge("In flight"),
+        Status::Published => Tone::Good.badge("Published"),
+        Status::Failed => Tone::Bad.badge("Failed"),
+    }
+}
+
+pub(super) fn destination(entry: &Entry) -> String {
+    let parts = [&entry.destination.name, &entry.destination.routing_key];
+    Vec::from_iter(parts.into_iter().filter_map(|part| super::given(part))).join(" / ")
+}

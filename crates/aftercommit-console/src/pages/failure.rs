@@ -1,0 +1,97 @@
+//! One dead letter or waiting message.
+
+use aftercommit_inbox::failures::admin::{Detail, HistoryItem};
+use aftercommit_inbox::failures::{Query, State, cause};
+use askama::Template;
+use serde::Deserialize;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::selection::{Names, Selection, names};
+use super::{Layout, PageResult, download, render};
+use crate::content::{Content, envelope, fields};
+use crate::error::PageError;
+use crate::format::{Text as _, Time as _};
+use crate::request::{Params, Session};
+
+#[derive(Deserialize)]
+pub(super) struct Target {
+    row: i64,
+}
+
+#[derive(Template)]
+#[template(path = "failure.html")]
+struct Failure {
+    layout: Layout,
+    names: Names,
+    detail: Detail,
+    fields: Vec<(&'static str, String)>,
+    this: Selection,
+    same_cause: Selection,
+    message: Content,
+}
+
+impl Target {
+    /// Finds the row in any state, so that a link stays valid when a retry becomes a dead letter.
+    async fn find(&self, session: &Session) -> Result<Detail, PageError> {
+        for state in State::ALL {
+            let mut query = Query::default().state(*state);
+            query.position = Some(self.row.to_string());
+            if let Some(detail) = session.admin().failures().show(&query).await? {
+                return Ok(detail);
+            }
+        }
+        Err(PageError::not_found(
+            "This message is not stored: it was handled or discarded.",
+            "Search for its id to see what is recorded.",
+        ))
+    }
+}
+
+pub(super) async fn show(session: Session, Params(target): Params<Target>) -> PageResult {
+    let detail = target.find(&session).await?;
+    let (entry, letter) = (&detail.entry, &detail.entry.letter);
+    let (id, origin) = (letter.message_id.as_ref().map(ToString::to_string), letter.origin.as_ref());
+    let time = |time: Option<OffsetDateTime>| time.map(|_| time.absolute());
+    let own = [
+        ("Consumer", letter.consumer.clone()),
+        ("Source", Some(entry.source.clone())),
+        ("Type", letter.event_type.clone()),
+        ("Aggregate", letter.aggregate_id.clone()),
+        ("Attempts", letter.attempts.map(|attempts| attempts.to_string())),
+        ("Occurred", time(letter.occurred_at)),
+        ("First failed", time(letter.first_failed_at)),
+        ("Last failed", time(letter.last_failed_at)),
+        ("Due", time(entry.due_at)),
+        ("Published to", origin.and_then(|origin| super::given(&origin.destination))),
+        ("Routing key", origin.and_then(|origin| origin.routing_key.clone())),
+        ("Position", origin.and_then(|origin| origin.position.clone())),
+    ];
+    let scope = Selection::of(entry.state, letter.consumer.as_deref().unwrap_or_default());
+    Ok(render(&Failure {
+        layout: Layout::new(&session, "failures", id.as_deref().unwrap_or("Message without an id")),
+        names: names(entry.state),
+        fields: fields(own.into_iter().chain(envelope(&detail.message))),
+        this: Selection { row: Some(entry.row), id, ..scope.clone() },
+        same_cause: Selection { cause: letter.error.as_deref().map(cause), ..scope },
+        message: Content::new(&detail.message, format!("failure-body?row={}", entry.row)),
+        detail,
+    }))
+}
+
+pub(super) async fn body(session: Session, Params(target): Params<Target>) -> PageResult {
+    Ok(download(&target.find(&session).await?.message))
+}
+
+pub(super) fn time_of(item: &HistoryItem) -> Option<OffsetDateTime> {
+    OffsetDateTime::parse(item.at.as_ref()?, &Rfc3339).ok()
+}
+
+pub(super) fn describe(item: &HistoryItem) -> String {
+    match item.action.as_deref() {
+        Some("replayed") => "Replayed".to_owned(),
+        Some("imported") => "Imported from the broker".to_owned(),
+        Some(action) => action.to_owned(),
+        None => format!("Attempt {} failed ({})", item.attempt.or_dash(), item.class.or_dash()),
+    }
+}

@@ -1,0 +1,133 @@
+//! Replays or discards stored messages after a confirmation.
+//!
+//! The confirmation carries the span of the rows that it counted, so any instance of the console can run it, and none includes more.
+
+use std::sync::Arc;
+
+use aftercommit_admin::Operation;
+use aftercommit_core::FailureStorage;
+use aftercommit_inbox::failures::admin::{Matches, Span};
+use aftercommit_inbox::failures::{Query, State};
+use aftercommit_inbox::letters::{Bulk, IfHandled};
+use askama::Template;
+use serde::Deserialize;
+use time::OffsetDateTime;
+
+use super::selection::{Selection, names};
+use super::{Layout, PageResult, audit, render};
+use crate::error::PageError;
+use crate::format::Number as _;
+use crate::request::{Params, Session, parse};
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Action {
+    Replay,
+    Discard,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Request {
+    action: Action,
+}
+
+#[derive(Deserialize)]
+struct Form {
+    count: usize,
+    first: i64,
+    last: i64,
+    /// Microseconds since 1970.
+    due_by: i64,
+    failed_by: i64,
+    #[serde(default)]
+    handled: String,
+}
+
+#[derive(Template)]
+#[template(path = "failure_action.html")]
+struct Confirmation {
+    layout: Layout,
+    is_discard: bool,
+    is_dead: bool,
+    /// Such as `Replay 12 dead letters`.
+    command: String,
+    target: String,
+    /// `None` while they are being counted.
+    matches: Option<Arc<Matches>>,
+    count: u64,
+    back: String,
+}
+
+impl Action {
+    const fn operation(self, query: &Query, if_handled: IfHandled) -> Operation<'_> {
+        match self {
+            Self::Replay => Operation::Replay(query, FailureStorage::Database, if_handled),
+            Self::Discard => Operation::Discard(query, FailureStorage::Database),
+        }
+    }
+}
+
+pub(super) async fn confirm(
+    session: Session,
+    Params(Request { action }): Params<Request>,
+    Params(selection): Params<Selection>,
+) -> PageResult {
+    session.require_changes()?;
+    let (query, failures) = (selection.query()?, session.admin().failures().clone());
+    let (target, state) = (action.operation(&query, IfHandled::Keep).target(), query.state);
+    let matches = session
+        .console
+        .reads
+        .get(format!("select {query:?}"), async move { failures.select(&query).await })
+        .await?
+        .current();
+    let count: u64 = matches.iter().flat_map(|it| &it.consumers).map(|(_, count)| count).sum();
+    let verb = if action == Action::Discard { "Discard" } else { names(state).replay.unwrap_or("Replay") };
+    let command = format!("{verb} {}", count.of(names(state).noun));
+    let title = if count > 0 { format!("{command}?") } else { format!("{verb} {}s", names(state).noun) };
+    Ok(render(&Confirmation {
+        layout: Layout::new(&session, "failures", &title).pending(matches.is_none()),
+        is_discard: action == Action::Discard,
+        is_dead: state == State::Dead,
+        back: Selection { row: None, id: None, ..selection }.link(),
+        command,
+        target,
+        matches,
+        count,
+    }))
+}
+
+pub(super) async fn start(
+    session: Session,
+    Params(Request { action }): Params<Request>,
+    Params(selection): Params<Selection>,
+    form: String,
+) -> PageResult {
+    let (mut query, form) = (selection.query()?, parse::<Form>(&form)?);
+    let time = |micros: i64| {
+        OffsetDateTime::from_unix_timestamp_nanos(i128::from(micros) * 1000).map_err(PageError::invalid)
+    };
+    if form.last == i64::MAX {
+        return Err(PageError::invalid("the last row is out of range"));
+    }
+    (query.span, query.limit) =
+        (Some(Span::new(form.first, form.last, time(form.due_by)?, time(form.failed_by)?)), Some(form.count));
+    let if_handled = match form.handled.as_str() {
+        "" | "keep" => IfHandled::Keep,
+        "discard" => IfHandled::Discard,
+        "replay" => IfHandled::Replay,
+        _ => return Err(PageError::invalid("the choice for handled messages is unknown")),
+    };
+    let recording = session.record(&action.operation(&query, if_handled), Some(form.count as u64)).await;
+    let recording = Arc::new(recording.map_err(|error| PageError::not_changed(&session, error))?);
+    let bulk =
+        if action == Action::Discard { Bulk::discard() } else { Bulk::replay().if_handled(if_handled) };
+    let (bulk, failures) = (bulk.stop_on(recording.stop().clone()), session.admin().failures().clone());
+    Ok(audit::follow(&session, Arc::clone(&recording), async move {
+        failures.run(&query, &bulk, |_, outcome, _| recording.count(&outcome)).await.map(drop)
+    }))
+}
+
+const fn micros(time: &OffsetDateTime) -> i128 {
+    time.unix_timestamp_nanos() / 1000
+}

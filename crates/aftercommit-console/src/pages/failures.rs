@@ -1,0 +1,111 @@
+//! The list of dead letters, retries or waiting messages, and their causes.
+
+use aftercommit_inbox::failures::State;
+use aftercommit_inbox::failures::admin::{Cause, Cursor, Page, Stats};
+use askama::Template;
+use serde::Deserialize;
+
+use super::consumer::AtBroker;
+use super::selection::{AGES, CLASSES, Names, Selection, names};
+use super::{Layout, PAGE_SIZE, PageResult, Tab, render};
+use crate::error::{PageError, part};
+use crate::format::{Age as _, Number as _, Text as _, Time as _};
+use crate::reads::Reading;
+use crate::request::{Params, Session, link};
+
+const MAX_CAUSES: usize = 20;
+
+#[derive(Deserialize)]
+pub(super) struct Position {
+    after: Option<String>,
+}
+
+#[derive(Template)]
+#[template(path = "failures.html")]
+struct Failures {
+    layout: Layout,
+    selection: Selection,
+    state: State,
+    names: Names,
+    tabs: Vec<Tab>,
+    consumers: Vec<String>,
+    at_broker: Vec<AtBroker>,
+    /// `None` while it is being searched for.
+    page: Option<Page>,
+    is_first: bool,
+    stats: Reading<Stats>,
+}
+
+pub(super) async fn list(
+    session: Session,
+    Params(selection): Params<Selection>,
+    Params(position): Params<Position>,
+) -> PageResult {
+    let (mut query, reads) = (selection.query()?, &session.console.reads);
+    let invalid = || PageError::invalid("the position in the list is malformed");
+    let after = position.after.as_deref().map(|text| Cursor::parse(text).ok_or_else(invalid)).transpose()?;
+    let consumers = part(&session, "the consumers", session.admin().consumers().await)?.unwrap_or_default();
+
+    query.limit = Some(PAGE_SIZE);
+    let (failures, listed) = (session.admin().failures().clone(), query.clone());
+    let list = async move { failures.list(&listed, after).await };
+    // Only dead letters are indexed for every filter, and no index finds one value within a frequent error.
+    let page = if query.state == State::Dead && query.error.is_none() {
+        Some(list.await?)
+    } else {
+        reads.get(format!("list {query:?} {after:?}"), list).await?.current().as_deref().cloned()
+    };
+
+    query.limit = Some(MAX_CAUSES);
+    let (failures, state) = (session.admin().failures().clone(), query.state);
+    let stats = reads.get(format!("causes {query:?}"), async move { failures.stats(&query).await }).await?;
+
+    let tab = |it: State| Tab {
+        text: names(it).title,
+        link: Selection::of(it, &selection.consumer).link(),
+        is_current: it == state,
+    };
+    let selected =
+        consumers.iter().filter(|it| selection.consumer.is_empty() || it.name == selection.consumer);
+    let mut consumer_names = Vec::from_iter(consumers.iter().map(|it| it.name.clone()));
+    consumer_names
+        .extend(super::given(&selection.consumer).filter(|name| consumers.iter().all(|it| it.name != *name)));
+    Ok(render(&Failures {
+        layout: Layout::new(&session, "failures", names(state).title)
+            .pending(page.is_none() || stats.is_pending()),
+        tabs: [State::Dead, State::Retrying, State::Waiting, State::Early].map(tab).into(),
+        at_broker: selected.filter_map(AtBroker::of).collect(),
+        consumers: consumer_names,
+        names: names(state),
+        is_first: after.is_none(),
+        selection,
+        state,
+        page,
+        stats,
+    }))
+}
+
+impl Failures {
+    /// The current selection, narrowed to one cause.
+    fn group(&self, cause: &Cause) -> Selection {
+        Selection {
+            consumer: cause.consumer.clone(),
+            class: cause.failure_class.clone().unwrap_or_default(),
+            cause: Some(cause.cause.clone().unwrap_or_default()),
+            ..self.selection.clone()
+        }
+    }
+
+    fn next_link(&self, after: &Cursor) -> String {
+        link(&self.selection.link(), &[("after", after)])
+    }
+
+    fn unfiltered_link(&self) -> String {
+        Selection::of(self.state, "").link()
+    }
+
+    /// Whether an empty list would say nothing about the selected consumer.
+    fn is_only_at_broker(&self) -> bool {
+        !self.selection.consumer.is_empty() && !self.at_broker.is_empty()
+    }
+}

@@ -1,0 +1,177 @@
+//! The outbox's failed, blocking, pending and scheduled events.
+
+use std::sync::Arc;
+
+use aftercommit_admin::Admin;
+use aftercommit_core::StoreError;
+use aftercommit_outbox::admin::{Entry, Filter, Group, Status};
+use askama::Template;
+use serde::{Deserialize, Serialize};
+
+use super::event::{destination, status};
+use super::{Layout, PAGE_SIZE, PageResult, Tab, given, render};
+use crate::format::{Age as _, Number as _, Text as _, Time as _};
+use crate::reads::Reading;
+use crate::request::{Params, Session, link};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum View {
+    #[default]
+    Failed,
+    Blocked,
+    Pending,
+    Scheduled,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Position {
+    view: View,
+    after: i64,
+}
+
+/// The events that a page's address selects.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Events {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    destination: String,
+    #[serde(skip_serializing_if = "String::is_empty", rename = "type")]
+    event_type: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    aggregate: String,
+    pub(super) id: Option<String>,
+}
+
+#[derive(Template)]
+#[template(path = "outbox.html")]
+struct Outbox {
+    layout: Layout,
+    view: View,
+    events: Events,
+    tabs: Vec<Tab>,
+    /// One more than is shown, if there are more. `None` while they are being searched for.
+    entries: Option<Arc<Vec<Entry>>>,
+    is_first: bool,
+    stats: Reading<Vec<Group>>,
+}
+
+impl Events {
+    pub(super) fn filter(&self) -> Filter {
+        let mut filter = Filter::default();
+        [filter.destination, filter.event_type, filter.aggregate_id] =
+            [&self.destination, &self.event_type, &self.aggregate].map(|it| given(it));
+        filter.id.clone_from(&self.id);
+        filter
+    }
+
+    pub(super) fn link(&self) -> String {
+        link("outbox", &Self { id: None, ..self.clone() })
+    }
+
+    fn is_filtered(&self) -> bool {
+        *self != Self::default()
+    }
+}
+
+impl View {
+    /// The parameter, the title, what the list has, and what an empty one means.
+    const fn texts(self) -> [&'static str; 4] {
+        match self {
+            Self::Failed => {
+                ["failed", "Failed", "Events that the relay no longer retries.", "No failed events"]
+            }
+            Self::Blocked => [
+                "blocked",
+                "Blocked aggregates",
+                "With strict order, an aggregate's later events wait until its failed event is retried or discarded.",
+                "No blocked aggregates",
+            ],
+            Self::Pending => [
+                "pending",
+                "Pending",
+                "Events that wait for a relay or for their next attempt, by due time.",
+                "No pending events",
+            ],
+            Self::Scheduled => [
+                "scheduled",
+                "Scheduled",
+                "Events that wait for their time, the soonest first.",
+                "No scheduled events",
+            ],
+        }
+    }
+
+    const fn has_failed_events(self) -> bool {
+        matches!(self, Self::Failed | Self::Blocked)
+    }
+
+    async fn read(self, admin: Admin, mut filter: Filter, after: i64) -> Result<Vec<Entry>, StoreError> {
+        let limit = PAGE_SIZE + 1;
+        match self {
+            Self::Failed => admin.failed_events(&filter, after, limit, |_| true).await,
+            Self::Blocked => {
+                admin
+                    .failed_events(&filter, after, limit, |it| {
+                        it.holds_up.is_some() && it.waits_for.is_none()
+                    })
+                    .await
+            }
+            Self::Scheduled => admin.outbox().list_scheduled(&filter, limit).await,
+            Self::Pending => {
+                filter.status = Some(Status::Pending);
+                admin.outbox().list(&filter, limit).await
+            }
+        }
+    }
+}
+
+pub(super) async fn list(
+    session: Session,
+    Params(Position { view, after }): Params<Position>,
+    Params(events): Params<Events>,
+) -> PageResult {
+    let (reads, admin, filter) = (&session.console.reads, session.admin().clone(), events.filter());
+    let (key, read) =
+        (format!("events {view:?} {filter:?} {after}"), view.read(admin.clone(), filter, after));
+    // No index has the filters.
+    let entries = if events.is_filtered() || view == View::Blocked {
+        reads.get(key, read).await?.current()
+    } else {
+        Some(Arc::new(read.await?))
+    };
+    let stats =
+        reads.get("groups".to_owned(), async move { admin.outbox().stats(&Filter::default()).await }).await?;
+    let tab = |it: View| Tab {
+        text: it.texts()[1],
+        link: link(&events.link(), &[("view", it)]),
+        is_current: it == view,
+    };
+    Ok(render(&Outbox {
+        layout: Layout::new(&session, "outbox", "Outbox").pending(entries.is_none() || stats.is_pending()),
+        tabs: [View::Failed, View::Blocked, View::Pending, View::Scheduled].map(tab).into(),
+        is_first: after == 0,
+        view,
+        events,
+        entries,
+        stats,
+    }))
+}
+
+impl Outbox {
+    fn action_link(&self, action: &str) -> String {
+        link(&format!("event-action?action={action}"), &self.events)
+    }
+
+    fn page_link(&self, after: i64) -> String {
+        link(&self.events.link(), &(("view", self.view), ("after", after)))
+    }
+
+    /// The link to the next page, if the list has more events and can be paged.
+    fn next_link(&self) -> Option<String> {
+        let entries =
+            self.entries.as_ref().filter(|it| it.len() > PAGE_SIZE && self.view.has_failed_events())?;
+        Some(self.page_link(entries[PAGE_SIZE - 1].position))
+    }
+}

@@ -1,0 +1,73 @@
+//! Pauses and resumes a consumer.
+
+use aftercommit_admin::Operation;
+use aftercommit_core::{ConsumerName, StoreError};
+use askama::Template;
+use axum::response::{IntoResponse as _, Redirect};
+use serde::Deserialize;
+
+use super::{Layout, PageResult, render};
+use crate::error::PageError;
+use crate::request::{Params, Session, parse};
+
+#[derive(Deserialize)]
+pub(super) struct Target {
+    consumer: String,
+}
+
+#[derive(Deserialize)]
+struct Form {
+    #[serde(default)]
+    reason: String,
+}
+
+#[derive(Template)]
+#[template(path = "pause.html")]
+struct Confirmation {
+    layout: Layout,
+}
+
+impl Target {
+    /// A mistyped name must not look like a success.
+    async fn known(&self, session: &Session) -> Result<ConsumerName, PageError> {
+        session.require_changes()?;
+        if !session.admin().consumers().await?.iter().any(|it| it.name == self.consumer) {
+            return Err(PageError::not_found(
+                "The database has no consumer of this name.",
+                "The overview lists the consumers.",
+            ));
+        }
+        ConsumerName::new(&self.consumer).map_err(PageError::invalid)
+    }
+}
+
+pub(super) async fn confirm(session: Session, Params(target): Params<Target>) -> PageResult {
+    let title = format!("Pause {}?", target.known(&session).await?);
+    Ok(render(&Confirmation { layout: Layout::new(&session, "overview", &title) }))
+}
+
+pub(super) async fn pause(session: Session, Params(target): Params<Target>, form: String) -> PageResult {
+    let (Form { reason }, consumer) = (parse(&form)?, target.known(&session).await?);
+    let change = async { session.admin().control().pause(&consumer, reason.trim()).await.map(|()| true) };
+    apply(&session, Operation::Pause(consumer.as_str(), reason.trim()), change).await
+}
+
+pub(super) async fn resume(session: Session, Params(target): Params<Target>) -> PageResult {
+    let consumer = target.known(&session).await?;
+    apply(&session, Operation::Resume(consumer.as_str()), session.admin().control().resume(&consumer)).await
+}
+
+/// `change` returns whether it changed anything.
+async fn apply(
+    session: &Session,
+    operation: Operation<'_>,
+    change: impl Future<Output = Result<bool, StoreError>>,
+) -> PageResult {
+    let failed = |error| PageError::not_changed(session, error);
+    let recording = session.record(&operation, None).await.map_err(failed)?;
+    recording
+        .run(async { change.await.map(|changed| recording.set_changed(changed.into())) })
+        .await
+        .map_err(failed)?;
+    Ok(Redirect::to("overview").into_response())
+}

@@ -1,0 +1,179 @@
+//! One id's timeline through the outbox, the attempts, the inbox and the dead letters.
+
+use aftercommit_core::StoreError;
+use aftercommit_inbox::admin as inbox;
+use aftercommit_inbox::audit;
+use aftercommit_inbox::failures::State;
+use aftercommit_inbox::failures::admin::Detail;
+use aftercommit_outbox::admin::{self as outbox, Status};
+use askama::Template;
+use serde::Deserialize;
+use time::OffsetDateTime;
+
+use super::event::destination;
+use super::failure::{describe, time_of};
+use super::selection::{Selection, names};
+use super::{Layout, PageResult, Tone, given, render};
+use crate::error::{PageError, Problem, part};
+use crate::format::{Number as _, Time as _};
+use crate::request::{Params, Session, link};
+
+#[derive(Deserialize)]
+pub(super) struct Target {
+    #[serde(default)]
+    id: String,
+}
+
+#[derive(Template)]
+#[template(path = "search.html")]
+struct Timeline {
+    layout: Layout,
+    problems: Vec<Problem>,
+    steps: Vec<Step>,
+}
+
+struct Step {
+    /// `None` for a current state whose beginning is not recorded. It comes last.
+    at: Option<OffsetDateTime>,
+    place: String,
+    tone: Tone,
+    text: String,
+    detail: Option<String>,
+    link: Option<String>,
+}
+
+impl Step {
+    fn new(at: Option<OffsetDateTime>, place: &str, tone: Tone, text: impl Into<String>) -> Self {
+        Self { at, place: place.to_owned(), tone, text: text.into(), detail: None, link: None }
+    }
+
+    fn with(self, detail: Option<String>, link: Option<String>) -> Self {
+        Self { detail, link, ..self }
+    }
+}
+
+pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
+    let mut page =
+        Timeline { layout: Layout::new(&session, "", "Search"), problems: Vec::new(), steps: Vec::new() };
+    // An id may end with a space, but a pasted one more often does.
+    let mut candidates = vec![id.as_str(), id.trim()];
+    candidates.dedup();
+    for candidate in candidates.into_iter().filter(|it| !it.is_empty()) {
+        page.read(&session, candidate).await?;
+        if !page.steps.is_empty() {
+            break;
+        }
+    }
+    Ok(render(&page))
+}
+
+impl Timeline {
+    async fn read(&mut self, session: &Session, id: &str) -> Result<(), PageError> {
+        let trace = session.admin().trace(id).await;
+        self.problems.clear();
+        id.clone_into(&mut self.layout.search);
+        let scheduled = self.rows(session, "the scheduled events", trace.scheduled)?;
+        let events = self.rows(session, "the outbox", trace.outbox)?;
+        let stored = self.rows(session, "the stored messages", trace.stored)?;
+        let entries = self.rows(session, "the inbox", trace.inbox)?;
+        let changes = self.rows(session, "the audit log", trace.changes)?;
+        self.steps.extend(scheduled.iter().flat_map(|it| event_steps(it, true)));
+        self.steps.extend(events.iter().flat_map(|it| event_steps(it, false)));
+        self.steps.extend(stored.iter().flat_map(stored_steps));
+        let is_stored = |entry: &inbox::Entry| {
+            stored.iter().any(|it| it.entry.letter.consumer.as_ref() == Some(&entry.consumer))
+        };
+        self.steps.extend(entries.iter().flat_map(|it| inbox_steps(it, is_stored(it))));
+        self.steps.extend(changes.iter().map(change_step));
+        self.steps.sort_by_key(|step| (step.at.is_none(), step.at));
+        Ok(())
+    }
+
+    fn rows<T>(
+        &mut self,
+        session: &Session,
+        name: &str,
+        result: Result<Vec<T>, StoreError>,
+    ) -> Result<Vec<T>, PageError> {
+        Ok(part(session, name, result)?.map_err(|problem| self.problems.push(problem)).unwrap_or_default())
+    }
+}
+
+fn event_steps(event: &outbox::Entry, is_scheduled: bool) -> [Step; 2] {
+    let step = |at, tone, text: &str| Step::new(at, "Outbox", tone, text);
+    let attempts = u64::from(event.attempts).of("attempt");
+    let state = match event.status {
+        _ if is_scheduled => step(event.next_attempt_at, Tone::Neutral, "Scheduled to be published"),
+        Status::Published => {
+            step(event.published_at, Tone::Good, &format!("Published to {}", destination(event)))
+        }
+        Status::Failed => step(None, Tone::Bad, &format!("Failed to publish after {attempts}")),
+        Status::Processing => step(None, Tone::Neutral, "A relay is publishing it"),
+        Status::Pending if event.attempts > 0 => {
+            step(None, Tone::Warning, &format!("Waits for a retry after {attempts}"))
+        }
+        Status::Pending => step(None, Tone::Neutral, "Waits for a relay"),
+    };
+    let detail = event
+        .last_error
+        .clone()
+        .or_else(|| event.waits_for.as_ref().map(|id| format!("It follows event {id}.")));
+    let page = Some(link("event", &[("id", &event.id)]));
+    [
+        step(event.occurred_at, Tone::Neutral, "Event occurred").with(event.event_type.clone(), page.clone()),
+        state.with(detail, page),
+    ]
+}
+
+fn stored_steps(Detail { entry, history, .. }: &Detail) -> impl Iterator<Item = Step> {
+    let (consumer, names) = (entry.letter.consumer.as_deref().unwrap_or_default(), names(entry.state));
+    let past = history.iter().map(move |item| {
+        let tone = if item.action.is_some() { Tone::Neutral } else { Tone::Warning };
+        Step::new(time_of(item), consumer, tone, describe(item)).with(item.error.clone(), None)
+    });
+    let (at, text) = match entry.state {
+        State::Dead => (history.last().and_then(time_of), "Stored as a dead letter".to_owned()),
+        State::Retrying => (entry.due_at, "Next attempt".to_owned()),
+        _ => (None, format!("Stored as: {}", names.noun)),
+    };
+    past.chain([Step::new(at, consumer, names.badge.tone, text)
+        .with(None, Some(format!("failure?row={}", entry.row)))])
+}
+
+/// A stored message's history has its failures in more detail.
+fn inbox_steps(entry: &inbox::Entry, is_stored: bool) -> Vec<Step> {
+    let step = |at, tone, text: &str| Step::new(at, &entry.consumer, tone, text);
+    let mut steps = Vec::new();
+    if !is_stored && entry.last_failed_at.is_some() {
+        if entry.first_failed_at < entry.last_failed_at {
+            steps.push(step(entry.first_failed_at, Tone::Warning, "First failed attempt"));
+        }
+        steps.push(
+            step(entry.last_failed_at, Tone::Warning, "Last failed attempt")
+                .with(entry.last_error.clone(), None),
+        );
+    }
+    steps.extend(match entry.state {
+        inbox::State::Done => Some(step(entry.at, Tone::Good, "Handled and recorded in the inbox")),
+        inbox::State::Archived => Some(step(entry.at, Tone::Good, "Handled; its inbox record is archived")),
+        inbox::State::Processing => Some(step(entry.at, Tone::Neutral, "A handler is running under a lease")),
+        _ if is_stored => None,
+        _ if entry.is_dead_lettered() => {
+            let page = Selection::of(State::Dead, &entry.consumer).link();
+            Some(step(entry.last_failed_at, Tone::Bad, "Dead-lettered at the broker").with(None, Some(page)))
+        }
+        _ => Some(step(None, Tone::Warning, "Awaits redelivery, or was dead-lettered at the broker")),
+    });
+    steps
+}
+
+fn change_step(entry: &audit::Entry) -> Step {
+    let audit::Change { operator, action, .. } = &entry.change;
+    let text = format!(
+        "Requested {action}: {}, {} changed",
+        entry.progress.status.as_str(),
+        entry.progress.changed.grouped()
+    );
+    Step::new(entry.started_at, operator, Tone::Neutral, text)
+        .with(given(&entry.progress.note), Some(format!("change?id={}", entry.id)))
+}
