@@ -2,6 +2,7 @@
 
 mod backlog;
 mod config;
+mod console;
 mod contended;
 mod fifo;
 mod instances;
@@ -88,6 +89,7 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Waiting => vec![stored::waiting(target, options).await?],
         Cell::Replay => vec![stored::replay(target, options).await?],
         Cell::Search => search::many_dead_letters(target, options).await?,
+        Cell::Console => console::large_database(target, options).await?,
         Cell::Bodies => memory::bodies(target, options).await?,
         Cell::Partitions => memory::partitions(target, options).await?,
     })

@@ -1,6 +1,6 @@
 //! The `console` command.
 
-mod credentials;
+pub(crate) mod credentials;
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -72,7 +72,7 @@ impl Server {
         let is_local = addresses.iter().all(|address| address.ip().is_loopback());
         if !is_local && passwords.is_none() {
             return Err(CliError::Usage(format!(
-                "other machines can reach this --listen address, so the console needs credentials; pass --credentials FILE or set {}",
+                "other machines can reach this --listen address, so the console needs credentials; set {}, or pass `console` a file with --credentials",
                 credentials::VARIABLE
             )));
         }

@@ -4,9 +4,12 @@
 
 const TIMEOUT_MS = 8000;
 const RETRY_MS = 2000;
+const STALE_AFTER_MS = 20000;
 
 const main = /** @type {HTMLElement} */ (document.getElementById("main"));
 const stale = /** @type {HTMLElement} */ (document.getElementById("stale"));
+
+let loadedAt = Date.now();
 
 /** Between the press and the release of a button, replacing it would swallow the click. */
 let isPressed = false;
@@ -36,6 +39,7 @@ function replace(page) {
   Object.assign(main.dataset, { readAt, refresh });
   document.title = page.title;
   stale.hidden = true;
+  loadedAt = Date.now();
 }
 
 /** @returns {string | undefined} Why the page must not change now. */
@@ -66,8 +70,8 @@ async function refresh() {
   while (main.dataset.refresh) {
     await new Promise((resolve) => setTimeout(resolve, stale.hidden ? Number(main.dataset.refresh) : RETRY_MS));
     const reason = reasonToWait();
-    if (reason) markStale(reason);
-    else await load().catch(() => markStale("The console does not respond."));
+    if (!reason) await load().catch(() => markStale("The console does not respond."));
+    else if (Date.now() - loadedAt > STALE_AFTER_MS) markStale(reason);
   }
 }
 

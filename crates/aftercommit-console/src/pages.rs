@@ -45,7 +45,7 @@ const NAVIGATION: [(&str, &str); 5] = [
     ("failures", "Failures"),
     ("outbox", "Outbox"),
     ("doctor", "Doctor"),
-    ("audit", "Audit log"),
+    ("audit", "Audit"),
 ];
 
 type PageResult = Result<Response, PageError>;

@@ -46,6 +46,7 @@ struct Sample {
     result: Result<Arc<dyn Any + Send + Sync>, PageError>,
     began: Instant,
     expires: Instant,
+    took: Duration,
     is_slow: bool,
 }
 
@@ -131,14 +132,17 @@ async fn run<T: Send + Sync + 'static>(
     let _permit = permits.acquire().await;
     let began = Instant::now();
     let result = query.await.map(|value| Arc::new(value) as _).map_err(PageError::from);
-    let is_slow = requested.elapsed() >= WAIT;
+    let (took, is_slow) = (began.elapsed(), requested.elapsed() >= WAIT);
+    // One slow run may only have waited for a connection or a lock.
+    let previous = slot.borrow().sample.as_ref().filter(|it| it.result.is_ok()).map(|it| it.took);
+    let idle = previous.unwrap_or_default().min(took) * IDLE_FACTOR;
     let lifetime = match &result {
         Err(_) => MIN_LIFETIME,
-        Ok(_) if is_slow => MIN_LIFETIME.max(began.elapsed() * IDLE_FACTOR),
-        Ok(_) => began.elapsed() * IDLE_FACTOR,
+        Ok(_) if is_slow => MIN_LIFETIME.max(idle),
+        Ok(_) => idle,
     };
     slot.send_replace(Slot {
-        sample: Some(Sample { result, began, expires: Instant::now() + lifetime, is_slow }),
+        sample: Some(Sample { result, began, expires: Instant::now() + lifetime, took, is_slow }),
         is_running: false,
     });
 }
@@ -185,10 +189,20 @@ mod tests {
             assert_eq!(began.elapsed(), Duration::ZERO);
             sleep(second / 10).await;
         }
-        assert_eq!(counter.load(Ordering::Relaxed), 4);
+        assert_eq!(counter.load(Ordering::Relaxed), 5);
         sleep(Duration::from_secs(3600)).await;
         let old = runs(&reads, &counter, second).await;
         assert!(old.is_pending() && old.age > Some(Duration::from_secs(3600)) && old.current().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_slow_run_does_not_keep_a_small_table_stale() {
+        let (reads, counter) = (Reads::default(), Arc::default());
+        for millis in [3000, 5, 3000, 5] {
+            runs(&reads, &counter, Duration::from_millis(millis)).await;
+            sleep(Duration::from_secs(6)).await;
+        }
+        assert_eq!(counter.load(Ordering::Relaxed), 4);
     }
 
     #[tokio::test(start_paused = true)]

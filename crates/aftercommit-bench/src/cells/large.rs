@@ -44,7 +44,7 @@ pub(super) async fn large_inbox(target: &Target, options: &Options) -> Result<[R
     let mut cell =
         Cell { target, options, schema, store, expired: options.rows / 10, runs: 0, prune_rates: Vec::new() };
     let measured = cell.measure().await;
-    cell.execute(&format!("DROP SCHEMA {} CASCADE", cell.schema)).await?;
+    execute(&cell.store, &format!("DROP SCHEMA {} CASCADE", cell.schema)).await?;
     let rounds = measured?;
     let against_empty = |inbox: Inbox| {
         Vec::from_iter(rounds.iter().map(|runs| [runs[inbox as usize], runs[Inbox::Empty as usize]]))
@@ -60,7 +60,7 @@ pub(super) async fn large_inbox(target: &Target, options: &Options) -> Result<[R
 
 impl Cell<'_> {
     async fn measure(&mut self) -> Result<Vec<[Run; 3]>> {
-        self.fill().await?;
+        fill(&self.store, self.options.rows + self.expired).await?;
         let mut rounds = Vec::with_capacity(self.options.rounds);
         for round in 1..=self.options.rounds {
             // The order rotates, so that a drift of the machine affects all three.
@@ -76,29 +76,6 @@ impl Cell<'_> {
             rounds.push(runs);
         }
         Ok(rounds)
-    }
-
-    /// Random ids in the format of the messages', one per second. The index is built afterwards, which is much faster, and with
-    /// the density that random inserts leave.
-    async fn fill(&self) -> Result<()> {
-        let total = self.options.rows + self.expired;
-        eprintln!("filling an inbox with {total} records");
-        self.execute("ALTER TABLE inbox_messages DROP CONSTRAINT inbox_messages_pkey").await?;
-        for first in (0..total).step_by(1_000_000) {
-            let last = total.min(first + 1_000_000);
-            self.execute(&format!(
-                "INSERT INTO inbox_messages SELECT '{CONSUMER}', left(md5(n::text), 16) || '-' || to_hex(n + 2147483648), \
-                 to_timestamp(n) FROM generate_series({first} + 1, {last}) AS n"
-            ))
-            .await?;
-            eprintln!("{last} records");
-        }
-        eprintln!("building its index");
-        self.execute(
-            "ALTER TABLE inbox_messages ADD PRIMARY KEY (consumer_name, message_id) WITH (fillfactor = 70)",
-        )
-        .await?;
-        self.execute("VACUUM ANALYZE inbox_messages").await
     }
 
     async fn run(&mut self, inbox: Inbox) -> Result<Run> {
@@ -130,11 +107,34 @@ impl Cell<'_> {
             pruned.unwrap_or(OffsetDateTime::UNIX_EPOCH) + time::Duration::seconds(self.expired.into());
         Ok(Prune::new(ConsumerName::new(CONSUMER)?, before))
     }
+}
 
-    async fn execute(&self, sql: &str) -> Result<()> {
-        sqlx::raw_sql(AssertSqlSafe(sql)).execute(self.store.pool()).await?;
-        Ok(())
+/// Random ids in the format of the messages', one per second. The index is built afterwards, which is much faster, and with
+/// the density that random inserts leave.
+pub(super) async fn fill(store: &PgInbox, total: u32) -> Result<()> {
+    eprintln!("filling an inbox with {total} records");
+    execute(store, "ALTER TABLE inbox_messages DROP CONSTRAINT inbox_messages_pkey").await?;
+    for first in (0..total).step_by(1_000_000) {
+        let last = total.min(first + 1_000_000);
+        execute(store, &format!(
+            "INSERT INTO inbox_messages SELECT '{CONSUMER}', left(md5(n::text), 16) || '-' || to_hex(n + 2147483648), \
+             to_timestamp(n) FROM generate_series({first} + 1, {last}) AS n"
+        ))
+        .await?;
+        eprintln!("{last} records");
     }
+    eprintln!("building its index");
+    execute(
+        store,
+        "ALTER TABLE inbox_messages ADD PRIMARY KEY (consumer_name, message_id) WITH (fillfactor = 70)",
+    )
+    .await?;
+    execute(store, "VACUUM ANALYZE inbox_messages").await
+}
+
+async fn execute(store: &PgInbox, sql: &str) -> Result<()> {
+    sqlx::raw_sql(AssertSqlSafe(sql)).execute(store.pool()).await?;
+    Ok(())
 }
 
 /// Prunes on the consumer's pool, as its background task does. Returns the records per second.

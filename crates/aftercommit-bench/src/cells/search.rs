@@ -80,7 +80,7 @@ async fn measure(stores: &[PgInbox; 2], rounds: usize) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-async fn fill(store: &PgInbox, rows: i32) -> Result<()> {
+pub(super) async fn fill(store: &PgInbox, rows: i32) -> Result<()> {
     for first in (0..rows).step_by(ROWS_PER_INSERT as usize) {
         let last = rows.min(first + ROWS_PER_INSERT);
         sqlx::query(FILL).bind(first + 1).bind(last).bind(rows).execute(store.pool()).await?;

@@ -97,6 +97,8 @@ pub enum Cell {
     Replay,
     /// Queries among 1000000 dead letters ÷ 1000, with the first broker only
     Search,
+    /// The web console with 10000000 inbox records and 1000000 dead letters, with the first broker only (opt-in)
+    Console,
     /// Memory and duration of `aftercommit publish` to a queue file, 1000000 lines ÷ 100000 (opt-in)
     Publish,
 }
@@ -162,7 +164,7 @@ impl Subject {
                 Cell::BacklogSerial,
             ],
             Self::Cli => &[Cell::Config, Cell::Ordered, Cell::Publish],
-            Self::Failures => &[Cell::Healthy, Cell::Waiting, Cell::Replay, Cell::Search],
+            Self::Failures => &[Cell::Healthy, Cell::Waiting, Cell::Replay, Cell::Search, Cell::Console],
             Self::Lease => &[Cell::Handlers],
             Self::Retention => &[Cell::Large],
             Self::Memory => &[Cell::Bodies, Cell::Partitions],
@@ -175,6 +177,7 @@ impl Subject {
             Cell::Duplicates,
             Cell::Growth,
             Cell::Publish,
+            Cell::Console,
             Cell::InstancesFar,
             Cell::BacklogOne,
             Cell::BacklogMany,

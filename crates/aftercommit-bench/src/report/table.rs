@@ -9,7 +9,7 @@ use crate::target::Product;
 const ABSENT: &str = "–";
 
 /// The cells that are always shown, with their labels.
-const MAIN: [(&str, &str); 19] = [
+const MAIN: [(&str, &str); 23] = [
     ("one", "16 lanes ÷ plain"),
     ("remote", "The same, 2 ms away"),
     ("batch-loop", "`max_batch(50)` ÷ hand-written batches"),
@@ -27,6 +27,10 @@ const MAIN: [(&str, &str); 19] = [
     ("stale", "Relay: stale statistics ÷ fresh"),
     ("scheduled", "Relay: a million scheduled events ÷ none"),
     ("bare", "Relay ÷ bare publish"),
+    ("console-first", "Console's slowest page, million ÷ 10,000: first response"),
+    ("console-counts", "The same, until it has its first counts"),
+    ("console-reload", "The same, later responses"),
+    ("console-open", "Consumer: console open ÷ closed"),
     ("bodies", "Peak MiB, large messages"),
     ("partitions", "Peak MiB, 100 partitions"),
 ];

@@ -81,7 +81,7 @@ pub(crate) struct DemoArgs {
     /// Instead, run a shop with live orders, some of which fail, and serve the web console for it until stopped. It needs no server
     #[arg(long, conflicts_with_all = ["broker", "database", "json", "seed", "order"])]
     pub(crate) console: bool,
-    /// The console's loopback address (default: 127.0.0.1:8740, or a free port if that is taken)
+    /// The console's address, as for `console` (default: 127.0.0.1:8740, or a free port if that is taken)
     #[arg(long, value_name = "ADDR", requires = "console")]
     pub(crate) listen: Option<String>,
 }

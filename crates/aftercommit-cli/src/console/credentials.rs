@@ -11,7 +11,7 @@ use crate::error::CliError;
 
 pub(super) const VARIABLE: &str = "AFTERCOMMIT_CONSOLE_CREDENTIALS";
 
-pub(super) fn load(file: Option<&Path>) -> Result<Option<Access>, CliError> {
+pub(crate) fn load(file: Option<&Path>) -> Result<Option<Access>, CliError> {
     let Some(file) = file else {
         let value = std::env::var_os(VARIABLE).filter(|value| !value.is_empty());
         return value.map(|value| parse(VARIABLE, value.as_encoded_bytes())).transpose();

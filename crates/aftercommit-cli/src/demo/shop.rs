@@ -13,7 +13,7 @@ use aftercommit::{
 };
 use serde_json::{Value, json};
 
-use crate::console::Server;
+use crate::console::{Server, credentials};
 use crate::database::Database;
 use crate::error::CliError;
 use crate::interrupt::stoppable;
@@ -28,7 +28,7 @@ const COUNTRIES: [&str; 5] = ["DE", "FR", "US", "JP", "BR"];
 type Fixed = Arc<Mutex<HashSet<u64>>>;
 
 pub(super) async fn run(listen: Option<&str>) -> Result<u8, CliError> {
-    let server = Server::bind(listen, None).await?;
+    let server = Server::bind(listen, credentials::load(None)?).await?;
     let folder = tempfile::tempdir().map_err(CliError::context("failed to create a temporary folder"))?;
     let failed = |error: BoxError| {
         CliError::failed(format!("the demo failed: {error}"), "check that TMPDIR is writable and has space")

@@ -17,6 +17,8 @@
 mod batches;
 #[cfg(all(feature = "config", feature = "otel", feature = "sqlqueue", feature = "sqlite"))]
 mod collector;
+#[cfg(all(feature = "config", feature = "console", feature = "sqlqueue", feature = "sqlite"))]
+mod console;
 #[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
 mod consume;
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]

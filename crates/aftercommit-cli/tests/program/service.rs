@@ -25,8 +25,12 @@ pub(crate) fn until(what: &str, holds: impl Fn() -> bool) {
     assert!(eventually(holds), "timed out waiting for {what}");
 }
 
-fn eventually(mut holds: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + Duration::from_secs(180);
+fn eventually(holds: impl FnMut() -> bool) -> bool {
+    eventually_within(180, holds)
+}
+
+pub(crate) fn eventually_within(seconds: u64, mut holds: impl FnMut() -> bool) -> bool {
+    let end = Instant::now() + Duration::from_secs(seconds);
     while !holds() {
         if Instant::now() >= end {
             return false;

@@ -64,7 +64,8 @@ pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>
         .ok_or_else(|| PageError::not_found("The audit log has no such entry.", "Check the address."))?;
     let is_running = entry.progress.status == Status::Running;
     Ok(render(&Change {
-        layout: Layout::new(&session, "audit", &format!("Change {id}")).pending(is_running),
+        layout: Layout::new(&session, "audit", &format!("Change {id}: {}", entry.change.action))
+            .pending(is_running),
         entry,
         is_running,
     }))

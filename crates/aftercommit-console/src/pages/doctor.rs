@@ -53,7 +53,7 @@ async fn check_database(admin: &Admin) -> Result<Vec<Finding>, StoreError> {
     let broker = Finding::unchecked(
         "the broker",
         "this console has no connection to it, so its settings are unknown",
-        "run `aftercommit doctor`, or add the check with Console::doctor",
+        "run `aftercommit doctor`, or add the check with `Console::doctor`",
     );
     Ok([admin.inbox().diagnose().await?, admin.check_tables(Uses::default()).await, vec![broker]].concat())
 }

@@ -92,6 +92,10 @@ pub(super) fn describe(item: &HistoryItem) -> String {
         Some("replayed") => "Replayed".to_owned(),
         Some("imported") => "Imported from the broker".to_owned(),
         Some(action) => action.to_owned(),
-        None => format!("Attempt {} failed ({})", item.attempt.or_dash(), item.class.or_dash()),
+        None => {
+            let subject =
+                item.attempt.map_or_else(|| "An attempt".to_owned(), |number| format!("Attempt {number}"));
+            format!("{subject} failed ({})", item.class.or_dash())
+        }
     }
 }

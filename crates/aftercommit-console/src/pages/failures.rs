@@ -49,8 +49,8 @@ pub(super) async fn list(
     query.limit = Some(PAGE_SIZE);
     let (failures, listed) = (session.admin().failures().clone(), query.clone());
     let list = async move { failures.list(&listed, after).await };
-    // Only dead letters are indexed for every filter, and no index finds one value within a frequent error.
-    let page = if query.state == State::Dead && query.error.is_none() {
+    // Only dead letters are indexed for every filter, and no index helps with errors that quote free text.
+    let page = if query.state == State::Dead && query.error.is_none() && query.cause.is_none() {
         Some(list.await?)
     } else {
         reads.get(format!("list {query:?} {after:?}"), list).await?.current().as_deref().cloned()
@@ -102,6 +102,11 @@ impl Failures {
 
     fn unfiltered_link(&self) -> String {
         Selection::of(self.state, "").link()
+    }
+
+    /// The notices must not push other consumers' messages out of sight.
+    fn has_notices_first(&self) -> bool {
+        !self.selection.consumer.is_empty() || self.page.as_ref().is_some_and(|page| page.letters.is_empty())
     }
 
     /// Whether an empty list would say nothing about the selected consumer.

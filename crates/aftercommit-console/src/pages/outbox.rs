@@ -80,24 +80,24 @@ impl View {
     const fn texts(self) -> [&'static str; 4] {
         match self {
             Self::Failed => {
-                ["failed", "Failed", "Events that the relay no longer retries.", "No failed events"]
+                ["failed", "Failed", "An event fails when the relay stops retrying it.", "No failed events"]
             }
             Self::Blocked => [
                 "blocked",
-                "Blocked aggregates",
+                "Blocked",
                 "With strict order, an aggregate's later events wait until its failed event is retried or discarded.",
                 "No blocked aggregates",
             ],
             Self::Pending => [
                 "pending",
                 "Pending",
-                "Events that wait for a relay or for their next attempt, by due time.",
+                "Pending events wait for a relay or for their next attempt.",
                 "No pending events",
             ],
             Self::Scheduled => [
                 "scheduled",
                 "Scheduled",
-                "Events that wait for their time, the soonest first.",
+                "Scheduled events are published when their time comes.",
                 "No scheduled events",
             ],
         }

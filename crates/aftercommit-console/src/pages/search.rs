@@ -77,15 +77,27 @@ impl Timeline {
         let stored = self.rows(session, "the stored messages", trace.stored)?;
         let entries = self.rows(session, "the inbox", trace.inbox)?;
         let changes = self.rows(session, "the audit log", trace.changes)?;
-        self.steps.extend(scheduled.iter().flat_map(|it| event_steps(it, true)));
-        self.steps.extend(events.iter().flat_map(|it| event_steps(it, false)));
-        self.steps.extend(stored.iter().flat_map(stored_steps));
         let is_stored = |entry: &inbox::Entry| {
             stored.iter().any(|it| it.entry.letter.consumer.as_ref() == Some(&entry.consumer))
         };
-        self.steps.extend(entries.iter().flat_map(|it| inbox_steps(it, is_stored(it))));
-        self.steps.extend(changes.iter().map(change_step));
-        self.steps.sort_by_key(|step| (step.at.is_none(), step.at));
+        let consumed = Vec::from_iter(
+            stored
+                .iter()
+                .flat_map(stored_steps)
+                .chain(entries.iter().flat_map(|it| inbox_steps(it, is_stored(it)))),
+        );
+        // The relay records a publish after its confirmation, which a consumer can precede.
+        let first_delivery = consumed.iter().filter_map(|step| step.at).min();
+        let produced = scheduled
+            .iter()
+            .flat_map(|it| event_steps(it, true))
+            .chain(events.iter().flat_map(|it| event_steps(it, false)));
+        let produced =
+            produced.map(|step| (step.at.map(|at| first_delivery.map_or(at, |first| first.min(at))), step));
+        let others = consumed.into_iter().chain(changes.iter().map(change_step)).map(|step| (step.at, step));
+        let mut steps = Vec::from_iter(produced.chain(others));
+        steps.sort_by_key(|(order, _)| (order.is_none(), *order));
+        self.steps = steps.into_iter().map(|(_, step)| step).collect();
         Ok(())
     }
 
@@ -129,10 +141,13 @@ fn stored_steps(Detail { entry, history, .. }: &Detail) -> impl Iterator<Item = 
     let (consumer, names) = (entry.letter.consumer.as_deref().unwrap_or_default(), names(entry.state));
     let past = history.iter().map(move |item| {
         let tone = if item.action.is_some() { Tone::Neutral } else { Tone::Warning };
-        Step::new(time_of(item), consumer, tone, describe(item)).with(item.error.clone(), None)
+        Step::new(time_of(item).or(entry.stored_at), consumer, tone, describe(item))
+            .with(item.error.clone(), None)
     });
     let (at, text) = match entry.state {
-        State::Dead => (history.last().and_then(time_of), "Stored as a dead letter".to_owned()),
+        State::Dead => {
+            (history.last().and_then(time_of).or(entry.stored_at), "Stored as a dead letter".to_owned())
+        }
         State::Retrying => (entry.due_at, "Next attempt".to_owned()),
         _ => (None, format!("Stored as: {}", names.noun)),
     };

@@ -10,7 +10,7 @@ use aftercommit_core::{
 };
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::admin::{Cursor, Detail};
-use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures};
+use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures, cause};
 use aftercommit_inbox::letters::{
     Bulk, DeadLetters, End, Filter, IfHandled, Letter, Objection, Outcome, Summary,
 };
@@ -29,6 +29,7 @@ on_both!(
     a_search_is_complete_when_every_error_differs,
     simultaneous_replays_have_one_effect_and_keep_the_order,
     a_run_skips_what_became_dead_after_its_start,
+    a_counted_selection_excludes_a_message_that_fails_later,
     a_replay_keeps_handled_and_possibly_pruned_messages,
     a_run_obeys_its_limit_rate_and_stop,
     a_discard_unblocks_the_key_and_removes_leases_and_attempts,
@@ -87,6 +88,7 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
     const CLASSES: [FailureClass; 2] = [FailureClass::Poison, FailureClass::Transient];
     const TYPES: [&str; 2] = ["order", "it's {failures}"];
     const TEXTS: [&str; 7] = ["ORDER 1", "timed out", "7", "% o", "Ü", "none", "\0"];
+    const CAUSES: [&str; 4] = ["Order # is missing", "Order # is", "Über #% of calls timed out", ""];
     let keys = [Vec::new(), vec![0, 255], vec![b'k'; 3000], vec![b'k'; 3001]];
     let mut random = StdRng::seed_from_u64(1);
     let mut below = |end: usize| random.random_range(0..end);
@@ -115,6 +117,7 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
         query.class = CLASSES.get(below(6)).copied();
         query.event_type = TYPES.get(below(8)).map(|name| (*name).to_owned());
         query.error = TEXTS.get(below(14)).map(|text| (*text).to_owned());
+        query.cause = CAUSES.get(below(12)).map(|cause| (*cause).to_owned());
         query.key = keys.get(below(16)).cloned();
         query.message_id = (below(10) == 0).then(|| "m-7".to_owned());
         (query.older_than, query.newer_than) =
@@ -128,6 +131,7 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
                 && is(&query.source, Some(source))
                 && is(&query.event_type, letter.event_type.as_deref())
                 && is(&query.message_id, Some(&id_of(letter)))
+                && is(&query.cause, Some(&cause(&error)))
                 && (query.class.is_none() || query.class == letter.class)
                 && (query.key.is_none() || query.key == letter.key)
                 && query
@@ -204,6 +208,25 @@ async fn a_run_skips_what_became_dead_after_its_start<S: Store>(database: &Datab
     let history = Vec::from_iter(history.iter().map(|item| (item.attempt, item.action.as_deref())));
     assert_eq!(history, [(Some(1), None), (None, Some("replayed")), (Some(1), None)]);
     stop(running).await;
+}
+
+/// The later failure has a row between the counted ones, and is due before them.
+async fn a_counted_selection_excludes_a_message_that_fails_later<S: Store>(database: &Database<S>) {
+    fill(database, ["a", "b", "c"].map(|key| message(key, 0)).into_iter()).await;
+    let fail = async |ids: &str, failed, due| {
+        let [failed, due] = [failed, due].map(|seconds| S::shifted("stored_at", seconds));
+        let set = format!("state = 'retrying', last_failed_at = {failed}, due_at = {due}");
+        database
+            .store
+            .execute(&format!("UPDATE {{s}}.inbox_failures SET {set} WHERE message_id IN ({ids})"))
+            .await;
+    };
+    fail("'a-0', 'c-0'", 0, 3600).await;
+    let mut retries = Query::default().state(Retrying);
+    retries.span = failures(database).select(&retries).await.unwrap().span;
+    fail("'b-0'", 1, 30).await;
+    assert_eq!(run(database, &retries, Bulk::discard()).await.discarded, 2);
+    assert!(failures(database).show(&with_id("b-0").state(Retrying)).await.unwrap().is_some());
 }
 
 async fn a_replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &Database<S>) {

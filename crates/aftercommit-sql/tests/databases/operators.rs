@@ -1,0 +1,99 @@
+//! What consumers record for operators, and the audit log.
+
+use aftercommit_core::{Failure, FailureStorage, RetryPolicy, Subscription};
+use aftercommit_inbox::audit::{Change, Filter, Progress, Status};
+use aftercommit_inbox::control::Activity;
+use aftercommit_inbox::failures::State;
+
+use crate::database::{Database, HOUR, Store};
+use crate::harness::{Harness, Mode, eventually, message, stop};
+
+on_both!(
+    instances_add_their_outcomes_and_keep_one_hour,
+    consumers_are_found_in_every_table,
+    audit_log_keeps_any_text_and_carries_a_stop_request,
+);
+
+async fn instances_add_their_outcomes_and_keep_one_hour<S: Store>(database: &Database<S>) {
+    let retry = RetryPolicy::new([HOUR]).unwrap();
+    let subscription =
+        Subscription::new("billing", "orders").unwrap().with_retry(retry).failures_in_database();
+    let (harness, control) =
+        (Harness::new(database, subscription).await, database.store.consumer_control().unwrap());
+    for consumer in ["billing", "stopped"] {
+        let mut old = Activity::default();
+        (old.consumer, old.source, old.handled) = (consumer.to_owned(), "retired".to_owned(), 1000);
+        control.record_activity(&old).await.unwrap();
+    }
+    database.store.execute("UPDATE {s}.inbox_activity SET minute = minute - 60").await;
+    harness.recorder.fail("k0-0", 1, Failure::poison);
+    harness.recorder.fail("k1-0", 1, Failure::transient);
+    let mut running = harness.start(harness.consumer(Mode::Single).await).await;
+    for mode in [Mode::Batch, Mode::Lease] {
+        running = running.join(harness.start(harness.consumer(mode).await).await);
+    }
+    harness.send((0..40).map(|key| message(&format!("k{key}"), 0))).await;
+    harness.expect(38, &[(State::Dead, 1), (State::Retrying, 1)]).await;
+    stop(running).await;
+
+    let totals = async || {
+        let minutes = control.activity().await.unwrap().into_iter().filter(|it| it.consumer == "billing");
+        minutes.fold([0; 3], |[a, b, c], it| [a + it.handled, b + it.retried, c + it.dead_lettered])
+    };
+    eventually(totals, [38, 1, 1]).await;
+    let minutes = control.activity().await.unwrap();
+    let (first, last) = (&minutes[0], minutes.last().unwrap());
+    assert_eq!((first.failures, first.minutes_ago < 5), (FailureStorage::Database, true));
+    assert_eq!(
+        (&*last.consumer, last.failures, last.minutes_ago >= 60),
+        ("stopped", FailureStorage::Broker, true)
+    );
+}
+
+async fn consumers_are_found_in_every_table<S: Store>(database: &Database<S>) {
+    assert_eq!(database.store.consumers().await.unwrap(), [""; 0]);
+    let sql = "INSERT INTO {s}.inbox_messages (consumer_name, message_id) VALUES ('b', '1'), ('b', '2'), ('B', '1'); \
+        INSERT INTO {s}.inbox_attempts (consumer_name, message_id) VALUES ('b', '3'), ('failing', '1'); \
+        INSERT INTO {s}.inbox_leases (consumer_name, message_id, expires_at) VALUES ('leased', '1', '2020-01-01T00:00:00.000Z'); \
+        INSERT INTO {s}.inbox_archive (consumer_name, message_id, processed_at) VALUES ('archived', '1', '2020-01-01T00:00:00.000Z'); \
+        INSERT INTO {s}.inbox_failures (fingerprint, consumer_name, source, key_id, state, size, envelope) \
+        VALUES ('f', 'imported', 'orders', 'k', 'dead', 0, '{}')";
+    database.store.execute(sql).await;
+    assert_eq!(
+        database.store.consumers().await.unwrap(),
+        ["B", "archived", "b", "failing", "imported", "leased"]
+    );
+}
+
+async fn audit_log_keeps_any_text_and_carries_a_stop_request<S: Store>(database: &Database<S>) {
+    let (log, mut change, mut progress) =
+        (database.store.audit_log().unwrap(), Change::default(), Progress::default());
+    let first = log.begin(&change).await.unwrap();
+    (change.operator, change.target) = ("o'brien\\".to_owned(), "it's {audit} $1 é".to_owned());
+    (change.message_id, change.selected) = (Some("m'1".to_owned()), Some(7));
+    let second = log.begin(&change).await.unwrap();
+    (progress.changed, progress.kept, progress.note) = (4, 1, "'; --".to_owned());
+    assert!(!log.update(second, &progress).await.unwrap());
+    for operator in ["alice", "bob"] {
+        log.request_stop(second, operator).await.unwrap();
+    }
+    progress.status = Status::Stopped;
+    assert!(log.update(second, &progress).await.unwrap());
+    database
+        .store
+        .execute(&format!("UPDATE {{s}}.inbox_audit SET updated_at = {}", S::shifted("updated_at", -31)))
+        .await;
+
+    let all = log.list(&Filter::default(), 10).await.unwrap();
+    assert_eq!(
+        (&all[0].change, &all[0].progress, all[0].stopped_by.as_deref()),
+        (&change, &progress, Some("alice"))
+    );
+    assert_eq!((all.len(), all[1].id, all[1].progress.status), (2, first, Status::Interrupted));
+    let [mut older, mut named] = [(); 2].map(|()| Filter::default());
+    (older.through, named.message_id) = (Some(first), change.message_id);
+    assert_eq!(
+        [log.list(&older, 10).await.unwrap(), log.list(&named, 10).await.unwrap()],
+        [&all[1..], &all[..1]]
+    );
+}
