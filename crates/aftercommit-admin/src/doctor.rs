@@ -1,6 +1,6 @@
 //! The database's startup checks as findings, without a start.
 
-use aftercommit_core::{Concern, Finding, Severity, StoreError, Subscription};
+use aftercommit_core::{Concern, Fault, Finding, Severity, StoreError, Subscription};
 use aftercommit_inbox::failures::Query;
 use aftercommit_inbox::failures::admin::Backlog;
 
@@ -8,6 +8,10 @@ use crate::Admin;
 
 const FIX: &str =
     "fix the cause named; `aftercommit migrate` creates missing tables, as does the first start of `consume`";
+
+/// The fix for what an operator's role cannot check.
+pub const OTHER_ROLE_FIX: &str =
+    "none, if consumers and relays have a role of their own; run `aftercommit doctor` with that one";
 
 /// A due message that has had no instance for this long is overdue. Well above the interval at which an instance polls.
 pub const MIN_OVERDUE_SECONDS: u64 = 60;
@@ -60,6 +64,8 @@ pub struct Uses<'a> {
     pub retention: bool,
     /// Whether the outbox need not be checked.
     pub skips_outbox: bool,
+    /// Whether the role may be an operator's, which lacks a consumer's or relay's privileges on purpose.
+    pub may_be_operator: bool,
 }
 
 impl Admin {
@@ -76,8 +82,12 @@ impl Admin {
         if consumer.is_ok() && uses.subscriptions.iter().any(|it| !it.has_failures_at_broker()) {
             consumer = self.failure_store.check().await;
         }
-        let mut others =
-            if consumer.is_ok() { self.check_backlogs(uses.subscriptions).await } else { Vec::new() };
+        let is_readable = uses.may_be_operator && self.inbox.consumers().await.is_ok();
+        let mut others = if consumer.is_ok() || is_readable {
+            self.check_backlogs(uses.subscriptions).await
+        } else {
+            Vec::new()
+        };
         if consumer.is_ok()
             && uses.retention
             && let Err(error) = self.progress.check().await
@@ -93,11 +103,27 @@ impl Admin {
         ];
         let checks = [("the inbox", consumer), ("the outbox", relay)];
         let finding = |((place, checked), is_needed): ((_, Result<(), StoreError>), bool)| {
-            let (cause, advice) = self.explain(&checked.err()?);
+            let error = checked.err()?;
+            let (cause, advice) = self.explain(&error);
+            if is_readable && error.fault() != Fault::Unsafe {
+                return Some(Finding::unchecked(
+                    place,
+                    format!("this role cannot use it: {cause}"),
+                    OTHER_ROLE_FIX,
+                ));
+            }
             let create = if is_needed { Finding::refuse } else { Finding::warn };
             Some(create(place, format!("it cannot be used as it is: {cause}"), advice.unwrap_or(FIX)))
         };
         checks.into_iter().zip(is_needed).filter_map(finding).chain(others).collect()
+    }
+
+    /// Whether a consumer could start on this database with this role.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn can_consume(&self) -> bool {
+        self.inbox.check_start().await.is_ok()
     }
 
     async fn check_backlogs(&self, subscriptions: &[Subscription]) -> Vec<Finding> {

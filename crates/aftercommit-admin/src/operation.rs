@@ -109,7 +109,10 @@ fn messages(query: &Query, storage: FailureStorage) -> String {
         condition("class", query.class.map(|class| class.as_str())),
         condition("type", query.event_type.as_ref()),
         condition("key", query.key.as_deref().map(String::from_utf8_lossy)),
-        condition("cause", query.cause.as_ref()),
+        match query.cause.as_deref() {
+            Some("") => ", without an error".to_owned(),
+            cause => condition("cause", cause),
+        },
         condition("error containing", query.error.as_ref()),
         condition("older than", query.older_than),
         condition("newer than", query.newer_than),

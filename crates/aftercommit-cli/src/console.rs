@@ -35,6 +35,7 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CliError> {
             unless_stopped(stop, "the database", Database::open(&url, &args.store, DatabaseLabel::ONLY))
                 .await?;
         let admin = retention.into_iter().fold(database.admin()?, Admin::retention);
+        unless_stopped(stop, "the database", require_tables(&admin)).await?;
         let (name, subject) =
             (database.name(), Arc::new(Subject::of_console(url, config, retention, &args.store)));
         let configure = |console: Console| {
@@ -51,6 +52,19 @@ pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CliError> {
         served
     })
     .await
+}
+
+/// A wrong schema or prefix must not start. A role may be allowed to read only the inbox or only the outbox.
+async fn require_tables(admin: &Admin) -> Result<(), CliError> {
+    const ADVICE: &str = "check the database, --schema, --table-prefix and the role's privileges; `aftercommit migrate` with the same \
+        options creates missing tables";
+    match admin.inbox().consumers().await {
+        Err(error) if admin.outbox().list(&Default::default(), 1).await.is_err() => Err(CliError::failed(
+            format!("failed to read the inbox and the outbox: {}", admin.explain(&error).0),
+            ADVICE,
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// A bound address, and the credentials that it needs.
@@ -106,7 +120,9 @@ impl Server {
         );
         output::err("the console is at this link; press Ctrl-C to stop");
         output::out(format!("http://{address}/{query}"));
-        let console = configure(self.host.into_iter().fold(Console::new(admin, access), Console::allow_host));
+        // With the port, because another local server is not to be trusted as an origin.
+        let host = self.host.map(|host| format!("{host}:{}", address.port()));
+        let console = configure(host.into_iter().fold(Console::new(admin, access), Console::allow_host));
         console.serve(self.listener, stop.clone()).await.map_err(CliError::context("the console failed"))?;
         Ok(exit::OK)
     }

@@ -35,7 +35,15 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
         Some(config) => (config.subscriptions.clone(), config.retention),
         None => (Vec::from_iter(args.subscription()?), args.retention),
     };
-    let subject = Subject { broker, database, config, subscriptions, retention, store: args.store.clone() };
+    let subject = Subject {
+        broker,
+        database,
+        config,
+        subscriptions,
+        retention,
+        store: args.store.clone(),
+        may_be_operator: false,
+    };
     // Safe to abort at any point, because it only reads.
     stoppable("stopping", async |stop| Ok(subject.check(Some(stop)).await?.print(args.json))).await
 }
@@ -48,6 +56,8 @@ pub(crate) struct Subject {
     subscriptions: Vec<Subscription>,
     retention: Option<Duration>,
     store: StoreArgs,
+    /// Whether the database's role may lack a consumer's privileges on purpose.
+    may_be_operator: bool,
 }
 
 impl Subject {
@@ -67,13 +77,21 @@ impl Subject {
             .ok()?
         });
         let subscriptions = config.as_ref().map(|config| config.subscriptions.clone()).unwrap_or_default();
-        Self { broker, database: Some(database), config, subscriptions, retention, store: store.clone() }
+        Self {
+            broker,
+            database: Some(database),
+            config,
+            subscriptions,
+            retention,
+            store: store.clone(),
+            may_be_operator: true,
+        }
     }
 
     #[cfg(feature = "console")]
     pub(crate) async fn findings(self: std::sync::Arc<Self>) -> Vec<Finding> {
         let failed = |error: CliError| {
-            vec![Finding::unchecked("everything", error.to_string(), error.advice().unwrap_or_default())]
+            vec![Finding::unseen("everything", error.to_string(), error.advice().unwrap_or_default())]
         };
         self.check(None).await.map_or_else(failed, Report::into_findings)
     }
@@ -119,7 +137,7 @@ fn not_given(what: &str) -> Finding {
     Finding::unchecked(
         format!("the {what}"),
         "no URL was given, so its settings are unknown",
-        format!("run `aftercommit doctor` with --{what} URL"),
+        format!("pass --{what} URL to `aftercommit doctor`"),
     )
 }
 

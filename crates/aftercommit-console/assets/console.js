@@ -3,6 +3,7 @@
 "use strict";
 
 const TIMEOUT_MS = 8000;
+const CLICK_MS = 1000;
 const RETRY_MS = 2000;
 const STALE_AFTER_MS = 20000;
 
@@ -12,9 +13,8 @@ const stale = /** @type {HTMLElement} */ (document.getElementById("stale"));
 let loadedAt = Date.now();
 
 /** Between the press and the release of a button, replacing it would swallow the click. */
-let isPressed = false;
-addEventListener("pointerdown", () => (isPressed = true));
-for (const name of ["pointerup", "pointercancel", "contextmenu", "blur"]) addEventListener(name, () => (isPressed = false));
+let pressedAt = 0;
+addEventListener("pointerdown", () => (pressedAt = Date.now()));
 
 /** @param {string} reason */
 function markStale(reason) {
@@ -59,7 +59,7 @@ async function load() {
     markStale(response.status === 401 ? text : `The console responded with status ${response.status}.`);
   } else if (!response.ok && !document.querySelector("#content > .problem:only-child")) {
     markStale(`Cannot read the database: ${problem}`);
-  } else if (!isPressed && !reasonToWait()) {
+  } else if (Date.now() - pressedAt > CLICK_MS && !reasonToWait()) {
     // The filter of a list is not live, and an error page has none.
     if (response.ok && page.querySelector(".filter") && !document.querySelector(".filter")) location.reload();
     replace(page);

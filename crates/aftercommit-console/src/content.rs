@@ -88,6 +88,7 @@ pub(crate) fn fields(
 
 fn header(name: &str, value: &HeaderValue) -> String {
     let name = name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "");
+    let name = name.replace("authoriz", "auth").replace("authoris", "auth").replace("author", "");
     if SECRET_NAMES.iter().any(|part| name.contains(part)) {
         return MASK.to_owned();
     }
@@ -202,6 +203,7 @@ mod tests {
         for value in ["Bearer abc", " basic abc", "eyJhbGciOi.e30.x", "amqp://app:pw@host/"] {
             assert_eq!(header("note", &HeaderValue::Bytes(value.into())), MASK, "{value}");
         }
+        assert_eq!(header("Author", &"Ann".into()), "Ann");
         let mut table = Headers::new();
         table.append("secret", "x");
         table.append("url", "https://host:8443/a@b");

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use crate::request::Session;
 
 const OUTAGE_ADVICE: &str = "Check that the database is running and reachable.";
-const TABLES_ADVICE: &str = "Run `aftercommit migrate` to create missing tables. On PostgreSQL, also check the schema and the role's privileges.";
+const TABLES_ADVICE: &str = "Check the schema, the table prefix and the role's privileges. With the same schema and prefix, `aftercommit migrate` creates missing tables.";
 
 #[derive(Clone, Debug)]
 pub(crate) enum PageError {

@@ -69,7 +69,7 @@ async fn guard(State(console): State<Arc<Console>>, mut request: Request, next: 
     } else if !is_same_origin(request.headers(), &host, &console.hosts) {
         PageError::forbidden(
             "The request did not come from the console's own page.",
-            "Open the console, and make the change there.",
+            "Open the console, and make the change there. Behind a proxy, add the name in the address bar with `--allow-host`.",
         )
         .into_response()
     } else if let Err(error) = session.require_changes() {
@@ -90,7 +90,11 @@ fn is_allowed(authority: &Authority, hosts: &[String]) -> bool {
     let name = authority.host();
     name.eq_ignore_ascii_case("localhost")
         || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || hosts.iter().any(|host| host.eq_ignore_ascii_case(name) || authority == host.as_str())
+        || is_listed(authority, hosts)
+}
+
+fn is_listed(authority: &Authority, hosts: &[String]) -> bool {
+    hosts.iter().any(|host| host.eq_ignore_ascii_case(authority.host()) || authority == host.as_str())
 }
 
 /// Protects against CSRF without a token that could expire or differ between instances. Browsers set these headers, and pages cannot.
@@ -99,10 +103,9 @@ fn is_same_origin(headers: &HeaderMap, host: &Authority, hosts: &[String]) -> bo
         return site == "same-origin";
     }
     // Over plain HTTP there is only the origin. A proxy may have replaced the host.
-    let origin = headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()?.split_once("://"));
-    origin.is_some_and(|(_, origin)| {
-        host == origin || hosts.iter().any(|host| host.eq_ignore_ascii_case(origin))
-    })
+    let origin =
+        headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()?.split_once("://")?.1.parse().ok());
+    origin.is_some_and(|origin: Authority| origin == *host || is_listed(&origin, hosts))
 }
 
 /// Moves a link's token to a cookie, and out of the address bar.

@@ -1,5 +1,6 @@
 //! What handlers take from a request.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use aftercommit_admin::{Admin, Operation, Operator, Recording};
@@ -65,6 +66,25 @@ impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, PageError> {
         parse(parts.uri.query().unwrap_or_default()).map(Self)
+    }
+}
+
+/// The selection of a change. A mistyped filter is an error, because ignoring it would select more.
+pub(crate) struct Exact<T>(pub(crate) T);
+
+impl<S: Sync, T: Serialize + DeserializeOwned> FromRequestParts<S> for Exact<T> {
+    type Rejection = PageError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, PageError> {
+        let text = parts.uri.query().unwrap_or_default();
+        let selection: T = parse(text)?;
+        let known =
+            parse::<HashMap<String, String>>(&serde_urlencoded::to_string(&selection).unwrap_or_default())?;
+        let mut given = parse::<Vec<(String, String)>>(text)?.into_iter();
+        match given.find(|(name, value)| name != "action" && !value.is_empty() && !known.contains_key(name)) {
+            Some((name, _)) => Err(PageError::invalid(format!("there is no filter {name:?}"))),
+            None => Ok(Self(selection)),
+        }
     }
 }
 

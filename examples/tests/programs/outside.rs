@@ -80,6 +80,19 @@ fn sea_orm_page_ships_each_order_once() {
 }
 
 #[test]
+fn console_page_mounts_it_behind_the_authentication() {
+    let (reader, database) = (Reader::new("console.md", "shop-console"), Database::new());
+    let process =
+        Process::start(reader.build().env("DATABASE_URL", database.url()).env("LISTEN", "127.0.0.1:0"));
+    let link = process.line();
+    let request = || ureq::get(link.trim()).config().proxy(None).build();
+    assert!(matches!(request().call(), Err(ureq::Error::StatusCode(401))));
+    let page =
+        request().header("x-forwarded-user", "carol").call().unwrap().body_mut().read_to_string().unwrap();
+    assert!(page.contains("No consumers yet") && page.contains("carol"), "{page}");
+}
+
+#[test]
 fn driver_pages_append_and_schedule_in_their_transaction() {
     for package in ["orders-tokio-postgres", "orders-diesel"] {
         let (reader, database) = (Reader::new("other-drivers.md", package), Database::new());

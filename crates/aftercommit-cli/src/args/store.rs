@@ -31,7 +31,7 @@ pub(crate) struct StoreArgs {
     /// PostgreSQL: do not name prepared statements, as behind PgBouncer before 1.21. Only `relay`, `consume`, `doctor` and `dlq import` name them
     #[arg(long, help_heading = HEADING)]
     no_named_statements: bool,
-    /// PostgreSQL: timeout for a statement (default: 10m for `inbox`, `outbox` and `dlq` except `import`, else 30s)
+    /// PostgreSQL: timeout for a statement (default: 10m for `console`, `inbox`, `outbox` and `dlq` except `import`, else 30s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     pub(crate) statement_timeout: Option<Duration>,
     /// PostgreSQL: how long a statement may wait for a lock (default: 10s)

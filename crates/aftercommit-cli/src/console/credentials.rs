@@ -25,8 +25,10 @@ pub(crate) fn load(file: Option<&Path>) -> Result<Option<Access>, CliError> {
 fn parse(origin: &str, bytes: &[u8]) -> Result<Access, CliError> {
     // Editors write the same byte order marks as producers do.
     let bytes = json_text(bytes);
-    let text = std::str::from_utf8(&bytes)
-        .map_err(|_| CliError::Usage(format!("{origin} is not valid UTF-8; save it as UTF-8")))?;
+    // UTF-16 without a byte order mark is valid UTF-8.
+    let text = std::str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
+    let text =
+        text.ok_or_else(|| CliError::Usage(format!("{origin} is not valid UTF-8; save it as UTF-8")))?;
     let (text, mut users, mut names) = (text.replace("\r\n", "\n"), Vec::new(), HashSet::new());
     for (index, line) in text.split(['\n', '\r']).map(str::trim).enumerate() {
         if line.is_empty() || line.starts_with('#') {
@@ -42,6 +44,11 @@ fn parse(origin: &str, bytes: &[u8]) -> Result<Access, CliError> {
             return Err(invalid(
                 "the password looks like a hash from htpasswd, which is not supported; write the password itself",
             ));
+        }
+        let is_quoted =
+            ['"', '\''].iter().any(|quote| password.starts_with(*quote) && password.ends_with(*quote));
+        if is_quoted || password.contains(" #") || password.contains("\t#") {
+            return Err(invalid("quotes and comments would be part of the password; remove them"));
         }
         if !names.insert(user.name.clone()) {
             return Err(invalid("an earlier line has the same name"));
@@ -64,6 +71,8 @@ mod tests {
         for (line, expected) in [
             ("hunter2-hunter2", "expected NAME:PASSWORD"),
             ("bob:hunter2", "fewer than 12"),
+            ("bob:'hunter2-hunter2'", "quotes"),
+            ("bob:hunter2-hunter2 # ops", "comments"),
             (":hunter2-hunter2", "name is empty"),
             ("alice:hunter2-hunter2", "same name"),
             ("bob:$2y$05$hunter2hunter2", "htpasswd"),

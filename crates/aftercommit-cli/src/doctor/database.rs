@@ -1,6 +1,6 @@
 //! The database's startup checks, as findings.
 
-use aftercommit::admin::doctor::Uses;
+use aftercommit::admin::doctor::{OTHER_ROLE_FIX, Uses};
 use aftercommit::core::Finding;
 
 use super::Subject;
@@ -19,9 +19,13 @@ pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, 
         Some(config) => check_statements(&database, config).await,
         None => Ok(()),
     };
+    let is_operator = subject.may_be_operator && prepared.is_err() && !database.admin()?.can_consume().await;
     database.close().await;
     let mut findings = findings?;
     match prepared {
+        Err(error) if is_operator => {
+            findings.push(Finding::unchecked("the config file", error.to_string(), OTHER_ROLE_FIX))
+        }
         Err(CliError::InvalidLine(what)) => {
             findings.push(Finding::refuse("the config file", what, "correct that line"))
         }
@@ -33,7 +37,7 @@ pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, 
 async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>, CliError> {
     let (admin, mut uses) = (database.admin()?, Uses::default());
     (uses.subscriptions, uses.retention) = (&subject.subscriptions, subject.retention.is_some());
-    uses.skips_outbox = subject.config.is_some();
+    (uses.skips_outbox, uses.may_be_operator) = (subject.config.is_some(), subject.may_be_operator);
     let durability =
         admin.inbox().diagnose().await.map_err(CliError::context("failed to check the database"))?;
     let durability = match database {

@@ -46,7 +46,7 @@ impl Report {
             Ok(findings) => self.add(area, findings),
             Err(CliError::Failed { message, advice, .. }) => {
                 self.is_incomplete = true;
-                self.add(area, [Finding::unchecked(format!("the {}", area.name()), message, advice)]);
+                self.add(area, [Finding::unseen(format!("the {}", area.name()), message, advice)]);
             }
             Err(error) => return Err(error),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_admin::Admin;
 use aftercommit_admin::doctor::{Level, Uses};
-use aftercommit_core::{Finding, StoreError};
+use aftercommit_core::{Finding, Severity, StoreError};
 use askama::Template;
 use serde::Deserialize;
 
@@ -25,7 +25,7 @@ struct Report {
     layout: Layout,
     /// `None` while the checks run.
     findings: Option<Arc<Vec<Finding>>>,
-    is_safe: bool,
+    verdict: Badge,
     age: Option<Duration>,
     next_run: u32,
 }
@@ -42,7 +42,7 @@ pub(super) async fn show(session: Session, Params(Run { run }): Params<Run>) -> 
     let (age, findings) = (reading.age, reading.current());
     Ok(render(&Report {
         layout: Layout::new(&session, "doctor", "Doctor").pending(findings.is_none()),
-        is_safe: findings.iter().flat_map(|it| it.iter()).all(|it| Level::of(it) > Level::Risk),
+        verdict: verdict(findings.as_deref().map_or(&[], Vec::as_slice)),
         next_run: uuid::Uuid::new_v4().as_fields().0,
         findings,
         age,
@@ -55,7 +55,19 @@ async fn check_database(admin: &Admin) -> Result<Vec<Finding>, StoreError> {
         "this console has no connection to it, so its settings are unknown",
         "run `aftercommit doctor`, or add the check with `Console::doctor`",
     );
-    Ok([admin.inbox().diagnose().await?, admin.check_tables(Uses::default()).await, vec![broker]].concat())
+    let mut uses = Uses::default();
+    uses.may_be_operator = true;
+    Ok([admin.inbox().diagnose().await?, admin.check_tables(uses).await, vec![broker]].concat())
+}
+
+fn verdict(findings: &[Finding]) -> Badge {
+    if findings.iter().any(|it| Level::of(it) <= Level::Risk) {
+        Tone::Bad.badge("Fix the errors and risks: they prevent a start or can lose messages.")
+    } else if findings.iter().any(|it| it.severity == Severity::Unseen) {
+        Tone::Warning.badge("Something that can lose messages could not be checked.")
+    } else {
+        Tone::Good.badge("No risk of loss in what was checked.")
+    }
 }
 
 const fn level(finding: &Finding) -> Badge {

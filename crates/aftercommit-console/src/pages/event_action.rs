@@ -10,7 +10,7 @@ use super::outbox::Events;
 use super::{Layout, PageResult, audit, render};
 use crate::error::PageError;
 use crate::format::Number as _;
-use crate::request::{Params, Session, parse};
+use crate::request::{Exact, Params, Session, parse};
 
 #[derive(Deserialize)]
 pub(super) struct Request {
@@ -33,7 +33,7 @@ struct Confirmation {
 pub(super) async fn confirm(
     session: Session,
     Params(Request { action }): Params<Request>,
-    Params(events): Params<Events>,
+    Exact(events): Exact<Events>,
 ) -> PageResult {
     session.require_changes()?;
     let (filter, admin) = (events.filter(), session.admin().clone());
@@ -55,7 +55,7 @@ pub(super) async fn confirm(
 pub(super) async fn start(
     session: Session,
     Params(Request { action }): Params<Request>,
-    Params(events): Params<Events>,
+    Exact(events): Exact<Events>,
     form: String,
 ) -> PageResult {
     let (filter, selection, admin) =

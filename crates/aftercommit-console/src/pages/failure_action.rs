@@ -17,7 +17,7 @@ use super::selection::{Selection, names};
 use super::{Layout, PageResult, audit, render};
 use crate::error::PageError;
 use crate::format::Number as _;
-use crate::request::{Params, Session, parse};
+use crate::request::{Exact, Params, Session, parse};
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -70,7 +70,7 @@ impl Action {
 pub(super) async fn confirm(
     session: Session,
     Params(Request { action }): Params<Request>,
-    Params(selection): Params<Selection>,
+    Exact(selection): Exact<Selection>,
 ) -> PageResult {
     session.require_changes()?;
     let (query, failures) = (selection.query()?, session.admin().failures().clone());
@@ -100,7 +100,7 @@ pub(super) async fn confirm(
 pub(super) async fn start(
     session: Session,
     Params(Request { action }): Params<Request>,
-    Params(selection): Params<Selection>,
+    Exact(selection): Exact<Selection>,
     form: String,
 ) -> PageResult {
     let (mut query, form) = (selection.query()?, parse::<Form>(&form)?);

@@ -106,13 +106,13 @@ pub(super) async fn show(session: Session) -> PageResult {
 }
 
 impl Card {
-    fn count(&self, states: &[State]) -> Option<u64> {
+    fn count(&self, wanted: State) -> Option<u64> {
         Some(
             self.totals
                 .as_ref()?
                 .rows
                 .iter()
-                .filter(|(state, _)| states.contains(state))
+                .filter(|(state, _)| *state == wanted)
                 .map(|(_, rows)| rows)
                 .sum(),
         )
@@ -127,7 +127,7 @@ impl Card {
     fn figures(&self) -> Vec<Figure> {
         let plain = |label, value| Figure { label, value, link: None, tone: Tone::Neutral };
         let stored = |label, state, tone| {
-            let value = match (self.count(&[state]), &self.at_broker) {
+            let value = match (self.count(state), &self.at_broker) {
                 (None | Some(0), Some(at_broker)) => {
                     Err(if at_broker.is_known { "at the broker" } else { "unknown" })
                 }
@@ -148,7 +148,7 @@ impl Card {
             stored("Retrying", State::Retrying, Tone::Warning),
             stored("Dead letters", State::Dead, Tone::Bad),
         ];
-        if self.count(&[State::Early]) > Some(0) {
+        if self.count(State::Early) > Some(0) {
             figures.insert(3, stored("Early", State::Early, Tone::Warning));
         }
         figures
@@ -176,6 +176,14 @@ impl Card {
             );
             add(Tone::Bad, text, None, &card);
         }
+        let has_instance = |source: &&str| {
+            instances.iter().any(|it| it.source == *source && it.state != InstanceState::Unresponsive)
+        };
+        for source in
+            self.report.storages().into_keys().filter(|source| self.responsive() > 0 && !has_instance(source))
+        {
+            add(Tone::Warning, format!("{name} has no running instance on {source}"), None, &card);
+        }
         let first = |state| instances.iter().find(|it| it.state == state);
         for (state, text) in [
             (InstanceState::CircuitOpen, "has an open circuit breaker"),
@@ -193,8 +201,19 @@ impl Card {
                 &card,
             );
         }
+        if let (Some(waiting @ 1..), Some(retrying @ 1..)) =
+            (self.count(State::Waiting), self.count(State::Retrying))
+        {
+            let text = format!(
+                "{name} has {} and {}",
+                retrying.of("retrying message"),
+                waiting.of("waiting message")
+            );
+            let detail = "A retry can block the later messages of its key.".to_owned();
+            add(Tone::Warning, text, Some(detail), &Selection::of(State::Retrying, name).link());
+        }
         let [.., dead_lettered] = self.chart.totals;
-        if let Some(count @ 1..) = self.count(&[State::Dead]) {
+        if let Some(count @ 1..) = self.count(State::Dead) {
             add(Tone::Bad, format!("{name} has {}", count.of("dead letter")), None, &dead_letters);
         } else if self.at_broker.is_some() && dead_lettered > 0 {
             let text =

@@ -2,11 +2,12 @@
 
 use aftercommit_admin::Operation;
 use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::control::Pause;
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use serde::Deserialize;
 
-use super::{Layout, PageResult, render};
+use super::{Layout, PageResult, given, render};
 use crate::error::PageError;
 use crate::request::{Params, Session, parse};
 
@@ -28,32 +29,35 @@ struct Confirmation {
 }
 
 impl Target {
-    /// A mistyped name must not look like a success.
-    async fn known(&self, session: &Session) -> Result<ConsumerName, PageError> {
+    /// Returns its current pause too. A mistyped name must not look like a success.
+    async fn known(&self, session: &Session) -> Result<(ConsumerName, Option<Pause>), PageError> {
         session.require_changes()?;
-        if !session.admin().consumers().await?.iter().any(|it| it.name == self.consumer) {
-            return Err(PageError::not_found(
+        let consumer = session.admin().consumers().await?.into_iter().find(|it| it.name == self.consumer);
+        let unknown = || {
+            PageError::not_found(
                 "The database has no consumer of this name.",
                 "The overview lists the consumers.",
-            ));
-        }
-        ConsumerName::new(&self.consumer).map_err(PageError::invalid)
+            )
+        };
+        let pause = consumer.ok_or_else(unknown)?.pause;
+        Ok((ConsumerName::new(&self.consumer).map_err(PageError::invalid)?, pause))
     }
 }
 
 pub(super) async fn confirm(session: Session, Params(target): Params<Target>) -> PageResult {
-    let title = format!("Pause {}?", target.known(&session).await?);
+    let title = format!("Pause {}?", target.known(&session).await?.0);
     Ok(render(&Confirmation { layout: Layout::new(&session, "overview", &title) }))
 }
 
 pub(super) async fn pause(session: Session, Params(target): Params<Target>, form: String) -> PageResult {
-    let (Form { reason }, consumer) = (parse(&form)?, target.known(&session).await?);
-    let change = async { session.admin().control().pause(&consumer, reason.trim()).await.map(|()| true) };
-    apply(&session, Operation::Pause(consumer.as_str(), reason.trim()), change).await
+    let (Form { reason }, (consumer, earlier)) = (parse(&form)?, target.known(&session).await?);
+    let reason = given(reason.trim()).or(earlier.map(|pause| pause.reason)).unwrap_or_default();
+    let change = async { session.admin().control().pause(&consumer, &reason).await.map(|()| true) };
+    apply(&session, Operation::Pause(consumer.as_str(), &reason), change).await
 }
 
 pub(super) async fn resume(session: Session, Params(target): Params<Target>) -> PageResult {
-    let consumer = target.known(&session).await?;
+    let (consumer, _) = target.known(&session).await?;
     apply(&session, Operation::Resume(consumer.as_str()), session.admin().control().resume(&consumer)).await
 }
 

@@ -91,10 +91,14 @@ fn foreign_hosts_and_origins_are_refused() {
         query(&url, "SELECT reason FROM inbox_pauses UNION ALL SELECT action FROM inbox_audit"),
         [""; 0]
     );
-    // The second comes through a proxy that replaces the host.
-    for origin in [&own, "http://console.test"] {
+    // The others come through a proxy that replaces the host.
+    assert_eq!(console.post(pause, "reason=upgrade").status, 303);
+    for origin in [&own, "http://console.test", "http://console.test:8760"] {
         assert_eq!(status("POST", pause, &[("origin", origin)]), 303, "{origin}");
     }
+    assert_eq!(query(&url, "SELECT reason FROM inbox_pauses"), ["upgrade"]);
+    let wrong = home.run(&["console", "--database", DATABASE, "--table-prefix", "other_"]).expect(3);
+    assert!(wrong.err.contains("--table-prefix"), "{}", wrong.all());
 }
 
 #[test]

@@ -81,6 +81,7 @@ fn open_page_is_marked_stale_during_an_outage_and_recovers_by_itself() {
     );
 
     node.stop(Shutdown::Fast).unwrap();
+    console.shows("doctor", "could not be checked");
     browser.open(&console.url("failures"));
     browser.shows("This page tries again by itself");
     node.start_again().unwrap();

@@ -126,6 +126,8 @@ fn empty_unmatched_and_unreadable_pages_differ(database: Option<String>) {
         "search?id=%00",
         "failure?row=x",
         "failure-action",
+        "failure-action?action=discard&typ=order",
+        "event-action?action=discard&topic=orders",
     ] {
         assert_eq!(console.get(page).status, 400, "{page}");
     }
@@ -146,6 +148,46 @@ fn empty_unmatched_and_unreadable_pages_differ(database: Option<String>) {
     assert_eq!(job.rows("SELECT reason FROM inbox_pauses"), [""; 0], "changed without a record");
     let paused = job.home.run(&["consumer", "pause", "--config", "c.toml"]).expect(0);
     assert!(paused.err.contains("not recording this change in the audit log"), "{}", paused.all());
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn documented_privileges_suffice_and_are_no_error_for_the_doctor() {
+    let database = crate::database::Database::new();
+    let (job, role) = (ledger(Some(database.url()), "database"), database.name());
+    publish(&job, Some("new"), &["a1", "a2"]);
+    let consumer = job.start(&[]);
+    wait_for_rows(&job, "inbox_failures", 2);
+    consumer.stop();
+    job.rows(&format!(
+        "CREATE ROLE {role}; GRANT SELECT ON ALL TABLES IN SCHEMA public TO {role}; \
+         INSERT INTO outbox_events (destination, status) VALUES ('orders', 'failed')"
+    ));
+    let url = format!("{}?options=-c%20role%3D{role}", database.url());
+    let console = Console::start(&job.home, &["console", "--config", "c.toml", "--database", &url]);
+    for (page, text) in [
+        ("overview", "2 dead letters"),
+        ("search?id=a1", "dead letter"),
+        ("outbox", "orders"),
+        ("doctor", "No risk of loss"),
+    ] {
+        assert!(!console.shows(page, text).contains("Cannot read"), "{page}");
+    }
+    job.rows(&format!(
+        "GRANT INSERT, UPDATE ON inbox_audit TO {role}; GRANT INSERT, UPDATE, DELETE ON inbox_pauses, inbox_failure_keys TO {role}; \
+         GRANT UPDATE, DELETE ON inbox_failures, outbox_events TO {role}; GRANT DELETE ON inbox_attempts, inbox_leases TO {role}"
+    ));
+    for page in
+        ["failure-action?action=replay&id=a1", "failure-action?action=discard", "event-action?action=retry"]
+    {
+        console.confirm(page, &console.confirmation(page, " 1 "), "1 of 1 changed");
+    }
+    assert_eq!(
+        ["pause", "resume"].map(|verb| console.post(&format!("{verb}?consumer=c"), "").status),
+        [303; 2]
+    );
+    console.service.stop();
+    job.rows(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
 }
 
 #[test]
@@ -172,6 +214,39 @@ fn broker_storage_is_named_with_its_command_and_never_counted_as_zero() {
     // As after a consumer of an earlier release.
     job.rows("DELETE FROM inbox_activity");
     console.shows("overview", "<dt>Dead letters</dt><dd><small>unknown");
+}
+
+#[test]
+fn overview_names_each_condition_and_puts_the_urgent_first() {
+    let job = migrated(None);
+    let ago = |seconds: i32| format!("strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '{} seconds')", -seconds);
+    // A heartbeat in the future stays current, however long the test takes.
+    let (live, old) = (ago(-3600), ago(120));
+    job.rows(&format!(
+        "INSERT INTO inbox_instances (consumer_name, source, instance, state, last_error, started_at, seen_at) VALUES \
+         ('a', 's', 'pod-1:7:x', 'running', NULL, {old}, {live}), ('a', 's', 'pod-2:7:y', 'running', NULL, {old}, {old}), \
+         ('b', 's', 'z', 'circuit_open', 'timeout', {old}, {live}), ('b', 't', 'z', 'not_ready', 'no queue', {old}, {live}); \
+         INSERT INTO inbox_activity VALUES ('a', 'refunds', unixepoch() / 60, 'database', 0, 0, 0), ('retired', 's', 0, 'database', 0, 0, 0); \
+         INSERT INTO inbox_failures (fingerprint, consumer_name, source, key_id, state, size, envelope) VALUES \
+         ('1', 'b', 's', 'k', 'retrying', 0, ''), ('2', 'b', 's', 'k', 'waiting', 0, ''); \
+         INSERT INTO inbox_failure_keys (key_id, consumer_name, source, due_at) VALUES ('k', 'b', 's', {old}); \
+         INSERT INTO outbox_events (destination, next_attempt_at) VALUES ('orders', {old})"
+    ));
+    let html = Console::of(&job).shows("overview", "Needs attention");
+    let alerts = html
+        .split("<li class=\"")
+        .skip(1)
+        .map(|item| item.split('>').nth(2).unwrap().split(['<', '2', '3', '4']).next().unwrap());
+    let expected = [
+        "b has stored messages that no instance has taken for ",
+        "b has an open circuit breaker",
+        "b is not ready",
+        "An outbox event has waited for ",
+        "a has no running instance on refunds",
+        "a has an unresponsive instance",
+        "b has 1 retrying message and 1 waiting message",
+    ];
+    assert_eq!(Vec::from_iter(alerts), expected);
 }
 
 #[test]
