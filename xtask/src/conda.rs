@@ -15,7 +15,7 @@ pub const SERVERS: Environment =
 
 /// The tools of `cargo xtask ci`. Compiling cargo-deny instead takes minutes.
 pub const TOOLS: Environment =
-    Environment { name: "conda-tools", packages: &["cargo-deny=0.19", "actionlint=1.7"] };
+    Environment { name: "conda-tools", packages: &["cargo-deny=0.19", "actionlint=1.7", "biome=2.4"] };
 
 /// Written last, to mark an installation as complete. An environment contains absolute paths, so it cannot be built
 /// under a temporary name and renamed.

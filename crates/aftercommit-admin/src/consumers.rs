@@ -1,4 +1,4 @@
-//! What the database records about each consumer.
+//! Reports, pauses and resumes consumers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
 use aftercommit_inbox::control::{Activity, Instance, InstanceState, Pause};
 use aftercommit_inbox::failures::Totals;
 
-use crate::Admin;
+use crate::{Admin, Recording};
 
 /// A consumer's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -80,6 +80,36 @@ impl Admin {
             }
         }
         Ok(totals)
+    }
+
+    /// [Pauses](aftercommit_inbox::control::ConsumerControl::pause) a consumer, and completes the recording.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the statement fails.
+    ///
+    /// # Cancel safety
+    /// As [`Recording::run`].
+    pub async fn pause(
+        &self,
+        consumer: &ConsumerName,
+        reason: &str,
+        recording: Recording,
+    ) -> Result<(), StoreError> {
+        recording
+            .run(async { self.control.pause(consumer, reason).await.map(|()| recording.set_changed(1)) })
+            .await
+    }
+
+    /// Resumes a consumer, and completes the recording. Returns `false` if it was not paused.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the statement fails.
+    ///
+    /// # Cancel safety
+    /// As [`Recording::run`].
+    pub async fn resume(&self, consumer: &ConsumerName, recording: Recording) -> Result<bool, StoreError> {
+        let count = |was_paused: &bool| recording.set_changed((*was_paused).into());
+        recording.run(async { self.control.resume(consumer).await.inspect(count) }).await
     }
 }
 

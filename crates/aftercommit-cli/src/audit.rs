@@ -25,7 +25,8 @@ pub(crate) fn operator_name() -> String {
     })
 }
 
-/// Begins a change's entry. A database of an earlier release has no audit log, and the commands must still work on it.
+/// Begins a change's entry. A database of an earlier release has no audit log, and a full one needs `prune` or `discard`, so
+/// the commands must still work on those.
 pub(crate) async fn record(
     admin: &Admin,
     operation: &Operation<'_>,
@@ -35,8 +36,10 @@ pub(crate) async fn record(
     if is_dry_run {
         return Ok(Recording::disabled(stop.clone()));
     }
-    match admin.record(&Operator::new(operator_name(), "cli"), operation, None, stop.clone()).await {
-        Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused) => {
+    let operator = Operator::new(operator_name(), "cli");
+    let record = async { Ok(admin.record(&operator, operation, None, stop.clone()).await) };
+    match unless_stopped(stop, "the database", record).await? {
+        Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused | Fault::Full) => {
             output::err(format!("not recording this change in the audit log: {}", describe(&error)));
             Ok(Recording::disabled(stop.clone()))
         }

@@ -83,17 +83,9 @@ async fn pause(args: &PauseArgs, consumer: &ConsumerName, database: &Database) -
     let (control, name) = (admin.control(), printable(consumer.as_str()));
     let earlier = control.pauses(Some(consumer)).await.map_err(failed)?.pop();
     let reason = args.reason.clone().or(earlier.map(|pause| pause.reason)).unwrap_or_default();
-    let recording = audit::record(
-        &admin,
-        &Operation::Pause(consumer.as_str(), &reason),
-        false,
-        &CancellationToken::new(),
-    )
-    .await?;
-    recording
-        .run(async { control.pause(consumer, &reason).await.map(|()| recording.set_changed(1)) })
-        .await
-        .map_err(failed)?;
+    let operation = Operation::Pause(consumer.as_str(), &reason);
+    let recording = audit::record(&admin, &operation, false, &CancellationToken::new()).await?;
+    admin.pause(consumer, &reason, recording).await.map_err(failed)?;
     let [paused, pending, unresponsive] = wait(control, consumer, args.wait.unwrap_or_default()).await?;
     if args.target.json {
         let instances = json!({ "paused": paused, "pausing": pending, "unresponsive": unresponsive });
@@ -147,14 +139,8 @@ async fn resume(target: &TargetArgs, consumer: &ConsumerName, database: &Databas
     let recording =
         audit::record(&admin, &Operation::Resume(consumer.as_str()), false, &CancellationToken::new())
             .await?;
-    let resume = async {
-        admin
-            .control()
-            .resume(consumer)
-            .await
-            .inspect(|was_paused| recording.set_changed((*was_paused).into()))
-    };
-    let (was_paused, name) = (recording.run(resume).await.map_err(failed)?, printable(consumer.as_str()));
+    let (was_paused, name) =
+        (admin.resume(consumer, recording).await.map_err(failed)?, printable(consumer.as_str()));
     if target.json {
         output::out(json!({ "consumer": consumer.as_str(), "paused": false, "wasPaused": was_paused }));
     } else if was_paused {

@@ -24,6 +24,9 @@ const SERVICE_FILTER: &str = "aftercommit=warn";
 /// The warning about an index that a migration has left to the operator.
 const INDEX_FILTER: &str = "aftercommit_sql::index=warn";
 
+/// The demo's planned failures would push its link off the screen.
+const DEMO_FILTER: &str = "aftercommit_inbox::lane::failure=off";
+
 /// The target of the program's own messages in a JSON log.
 pub(crate) const STATUS: &str = "aftercommit::status";
 
@@ -39,6 +42,7 @@ pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CliError> {
     let more = match command {
         _ if command.service().is_some() => SERVICE_FILTER,
         Command::Migrate(_) | Command::Doctor(_) => INDEX_FILTER,
+        Command::Demo(args) if args.console => DEMO_FILTER,
         _ => "",
     };
     let value = std::env::var_os("RUST_LOG").filter(|value| !value.is_empty());

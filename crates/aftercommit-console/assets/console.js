@@ -1,6 +1,5 @@
 // @ts-check
 // Refreshes the parts of a page that are marked `data-live`. Links and forms work without this script.
-"use strict";
 
 const TIMEOUT_MS = 8000;
 const CLICK_MS = 1000;

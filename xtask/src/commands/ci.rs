@@ -30,7 +30,8 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         });
     }
     steps.deny();
-    steps.actionlint();
+    steps.conda_tool("actionlint", &[".github/workflows/ci.yml"]);
+    steps.conda_tool("biome", &["lint", "--error-on-warnings", "crates/aftercommit-console/assets"]);
     steps.step("ruff", python_checks::ruff);
     steps.step("mypy", python_checks::mypy);
     steps.command(
@@ -117,12 +118,12 @@ impl Steps {
         }
     }
 
-    /// Neither Debian 12 nor cargo has actionlint, so setup installs it only from conda-forge.
-    fn actionlint(&mut self) {
-        if conda::TOOLS.is_available() || on_path("actionlint") {
-            self.command("actionlint", &mut tool("actionlint", &[".github/workflows/ci.yml"]));
+    /// Runs a linter that neither Debian 12 nor cargo has, so that setup installs it only from conda-forge.
+    fn conda_tool(&mut self, name: &str, args: &[&str]) {
+        if conda::TOOLS.is_available() || on_path(name) {
+            self.command(name, &mut tool(name, args));
         } else {
-            println!("ci: {:40} NOT CHECKED: install actionlint or micromamba", "actionlint");
+            println!("ci: {name:40} NOT CHECKED: install {name} or micromamba");
         }
     }
 

@@ -58,7 +58,7 @@ pub(super) async fn list(
 
     query.limit = Some(MAX_CAUSES);
     let (failures, state) = (session.admin().failures().clone(), query.state);
-    let stats = reads.get(format!("causes {query:?}"), async move { failures.stats(&query).await }).await?;
+    let stats = reads.get(format!("causes {query:?}"), async move { failures.causes(&query).await }).await?;
 
     let tab = |it: State| Tab {
         text: names(it).title,

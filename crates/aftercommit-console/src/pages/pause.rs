@@ -1,7 +1,7 @@
 //! Pauses and resumes a consumer.
 
 use aftercommit_admin::Operation;
-use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_core::ConsumerName;
 use aftercommit_inbox::control::Pause;
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
@@ -52,26 +52,17 @@ pub(super) async fn confirm(session: Session, Params(target): Params<Target>) ->
 pub(super) async fn pause(session: Session, Params(target): Params<Target>, form: String) -> PageResult {
     let (Form { reason }, (consumer, earlier)) = (parse(&form)?, target.known(&session).await?);
     let reason = given(reason.trim()).or(earlier.map(|pause| pause.reason)).unwrap_or_default();
-    let change = async { session.admin().control().pause(&consumer, &reason).await.map(|()| true) };
-    apply(&session, Operation::Pause(consumer.as_str(), &reason), change).await
+    let failed = |error| PageError::not_changed(&session, error);
+    let recording =
+        session.record(&Operation::Pause(consumer.as_str(), &reason), None).await.map_err(failed)?;
+    session.admin().pause(&consumer, &reason, recording).await.map_err(failed)?;
+    Ok(Redirect::to("overview").into_response())
 }
 
 pub(super) async fn resume(session: Session, Params(target): Params<Target>) -> PageResult {
     let (consumer, _) = target.known(&session).await?;
-    apply(&session, Operation::Resume(consumer.as_str()), session.admin().control().resume(&consumer)).await
-}
-
-/// `change` returns whether it changed anything.
-async fn apply(
-    session: &Session,
-    operation: Operation<'_>,
-    change: impl Future<Output = Result<bool, StoreError>>,
-) -> PageResult {
-    let failed = |error| PageError::not_changed(session, error);
-    let recording = session.record(&operation, None).await.map_err(failed)?;
-    recording
-        .run(async { change.await.map(|changed| recording.set_changed(changed.into())) })
-        .await
-        .map_err(failed)?;
+    let failed = |error| PageError::not_changed(&session, error);
+    let recording = session.record(&Operation::Resume(consumer.as_str()), None).await.map_err(failed)?;
+    session.admin().resume(&consumer, recording).await.map_err(failed)?;
     Ok(Redirect::to("overview").into_response())
 }

@@ -146,8 +146,16 @@ impl StoredFailures {
     /// # Errors
     /// [`StoreError`] if a query fails.
     pub async fn stats(&self, query: &Query) -> Result<Stats, StoreError> {
-        let stats = self.store.causes(query, query.limit.unwrap_or(DEFAULT_LIMIT).max(1)).await?;
+        let stats = self.causes(query).await?;
         Ok(Stats { backlogs: self.backlogs(query).await?, ..stats })
+    }
+
+    /// Like [`stats`](Self::stats), without the [`Stats::backlogs`], for which it reads every waiting message.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    pub async fn causes(&self, query: &Query) -> Result<Stats, StoreError> {
+        self.store.causes(query, query.limit.unwrap_or(DEFAULT_LIMIT).max(1)).await
     }
 
     /// Counts the messages that are not dead, for each consumer and source. Only those two fields of the query apply.

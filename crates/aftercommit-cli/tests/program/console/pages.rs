@@ -342,6 +342,7 @@ fn demo_needs_no_server_and_its_failures_can_be_replayed() {
     crate::service::until("all three consumers", || {
         console.get("search?id=order-1001").text().matches("Handled and").count() == 3
     });
-    console.service.stop();
+    let log = console.service.stop();
+    assert!(!log.contains("ERROR"), "{log}");
     home.assert_clean();
 }
