@@ -195,8 +195,10 @@ fn broker_storage_is_named_with_its_command_and_never_counted_as_zero() {
     let job = ledger(None, "broker");
     publish(&job, Some("new"), &["a1", "a2"]);
     let consumer = job.start(&[]);
-    wait_for_rows(&job, "inbox_attempts WHERE failures = 0", 2);
+    wait_for_rows(&job, "(SELECT sum(dead_lettered) AS n FROM inbox_activity) WHERE n = 2", 1);
     consumer.stop();
+    // A shutdown does not wait long to deregister.
+    job.rows("DELETE FROM inbox_instances");
     let (console, command) =
         (Console::of(&job), "aftercommit dlq stats --broker URL --consumer c --source s");
     let overview = console.shows("overview", "c sent 2 dead letters to the broker in the last hour");
@@ -255,7 +257,7 @@ fn every_change_of_the_cli_is_recorded_and_no_dry_run() {
     publish(&job, Some("new"), &["a1", "a2", "a3", "a4"]);
     publish(&job, Some("open"), &["b1"]);
     let consumer = job.start(&[]);
-    wait_for_rows(&job, "entries", 1);
+    wait_for_rows(&job, "entries, inbox_sources", 1);
     consumer.stop();
     job.rows(
         "INSERT INTO outbox_events (event_id, destination, status) VALUES ('e1', 'orders', 'failed'), ('e2', 'orders', 'failed'); \
@@ -330,6 +332,7 @@ fn demo_needs_no_server_and_its_failures_can_be_replayed() {
     let home = Home::new();
     let console = Console::start(&home, &["demo", "--console"]);
     console.shows("outbox?view=blocked", "points-1020-1");
+    console.shows("search?id=order-1001", "Published to orders");
     let timeline = console.shows("search?id=order-1001", "Stored as a dead letter");
     assert!(
         timeline.find("Published to orders").unwrap() < timeline.find("no tax rate").unwrap(),
