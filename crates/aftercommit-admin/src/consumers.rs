@@ -23,11 +23,16 @@ pub struct ConsumerReport {
 }
 
 impl ConsumerReport {
+    /// Its instances whose heartbeat is not overdue.
+    pub fn responsive_instances(&self) -> impl Iterator<Item = &Instance> {
+        self.instances.iter().filter(|it| it.state != InstanceState::Unresponsive)
+    }
+
     /// The lag of all its sources together, if a responsive instance knows each.
     #[must_use]
     pub fn lag(&self) -> Option<u64> {
         let mut sources = BTreeMap::new();
-        for instance in self.instances.iter().filter(|it| it.state != InstanceState::Unresponsive) {
+        for instance in self.responsive_instances() {
             let lag: &mut Option<u64> = sources.entry(&instance.source).or_default();
             *lag = instance.lag.max(*lag);
         }

@@ -1,5 +1,7 @@
 //! Retries and discards outbox events.
 
+use std::ops::ControlFlow;
+
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::failures::admin::retry_conflicts;
 use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
@@ -92,20 +94,39 @@ impl Admin {
         filter: &Filter,
         after: i64,
         limit: usize,
-        mut is_wanted: impl FnMut(&Entry) -> bool,
+        is_wanted: impl Fn(&Entry) -> bool,
     ) -> Result<Vec<Entry>, StoreError> {
-        let mut batch = Batch { filter: filter.clone(), after, most: limit.min(BATCH), dry_run: true };
-        batch.filter.status = Some(Status::Failed);
         let mut found = Vec::new();
-        while found.len() < limit {
+        let collect = |entry: Entry| {
+            found.extend(Some(entry).filter(&is_wanted));
+            if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        if limit > 0 {
+            self.scan_failed(filter, after, limit.min(BATCH), collect).await?;
+        }
+        Ok(found)
+    }
+
+    /// Passes the failed events after a position to `visit`, in insertion order. Only a dry run can continue from a position.
+    async fn scan_failed(
+        &self,
+        filter: &Filter,
+        after: i64,
+        first_batch: usize,
+        mut visit: impl FnMut(Entry) -> ControlFlow<()>,
+    ) -> Result<(), StoreError> {
+        let mut batch = Batch { filter: filter.clone(), after, most: first_batch, dry_run: true };
+        batch.filter.status = Some(Status::Failed);
+        loop {
             let entries = self.outbox.discard(&batch).await?;
             let next = entries.last().filter(|_| entries.len() == batch.most).map(|last| last.position);
-            found.extend(entries.into_iter().filter(&mut is_wanted));
-            let Some(next) = next else { break };
+            let (ControlFlow::Continue(()), Some(next)) =
+                (entries.into_iter().try_for_each(&mut visit), next)
+            else {
+                return Ok(());
+            };
             (batch.after, batch.most) = (next, BATCH);
         }
-        found.truncate(limit);
-        Ok(found)
     }
 
     /// Counts the failed events that match, for [`change_selected_events`](Self::change_selected_events).
@@ -117,11 +138,11 @@ impl Admin {
     /// Cancel safe: it only reads.
     pub async fn select_events(&self, filter: &Filter) -> Result<EventSelection, StoreError> {
         let mut selection = EventSelection::default();
-        let count = |entry: &Entry| {
-            selection.add(entry);
-            false
+        let count = |entry: Entry| {
+            selection.add(&entry);
+            ControlFlow::Continue(())
         };
-        self.failed_events(filter, 0, usize::MAX, count).await?;
+        self.scan_failed(filter, 0, BATCH, count).await?;
         Ok(selection)
     }
 
@@ -140,14 +161,15 @@ impl Admin {
         recording: &Recording,
     ) -> Result<(), StoreError> {
         let (mut current, mut ids) = (EventSelection::default(), Vec::new());
-        let collect = |entry: &Entry| {
-            if entry.position <= selection.last {
-                current.add(entry);
-                ids.push(entry.id.clone());
+        let collect = |entry: Entry| {
+            if entry.position > selection.last {
+                return ControlFlow::Break(());
             }
-            false
+            current.add(&entry);
+            ids.push(entry.id);
+            ControlFlow::Continue(())
         };
-        self.failed_events(filter, 0, usize::MAX, collect).await?;
+        self.scan_failed(filter, 0, BATCH, collect).await?;
         if current != selection {
             let what = "nothing was changed, because the failed events are no longer those that were counted; select them again";
             return Err(StoreError::new(Fault::Refused, what));

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::AuditArgs;
-use crate::config::{Config, database_url, missing_url};
+use crate::config::{Config, required_database_url};
 use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 use crate::inbox::{failed, printable};
@@ -50,8 +50,7 @@ pub(crate) async fn record(
 /// The `audit` command.
 pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CliError> {
     let config = args.config.as_deref().map(Config::load).transpose()?;
-    let url =
-        database_url(args.database.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("database"))?;
+    let url = required_database_url(args.database.as_deref(), config.as_ref())?;
     stoppable("closing the database", async |stop| {
         let database =
             unless_stopped(stop, "the database", Database::open(&url, &args.store, DatabaseLabel::ONLY))

@@ -154,6 +154,14 @@ pub(crate) fn database_url(
     choose(url::DATABASE, option, config.and_then(|config| config.database.as_ref()), check_database_url)
 }
 
+/// Like [`database_url`], for a command that cannot run without one.
+pub(crate) fn required_database_url(
+    option: Option<&str>,
+    config: Option<&Config>,
+) -> Result<String, CliError> {
+    database_url(option, config)?.ok_or_else(|| missing_url("database"))
+}
+
 fn choose(
     setting: UrlSetting,
     option: Option<&str>,

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::ConsoleArgs;
 use crate::audit::operator_name;
-use crate::config::{Config, database_url, missing_url};
+use crate::config::{Config, required_database_url};
 use crate::database::{Database, DatabaseLabel};
 use crate::doctor::Subject;
 use crate::error::CliError;
@@ -24,8 +24,7 @@ const DEFAULT_PORT: u16 = 8740;
 
 pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CliError> {
     let config = args.config.as_deref().map(Config::load).transpose()?;
-    let url =
-        database_url(args.database.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("database"))?;
+    let url = required_database_url(args.database.as_deref(), config.as_ref())?;
     let retention = args.retention.or_else(|| config.as_ref()?.retention);
     let server =
         Server::bind(args.listen.as_deref(), credentials::load(args.credentials.as_deref())?).await?;

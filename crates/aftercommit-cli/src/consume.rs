@@ -24,7 +24,7 @@ use self::dialect::Dialect;
 use self::handler::SqlHandler;
 use self::progress::Effects;
 use crate::args::ConsumeArgs;
-use crate::config::{Config, broker_url, database_url, missing_url};
+use crate::config::{Config, broker_url, missing_url, required_database_url};
 use crate::database::{Database, DatabaseLabel, Purpose};
 use crate::error::CliError;
 use crate::interrupt::stoppable;
@@ -50,8 +50,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
             Some(broker_url(args.broker.as_deref(), Some(&config))?.ok_or_else(|| missing_url("broker"))?)
         }
     };
-    let url =
-        database_url(args.database.as_deref(), Some(&config))?.ok_or_else(|| missing_url("database"))?;
+    let url = required_database_url(args.database.as_deref(), Some(&config))?;
     let purpose = if is_service { Purpose::Service } else { Purpose::Check };
     let store = args.store.for_statements(config.total_lanes());
     // Safe to abort at any point: the broker redelivers what is not acknowledged.

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::consumer::{ConsumerCommand, PauseArgs, TargetArgs};
-use crate::config::{Config, database_url, missing_url};
+use crate::config::{Config, required_database_url};
 use crate::database::Database;
 use crate::error::CliError;
 use crate::inbox::{LABEL, failed, printable};
@@ -23,8 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CliError> {
     let target = command.target();
     let config = target.config.as_deref().map(Config::load).transpose()?;
-    let url =
-        database_url(target.database.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("database"))?;
+    let url = required_database_url(target.database.as_deref(), config.as_ref())?;
     let consumer = target.consumer.clone().or(config.map(|config| config.first().consumer.clone()));
     stoppable("closing the database", async |stop| {
         let database =

@@ -5,6 +5,7 @@ mod format;
 mod inspect;
 mod report;
 
+use aftercommit::admin::EventAction;
 use aftercommit::core::StoreError;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +14,6 @@ use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 use crate::interrupt::{self, stoppable};
 use crate::relay::TABLES_ADVICE;
-use action::Action;
 
 const ON_INTERRUPT: &str = "finishing the current batch";
 const NOT_FOUND: &str = "event not found";
@@ -32,8 +32,12 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
             OutboxCommand::List(args) => inspect::list(args, &filter, outbox, stop).await,
             OutboxCommand::Show(args) => inspect::show(args, outbox, stop).await,
             OutboxCommand::Stats(args) => inspect::stats(args, &filter, outbox, stop).await,
-            OutboxCommand::Retry(args) => action::run(Action::Retry, &args.action, filter, admin, stop).await,
-            OutboxCommand::Discard(args) => action::run(Action::Discard, args, filter, admin, stop).await,
+            OutboxCommand::Retry(args) => {
+                action::run(EventAction::Retry, &args.action, filter, admin, stop).await
+            }
+            OutboxCommand::Discard(args) => {
+                action::run(EventAction::Discard, args, filter, admin, stop).await
+            }
         };
         database.close().await;
         done

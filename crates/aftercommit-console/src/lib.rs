@@ -88,7 +88,7 @@ impl Console {
         self
     }
 
-    /// Refuses every change, whoever the user is.
+    /// Refuses every change, for all users.
     #[must_use]
     pub const fn read_only(mut self, is_read_only: bool) -> Self {
         self.is_read_only = is_read_only;

@@ -27,6 +27,10 @@ pub enum FailureClass {
 }
 
 impl FailureClass {
+    /// Every class.
+    pub const ALL: &[Self] =
+        &[Self::Transient, Self::Poison, Self::Invariant, Self::Crash, Self::Infrastructure];
+
     /// Returns the name used in logs, metrics and dead letters.
     #[must_use]
     pub const fn as_str(self) -> &'static str {

@@ -75,7 +75,7 @@ impl Scheduler {
         let wait = clock.micros_between("min(not_before)", clock.now);
         let sql = format!("SELECT count(*), {wait} FROM {{scheduled}} WHERE not_before <= {}", clock.now);
         let rows = db.select("counting scheduled events", &sql, &[]).await?;
-        let column = |index| rows.first().and_then(|row| row.int(index)).unwrap_or(0).max(0).unsigned_abs();
+        let column = |index| rows.first().map_or(0, |row| row.count(index));
         let oldest = backlog.oldest.max(Duration::from_micros(column(1)));
         Ok(Backlog::new(backlog.pending + column(0), backlog.failed, oldest))
     }

@@ -50,8 +50,7 @@ fn row(instance: &Instance) -> [String; HEAD.len()] {
     [
         printable(&instance.consumer),
         printable(&instance.source),
-        // The host and the process id.
-        printable(instance.id.rsplit_once(':').map_or(&instance.id, |(process, _)| process)),
+        printable(instance.process()),
         instance.state.as_str().to_owned(),
         or_dash(instance.lag.map(|lag| lag.to_string())),
         or_dash(to_the_second(instance.last_error_at)),

@@ -71,8 +71,8 @@ impl Report {
         };
         if as_json {
             let findings = self.findings.iter().map(|(area, finding)| {
-                let (level, Finding { place, what, mend, .. }) = (Level::of(finding).as_str(), finding);
-                json!({ "level": level, "area": area.name(), "place": place, "consequence": what, "fix": mend })
+                let (level, Finding { place, what, .. }) = (Level::of(finding).as_str(), finding);
+                json!({ "level": level, "area": area.name(), "place": place, "consequence": what, "fix": finding.fix() })
             });
             output::out(json!({ "findings": findings.collect::<Vec<_>>(), "exitCode": code }));
             return code;

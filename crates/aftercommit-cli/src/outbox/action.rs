@@ -12,31 +12,14 @@ use crate::audit;
 use crate::error::CliError;
 use crate::table::{or_dash, to_the_second};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
-    Retry,
-    Discard,
-}
-
-impl Action {
-    /// The verbs for a real run and for a dry run.
-    pub(super) const fn verbs(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Retry => ("retried", "would retry"),
-            Self::Discard => ("discarded", "would discard"),
-        }
-    }
-}
-
 pub(super) async fn run(
-    action: Action,
+    action: EventAction,
     args: &ActionArgs,
     filter: Filter,
     admin: &Admin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
     let mut report = Report::new(args, action);
-    let action = if action == Action::Retry { EventAction::Retry } else { EventAction::Discard };
     let recording = audit::record(admin, &Operation::Events(action, &filter), args.dry_run, stop).await?;
     let batch = Batch { filter, after: 0, most: report.remaining(), dry_run: args.dry_run };
     let done =

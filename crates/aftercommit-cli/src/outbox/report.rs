@@ -3,11 +3,11 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use aftercommit::admin::EventAction;
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
 use aftercommit::outbox::admin::Entry;
 use serde_json::{Value, json};
 
-use super::action::Action;
 use crate::args::outbox::ActionArgs;
 use crate::error::CliError;
 use crate::outbox::format;
@@ -19,7 +19,7 @@ const PENDING_ADVICE: &str = "to retry events that are waiting for their next at
 
 pub(super) struct Report<'a> {
     args: &'a ActionArgs,
-    action: Action,
+    action: EventAction,
     done: usize,
     /// For `--json`: the events that were discarded, or that a dry run selected.
     events: Vec<Value>,
@@ -31,7 +31,7 @@ pub(super) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(args: &'a ActionArgs, action: Action) -> Self {
+    pub(super) fn new(args: &'a ActionArgs, action: EventAction) -> Self {
         let (events, unblocked) = (Vec::new(), HashSet::new());
         Self { args, action, done: 0, events, unblocked, waits_for: None, last_progress: Instant::now() }
     }
@@ -50,10 +50,10 @@ impl<'a> Report<'a> {
         self.waits_for.clone_from(&entry.waits_for);
         // Events arrive in insertion order, so an earlier event of the aggregate was already processed.
         let is_first = self.unblocked.remove(&entry.id) || entry.waits_for.is_none();
-        if let (Action::Discard, true, Some(next)) = (self.action, is_first, &entry.holds_up) {
+        if let (EventAction::Discard, true, Some(next)) = (self.action, is_first, &entry.holds_up) {
             self.unblocked.insert(next.clone());
         }
-        if self.args.dry_run || self.action == Action::Discard {
+        if self.args.dry_run || self.action == EventAction::Discard {
             self.record(entry);
         }
         if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
@@ -70,8 +70,17 @@ impl<'a> Report<'a> {
         }
     }
 
+    /// The verbs for a real run and for a dry run.
+    const fn verbs(&self) -> (&'static str, &'static str) {
+        if matches!(self.action, EventAction::Retry) {
+            ("retried", "would retry")
+        } else {
+            ("discarded", "would discard")
+        }
+    }
+
     const fn verb(&self) -> &'static str {
-        let (done, would) = self.action.verbs();
+        let (done, would) = self.verbs();
         if self.args.dry_run { would } else { done }
     }
 
@@ -94,7 +103,7 @@ impl<'a> Report<'a> {
         let is_at_limit = self.remaining() == 0;
         if self.args.events.json {
             output::out(json!({
-                (self.action.verbs().0): self.done,
+                (self.verbs().0): self.done,
                 "dryRun": self.args.dry_run,
                 "events": self.events,
                 "aggregatesAhead": self.unblocked.len(),
@@ -108,7 +117,7 @@ impl<'a> Report<'a> {
             skip_reason.into_iter().chain(self.next_steps()).for_each(output::err);
             if code == exit::OK && self.is_empty() {
                 output::err(format!("no eligible events match; {} shows their status", self.list()));
-                if self.action == Action::Retry {
+                if self.action == EventAction::Retry {
                     output::err(PENDING_ADVICE);
                 }
             }
@@ -129,22 +138,22 @@ impl<'a> Report<'a> {
         }
         let field = |id: &String| readable(id, MAX_FIELD);
         match (self.action, self.unblocked.iter().next(), &self.waits_for) {
-            (Action::Retry, _, Some(earlier)) if self.done == 1 => Some(format!(
+            (EventAction::Retry, _, Some(earlier)) if self.done == 1 => Some(format!(
                 "the event is behind {}, an earlier event of its aggregate; if the relay keeps order, it waits until that one is \
                  published or discarded",
                 field(earlier)
             )),
-            (Action::Retry, ..) => Some(format!(
+            (EventAction::Retry, ..) => Some(format!(
                 "a running relay will publish them now; {} shows any that fail again",
                 self.list()
             )),
-            (Action::Discard, Some(next), _) if self.unblocked.len() == 1 => {
+            (EventAction::Discard, Some(next), _) if self.unblocked.len() == 1 => {
                 Some(format!("unblocked the next event of the aggregate: {}", field(next)))
             }
-            (Action::Discard, Some(_), _) => {
+            (EventAction::Discard, Some(_), _) => {
                 Some(format!("unblocked the next events of {} aggregates", self.unblocked.len()))
             }
-            (Action::Discard, None, _) => None,
+            _ => None,
         }
     }
 }

@@ -50,15 +50,14 @@ impl AtBroker {
 }
 
 pub(super) fn state(consumer: &ConsumerReport) -> Badge {
-    let responsive = || consumer.instances.iter().filter(|it| it.state != InstanceState::Unresponsive);
-    match responsive().map(instance_state).min_by_key(|badge| badge.tone) {
-        _ if consumer.pause.is_some() => {
-            Tone::Warning.badge(if responsive().all(|it| it.state == InstanceState::Paused) {
+    match consumer.responsive_instances().map(instance_state).min_by_key(|badge| badge.tone) {
+        _ if consumer.pause.is_some() => Tone::Warning.badge(
+            if consumer.responsive_instances().all(|it| it.state == InstanceState::Paused) {
                 "Paused"
             } else {
                 "Pausing"
-            })
-        }
+            },
+        ),
         Some(worst) => worst,
         None if consumer.instances.is_empty() => Tone::Neutral.badge("No instance"),
         None => Tone::Bad.badge("Unresponsive"),
@@ -74,9 +73,4 @@ pub(super) const fn instance_state(instance: &Instance) -> Badge {
         InstanceState::Unresponsive => Tone::Bad.badge("Unresponsive"),
         _ => Tone::Bad.badge("Not ready"),
     }
-}
-
-/// The host and the process id.
-pub(super) fn process(instance: &Instance) -> &str {
-    instance.id.rsplit_once(':').map_or(&instance.id, |(process, _)| process)
 }

@@ -1,12 +1,13 @@
 //! The list of dead letters, retries or waiting messages, and their causes.
 
+use aftercommit_core::FailureClass;
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::{Cause, Cursor, Page, Stats};
 use askama::Template;
 use serde::Deserialize;
 
 use super::consumer::AtBroker;
-use super::selection::{AGES, CLASSES, Names, Selection, names};
+use super::selection::{AGES, Names, Selection, names};
 use super::{Layout, PAGE_SIZE, PageResult, Tab, render};
 use crate::error::{PageError, part};
 use crate::format::{Age as _, Number as _, Text as _, Time as _};

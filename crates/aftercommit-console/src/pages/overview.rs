@@ -10,7 +10,7 @@ use aftercommit_outbox::Backlog;
 use askama::Template;
 
 use super::chart::Chart;
-use super::consumer::{AtBroker, instance_state, process, state};
+use super::consumer::{AtBroker, instance_state, state};
 use super::selection::Selection;
 use super::{Badge, Layout, PageResult, Tone, render};
 use crate::error::{Problem, part};
@@ -46,7 +46,6 @@ struct Alert {
 struct Card {
     report: ConsumerReport,
     state: Badge,
-    lag: Option<u64>,
     /// `None` while the stored messages are not counted.
     totals: Option<Totals>,
     at_broker: Option<AtBroker>,
@@ -80,7 +79,6 @@ pub(super) async fn show(session: Session) -> PageResult {
     let counts = totals.as_ref().and_then(|it| it.value.as_deref());
     let card = |report: ConsumerReport| Card {
         state: state(&report),
-        lag: report.lag(),
         totals: counts.map(|counts| counts.get(&report.name).cloned().unwrap_or_default()),
         at_broker: AtBroker::of(&report),
         chart: Chart::new(&report.activity),
@@ -119,9 +117,9 @@ impl Card {
     }
 
     fn responsive(&self) -> u64 {
-        let instances = self.report.instances.iter().filter(|it| it.state != InstanceState::Unresponsive);
         // A process has one entry for each source.
-        std::collections::BTreeSet::from_iter(instances.map(|it| &it.id)).len() as u64
+        std::collections::BTreeSet::from_iter(self.report.responsive_instances().map(|it| &it.id)).len()
+            as u64
     }
 
     fn figures(&self) -> Vec<Figure> {
@@ -143,7 +141,7 @@ impl Card {
         };
         let mut figures = vec![
             plain("Instances", Ok(self.responsive())),
-            plain("Lag", self.lag.ok_or("unknown")),
+            plain("Lag", self.report.lag().ok_or("unknown")),
             stored("Waiting", State::Waiting, Tone::Neutral),
             stored("Retrying", State::Retrying, Tone::Warning),
             stored("Dead letters", State::Dead, Tone::Bad),
@@ -176,9 +174,7 @@ impl Card {
             );
             add(Tone::Bad, text, None, &card);
         }
-        let has_instance = |source: &&str| {
-            instances.iter().any(|it| it.source == *source && it.state != InstanceState::Unresponsive)
-        };
+        let has_instance = |source: &&str| self.report.responsive_instances().any(|it| it.source == *source);
         for source in
             self.report.storages().into_keys().filter(|source| self.responsive() > 0 && !has_instance(source))
         {
@@ -197,7 +193,7 @@ impl Card {
             add(
                 Tone::Warning,
                 format!("{name} has an unresponsive instance"),
-                Some(process(instance).to_owned()),
+                Some(instance.process().to_owned()),
                 &card,
             );
         }

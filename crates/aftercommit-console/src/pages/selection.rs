@@ -10,14 +10,6 @@ use super::{Badge, Tone, given};
 use crate::error::PageError;
 use crate::request::link;
 
-pub(super) const CLASSES: [FailureClass; 5] = [
-    FailureClass::Transient,
-    FailureClass::Poison,
-    FailureClass::Invariant,
-    FailureClass::Crash,
-    FailureClass::Infrastructure,
-];
-
 /// The parameter, its label, whether it selects the newer messages, and the age in minutes.
 pub(super) const AGES: [(&str, &str, bool, u64); 6] = [
     ("15m", "Last 15 minutes", true, 15),
@@ -67,7 +59,11 @@ impl Selection {
         }
         if !self.class.is_empty() {
             query.class = Some(
-                CLASSES.into_iter().find(|it| it.as_str() == self.class).ok_or_else(|| unknown("class"))?,
+                FailureClass::ALL
+                    .iter()
+                    .copied()
+                    .find(|it| it.as_str() == self.class)
+                    .ok_or_else(|| unknown("class"))?,
             );
         }
         if !self.age.is_empty() {

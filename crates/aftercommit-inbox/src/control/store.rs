@@ -110,6 +110,12 @@ impl Instance {
     pub const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(20);
     /// Without a heartbeat for this long, it is no longer listed.
     pub const EXPIRES_AFTER: Duration = Duration::from_mins(10);
+
+    /// The host and the process id: its [`id`](Self::id) without the random part.
+    #[must_use]
+    pub fn process(&self) -> &str {
+        self.id.rsplit_once(':').map_or(&self.id, |(process, _)| process)
+    }
 }
 
 /// What an [`Instance`] is doing.

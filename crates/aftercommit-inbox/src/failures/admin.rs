@@ -126,7 +126,7 @@ impl StoredFailures {
     /// # Errors
     /// [`StoreError`] if the query fails.
     pub async fn count(&self, query: &Query) -> Result<Vec<(String, u64)>, StoreError> {
-        Ok(self.store.matches(query).await?.consumers)
+        Ok(self.select(query).await?.consumers)
     }
 
     /// Like [`count`](Self::count), with the [span](Query::span) that limits a later run to these matches.

@@ -46,14 +46,6 @@ pub struct Letter {
     pub size: Option<usize>,
 }
 
-pub(crate) const CLASSES: [FailureClass; 5] = [
-    FailureClass::Transient,
-    FailureClass::Poison,
-    FailureClass::Invariant,
-    FailureClass::Crash,
-    FailureClass::Infrastructure,
-];
-
 impl Letter {
     /// Reads the diagnostics from a dead letter's headers.
     #[must_use]
@@ -70,7 +62,7 @@ impl Letter {
             key: message.key.as_deref().map(<[u8]>::to_vec),
             ordering_key: ordering_key::of(message).map(Vec::from),
             class: text(header::CLASS)
-                .and_then(|text| CLASSES.into_iter().find(|class| class.as_str() == text)),
+                .and_then(|text| FailureClass::ALL.iter().copied().find(|class| class.as_str() == text)),
             error: text(header::ERROR).map(|text| readable(text, MAX_ERROR)),
             attempts: message.headers.get(header::ATTEMPTS).and_then(number),
             first_failed_at: time(header::FIRST_FAILED_AT),
