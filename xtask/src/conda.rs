@@ -13,6 +13,10 @@ use crate::wait::Say;
 pub const SERVERS: Environment =
     Environment { name: "conda-servers", packages: &["rabbitmq-server=4", "postgresql=18"] };
 
+/// MySQL's long-term release. It has its own environment, so that its libraries do not constrain the other servers.
+pub const MYSQL: Environment =
+    Environment { name: "conda-mysql", packages: &["mysql-server=8.4", "mysql-client=8.4"] };
+
 /// The tools of `cargo xtask ci`. Compiling cargo-deny instead takes minutes.
 pub const TOOLS: Environment =
     Environment { name: "conda-tools", packages: &["cargo-deny=0.19", "actionlint=1.7", "biome=2.4"] };

@@ -1,9 +1,9 @@
 //! Development tasks for this workspace, and real servers for its tests.
 //!
 //! The program (`cargo xtask`) installs tools, starts servers, and runs tests and checks. The library starts private
-//! nodes that a test can restart, kill and configure: [`services::postgres::Node`], [`services::rabbitmq::Node`],
-//! [`services::kafka::Node`], [`services::pulsar::Node`] and [`services::rocketmq::Node`]. Each of those modules also
-//! has the URL of the server that all tests share, such as [`services::postgres::url`].
+//! nodes that a test can restart, kill and configure: [`services::postgres::Node`], [`services::mysql::Node`],
+//! [`services::rabbitmq::Node`], [`services::kafka::Node`], [`services::pulsar::Node`] and [`services::rocketmq::Node`].
+//! Each of those modules also has the URL of the server that all tests share, such as [`services::postgres::url`].
 //!
 //! ```no_run
 //! use xtask::services::rabbitmq::{Node, NodeOptions};

@@ -8,7 +8,7 @@ use super::cargo::{cargo, cargo_test, output, root};
 use super::failures::Failures;
 use super::testing::Selection;
 use super::totals::Totals;
-use super::{direction, facade, lints, metadata, python_checks, testing};
+use super::{direction, facade, lints, metadata, python_checks, setup, testing};
 
 /// `cargo xtask ci [--full]`: the static checks, quickest first, then `cargo xtask test`.
 ///
@@ -40,6 +40,9 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     );
     steps.step("build and clippy", lints::check);
     steps.step("doc", check_docs);
+    if full {
+        steps.step("servers of the full tier", || setup::install(true));
+    }
     steps.tests(&Selection { full, ..Selection::default() });
     Ok(steps.close())
 }

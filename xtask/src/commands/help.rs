@@ -4,13 +4,13 @@ use super::run;
 
 const COMMANDS: &[(&str, &str, &str)] = &[
     (
-        "setup [--ci]",
-        "installs what is missing and prints the server versions; --ci: the tools of `ci` too",
+        "setup [--ci] [--full]",
+        "installs what is missing and prints the server versions; --ci: the tools of `ci` too; --full: MariaDB too",
         "cargo xtask setup",
     ),
     (
         "services up|down|status [NAME...]",
-        "starts, stops or shows the shared test servers; all of them without NAME",
+        "starts, stops or shows the shared test servers; all of them without NAME (mariadb if it is installed)",
         "cargo xtask services up postgres",
     ),
     (
@@ -61,17 +61,17 @@ const SOAK: &[(&str, &str, &str)] = &[
 
 const ENVIRONMENT: &str = "\
 Environment:
-  AFTERCOMMIT_SERVERS       conda-forge: RabbitMQ 4 and PostgreSQL 18 (the default with micromamba on PATH)
-                            debian: the system packages, RabbitMQ 3.10 and PostgreSQL 15 on Debian 12
+  AFTERCOMMIT_SERVERS       conda-forge: RabbitMQ 4, PostgreSQL 18 and MySQL 8.4 (the default with micromamba on PATH)
+                            debian: the system packages, RabbitMQ 3.10, PostgreSQL 15 and MariaDB 10.11 on Debian 12
   AFTERCOMMIT_ROCKETMQ_VERSION  5.3.3 by default; 5.5.1 is tested too
-  AFTERCOMMIT_PORT_BASE     ports are counted from here (25400): postgres +32, rabbitmq +72 (AMQP),
+  AFTERCOMMIT_PORT_BASE     ports are counted from here (25400): mysql +6, mariadb +7, postgres +32, rabbitmq +72 (AMQP),
                             +73 (management), +74 (distribution), +75 (epmd), kafka +92, +93 (controller),
                             pulsar +94, +95 (REST), +96 (bookie), rocketmq +81 (gRPC), +76 (name server),
                             +77, +79, +80 (broker), +82 (operator)
   AFTERCOMMIT_SERVICES_DIR  folder of the servers' data, logs and pid files (/var/tmp/aftercommit-services-UID)
   AFTERCOMMIT_PROGRAMS_DIR  folder of the programs that setup downloads (/var/tmp/aftercommit-programs-UID)
   AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL (with AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL), AFTERCOMMIT_KAFKA_URL,
-  AFTERCOMMIT_PULSAR_URL, AFTERCOMMIT_ROCKETMQ_URL
+  AFTERCOMMIT_MYSQL_URL, AFTERCOMMIT_MARIADB_URL, AFTERCOMMIT_PULSAR_URL, AFTERCOMMIT_ROCKETMQ_URL
                             set: tests use that server, and none is started for it
   AFTERCOMMIT_PYTHON        a Python with pika and confluent_kafka (/usr/bin/python3)";
 

@@ -50,7 +50,7 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     if !args.is_empty() {
         return Err(Error::new("usage: cargo xtask matrix"));
     }
-    setup::run(&[])?;
+    setup::install(true)?;
     let file = root().join(GUARANTEES);
     let text = fs::read_to_string(&file).map_err(|e| Error::new(format!("reading {GUARANTEES}: {e}")))?;
     let groups = guarantees::read(&text);
@@ -92,7 +92,7 @@ fn suite(package: &str, test: &str, only: &str) -> Result<Results> {
     println!("matrix: {package}, {test} {only}");
     let mut command = cargo(&["test", "--quiet", "--all-features", "--package", package, "--test", test]);
     command.args(["--", only]);
-    servers::provide(&mut command)?;
+    servers::provide(&mut command, true)?;
     // Ignore the exit status: the output has the result of each test.
     let ran = command.stderr(Stdio::inherit()).output();
     let ran = ran.map_err(|e| Error::new(format!("starting the tests of {package}: {e}")))?;
@@ -108,7 +108,7 @@ fn crash(broker: &str, database: &str) -> Result<String> {
     println!("matrix: lab {broker} consumer-crash with {database}");
     let mut lab = cargo(&["run", "--quiet", "--package", "aftercommit-cli", "--all-features", "--", "lab"]);
     lab.args([broker, "consumer-crash", "--json"]);
-    servers::provide(&mut lab)?;
+    servers::provide(&mut lab, true)?;
     let urls = urls(&lab);
     let mut pass = |option: &str, variable: &str| {
         let url = urls.get(variable).cloned();

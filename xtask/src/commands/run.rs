@@ -17,7 +17,7 @@ pub(crate) fn bench(args: &[String]) -> Result<bool> {
     }
     let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
     let mut bench = Command::new(root().join(target).join("release/aftercommit-bench"));
-    servers::provide(&mut bench)?;
+    servers::provide(&mut bench, false)?;
     succeeds(bench.args(args).current_dir(root()))
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn bench(args: &[String]) -> Result<bool> {
 pub(crate) fn soak(args: &[String]) -> Result<bool> {
     let mut cargo = cargo(&["run", "--package", "aftercommit-integration-tests", "--bin", "soak", "--"]);
     if args.first().is_some_and(|arg| arg == "--outage") {
-        servers::provide(&mut cargo)?;
+        servers::provide(&mut cargo, false)?;
     }
     succeeds(cargo.args(args))
 }

@@ -17,11 +17,6 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     }
 }
 
-/// The services whose server is not given by the environment.
-pub(crate) fn ours(place: &Place) -> Vec<&'static dyn Service> {
-    services::ALL.iter().copied().filter(|s| !is_given(*s, place)).collect()
-}
-
 fn is_given(service: &dyn Service, place: &Place) -> bool {
     let first = service.variables(place).into_iter().next();
     let given = first.filter(|(name, _)| std::env::var_os(name).is_some());
@@ -32,15 +27,17 @@ fn is_given(service: &dyn Service, place: &Place) -> bool {
     false
 }
 
-/// Starts the servers that the environment does not name, and returns the variables that locate all of them.
-pub(crate) fn start() -> Result<Vec<(&'static str, String)>> {
+/// Starts a tier's servers that the environment does not name, and returns the variables that locate all of them.
+pub(crate) fn start(full: bool) -> Result<Vec<(&'static str, String)>> {
     let place = Place::from_env()?;
-    services::up(&place, &ours(&place))?;
-    Ok(services::variables(&place, services::ALL))
+    let needed = services::for_tier(full);
+    let ours: Vec<_> = needed.iter().copied().filter(|service| !is_given(*service, &place)).collect();
+    services::up(&place, &ours)?;
+    Ok(services::variables(&place, &needed))
 }
 
-/// Starts the servers for one command.
-pub(crate) fn provide(command: &mut Command) -> Result<()> {
-    command.envs(start()?);
+/// Starts a tier's servers for one command.
+pub(crate) fn provide(command: &mut Command, full: bool) -> Result<()> {
+    command.envs(start(full)?);
     Ok(())
 }

@@ -15,38 +15,43 @@ const INSTALLER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/install-packages")
 
 const NO_SETUP: &str = "`cargo test` runs the tests that need no server, without any setup.";
 
-/// `cargo xtask setup [--ci]`
+/// `cargo xtask setup [--ci] [--full]`
 pub(crate) fn run(args: &[String]) -> Result<bool> {
-    let ci = match args {
-        [] => false,
-        [ci] if ci == "--ci" => true,
-        _ => return Err(Error::new("usage: cargo xtask setup [--ci]")),
-    };
+    if args.iter().any(|arg| arg != "--ci" && arg != "--full") {
+        return Err(Error::new("usage: cargo xtask setup [--ci] [--full]"));
+    }
+    let has = |option: &str| args.iter().any(|arg| arg == option);
+    install(has("--full"))?;
+    if has("--ci") {
+        install_tools()?;
+    }
+    Ok(true)
+}
+
+/// Installs what the quick tier needs, or the full one, and prints the server versions.
+pub(crate) fn install(full: bool) -> Result<()> {
     if !cfg!(target_os = "linux") {
         return Err(Error::new(format!(
             "the test servers need Linux: use a Debian 12 container or VM\n{NO_SETUP}"
         )));
     }
     if Distribution::from_env()? == Distribution::CondaForge {
-        conda::SERVERS.install(&progress).map_err(|e| {
-            Error::new(format!("{e}\nTo use Debian's packages instead, set AFTERCOMMIT_SERVERS=debian."))
-        })?;
+        [conda::SERVERS, conda::MYSQL].iter().try_for_each(|servers| servers.install(&progress)).map_err(
+            |e| Error::new(format!("{e}\nTo use Debian's packages instead, set AFTERCOMMIT_SERVERS=debian.")),
+        )?;
     }
-    let needs = missing();
+    let needs = missing(full);
     if !needs.is_empty() {
         install_packages(&needs)?;
-        if let Some(still) = missing().first() {
+        if let Some(still) = missing(full).first() {
             return Err(Error::new(format!("{} was installed and is still not usable", still.what)));
         }
     }
     fetch()?;
-    if ci {
-        install_tools()?;
-    }
-    for service in services::ALL {
+    for service in services::for_tier(full) {
         println!("setup: {} {}", service.name(), service.version()?);
     }
-    Ok(true)
+    Ok(())
 }
 
 fn progress(text: &str) {
@@ -69,7 +74,7 @@ struct Need {
 }
 
 /// The requirements that are not installed.
-fn missing() -> Vec<Need> {
+fn missing(full: bool) -> Vec<Need> {
     let need = |what, packages, is_there| Need { what, packages, is_there };
     let tools = ["make", "pkg-config", "c++"].iter().all(|program| on_path(program));
     let headers = Command::new("pkg-config").args(["--exists", "openssl", "zlib"]).status();
@@ -96,7 +101,7 @@ fn missing() -> Vec<Need> {
             python::with_pulsar_client().is_ok() || python::has_pip(),
         ),
     ];
-    let servers = services::ALL.iter().map(|s| Need {
+    let servers = services::for_tier(full).into_iter().map(|s| Need {
         what: s.name(),
         packages: s.packages(),
         is_there: s.is_installed(),
@@ -124,7 +129,7 @@ fn instructions(needs: &[Need], has_apt: bool) -> String {
         "cannot install system packages without apt-get. Install the equivalents of these Debian packages, then \
          repeat the command:\n{list}\
          The tests start their own servers, so leave the services of these packages stopped and disabled.\n\
-         With micromamba on PATH, setup installs RabbitMQ and PostgreSQL itself.\n\
+         With micromamba on PATH, setup installs RabbitMQ, PostgreSQL and MySQL itself.\n\
          For Python, run `pip install pika confluent-kafka` in a virtual environment and set AFTERCOMMIT_PYTHON to \
          its interpreter.\n{NO_SETUP}"
     )

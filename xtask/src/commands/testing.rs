@@ -29,7 +29,7 @@ const SCRIPTS: [[&str; 3]; 2] = [
 /// `cargo xtask test [--full] [--list] [FILTER...]`, or with arguments for `cargo test`.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     let selection = (!direct::is_requested(args)).then(|| Selection::parse(args)).transpose()?;
-    setup::run(&[])?;
+    setup::install(selection.as_ref().is_none_or(|selection| selection.full))?;
     let (totals, failures) = match selection {
         Some(selection) if selection.list => return list(&selection).map(|()| true),
         Some(selection) => test(&selection)?,
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
 pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
     let catalog = Catalog::build(selection)?;
     let start = Instant::now();
-    let variables = servers::start()?;
+    let variables = servers::start(selection.full)?;
     let mut jobs = plan::jobs(&catalog.binaries, selection);
     for job in &mut jobs {
         job.command.envs(variables.iter().cloned());

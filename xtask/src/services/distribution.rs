@@ -1,15 +1,15 @@
-//! Which builds of RabbitMQ and PostgreSQL the tests run on.
+//! Which builds of RabbitMQ, PostgreSQL and MySQL the tests run on.
 
 use crate::conda;
 use crate::error::{Error, Result};
 
-/// Where RabbitMQ and PostgreSQL come from.
+/// Where RabbitMQ, PostgreSQL and MySQL come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Distribution {
-    /// The current versions: [`conda::SERVERS`].
+    /// The current versions: [`conda::SERVERS`] and [`conda::MYSQL`].
     CondaForge,
-    /// The system packages: RabbitMQ 3.10 and PostgreSQL 15 on Debian 12.
+    /// The system packages: RabbitMQ 3.10, PostgreSQL 15 and, in place of MySQL, MariaDB 10.11 on Debian 12.
     Debian,
 }
 

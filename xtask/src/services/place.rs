@@ -10,6 +10,8 @@ use crate::error::{Doing, Error, Result};
 ///
 /// | port | server |
 /// |---|---|
+/// | base + 6 | MySQL |
+/// | base + 7 | MariaDB |
 /// | base + 32 | PostgreSQL |
 /// | base + 72 | RabbitMQ, AMQP |
 /// | base + 73 | RabbitMQ, management |

@@ -5,7 +5,7 @@ use std::panic::resume_unwind;
 use std::thread;
 use std::time::Instant;
 
-use super::{Place, Server, kafka, postgres, pulsar, rabbitmq, rocketmq};
+use super::{Place, Server, kafka, mysql, postgres, pulsar, rabbitmq, rocketmq};
 use crate::error::{Error, Result};
 use crate::wait::Say;
 
@@ -15,6 +15,10 @@ pub trait Service: Sync {
     fn name(&self) -> &'static str;
     /// The Debian packages that provide it.
     fn packages(&self) -> &'static [&'static str];
+    /// Whether only the full tier needs it.
+    fn is_optional(&self) -> bool {
+        false
+    }
     /// Whether the programs from those packages are available.
     fn is_installed(&self) -> bool;
     /// The installed version. Fails if it is not installed.
@@ -30,13 +34,27 @@ pub trait Service: Sync {
 }
 
 /// All shared servers.
-pub const ALL: &[&dyn Service] =
-    &[&postgres::Shared, &rabbitmq::Shared, &kafka::Shared, &pulsar::Shared, &rocketmq::Shared];
+pub const ALL: &[&dyn Service] = &[
+    &postgres::Shared,
+    &mysql::Flavor::MySql,
+    &mysql::Flavor::MariaDb,
+    &rabbitmq::Shared,
+    &kafka::Shared,
+    &pulsar::Shared,
+    &rocketmq::Shared,
+];
 
-/// The services with these names, or all if there are none. Fails on an unknown name.
+/// The services that the quick tier needs, or the full one.
+#[must_use]
+pub fn for_tier(full: bool) -> Vec<&'static dyn Service> {
+    ALL.iter().copied().filter(|service| full || !service.is_optional()).collect()
+}
+
+/// The services with these names. Without names, all but the optional ones that are not installed. Fails on an
+/// unknown name.
 pub fn named(names: &[String]) -> Result<Vec<&'static dyn Service>> {
     if names.is_empty() {
-        return Ok(ALL.to_vec());
+        return Ok(ALL.iter().copied().filter(|s| !s.is_optional() || s.is_installed()).collect());
     }
     names.iter().map(|name| one(name)).collect()
 }
@@ -145,6 +163,12 @@ pub(super) fn variable(name: &str, default: impl FnOnce(&Place) -> String) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_full_tier_needs_mariadb() {
+        let has = |full, name| for_tier(full).iter().any(|service| service.name() == name);
+        assert_eq!([has(false, "mysql"), has(false, "mariadb"), has(true, "mariadb")], [true, false, true]);
+    }
 
     #[test]
     fn each_service_runs_once_and_every_failure_is_reported() {

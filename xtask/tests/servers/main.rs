@@ -3,5 +3,6 @@
 
 mod kafka;
 mod lifetime;
+mod mysql;
 mod private_nodes;
 mod pulsar;

@@ -23,7 +23,7 @@ pub(super) fn test(args: &[String]) -> Result<(Totals, Failures)> {
         command.arg("--workspace");
     }
     command.args(args);
-    servers::provide(&mut command)?;
+    servers::provide(&mut command, true)?;
     count(&mut command)
 }
 
