@@ -44,7 +44,7 @@ innodb_log_writer_threads = OFF
 /// The first statement loads the grant tables, without which MariaDB's installer cannot create a user.
 const ACCOUNT: &str = "\
 FLUSH PRIVILEGES;
-CREATE DATABASE aftercommit;
+CREATE DATABASE aftercommit CHARACTER SET utf8mb4;
 CREATE USER aftercommit@'%';
 GRANT ALL ON *.* TO aftercommit@'%' WITH GRANT OPTION;
 ";
