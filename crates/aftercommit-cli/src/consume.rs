@@ -25,7 +25,7 @@ use self::handler::SqlHandler;
 use self::progress::Effects;
 use crate::args::ConsumeArgs;
 use crate::config::{Config, broker_url, missing_url, required_database_url};
-use crate::database::{Database, DatabaseLabel, Purpose};
+use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::mapping::Mapping;
@@ -60,12 +60,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
         let Some(database) = service.retry(stop, open).await? else { return Ok(exit::OK) };
         let broker = broker.as_deref().unwrap_or_default();
         let job = Job { args, config: &config, mapping: &mapping, broker, service: &service, stop };
-        let done = match &database {
-            #[cfg(feature = "postgres")]
-            Database::Postgres(store) => job.run(store).await,
-            #[cfg(feature = "sqlite")]
-            Database::Sqlite(store) => job.run(store).await,
-        };
+        let done = with_store!(&database, |store| job.run(store).await);
         database.close().await;
         done
     })
@@ -74,12 +69,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
 
 /// Prepares the statements without running them.
 pub(crate) async fn check_statements(database: &Database, config: &Config) -> Result<(), CliError> {
-    match database {
-        #[cfg(feature = "postgres")]
-        Database::Postgres(store) => check(store, config).await.map(drop),
-        #[cfg(feature = "sqlite")]
-        Database::Sqlite(store) => check(store, config).await.map(drop),
-    }
+    with_store!(database, |store| check(store, config).await.map(drop))
 }
 
 /// Checks the config file against the database. Returns the numbers of prepared statements, and of those that need the outbox

@@ -1,32 +1,38 @@
-//! Opens existing databases. Nothing is created here.
+//! Chooses the database by its URL, and opens it. What differs between the databases is behind [`Backend`].
 
-#[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
+#[cfg(feature = "_database")]
+mod backend;
+#[cfg(feature = "postgres")]
+mod postgres;
+#[cfg(feature = "sqlite")]
+mod sqlite;
+
 use std::path::Path;
 use std::time::Duration;
 
 use aftercommit::admin::Admin;
 use aftercommit::core::{ConsumerName, StoreError};
 use aftercommit::inbox::InboxStore as _;
-#[cfg(feature = "postgres")]
-use aftercommit::sql::PgInbox;
-#[cfg(feature = "sqlite")]
-use aftercommit::sql::{SqliteInbox, sqlite_file};
-use aftercommit_diagnostics::{Advice, describe};
+use aftercommit_diagnostics::{Advice, DatabaseKind, describe};
 
+#[cfg(feature = "_database")]
+use self::backend::Backend;
 use crate::args::StoreArgs;
 use crate::error::CliError;
 
-/// Generous, because a query may scan millions of rows and the operator can interrupt it.
-#[cfg(feature = "postgres")]
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
-
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The features of which a command that opens a database needs one.
+#[cfg(not(feature = "_database"))]
+pub(crate) const FEATURES: [&str; 2] = ["postgres", "sqlite"];
 
 /// What a database is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// `relay`, `consume` or `dlq import`. Only this switches an SQLite file to WAL mode and needs durable commits.
+    /// `relay`, `consume` or `dlq import`. It switches an SQLite file to WAL mode and needs durable commits.
     Service,
+    /// Like a service, except that it creates a missing SQLite file and names no statements.
+    Migrate,
     /// Checking what a service would find.
     Check,
     /// An operator command. It names no statements, so that it works behind any pooler.
@@ -35,10 +41,23 @@ pub(crate) enum Purpose {
 
 pub(crate) enum Database {
     #[cfg(feature = "postgres")]
-    Postgres(PgInbox),
+    Postgres(aftercommit::sql::PgInbox),
     #[cfg(feature = "sqlite")]
-    Sqlite(SqliteInbox),
+    Sqlite(aftercommit::sql::SqliteInbox),
 }
+
+/// Evaluates `$body` with a reference to the store of a `&Database`. It is compiled once for each database, so keep it short.
+macro_rules! with_store {
+    ($database:expr, |$store:ident| $body:expr) => {
+        match *$database {
+            #[cfg(feature = "postgres")]
+            $crate::database::Database::Postgres(ref $store) => $body,
+            #[cfg(feature = "sqlite")]
+            $crate::database::Database::Sqlite(ref $store) => $body,
+        }
+    };
+}
+pub(crate) use with_store;
 
 /// How errors name a database, and their fallback advice.
 #[derive(Clone, Copy)]
@@ -63,20 +82,34 @@ impl Database {
         store: &StoreArgs,
         label: DatabaseLabel,
     ) -> Result<Self, CliError> {
-        if url.starts_with("sqlite:") {
-            sqlite(purpose, url, store, label).await
-        } else {
-            postgres(purpose, url, store, label).await
+        let verb = if DatabaseKind::of(url)? == DatabaseKind::Sqlite { "open" } else { "connect to" };
+        let opened = Self::connect(purpose, url, store).await?;
+        opened.map_err(CliError::context_or(format!("failed to {verb} {}", label.name), label.advice))
+    }
+
+    /// The outer error concerns the arguments, and the inner one the database.
+    pub(crate) async fn connect(
+        purpose: Purpose,
+        url: &str,
+        store: &StoreArgs,
+    ) -> Result<Result<Self, StoreError>, CliError> {
+        match DatabaseKind::of(url)? {
+            #[cfg(feature = "postgres")]
+            DatabaseKind::Postgres => Ok(postgres::connect(purpose, url, store).await?.map(Self::Postgres)),
+            #[cfg(feature = "sqlite")]
+            DatabaseKind::Sqlite => Ok(sqlite::connect(purpose, url, store).await?.map(Self::Sqlite)),
+            other => Err(CliError::NotCompiled(vec![other.name()])),
         }
     }
 
+    #[cfg(feature = "_database")]
+    pub(crate) fn backend(&self) -> &dyn Backend {
+        with_store!(self, |store| store)
+    }
+
     pub(crate) fn admin(&self) -> Result<Admin, CliError> {
-        let admin: Result<Admin, StoreError> = match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(ref inbox) => Admin::new(inbox.clone(), inbox.outbox()),
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref inbox) => Admin::new(inbox.clone(), inbox.outbox()),
-        };
+        let admin: Result<Admin, StoreError> =
+            with_store!(self, |store| Admin::new(store.clone(), store.outbox()));
         let admin = admin.map_err(|error| CliError::new(error, None))?;
         Ok(admin.explain_with(|error| {
             (describe(error), Some(Advice::of(Some(error), Some("")).text).filter(|text| !text.is_empty()))
@@ -84,104 +117,30 @@ impl Database {
     }
 
     /// Where it is, without credentials.
-    #[cfg(feature = "console")]
     pub(crate) fn name(&self) -> String {
-        match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(ref inbox) => {
-                let options = inbox.pool().connect_options();
-                let database = options.get_database().unwrap_or_else(|| options.get_username());
-                format!("{database} on {}:{}", options.get_host(), options.get_port())
-            }
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref inbox) => inbox.pool().connect_options().get_filename().display().to_string(),
-        }
+        with_store!(self, |store| store.address())
     }
 
     pub(crate) async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-        match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(ref inbox) => inbox.is_empty_for(consumer).await,
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref inbox) => inbox.is_empty_for(consumer).await,
-        }
+        with_store!(self, |store| store.is_empty_for(consumer).await)
     }
 
-    /// Gives up after a few seconds, because closing waits for every connection that is still in use.
+    /// Closing the last connection to an SQLite file removes its write-ahead log. It gives up after a few seconds, because
+    /// closing waits for every connection that is still in use.
     pub(crate) async fn close(self) {
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.close_pool()).await;
-    }
-
-    async fn close_pool(self) {
-        match self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(inbox) => inbox.pool().close().await,
-            // Closing the last connection removes the write-ahead log.
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(inbox) => inbox.pool().close().await,
-        }
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, async {
+            with_store!(&self, |store| store.pool().close().await)
+        })
+        .await;
     }
 }
 
-#[cfg(any(feature = "sqlqueue", feature = "sqlite"))]
-pub(crate) fn require_file(path: &Path) -> Result<(), CliError> {
+#[cfg_attr(not(any(feature = "sqlqueue", feature = "sqlite")), expect(dead_code))]
+fn require_file(path: &Path) -> Result<(), CliError> {
     if path.exists() {
         return Ok(());
     }
     Err(CliError::failed(format!("file {} does not exist", path.display()), "check the path in the URL"))
-}
-
-#[cfg(feature = "postgres")]
-async fn postgres(
-    purpose: Purpose,
-    url: &str,
-    store: &StoreArgs,
-    label: DatabaseLabel,
-) -> Result<Database, CliError> {
-    let options = store.postgres()?;
-    let options = match purpose {
-        Purpose::Service => options,
-        Purpose::Check => options.allow_unsafe_commit(true),
-        Purpose::Operator => options
-            .statement_timeout(store.statement_timeout.unwrap_or(STATEMENT_TIMEOUT))?
-            .allow_unsafe_commit(true)
-            .named_statements(false),
-    };
-    let inbox = PgInbox::connect_with(url, options).await;
-    inbox
-        .map(Database::Postgres)
-        .map_err(CliError::context_or(format!("failed to connect to {}", label.name), label.advice))
-}
-
-#[cfg(feature = "sqlite")]
-async fn sqlite(
-    purpose: Purpose,
-    url: &str,
-    store: &StoreArgs,
-    label: DatabaseLabel,
-) -> Result<Database, CliError> {
-    let options = store.sqlite()?;
-    let path = sqlite_file(url)?;
-    require_file(&path)?;
-    let inbox = match purpose {
-        Purpose::Service => SqliteInbox::open(path, options).await,
-        Purpose::Check | Purpose::Operator => {
-            SqliteInbox::open_existing(path, options.allow_unsafe_commit(true)).await
-        }
-    };
-    inbox
-        .map(Database::Sqlite)
-        .map_err(CliError::context_or(format!("failed to open {}", label.name), label.advice))
-}
-
-#[cfg(not(feature = "postgres"))]
-async fn postgres(_: Purpose, _: &str, _: &StoreArgs, _: DatabaseLabel) -> Result<Database, CliError> {
-    Err(CliError::NotCompiled(vec!["postgres"]))
-}
-
-#[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: Purpose, _: &str, _: &StoreArgs, _: DatabaseLabel) -> Result<Database, CliError> {
-    Err(CliError::NotCompiled(vec!["sqlite"]))
 }
 
 /// Connecting would create a queue in a file whose name is mistyped, or that belongs to another application.

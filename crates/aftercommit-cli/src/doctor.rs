@@ -1,6 +1,6 @@
 //! The `doctor` command: the startup checks, without a start.
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod database;
 mod report;
 
@@ -113,7 +113,7 @@ impl Subject {
             None => report.add(Area::Broker, [not_given("broker")]),
         }
         match &self.database {
-            #[cfg(any(feature = "postgres", feature = "sqlite"))]
+            #[cfg(feature = "_database")]
             Some(url) => report
                 .add_result(Area::Database, wait(stop, "the database", database::check(url, self)).await)?,
             _ => report.add(Area::Database, [not_given("database")]),

@@ -85,13 +85,13 @@ fn is_unavailable(error: &(dyn Error + 'static)) -> bool {
 }
 
 /// A running store pauses for a refused login (SQLSTATE class 28), so it counts as retryable there.
-#[cfg(feature = "postgres")]
+#[cfg(feature = "_database")]
 fn is_refused_login(error: &(dyn Error + 'static)) -> bool {
     let database = error.downcast_ref().and_then(aftercommit::sql::sqlx::Error::as_database_error);
     database.and_then(|error| error.code()).is_some_and(|code| code.len() == 5 && code.starts_with("28"))
 }
 
-#[cfg(not(feature = "postgres"))]
+#[cfg(not(feature = "_database"))]
 fn is_refused_login(_: &(dyn Error + 'static)) -> bool {
     false
 }

@@ -1,12 +1,7 @@
 //! The `aftercommit` program: a consumer, a publisher, a relay, migrations, operator commands for inboxes, outboxes and
 //! dead letters, a web console, a demo and crash experiments.
 #![cfg_attr(
-    not(all(
-        feature = "config",
-        feature = "console",
-        feature = "endpoints",
-        any(feature = "postgres", feature = "sqlite")
-    )),
+    not(all(feature = "config", feature = "console", feature = "endpoints", feature = "_database")),
     allow(unused, reason = "without these features, some commands only report that they need them")
 )]
 
@@ -15,7 +10,7 @@ mod audit;
 mod config;
 #[cfg(feature = "console")]
 mod console;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod consume;
 mod consumer;
 mod database;
@@ -25,7 +20,7 @@ mod doctor;
 mod error;
 mod exit;
 mod inbox;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod init;
 mod interrupt;
 mod json;
@@ -33,12 +28,12 @@ mod lab;
 mod logging;
 mod mapping;
 mod message;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod migrate;
 mod outbox;
 mod output;
 mod publish;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod reconcile;
 mod relay;
 mod samples;
@@ -84,15 +79,15 @@ async fn run(command: Command) -> ExitCode {
     let done = match command {
         Command::Demo(args) => demo::run(args).await,
         Command::Lab(args) => lab::run(args).await,
-        #[cfg(any(feature = "postgres", feature = "sqlite"))]
+        #[cfg(feature = "_database")]
         Command::Migrate(args) => migrate::run(&args).await,
-        #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
-        Command::Migrate(args) => args.database().and(Err(CliError::NotCompiled(vec!["postgres", "sqlite"]))),
-        #[cfg(any(feature = "postgres", feature = "sqlite"))]
+        #[cfg(not(feature = "_database"))]
+        Command::Migrate(args) => args.database().and(Err(CliError::NotCompiled(database::FEATURES.into()))),
+        #[cfg(feature = "_database")]
         Command::Consume(args) => consume::run(&args).await,
-        #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
-        Command::Consume(_) | Command::Init(_) => Err(CliError::NotCompiled(vec!["postgres", "sqlite"])),
-        #[cfg(any(feature = "postgres", feature = "sqlite"))]
+        #[cfg(not(feature = "_database"))]
+        Command::Consume(_) | Command::Init(_) => Err(CliError::NotCompiled(database::FEATURES.into())),
+        #[cfg(feature = "_database")]
         Command::Init(args) => init::run(&args).await,
         Command::Consumer(args) => consumer::run(&args.command).await,
         #[cfg(feature = "console")]
@@ -107,10 +102,10 @@ async fn run(command: Command) -> ExitCode {
         Command::Outbox(args) => outbox::run(&args.command).await,
         Command::Inbox(args) => match args.command {
             InboxCommand::Records(command) => inbox::run(&command).await,
-            #[cfg(any(feature = "postgres", feature = "sqlite"))]
+            #[cfg(feature = "_database")]
             InboxCommand::Reconcile(args) => reconcile::run(&args).await,
-            #[cfg(not(any(feature = "postgres", feature = "sqlite")))]
-            InboxCommand::Reconcile(_) => Err(CliError::NotCompiled(vec!["postgres", "sqlite"])),
+            #[cfg(not(feature = "_database"))]
+            InboxCommand::Reconcile(_) => Err(CliError::NotCompiled(database::FEATURES.into())),
         },
         Command::Completions { shell } => {
             let mut script = Vec::new();

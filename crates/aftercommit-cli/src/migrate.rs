@@ -5,127 +5,61 @@ mod wait;
 use std::error::Error;
 
 use aftercommit::inbox::{Fault, InboxStore as _, StoreError};
-#[cfg(feature = "postgres")]
 use aftercommit::outbox::OutboxStore as _;
-use aftercommit_diagnostics::describe;
+use aftercommit_diagnostics::{DatabaseKind, describe};
 
 use crate::args::MigrateArgs;
+use crate::database::{Database, Purpose, with_store};
 use crate::error::CliError;
 use crate::{exit, output};
 
 /// Advice for tables that belong to another application, or to a newer version.
-#[cfg(feature = "postgres")]
 const SCHEMA_ADVICE: &str = "use the version that created these tables, or a newer one; if they belong to another application, \
     choose another schema with --schema NAME";
-#[cfg(feature = "sqlite")]
 const FILE_ADVICE: &str = "use the version that created these tables, or a newer one; if they belong to another application, \
     choose another file with --database sqlite:FILE";
 const RETRY_ADVICE: &str = "fix the cause, then run the command again; a migration is atomic";
 
 pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
     let url = args.database()?;
-    if url.starts_with("sqlite:") {
-        sqlite(args, &url).await?
-    } else {
-        postgres(args, &url).await?
-    }
-    Ok(exit::OK)
+    let advice = if DatabaseKind::of(&url)? == DatabaseKind::Sqlite { FILE_ADVICE } else { SCHEMA_ADVICE };
+    let opened = Database::connect(Purpose::Migrate, &url, &args.store).await?;
+    let database = opened.map_err(|error| failed(error, "the database", advice))?;
+    let done = migrate(&database, args.store.table_prefix.as_deref().unwrap_or_default(), advice).await;
+    database.close().await;
+    done.map(|()| exit::OK)
 }
 
-#[cfg(feature = "postgres")]
-async fn postgres(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
-    use aftercommit::sql::PgInbox;
-    use aftercommit::sql::sqlx::{self, AssertSqlSafe};
-
-    let options = args.store.postgres()?.named_statements(false);
-    let prefix = args.store.table_prefix.as_deref().unwrap_or_default();
-    let unreachable = |error: StoreError| failed(error, "the database", SCHEMA_ADVICE);
-    let store = PgInbox::connect_with(url, options).await.map_err(unreachable)?;
-    let schema = store.schema().await.map_err(unreachable)?;
-    let failed = |error: StoreError| failed(error, &format!("the schema {schema}"), SCHEMA_ADVICE);
-    // The options have validated the prefix.
-    let table = format!("\"{}\".\"{prefix}inbox_schema_versions\"", schema.replace('"', "\"\""));
-    let versions = format!("SELECT max(version) FROM {table}");
-    let version = async || -> Result<Option<i32>, sqlx::Error> {
-        // Behind a pooler, a statement's round trips stay on one server connection only in a transaction.
-        let mut tx = store.pool().begin().await?;
-        if !sqlx::query_scalar("SELECT to_regclass($1) IS NOT NULL").bind(&table).fetch_one(&mut *tx).await? {
-            return Ok(None);
-        }
-        sqlx::query_scalar(AssertSqlSafe(&*versions)).fetch_one(&mut *tx).await
+async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Result<(), CliError> {
+    let backend = database.backend();
+    let location = backend.location().await.map_err(|error| failed(error, "the database", advice))?;
+    let failed = |error| failed(error, &location, advice);
+    let version = async || {
+        let version = backend.version(&format!("{prefix}inbox_schema_versions")).await;
+        version.map_err(CliError::context_or("failed to read the schema version", advice))
     };
-    let version_error = |error| version_error(error, SCHEMA_ADVICE);
+    let pending = async || with_store!(database, |store| store.pending_tables().await).map_err(failed);
     let migrated = async {
-        let mut before =
-            (version().await.map_err(version_error)?, store.pending_tables().await.map_err(failed)?);
-        store.migrate().await.map_err(failed)?;
-        let pending = store.pending_tables().await.map_err(failed)?;
-        if !pending.is_empty() {
-            let tables = pending.join(", ");
+        let mut before = (version().await?, pending().await?);
+        with_store!(database, |store| store.migrate().await).map_err(failed)?;
+        let tables = pending().await?.join(", ");
+        if !tables.is_empty() {
             output::err(format!(
                 "this role is not allowed to create {tables}; to use lease mode, retention or failures in the database, migrate as the schema's owner"
             ));
             before.1.clear();
         }
-        Ok::<_, CliError>((before, version().await.map_err(version_error)?))
+        Ok::<_, CliError>((before, version().await?))
     };
-    let (before, after) = wait::with_notice(migrated, async || wait::holders(store.pool()).await).await?;
+    let (before, after) = wait::with_notice(migrated, async || backend.lock_holders().await).await?;
     let checked = async {
-        store.check().await?;
-        store.outbox().check().await
+        with_store!(database, |store| {
+            store.check().await?;
+            store.outbox().check().await
+        })
     };
-    report_check(checked.await, &format!("the schema {schema}"))?;
-    report(&format!("the schema {schema}"), prefix, before, after);
-    Ok(())
-}
-
-#[cfg(feature = "sqlite")]
-async fn sqlite(args: &MigrateArgs, url: &str) -> Result<(), CliError> {
-    use aftercommit::sql::{SqliteInbox, sqlite_file};
-
-    let options = args.store.sqlite()?;
-    let path = sqlite_file(url)?;
-    let location = path.display().to_string();
-    let opened = SqliteInbox::open(&path, options).await;
-    let store = opened.map_err(|error| failed(error, &location, FILE_ADVICE))?;
-    let done = migrate_file(&store, &location, args.store.table_prefix.as_deref().unwrap_or_default()).await;
-    // Closing the last connection removes the write-ahead log.
-    store.pool().close().await;
-    done
-}
-
-#[cfg(feature = "sqlite")]
-async fn migrate_file(
-    store: &aftercommit::sql::SqliteInbox,
-    location: &str,
-    prefix: &str,
-) -> Result<(), CliError> {
-    use aftercommit::sql::sqlx::{self, AssertSqlSafe};
-
-    // The options have validated the prefix.
-    let table = format!("{prefix}inbox_schema_versions");
-    let version = async || -> Result<Option<i32>, sqlx::Error> {
-        let exists = "SELECT count(*) FROM sqlite_master WHERE name = ?1";
-        let tables: i64 = sqlx::query_scalar(exists).bind(&table).fetch_one(store.pool()).await?;
-        if tables == 0 {
-            return Ok(None);
-        }
-        sqlx::query_scalar(AssertSqlSafe(format!("SELECT max(version) FROM \"{table}\"")))
-            .fetch_one(store.pool())
-            .await
-    };
-    let version_error = |error| version_error(error, FILE_ADVICE);
-    let migrated = async {
-        let failed = |error| failed(error, location, FILE_ADVICE);
-        let before = (version().await.map_err(version_error)?, store.pending_tables().await.map_err(failed)?);
-        store.migrate().await.map_err(failed)?;
-        Ok::<_, CliError>((before, version().await.map_err(version_error)?))
-    };
-    let holder =
-        async || format!("another program has a transaction open in {location}; end that transaction");
-    let (before, after) = wait::with_notice(migrated, holder).await?;
-    report_check(store.check().await, location)?;
-    report(location, prefix, before, after);
+    report_check(checked.await, &location)?;
+    report(&location, prefix, before, after);
     Ok(())
 }
 
@@ -181,18 +115,4 @@ fn failed(error: StoreError, location: &str, tables: &'static str) -> CliError {
         ),
         error => CliError::context_or(what, advice)(error),
     }
-}
-
-fn version_error(error: aftercommit::sql::sqlx::Error, tables: &'static str) -> CliError {
-    CliError::context_or("failed to read the schema version", tables)(error)
-}
-
-#[cfg(not(feature = "postgres"))]
-async fn postgres(_: &MigrateArgs, _: &str) -> Result<(), CliError> {
-    Err(CliError::NotCompiled(vec!["postgres"]))
-}
-
-#[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &MigrateArgs, _: &str) -> Result<(), CliError> {
-    Err(CliError::NotCompiled(vec!["sqlite"]))
 }

@@ -10,7 +10,7 @@ use aftercommit::outbox::{OutboxStore, Relay, RelayError, Running};
 use aftercommit_diagnostics::shell_quote;
 
 use crate::args::{RelayArgs, StoreArgs};
-use crate::database::{Database, DatabaseLabel, Purpose};
+use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::service::Service;
@@ -56,12 +56,8 @@ async fn start(
         aftercommit::connect(broker).await.map_err(CliError::context("failed to connect to the broker"))?;
     let store = args.store.for_relay(args.tuning.lanes);
     let database = Database::open_for(Purpose::Service, database, &store, DatabaseLabel::ONLY).await?;
-    let running: Result<Running, CliError> = match database {
-        #[cfg(feature = "postgres")]
-        Database::Postgres(ref inbox) => start_on(args, inbox.outbox(), &broker).await,
-        #[cfg(feature = "sqlite")]
-        Database::Sqlite(ref inbox) => start_on(args, inbox.outbox(), &broker).await,
-    };
+    let running: Result<Running, CliError> =
+        with_store!(&database, |store| start_on(args, store.outbox(), &broker).await);
     match running {
         Ok(running) => Ok((running, broker, database)),
         Err(error) => {

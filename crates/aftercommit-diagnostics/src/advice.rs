@@ -4,7 +4,7 @@
 mod kafka;
 #[cfg(feature = "rabbitmq")]
 mod rabbitmq;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 pub(crate) mod sql;
 
 use std::error::Error;
@@ -98,7 +98,7 @@ fn of_link(error: &(dyn Error + 'static)) -> Option<Advice> {
     if let Some(error) = error.downcast_ref() {
         return kafka::advice(error);
     }
-    #[cfg(any(feature = "postgres", feature = "sqlite"))]
+    #[cfg(feature = "_database")]
     if let Some(advice) = sql::advice(error) {
         return Some(advice);
     }

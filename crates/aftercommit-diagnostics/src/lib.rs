@@ -2,9 +2,11 @@
 //! Applications do not need this crate.
 
 mod advice;
+mod database;
 mod text;
 mod urls;
 
 pub use advice::Advice;
+pub use database::{DatabaseKind, check_database_url, database_kind};
 pub use text::{describe, shell_quote};
-pub use urls::{UrlError, check_broker_url, check_database_url, database_kind};
+pub use urls::{UrlError, check_broker_url};

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 use crate::advice::sql::database_error;
 
 /// Formats an error and its sources on one line, naming each cause once.
@@ -11,7 +11,7 @@ pub fn describe(error: &(dyn Error + 'static)) -> String {
     let mut text = String::new();
     for link in std::iter::successors(Some(error), |&link| link.source()) {
         // The driver's `Display` appends a line number in the server's source code, which reads like one in the query.
-        #[cfg(any(feature = "postgres", feature = "sqlite"))]
+        #[cfg(feature = "_database")]
         if let Some(database) = database_error(link) {
             append(&mut text, database.message());
             break;

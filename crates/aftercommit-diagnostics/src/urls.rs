@@ -38,38 +38,7 @@ pub fn check_broker_url(url: &str) -> Result<&'static str, UrlError> {
     })
 }
 
-/// Validates a database URL, and returns `"postgres"` or `"sqlite"`.
-///
-/// # Errors
-/// If any part of the URL is invalid, or the database is not in this build.
-pub fn check_database_url(url: &str) -> Result<&'static str, UrlError> {
-    let kind = database_kind(url)?;
-    let checked: Result<(), aftercommit::core::ConfigError> = match kind {
-        #[cfg(feature = "postgres")]
-        "postgres" => aftercommit::sql::postgres_server(url).map(drop),
-        #[cfg(feature = "sqlite")]
-        "sqlite" => aftercommit::sql::sqlite_file(url).map(drop),
-        _ => Ok(()),
-    };
-    checked.map(|()| kind).map_err(|error| UrlError::Invalid(error.to_string()))
-}
-
-/// Returns `"postgres"` or `"sqlite"`, judging by the scheme alone.
-///
-/// # Errors
-/// If the scheme is unsupported, or the database is not in this build.
-pub fn database_kind(url: &str) -> Result<&'static str, UrlError> {
-    // Text without a colon may be a password, so it is not quoted.
-    let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
-    let (kind, compiled) = match scheme {
-        "postgres" | "postgresql" => ("postgres", cfg!(feature = "postgres")),
-        "sqlite" => ("sqlite", cfg!(feature = "sqlite")),
-        _ => return Err(unsupported("database", scheme, &["postgres", "postgresql", "sqlite"])),
-    };
-    if compiled { Ok(kind) } else { Err(UrlError::NotCompiled(kind)) }
-}
-
-fn unsupported(what: &str, scheme: &str, known: &[&str]) -> UrlError {
+pub(crate) fn unsupported(what: &str, scheme: &str, known: &[&str]) -> UrlError {
     UrlError::Invalid(format!(
         "unsupported {what} URL scheme {scheme:?}; expected one of {}",
         known.join(", ")

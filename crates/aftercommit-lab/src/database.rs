@@ -1,6 +1,6 @@
 //! Per-database setup and cleanup. The SQL for effects and the inbox is shared.
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod common;
 #[cfg(feature = "postgres")]
 mod postgres;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use aftercommit::inbox::{ConsumerError, InboxAdmin};
 use aftercommit::{Broker, Message, Running, Subscription};
 use aftercommit_conformance::faults::Script;
-use aftercommit_diagnostics::database_kind;
+use aftercommit_diagnostics::DatabaseKind;
 use async_trait::async_trait;
 
 use crate::LabError;
@@ -81,11 +81,11 @@ pub(crate) trait RunDatabase: Send + Sync {
 
 /// Connects, without creating any tables.
 pub(crate) async fn open(ctx: &RunContext) -> Result<Arc<dyn RunDatabase>, LabError> {
-    match database_kind(&ctx.database)? {
+    match DatabaseKind::of(&ctx.database)? {
         #[cfg(feature = "postgres")]
-        "postgres" => Ok(Arc::new(postgres::open(ctx).await?)),
+        DatabaseKind::Postgres => Ok(Arc::new(postgres::open(ctx).await?)),
         #[cfg(feature = "sqlite")]
-        "sqlite" => Ok(Arc::new(sqlite::open(ctx).await?)),
-        other => Err(LabError::Usage(format!("the lab does not support the database {other:?}"))),
+        DatabaseKind::Sqlite => Ok(Arc::new(sqlite::open(ctx).await?)),
+        other => Err(LabError::NotCompiled(vec![other.name()])),
     }
 }

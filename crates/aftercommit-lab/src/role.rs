@@ -4,10 +4,7 @@ mod acker;
 mod assignment;
 mod broker;
 mod consumer;
-#[cfg_attr(
-    not(any(feature = "postgres", feature = "sqlite")),
-    expect(dead_code, reason = "needs a database")
-)]
+#[cfg_attr(not(feature = "_database"), expect(dead_code, reason = "needs a database"))]
 mod holder;
 mod journal;
 mod naive;

@@ -1,7 +1,7 @@
 //! Validates URLs for a run, without connecting.
 
 use aftercommit::PRODUCTS;
-use aftercommit_diagnostics::{check_broker_url, check_database_url, database_kind};
+use aftercommit_diagnostics::{DatabaseKind, check_broker_url, check_database_url, database_kind};
 
 use crate::LabError;
 
@@ -83,8 +83,9 @@ pub(crate) fn has_routes(name: &str) -> bool {
 /// [`LabError::Usage`] if the URL is invalid or names an SQLite file, [`LabError::NotCompiled`] if this build lacks the
 /// database. Errors never contain a password.
 pub fn database_of(url: &str) -> Result<&'static str, LabError> {
-    match database_kind(url)? {
-        "sqlite" => expect_bare_scheme(url, "sqlite:").map(|()| "sqlite"),
+    let name = database_kind(url)?;
+    match DatabaseKind::of(url)? {
+        DatabaseKind::Sqlite => expect_bare_scheme(url, "sqlite:").map(|()| name),
         _ => Ok(check_database_url(url)?),
     }
 }

@@ -8,12 +8,16 @@ use aftercommit::sql::PgInboxOptions;
 use aftercommit::sql::SqliteInboxOptions;
 
 use super::duration::parse_duration;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+use crate::database::Purpose;
 use crate::error::CliError;
 
 /// The library's default. Connections are opened only when needed.
 #[cfg(feature = "postgres")]
 const MIN_POOL_SIZE: u32 = 10;
+
+/// Generous, because a query may scan millions of rows and the operator can interrupt it.
+#[cfg(feature = "postgres")]
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(600);
 
 const HEADING: &str = "Database options";
 
@@ -65,16 +69,20 @@ impl StoreArgs {
         Self { connections: lanes.map(|lanes| lanes + 4), ..self.clone() }
     }
 
+    fn allows_unsafe_commit(&self, purpose: Purpose) -> bool {
+        self.allow_unsafe_commit || matches!(purpose, Purpose::Check | Purpose::Operator)
+    }
+
     #[cfg(feature = "postgres")]
-    pub(crate) fn postgres(&self) -> Result<PgInboxOptions, CliError> {
+    pub(crate) fn postgres(&self, purpose: Purpose) -> Result<PgInboxOptions, CliError> {
         if self.busy_timeout.is_some() {
             return Err(CliError::Usage("--busy-timeout is for SQLite; use --lock-timeout".to_owned()));
         }
-        let options = PgInboxOptions::default().allow_unsafe_commit(self.allow_unsafe_commit);
+        let options = PgInboxOptions::default().allow_unsafe_commit(self.allows_unsafe_commit(purpose));
         let options = self.schema.iter().try_fold(options, PgInboxOptions::schema)?;
         let options = self.table_prefix.iter().try_fold(options, PgInboxOptions::table_prefix)?;
-        let options =
-            self.statement_timeout.into_iter().try_fold(options, PgInboxOptions::statement_timeout)?;
+        let timeout = self.statement_timeout.or((purpose == Purpose::Operator).then_some(OPERATOR_TIMEOUT));
+        let options = timeout.into_iter().try_fold(options, PgInboxOptions::statement_timeout)?;
         let options = self.lock_timeout.into_iter().try_fold(options, PgInboxOptions::lock_timeout)?;
         let options = self
             .idle_in_transaction_timeout
@@ -83,11 +91,12 @@ impl StoreArgs {
         let pool_size =
             self.connections.map(|needed| u32::try_from(needed).unwrap_or(u32::MAX).max(MIN_POOL_SIZE));
         let options = pool_size.into_iter().try_fold(options, PgInboxOptions::pool_size)?;
-        Ok(options.named_statements(!self.no_named_statements).server_time_settings(self.runs_statements))
+        let is_named = !self.no_named_statements && matches!(purpose, Purpose::Service | Purpose::Check);
+        Ok(options.named_statements(is_named).server_time_settings(self.runs_statements))
     }
 
     #[cfg(feature = "sqlite")]
-    pub(crate) fn sqlite(&self) -> Result<SqliteInboxOptions, CliError> {
+    pub(crate) fn sqlite(&self, purpose: Purpose) -> Result<SqliteInboxOptions, CliError> {
         if self.schema.is_some() {
             return Err(CliError::Usage("SQLite has no schemas; omit --schema".to_owned()));
         }
@@ -100,7 +109,7 @@ impl StoreArgs {
         if let Some((option, _)) = for_postgres.iter().find(|(_, is_given)| *is_given) {
             return Err(CliError::Usage(format!("{option} is for PostgreSQL; omit it")));
         }
-        let options = SqliteInboxOptions::default().allow_unsafe_commit(self.allow_unsafe_commit);
+        let options = SqliteInboxOptions::default().allow_unsafe_commit(self.allows_unsafe_commit(purpose));
         let options = self.busy_timeout.into_iter().fold(options, SqliteInboxOptions::busy_timeout);
         Ok(self.table_prefix.iter().try_fold(options, SqliteInboxOptions::table_prefix)?)
     }

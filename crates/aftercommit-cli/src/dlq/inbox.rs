@@ -5,7 +5,7 @@ use aftercommit::inbox::letters::DeadLetters;
 
 use super::failed;
 use super::target::Target;
-use crate::database::{Database, Purpose};
+use crate::database::{Database, Purpose, with_store};
 use crate::error::CliError;
 
 /// Returns the database, which the caller closes, or `None` if none is given.
@@ -17,12 +17,8 @@ pub(super) async fn attach(
         return Ok(None);
     }
     let database = target.open_database(Purpose::Operator).await?;
-    let attached: Result<(), CliError> = match database {
-        #[cfg(feature = "postgres")]
-        Database::Postgres(ref inbox) => target.wait_for_database(checked(letters, inbox.clone())).await,
-        #[cfg(feature = "sqlite")]
-        Database::Sqlite(ref inbox) => target.wait_for_database(checked(letters, inbox.clone())).await,
-    };
+    let attached: Result<(), CliError> =
+        with_store!(&database, |store| target.wait_for_database(checked(letters, store.clone())).await);
     if let Err(error) = attached {
         database.close().await;
         return Err(error);

@@ -38,30 +38,22 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
     let (admin, mut uses) = (database.admin()?, Uses::default());
     (uses.subscriptions, uses.retention) = (&subject.subscriptions, subject.retention.is_some());
     (uses.skips_outbox, uses.may_be_operator) = (subject.config.is_some(), subject.may_be_operator);
-    let durability =
+    let mut findings =
         admin.inbox().diagnose().await.map_err(CliError::context("failed to check the database"))?;
-    let durability = match database {
-        #[cfg(feature = "postgres")]
-        Database::Postgres(_) => on_postgres(durability, subject.store.allow_unsafe_commit),
-        // Its settings belong to each connection, and aftercommit sets them.
-        #[cfg(feature = "sqlite")]
-        Database::Sqlite(_) => durability,
-    };
-    Ok([durability, admin.check_tables(uses).await].concat())
+    // Without a server, the settings belong to each connection, and aftercommit sets them.
+    if let Some([what, fix]) = database.backend().facts().failover {
+        if subject.store.allow_unsafe_commit {
+            findings = findings.into_iter().map(accepted).collect();
+        }
+        findings.push(Finding::unchecked("failover", what, fix));
+    }
+    Ok([findings, admin.check_tables(uses).await].concat())
 }
 
-#[cfg(feature = "postgres")]
-fn on_postgres(mut findings: Vec<Finding>, allows_unsafe_commit: bool) -> Vec<Finding> {
-    if allows_unsafe_commit {
-        let accepted = |it: Finding| {
-            Finding::warn(it.place, format!("{} (accepted with --allow-unsafe-commit)", it.what), it.mend)
-        };
-        findings = findings.into_iter().map(accepted).collect();
-    }
-    findings.push(Finding::unchecked(
-        "failover",
-        "a promoted asynchronous standby lacks the latest commits, whose messages are already acknowledged",
-        "if there are standbys, promote only a synchronous one",
-    ));
-    findings
+fn accepted(finding: Finding) -> Finding {
+    Finding::warn(
+        finding.place,
+        format!("{} (accepted with --allow-unsafe-commit)", finding.what),
+        finding.mend,
+    )
 }

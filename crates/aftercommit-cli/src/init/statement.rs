@@ -1,5 +1,7 @@
 //! Writes the SQL statements, as lines.
 
+use aftercommit_diagnostics::DatabaseKind;
+
 use super::columns::Table;
 use super::parameter::Parameter;
 
@@ -53,11 +55,11 @@ fn value(table: &Table, Parameter { column, name, kind, .. }: &Parameter<'_>, is
             // A cast to a length would truncate.
             if column.data_type.starts_with("character") { "text[]" } else { &column.data_type }
         ),
-        "interval" if *kind == "integer" && table.is_postgres => {
+        "interval" if *kind == "integer" && table.kind == DatabaseKind::Postgres => {
             format!(":{name} * interval '1 microsecond'")
         }
         // The row to insert must be valid even if it conflicts.
-        json @ ("json" | "jsonb") if is_debezium && table.is_postgres => {
+        json @ ("json" | "jsonb") if is_debezium && table.kind == DatabaseKind::Postgres => {
             format!("CASE :{name} WHEN {OMITTED} THEN 'null' ELSE :{name} END::{json}")
         }
         _ => format!(":{name}"),

@@ -3,11 +3,16 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use aftercommit::core::StoreError;
-use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection, Executor, SqlSafeStr, Statement};
+use aftercommit::sql::sqlx::database::HasStatementCache;
+use aftercommit::sql::sqlx::{
+    self, AssertSqlSafe, Connection, Executor, FromRow, IntoArguments, SqlSafeStr, Statement,
+};
+use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
 
+use crate::args::StoreArgs;
+use crate::database::{Database, Purpose, with_store};
 use crate::error::CliError;
 
 const QUERY_ADVICE: &str =
@@ -17,16 +22,9 @@ const YIELD_EVERY: u64 = 1000;
 
 /// A key query and the read-only connection that runs it.
 pub(super) struct KeyQuery {
-    connection: Reader,
+    connection: Box<dyn Reader>,
     sql: String,
     option: &'static str,
-}
-
-enum Reader {
-    #[cfg(feature = "postgres")]
-    Postgres(sqlx::PgConnection),
-    #[cfg(feature = "sqlite")]
-    Sqlite(sqlx::SqliteConnection),
 }
 
 type Rows<'c> = BoxStream<'c, Result<Option<Vec<u8>>, sqlx::Error>>;
@@ -51,14 +49,21 @@ impl KeyQuery {
     /// `option` names the option that supplied the query, for errors.
     pub(super) async fn open(url: &str, option: &'static str, query: &str) -> Result<Self, CliError> {
         let query = query.trim().trim_end_matches(';');
-        let opened = if url.starts_with("sqlite:") { sqlite(url).await } else { postgres(url).await };
-        let mut connection =
-            opened?.map_err(CliError::context(format!("failed to open the database for {option}")))?;
+        let what = format!("failed to open the database for {option}");
+        // As a store, for the same handling of hosts and poolers.
+        let opened = Database::connect(Purpose::Operator, url, &StoreArgs::default()).await?;
+        let database = opened.map_err(CliError::context(&*what))?;
+        let (connection, key) = (read_only(&database).await, database.backend().facts().key_bytes);
+        database.close().await;
+        let mut connection = connection.map_err(CliError::context(what))?;
         let columns = connection.columns(query).await.map_err(query_error(option))?;
         if columns != 1 {
             return Err(CliError::Usage(format!("{option}: the query has {columns} columns; expected one")));
         }
-        let sql = connection.sorted(query);
+        // Sorted by the keys' bytes, an order that all databases share. The newline keeps a trailing `--` comment from
+        // swallowing the closing bracket.
+        let sql =
+            format!("WITH aftercommit_keys (k) AS ({query}\n) SELECT {key} FROM aftercommit_keys ORDER BY 1");
         Ok(Self { connection, sql, option })
     }
 
@@ -68,13 +73,7 @@ impl KeyQuery {
     }
 
     pub(super) async fn close(self) {
-        // Nothing was written, so an error is not actionable.
-        let _ = match self.connection {
-            #[cfg(feature = "postgres")]
-            Reader::Postgres(connection) => connection.close().await,
-            #[cfg(feature = "sqlite")]
-            Reader::Sqlite(connection) => connection.close().await,
-        };
+        self.connection.disconnect().await;
     }
 }
 
@@ -118,78 +117,46 @@ impl Keys<'_> {
     }
 }
 
-impl Reader {
-    async fn columns(&mut self, query: &str) -> Result<usize, sqlx::Error> {
-        let query = AssertSqlSafe(query.to_owned()).into_sql_str();
-        match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(ref mut connection) => Ok(connection.prepare(query).await?.columns().len()),
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref mut connection) => Ok(connection.prepare(query).await?.columns().len()),
-        }
-    }
+async fn read_only(database: &Database) -> Result<Box<dyn Reader>, sqlx::Error> {
+    with_store!(database, |store| {
+        let mut connection = store.pool().acquire().await?.detach();
+        connection.execute(database.backend().facts().read_only).await?;
+        Ok(Box::new(connection))
+    })
+}
 
-    /// Wraps the query to sort by the keys' bytes, an order that all databases share. The newline keeps a trailing `--`
-    /// comment from swallowing the closing bracket.
-    fn sorted(&self, query: &str) -> String {
-        let key = match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(_) => "convert_to(key::text, 'UTF8')",
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(_) => "CAST(CAST(key AS TEXT) AS BLOB)",
-        };
-        format!("WITH aftercommit_keys (key) AS ({query}\n) SELECT {key} FROM aftercommit_keys ORDER BY 1")
+/// A connection to any database.
+#[async_trait]
+trait Reader: Send {
+    async fn columns(&mut self, query: &str) -> Result<usize, sqlx::Error>;
+
+    fn rows(&mut self, sql: &str) -> Rows<'_>;
+
+    async fn disconnect(self: Box<Self>);
+}
+
+#[async_trait]
+impl<C, D> Reader for C
+where
+    C: Connection<Database = D> + 'static,
+    D: sqlx::Database<Arguments: IntoArguments<D>> + HasStatementCache,
+    for<'c> &'c mut C: Executor<'c, Database = D>,
+    (Option<Vec<u8>>,): for<'r> FromRow<'r, D::Row>,
+{
+    async fn columns(&mut self, query: &str) -> Result<usize, sqlx::Error> {
+        Ok(self.prepare(AssertSqlSafe(query.to_owned()).into_sql_str()).await?.columns().len())
     }
 
     fn rows(&mut self, sql: &str) -> Rows<'_> {
-        let sql = AssertSqlSafe(sql.to_owned());
-        match *self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(ref mut connection) => sqlx::query_scalar(sql).persistent(false).fetch(connection),
-            #[cfg(feature = "sqlite")]
-            Self::Sqlite(ref mut connection) => sqlx::query_scalar(sql).persistent(false).fetch(connection),
-        }
+        sqlx::query_scalar(AssertSqlSafe(sql.to_owned())).persistent(false).fetch(self)
+    }
+
+    async fn disconnect(self: Box<Self>) {
+        // Nothing was written, so an error is not actionable.
+        let _ = self.close().await;
     }
 }
 
 fn query_error(option: &'static str) -> impl FnOnce(sqlx::Error) -> CliError {
     CliError::context_or(format!("failed to run the query in {option}"), QUERY_ADVICE)
-}
-
-/// Connects as a store does, for the same handling of hosts and poolers.
-#[cfg(feature = "postgres")]
-async fn postgres(url: &str) -> Result<Result<Reader, StoreError>, CliError> {
-    use aftercommit::sql::{PgInbox, PgInboxOptions};
-
-    let opened = async {
-        let store = PgInbox::connect_with(url, PgInboxOptions::default().named_statements(false)).await?;
-        let mut connection = store.pool().acquire().await.map_err(unavailable)?.detach();
-        connection.execute("BEGIN READ ONLY").await.map_err(unavailable)?;
-        Ok(Reader::Postgres(connection))
-    };
-    Ok(opened.await)
-}
-
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-fn unavailable(source: sqlx::Error) -> StoreError {
-    StoreError::new(aftercommit::core::Fault::Unavailable, "the connection failed").with_source(source)
-}
-
-#[cfg(feature = "sqlite")]
-async fn sqlite(url: &str) -> Result<Result<Reader, StoreError>, CliError> {
-    let path = aftercommit::sql::sqlite_file(url)?;
-    crate::database::require_file(&path)?;
-    // Not `read_only`: such a connection creates the files of the write-ahead log and cannot remove them.
-    let file = sqlx::sqlite::SqliteConnectOptions::new().filename(&path).pragma("query_only", "1");
-    Ok(sqlx::SqliteConnection::connect_with(&file).await.map(Reader::Sqlite).map_err(unavailable))
-}
-
-#[cfg(not(feature = "postgres"))]
-async fn postgres(_: &str) -> Result<Result<Reader, StoreError>, CliError> {
-    Err(CliError::NotCompiled(vec!["postgres"]))
-}
-
-#[cfg(not(feature = "sqlite"))]
-async fn sqlite(_: &str) -> Result<Result<Reader, StoreError>, CliError> {
-    Err(CliError::NotCompiled(vec!["sqlite"]))
 }
