@@ -26,13 +26,14 @@ impl AuditLog for AuditTable {
         let now = self.0.dialect().clock.now;
         let sql = format!(
             "INSERT INTO {{audit}} (operator, origin, action, target, message_id, selected, started_at, updated_at) \
-             VALUES ({}, {}, {}, {now}, {now}) RETURNING id",
+             VALUES ({}, {}, {}, {now}, {now}){}",
             list(
                 [&change.operator, &change.origin, &change.action, &change.target]
                     .map(|it| self.text(it, MAX_TEXT))
             ),
             or_null(change.message_id.as_ref().map(|id| self.text(id, MAX_FIELD))),
             or_null(change.selected.and_then(|selected| i64::try_from(selected).ok())),
+            self.0.dialect().returning_id(),
         );
         let id = self.0.change(CALL, &sql, Durability::Full).await?.first().and_then(|row| row.int(0));
         id.ok_or_else(|| {
@@ -43,8 +44,8 @@ impl AuditLog for AuditTable {
     async fn update(&self, id: i64, progress: &Progress) -> Result<bool, StoreError> {
         let Progress { status, changed, kept, note, .. } = progress;
         let sql = format!(
-            "UPDATE {{audit}} SET (status, changed, kept, note, updated_at) = ('{}', {changed}, {kept}, {}, {}) \
-             WHERE id = {id} RETURNING stopped_by IS NOT NULL",
+            "UPDATE {{audit}} SET status = '{}', changed = {changed}, kept = {kept}, note = {}, updated_at = {} WHERE id = {id}; \
+             SELECT stopped_by IS NOT NULL FROM {{audit}} WHERE id = {id}",
             status.as_str(),
             self.text(note, MAX_TEXT),
             self.0.dialect().clock.now,

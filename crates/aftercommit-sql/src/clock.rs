@@ -28,6 +28,19 @@ impl Clock {
         from_micros: |micros| format!("to_timestamp({micros} / 1000000.0)"),
     };
 
+    #[cfg(feature = "mysql")]
+    pub(crate) const MYSQL: Self = Self {
+        now: "utc_timestamp(6)",
+        plus_seconds: |seconds| {
+            format!("(utc_timestamp(6) + INTERVAL round({seconds} * 1000000) MICROSECOND)")
+        },
+        seconds_until: |time| format!("timestampdiff(MICROSECOND, utc_timestamp(6), {time}) / 1e6"),
+        micros_of: |time| format!("timestampdiff(MICROSECOND, '1970-01-01', {time})"),
+        from_micros: |micros| {
+            format!("(TIMESTAMP '1970-01-01 00:00:00.000000' + INTERVAL {micros} MICROSECOND)")
+        },
+    };
+
     #[cfg(feature = "sqlite")]
     pub(crate) const SQLITE: Self = Self {
         now: "strftime('%Y-%m-%dT%H:%M:%fZ', 'now')",

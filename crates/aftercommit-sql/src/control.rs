@@ -5,7 +5,7 @@ use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
 use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 use async_trait::async_trait;
 
-use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, or_null};
+use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, list, or_null};
 
 pub(crate) struct ControlTables(pub(crate) Box<dyn Database>);
 
@@ -18,8 +18,8 @@ impl ControlTables {
     }
 
     fn current_minute(&self) -> String {
-        let clock = &self.0.dialect().clock;
-        format!("{} / 60000000", (clock.micros_of)(clock.now))
+        let dialect @ Dialect { clock, .. } = self.0.dialect();
+        format!("{} {} 60000000", (clock.micros_of)(clock.now), dialect.divided_by())
     }
 
     fn key(&self, instance: &Instance) -> [String; 3] {
@@ -39,14 +39,15 @@ impl ConsumerControl for ControlTables {
         let (consumer, reason, now) =
             (text(consumer.as_str()), text(&readable(reason, MAX_ERROR)), clock.now);
         let sql = format!(
-            "INSERT INTO {{pauses}} (consumer_name, reason, paused_at) VALUES ({consumer}, {reason}, {now}) \
-             ON CONFLICT (consumer_name) DO UPDATE SET reason = excluded.reason"
+            "INSERT INTO {{pauses}} (consumer_name, reason, paused_at) VALUES ({consumer}, {reason}, {now}) {} reason = {reason}",
+            self.0.dialect().on_duplicate("consumer_name")
         );
         self.0.change("pausing a consumer", &sql, Durability::Full).await.map(drop)
     }
 
     async fn resume(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
-        let sql = format!("DELETE FROM {{pauses}} WHERE {} RETURNING 1", self.of(Some(consumer)));
+        let pause = format!("FROM {{pauses}} WHERE {}", self.of(Some(consumer)));
+        let sql = format!("SELECT 1 {pause}; DELETE {pause}");
         Ok(!self.0.change("resuming a consumer", &sql, Durability::Full).await?.is_empty())
     }
 
@@ -70,7 +71,7 @@ impl ConsumerControl for ControlTables {
         let [overdue, expired] =
             [Instance::UNRESPONSIVE_AFTER, Instance::EXPIRES_AFTER].map(|age| clock.ago(age));
         let sql = format!(
-            "SELECT consumer_name, source, instance, CASE WHEN seen_at < {overdue} THEN '{}' ELSE state END, lag, last_error, {times} \
+            "SELECT consumer_name, source, instance, CASE WHEN seen_at < {overdue} THEN '{}' ELSE state END, \"lag\", last_error, {times} \
              FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
             InstanceState::Unresponsive.as_str()
         );
@@ -86,12 +87,14 @@ impl ConsumerControl for ControlTables {
             or_null(instance.last_error.as_ref().map(|error| text(&readable(error, MAX_ERROR)))),
             or_null(instance.last_error_at.map(|at| clock.at(at))),
         ];
-        let (status, expired) = (status.join(", "), clock.ago(Instance::EXPIRES_AFTER));
+        let columns = ["state", "\"lag\"", "last_error", "last_error_at"];
+        let changes = list(columns.iter().zip(&status).map(|(column, value)| format!("{column} = {value}")));
+        let (columns, status, expired) = (list(columns), list(status), clock.ago(Instance::EXPIRES_AFTER));
         let sql = format!(
             "DELETE FROM {{instances}} WHERE consumer_name = {consumer} AND seen_at < {expired}; \
-             INSERT INTO {{instances}} (consumer_name, source, instance, state, lag, last_error, last_error_at, started_at, seen_at) \
-             VALUES ({consumer}, {source}, {id}, {status}, {now}, {now}) ON CONFLICT (consumer_name, source, instance) \
-             DO UPDATE SET (state, lag, last_error, last_error_at, seen_at) = ({status}, {now})"
+             INSERT INTO {{instances}} (consumer_name, source, instance, {columns}, started_at, seen_at) \
+             VALUES ({consumer}, {source}, {id}, {status}, {now}, {now}) {} {changes}, seen_at = {now}",
+            self.0.dialect().on_duplicate("consumer_name, source, instance")
         );
         self.0.change("recording a heartbeat", &sql, Durability::Unsynced).await.map(drop)
     }
@@ -111,13 +114,15 @@ impl ConsumerControl for ControlTables {
         let ([consumer, source], minute) =
             ([&**consumer, source].map(self.0.dialect().text), self.current_minute());
         let storage = if *failures == FailureStorage::Database { "database" } else { "broker" };
+        let counts = [("handled", handled), ("retried", retried), ("dead_lettered", dead_lettered)];
+        let sums = list(counts.map(|(column, count)| format!("{column} = {{activity}}.{column} + {count}")));
         let sql = format!(
             "DELETE FROM {{activity}} WHERE consumer_name = {consumer} AND minute <= {minute} - {}; \
-             INSERT INTO {{activity}} AS a (consumer_name, source, minute, failure_storage, handled, retried, dead_lettered) \
+             INSERT INTO {{activity}} (consumer_name, source, minute, failure_storage, handled, retried, dead_lettered) \
              VALUES ({consumer}, {source}, {minute}, '{storage}', {handled}, {retried}, {dead_lettered}) \
-             ON CONFLICT (consumer_name, source, minute) DO UPDATE SET (failure_storage, handled, retried, dead_lettered) = \
-             ('{storage}', a.handled + {handled}, a.retried + {retried}, a.dead_lettered + {dead_lettered})",
-            Activity::MINUTES
+             {} failure_storage = '{storage}', {sums}",
+            Activity::MINUTES,
+            self.0.dialect().on_duplicate("consumer_name, source, minute")
         );
         self.0.change("recording the activity", &sql, Durability::Unsynced).await.map(drop)
     }

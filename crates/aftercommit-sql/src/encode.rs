@@ -21,7 +21,7 @@ pub(crate) fn encode_headers(event: &Event) -> Result<(Option<String>, Option<St
     })
 }
 
-/// Checks that the events can be scheduled, and formats their time as SQLite stores it. It is rounded up, so that none is early.
+/// Checks that the events can be scheduled, and formats their time in RFC 3339, as SQLite stores it. It is rounded up, so that none is early.
 pub(crate) fn encode_not_before(events: &[Event], time: SystemTime) -> Result<String, StoreError> {
     if let Some(event) = events.iter().find(|event| event.sequence().is_some()) {
         let what = format!(

@@ -8,24 +8,13 @@ use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use sqlx::query::Query;
-use sqlx::{ColumnIndex, Decode, Encode, Type, TypeInfo as _, ValueRef as _};
+use sqlx::{Encode, Type};
 use time::OffsetDateTime;
 
-use crate::clock::Clock;
 use crate::names::{Name, Tables};
+pub(crate) use crate::syntax::Dialect;
 
 pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
-
-/// The SQL in which the databases differ.
-pub(crate) struct Dialect {
-    pub(crate) clock: Clock,
-    /// An expression for any text. No quote, backslash or brace of the text appears in it.
-    pub(crate) text: fn(&str) -> String,
-    /// Follows a column, and tests it against a correlated subquery with one index lookup per result.
-    pub(crate) any_of: fn(&str) -> String,
-    pub(crate) for_update: &'static str,
-    pub(crate) for_update_skip_locked: &'static str,
-}
 
 /// A store's pool.
 #[async_trait]
@@ -44,7 +33,7 @@ pub(crate) trait Database: Send + Sync {
         }
         let (name, privileges) = (Tables::new(None, &Name::default()).fill(table), privileges.join(", "));
         let what = format!(
-            "table {} is missing or not accessible; run migrate(), and on PostgreSQL grant {privileges} on it",
+            "table {} is missing or not accessible; run migrate(), and on a database server grant {privileges} on it",
             name.trim_matches('"')
         );
         Err(StoreError::new(Fault::Schema, what))
@@ -91,6 +80,11 @@ pub(crate) trait Executor: Send {
     ) -> Result<Vec<Row>, StoreError>;
 
     async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError>;
+
+    /// Follows a [full](Durability::Full) commit that changed no row, and waits until the inbox records that it read are durable.
+    async fn confirm_records(&mut self) -> Result<(), StoreError> {
+        Ok(())
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +95,7 @@ pub(crate) enum Durability {
     Unsynced,
 }
 
-/// A parameter or a column. Booleans are integers, and so are times: see [`Clock::micros_of`].
+/// A parameter or a column. Booleans are integers, and so are times: see [`micros_of`](crate::clock::Clock::micros_of).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Int(Option<i64>),
@@ -133,17 +127,20 @@ where
 
 /// A result row. Its accessors return `None` for NULL.
 #[derive(Debug)]
-pub(crate) struct Row(Vec<Value>);
+pub(crate) struct Row(pub(crate) Vec<Value>);
 
 impl Row {
+    #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(crate) fn decode_all<R: sqlx::Row>(rows: Vec<R>) -> Result<Vec<Self>, sqlx::Error>
     where
-        usize: ColumnIndex<R>,
-        bool: for<'r> Decode<'r, R::Database>,
-        i64: for<'r> Decode<'r, R::Database>,
-        String: for<'r> Decode<'r, R::Database>,
-        Vec<u8>: for<'r> Decode<'r, R::Database>,
+        usize: sqlx::ColumnIndex<R>,
+        bool: for<'r> sqlx::Decode<'r, R::Database>,
+        i64: for<'r> sqlx::Decode<'r, R::Database>,
+        String: for<'r> sqlx::Decode<'r, R::Database>,
+        Vec<u8>: for<'r> sqlx::Decode<'r, R::Database>,
     {
+        use sqlx::{TypeInfo as _, ValueRef as _};
+
         let column = |row: &R, index| {
             let raw = row.try_get_raw(index)?;
             Ok(match raw.type_info().name() {
@@ -183,7 +180,12 @@ impl Row {
     }
 
     pub(crate) fn text(&self, index: usize) -> Option<&str> {
-        if let Value::Text(value) = self.0.get(index)? { value.as_deref() } else { None }
+        match self.0.get(index)? {
+            Value::Text(value) => value.as_deref(),
+            // MySQL's keys are binary.
+            Value::Bytes(value) => std::str::from_utf8(value.as_deref()?).ok(),
+            Value::Int(_) => None,
+        }
     }
 
     pub(crate) fn bytes(&self, index: usize) -> Option<Bytes> {

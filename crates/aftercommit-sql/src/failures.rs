@@ -53,8 +53,8 @@ impl FailureStore for FailureTables {
 
     async fn wake_early(&self, scope: &Scope) -> Result<bool, StoreError> {
         const CALL: &str = "scheduling early events";
-        let Dialect { clock, for_update_skip_locked, .. } = self.0.dialect();
-        let (now, in_scope) = (clock.now, in_scope(self.0.dialect(), scope));
+        let dialect @ Dialect { clock, for_update_skip_locked, .. } = self.0.dialect();
+        let (now, in_scope, by_key) = (clock.now, in_scope(dialect, scope), dialect.using("PRIMARY"));
         let ready = format!(
             "SELECT key_id FROM {{failure_keys}} AS k WHERE {in_scope} AND aggregate_id IS NOT NULL AND owner IS NULL \
              AND due_at > {now} AND next_sequence - 1 <= {LAST_APPLIED} LIMIT 10000"
@@ -64,11 +64,12 @@ impl FailureStore for FailureTables {
             return Ok(false);
         }
         let free = format!(
-            "SELECT key_id FROM {{failure_keys}} WHERE {} AND owner IS NULL {for_update_skip_locked}",
+            "SELECT key_id FROM {{failure_keys}} {by_key} WHERE {} AND owner IS NULL {for_update_skip_locked}",
             has_key(&ready)
         );
         let mut db = self.0.executor().await?;
-        db.write(CALL, &format!("UPDATE {{failure_keys}} SET due_at = {now} WHERE key_id IN ({free})"), &[])
+        let free = has_key(&key_ids(&db.write(CALL, &free, &[]).await?));
+        db.write(CALL, &format!("UPDATE {{failure_keys}} {by_key} SET due_at = {now} WHERE {free}"), &[])
             .await?;
         db.commit(CALL, Durability::Unsynced).await.map(|()| true)
     }
@@ -107,11 +108,50 @@ fn has_key<'a>(keys: impl IntoIterator<Item = &'a KeyId>) -> String {
     format!("key_id IN ({})", list(keys.into_iter().map(|key| format!("'{key}'"))))
 }
 
-/// The id of a key's oldest dead letter. With an equality and an order by id alone, a planner could scan the primary key.
-fn first_dead(key: &str) -> String {
+/// Deletes those of the key rows that match the condition and have no waiting row.
+fn delete_empty_keys<'a>(
+    dialect: &Dialect,
+    keys: impl IntoIterator<Item = &'a KeyId>,
+    condition: &str,
+) -> String {
+    let delete =
+        dialect.delete("{failure_keys}", "PRIMARY", "key_id", keys.into_iter().map(|key| format!("'{key}'")));
     format!(
-        "(SELECT id FROM {{failures}} WHERE key_id BETWEEN {key} AND {key} AND state = 'dead' ORDER BY key_id, id LIMIT 1)"
+        "{delete} AND {condition} AND ({}) IS NULL",
+        first_waiting(dialect, "id", "{failure_keys}.key_id", IN_ORDER, 1)
     )
+}
+
+/// An order of a key's waiting rows, and the index that MySQL has for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Order {
+    columns: &'static str,
+    index: &'static str,
+}
+
+const IN_ORDER: Order = Order { columns: "sequence, id", index: "waiting_in_order" };
+const BY_DUE: Order = Order { columns: "due_at, id", index: "waiting_by_due" };
+
+/// A query for the first waiting rows of a key.
+fn first_waiting(dialect: &Dialect, columns: &str, key: &str, order: Order, limit: usize) -> String {
+    let (index, order) = (dialect.using(order.index), order.columns);
+    // To read in the order of the index, MySQL needs its first column in ORDER BY, and MariaDB needs it left out.
+    let rows = if dialect.is_mysql {
+        format!("waiting_key = {key} ORDER BY /*!80000 waiting_key, */")
+    } else {
+        format!("key_id = {key} AND state <> 'dead' ORDER BY")
+    };
+    format!("SELECT {columns} FROM {{failures}} {index} WHERE {rows} {order} LIMIT {limit}")
+}
+
+/// The id of a key's oldest dead letter. With an equality and an order by id alone, a planner could scan the primary key.
+fn first_dead(dialect: &Dialect, key: &str) -> String {
+    let rows = if dialect.is_mysql {
+        format!("dead_key = {key} ORDER BY /*!80000 dead_key, */")
+    } else {
+        format!("key_id BETWEEN {key} AND {key} AND state = 'dead' ORDER BY key_id,")
+    };
+    format!("(SELECT id FROM {{failures}} {} WHERE {rows} id LIMIT 1)", dialect.using("dead_in_order"))
 }
 
 /// Reads the first column.

@@ -40,11 +40,7 @@ fn states(clock: &Clock) -> String {
 
 /// A condition that mentions the parameter in either case, and can use an index if it has a value.
 fn equals(column: &str, parameter: &str, value: Option<&str>) -> String {
-    if value.is_some() {
-        format!("{column} = {parameter}")
-    } else {
-        format!("CAST({parameter} AS text) IS NULL")
-    }
+    if value.is_some() { format!("{column} = {parameter}") } else { format!("{parameter} IS NULL") }
 }
 
 pub(crate) fn list(clock: &Clock, filter: &Filter, limit: usize) -> String {
@@ -67,8 +63,8 @@ pub(crate) fn list(clock: &Clock, filter: &Filter, limit: usize) -> String {
         "SELECT e.consumer_name, e.message_id, e.state, e.at, l.attempts, l.token, \
          CASE WHEN l.token IS NOT NULL THEN l.expires_at END, l.taken_from, \
          a.failures, a.starts, a.first_failed_at, a.last_failed_at, a.last_error \
-         FROM (SELECT * FROM ({states}) AS s WHERE {conditions} ORDER BY at DESC NULLS FIRST, 1, 2 LIMIT {limit}) AS e \
-         {} ORDER BY e.at DESC NULLS FIRST, 1, 2",
+         FROM (SELECT * FROM ({states}) AS s WHERE {conditions} ORDER BY at IS NULL DESC, at DESC, 1, 2 LIMIT {limit}) AS e \
+         {} ORDER BY e.at IS NULL DESC, e.at DESC, 1, 2",
         joins.join(" ")
     )
 }
@@ -86,12 +82,13 @@ pub(crate) fn entry(row: EntryRow) -> Entry {
 
 pub(crate) fn stats(clock: &Clock, consumer: Option<&str>) -> String {
     let (now, states, condition) = (clock.now, states(clock), equals("consumer_name", "$1", consumer));
+    let counts = ["done", "processing", "unfinished", "archived"]
+        .map(|state| format!("count(CASE WHEN state = '{state}' THEN 1 END) AS {state}"))
+        .join(", ");
     format!(
         "SELECT c.consumer_name, {now}, done, processing, unfinished, archived, oldest, newest, \
          r.retention_seconds, r.caught_up_at, r.pruned_through, r.archives FROM (SELECT consumer_name, \
-         count(*) FILTER (WHERE state = 'done') AS done, count(*) FILTER (WHERE state = 'processing') AS processing, \
-         count(*) FILTER (WHERE state = 'unfinished') AS unfinished, count(*) FILTER (WHERE state = 'archived') AS archived, \
-         min(at) FILTER (WHERE state = 'done') AS oldest, max(at) FILTER (WHERE state = 'done') AS newest \
+         {counts}, min(CASE WHEN state = 'done' THEN at END) AS oldest, max(CASE WHEN state = 'done' THEN at END) AS newest \
          FROM ({states} UNION ALL SELECT consumer_name, NULL, NULL, NULL FROM {{retention}}) AS s \
          WHERE {condition} GROUP BY consumer_name) AS c \
          LEFT JOIN {{retention}} AS r ON r.consumer_name = c.consumer_name ORDER BY 1"
@@ -121,27 +118,31 @@ pub(crate) async fn with_sources(
     Ok(summaries)
 }
 
-/// A recursive query `alias (name)` of a table's consumers and a final NULL, with one index lookup for each.
-fn consumers_in(table: &str, alias: &str) -> String {
-    format!(
-        "{alias} (name) AS (SELECT min(consumer_name) FROM {table} UNION ALL \
-         SELECT (SELECT min(consumer_name) FROM {table} WHERE consumer_name > {alias}.name) FROM {alias} WHERE {alias}.name IS NOT NULL)"
-    )
+/// Lists the consumers that have rows in these tables, with one index lookup for each consumer and table. In a recursive query, MySQL
+/// would scan the index for each.
+async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>, StoreError> {
+    let (mut executor, mut names) = (db.executor().await?, Vec::<String>::new());
+    loop {
+        let last = (db.dialect().text)(names.last().map_or("", String::as_str));
+        let next =
+            |table| format!("SELECT min(consumer_name) AS name FROM {table} WHERE consumer_name > {last}");
+        let sql = format!(
+            "SELECT min(name) FROM ({}) AS n",
+            Vec::from_iter(tables.iter().map(next)).join(" UNION ALL ")
+        );
+        match executor.read("listing the consumers", &sql, &[]).await?.first().and_then(|row| row.text(0)) {
+            Some(name) => names.push(name.to_owned()),
+            None => return Ok(names),
+        }
+    }
 }
 
 pub(crate) async fn consumers(db: &dyn Database) -> Result<Vec<String>, StoreError> {
-    let mut tables = vec![("{messages}", "m"), ("{attempts}", "a"), ("{leases}", "l"), ("{archive}", "r")];
+    let mut tables = vec!["{messages}", "{attempts}", "{leases}", "{archive}"];
     if db.allows("{failures}", &["SELECT"]).await? {
-        tables.push(("{failures}", "f"));
+        tables.push("{failures}");
     }
-    let (queries, names): (Vec<_>, Vec<_>) = tables
-        .into_iter()
-        .map(|(table, alias)| {
-            (consumers_in(table, alias), format!("SELECT name FROM {alias} WHERE name IS NOT NULL"))
-        })
-        .unzip();
-    let sql = format!("WITH RECURSIVE {} {} ORDER BY 1", queries.join(", "), names.join(" UNION "));
-    Ok(db.select("listing the consumers", &sql, &[]).await?.iter().map(|row| row.string(0)).collect())
+    consumers_in(db, &tables).await
 }
 
 /// Finds the consumers with one index lookup each, and reads records only for those that do not report their progress.
@@ -150,15 +151,17 @@ pub(crate) async fn retention_states(
     consumer: Option<&str>,
 ) -> Result<Vec<Summary>, StoreError> {
     const CALL: &str = "reading the retention state";
-    let Dialect { clock, text, .. } = db.dialect();
-    let condition =
-        consumer.map_or_else(|| "IS NOT NULL".to_owned(), |consumer| format!("= {}", text(consumer)));
-    let times = [clock.now, "caught_up_at", "pruned_through"].map(clock.micros_of).join(", ");
-    let with_records = consumers_in("{messages}", "m");
+    let dialect @ Dialect { clock, text, .. } = db.dialect();
+    let mut names = consumers_in(db, &["{messages}", "{attempts}", "{retention}"]).await?;
+    names.retain(|name| consumer.is_none_or(|consumer| consumer == name));
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
     let sql = format!(
-        "WITH RECURSIVE {with_records} SELECT name, {times}, CAST(retention_seconds * 1000 AS bigint), archives \
-         FROM (SELECT name FROM m UNION SELECT consumer_name FROM {{attempts}} UNION SELECT consumer_name FROM {{retention}}) AS c \
-         LEFT JOIN {{retention}} AS r ON r.consumer_name = c.name WHERE name {condition} ORDER BY 1"
+        "WITH c (n, name) AS ({}) SELECT name, {}, {}, archives FROM c LEFT JOIN {{retention}} AS r ON r.consumer_name = c.name ORDER BY n",
+        dialect.rows(names.iter().enumerate().map(|(n, name)| format!("{n}, {}", text(name)))),
+        [clock.now, "caught_up_at", "pruned_through"].map(clock.micros_of).join(", "),
+        dialect.to_integer("retention_seconds * 1000"),
     );
     let state = |row: &Row| {
         let mut summary = Summary::new(row.string(0), row.time(1)?);

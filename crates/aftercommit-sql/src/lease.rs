@@ -26,12 +26,6 @@ impl Statements {
     pub(crate) fn new(clock: &Clock, rows: &str) -> Self {
         let (now, end) = (clock.now, (clock.plus_seconds)("$4"));
         let wanted = format!("WITH w (n, consumer, id, own) AS (VALUES {rows})");
-        // A scalar subquery is always one index lookup per row. A join could read all rows of the consumer.
-        let find = |column: &str, table: &str| {
-            format!(
-                "(SELECT {column} FROM {{{table}}} WHERE consumer_name = w.consumer AND message_id = w.id)"
-            )
-        };
         let (record, lease) = (find("1", "messages"), |column: &str| find(column, "leases"));
         let update =
             |set: &str| format!("UPDATE {{leases}} SET {set} WHERE {MESSAGE} AND token = $3 RETURNING 1");
@@ -44,12 +38,7 @@ impl Statements {
                  token = excluded.token, acquired_at = {now}, expires_at = excluded.expires_at WHERE l.expires_at <= {now}",
                 lease("expires_at")
             ),
-            status: format!(
-                "{wanted} SELECT {record} IS NOT NULL, {} FROM w ORDER BY n",
-                ["token", "attempts", "taken_from", &(clock.seconds_until)("expires_at")]
-                    .map(lease)
-                    .join(", ")
-            ),
+            status: format!("{wanted} {}", status(clock)),
             renew: update(&format!("expires_at = {end}")),
             release: update(&format!("token = NULL, expires_at = {end}")),
             delete_first: format!(
@@ -58,6 +47,18 @@ impl Statements {
             complete: update(&format!("token = NULL, expires_at = {now}")),
         }
     }
+}
+
+/// A column of the row of message `w`. A scalar subquery is always one index lookup per row. A join could read all rows of the consumer.
+pub(crate) fn find(column: &str, table: &str) -> String {
+    format!("(SELECT {column} FROM {{{table}}} WHERE consumer_name = w.consumer AND message_id = w.id)")
+}
+
+/// A query for the [`Status`] of each row of `w`.
+pub(crate) fn status(clock: &Clock) -> String {
+    let lease = ["token", "attempts", "taken_from", &(clock.seconds_until)("expires_at")]
+        .map(|column| find(column, "leases"));
+    format!("SELECT {} IS NOT NULL, {} FROM w ORDER BY n", find("1", "messages"), lease.join(", "))
 }
 
 /// Whether the message is done, and its lease: token, attempts, the token it was taken from, seconds until expiry.

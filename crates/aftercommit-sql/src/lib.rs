@@ -1,6 +1,6 @@
-//! PostgreSQL and SQLite stores for aftercommit's transactional inbox and outbox, built on sqlx.
+//! PostgreSQL, MySQL and SQLite stores for aftercommit's transactional inbox and outbox, built on sqlx.
 //!
-//! Enable the `postgres` or `sqlite` feature; neither is on by default. `tls` adds TLS for PostgreSQL. A store uses
+//! Enable the `postgres`, `mysql` (also for MariaDB) or `sqlite` feature; none is on by default. `tls` adds TLS for PostgreSQL. A store uses
 //! your pool or opens its own. Its migrations are separate from `sqlx::migrate!` and create ordinary tables that you
 //! can query: `inbox_messages` (handled messages), `inbox_attempts` (failure and start counters), `inbox_sequences`
 //! (the position of each aggregate), `inbox_failures` (retries and dead letters), `inbox_failure_keys`, `inbox_aggregates`,
@@ -23,8 +23,9 @@
 //! # Handlers and the transaction
 //! A handler may do anything on its connection except end the transaction; sqlx's nested `begin` creates a savepoint.
 //! The proof before COMMIT fails a handler that sent COMMIT or ROLLBACK, or ignored an error that aborted a PostgreSQL
-//! transaction. SQLite blocks a handler's COMMIT. PostgreSQL commits a single message's writes up to that point. `SET`
-//! without `LOCAL` persists on the connection.
+//! transaction. SQLite blocks a handler's COMMIT, and MySQL also every statement that commits implicitly. PostgreSQL commits a
+//! single message's writes up to that point. On MySQL and SQLite, a failed statement usually undoes only itself, so a handler
+//! that ignores its error commits the other writes. `SET` without `LOCAL` persists on the connection.
 //!
 //! # Startup checks
 //! `check` rejects:
@@ -33,59 +34,72 @@
 //! - On PostgreSQL: `fsync`, `full_page_writes` or `synchronous_commit` off; `synchronous_commit = local` with
 //!   synchronous standbys; unlogged tables; missing privileges; standbys; read-only transactions; encodings other than
 //!   UTF8; poolers that do not support prepared statements.
+//! - On MySQL and MariaDB: `innodb_flush_log_at_trx_commit` 0 or 2; `sync_binlog` other than 1 with a binary log;
+//!   `innodb_doublewrite` off; tables that are not InnoDB; missing privileges; read-only servers; several primaries.
 //! - On SQLite: `synchronous` below FULL (below EXTRA with `journal_mode = DELETE`); `journal_mode` MEMORY or OFF;
 //!   in-memory databases; read-only files.
 //!
 //! Failover to an asynchronous standby loses the commits that it had not received. No check can detect that.
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+// The shared modules also hold statements with RETURNING, which MySQL lacks.
+#![cfg_attr(all(feature = "mysql", not(any(feature = "postgres", feature = "sqlite"))), allow(dead_code))]
+
+#[cfg(feature = "_database")]
 mod audit;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod clock;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod control;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod counters;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod dialect;
 mod encode;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod executor;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod failures;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod fault;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod inbox_admin;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod lease;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod migration;
 mod names;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod outbox_admin;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod outbox_claim;
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+mod outbox_row;
 mod outbox_sql;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod progress;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod retention;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod row;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod scheduler;
-#[cfg(all(feature = "sea-orm", any(feature = "postgres", feature = "sqlite")))]
+#[cfg(all(feature = "sea-orm", feature = "_database"))]
 pub mod sea_orm;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod sequences;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod session;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
+mod syntax;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+mod timeout;
+#[cfg(feature = "_database")]
 mod url;
 
-#[cfg(all(feature = "sea-orm", any(feature = "postgres", feature = "sqlite")))]
+#[cfg(all(feature = "sea-orm", feature = "_database"))]
 pub use self::sea_orm::{SeaOrmConnection, SeaOrmSavepoint};
+#[cfg(feature = "mysql")]
+pub use dialect::mysql::{MySqlInbox, MySqlInboxOptions, MySqlOutbox, MySqlOutboxOptions, MySqlSession};
 #[cfg(feature = "postgres")]
 pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, PgSession};
 #[cfg(feature = "sqlite")]
@@ -94,8 +108,10 @@ pub use dialect::sqlite::{
 };
 pub use outbox_sql::{OutboxSql, Statement};
 /// The version of sqlx whose connections handlers receive.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 pub use sqlx;
+#[cfg(feature = "mysql")]
+pub use url::mysql_server;
 #[cfg(feature = "postgres")]
 pub use url::postgres_server;
 #[cfg(feature = "sqlite")]

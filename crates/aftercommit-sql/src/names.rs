@@ -33,6 +33,10 @@ pub(crate) struct Tables {
 
 impl Tables {
     pub(crate) fn new(schema: Option<&str>, prefix: &Name) -> Self {
+        Self::quoted_by(quoted, schema, prefix)
+    }
+
+    pub(crate) fn quoted_by(quoted: fn(&str) -> String, schema: Option<&str>, prefix: &Name) -> Self {
         let table = |name: &str| {
             let schema = schema.map(|schema| format!("{}.", quoted(schema))).unwrap_or_default();
             format!("{schema}{}", quoted(&format!("{}{name}", prefix.as_str())))
@@ -102,6 +106,11 @@ pub(crate) fn shared_sql(sql: String) -> SqlStr {
 
 pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Quotes a name for MySQL, in any `sql_mode`.
+pub(crate) fn backquoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
 }
 
 /// An identifier that is safe inside double quotes and that PostgreSQL does not truncate.

@@ -1,4 +1,4 @@
-//! Builds the SQL of `OutboxAdmin` for both databases.
+//! Builds the SQL of `OutboxAdmin`.
 
 use std::time::Duration;
 
@@ -14,8 +14,9 @@ pub(crate) struct Dialect {
     /// The seconds since `occurred_at`.
     pub(crate) age: &'static str,
     pub(crate) least: &'static str,
-    /// The text before and after a subquery, to test membership in its result.
-    pub(crate) in_subquery: (&'static str, &'static str),
+    /// The types to which integers and texts are cast.
+    pub(crate) bigint: &'static str,
+    pub(crate) text: &'static str,
     /// Locks rows, skipping those that are already locked.
     pub(crate) lock: &'static str,
 }
@@ -48,7 +49,7 @@ const IDLE: &str = "status IN ('failed', 'pending')";
 /// Uses no table alias, because SQLite does not allow one in RETURNING.
 const ENTRY: &str = "position, event_id, status, destination, routing_key, event_type, aggregate_id, sequence, occurred_at, \
     attempts, claims, last_error, next_attempt_at, claim_token, locked_until, published_at, \
-    CAST(length(payload) AS bigint) AS size, \
+    CAST(length(payload) AS {bigint}) AS size, \
     CASE WHEN status <> 'published' THEN (SELECT other.event_id FROM {events} AS other \
     WHERE other.aggregate_id = {events}.aggregate_id AND other.destination = {events}.destination \
     AND other.sequence < {events}.sequence AND other.published_at IS NULL \
@@ -57,20 +58,21 @@ const ENTRY: &str = "position, event_id, status, destination, routing_key, event
 
 /// The columns of [`ENTRY`]. `nullif` gives a NULL the type of the dialect's timestamps.
 const SCHEDULED: &str = "SELECT position, event_id, 'pending' AS status, destination, routing_key, event_type, aggregate_id, \
-    CAST(NULL AS bigint) AS sequence, occurred_at, 0 AS attempts, 0 AS claims, CAST(NULL AS text) AS last_error, \
-    not_before AS next_attempt_at, CAST(NULL AS text) AS claim_token, nullif(not_before, not_before) AS locked_until, \
-    nullif(not_before, not_before) AS published_at, CAST(length(payload) AS bigint) AS size, CAST(NULL AS text) AS waits_for, \
-    CAST(NULL AS text) AS holds_up FROM {scheduled}";
+    CAST(NULL AS {bigint}) AS sequence, occurred_at, 0 AS attempts, 0 AS claims, CAST(NULL AS {text}) AS last_error, \
+    not_before AS next_attempt_at, CAST(NULL AS {text}) AS claim_token, nullif(not_before, not_before) AS locked_until, \
+    nullif(not_before, not_before) AS published_at, CAST(length(payload) AS {bigint}) AS size, CAST(NULL AS {text}) AS waits_for, \
+    CAST(NULL AS {text}) AS holds_up FROM {scheduled}";
 
 const NEXT: &str = "(SELECT other.event_id FROM {events} AS other \
     WHERE other.aggregate_id = {events}.aggregate_id AND other.destination = {events}.destination \
     AND other.sequence > {events}.sequence AND other.published_at IS NULL ORDER BY other.sequence LIMIT 1)";
 
-const MESSAGE: &str = "schema_version, trace_id, correlation_id, partition_key, CAST(headers AS text) AS headers, \
-    CAST(native AS text) AS native, payload";
+const MESSAGE: &str = "schema_version, trace_id, correlation_id, partition_key, CAST(headers AS {text}) AS headers, \
+    CAST(native AS {text}) AS native, payload";
 
-const RETRY: &str = "UPDATE {events} SET status = 'pending', attempts = 0, next_attempt_at = \
-    CASE status WHEN 'failed' THEN {now} ELSE {least}(next_attempt_at, {now}) END WHERE event_id ";
+/// The status is last, because MySQL assigns from left to right.
+const RETRY: &str = "SET next_attempt_at = CASE status WHEN 'failed' THEN {now} ELSE {least}(next_attempt_at, {now}) END, \
+    attempts = 0, status = 'pending'";
 
 const STATS_ROWS: &str = "SELECT destination, status, attempts, {age} AS age, \
     CASE WHEN status = 'failed' AND {next} IS NOT NULL THEN aggregate_id END AS waiting FROM {events} WHERE ";
@@ -118,13 +120,19 @@ where
         self.query
     }
 
-    pub(crate) fn change(mut self, action: Action, batch: &Batch) -> QueryBuilder<DB> {
+    /// Changes and returns a batch. `in_subquery` is the text before and after a subquery, to test membership in its result.
+    pub(crate) fn change(
+        mut self,
+        action: Action,
+        batch: &Batch,
+        in_subquery: (&str, &str),
+    ) -> QueryBuilder<DB> {
         match action {
             _ if batch.dry_run => self.push("SELECT ").push(ENTRY).push(" FROM {events} WHERE event_id "),
-            Action::Retry => self.push(RETRY),
+            Action::Retry => self.push("UPDATE {events} ").push(RETRY).push(" WHERE event_id "),
             Action::Discard => self.push("DELETE FROM {events} WHERE event_id "),
         };
-        let (before, after) = self.dialect.in_subquery;
+        let (before, after) = in_subquery;
         self.push(before).push_batch_ids(action, batch).push(after).push(" AND ").push(IDLE);
         if !batch.dry_run {
             self.push(" RETURNING ").push(ENTRY);
@@ -132,8 +140,29 @@ where
         self.query
     }
 
+    /// Locks a batch and returns its ids, for a database without RETURNING.
+    #[cfg(feature = "mysql")]
+    pub(crate) fn batch_ids(mut self, action: Action, batch: &Batch) -> QueryBuilder<DB> {
+        self.push_batch_ids(action, batch);
+        self.query
+    }
+
+    /// Returns the events that match a condition, and first retries them if asked.
+    #[cfg(feature = "mysql")]
+    pub(crate) fn entries(mut self, condition: &str, retry: bool) -> String {
+        if retry {
+            self.push("UPDATE {events} FORCE INDEX (by_id) ")
+                .push(RETRY)
+                .push(" WHERE ")
+                .push(condition)
+                .push("; ");
+        }
+        self.push("SELECT ").push(ENTRY).push(" FROM {events} WHERE ").push(condition);
+        self.query.into_string()
+    }
+
     pub(crate) fn stats(mut self, filter: &Filter) -> QueryBuilder<DB> {
-        self.push("SELECT destination, status, count(*), max(age), CAST(max(attempts) AS bigint), ");
+        self.push("SELECT destination, status, count(*), max(age), CAST(max(attempts) AS {bigint}), ");
         self.push("count(DISTINCT waiting) FROM (");
         for (index, subset) in subsets(filter).iter().enumerate() {
             self.push(if index > 0 { " UNION ALL " } else { "" });
@@ -178,7 +207,8 @@ where
     }
 
     fn push(&mut self, text: &str) -> &mut Self {
-        let Dialect { now, age, least, .. } = self.dialect;
+        let Dialect { now, age, least, bigint, text: text_type, .. } = self.dialect;
+        let text = text.replace("{bigint}", bigint).replace("{text}", text_type);
         let text = text.replace("{next}", NEXT).replace("{now}", now).replace("{age}", age);
         self.query.push(self.tables.fill(&text.replace("{least}", least)));
         self

@@ -5,15 +5,20 @@ use std::time::SystemTime;
 use aftercommit_core::{ConfigError, Fault, StoreError};
 use aftercommit_outbox::Event;
 use time::format_description::well_known::Rfc3339;
+use time::{OffsetDateTime, UtcOffset};
 
 use crate::encode::{encode_headers, encode_not_before};
-use crate::names::{Name, Tables};
+use crate::names::{Name, Tables, backquoted, quoted};
 
 /// `{when}` is the column `sequence` or `not_before`.
 const POSTGRES: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event_type, schema_version, trace_id, \
     correlation_id, destination, routing_key, headers, native, occurred_at, partition_key, payload) \
     VALUES ($1::text, $2::text, $3::text::{type}, $4::text, $5::text, $6::text, $7::text, $8::text, $9::text, \
     $10::text::json, $11::text::json, coalesce($12::text::timestamptz, now()), $13::bytea, $14::bytea)";
+
+const MYSQL: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event_type, schema_version, trace_id, \
+    correlation_id, destination, routing_key, headers, native, occurred_at, partition_key, payload) \
+    VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, coalesce(?, utc_timestamp(6)), ?, ?)";
 
 const SQLITE: &str = "INSERT INTO {table} (event_id, aggregate_id, {when}, event_type, schema_version, trace_id, \
     correlation_id, destination, routing_key, headers, native, occurred_at, partition_key, payload) \
@@ -49,6 +54,7 @@ pub struct OutboxSql {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Backend {
     Postgres,
+    MySql,
     Sqlite,
 }
 
@@ -72,13 +78,19 @@ impl OutboxSql {
         Self::new(Backend::Postgres, None, Name::default())
     }
 
+    /// For MySQL and MariaDB. Without a [`schema`](Self::schema), the tables are in the connection's database.
+    #[must_use]
+    pub fn mysql() -> Self {
+        Self::new(Backend::MySql, None, Name::default())
+    }
+
     /// For SQLite.
     #[must_use]
     pub fn sqlite() -> Self {
         Self::new(Backend::Sqlite, None, Name::default())
     }
 
-    /// Sets the schema of the tables; on SQLite, the name of an attached database.
+    /// Sets the schema of the tables; on MySQL, the name of a database, and on SQLite, that of an attached one.
     ///
     /// # Errors
     /// [`ConfigError`] unless it is an ASCII identifier of at most 63 bytes.
@@ -95,9 +107,18 @@ impl OutboxSql {
     }
 
     pub(crate) fn new(backend: Backend, schema: Option<Name>, prefix: Name) -> Self {
-        let tables = Tables::new(schema.as_ref().map(Name::as_str), &prefix);
-        let (template, id) =
-            if backend == Backend::Postgres { (POSTGRES, "$1::text") } else { (SQLITE, "?1") };
+        let quote = if backend == Backend::MySql { backquoted } else { quoted };
+        let tables = Tables::quoted_by(quote, schema.as_ref().map(Name::as_str), &prefix);
+        Self { schema, prefix, ..Self::for_tables(backend, &tables) }
+    }
+
+    /// For a store, whose schema need not be a [`Name`].
+    pub(crate) fn for_tables(backend: Backend, tables: &Tables) -> Self {
+        let (template, id) = match backend {
+            Backend::Postgres => (POSTGRES, "$1::text"),
+            Backend::MySql => (MYSQL, "?"),
+            Backend::Sqlite => (SQLITE, "?1"),
+        };
         let insert = |table, column, column_type| {
             tables.fill(
                 &template.replace("{table}", table).replace("{when}", column).replace("{type}", column_type),
@@ -108,8 +129,8 @@ impl OutboxSql {
             schedule: insert("{scheduled}", "not_before", "timestamptz"),
             cancel: format!("DELETE FROM {} WHERE event_id = {id}", tables.scheduled),
             backend,
-            schema,
-            prefix,
+            schema: None,
+            prefix: Name::default(),
         }
     }
 
@@ -126,7 +147,8 @@ impl OutboxSql {
     /// # Errors
     /// As [`append`](Self::append), and if the event has a sequence or the time is outside the years 1970 to 9999.
     pub fn schedule(&self, event: &Event, not_before: SystemTime) -> Result<Statement, StoreError> {
-        self.insert(&self.schedule, event, Some(encode_not_before(std::slice::from_ref(event), not_before)?))
+        let not_before = encode_not_before(std::slice::from_ref(event), not_before)?;
+        self.insert(&self.schedule, event, Some(self.timestamp(not_before)))
     }
 
     /// Returns the statement that [cancels](aftercommit_outbox::OutboxStore::cancel) a scheduled event. It affects one row if it is in
@@ -141,10 +163,22 @@ impl OutboxSql {
         }
     }
 
+    /// Converts a time in RFC 3339 and UTC. MariaDB refuses a time zone, and MySQL would convert to that of the session.
+    fn timestamp(&self, time: String) -> String {
+        if self.backend == Backend::MySql { time.trim_end_matches('Z').replace('T', " ") } else { time }
+    }
+
     fn insert(&self, sql: &str, event: &Event, when: Option<String>) -> Result<Statement, StoreError> {
         let (message, destination) = (event.message(), event.destination());
         let (headers, native) = encode_headers(event)?;
-        let occurred_at = message.occurred_at.map(|at| at.format(&Rfc3339)).transpose().map_err(|error| {
+        let format = |at: OffsetDateTime| match self.backend {
+            // MySQL would round the nanoseconds.
+            Backend::MySql => {
+                at.checked_to_offset(UtcOffset::UTC).unwrap_or(at).truncate_to_microsecond().format(&Rfc3339)
+            }
+            Backend::Postgres | Backend::Sqlite => at.format(&Rfc3339),
+        };
+        let occurred_at = message.occurred_at.map(format).transpose().map_err(|error| {
             let what = format!("failed to format the timestamp of event {}", event.id());
             StoreError::new(Fault::Refused, what).with_source(error)
         })?;
@@ -160,7 +194,7 @@ impl OutboxSql {
             Some(destination.routing_key.clone()),
             headers,
             native,
-            occurred_at,
+            occurred_at.map(|at| self.timestamp(at)),
         ];
         let binary = [&message.key, &message.body].map(|bytes| bytes.as_deref().map(<[u8]>::to_vec)).into();
         Ok(Statement { sql: sql.to_owned(), text, binary, backend: self.backend })

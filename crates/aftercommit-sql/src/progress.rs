@@ -23,7 +23,7 @@ impl ProgressStore for ProgressTables {
 
     async fn record(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
         const CALL: &str = "recording the source's progress";
-        let Dialect { clock, text, .. } = self.0.dialect();
+        let dialect @ Dialect { clock, text, .. } = self.0.dialect();
         let [consumer, broker, source, instance] =
             [report.consumer.as_str(), &report.broker, &report.source, &report.instance].map(text);
         let [delivered, consumed] = [report.delivered_through, report.consumed_through]
@@ -34,26 +34,30 @@ impl ProgressStore for ProgressTables {
         let is_due = report
             .prune_interval
             .map_or_else(|| "false".to_owned(), |interval| is_prune_due(clock, interval));
+        let (on_duplicate, may_prune) = (
+            dialect.on_duplicate("consumer_name, broker, source, instance"),
+            format!("consumer_name = {consumer} AND caught_up_at IS NOT NULL AND {is_due}"),
+        );
+        // MySQL reads the table that a statement changes only through a derived table.
         let sql = [
-            lock(clock, &consumer, report.retention.map(|_| report.archives)),
+            lock(dialect, &consumer, report.retention.map(|_| report.archives)),
             format!(
-                "INSERT INTO {{sources}} AS s (consumer_name, broker, source, instance, retention_ms, delivered_through, \
+                "INSERT INTO {{sources}} (consumer_name, broker, source, instance, retention_ms, delivered_through, \
                  consumed_through, expires_at) VALUES ({consumer}, {broker}, {source}, {instance}, {retention}, {delivered}, \
-                 coalesce({consumed}, (SELECT {EARLIEST} FROM {of_source})), {expires_at}) \
-                 ON CONFLICT (consumer_name, broker, source, instance) DO UPDATE SET delivered_through = excluded.delivered_through, \
-                 consumed_through = coalesce({consumed}, s.consumed_through), expires_at = excluded.expires_at"
+                 coalesce({consumed}, (SELECT earliest FROM (SELECT {EARLIEST} AS earliest FROM {of_source}) AS e)), {expires_at}) \
+                 {on_duplicate} delivered_through = {delivered}, \
+                 consumed_through = coalesce({consumed}, {{sources}}.consumed_through), expires_at = {expires_at}"
             ),
             format!(
-                "DELETE FROM {of_source} AND instance <> {instance} AND expires_at <= (SELECT max(expiry) \
+                "DELETE FROM {of_source} AND instance <> {instance} AND expires_at <= (SELECT latest FROM (SELECT max(expiry) AS latest \
                  FROM (SELECT expires_at AS expiry FROM {of_source} AND expires_at < {consumed}) AS e WHERE NOT EXISTS \
-                 (SELECT 1 FROM {of_source} AND expires_at > e.expiry AND coalesce(consumed_through <= e.expiry, true)))"
+                 (SELECT 1 FROM {of_source} AND expires_at > e.expiry AND coalesce(consumed_through <= e.expiry, true))) AS l)"
             ),
             summarise(&consumer),
             select_sources(clock, &consumer),
-            format!(
-                "UPDATE {{retention}} SET prune_started_at = {now} WHERE consumer_name = {consumer} \
-                 AND caught_up_at IS NOT NULL AND {is_due} RETURNING 1"
-            ),
+            // If the turn comes between these two statements, it is recorded but not taken, and pruning waits for the next.
+            format!("SELECT 1 FROM {{retention}} WHERE {may_prune}"),
+            format!("UPDATE {{retention}} SET prune_started_at = {now} WHERE {may_prune}"),
         ];
         // A lost report only leaves an earlier time. A lost first report is followed by no commit that survives.
         let mut rows = self.0.change(CALL, &sql.join("; "), Durability::Unsynced).await?;
@@ -70,10 +74,10 @@ impl ProgressStore for ProgressTables {
     }
 
     async fn forget(&self, consumer: &ConsumerName, broker: &str, source: &str) -> Result<(), StoreError> {
-        let Dialect { clock, text, .. } = self.0.dialect();
-        let [consumer, broker, source] = [consumer.as_str(), broker, source].map(text);
+        let dialect = self.0.dialect();
+        let [consumer, broker, source] = [consumer.as_str(), broker, source].map(dialect.text);
         let delete = format!("DELETE FROM {}", of_source(&consumer, &broker, &source));
-        let sql = [lock(clock, &consumer, None), delete, summarise(&consumer)].join("; ");
+        let sql = [lock(dialect, &consumer, None), delete, summarise(&consumer)].join("; ");
         self.0.change("forgetting a source", &sql, Durability::Full).await.map(drop)
     }
 }
@@ -88,11 +92,12 @@ fn of_source(consumer: &str, broker: &str, source: &str) -> String {
 }
 
 /// Serialises a consumer's changes. `behind_at` keeps instances of earlier releases, which do not know the sources, from pruning.
-fn lock(clock: &Clock, consumer: &str, archives: Option<bool>) -> String {
-    let (now, archives) = (clock.now, or_null(archives));
+fn lock(dialect: &Dialect, consumer: &str, archives: Option<bool>) -> String {
+    let (now, archives) = (dialect.clock.now, or_null(archives));
     format!(
-        "INSERT INTO {{retention}} AS r (consumer_name, archives, behind_at) VALUES ({consumer}, coalesce({archives}, false), {now}) \
-         ON CONFLICT (consumer_name) DO UPDATE SET archives = coalesce({archives}, r.archives), behind_at = {now}"
+        "INSERT INTO {{retention}} (consumer_name, archives, behind_at) VALUES ({consumer}, coalesce({archives}, false), {now}) \
+         {} archives = coalesce({archives}, {{retention}}.archives), behind_at = {now}",
+        dialect.on_duplicate("consumer_name")
     )
 }
 
@@ -104,9 +109,10 @@ fn is_prune_due(clock: &Clock, interval: Duration) -> String {
 }
 
 fn summarise(consumer: &str) -> String {
+    let sources = format!("FROM {{sources}} WHERE consumer_name = {consumer}");
     format!(
-        "UPDATE {{retention}} SET (caught_up_at, retention_seconds) = (SELECT {EARLIEST}, max(retention_ms) / 1000.0 \
-         FROM {{sources}} WHERE consumer_name = {consumer}) WHERE consumer_name = {consumer}"
+        "UPDATE {{retention}} SET caught_up_at = (SELECT {EARLIEST} {sources}), \
+         retention_seconds = (SELECT max(retention_ms) / 1000.0 {sources}) WHERE consumer_name = {consumer}"
     )
 }
 

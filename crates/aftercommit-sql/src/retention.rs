@@ -67,14 +67,19 @@ pub(crate) fn delete_leases(records: &str) -> String {
     )
 }
 
-/// Deletes a batch of stale counters and returns a row for each, or counts all of them.
+/// The table and the condition of a consumer's stale counters.
 ///
 /// A counter without a failure has no timestamp. It exists only while a redelivered message is handled, or after a crash during
 /// that. Deleting one that is in use allows its message one more start.
+pub(crate) fn stale_attempts(consumer: &str, cutoff: &str) -> String {
+    format!(
+        "{{attempts}} WHERE consumer_name = {consumer} AND (last_failed_at IS NULL OR last_failed_at < {cutoff})"
+    )
+}
+
+/// Deletes a batch of stale counters and returns a row for each, or counts all of them.
 pub(crate) fn prune_attempts(cutoff: &str, lock: &str, dry_run: bool) -> String {
-    let stale = format!(
-        "{{attempts}} WHERE consumer_name = $1 AND (last_failed_at IS NULL OR last_failed_at < {cutoff})"
-    );
+    let stale = stale_attempts("$1", cutoff);
     if dry_run {
         return format!("SELECT count(*) FROM {stale}");
     }

@@ -1,4 +1,4 @@
-//! Conversions between outbox events and their columns, for both databases.
+//! Conversions between outbox events and their columns.
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::headers::json;

@@ -101,22 +101,27 @@ impl Scheduler {
             db.require("{scheduled}", READ_WRITE).await?;
             self.is_accessible.store(true, Relaxed);
         }
-        let Dialect { clock, for_update_skip_locked, .. } = db.dialect();
-        let (due, order) =
-            (format!("{{scheduled}} WHERE not_before <= {}", clock.now), "ORDER BY not_before, position");
+        let dialect @ Dialect { clock, for_update_skip_locked, .. } = db.dialect();
+        let due = format!(
+            "{{scheduled}} {} WHERE not_before <= {} ORDER BY not_before, position",
+            dialect.using("by_due"),
+            clock.now
+        );
+        let mut rows = Vec::new();
         // Without the write lock of SQLite.
-        let mut rows = db.select(CALL, &format!("SELECT 1 FROM {due} {order} LIMIT 1"), &[]).await?;
-        if !rows.is_empty() {
+        if !db.select(CALL, &format!("SELECT 1 FROM {due} LIMIT 1"), &[]).await?.is_empty() {
             let select = format!(
                 "SELECT position, coalesce(length(payload), 0), \
                  (SELECT count(*) FROM {{events}} AS e WHERE e.event_id = {{scheduled}}.event_id) \
-                 FROM {due} AND {lock} {order} LIMIT {} {for_update_skip_locked}",
+                 FROM {due} LIMIT {} {for_update_skip_locked}",
                 request.most.min(MAX_EVENTS)
             );
             let mut writer = db.writer().await?;
-            rows = writer.write(CALL, &select, &[]).await?;
+            if writer.write(CALL, &format!("SELECT {lock}"), &[]).await?.iter().any(|row| row.is_true(0)) {
+                rows = writer.write(CALL, &select, &[]).await?;
+            }
             if !rows.is_empty() {
-                writer.write(CALL, &move_sql(within(&rows, request.bytes)), &[]).await?;
+                writer.write(CALL, &move_sql(dialect, within(&rows, request.bytes)), &[]).await?;
             }
             writer
                 .commit(CALL, if rows.is_empty() { Durability::Unsynced } else { Durability::Full })
@@ -142,17 +147,19 @@ fn within(rows: &[Row], bytes: usize) -> &[Row] {
 }
 
 /// An event whose id is already in the outbox is kept as a failed one with a new id, so that it neither is lost nor blocks the others.
-fn move_sql(rows: &[Row]) -> String {
+fn move_sql(dialect: &Dialect, rows: &[Row]) -> String {
     let positions =
         |is_taken| list(rows.iter().filter(|row| row.is_true(2) == is_taken).filter_map(|row| row.int(0)));
     let (free, taken) = (positions(false), positions(true));
+    let all = rows.iter().filter_map(|row| row.int(0)).map(|position| position.to_string());
+    let delete = dialect.delete("{scheduled}", "by_position", "position", all);
     format!(
         "INSERT INTO {{events}} (event_id, {COLUMNS}) SELECT event_id, {COLUMNS} FROM {{scheduled}} \
          WHERE position IN ({free}) ORDER BY not_before, position; \
          INSERT INTO {{events}} (status, last_error, {COLUMNS}) SELECT 'failed', 'this event was scheduled with the id ' || event_id \
          || ', which another event has; retry it to publish it with its new id, or discard it', {COLUMNS} FROM {{scheduled}} \
          WHERE position IN ({taken}); \
-         DELETE FROM {{scheduled}} WHERE position IN ({free}, {taken})"
+         {delete}"
     )
 }
 

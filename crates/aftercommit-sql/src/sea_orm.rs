@@ -50,7 +50,7 @@ pub struct SeaOrmConnection<'c, C: Driver, const IS_SAVEPOINT: bool = false> {
 pub type SeaOrmSavepoint<'c, C> = SeaOrmConnection<'c, C, true>;
 
 impl<'c, C: Driver> SeaOrmConnection<'c, C> {
-    /// Wraps a handler's `PgConnection` or `SqliteConnection`.
+    /// Wraps a handler's `PgConnection`, `MySqlConnection` or `SqliteConnection`.
     #[must_use]
     pub fn new(connection: &'c mut C) -> Self {
         Self { shared: Arc::new(Shared::new(connection)), savepoint: None }
@@ -104,6 +104,7 @@ impl From<outbox_sql::Statement> for Statement {
     fn from(statement: outbox_sql::Statement) -> Self {
         let backend = match statement.backend {
             Backend::Postgres => DbBackend::Postgres,
+            Backend::MySql => DbBackend::MySql,
             Backend::Sqlite => DbBackend::Sqlite,
         };
         let text = statement.text.into_iter().map(Value::from);

@@ -2,7 +2,7 @@
 
 use aftercommit_core::{ConsumerName, StoreError};
 
-use crate::executor::{Database, list};
+use crate::executor::Database;
 
 pub(crate) const SOURCES: &str =
     "SELECT source FROM {aggregates} WHERE consumer_name = $1 AND aggregate_id = $2 ORDER BY source";
@@ -25,9 +25,9 @@ pub(crate) async fn last_applied(
     }
     let text = db.dialect().text;
     let sql = format!(
-        "WITH w (n, id) AS (VALUES {}) \
+        "WITH w (n, id) AS ({}) \
          SELECT (SELECT last_applied FROM {{sequences}} WHERE consumer_name = {} AND aggregate_id = w.id) FROM w ORDER BY n",
-        list(aggregates.iter().enumerate().map(|(n, id)| format!("({n}, {})", text(id)))),
+        db.dialect().rows(aggregates.iter().enumerate().map(|(n, id)| format!("{n}, {}", text(id)))),
         text(consumer.as_str()),
     );
     Ok(db.select("reading sequences", &sql, &[]).await?.iter().map(|row| row.int(0).unwrap_or(0)).collect())

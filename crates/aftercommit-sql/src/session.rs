@@ -1,4 +1,4 @@
-//! Session state, savepoint checks and rollbacks that both dialects share.
+//! Session state, savepoint checks and rollbacks that the dialects share.
 
 use aftercommit_core::MessageId;
 use aftercommit_inbox::{Fault, StoreError};

@@ -1,4 +1,4 @@
-//! The store and outbox suites on PostgreSQL and SQLite.
+//! The store and outbox suites on every database.
 
 mod stage;
 
@@ -9,9 +9,10 @@ use std::sync::Arc;
 use aftercommit_conformance::outbox::{self, OutboxFixture};
 use aftercommit_conformance::store::{self, StoreFixture};
 use aftercommit_conformance::trial;
-use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox};
+use aftercommit_sql::{MySqlInbox, MySqlOutbox, PgInbox, PgOutbox, SqliteInbox, SqliteOutbox};
+use xtask::services::mysql::Flavor;
 
-use stage::{broker, postgres, sqlite};
+use stage::{broker, mysql, postgres, sqlite};
 
 fn main() -> ExitCode {
     let pg_store: Arc<dyn StoreFixture<PgInbox>> = Arc::new(postgres::Fixture);
@@ -19,7 +20,7 @@ fn main() -> ExitCode {
     let pg_outbox: Arc<dyn OutboxFixture<PgOutbox>> = Arc::new(postgres::outbox::Fixture);
     let sqlite_store: Arc<dyn StoreFixture<SqliteInbox>> = Arc::new(sqlite::Fixture(temp_dir()));
     let sqlite_outbox: Arc<dyn OutboxFixture<SqliteOutbox>> = Arc::new(sqlite::outbox::Fixture(temp_dir()));
-    let groups = [
+    let mut groups = vec![
         ("postgres::store", store::trials(&pg_store)),
         ("postgres::store", store::sequence_trials(&pg_store, broker)),
         ("postgres::store::serializable", store::sequence_trials(&serializable, broker)),
@@ -28,6 +29,18 @@ fn main() -> ExitCode {
         ("sqlite::store", store::sequence_trials(&sqlite_store, broker)),
         ("sqlite::outbox", outbox::trials(&sqlite_outbox)),
     ];
+    for (flavor, store_name, outbox_name) in [
+        (Flavor::MySql, "mysql::store", "mysql::outbox"),
+        (Flavor::MariaDb, "mariadb::store", "mariadb::outbox"),
+    ] {
+        let store: Arc<dyn StoreFixture<MySqlInbox>> = Arc::new(mysql::Fixture(flavor));
+        let outbox: Arc<dyn OutboxFixture<MySqlOutbox>> = Arc::new(mysql::outbox::Fixture(flavor));
+        groups.extend([
+            (store_name, store::trials(&store)),
+            (store_name, store::sequence_trials(&store, broker)),
+            (outbox_name, outbox::trials(&outbox)),
+        ]);
+    }
     let trials =
         groups.into_iter().flat_map(|(name, trials)| trials.into_iter().map(|trial| trial.under(name)));
     trial::main(trials.collect(), trial::runtime)

@@ -29,6 +29,8 @@ pub enum Ability {
     Kill,
     /// [`StoreStage::losing`].
     LostAnswers,
+    /// A handler's COMMIT or ROLLBACK breaks the transaction. Without it, the database refuses them and the transaction continues.
+    EndByHandler,
 }
 
 /// The database under test. Creates a [`StoreStage`] for each test.

@@ -7,7 +7,10 @@ use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
 
 use super::selection::{self, Candidate, Head, Rule};
-use super::{LAST_APPLIED, envelope, first_dead, has_key, in_scope, key_ids, storing};
+use super::{
+    BY_DUE, IN_ORDER, LAST_APPLIED, delete_empty_keys, envelope, first_dead, first_waiting, has_key,
+    in_scope, key_ids, storing,
+};
 use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
 
 const CALL: &str = "leasing stored messages";
@@ -18,9 +21,6 @@ const DEAD_RECHECK: Duration = Duration::from_secs(300);
 
 /// Partitions take turns among at least this many of the longest-due keys.
 const MIN_DUE_KEYS: usize = 64;
-
-const IN_ORDER: &str = "sequence, id";
-const BY_DUE: &str = "due_at, id";
 
 pub(super) async fn lease(
     db: &mut dyn Executor,
@@ -48,7 +48,7 @@ pub(super) async fn lease(
         let mut sql = vec![acquire(db.dialect(), request, &has_key(&keys))];
         sql.extend(
             (!idle.is_empty())
-                .then(|| reschedule(db.dialect(), scope, request.limits.is_serial, &has_key(&idle))),
+                .then(|| reschedule(db.dialect(), scope, request.limits.is_serial, &idle, "true")),
         );
         db.write(CALL, &sql.join("; "), &[]).await?;
         leased.rows = load(db, &chosen).await?;
@@ -63,42 +63,47 @@ fn release_and_renew(dialect: &Dialect, scope: &Scope, request: &LeaseRequest) -
     let is_owned = format!("owner = {}", (dialect.text)(&request.owner));
     let all = has_key(keep.iter().chain(release));
     let mut sql = vec![format!(
-        "SELECT key_id FROM {{failure_keys}} WHERE {all} AND {is_owned} ORDER BY key_id {}",
+        "SELECT key_id FROM {{failure_keys}} {} WHERE {all} AND {is_owned} ORDER BY key_id {}",
+        dialect.using("PRIMARY"),
         dialect.for_update
     )];
     sql.extend(
         request.renew.then(|| acquire(dialect, request, &format!("{} AND {is_owned}", has_key(keep)))),
     );
-    sql.extend((!handled.is_empty()).then(|| storing::remove(handled)));
-    sql.extend((!release.is_empty()).then(|| {
-        reschedule(dialect, scope, request.limits.is_serial, &format!("{} AND {is_owned}", has_key(release)))
-    }));
+    sql.extend((!handled.is_empty()).then(|| storing::remove(dialect, handled)));
+    sql.extend(
+        (!release.is_empty())
+            .then(|| reschedule(dialect, scope, request.limits.is_serial, release, &is_owned)),
+    );
     sql.join("; ")
 }
 
 fn acquire(dialect: &Dialect, request: &LeaseRequest, keys: &str) -> String {
     let (owner, expiry) = ((dialect.text)(&request.owner), dialect.clock.after(request.duration));
-    format!("UPDATE {{failure_keys}} SET owner = {owner}, due_at = {expiry} WHERE {keys}")
-}
-
-/// A query for the first waiting rows of key row `k`.
-fn first_rows(column: &str, order: &str, limit: usize) -> String {
     format!(
-        "SELECT {column} FROM {{failures}} WHERE key_id = k.key_id AND state <> 'dead' ORDER BY {order} LIMIT {limit}"
+        "UPDATE {{failure_keys}} {} SET owner = {owner}, due_at = {expiry} WHERE {keys}",
+        dialect.using("PRIMARY")
     )
 }
 
 /// The id of the dead letter that blocks key row `k`, if any.
-fn blocking_dead_letter(scope: &Scope) -> String {
-    if scope.dead_letters_block { first_dead("k.key_id") } else { "NULL".to_owned() }
+fn blocking_dead_letter(dialect: &Dialect, scope: &Scope) -> String {
+    if scope.dead_letters_block { first_dead(dialect, "k.key_id") } else { "NULL".to_owned() }
 }
 
-/// Releases locked keys: deletes those without rows, and makes the others due when their next row is.
-pub(super) fn reschedule(dialect: &Dialect, scope: &Scope, is_serial: bool, keys: &str) -> String {
+/// Releases the locked keys that match the condition: deletes those without rows, and makes the others due when their next row is.
+pub(super) fn reschedule(
+    dialect: &Dialect,
+    scope: &Scope,
+    is_serial: bool,
+    keys: &[KeyId],
+    condition: &str,
+) -> String {
+    let first = |column, order| first_waiting(dialect, column, "k.key_id", order, 1);
     let (now, recheck, dead) =
-        (dialect.clock.now, dialect.clock.after(DEAD_RECHECK), blocking_dead_letter(scope));
+        (dialect.clock.now, dialect.clock.after(DEAD_RECHECK), blocking_dead_letter(dialect, scope));
     let [due_at, id] = ["due_at", "id"].map(|column| {
-        let [in_order, by_due] = [IN_ORDER, BY_DUE].map(|order| first_rows(column, order, 1));
+        let [in_order, by_due] = [IN_ORDER, BY_DUE].map(|order| first(column, order));
         format!(
             "CASE WHEN {} AND k.aggregate_id IS NULL THEN ({in_order}) ELSE ({by_due}) END",
             scope.blocks_keys
@@ -106,12 +111,13 @@ pub(super) fn reschedule(dialect: &Dialect, scope: &Scope, is_serial: bool, keys
     });
     // A key whose next row is overdue waits behind the other due keys, unless rows keep their order across keys.
     let due_at = if is_serial { due_at } else { format!("CASE WHEN {due_at} > {now} THEN {due_at} END") };
-    let sequence = first_rows("sequence", IN_ORDER, 1);
+    let sequence = first("sequence", IN_ORDER);
+    let (delete, by_key, keys) =
+        (delete_empty_keys(dialect, keys, condition), dialect.using("PRIMARY"), has_key(keys));
     format!(
-        "DELETE FROM {{failure_keys}} AS k WHERE {keys} AND ({sequence}) IS NULL; \
-         UPDATE {{failure_keys}} AS k SET owner = NULL, first_id = coalesce({id}, 0), next_sequence = nullif(({sequence}), 0), \
+        "{delete}; UPDATE {{failure_keys}} AS k {by_key} SET owner = NULL, first_id = coalesce({id}, 0), next_sequence = nullif(({sequence}), 0), \
          due_at = CASE WHEN k.aggregate_id IS NOT NULL AND ({sequence}) - 1 <= {LAST_APPLIED} THEN {now} \
-         WHEN {dead} < {id} THEN {recheck} ELSE coalesce({due_at}, {now}) END WHERE {keys}"
+         WHEN {dead} < {id} THEN {recheck} ELSE coalesce({due_at}, {now}) END WHERE {keys} AND {condition}"
     )
 }
 
@@ -129,8 +135,9 @@ async fn candidates(
         if request.keep.is_empty() { String::new() } else { format!("AND NOT {}", has_key(&request.keep)) };
     let sql = format!(
         "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {}, partition_id \
-         FROM {{failure_keys}} AS k WHERE {} AND due_at <= {} {not_kept} ORDER BY due_at, first_id LIMIT {} {}",
-        blocking_dead_letter(scope),
+         FROM {{failure_keys}} AS k {} WHERE {} AND due_at <= {} {not_kept} ORDER BY due_at, first_id LIMIT {} {}",
+        blocking_dead_letter(dialect, scope),
+        dialect.using("by_due"),
         in_scope(dialect, scope),
         dialect.clock.now,
         request.limits.keys.max(MIN_DUE_KEYS),
@@ -169,24 +176,27 @@ fn due_key(scope: &Scope, row: &Row) -> Option<(LeasedKey, Rule)> {
 }
 
 fn heads_of(dialect: &Dialect, keys: &[(LeasedKey, Rule)], per_key: usize) -> String {
-    let query = |(order, is_by_due)| {
-        let keys = Vec::from_iter(
-            keys.iter()
-                .filter(|(_, rule)| (*rule == Rule::Due) == is_by_due)
-                .map(|(key, _)| format!("('{}')", key.id)),
-        );
-        (!keys.is_empty()).then(|| {
-            format!(
-                "WITH k (key_id) AS (VALUES {}) \
-                 SELECT k.key_id, id, sequence, size, due_at <= {}, state = 'retrying', message_key IS NOT NULL \
-                 FROM k CROSS JOIN {{failures}} AS f WHERE f.id {} ORDER BY {order}",
-                list(keys),
-                dialect.clock.now,
-                (dialect.any_of)(&first_rows("id", order, per_key)),
-            )
-        })
-    };
-    Vec::from_iter([(IN_ORDER, false), (BY_DUE, true)].into_iter().filter_map(query)).join("; ")
+    let columns = format!(
+        "id, sequence, size, due_at <= {}, state = 'retrying', message_key IS NOT NULL",
+        dialect.clock.now
+    );
+    let mut queries = Vec::new();
+    for order in [IN_ORDER, BY_DUE] {
+        let keys = keys.iter().filter(|(_, rule)| (*rule == Rule::Due) == (order == BY_DUE));
+        let keys = Vec::from_iter(keys.map(|(key, _)| format!("'{}'", key.id)));
+        match dialect.any_of {
+            _ if keys.is_empty() => {}
+            Some(any_of) => queries.push(format!(
+                "WITH k (key_id) AS ({}) SELECT k.key_id, {columns} FROM k CROSS JOIN {{failures}} AS f WHERE f.id {} ORDER BY {}",
+                dialect.rows(keys),
+                any_of(&first_waiting(dialect, "id", "k.key_id", order, per_key)),
+                order.columns,
+            )),
+            None => queries
+                .extend(keys.iter().map(|key| first_waiting(dialect, &format!("key_id, {columns}"), key, order, per_key))),
+        }
+    }
+    queries.join("; ")
 }
 
 fn head(row: &Row) -> Option<(KeyId, Head)> {

@@ -8,7 +8,7 @@ use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, cause};
 use time::format_description::well_known::Rfc3339;
 
-use super::{envelope, first_dead, has_key, key_ids, leasing};
+use super::{IN_ORDER, envelope, first_dead, first_waiting, key_ids, leasing};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
 /// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
@@ -69,13 +69,14 @@ impl Columns {
         self.bind("history", Value::text(format!("{entry}\n")));
     }
 
-    /// The SET list that writes the columns to the existing row `f`.
-    fn assignments(&self) -> String {
+    /// The SET list that writes the columns to the existing row.
+    fn assignments(&self, dialect: &Dialect) -> String {
+        let length = format!("{}({{failures}}.history)", dialect.char_length());
         list(self.columns.iter().map(|(column, new)| match *column {
             "history" => format!(
-                "history = substr(f.history, CASE WHEN length(f.history) > {MAX_HISTORY} THEN length(f.history) - {MAX_HISTORY} ELSE 1 END) || {new}"
+                "history = substr({{failures}}.history, CASE WHEN {length} > {MAX_HISTORY} THEN {length} - {MAX_HISTORY} ELSE 1 END) || {new}"
             ),
-            "message_id" | "event_type" => format!("{column} = coalesce({new}, f.{column})"),
+            "message_id" | "event_type" => format!("{column} = coalesce({new}, {{failures}}.{column})"),
             _ => format!("{column} = {new}"),
         }))
     }
@@ -117,14 +118,15 @@ pub(crate) async fn store(
     if let Some(attempt) = &transition.attempt {
         columns.attempt(dialect, attempt);
     }
-    let assignments = columns.assignments();
+    let assignments = columns.assignments(dialect);
     let sql = if let Some(row) = row {
-        format!("UPDATE {{failures}} AS f SET {assignments} WHERE id = {row} AND {IS_NOT_DEAD}")
+        format!("UPDATE {{failures}} SET {assignments} WHERE id = {row} AND {IS_NOT_DEAD}")
     } else {
         columns.message(scope, record);
         let (names, row) = columns.take_row();
         format!(
-            "INSERT INTO {{failures}} AS f {names} VALUES {row} ON CONFLICT (fingerprint) DO UPDATE SET {assignments}"
+            "INSERT INTO {{failures}} {names} VALUES {row} {} {assignments}",
+            dialect.on_duplicate("fingerprint")
         )
     };
     db.write(CALL, &sql, &columns.values).await?;
@@ -146,21 +148,21 @@ fn lock_key(
         || "NULL, NULL".to_owned(),
         |gap| format!("{}, {}", (dialect.text)(&gap.aggregate), gap.sequence),
     );
+    let (k, on_duplicate) = ("{failure_keys}", dialect.on_duplicate("key_id"));
+    let [new_due, new_next] = ["due_at", "next_sequence"].map(|column| dialect.inserted(column));
     format!(
-        "INSERT INTO {{failure_keys}} AS k (key_id, consumer_name, source, partition_id, due_at, aggregate_id, next_sequence) \
-         VALUES ('{key}', {consumer}, {source}, {partition}, {due}, {gap}) ON CONFLICT (key_id) DO UPDATE SET \
-         due_at = CASE WHEN {is_scheduled} AND k.owner IS NULL AND excluded.due_at < k.due_at THEN excluded.due_at ELSE k.due_at END, \
-         next_sequence = CASE WHEN k.next_sequence < excluded.next_sequence THEN k.next_sequence ELSE excluded.next_sequence END"
+        "INSERT INTO {k} (key_id, consumer_name, source, partition_id, due_at, aggregate_id, next_sequence) \
+         VALUES ('{key}', {consumer}, {source}, {partition}, {due}, {gap}) {on_duplicate} \
+         due_at = CASE WHEN {is_scheduled} AND {k}.owner IS NULL AND {new_due} < {k}.due_at THEN {new_due} ELSE {k}.due_at END, \
+         next_sequence = CASE WHEN {k}.next_sequence < {new_next} THEN {k}.next_sequence ELSE {new_next} END"
     )
 }
 
 /// A scalar subquery is one index lookup per key. A join could read all rows of a blocked key.
-fn is_blocked(scope: &Scope, key: &str) -> String {
-    let has_waiting = format!(
-        "(SELECT id FROM {{failures}} WHERE key_id = {key} AND state <> 'dead' ORDER BY sequence, id LIMIT 1) IS NOT NULL"
-    );
+fn is_blocked(dialect: &Dialect, scope: &Scope, key: &str) -> String {
+    let has_waiting = format!("({}) IS NOT NULL", first_waiting(dialect, "id", key, IN_ORDER, 1));
     if scope.dead_letters_block {
-        format!("{has_waiting} OR {} IS NOT NULL", first_dead(key))
+        format!("{has_waiting} OR {} IS NOT NULL", first_dead(dialect, key))
     } else {
         has_waiting
     }
@@ -174,10 +176,10 @@ pub(crate) async fn blocked(
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let wanted = list(keys.iter().map(|key| format!("('{key}')")));
+    let wanted = db.dialect().rows(keys.iter().map(|key| (db.dialect().text)(&key.to_string())));
     let sql = format!(
-        "WITH w (wanted) AS (VALUES {wanted}) SELECT wanted FROM w WHERE {}",
-        is_blocked(scope, "w.wanted")
+        "WITH w (wanted) AS ({wanted}) SELECT wanted FROM w WHERE {}",
+        is_blocked(db.dialect(), scope, "w.wanted")
     );
     Ok(key_ids(&db.read("looking up blocked keys", &sql, &[]).await?))
 }
@@ -196,7 +198,7 @@ pub(crate) async fn append(
     let sql = format!(
         "{}; SELECT {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({})",
         lock_key(dialect, scope, key, partition, None, None),
-        is_blocked(scope, &format!("'{key}'")),
+        is_blocked(dialect, scope, &format!("'{key}'")),
         (dialect.text)(scope.consumer.as_str()),
         list(ids.map(|id| (dialect.text)(id.as_str()))),
     );
@@ -211,7 +213,11 @@ pub(crate) async fn append(
             .filter(|record| record.message_id.as_ref().is_none_or(|id| !handled.contains(id.as_str()))),
     );
     write_waiting(db, CALL, scope, &new).await?;
-    db.commit(CALL, Durability::Full).await.map(|()| true)
+    db.commit(CALL, Durability::Full).await?;
+    if new.is_empty() {
+        db.confirm_records().await?;
+    }
+    Ok(true)
 }
 
 pub(super) async fn enqueue(
@@ -227,8 +233,8 @@ pub(super) async fn enqueue(
     db.write(CALL, &locks.join("; "), &[]).await?;
     write_waiting(db, CALL, scope, &Vec::from_iter(records)).await?;
     // The keys become due in the order of their rows.
-    let without_owner = format!("{} AND owner IS NULL", has_key(keys.keys()));
-    db.write(CALL, &leasing::reschedule(db.dialect(), scope, true, &without_owner), &[]).await?;
+    let keys = Vec::from_iter(keys.into_keys());
+    db.write(CALL, &leasing::reschedule(db.dialect(), scope, true, &keys, "owner IS NULL"), &[]).await?;
     db.commit(CALL, Durability::Full).await
 }
 
@@ -259,15 +265,18 @@ fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (Str
         row
     }));
     (
-        format!("INSERT INTO {{failures}} {names} VALUES {rows} ON CONFLICT (fingerprint) DO NOTHING"),
+        format!("INSERT INTO {{failures}} {names} VALUES {rows} {}", dialect.skip_duplicate("fingerprint")),
         columns.values,
     )
 }
 
 /// For statements that select rows by id. Written plainly, it would let a planner with stale statistics scan a partial index.
-const IS_NOT_DEAD: &str = "state || '' <> 'dead'";
+const IS_NOT_DEAD: &str = "coalesce(state, '') <> 'dead'";
 
 /// Deletes handled rows.
-pub(crate) fn remove(rows: &[impl std::fmt::Display]) -> String {
-    format!("DELETE FROM {{failures}} WHERE id IN ({}) AND {IS_NOT_DEAD}", list(rows))
+pub(crate) fn remove(dialect: &Dialect, rows: &[impl ToString]) -> String {
+    format!(
+        "{} AND {IS_NOT_DEAD}",
+        dialect.delete("{failures}", "PRIMARY", "id", rows.iter().map(ToString::to_string))
+    )
 }

@@ -85,5 +85,7 @@ macro_rules! driver {
 
 #[cfg(feature = "postgres")]
 driver!(sqlx::PgConnection, sqlx::postgres::PgTransactionManager, Postgres);
+#[cfg(feature = "mysql")]
+driver!(sqlx::MySqlConnection, sqlx::mysql::MySqlTransactionManager, MySql);
 #[cfg(feature = "sqlite")]
 driver!(sqlx::SqliteConnection, sqlx::sqlite::SqliteTransactionManager, Sqlite);

@@ -13,7 +13,6 @@ use aftercommit_core::settings::{ENCODING_ADVICE, decoded, url_per_host};
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 
-pub(crate) use self::keys::MIN_POOL_SIZE;
 use self::keys::Query;
 
 /// What a URL asks for.
@@ -76,15 +75,7 @@ fn one_host(text: &str) -> Result<Url, ConfigError> {
     if !matches!(url.scheme(), "postgres" | "postgresql") || url.cannot_be_a_base() {
         return Err(invalid("it must look like postgres://user:password@host:port/database"));
     }
-    // The rest of a password with an unencoded `/` or `?`.
-    let after_host =
-        [url.path(), url.query().unwrap_or_default(), url.fragment().unwrap_or_default()].concat();
-    if url.username().is_empty() && url.password().is_none() && after_host.contains('@') {
-        return Err(unencoded("it has an @ after the host"));
-    }
-    if url.fragment().is_some() {
-        return Err(unencoded("it contains a #"));
-    }
+    super::check_password_encoding(&url).map_err(unencoded)?;
     Ok(url)
 }
 

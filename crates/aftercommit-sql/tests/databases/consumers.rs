@@ -1,4 +1,4 @@
-//! Running consumers, on both databases.
+//! Running consumers, on every database.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, Store, billing};
 
-on_both!(
+on_each_database!(
     the_inbox_is_empty_for_a_consumer_until_its_first_record,
     a_message_released_without_a_failure_keeps_its_place_in_its_key,
     more_subscriptions_than_connections_leave_two_free,

@@ -1,4 +1,4 @@
-//! Either database, for tests that have one body for both.
+//! Any database, for tests that have one body for all.
 
 use std::time::Duration;
 
@@ -7,18 +7,20 @@ use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::admin::{Entry, Filter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::{InboxAdmin, LeaseStore, Session};
-use aftercommit_sql::{PgInbox, SqliteInbox};
+use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox};
 use sqlx::AssertSqlSafe;
 
-use crate::stage::{postgres, sqlite};
+use crate::stage::{mysql, postgres, sqlite};
 
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
-/// Runs each of these generic tests on both databases.
-macro_rules! on_both {
+/// Runs each of these generic tests on every database.
+macro_rules! on_each_database {
     ($($test:ident),+ $(,)?) => {
-        on_both!(@ postgres: $($test),+);
-        on_both!(@ sqlite: $($test),+);
+        on_each_database!(@ postgres: $($test),+);
+        on_each_database!(@ mysql: $($test),+);
+        on_each_database!(@ mariadb: $($test),+);
+        on_each_database!(@ sqlite: $($test),+);
     };
     (@ $module:ident: $($test:ident),+) => {
         mod $module {
@@ -38,6 +40,11 @@ pub(crate) trait Store: LeaseStore + InboxAdmin {
 
     /// An expression for a time that lies `seconds` after a column's.
     fn shifted(column: &str, seconds: i64) -> String;
+
+    /// A literal for the start of a day.
+    fn time(date: &str) -> String {
+        format!("'{date}T00:00:00.000Z'")
+    }
 }
 
 impl Store for PgInbox {
@@ -48,6 +55,21 @@ impl Store for PgInbox {
 
     fn shifted(column: &str, seconds: i64) -> String {
         format!("{column} + interval '{seconds} s'")
+    }
+}
+
+impl Store for MySqlInbox {
+    async fn execute(&self, sql: &str) {
+        let sql = sql.replace("{s}", &self.schema().await.unwrap());
+        sqlx::raw_sql(AssertSqlSafe(sql)).execute(self.pool()).await.unwrap();
+    }
+
+    fn shifted(column: &str, seconds: i64) -> String {
+        format!("{column} + INTERVAL {seconds} SECOND")
+    }
+
+    fn time(date: &str) -> String {
+        format!("'{date}'")
     }
 }
 
@@ -70,6 +92,16 @@ pub(crate) struct Database<S: Store> {
 impl Database<PgInbox> {
     pub(crate) async fn postgres() -> Self {
         Self::open(postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap()).await
+    }
+}
+
+impl Database<MySqlInbox> {
+    pub(crate) async fn mysql() -> Self {
+        Self::open(mysql::Stage::new(&xtask::services::mysql::url().unwrap()).await.unwrap()).await
+    }
+
+    pub(crate) async fn mariadb() -> Self {
+        Self::open(mysql::Stage::new(&xtask::services::mariadb::url().unwrap()).await.unwrap()).await
     }
 }
 

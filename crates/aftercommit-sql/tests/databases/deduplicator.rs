@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use crate::database::{Database, HOUR, Store, billing};
 use crate::harness::eventually;
 
-on_both!(
+on_each_database!(
     concurrent_copies_have_one_effect_and_wait_for_its_commit,
     failed_call_leaves_nothing_and_a_waiting_copy_applies,
     dropped_or_timed_out_call_leaves_nothing,

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use crate::database::{Database, HOUR, Store, granted, key};
 use crate::stage;
 
-on_both!(
+on_each_database!(
     six_at_once_get_one_lease,
     a_group_has_a_result_for_each_message,
     groups_in_opposite_order_lease_each_message_once,

@@ -9,6 +9,7 @@ mod deduplicator;
 mod functions;
 mod harness;
 mod leases;
+mod mysql;
 mod operators;
 mod outbox_order;
 mod outbox_sql;

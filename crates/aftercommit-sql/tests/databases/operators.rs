@@ -8,7 +8,7 @@ use aftercommit_inbox::failures::State;
 use crate::database::{Database, HOUR, Store};
 use crate::harness::{Harness, Mode, eventually, message, stop};
 
-on_both!(
+on_each_database!(
     instances_add_their_outcomes_and_keep_one_hour,
     consumers_are_found_in_every_table,
     audit_log_keeps_any_text_and_carries_a_stop_request,
@@ -54,11 +54,11 @@ async fn consumers_are_found_in_every_table<S: Store>(database: &Database<S>) {
     assert_eq!(database.store.consumers().await.unwrap(), [""; 0]);
     let sql = "INSERT INTO {s}.inbox_messages (consumer_name, message_id) VALUES ('b', '1'), ('b', '2'), ('B', '1'); \
         INSERT INTO {s}.inbox_attempts (consumer_name, message_id) VALUES ('b', '3'), ('failing', '1'); \
-        INSERT INTO {s}.inbox_leases (consumer_name, message_id, expires_at) VALUES ('leased', '1', '2020-01-01T00:00:00.000Z'); \
-        INSERT INTO {s}.inbox_archive (consumer_name, message_id, processed_at) VALUES ('archived', '1', '2020-01-01T00:00:00.000Z'); \
+        INSERT INTO {s}.inbox_leases (consumer_name, message_id, expires_at) VALUES ('leased', '1', {time}); \
+        INSERT INTO {s}.inbox_archive (consumer_name, message_id, processed_at) VALUES ('archived', '1', {time}); \
         INSERT INTO {s}.inbox_failures (fingerprint, consumer_name, source, key_id, state, size, envelope) \
         VALUES ('f', 'imported', 'orders', 'k', 'dead', 0, '{}')";
-    database.store.execute(sql).await;
+    database.store.execute(&sql.replace("{time}", &S::time("2020-01-01"))).await;
     assert_eq!(
         database.store.consumers().await.unwrap(),
         ["B", "archived", "b", "failing", "imported", "leased"]

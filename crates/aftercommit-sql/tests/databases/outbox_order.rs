@@ -44,6 +44,13 @@ async fn on_postgres() {
 }
 
 #[tokio::test]
+async fn on_mysql() {
+    let database = Database::mysql().await;
+    a_scheduled_event_blocks_nothing(&database, &database.store.outbox()).await;
+    database.remove().await;
+}
+
+#[tokio::test]
 async fn on_sqlite() {
     let database = Database::sqlite().await;
     a_scheduled_event_blocks_nothing(&database, &database.store.outbox()).await;

@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 use crate::database::{Database, HOUR};
 use crate::producing::{Producing, event, publish, publish_ids};
 
-on_both!(every_way_of_writing_an_event_keeps_all_its_fields, statements_follow_their_transaction);
+on_each_database!(every_way_of_writing_an_event_keeps_all_its_fields, statements_follow_their_transaction);
 
 fn full(id: &str) -> Event {
     let mut message = Message::new(&b"\0\xff'\\ $1 {events}"[..])

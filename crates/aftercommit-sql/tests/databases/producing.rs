@@ -1,10 +1,12 @@
-//! An outbox with its sqlx pool, for tests of producers that have one body for both databases.
+//! An outbox with its sqlx pool, for tests of producers that have one body for every database.
 
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Message};
 use aftercommit_outbox::{ClaimRequest, Claimed, Event, Orders, OutboxAdmin, OutboxStore, Token};
-use aftercommit_sql::{OutboxSql, PgInbox, PgOutbox, SqliteInbox, SqliteOutbox, Statement};
+use aftercommit_sql::{
+    MySqlInbox, MySqlOutbox, OutboxSql, PgInbox, PgOutbox, SqliteInbox, SqliteOutbox, Statement,
+};
 use sqlx::{AssertSqlSafe, Pool, Transaction};
 
 use crate::database::{HOUR, Store};
@@ -68,6 +70,7 @@ macro_rules! producing {
 }
 
 producing!(PgInbox, PgOutbox, sqlx::Postgres, store => OutboxSql::postgres().schema(store.schema().await.unwrap()).unwrap());
+producing!(MySqlInbox, MySqlOutbox, sqlx::MySql, _store => OutboxSql::mysql());
 producing!(SqliteInbox, SqliteOutbox, sqlx::Sqlite, _store => OutboxSql::sqlite());
 
 /// An event of the aggregate `order-1`.

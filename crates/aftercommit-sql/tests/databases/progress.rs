@@ -8,7 +8,7 @@ use aftercommit_inbox::retention::ProgressReport;
 
 use crate::database::{Database, HOUR, Store, billing};
 
-on_both!(
+on_each_database!(
     cutoff_follows_the_slowest_source_and_the_longest_retention,
     successor_replaces_a_report_once_it_has_consumed_past_its_expiry,
     expired_report_stays_until_every_instance_has_passed_it,

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, HOUR, Store, billing, granted, key};
 
-on_both!(
+on_each_database!(
     a_prune_deletes_only_the_old_records_of_its_consumer_in_small_batches,
     concurrent_prunes_archive_each_record_once,
     a_prune_clears_stale_attempts_and_keeps_unfinished_leases,
@@ -25,11 +25,10 @@ const DAY: Duration = Duration::from_hours(24);
 
 /// Inserts records whose ids start with `prefix`.
 async fn fill<S: Store>(db: &Database<S>, consumer: &str, prefix: &str, count: u64) {
+    let rows =
+        Vec::from_iter((1..=count).map(|number| format!("('{consumer}', '{number}-{prefix}')"))).join(", ");
     db.store
-        .execute(&format!(
-            "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {count}) \
-             INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) SELECT '{consumer}', i || '-{prefix}' FROM n"
-        ))
+        .execute(&format!("INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES {rows}"))
         .await;
 }
 

@@ -13,7 +13,7 @@ use crate::database::{Database, HOUR};
 use crate::harness::eventually;
 use crate::producing::{Producing, event, publish, publish_ids};
 
-on_both!(
+on_each_database!(
     event_is_no_backlog_and_blocks_nothing_until_it_is_due,
     event_is_published_at_its_time_and_not_before,
     cancellation_reports_whether_it_was_in_time,
@@ -202,8 +202,9 @@ async fn relay_works_without_the_table_and_uses_it_once_migrated<S: Producing>(d
     assert!(error.fault() == Fault::Schema && error.to_string().contains("migrate()"), "{error}");
 
     database.stage.migrate(store).await.unwrap();
-    let insert = "INSERT INTO {s}.outbox_scheduled (event_id, destination, not_before) VALUES ('b', 'orders', '2020-01-01T00:00:00.000Z')";
-    store.execute(insert).await;
+    let insert =
+        "INSERT INTO {s}.outbox_scheduled (event_id, destination, not_before) VALUES ('b', 'orders', {time})";
+    store.execute(&insert.replace("{time}", &S::time("2020-01-01"))).await;
     eventually(async || publish_ids(&outbox, 10).await, vec!["b".to_owned()]).await;
 }
 

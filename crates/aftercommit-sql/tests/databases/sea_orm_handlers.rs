@@ -33,7 +33,7 @@ mod parcel {
     impl ActiveModelBehavior for ActiveModel {}
 }
 
-on_both!(
+on_each_database!(
     entities_commit_with_the_inbox_record,
     savepoints_keep_only_what_was_committed,
     events_follow_their_savepoint

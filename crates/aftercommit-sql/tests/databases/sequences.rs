@@ -13,7 +13,7 @@ use rand::seq::SliceRandom as _;
 use crate::database::{Database, HOUR, Store, billing};
 use crate::harness::{Harness, Recorder, eventually, message, stop};
 
-on_both!(
+on_each_database!(
     early_events_on_two_instances_spend_no_attempt,
     more_early_events_than_the_prefetch_let_their_predecessor_through,
     early_events_outlast_a_failing_predecessor,

@@ -16,7 +16,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::database::{Database, HOUR, Store, billing};
 use crate::harness::{Harness, Mode, eventually, message, stop};
 
-on_both!(
+on_each_database!(
     a_blocked_key_waits_in_the_table_across_a_restart_while_other_keys_run,
     instances_keep_key_order_under_random_failures,
     later_messages_overtake_a_retry_unless_keys_block,

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::database::{Database, HOUR, Store, billing};
 use crate::harness::{Harness, Mode, eventually, message, stop};
 
-on_both!(
+on_each_database!(
     pages_have_exactly_the_matches_of_any_filter,
     a_search_is_complete_when_every_error_differs,
     simultaneous_replays_have_one_effect_and_keep_the_order,

@@ -2,8 +2,10 @@
 
 #![allow(dead_code, reason = "each test target uses a part of it")]
 
+pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub(crate) mod sqlite;
+mod writer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -13,9 +13,9 @@ cases! { "proof":
     no_claims_are_proved_too,
     a_swallowed_error_is_found [FailedTransactions],
     a_swallowed_error_is_found_at_the_savepoint [FailedTransactions],
-    a_handlers_rollback_is_found,
-    a_handlers_commit_is_found,
-    a_handlers_commit_and_begin_is_found,
+    a_handlers_rollback_is_found [EndByHandler],
+    a_handlers_commit_is_found [EndByHandler],
+    a_handlers_commit_and_begin_is_found [EndByHandler],
     a_statement_that_ends_the_transaction_is_found [EndInStatement],
     nothing_passes_but_the_stores_commit [GuardedCommit],
     a_deleted_claim_is_found,
@@ -46,13 +46,13 @@ async fn no_claims_are_proved_too<S: InboxStore>(stage: Stage<S>) -> TestResult 
     session.begin().await?;
     ctx.finish(&mut session, &none).await?;
     session.begin().await?;
-    // What follows is outside the transaction.
-    let _ = ctx.act(&mut session, Act::Rollback).await;
-    expect_fault(
-        "the proof of a transaction without claims",
-        session.prove(&ctx.consumer, &[]).await,
-        Fault::Aborted,
-    )?;
+    let has_ended = ctx.act(&mut session, Act::Rollback).await.is_ok();
+    let proof = session.prove(&ctx.consumer, &[]).await;
+    if has_ended {
+        expect_fault("the proof of a transaction without claims", proof, Fault::Aborted)?;
+    } else {
+        proof?;
+    }
     session.discard();
     ctx.expect_claims(&one).await
 }

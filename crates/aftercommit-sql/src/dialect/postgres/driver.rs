@@ -1,13 +1,11 @@
 //! Transaction control that keeps sqlx's nesting depth right, so that a handler's `begin()` creates a savepoint.
 
-use std::io;
-use std::time::Duration;
-
 use sqlx::postgres::{PgConnection, PgTransactionManager, Postgres};
 use sqlx::{AssertSqlSafe, Executor as _, SqlStr};
 use sqlx_core::transaction::TransactionManager;
 
 use crate::session::roll_back_to;
+pub(super) use crate::timeout::with_timeout;
 
 /// sqlx does not notice a COMMIT that is sent with the proof. Its depth then stays at one and is reused here.
 pub(super) async fn begin(conn: &mut PgConnection, sql: SqlStr) -> Result<(), sqlx::Error> {
@@ -32,16 +30,6 @@ pub(super) async fn begin_and_execute(
         [begin_sql.as_str(), "; ", &statement].concat()
     };
     Ok(conn.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?.rows_affected())
-}
-
-/// Reports a timeout as an I/O error, so that it is treated as a lost connection.
-pub(super) async fn with_timeout<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<T, sqlx::Error>>,
-) -> Result<T, sqlx::Error> {
-    tokio::time::timeout(limit, call)
-        .await
-        .unwrap_or_else(|_| Err(sqlx::Error::Io(io::ErrorKind::TimedOut.into())))
 }
 
 /// Rolls back the whole transaction, including open savepoints.

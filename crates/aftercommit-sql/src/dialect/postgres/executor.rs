@@ -14,12 +14,13 @@ use crate::clock::Clock;
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
 use crate::session::Phase;
 
-const DIALECT: Dialect = Dialect {
+pub(super) const DIALECT: Dialect = Dialect {
     clock: Clock::POSTGRES,
     text: |text| Literal::text(text).into_sql(),
-    any_of: |query| format!("= ANY (ARRAY({query}))"),
+    any_of: Some(|query| format!("= ANY (ARRAY({query}))")),
     for_update: "FOR UPDATE",
     for_update_skip_locked: "FOR UPDATE SKIP LOCKED",
+    is_mysql: false,
 };
 
 /// These tables grow from nothing to very many rows of one key faster than their statistics follow, and the statements have indexes

@@ -3,6 +3,7 @@ use std::time::Duration;
 use aftercommit_core::ConfigError;
 
 use crate::names::Name;
+use crate::timeout::checked;
 use crate::url::MIN_POOL_SIZE;
 
 /// Options for a [`PgInbox`](crate::PgInbox).
@@ -145,15 +146,6 @@ impl PgInboxOptions {
     /// The client-side timeout, for when the server's own timeout error cannot arrive, as in a network partition.
     pub(super) fn response_timeout(&self) -> Duration {
         self.statement_timeout.saturating_add(Duration::from_secs(5))
-    }
-}
-
-fn checked(what: &'static str, timeout: Duration) -> Result<Duration, ConfigError> {
-    let most = i32::MAX as usize;
-    match usize::try_from(timeout.as_millis()).unwrap_or(usize::MAX) {
-        0 => Err(ConfigError::Zero { what }),
-        found if found > most => Err(ConfigError::TooLarge { what, found, most }),
-        _ => Ok(timeout),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The query that deletes handled messages from the failure table, in their handler's transaction.
 
+use super::executor::DIALECT;
 use super::prepared::{Literal, Prepared};
 use super::proof::MARKER;
 use crate::failures::storing;
@@ -56,6 +57,6 @@ impl Removal {
     }
 }
 
-fn delete(rows: &[impl std::fmt::Display]) -> String {
-    format!("{} RETURNING id", storing::remove(rows))
+fn delete(rows: &[impl ToString]) -> String {
+    format!("{} RETURNING id", storing::remove(&DIALECT, rows))
 }

@@ -14,9 +14,10 @@ use crate::session::Phase;
 const DIALECT: Dialect = Dialect {
     clock: Clock::SQLITE,
     text: |text| format!("CAST(x'{}' AS TEXT)", hex::encode(text)),
-    any_of: |query| format!("IN ({query})"),
+    any_of: Some(|query| format!("IN ({query})")),
     for_update: "",
     for_update_skip_locked: "",
+    is_mysql: false,
 };
 
 /// How long the holder of the write lock waits for a connection. All of them may be waiting for that lock.

@@ -33,7 +33,8 @@ impl FailureSession for SqliteSession {
         const CALL: &str = "removing handled messages from the failure table";
         self.phase.expect(&[Phase::Open], CALL)?;
         self.between_handlers().await?;
-        let removed = self.write(CALL, &format!("{} RETURNING id", storing::remove(rows)), &[]).await?;
+        let removed =
+            self.write(CALL, &format!("{} RETURNING id", storing::remove(self.dialect(), rows)), &[]).await?;
         Ok(removed.iter().filter_map(|row| row.int(0)).collect())
     }
 }

@@ -4,19 +4,18 @@ use std::collections::BTreeMap;
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::failures::admin::{HistoryItem, Span};
-use aftercommit_inbox::failures::{Record, Scope, State, cause};
+use aftercommit_inbox::failures::{KeyId, Record, Scope, State, cause};
 use aftercommit_inbox::letters::Letter;
 
 use super::{AdminDatabase, conditions, rows};
-use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
+use crate::executor::{Dialect, Durability, Executor, Row, Value, list, or_null};
 use crate::failures::storing::Columns;
+use crate::failures::{delete_empty_keys, key_ids};
 
 /// The migration starts the ids above this. Imports subtract it, so that they precede the other rows and no id is reused.
 const IMPORT_OFFSET: i64 = 1_000_000_000_000;
 
 const MAX_INSERT_ROWS: usize = 50;
-
-const RETURNING: &str = "RETURNING id, consumer_name, message_id";
 
 pub(super) async fn apply(
     database: &dyn AdminDatabase,
@@ -30,53 +29,76 @@ pub(super) async fn apply(
     let (dialect, mut db) = (database.dialect(), database.executor().await?);
     let selected =
         |ids: &[i64]| format!("id IN ({}) AND {}", list(ids), conditions::is_unchanged(dialect, state, span));
-    let keys = db.write(CALL, &lock_keys(dialect, &selected(&[replay, discard].concat())), &[]).await?;
-    let keys = list(keys.iter().filter_map(|row| row.text(0)).map(dialect.text));
-    let locked = |ids: &[i64]| format!("{} AND key_id || '' IN ({keys})", selected(ids));
-    let (mut changed, mut cleanup) = (Vec::new(), Vec::new());
+    let keys = lock_keys(&mut *db, &selected(&[replay, discard].concat())).await?;
+    let by_id = dialect.using("PRIMARY");
+    let lock = |ids: &[i64]| {
+        format!(
+            "SELECT id, consumer_name, message_id FROM {{failures}} {by_id} WHERE {} AND key_id || '' IN ({}) {}",
+            selected(ids),
+            list(keys.iter().map(|key| format!("'{key}'"))),
+            dialect.for_update
+        )
+    };
+    let (mut changed, mut sql) = (Vec::new(), Vec::new());
     if !replay.is_empty() {
-        let sql = format!(
-            "UPDATE {{failures}} SET {} WHERE {} {RETURNING}",
+        let rows = db.write(CALL, &lock(replay), &[]).await?;
+        changed.extend(rows::ids(&rows));
+        sql.push(format!(
+            "UPDATE {{failures}} {by_id} SET {} WHERE id IN ({})",
             replayed(dialect, state),
-            locked(replay)
-        );
-        let replayed = db.write(CALL, &sql, &[]).await?;
+            list(&changed)
+        ));
         if state == State::Dead {
-            cleanup.extend(messages(dialect, &replayed).iter().map(|of| delete_attempts(of)));
+            sql.extend(messages(dialect, &rows).iter().map(|of| delete_attempts(of)));
         }
-        changed.extend(rows::ids(&replayed));
     }
     if !discard.is_empty() {
-        let discarded = db
-            .write(CALL, &format!("DELETE FROM {{failures}} WHERE {} {RETURNING}", locked(discard)), &[])
-            .await?;
-        for of in messages(dialect, &discarded) {
-            cleanup.push(delete_attempts(&of));
-            cleanup.extend(has_leases.then(|| delete_leases(dialect, &of)));
+        let rows = db.write(CALL, &lock(discard), &[]).await?;
+        let ids = rows::ids(&rows);
+        sql.push(dialect.delete("{failures}", "PRIMARY", "id", ids.iter().map(i64::to_string)));
+        for of in messages(dialect, &rows) {
+            sql.push(delete_attempts(&of));
+            sql.extend(has_leases.then(|| delete_leases(dialect, &of)));
         }
-        changed.extend(rows::ids(&discarded));
+        changed.extend(ids);
     }
     // Without a running consumer, a key without rows would stay overdue.
-    cleanup.push(format!(
-        "DELETE FROM {{failure_keys}} AS k WHERE key_id IN ({keys}) AND owner IS NULL \
-         AND (SELECT id FROM {{failures}} WHERE key_id = k.key_id AND state <> 'dead' ORDER BY sequence, id LIMIT 1) IS NULL"
-    ));
-    db.write(CALL, &cleanup.join("; "), &[]).await?;
+    sql.push(delete_empty_keys(dialect, &keys, "owner IS NULL"));
+    db.write(CALL, &sql.join("; "), &[]).await?;
     db.commit(CALL, Durability::Full).await.map(|()| changed)
 }
 
 /// Creates or locks the rows' keys, sorted to avoid deadlocks, and makes them due. An owner reschedules its key when it releases it.
-fn lock_keys(dialect: &Dialect, rows: &str) -> String {
-    let is_later = "k.owner IS NULL AND (k.due_at, k.first_id) > (excluded.due_at, excluded.first_id)";
-    format!(
-        "INSERT INTO {{failure_keys}} AS k (key_id, consumer_name, source, due_at, first_id) \
-         SELECT key_id, min(consumer_name), min(source), {}, min(id) FROM {{failures}} WHERE {rows} GROUP BY key_id ORDER BY key_id \
-         ON CONFLICT (key_id) DO UPDATE SET {} RETURNING key_id",
-        dialect.clock.now,
-        list(["due_at", "first_id"].map(|column| format!(
-            "{column} = CASE WHEN {is_later} THEN excluded.{column} ELSE k.{column} END"
-        ))),
-    )
+async fn lock_keys(db: &mut dyn Executor, rows: &str) -> Result<Vec<KeyId>, StoreError> {
+    const CALL: &str = "locking the keys of stored messages";
+    let (dialect, k) = (db.dialect(), "{failure_keys}");
+    let select = format!(
+        "SELECT key_id, min(consumer_name), min(source), min(id) FROM {{failures}} {} WHERE {rows} GROUP BY key_id ORDER BY key_id",
+        dialect.using("PRIMARY")
+    );
+    let keys = db.write(CALL, &select, &[]).await?;
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let row = |key: &Row| {
+        let texts = list([0, 1, 2].map(|column| (dialect.text)(&key.string(column))));
+        format!("({texts}, {}, {})", dialect.clock.now, or_null(key.int(3)))
+    };
+    let is_later = format!(
+        "{k}.owner IS NULL AND ({k}.due_at, {k}.first_id) > ({})",
+        list(["due_at", "first_id"].map(|column| dialect.inserted(column)))
+    );
+    // In this order, the first assignment does not change the result of the second.
+    let changes = ["first_id", "due_at"].map(|column| {
+        format!("{column} = CASE WHEN {is_later} THEN {} ELSE {k}.{column} END", dialect.inserted(column))
+    });
+    let upsert = format!(
+        "INSERT INTO {k} (key_id, consumer_name, source, due_at, first_id) VALUES {} {} {}",
+        list(keys.iter().map(row)),
+        dialect.on_duplicate("key_id"),
+        list(changes)
+    );
+    db.write(CALL, &upsert, &[]).await.map(|_| key_ids(&keys))
 }
 
 /// The SET list of a replay.
@@ -95,7 +117,7 @@ fn history(items: impl IntoIterator<Item = HistoryItem>) -> String {
     items.into_iter().map(|item| serde_json::json!(item).to_string() + "\n").collect()
 }
 
-/// For each consumer of the [returned](RETURNING) rows, a condition that selects their messages.
+/// For each consumer of these rows, which have the id, consumer and message id, a condition that selects their messages.
 fn messages(dialect: &Dialect, rows: &[Row]) -> Vec<String> {
     let mut consumers = BTreeMap::<_, Vec<_>>::new();
     for (consumer, id) in rows.iter().filter_map(|row| row.text(1).zip(row.text(2))) {
@@ -152,12 +174,22 @@ pub(super) async fn import(
     const CALL: &str = "importing dead letters";
     let mut new = Vec::new();
     for chunk in letters.chunks(MAX_INSERT_ROWS) {
+        let fingerprints = list(chunk.iter().map(|(record, _)| (db.dialect().text)(&record.fingerprint)));
+        let find = format!("SELECT id FROM {{failures}} WHERE fingerprint IN ({fingerprints})");
+        let known = rows::ids(&db.write(CALL, &find, &[]).await?);
         let (sql, values) = insert_dead(db.dialect(), scope, chunk);
-        new.extend(rows::ids(&db.write(CALL, &sql, &values).await?));
+        db.write(CALL, &sql, &values).await?;
+        // A concurrent import has moved its rows below the offset.
+        let found = rows::ids(&db.write(CALL, &find, &[]).await?);
+        new.extend(found.into_iter().filter(|id| *id > IMPORT_OFFSET && !known.contains(id)));
     }
     db.write(
         CALL,
-        &format!("UPDATE {{failures}} SET id = id - {IMPORT_OFFSET} WHERE id IN ({})", list(&new)),
+        &format!(
+            "UPDATE {{failures}} {} SET id = id - {IMPORT_OFFSET} WHERE id IN ({})",
+            db.dialect().using("PRIMARY"),
+            list(&new)
+        ),
         &[],
     )
     .await?;
@@ -190,9 +222,7 @@ fn insert_dead(dialect: &Dialect, scope: &Scope, letters: &[(Record, Letter)]) -
         row
     }));
     (
-        format!(
-            "INSERT INTO {{failures}} {names} VALUES {rows} ON CONFLICT (fingerprint) DO NOTHING RETURNING id"
-        ),
+        format!("INSERT INTO {{failures}} {names} VALUES {rows} {}", dialect.skip_duplicate("fingerprint")),
         columns.values,
     )
 }

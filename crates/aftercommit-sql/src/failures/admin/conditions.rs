@@ -7,7 +7,9 @@ use super::AdminDatabase;
 use crate::executor::Dialect;
 
 /// The time by which lists are sorted, as the indexes have it.
-pub(super) const TIME: &str = "coalesce(last_failed_at, stored_at)";
+pub(super) const fn time(dialect: &Dialect) -> &'static str {
+    if dialect.is_mysql { "listed_at" } else { "coalesce(last_failed_at, stored_at)" }
+}
 
 /// The number of bytes of a key that its index has.
 const KEY_PREFIX: usize = 128;
@@ -39,7 +41,7 @@ pub(super) fn matching(db: &dyn AdminDatabase, query: &Query) -> String {
 /// Whether a row that is found by its id has kept its state since a run began.
 pub(super) fn is_unchanged(dialect: &Dialect, state: State, span: Span) -> String {
     let [due_by, failed_by] = [span.due_by, span.failed_by].map(|time| dialect.clock.at(time));
-    format!("state || '' = '{}' AND due_at <= {due_by} AND {TIME} <= {failed_by}", state.as_str())
+    format!("state || '' = '{}' AND due_at <= {due_by} AND {} <= {failed_by}", state.as_str(), time(dialect))
 }
 
 /// Every condition but the state.
@@ -77,12 +79,13 @@ pub(super) fn key_prefix(db: &dyn AdminDatabase, query: &Query) -> Option<String
 /// The conditions that the name of a [group](super::search) does not decide.
 pub(super) fn within_group(db: &dyn AdminDatabase, query: &Query) -> String {
     let (dialect, contains) = (db.dialect(), db.syntax().contains);
+    let time = time(dialect);
     let error = query.error.as_ref().map(|error| text(dialect, &error.to_ascii_lowercase()));
     all([
         query.key.as_ref().map(|key| format!("message_key = {}", (db.syntax().bytes)(key))),
         equals(dialect, "coalesce(cause, '')", query.cause.as_deref()),
-        query.older_than.map(|age| format!("{TIME} < {}", dialect.clock.ago(age))),
-        query.newer_than.map(|age| format!("{TIME} >= {}", dialect.clock.ago(age))),
+        query.older_than.map(|age| format!("{time} < {}", dialect.clock.ago(age))),
+        query.newer_than.map(|age| format!("{time} >= {}", dialect.clock.ago(age))),
         query.older_than.or(query.newer_than).map(|_| "last_failed_at IS NOT NULL".to_owned()),
         // As a subquery, the text is decoded once instead of for each row.
         error

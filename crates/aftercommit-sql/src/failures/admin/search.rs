@@ -3,13 +3,15 @@
 //! An id has its own index. For the other filters, an index sorts the rows by group and then by time, where a group is one combination
 //! of consumer, source, class and type. A second index adds the cause, and a third has the groups of each key. A skip scan lists the
 //! groups, the filter selects among them, and their first rows are merged. So filters can be combined, and an age is an index range.
+//!
+//! MySQL's index entries are too short for the names of groups. There, a search reads the dead letters of a type, or all, in the order
+//! of their time until the page is full.
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::{Cursor, Query};
 use aftercommit_inbox::failures::{State, may_contain};
 
-use super::conditions::{self, TIME};
-use super::{Admin, AdminDatabase};
+use super::{Admin, AdminDatabase, conditions};
 use crate::executor::{Row, list};
 
 /// The columns of a group's name, which tabs separate. The migration has the same expressions.
@@ -31,20 +33,24 @@ pub(super) async fn search(
     limit: usize,
 ) -> Result<Vec<Cursor>, StoreError> {
     let (db, clock) = (&*admin.0, &admin.0.dialect().clock);
+    let time = conditions::time(db.dialect());
     // SQLite seeks in an expression index only with the first condition.
     let after = after
-        .map(|after| format!("{TIME} >= {0} AND ({TIME}, id) > ({0}, {1})", clock.at(after.at), after.row));
-    for index in indexes(db, query) {
+        .map(|after| format!("{time} >= {0} AND ({time}, id) > ({0}, {1})", clock.at(after.at), after.row));
+    let any_of = db.dialect().any_of;
+    for (any_of, index) in
+        any_of.into_iter().flat_map(|any_of| indexes(db, query).into_iter().map(move |index| (any_of, index)))
+    {
         if let Some(groups) = groups(admin, query, &index).await? {
             let conditions =
                 conditions::all([Some(index.rows), Some(conditions::within_group(db, query)), after]);
-            return merge(admin, &index.name, groups, &conditions, limit).await;
+            return merge(admin, any_of, &index.name, groups, &conditions, limit).await;
         }
     }
     let conditions = conditions::all([Some(conditions::matching(db, query)), after]);
     let sql = format!(
-        "SELECT {}, id FROM {{failures}} WHERE {conditions} ORDER BY {TIME}, id LIMIT {limit}",
-        (clock.micros_of)(TIME)
+        "SELECT {}, id FROM {{failures}} WHERE {conditions} ORDER BY {time}, id LIMIT {limit}",
+        (clock.micros_of)(time)
     );
     Ok(admin.read(&sql).await?.iter().filter_map(cursor).collect())
 }
@@ -122,22 +128,24 @@ fn may_match(query: &Query, name: &str, columns: usize) -> bool {
 /// mostly wasted.
 async fn merge(
     admin: &Admin,
+    any_of: fn(&str) -> String,
     name: &str,
     mut groups: Vec<String>,
     conditions: &str,
     limit: usize,
 ) -> Result<Vec<Cursor>, StoreError> {
     let (dialect, mut page, mut share) = (admin.0.dialect(), Vec::new(), 0_usize);
+    let time = conditions::time(dialect);
     while !groups.is_empty() && share < limit {
         share = (limit / groups.len() + 2).max(share.saturating_mul(2)).min(limit);
         let first = format!(
-            "SELECT id FROM {{failures}} WHERE {name} = (g.name || '') AND {conditions} ORDER BY {TIME}, id LIMIT {share}"
+            "SELECT id FROM {{failures}} WHERE {name} = (g.name || '') AND {conditions} ORDER BY {time}, id LIMIT {share}"
         );
         let sql = format!(
             "WITH g (n, name) AS (VALUES {}) SELECT {}, id, n FROM g CROSS JOIN {{failures}} AS f WHERE f.id {}",
             list(groups.iter().enumerate().map(|(n, name)| format!("({n}, {})", (dialect.text)(name)))),
-            (dialect.clock.micros_of)(TIME),
-            (dialect.any_of)(&first),
+            (dialect.clock.micros_of)(time),
+            any_of(&first),
         );
         let found = Vec::from_iter(
             admin

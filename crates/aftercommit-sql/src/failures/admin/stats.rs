@@ -10,7 +10,10 @@ use crate::executor::{Row, list};
 pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, StoreError> {
     let sql = format!(
         "SELECT consumer_name || '', count(*), min(id), max(id), {} FROM {{failures}} WHERE {} GROUP BY 1 ORDER BY 1",
-        list(["max(due_at)", &format!("max({})", conditions::TIME)].map(admin.0.dialect().clock.micros_of)),
+        list(
+            ["max(due_at)", &format!("max({})", conditions::time(admin.0.dialect()))]
+                .map(admin.0.dialect().clock.micros_of)
+        ),
         conditions::matching(&*admin.0, query),
     );
     let (rows, mut matches) = (admin.read(&sql).await?, Matches::default());
@@ -30,9 +33,10 @@ pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, Sto
 
 pub(super) async fn causes(admin: &Admin, query: &Query, limit: usize) -> Result<Stats, StoreError> {
     let sql = format!(
-        "SELECT consumer_name || '', failure_class, cause, count(*), min(last_error), {}, CAST(sum(count(*)) OVER () AS bigint) \
+        "SELECT consumer_name || '', failure_class, cause, count(*), min(last_error), {}, {} \
          FROM {{failures}} WHERE {} GROUP BY 1, 2, 3 ORDER BY 4 DESC, 1, 2, 3 LIMIT {limit}",
         list(["min(last_failed_at)", "max(last_failed_at)"].map(admin.0.dialect().clock.micros_of)),
+        admin.0.dialect().to_integer("sum(count(*)) OVER ()"),
         conditions::matching(&*admin.0, query),
     );
     let mut stats = Stats::default();
@@ -56,7 +60,7 @@ pub(super) async fn backlogs(admin: &Admin, query: &Query) -> Result<Vec<Backlog
         dialect.clock.micros_between("min(due_at)", dialect.clock.now),
         list(
             ["waiting", "retrying", "early"]
-                .map(|state| format!("count(*) FILTER (WHERE state = '{state}') AS {state}"))
+                .map(|state| format!("count(CASE WHEN state = '{state}' THEN 1 END) AS {state}"))
         ),
         conditions::scope(dialect, query),
     );

@@ -12,6 +12,7 @@ use sqlx_core::Url;
 use super::tls::Tls;
 use super::{PgUrl, invalid};
 use crate::names::Name;
+use crate::url::MIN_POOL_SIZE;
 
 /// The keys that sqlx supports, besides `options[NAME]`.
 pub(super) const DRIVER: [&str; 18] = [
@@ -76,9 +77,6 @@ const UNSUPPORTED: [(&str, &[&str], &str); 14] = [
     ("service", &[], "write the service's settings in the URL"),
     ("replication", &["false", "off", "no", "0"], "remove it"),
 ];
-
-/// A relay with one lane needs this many connections.
-pub(crate) const MIN_POOL_SIZE: u32 = 5;
 
 #[derive(Default)]
 pub(super) struct Query {

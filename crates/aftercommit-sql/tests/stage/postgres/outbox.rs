@@ -9,9 +9,10 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::PgOutbox;
 use async_trait::async_trait;
-use sqlx::postgres::{PgConnection, PgPool, PgPoolOptions};
-use sqlx::{AssertSqlSafe, Postgres, Row as _, Transaction};
+use sqlx::postgres::{PgPool, PgPoolOptions};
+use sqlx::{AssertSqlSafe, Row as _};
 
+use super::super::writer::{Open, Plain};
 use super::Stage;
 
 /// Uses the shared server, with one schema per test.
@@ -99,32 +100,5 @@ impl OutboxStage<PgOutbox> for OutboxOf {
     async fn strike(&self) -> Result<(), BoxError> {
         use aftercommit_conformance::store::StoreStage as _;
         self.stage.strike().await
-    }
-}
-
-struct Open(Transaction<'static, Postgres>);
-
-#[async_trait]
-impl Writer<PgOutbox> for Open {
-    fn connection(&mut self) -> &mut PgConnection {
-        &mut self.0
-    }
-
-    async fn end(self: Box<Self>, commit: bool) -> Result<(), BoxError> {
-        let ended = if commit { self.0.commit().await } else { self.0.rollback().await };
-        ended.map_err(Into::into)
-    }
-}
-
-struct Plain(PgConnection);
-
-#[async_trait]
-impl Writer<PgOutbox> for Plain {
-    fn connection(&mut self) -> &mut PgConnection {
-        &mut self.0
-    }
-
-    async fn end(self: Box<Self>, _commit: bool) -> Result<(), BoxError> {
-        Ok(())
     }
 }

@@ -12,11 +12,14 @@ use super::{PgOutbox, row};
 use crate::outbox_admin::{Action, Dialect, Statement, group, row_limit};
 
 /// `ARRAY` evaluates the subquery once, up front, so that no more rows are locked than its limit.
+const IN_SUBQUERY: (&str, &str) = ("= ANY (ARRAY(", "))");
+
 const DIALECT: Dialect = Dialect {
     now: "now()",
     age: "extract(epoch FROM now() - occurred_at)::float8",
     least: "least",
-    in_subquery: ("= ANY (ARRAY(", "))"),
+    bigint: "bigint",
+    text: "text",
     lock: " FOR UPDATE SKIP LOCKED",
 };
 
@@ -41,7 +44,8 @@ impl PgOutbox {
         action: Action,
         batch: &Batch,
     ) -> Result<Vec<Entry>, StoreError> {
-        let mut changed = self.fetch(call, |statement| statement.change(action, batch), entry).await?;
+        let mut changed =
+            self.fetch(call, |statement| statement.change(action, batch, IN_SUBQUERY), entry).await?;
         changed.sort_unstable_by_key(|entry| entry.position);
         Ok(changed)
     }

@@ -1,20 +1,22 @@
 //! `OutboxAdmin` for SQLite.
 
-use aftercommit_core::{Destination, Message, StoreError};
+use aftercommit_core::{Message, StoreError};
 use aftercommit_outbox::OutboxAdmin;
-use aftercommit_outbox::admin::{Batch, Entry, Filter, Group, Status};
+use aftercommit_outbox::admin::{Batch, Entry, Filter, Group};
 use async_trait::async_trait;
+use sqlx::QueryBuilder;
 use sqlx::sqlite::{Sqlite, SqliteRow};
-use sqlx::{QueryBuilder, Row};
 
-use super::{SqliteOutbox, row};
+use super::SqliteOutbox;
 use crate::outbox_admin::{Action, Dialect, Statement, group, row_limit};
+use crate::outbox_row::{EventRow as _, claimed, entry};
 
 const DIALECT: Dialect = Dialect {
     now: "strftime('%Y-%m-%dT%H:%M:%fZ', 'now')",
     age: "((julianday('now') - julianday(occurred_at)) * 86400.0)",
     least: "min",
-    in_subquery: ("IN (", ")"),
+    bigint: "bigint",
+    text: "text",
     lock: "",
 };
 
@@ -39,7 +41,7 @@ impl SqliteOutbox {
         action: Action,
         batch: &Batch,
     ) -> Result<Vec<Entry>, StoreError> {
-        let compose = |statement: Statement<'_, Sqlite>| statement.change(action, batch);
+        let compose = |statement: Statement<'_, Sqlite>| statement.change(action, batch, ("IN (", ")"));
         let mut changed = if batch.dry_run {
             self.fetch(call, compose, entry).await?
         } else {
@@ -69,7 +71,7 @@ impl OutboxAdmin for SqliteOutbox {
     }
 
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
-        let with_message = |row: &SqliteRow| Ok((entry(row)?, row::read(row)?.1.outgoing().message));
+        let with_message = |row: &SqliteRow| Ok((entry(row)?, claimed(row)?.1.outgoing().message));
         Ok(self.fetch("reading an event", |statement| statement.show(id), with_message).await?.pop())
     }
 
@@ -82,35 +84,7 @@ impl OutboxAdmin for SqliteOutbox {
     }
 
     async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
-        let read = |row: &SqliteRow| group(row, row::text(row, "destination")?.unwrap_or_default());
+        let read = |row: &SqliteRow| group(row, row.text("destination")?.unwrap_or_default());
         self.fetch("counting events", |statement| statement.stats(filter), read).await
     }
-}
-
-fn entry(row: &SqliteRow) -> Result<Entry, sqlx::Error> {
-    let text = |column| row::text(row, column);
-    let time = |column| row::time(row, column);
-    let count = |column| Ok::<_, sqlx::Error>(row.try_get::<i64, _>(column)?.try_into().unwrap_or(u32::MAX));
-    let status = text("status")?.as_deref().and_then(Status::of).ok_or(sqlx::Error::RowNotFound)?;
-    let destination = Destination {
-        name: text("destination")?.unwrap_or_default(),
-        routing_key: text("routing_key")?.unwrap_or_default(),
-    };
-    let mut entry = Entry::new(text("event_id")?.unwrap_or_default(), status, destination);
-    entry.event_type = text("event_type")?;
-    entry.aggregate_id = text("aggregate_id")?;
-    entry.sequence = row.try_get("sequence")?;
-    entry.occurred_at = time("occurred_at")?;
-    entry.attempts = count("attempts")?;
-    entry.claims = count("claims")?;
-    entry.last_error = text("last_error")?;
-    entry.next_attempt_at = time("next_attempt_at")?;
-    entry.held_by = text("claim_token")?;
-    entry.held_until = time("locked_until")?;
-    entry.published_at = time("published_at")?;
-    entry.waits_for = text("waits_for")?;
-    entry.holds_up = text("holds_up")?;
-    entry.size = row.try_get::<Option<i64>, _>("size")?.map(i64::unsigned_abs);
-    entry.position = row.try_get("position")?;
-    Ok(entry)
 }

@@ -102,7 +102,7 @@ impl WindowStore for SqliteOutbox {
             rows.into_iter().partition(|row| row.try_column("event_id").is_err());
         let (rows, non_utf8): (Vec<_>, Vec<_>) = rows.into_iter().partition(row::has_utf8_keys);
         let read = || {
-            let events = rows.iter().map(|it| Ok((row::cursor(it)?, row::read(it)?.1)));
+            let events = rows.iter().map(|it| Ok((row::cursor(it)?, crate::outbox_row::claimed(it)?.1)));
             let events = events.collect::<Result<_, sqlx::Error>>()?;
             Ok(Found { events, end: end.first().map(row::cursor).transpose()? })
         };
@@ -125,7 +125,7 @@ impl SqliteOutbox {
     ) -> Result<(), StoreError> {
         const CALL: &str = "marking non-UTF-8 events as failed";
         const REASON: &str = "its id, aggregate id, destination or routing key is not UTF-8; append a corrected event and discard this one";
-        let read: Result<Vec<_>, _> = non_utf8.iter().map(row::read).collect();
+        let read: Result<Vec<_>, _> = non_utf8.iter().map(crate::outbox_row::claimed).collect();
         let read = read.map_err(|source| self.decode_error(CALL, source))?;
         let positions = Value::from_iter(read.iter().map(|(position, _)| *position)).to_string();
         let query =

@@ -1,0 +1,306 @@
+//! Transactions of the store's own statements, and [`Executor`] for MySQL.
+
+use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::{Fault, InboxStore as _, StoreError};
+use async_trait::async_trait;
+use sqlx::mysql::{MySql, MySqlArguments, MySqlConnection, MySqlRow};
+use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, Column as _, Row as _, TypeInfo as _, ValueRef as _};
+use time::OffsetDateTime;
+
+use super::check::{self, Feature};
+use super::fault;
+use super::session::MySqlSession;
+use super::store::MySqlInbox;
+use crate::clock::Clock;
+use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind, list};
+use crate::session::Phase;
+use crate::timeout::with_timeout;
+
+pub(super) const DIALECT: Dialect = Dialect {
+    clock: Clock::MYSQL,
+    text,
+    any_of: None,
+    for_update: "FOR UPDATE",
+    for_update_skip_locked: "FOR UPDATE SKIP LOCKED",
+    is_mysql: true,
+};
+
+pub(super) const NOW: &str = Clock::MYSQL.now;
+
+/// The purpose of the lock that [`Database::writer`] releases.
+pub(super) const WRITER_LOCK: &str = "scheduler";
+
+/// How often a transaction that is one query runs again after a deadlock.
+const DEADLOCK_RETRIES: usize = 3;
+
+/// A literal with the same bytes in every `sql_mode` and character set.
+pub(super) fn text(text: &str) -> String {
+    format!("x'{}'", hex::encode(text))
+}
+
+/// The condition on the key of the inbox, the attempts and the leases.
+pub(super) fn of_messages(consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+    let ids = list(ids.iter().map(|id| text(id.as_str())));
+    format!("consumer_name = {} AND message_id IN ({ids})", text(consumer.as_str()))
+}
+
+/// Deletes these messages' rows from one of those tables. Further conditions may follow, each after AND.
+pub(super) fn delete_messages<'a>(
+    table: &str,
+    consumer: &ConsumerName,
+    ids: impl IntoIterator<Item = &'a str>,
+) -> String {
+    let delete = DIALECT.delete(table, "PRIMARY", "message_id", ids.into_iter().map(text));
+    format!("{delete} AND consumer_name = {}", text(consumer.as_str()))
+}
+
+/// Runs statements without parameters in one round trip, and concatenates their rows.
+pub(super) async fn fetch(conn: &mut MySqlConnection, sql: String) -> Result<Vec<MySqlRow>, sqlx::Error> {
+    sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(conn).await
+}
+
+/// Times become microseconds since 1970. Every other type but integers is returned as it was sent.
+pub(super) fn decode(rows: Vec<MySqlRow>) -> Result<Vec<Row>, sqlx::Error> {
+    let column = |row: &MySqlRow, index: usize| {
+        let name = row.column(index).type_info().name();
+        Ok(if row.try_get_raw(index)?.is_null() {
+            Value::Int(None)
+        } else if name.contains("INT") || name == "BOOLEAN" {
+            Value::Int(Some(row.try_get_unchecked(index)?))
+        } else if name == "DATETIME" {
+            let nanos = row.try_get_unchecked::<OffsetDateTime, _>(index)?.unix_timestamp_nanos();
+            Value::Int((nanos / 1000).try_into().ok())
+        } else if name == "DOUBLE" {
+            Value::text(row.try_get_unchecked::<f64, _>(index)?.to_string())
+        } else {
+            Value::Bytes(Some(row.try_get_unchecked::<Vec<u8>, _>(index)?.into()))
+        })
+    };
+    rows.into_iter()
+        .map(|row| (0..row.len()).map(|index| column(&row, index)).collect::<Result<_, _>>().map(Row))
+        .collect()
+}
+
+/// Replaces each `$n` with `?`, and returns the values in that order. Text is sent as bytes, which the server does not convert.
+fn positional(sql: &str, values: &[Value]) -> (String, Vec<Value>) {
+    let mut parts = sql.split('$');
+    let (mut replaced, mut ordered) = (parts.next().unwrap_or_default().to_owned(), Vec::new());
+    for part in parts {
+        let (number, rest) = part.split_at(part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len()));
+        let value = number.parse::<usize>().ok().and_then(|number| values.get(number.checked_sub(1)?));
+        ordered.extend(value.cloned().map(|value| match value {
+            Value::Text(text) => Value::Bytes(text.map(Into::into)),
+            other => other,
+        }));
+        replaced.extend(["?", rest]);
+    }
+    (replaced, ordered)
+}
+
+impl MySqlSession {
+    /// Runs statements and commits them, in one round trip. A client that freezes then holds no lock. The session stays usable after
+    /// an error, unless the connection is lost.
+    pub(super) async fn script(
+        &mut self,
+        call: &'static str,
+        statements: &str,
+    ) -> Result<Vec<Row>, StoreError> {
+        self.phase.expect(&[Phase::Idle], call)?;
+        self.try_script(statements).await.map_err(|source| fault::error(call, source))
+    }
+
+    /// [`script`](Self::script) on an idle session, with the driver's error.
+    pub(super) async fn try_script(&mut self, statements: &str) -> Result<Vec<Row>, sqlx::Error> {
+        let (shared, mut retries) = (&self.shared, 0);
+        let sql = format!("{}; {}; {}", shared.sql.begin, shared.tables.fill(statements), shared.sql.commit);
+        loop {
+            let response = self.send(sql.clone()).await;
+            let failure =
+                response.as_ref().err().map(|error| (fault::number(error), fault::of_statement(error)));
+            let is_usable = match failure {
+                None => true,
+                Some((_, Fault::Unavailable)) => false,
+                Some(_) => self.send(self.shared.sql.rollback.clone()).await.is_ok(),
+            };
+            self.phase = if is_usable { Phase::Idle } else { Phase::Dead };
+            if !is_usable
+                || retries == DEADLOCK_RETRIES
+                || !matches!(failure, Some((Some(fault::DEADLOCK), _)))
+            {
+                return response.and_then(decode);
+            }
+            retries += 1;
+        }
+    }
+
+    /// Runs statements in a write transaction, which the first call begins.
+    pub(super) async fn write_rows(
+        &mut self,
+        call: &'static str,
+        statements: &str,
+    ) -> Result<Vec<MySqlRow>, StoreError> {
+        self.phase.expect(&[Phase::Idle, Phase::Open], call)?;
+        let mut sql = self.shared.tables.fill(statements);
+        if self.phase == Phase::Idle {
+            sql = format!("{}; {sql}", self.shared.sql.begin);
+        }
+        let response = self.send(sql).await;
+        self.finish_call(call, response, Phase::Open)
+    }
+
+    /// The same for a statement with parameters, whose table names are filled in.
+    pub(super) async fn write_query(
+        &mut self,
+        call: &'static str,
+        query: Query<'_, MySql, MySqlArguments>,
+    ) -> Result<Vec<MySqlRow>, StoreError> {
+        if self.phase != Phase::Open {
+            self.write_rows(call, "DO 0").await?;
+        }
+        let response = with_timeout(self.start_call(), query.persistent(false).fetch_all(self.conn())).await;
+        self.finish_call(call, response, Phase::Open)
+    }
+
+    /// Runs the last statements of a write transaction and commits it, in one round trip.
+    pub(super) async fn write_and_commit(
+        &mut self,
+        call: &'static str,
+        statements: &str,
+    ) -> Result<Vec<MySqlRow>, StoreError> {
+        let mut sql = format!("{statements}; {}", self.shared.sql.commit);
+        if self.is_writer {
+            sql = format!("{sql}; DO release_lock({})", self.shared.lock_name(WRITER_LOCK));
+        }
+        let rows = self.write_rows(call, &sql).await?;
+        self.phase = Phase::Idle;
+        Ok(rows)
+    }
+
+    /// MySQL syncs every commit, but one that an acknowledgement follows also checks that it still does.
+    fn before_commit(&self, durability: Durability) -> &'static str {
+        if durability == Durability::Full { self.shared.sql.require_durable } else { "DO 0" }
+    }
+}
+
+#[async_trait]
+impl Executor for MySqlSession {
+    fn dialect(&self) -> &'static Dialect {
+        &DIALECT
+    }
+
+    async fn read(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        if values.is_empty() {
+            return self.script(call, sql).await;
+        }
+        self.phase.expect(&[Phase::Idle], call)?;
+        let rows = self.write(call, sql, values).await?;
+        self.commit(call, Durability::Unsynced).await.map(|()| rows)
+    }
+
+    async fn write(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        let rows = if values.is_empty() {
+            self.write_rows(call, sql).await?
+        } else {
+            let (sql, values) = positional(sql, values);
+            let query = sqlx::query(AssertSqlSafe(self.shared.tables.fill(&sql)));
+            self.write_query(call, bind(query, &values)).await?
+        };
+        self.finish_call(call, decode(rows), Phase::Open)
+    }
+
+    async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError> {
+        self.phase.expect(&[Phase::Open], call)?;
+        self.write_and_commit(call, self.before_commit(durability)).await.map(drop)
+    }
+
+    async fn confirm_records(&mut self) -> Result<(), StoreError> {
+        self.confirm_duplicate().await
+    }
+}
+
+#[async_trait]
+impl Database for MySqlInbox {
+    fn dialect(&self) -> &'static Dialect {
+        &DIALECT
+    }
+
+    async fn check_failure_tables(&self) -> Result<(), StoreError> {
+        check::run(self, Feature::Failures).await
+    }
+
+    /// The server checks the privileges when it prepares a statement, including those of roles, which the information schema omits.
+    async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {
+        let column = match table {
+            "{events}" | "{scheduled}" => "event_id",
+            "{audit}" => "note",
+            _ => "consumer_name",
+        };
+        let prepare = |privilege: &&str| {
+            let statement = match *privilege {
+                "INSERT" => format!("INSERT INTO {table} ({column}) VALUES ('')"),
+                "UPDATE" => format!("UPDATE {table} SET {column} = '' WHERE false"),
+                "DELETE" => format!("DELETE FROM {table} WHERE false"),
+                _ => format!("SELECT * FROM {table} WHERE false"),
+            };
+            format!(
+                "SET @aftercommit = CONVERT({} USING utf8mb4); PREPARE aftercommit FROM @aftercommit; ",
+                text(&self.0.tables.fill(&statement))
+            )
+        };
+        let sql = String::from_iter(privileges.iter().map(prepare)) + "DEALLOCATE PREPARE aftercommit";
+        match self.open().await?.try_script(&sql).await {
+            Ok(_) => Ok(true),
+            Err(source) if fault::is_inaccessible(&source) => Ok(false),
+            Err(source) => Err(fault::error("checking privileges", source)),
+        }
+    }
+
+    async fn change(
+        &self,
+        call: &'static str,
+        sql: &str,
+        durability: Durability,
+    ) -> Result<Vec<Row>, StoreError> {
+        let mut session = self.open().await?;
+        session.script(call, &format!("{sql}; {}", session.before_commit(durability))).await
+    }
+
+    async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
+        self.open().await?.read(call, sql, values).await
+    }
+
+    async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
+        Ok(Box::new(self.open().await?))
+    }
+
+    /// Its commit releases [`WRITER_LOCK`], because MySQL has no lock that ends with a transaction.
+    async fn writer(&self) -> Result<Box<dyn Executor>, StoreError> {
+        let mut session = self.open().await?;
+        session.is_writer = true;
+        Ok(Box::new(session))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbered_parameters_are_repeated_in_the_order_of_their_use() {
+        let values = Vec::from_iter((1..=10).map(|number| Value::Int(Some(number))));
+        let (sql, ordered) = positional("VALUES ($10, $1) UPDATE a = $10", &values);
+        assert_eq!(sql, "VALUES (?, ?) UPDATE a = ?");
+        assert_eq!(ordered, [10, 1, 10].map(|number| Value::Int(Some(number))));
+    }
+}

@@ -1,0 +1,128 @@
+//! Leases in MySQL.
+
+use std::time::Duration;
+
+use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::{InboxStore as _, LeaseStore, StoreError};
+use async_trait::async_trait;
+use sqlx::mysql::MySqlConnection;
+
+use super::check::{self, Feature};
+use super::executor::{DIALECT, NOW, decode, fetch, of_messages, text};
+use super::fault;
+use super::session::MySqlSession;
+use super::store::MySqlInbox;
+use crate::executor::{Row, list};
+use crate::lease::{Status, acquisitions, find, status};
+
+/// The condition that selects a lease, and the one that also requires its token.
+fn conditions(key: &LeaseKey) -> (String, String) {
+    let lease = of_messages(&key.consumer, &[&key.id]);
+    let held = format!("{lease} AND token = {}", text(&key.token));
+    (lease, held)
+}
+
+/// Changes a lease that the key still holds, and returns whether it did.
+async fn update(
+    session: &mut MySqlSession,
+    call: &'static str,
+    key: &LeaseKey,
+    set: &str,
+) -> Result<bool, StoreError> {
+    let (_, held) = conditions(key);
+    let sql =
+        format!("SELECT 1 FROM {{leases}} WHERE {held} FOR UPDATE; UPDATE {{leases}} SET {set} WHERE {held}");
+    Ok(!session.script(call, &sql).await?.is_empty())
+}
+
+fn decode_status(row: &Row) -> Status {
+    let owned = |column| row.text(column).map(str::to_owned);
+    let attempts = row.int(2).and_then(|attempts| attempts.try_into().ok());
+    (row.is_true(0), owned(1), attempts, owned(3), row.text(4).and_then(|seconds| seconds.parse().ok()))
+}
+
+#[async_trait]
+impl LeaseStore for MySqlInbox {
+    async fn check_leases(&self) -> Result<(), StoreError> {
+        check::run(self, Feature::Leases).await
+    }
+
+    async fn acquire_leases(
+        &self,
+        session: &mut MySqlSession,
+        keys: &[&LeaseKey],
+        duration: Duration,
+    ) -> Result<Vec<Acquisition>, StoreError> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let row = |(n, key): (usize, &&LeaseKey)| {
+            format!("{n}, {}", list([key.consumer.as_str(), key.id.as_str(), &key.token].map(text)))
+        };
+        let wanted =
+            format!("WITH w (n, consumer, id, own) AS ({})", DIALECT.rows(keys.iter().enumerate().map(row)));
+        let end = DIALECT.clock.after(duration);
+        // Each assignment sees the earlier ones, so the expiry is last.
+        let changes = [
+            ("attempts", "attempts + 1"),
+            ("taken_from", "token"),
+            ("token", "VALUES(token)"),
+            ("acquired_at", NOW),
+            ("expires_at", &end),
+        ]
+        .map(|(column, new)| format!("{column} = if(expires_at <= {NOW}, {new}, {column})"));
+        // The rows are sorted, so that concurrent acquisitions do not deadlock. The second condition spares the callers that poll a live
+        // lease from locking its row.
+        let sql = format!(
+            "INSERT INTO {{leases}} (consumer_name, message_id, token, expires_at) {wanted} SELECT consumer, id, own, {end} FROM w \
+             WHERE {} IS NULL AND coalesce({} <= {NOW}, true) ORDER BY consumer, id ON DUPLICATE KEY UPDATE {}; {wanted} {}",
+            find("1", "messages"),
+            find("expires_at", "leases"),
+            list(changes),
+            status(&DIALECT.clock),
+        );
+        let rows = session.script("acquiring leases", &sql).await?;
+        let results = acquisitions(rows.iter().map(decode_status).collect(), keys);
+        if results.iter().any(|result| matches!(result, Acquisition::Done)) {
+            session.confirm_duplicate().await?;
+        }
+        Ok(results)
+    }
+
+    async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {
+        let set = format!("expires_at = {}", DIALECT.clock.after(duration));
+        update(&mut self.open().await?, "renewing a lease", key, &set).await
+    }
+
+    async fn release_lease(
+        &self,
+        session: &mut MySqlSession,
+        key: &LeaseKey,
+        after: Duration,
+    ) -> Result<bool, StoreError> {
+        let set = format!("token = NULL, expires_at = {}", DIALECT.clock.after(after));
+        update(session, "releasing a lease", key, &set).await
+    }
+
+    /// The locking read returns the current holder, whatever the transaction's snapshot has. A first attempt's row is deleted, because it
+    /// holds nothing that the inbox record does not.
+    async fn complete_lease(
+        &self,
+        db: &mut MySqlConnection,
+        key: &LeaseKey,
+    ) -> Result<Result<(), NotHeld>, StoreError> {
+        let (lease, held) = conditions(key);
+        let sql = format!(
+            "SELECT token FROM {{leases}} WHERE {lease} LIMIT 1 FOR UPDATE; \
+             UPDATE {{leases}} SET token = NULL, expires_at = {NOW} WHERE {held} AND attempts > 1; \
+             DELETE FROM {{leases}} WHERE {held}"
+        );
+        let rows = fetch(db, self.0.tables.fill(&sql)).await.and_then(decode);
+        let rows = rows.map_err(|source| fault::error("completing a lease", source))?;
+        Ok(match rows.first().and_then(|row| row.text(0)) {
+            Some(token) if token == key.token => Ok(()),
+            Some(token) => Err(NotHeld::HeldBy(token.to_owned())),
+            None => Err(NotHeld::NoLease),
+        })
+    }
+}

@@ -1,0 +1,26 @@
+//! MySQL 8.0.30 and MariaDB 10.6, and later.
+//!
+//! Both get the same SQL. Only MySQL runs the text in `/*!80000 … */`, and only MariaDB that in `/*M! … */`.
+
+mod admin;
+mod check;
+mod counters;
+mod executor;
+mod failures;
+mod fault;
+mod lease;
+mod migrate;
+mod options;
+mod outbox;
+mod retention;
+mod sequences;
+mod session;
+mod settings;
+mod statements;
+mod store;
+mod transaction;
+
+pub use options::{MySqlInboxOptions, MySqlOutboxOptions};
+pub use outbox::MySqlOutbox;
+pub use session::MySqlSession;
+pub use store::MySqlInbox;

@@ -1,0 +1,112 @@
+use std::time::Duration;
+
+use aftercommit_core::ConfigError;
+
+use crate::names::Name;
+use crate::timeout::checked;
+use crate::url::MIN_POOL_SIZE;
+
+/// Options for a [`MySqlInbox`](crate::MySqlInbox).
+///
+/// Timeouts are set for each transaction and restored after it, so they do not affect other users of the pool.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct MySqlInboxOptions {
+    pub(super) schema: Option<Name>,
+    pub(super) prefix: Name,
+    pub(super) statement_timeout: Duration,
+    pub(super) lock_timeout: Duration,
+    pub(super) idle_timeout: Duration,
+    pub(super) allow_unsafe_commit: bool,
+    pub(super) pool_size: Option<u32>,
+}
+
+/// Options for a [`MySqlOutbox`](crate::MySqlOutbox). An inbox and an outbox with the same schema and prefix share their tables.
+pub type MySqlOutboxOptions = MySqlInboxOptions;
+
+impl Default for MySqlInboxOptions {
+    /// No schema or prefix; timeouts of 30 seconds for statements, 10 for locks and 60 for idle transactions.
+    fn default() -> Self {
+        Self {
+            schema: None,
+            prefix: Name::default(),
+            statement_timeout: Duration::from_secs(30),
+            lock_timeout: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(60),
+            allow_unsafe_commit: false,
+            pool_size: None,
+        }
+    }
+}
+
+impl MySqlInboxOptions {
+    /// Sets the database that holds the tables. The default is that of the URL or the pool's connect options.
+    ///
+    /// # Errors
+    /// [`ConfigError`] unless it is an ASCII identifier of at most 63 bytes.
+    pub fn schema(self, schema: impl Into<String>) -> Result<Self, ConfigError> {
+        Ok(Self { schema: Some(Name::schema(schema)?), ..self })
+    }
+
+    /// Sets a prefix for all table names.
+    ///
+    /// # Errors
+    /// [`ConfigError`] unless it is empty or an ASCII identifier of at most 42 bytes.
+    pub fn table_prefix(self, prefix: impl Into<String>) -> Result<Self, ConfigError> {
+        Ok(Self { prefix: Name::prefix(prefix)?, ..self })
+    }
+
+    /// Sets the timeout for each statement, including those of handlers. MySQL, unlike MariaDB, applies it only to SELECT.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if it is below one millisecond or above `i32::MAX` milliseconds (24 days).
+    pub fn statement_timeout(self, timeout: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { statement_timeout: checked("statement_timeout", timeout)?, ..self })
+    }
+
+    /// Sets how long a statement may wait for a lock, including another transaction's claim. It is rounded up to whole seconds.
+    ///
+    /// # Errors
+    /// As for [`statement_timeout`](Self::statement_timeout).
+    pub fn lock_timeout(self, timeout: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { lock_timeout: checked("lock_timeout", timeout)?, ..self })
+    }
+
+    /// Sets how long a transaction may be idle before the server closes its connection. It is rounded up to whole seconds.
+    ///
+    /// This frees the claims of a frozen consumer. It must exceed the time that a handler spends between statements.
+    ///
+    /// # Errors
+    /// As for [`statement_timeout`](Self::statement_timeout).
+    pub fn idle_in_transaction_timeout(self, timeout: Duration) -> Result<Self, ConfigError> {
+        Ok(Self { idle_timeout: checked("idle_in_transaction_timeout", timeout)?, ..self })
+    }
+
+    /// Logs a warning instead of failing when the server's commits are not durable.
+    ///
+    /// **Messages can be lost**: a crash can undo a commit after its message was acknowledged. Use it for tests, or
+    /// where the storage makes the setting safe.
+    #[must_use]
+    pub fn allow_unsafe_commit(self, allow: bool) -> Self {
+        Self { allow_unsafe_commit: allow, ..self }
+    }
+
+    /// Sets the maximum number of connections in the pool that [`MySqlInbox::connect_with`](crate::MySqlInbox::connect_with)
+    /// opens. The default is ten. A consumer needs one per lane plus two.
+    ///
+    /// `connection_limit` in the URL takes precedence. Like it, a value below five is raised to five, which a store needs.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if it is zero.
+    pub fn pool_size(self, connections: u32) -> Result<Self, ConfigError> {
+        if connections == 0 {
+            return Err(ConfigError::Zero { what: "pool_size" });
+        }
+        Ok(Self { pool_size: Some(connections.max(MIN_POOL_SIZE)), ..self })
+    }
+
+    /// The client-side timeout, for when the server's own timeout error cannot arrive, as in a network partition.
+    pub(super) fn response_timeout(&self) -> Duration {
+        self.statement_timeout.max(self.lock_timeout).saturating_add(Duration::from_secs(5))
+    }
+}

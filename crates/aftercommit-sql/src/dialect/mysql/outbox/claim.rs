@@ -1,0 +1,321 @@
+//! The transaction that claims from one window of due events. [`outbox_claim`](crate::outbox_claim) describes the steps.
+//!
+//! MySQL can neither lock rows in a recursive query nor return those that it updates. So each step reads without locks, and then locks
+//! what it found by primary key, checking again that it is due.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::time::Duration;
+
+use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::InboxStore as _;
+use aftercommit_outbox::{ClaimRequest, Order, Token};
+use async_trait::async_trait;
+use sqlx::mysql::MySqlRow;
+use time::OffsetDateTime;
+
+use super::super::executor::{DIALECT, NOW, text};
+use super::super::fault;
+use super::super::session::MySqlSession;
+use super::{DUE, MySqlOutbox};
+use crate::executor::{Executor as _, Row, list};
+use crate::outbox_claim::{Cursor, Found, ScanHint, Window, WindowStore};
+use crate::outbox_row::{EventRow as _, claimed};
+
+const CALL: &str = "claiming events";
+
+const COLUMNS: &str = "next_attempt_at, position, event_id, sequence, attempts, claims, destination, routing_key, event_type, \
+    schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers, native, payload, occurred_at";
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Queue {
+    /// The column `queue`.
+    kind: i64,
+    aggregate: String,
+    destination: String,
+}
+
+impl Queue {
+    fn literals(&self) -> [String; 3] {
+        [self.kind.to_string(), text(&self.aggregate), text(&self.destination)]
+    }
+}
+
+/// A query for the positions of a queue's first events. One without a sequence joins its queue when it is due.
+///
+/// To read in the order of the index, MySQL needs its first columns in ORDER BY, and MariaDB needs them left out.
+fn first_events(
+    [kind, aggregate, destination]: &[String; 3],
+    columns: &str,
+    except: &[i64],
+    limit: usize,
+) -> String {
+    format!(
+        "SELECT {columns} FROM {{events}} FORCE INDEX (by_queue) WHERE queue = {kind} AND aggregate_id = {aggregate} \
+         AND destination = {destination} AND (sequence IS NOT NULL OR claims > 0 OR next_attempt_at <= {NOW}) AND position NOT IN ({}) \
+         ORDER BY /*!80000 queue, aggregate_id, destination, */ sequence, position LIMIT {limit}",
+        list(except.iter().chain(&[0]))
+    )
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Candidate {
+    /// The position of an event that is in no queue.
+    Event(i64),
+    Queue(Queue),
+}
+
+/// The condition on the events of the window and on the heads of queues.
+fn selected(wanted: &ClaimRequest<'_>) -> String {
+    let ones = wanted.destinations.ones().map(|one| {
+        format!(
+            "destination = {} AND CAST(routing_key AS BINARY) = {}",
+            text(&one.name),
+            text(&one.routing_key)
+        )
+    });
+    let names = wanted.destinations.names().map(|name| format!("destination = {}", text(name)));
+    let is_listed = Vec::from_iter(ones.chain(names).chain(["false".to_owned()])).join(" OR ");
+    let conditions = [
+        Some(format!("{DUE} AND ({is_listed}) = {}", wanted.destinations.is_only())),
+        wanted.refused.map(|refused| format!("(attempts > 0) = {refused}")),
+        wanted.newer_than.map(|age| format!("next_attempt_at >= {}", DIALECT.clock.ago(age))),
+    ];
+    Vec::from_iter(conditions.into_iter().flatten()).join(" AND ")
+}
+
+struct Claim<'a> {
+    session: MySqlSession,
+    wanted: &'a ClaimRequest<'a>,
+    /// The positions of the locked events that are within the limits.
+    taken: Vec<i64>,
+    /// The size of their payloads.
+    bytes: u64,
+}
+
+impl Claim<'_> {
+    async fn run(&mut self, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.session.write(CALL, sql, &[]).await
+    }
+
+    /// How many more events the limits allow.
+    fn remaining(&self) -> usize {
+        let is_full = !self.taken.is_empty() && self.bytes >= self.wanted.bytes as u64;
+        if is_full { 0 } else { self.wanted.most.saturating_sub(self.taken.len()) }
+    }
+
+    /// Takes an event if it was locked and is within the limits. `locked` is from [`lock`](Self::lock).
+    fn take(&mut self, position: i64, locked: &HashMap<i64, u64>) -> bool {
+        let Some(size) = locked.get(&position).filter(|_| self.remaining() > 0) else { return false };
+        self.taken.push(position);
+        self.bytes = self.bytes.saturating_add(*size);
+        true
+    }
+
+    /// Locks those of the events that match the condition and that no other transaction has locked, and returns their sizes.
+    async fn lock(
+        &mut self,
+        positions: impl IntoIterator<Item = i64>,
+        condition: &str,
+    ) -> Result<HashMap<i64, u64>, StoreError> {
+        let sql = format!(
+            "SELECT position, payload_size FROM {{events}} FORCE INDEX (PRIMARY) WHERE position IN ({}) AND {condition} \
+             FOR UPDATE SKIP LOCKED",
+            list(positions)
+        );
+        Ok(self.run(&sql).await?.iter().filter_map(|row| Some((row.int(0)?, row.count(1)))).collect())
+    }
+
+    /// Returns the window's candidates in the order of their first events, and its end.
+    async fn read_window(
+        &mut self,
+        window: &Window<OffsetDateTime>,
+    ) -> Result<(Vec<Candidate>, Option<Cursor<OffsetDateTime>>), StoreError> {
+        let after = window.after.map_or_else(String::new, |(due, position)| {
+            format!(
+                "AND (next_attempt_at > {0} OR next_attempt_at = {0} AND position > {position})",
+                DIALECT.clock.at(due)
+            )
+        });
+        let sql = format!(
+            "SELECT position, next_attempt_at, queue, aggregate_id, destination FROM {{events}} FORCE INDEX (by_due) \
+             WHERE {} {after} ORDER BY next_attempt_at, position LIMIT {}",
+            selected(self.wanted),
+            window.size
+        );
+        let rows = self.run(&sql).await?;
+        let end = rows
+            .last()
+            .filter(|_| i64::try_from(rows.len()) == Ok(window.size))
+            .and_then(|row| row.time(1).zip(row.int(0)));
+        let candidate = |row: &Row| match row
+            .int(2)
+            .filter(|_| self.wanted.orders.of(&row.string(4)) != Order::None)
+        {
+            Some(kind) => {
+                Some(Candidate::Queue(Queue { kind, aggregate: row.string(3), destination: row.string(4) }))
+            }
+            None => row.int(0).map(Candidate::Event),
+        };
+        let mut candidates = Vec::from_iter(rows.iter().filter_map(candidate));
+        let queues = HashSet::<&Queue>::from_iter(candidates.iter().filter_map(Candidate::queue));
+        let limit = usize::try_from(window.min_queues).unwrap_or(0);
+        if let Some(last) = candidates
+            .iter()
+            .rev()
+            .find_map(Candidate::queue)
+            .filter(|_| end.is_some() && queues.len() < limit)
+        {
+            let others = self.other_queues(last, limit).await?;
+            candidates.extend(others.into_iter().map(Candidate::Queue));
+        }
+        let mut seen = HashSet::new();
+        candidates.retain(|candidate| seen.insert(candidate.clone()));
+        Ok((candidates, end))
+    }
+
+    /// Returns the queues of the aggregates that follow `start`'s, continuing from the first after the last.
+    ///
+    /// Each lookup is a statement, because MySQL seeks in an index only with a bound that is constant in its statement. Their number per
+    /// round trip doubles, so that few are wasted where there are few aggregates.
+    async fn other_queues(&mut self, start: &Queue, limit: usize) -> Result<Vec<Queue>, StoreError> {
+        let next = format!(
+            "SELECT coalesce(min(aggregate_id), x'') INTO @aftercommit FROM {{events}} FORCE INDEX (by_queue) \
+             WHERE queue = {} AND aggregate_id > @aftercommit; SELECT @aftercommit; ",
+            start.kind
+        );
+        let (mut queues, mut seen) = (Vec::new(), HashSet::from([start.aggregate.clone()]));
+        let mut sql = format!("SET @aftercommit = CAST({} AS BINARY); ", text(&start.aggregate));
+        while queues.len() < limit {
+            sql += &next.repeat((queues.len() + 2).min(limit - queues.len()));
+            // An empty name marks the end of the index.
+            for aggregate in
+                self.run(&(std::mem::take(&mut sql) + "DO 0")).await?.iter().map(|row| row.string(0))
+            {
+                if !seen.insert(aggregate.clone()) {
+                    return Ok(queues);
+                }
+                queues.extend((!aggregate.is_empty()).then(|| Queue { aggregate, ..start.clone() }));
+            }
+        }
+        Ok(queues)
+    }
+
+    /// Takes the candidates that are events, and the heads of the others. Returns the queues whose heads it took, with those.
+    async fn take_heads(
+        &mut self,
+        mut candidates: &[Candidate],
+    ) -> Result<VecDeque<(Queue, Vec<i64>)>, StoreError> {
+        let mut open = VecDeque::new();
+        while !candidates.is_empty() && self.remaining() > 0 {
+            // If the last events wanted were tried one by one, each blocked queue would cost a round trip.
+            let count = self.remaining().max(candidates.len() / 8);
+            let (next, rest) = candidates.split_at(count.min(candidates.len()));
+            candidates = rest;
+            let mut heads = self.heads(next.iter().filter_map(Candidate::queue)).await?.into_iter();
+            let positions = Vec::from_iter(next.iter().map(|candidate| match candidate {
+                Candidate::Event(position) => Some(*position),
+                Candidate::Queue(_) => heads.next().and_then(|row| row.int(0)),
+            }));
+            let locked = self.lock(positions.iter().flatten().copied(), &selected(self.wanted)).await?;
+            for (candidate, position) in next.iter().zip(positions) {
+                if let Some(position) = position.filter(|position| self.take(*position, &locked)) {
+                    open.extend(candidate.queue().map(|queue| (queue.clone(), vec![position])));
+                }
+            }
+        }
+        Ok(open)
+    }
+
+    /// Returns a row for each queue, with the position of its head.
+    async fn heads(&mut self, queues: impl Iterator<Item = &Queue>) -> Result<Vec<Row>, StoreError> {
+        let queues =
+            Vec::from_iter(queues.enumerate().map(|(n, queue)| format!("{n}, {}", list(queue.literals()))));
+        if queues.is_empty() {
+            return Ok(Vec::new());
+        }
+        let head = first_events(&["q.kind", "q.aggregate", "q.name"].map(str::to_owned), "position", &[], 1);
+        self.run(&format!(
+            "WITH q (n, kind, aggregate, name) AS ({}) SELECT ({head}) FROM q ORDER BY n",
+            DIALECT.rows(queues)
+        ))
+        .await
+    }
+
+    /// Takes the events behind the heads, one from each queue in turn. An event that cannot be locked ends its queue's share.
+    async fn take_following(&mut self, mut open: VecDeque<(Queue, Vec<i64>)>) -> Result<(), StoreError> {
+        while !open.is_empty() && self.remaining() > 0 {
+            let share = (self.remaining() / open.len()).max(1);
+            let mut queues = Vec::from_iter(open.drain(..self.remaining().min(open.len())));
+            let queries = queues.iter().enumerate().map(|(n, (queue, taken))| {
+                first_events(&queue.literals(), &format!("{n}, position"), taken, share)
+            });
+            let rows = self.run(&Vec::from_iter(queries).join("; ")).await?;
+            let mut following = vec![VecDeque::new(); queues.len()];
+            for (n, position) in
+                rows.iter().filter_map(|row| Some((usize::try_from(row.int(0)?).ok()?, row.int(1)?)))
+            {
+                following[n].push_back(position);
+            }
+            let locked = self.lock(following.iter().flatten().copied(), DUE).await?;
+            for _ in 0..share {
+                let mut following_of = std::mem::take(&mut following).into_iter();
+                queues.retain_mut(|(_, taken)| {
+                    let mut positions = following_of.next().unwrap_or_default();
+                    let next = positions.pop_front().filter(|position| self.take(*position, &locked));
+                    taken.extend(next);
+                    following.extend(next.map(|_| positions));
+                    next.is_some()
+                });
+            }
+            open.extend(queues);
+        }
+        Ok(())
+    }
+}
+
+impl Candidate {
+    const fn queue(&self) -> Option<&Queue> {
+        match self {
+            Self::Event(_) => None,
+            Self::Queue(queue) => Some(queue),
+        }
+    }
+}
+
+#[async_trait]
+impl WindowStore for MySqlOutbox {
+    type Time = OffsetDateTime;
+
+    fn scan_hint(&self) -> &ScanHint<Cursor<OffsetDateTime>> {
+        &self.scan_hint
+    }
+
+    async fn claim_window(
+        &self,
+        token: &Token,
+        lease: Duration,
+        wanted: &ClaimRequest<'_>,
+        window: &Window<OffsetDateTime>,
+    ) -> Result<Found<OffsetDateTime>, StoreError> {
+        let mut claim = Claim { session: self.inbox.open().await?, wanted, taken: Vec::new(), bytes: 0 };
+        let (candidates, end) = claim.read_window(window).await?;
+        let open = claim.take_heads(&candidates).await?;
+        claim.take_following(open).await?;
+        let (events, taken) =
+            ("{events} FORCE INDEX (PRIMARY)", format!("WHERE position IN ({})", list(&claim.taken)));
+        let sql = format!(
+            "UPDATE {events} SET status = 'processing', claim_token = {}, locked_until = {}, claims = least(claims, 2147483646) + 1 {taken}; \
+             SELECT {COLUMNS} FROM {events} {taken}",
+            text(token.as_str()),
+            DIALECT.clock.after(lease)
+        );
+        let rows =
+            claim.session.write_and_commit(CALL, if claim.taken.is_empty() { "DO 0" } else { &sql }).await?;
+        let read = |row: &MySqlRow| {
+            let (position, event) = claimed(row)?;
+            Ok(((row.time("next_attempt_at")?.unwrap_or(OffsetDateTime::UNIX_EPOCH), position), event))
+        };
+        let events = rows.iter().map(read).collect::<Result<_, _>>();
+        Ok(Found { events: events.map_err(|source| fault::with_fault(Fault::Schema, CALL, source))?, end })
+    }
+}

@@ -1,0 +1,139 @@
+//! Per-aggregate sequence tracking in MySQL.
+//!
+//! A handler's transaction may have an old snapshot, so every read in it is a locking one.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use aftercommit_core::ConsumerName;
+use aftercommit_inbox::{Advance, Fault, SequenceStore, StoreError};
+use async_trait::async_trait;
+use sqlx::mysql::MySqlConnection;
+
+use super::executor::{NOW, decode, fetch, text};
+use super::fault;
+use super::store::MySqlInbox;
+use crate::executor::{Database as _, Durability, Row};
+use crate::sequences;
+
+const CALL: &str = "advancing a sequence";
+
+/// Returns the values of an aggregate's key, and the condition that selects it.
+fn key(consumer: &ConsumerName, aggregate: &str) -> (String, String) {
+    let [consumer, aggregate] = [consumer.as_str(), aggregate].map(text);
+    (format!("{consumer}, {aggregate}"), format!("consumer_name = {consumer} AND aggregate_id = {aggregate}"))
+}
+
+/// Creates or locks the row, returns its number, and sets that to `sequence` if it matches the condition. A row that an early event
+/// creates makes concurrent transactions wait, and is rolled back with the failed attempt.
+fn lock_and_set(
+    consumer: &ConsumerName,
+    aggregate: &str,
+    initial: i64,
+    sequence: i64,
+    condition: &str,
+) -> String {
+    let (key, row) = key(consumer, aggregate);
+    format!(
+        "INSERT INTO {{sequences}} (consumer_name, aggregate_id, last_applied) VALUES ({key}, {initial}) \
+         ON DUPLICATE KEY UPDATE last_applied = last_applied; \
+         SELECT last_applied FROM {{sequences}} WHERE {row} LIMIT 1 FOR UPDATE; \
+         UPDATE {{sequences}} SET last_applied = {sequence}, updated_at = {NOW} WHERE {row} AND {condition}"
+    )
+}
+
+fn previous(rows: &[Row]) -> Result<i64, StoreError> {
+    let number = rows.first().and_then(|row| row.int(0));
+    number.ok_or_else(|| {
+        StoreError::new(Fault::Schema, format!("{CALL}: inbox_sequences does not have the new row"))
+    })
+}
+
+impl MySqlInbox {
+    /// Runs a statement on `inbox_aggregates`, unless that is inaccessible. Its failure does not affect the transaction.
+    async fn on_aggregates(&self, db: &mut MySqlConnection, sql: &str) -> Result<Vec<Row>, StoreError> {
+        if self.0.lacks_aggregates.load(Relaxed) {
+            return Ok(Vec::new());
+        }
+        match fetch(db, self.0.tables.fill(sql)).await.and_then(decode) {
+            Err(source) if fault::is_inaccessible(&source) => {
+                if !self.0.lacks_aggregates.swap(true, Relaxed) {
+                    sequences::warn_of_unrecorded_sources();
+                }
+                Ok(Vec::new())
+            }
+            result => result.map_err(|source| fault::error(CALL, source)),
+        }
+    }
+}
+
+#[async_trait]
+impl SequenceStore for MySqlInbox {
+    async fn advance(
+        &self,
+        db: &mut MySqlConnection,
+        consumer: &ConsumerName,
+        aggregate: &str,
+        sequence: i64,
+        anywhere: bool,
+    ) -> Result<Advance, StoreError> {
+        let expected = sequence.saturating_sub(1);
+        let initial = if anywhere { expected } else { 0 };
+        let sql = lock_and_set(consumer, aggregate, initial, sequence, &format!("last_applied = {expected}"));
+        let rows = fetch(db, self.0.tables.fill(&sql)).await.and_then(decode);
+        let last = previous(&rows.map_err(|source| fault::error(CALL, source))?)?;
+        Ok(if last == expected { Advance::Next } else { Advance::After(last) })
+    }
+
+    async fn advance_from(
+        &self,
+        db: &mut MySqlConnection,
+        consumer: &ConsumerName,
+        source: &str,
+        aggregate: &str,
+        sequence: i64,
+        anywhere: bool,
+    ) -> Result<Advance, StoreError> {
+        let advance = self.advance(db, consumer, aggregate, sequence, anywhere).await?;
+        if advance == Advance::Next {
+            let sql = format!(
+                "INSERT INTO {{aggregates}} (consumer_name, aggregate_id, source) VALUES ({}, {}) ON DUPLICATE KEY UPDATE source = source",
+                key(consumer, aggregate).0,
+                text(source)
+            );
+            self.on_aggregates(db, &sql).await?;
+        }
+        Ok(advance)
+    }
+
+    async fn sources_of(
+        &self,
+        db: &mut MySqlConnection,
+        consumer: &ConsumerName,
+        aggregate: &str,
+    ) -> Result<Vec<String>, StoreError> {
+        let sql = format!(
+            "SELECT source FROM {{aggregates}} WHERE {} ORDER BY source LIMIT {} LOCK IN SHARE MODE",
+            key(consumer, aggregate).1,
+            i64::MAX
+        );
+        Ok(self.on_aggregates(db, &sql).await?.iter().map(|row| row.string(0)).collect())
+    }
+
+    async fn last_applied(
+        &self,
+        consumer: &ConsumerName,
+        aggregates: &[String],
+    ) -> Result<Vec<i64>, StoreError> {
+        sequences::last_applied(self, consumer, aggregates).await
+    }
+
+    async fn skip(
+        &self,
+        consumer: &ConsumerName,
+        aggregate: &str,
+        sequence: i64,
+    ) -> Result<bool, StoreError> {
+        let sql = lock_and_set(consumer, aggregate, 0, sequence, &format!("last_applied < {sequence}"));
+        Ok(previous(&self.change("skipping a sequence number", &sql, Durability::Full).await?)? < sequence)
+    }
+}

@@ -1,0 +1,288 @@
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::failures::FailureSession;
+use aftercommit_inbox::store::NextClaim;
+use aftercommit_inbox::{Failures, Session, StoreError};
+use async_trait::async_trait;
+use sqlx::mysql::{MySql, MySqlConnection, MySqlRow, MySqlTransactionManager};
+use sqlx::pool::PoolConnection;
+use sqlx_core::transaction::TransactionManager as _;
+
+use super::executor::{fetch, of_messages};
+use super::store::Shared;
+use super::transaction::Transaction;
+use super::{counters, fault};
+use crate::session::{NestingChecks, Phase, claim_results, roll_back_to_savepoint};
+use crate::timeout::with_timeout;
+
+/// A [`Session`] on one MySQL or MariaDB connection.
+///
+/// When dropped, the connection is closed if it is in a transaction or has run a consumer's handlers, which may have
+/// changed its session state. Otherwise it returns to its pool.
+#[must_use]
+#[non_exhaustive]
+pub struct MySqlSession {
+    conn: Option<PoolConnection<MySql>>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) phase: Phase,
+    /// `None` while the session is idle or runs the store's own statements.
+    pub(super) transaction: Option<Transaction>,
+    /// The id that the last COMMIT's query has claimed, and whether it met a duplicate.
+    pub(super) claimed_ahead: Option<(MessageId, bool)>,
+    /// Whether its commit releases [`WRITER_LOCK`](super::executor::WRITER_LOCK).
+    pub(super) is_writer: bool,
+    expires_at: Option<Instant>,
+}
+
+impl MySqlSession {
+    pub(super) fn new(conn: PoolConnection<MySql>, shared: Arc<Shared>) -> Self {
+        // sqlx does not expose a connection's age, so the session lasts only a small part of the lifetime.
+        let lifetime = shared.pool.options().get_max_lifetime();
+        let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime / 10));
+        Self {
+            conn: Some(conn),
+            shared,
+            phase: Phase::Idle,
+            transaction: None,
+            claimed_ahead: None,
+            is_writer: false,
+            expires_at,
+        }
+    }
+
+    #[expect(clippy::expect_used, reason = "taken only by drop and discard, which end the session")]
+    pub(super) fn conn(&mut self) -> &mut MySqlConnection {
+        self.conn.as_mut().expect("a session has its connection until it ends")
+    }
+
+    /// Marks a call as in flight, so that a dropped future closes the connection. Returns the call's timeout.
+    pub(super) fn start_call(&mut self) -> Duration {
+        self.phase = Phase::InCall;
+        self.shared.options.response_timeout()
+    }
+
+    /// Starts a call that runs SQL as it is.
+    pub(super) async fn send(&mut self, sql: String) -> Result<Vec<MySqlRow>, sqlx::Error> {
+        with_timeout(self.start_call(), fetch(self.conn(), sql)).await
+    }
+
+    /// Classifies a call's error and sets the next phase.
+    pub(super) fn finish_call<T>(
+        &mut self,
+        call: &'static str,
+        response: Result<T, sqlx::Error>,
+        then: Phase,
+    ) -> Result<T, StoreError> {
+        self.phase.finish(response.map_err(|source| fault::error(call, source)), then)
+    }
+
+    /// Closes the socket at once and without a task; the server rolls back.
+    fn detach(&mut self) {
+        drop(self.conn.take().map(PoolConnection::detach));
+    }
+}
+
+impl NestingChecks for MySqlSession {
+    fn set_phase(&mut self, phase: Phase) {
+        self.phase = phase;
+    }
+
+    fn depth(&mut self) -> usize {
+        MySqlTransactionManager::get_transaction_depth(self.conn())
+    }
+}
+
+#[async_trait]
+impl Session for MySqlSession {
+    type Connection = MySqlConnection;
+
+    async fn begin(&mut self) -> Result<(), StoreError> {
+        self.start(None).await.map(drop)
+    }
+
+    async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
+        let transaction = self.current(&[Phase::Open], "claim")?;
+        self.claim_after(Vec::new(), transaction, Some((consumer, ids))).await
+    }
+
+    /// A batch keeps the usual lock timeout: MySQL's is whole seconds, and InnoDB detects a deadlock at once.
+    async fn begin_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        if let Some((_, met_duplicate)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
+            return self.read_claims(consumer, ids, met_duplicate).await;
+        }
+        if let Some(conn) = &mut self.conn {
+            conn.close_on_drop();
+        }
+        self.start(Some((consumer, ids))).await
+    }
+
+    async fn between_handlers(&mut self) -> Result<(), StoreError> {
+        self.current(&[Phase::Open], "checking the transaction").map(drop)
+    }
+
+    fn connection(&mut self) -> &mut MySqlConnection {
+        if self.phase == Phase::Proved {
+            self.phase = Phase::Open;
+        }
+        self.conn()
+    }
+
+    async fn savepoint(&mut self) -> Result<(), StoreError> {
+        self.current(&[Phase::Open], "savepoint")?;
+        let response =
+            with_timeout(self.start_call(), MySqlTransactionManager::begin(self.conn(), None)).await;
+        self.finish_call("savepoint", response, Phase::Open)
+    }
+
+    async fn release(&mut self) -> Result<(), StoreError> {
+        self.phase.expect(&[Phase::Open], "release")?;
+        self.expect_innermost_savepoint()?;
+        let response = with_timeout(self.start_call(), MySqlTransactionManager::commit(self.conn())).await;
+        self.finish_call("release", response, Phase::Open)
+    }
+
+    async fn rollback_to(&mut self) -> Result<(), StoreError> {
+        const CALL: &str = "rollback to the savepoint";
+        self.phase.expect(&[Phase::Open, Phase::Failed], CALL)?;
+        self.expect_savepoint()?;
+        let response = with_timeout(self.start_call(), roll_back_to_savepoint::<MySql>(self.conn())).await;
+        self.finish_call(CALL, response, Phase::Open)
+    }
+
+    async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+        self.delete_claims(consumer, ids).await
+    }
+
+    async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
+        self.run_proof(consumer, ids).await
+    }
+
+    async fn commit(&mut self) -> Result<(), StoreError> {
+        self.phase.expect(&[Phase::Proved], "commit")?;
+        self.commit_after(Vec::new(), None).await
+    }
+
+    async fn prove_and_commit(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        self.finish(consumer, ids, &mut || None).await
+    }
+
+    async fn commit_and_claim(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        next: &mut NextClaim<'_>,
+    ) -> Result<bool, StoreError> {
+        self.finish(consumer, ids, next).await.map(|()| self.claimed_ahead.is_some())
+    }
+
+    async fn rollback(&mut self) -> Result<(), StoreError> {
+        self.phase.expect(&[Phase::Open, Phase::Proved, Phase::Failed], "rollback")?;
+        self.roll_back().await
+    }
+
+    async fn has_records(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        let sql = format!("SELECT message_id FROM {{messages}} WHERE {}", of_messages(consumer, ids));
+        let found = self.script("looking up inbox records", &sql).await?;
+        if !found.is_empty() {
+            self.confirm_duplicate().await?;
+        }
+        Ok(claim_results(ids, found.iter().map(|row| row.string(0)).collect()))
+    }
+
+    async fn record_failure(
+        &mut self,
+        consumer: &ConsumerName,
+        id: &MessageId,
+        error: &str,
+    ) -> Result<Failures, StoreError> {
+        counters::record_failure(self, consumer, id, error).await
+    }
+
+    async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
+        counters::record_start(self, consumer, id).await
+    }
+
+    async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
+        counters::forget_starts(self, consumer, &[id]).await
+    }
+
+    async fn record_first_starts(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<Vec<bool>, StoreError> {
+        counters::record_first_starts(self, consumer, ids).await
+    }
+
+    async fn forget_starts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        counters::forget_starts(self, consumer, ids).await
+    }
+
+    async fn record_dead_letter(
+        &mut self,
+        consumer: &ConsumerName,
+        id: &MessageId,
+    ) -> Result<(), StoreError> {
+        counters::record_dead_letter(self, consumer, id).await
+    }
+
+    async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
+        counters::forget(self, consumer, &[id]).await
+    }
+
+    async fn forget_attempts_of(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        counters::forget(self, consumer, ids).await
+    }
+
+    fn expires_at(&self) -> Option<Instant> {
+        self.expires_at
+    }
+
+    fn failures(&mut self) -> Option<&mut dyn FailureSession> {
+        Some(self)
+    }
+
+    fn discard(mut self) {
+        self.detach();
+    }
+}
+
+impl Drop for MySqlSession {
+    fn drop(&mut self) {
+        // sqlx spawns a task to return a connection to the pool, and panics without a runtime.
+        if self.phase != Phase::Idle || tokio::runtime::Handle::try_current().is_err() {
+            self.detach();
+        } else if let Some(conn) = &mut self.conn {
+            // sqlx does not notice the end of an XA transaction. This resets its depth.
+            MySqlTransactionManager::start_rollback(conn);
+        }
+    }
+}
+
+impl std::fmt::Debug for MySqlSession {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MySqlSession").field("phase", &self.phase).finish_non_exhaustive()
+    }
+}

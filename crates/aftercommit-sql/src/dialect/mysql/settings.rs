@@ -1,0 +1,164 @@
+//! The server's settings, and which of them a store cannot run with.
+
+use std::collections::HashMap;
+
+use aftercommit_core::Finding;
+use aftercommit_inbox::{Fault, StoreError};
+
+/// Returns names and values. A server omits those that it does not have.
+pub(super) const QUERY: &str = "SHOW VARIABLES WHERE Variable_name IN ('version', 'read_only', 'transaction_read_only', 'tx_read_only', \
+    'innodb_flush_log_at_trx_commit', 'innodb_doublewrite', 'innodb_flush_method', 'log_bin', 'sql_log_bin', 'sync_binlog', \
+    'binlog_format', 'wsrep_on', 'group_replication_single_primary_mode'); SHOW GLOBAL STATUS LIKE 'Innodb\\_redo\\_log\\_enabled'";
+
+/// Earlier versions of MySQL can lose an XA transaction from the binary log in a crash, and those of MariaDB lack `SKIP LOCKED`.
+const MIN_MYSQL: [u32; 3] = [8, 0, 30];
+const MIN_MARIADB: [u32; 3] = [10, 6, 0];
+
+pub(super) struct Settings(pub(super) HashMap<String, String>);
+
+impl Settings {
+    /// Returns `name = value` if the server has the setting and the value satisfies the test.
+    fn find(&self, name: &str, test: impl Fn(&str) -> bool) -> Option<String> {
+        self.0.get(name).filter(|value| test(value)).map(|value| format!("{name} = {value}"))
+    }
+
+    fn is(&self, name: &str, values: &[&str]) -> Option<String> {
+        self.find(name, |value| values.iter().any(|listed| listed.eq_ignore_ascii_case(value)))
+    }
+
+    /// Returns the setting if the server has a binary log.
+    fn with_binlog(&self, setting: Option<String>) -> Option<String> {
+        self.is("log_bin", &["ON"]).and(setting)
+    }
+
+    pub(super) fn can_write(&self) -> Result<(), StoreError> {
+        let version = self.0.get("version").map_or("", String::as_str);
+        let numbers = version.split(['.', '-']).take(3).map(|number| number.parse().unwrap_or(0));
+        let read_only = ["read_only", "transaction_read_only", "tx_read_only"]
+            .iter()
+            .find_map(|name| self.find(name, |it| it != "OFF"));
+        let (fault, what) = if numbers.lt(if version.contains("MariaDB") { MIN_MARIADB } else { MIN_MYSQL }) {
+            (
+                Fault::Schema,
+                format!(
+                    "the server's version {version} is too old; MySQL 8.0.30, MariaDB 10.6 or later is required"
+                ),
+            )
+        } else if let Some(setting) = read_only {
+            (
+                Fault::Unavailable,
+                format!(
+                    "the server is read-only ({setting}); connect to the primary, or wait for its promotion"
+                ),
+            )
+        } else if let Some(setting) = self.with_binlog(self.is("binlog_format", &["STATEMENT"])) {
+            (
+                Fault::Schema,
+                format!("{setting} does not allow writes at READ COMMITTED; set binlog_format = ROW"),
+            )
+        } else {
+            return Ok(());
+        };
+        Err(StoreError::new(fault, what))
+    }
+
+    pub(super) fn unsafe_settings(&self) -> impl Iterator<Item = Finding> {
+        const LOSES: &str = "a crash can lose recent commits";
+        const PRIMARIES: &str =
+            "row locks do not reach the other primaries, so two instances can process one message";
+        [
+            (
+                self.is("innodb_flush_log_at_trx_commit", &["0", "2"]),
+                LOSES,
+                "run SET GLOBAL innodb_flush_log_at_trx_commit = 1, and set it in my.cnf",
+            ),
+            (
+                self.with_binlog(self.find("sync_binlog", |value| value != "1")),
+                LOSES,
+                "run SET GLOBAL sync_binlog = 1, and set it in my.cnf",
+            ),
+            (
+                self.is("innodb_flush_method", &["nosync", "littlesync"]),
+                LOSES,
+                "remove it from my.cnf and restart",
+            ),
+            (
+                self.is("innodb_doublewrite", &["OFF", "DETECT_ONLY"]),
+                "a machine crash can corrupt committed rows",
+                "set innodb_doublewrite = ON in my.cnf and restart",
+            ),
+            (
+                self.is("Innodb_redo_log_enabled", &["OFF"]),
+                "a crash loses all data",
+                "run ALTER INSTANCE ENABLE INNODB REDO_LOG",
+            ),
+            (
+                self.with_binlog(self.is("sql_log_bin", &["OFF"])),
+                "replicas do not receive this connection's commits, so a failover loses them",
+                "do not set it on the pool's connections",
+            ),
+            (self.is("wsrep_on", &["ON"]), PRIMARIES, "use a server that is not part of a Galera cluster"),
+            (
+                self.is("group_replication_single_primary_mode", &["OFF"]),
+                PRIMARIES,
+                "switch the group to single-primary mode",
+            ),
+        ]
+        .into_iter()
+        .filter_map(|(setting, what, fix)| Some(Finding::refuse(setting?, what, fix)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(pairs: &str) -> Settings {
+        Settings(
+            pairs
+                .split(' ')
+                .filter_map(|pair| pair.split_once('='))
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn old_and_read_only_servers_are_refused() {
+        for (pairs, fault) in [
+            ("version=8.0.30 read_only=OFF", None),
+            ("version=9.1.0-commercial binlog_format=STATEMENT log_bin=OFF", None),
+            ("version=10.6.0-MariaDB-log", None),
+            ("version=8.0.29", Some(Fault::Schema)),
+            ("version=10.5.27-MariaDB", Some(Fault::Schema)),
+            ("version=8.4.2 binlog_format=STATEMENT log_bin=ON", Some(Fault::Schema)),
+            ("version=8.4.2 read_only=ON", Some(Fault::Unavailable)),
+            ("version=10.11.2-MariaDB tx_read_only=ON", Some(Fault::Unavailable)),
+        ] {
+            assert_eq!(settings(pairs).can_write().err().map(|error| error.fault()), fault, "{pairs}");
+        }
+    }
+
+    #[test]
+    fn each_unsafe_setting_is_named() {
+        let named = |pairs| Vec::from_iter(settings(pairs).unsafe_settings().map(|finding| finding.place));
+        assert_eq!(
+            named("innodb_flush_log_at_trx_commit=3 log_bin=OFF sync_binlog=0 sql_log_bin=OFF wsrep_on=OFF"),
+            [""; 0]
+        );
+        assert_eq!(
+            named("log_bin=ON sync_binlog=100 sql_log_bin=OFF"),
+            ["sync_binlog = 100", "sql_log_bin = OFF"]
+        );
+        for setting in [
+            "innodb_flush_log_at_trx_commit=2",
+            "innodb_doublewrite=DETECT_ONLY",
+            "innodb_flush_method=nosync",
+            "Innodb_redo_log_enabled=OFF",
+            "wsrep_on=ON",
+            "group_replication_single_primary_mode=OFF",
+        ] {
+            assert_eq!(named(setting), [setting.replace('=', " = ")]);
+        }
+    }
+}

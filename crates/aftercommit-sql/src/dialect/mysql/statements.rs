@@ -1,0 +1,81 @@
+//! The SQL that begins and ends transactions.
+//!
+//! MySQL has no `SET LOCAL`. A transaction saves the settings that it changes in user variables, and restores them in the query that
+//! ends it.
+
+use std::time::Duration;
+
+use super::options::MySqlInboxOptions;
+
+/// Without the clauses, `completion_type` could begin another transaction or close the connection.
+pub(super) const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
+const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
+
+/// Fails with [`WRONG_VALUE`](super::fault::WRONG_VALUE) if an operator has made commits unsafe since the startup check. Otherwise it
+/// changes nothing.
+const REQUIRE_DURABLE: &str = "SET sql_safe_updates = \
+    if(@@innodb_flush_log_at_trx_commit IN (1, 3) AND (@@sync_binlog = 1 OR @@log_bin = 0), @@sql_safe_updates, 2)";
+
+const MYSQL: &str = "/*!80000";
+const MARIADB: &str = "/*M!";
+
+/// The comment that limits it to one kind of server, if any, its name and its value.
+type Setting = (Option<&'static str>, &'static str, String);
+
+pub(super) struct Statements {
+    /// Precedes a handler's transaction. It leaves the settings that give the handler's SQL its meaning.
+    pub(super) before_handler: String,
+    pub(super) after_handler: String,
+    /// Begins a transaction of the store's own statements. READ COMMITTED locks no gaps, so it never blocks an insert.
+    pub(super) begin: String,
+    pub(super) commit: String,
+    pub(super) rollback: String,
+    pub(super) require_durable: &'static str,
+}
+
+impl Statements {
+    pub(super) fn new(options: &MySqlInboxOptions) -> Self {
+        let seconds = |timeout: Duration| timeout.as_millis().div_ceil(1000).to_string();
+        let timeouts = [
+            (None, "wait_timeout", seconds(options.idle_timeout)),
+            (None, "innodb_lock_wait_timeout", seconds(options.lock_timeout)),
+            (None, "lock_wait_timeout", seconds(options.lock_timeout)),
+            (Some(MYSQL), "max_execution_time", options.statement_timeout.as_millis().to_string()),
+            (Some(MARIADB), "max_statement_time", format!("{:.3}", options.statement_timeout.as_secs_f64())),
+        ];
+        // With its default, an XA transaction cannot use temporary tables.
+        let (before_handler, after_handler) =
+            change(&timeouts, &[(Some(MYSQL), "xa_detach_on_prepare", "0".to_owned())]);
+        let own = [
+            ("sql_mode", "'STRICT_ALL_TABLES,PIPES_AS_CONCAT,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION'"),
+            ("sql_safe_updates", "0"),
+            ("sql_select_limit", "18446744073709551615"),
+            // Text is returned as it is stored, also to a connection whose character set lacks some characters.
+            ("character_set_results", "NULL"),
+        ];
+        let (set, restore) = change(&timeouts, &own.map(|(name, value)| (None, name, value.to_owned())));
+        Self {
+            before_handler,
+            after_handler,
+            begin: format!("{set}; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION"),
+            commit: format!("{COMMIT}; {restore}"),
+            rollback: format!("{ROLLBACK}; {restore}"),
+            require_durable: if options.allow_unsafe_commit { "DO 0" } else { REQUIRE_DURABLE },
+        }
+    }
+}
+
+/// Returns the statements that change the settings and that restore them. The first setting applies to every server.
+fn change(timeouts: &[Setting], others: &[Setting]) -> (String, String) {
+    let statement = |assign: fn(&str, &str) -> String| {
+        let assignments = timeouts.iter().chain(others).map(|(only, name, value)| match only {
+            Some(comment) => format!(" {comment} , {} */", assign(name, value)),
+            None => format!(", {}", assign(name, value)),
+        });
+        String::from_iter(assignments).replacen(',', "SET", 1)
+    };
+    (
+        statement(|name, value| format!("@aftercommit_{name} = @@{name}, {name} = {value}")),
+        statement(|name, _| format!("{name} = @aftercommit_{name}")),
+    )
+}

@@ -1,0 +1,312 @@
+use std::error::Error;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use aftercommit_core::{BoxFuture, ConsumerName, Finding};
+use aftercommit_inbox::control::ConsumerControl;
+use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
+use aftercommit_inbox::retention::ProgressStore;
+use aftercommit_inbox::{Fault, InboxStore, StoreError};
+use async_trait::async_trait;
+use sqlx::mysql::{MySql, MySqlConnectOptions, MySqlConnection, MySqlPool, MySqlPoolOptions};
+use sqlx::pool::PoolConnection;
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
+use time::OffsetDateTime;
+
+use super::check::{self, Feature};
+use super::executor::text;
+use super::options::MySqlInboxOptions;
+use super::outbox::MySqlOutbox;
+use super::session::MySqlSession;
+use super::statements::{ROLLBACK, Statements};
+use super::{fault, migrate};
+use crate::control::ControlTables;
+use crate::executor::Database as _;
+use crate::failures::FailureTables;
+use crate::failures::admin::{Admin, AdminDatabase as _};
+use crate::fault::classify_chain;
+use crate::names::{Name, Tables, backquoted};
+use crate::progress::ProgressTables;
+use crate::timeout::with_timeout;
+use crate::url::MySqlUrl;
+
+/// The default timeout for connecting and for acquiring a connection.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A transactional inbox in MySQL or MariaDB. Cheap to clone.
+///
+/// A handler runs in a one-phase XA transaction, in which the server refuses COMMIT, ROLLBACK and every statement that commits
+/// implicitly. A failed statement undoes only itself, unless the server rolls the transaction back, as it does after a deadlock. Then
+/// nothing commits, even if the handler ignores the error.
+///
+/// ```no_run
+/// use aftercommit_sql::MySqlInbox;
+///
+/// # async fn example() -> Result<(), aftercommit_core::BoxError> {
+/// let inbox = MySqlInbox::connect("mysql://app@localhost/shop").await?;
+/// inbox.migrate().await?;
+/// let outbox = inbox.outbox(); // for handlers that publish events
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct MySqlInbox(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    pub(super) pool: MySqlPool,
+    pub(super) options: MySqlInboxOptions,
+    /// `None` if each connection selects its database after connecting.
+    pub(super) schema: Option<String>,
+    pub(super) tables: Tables,
+    pub(super) sql: Statements,
+    /// Whether `inbox_aggregates` was found inaccessible.
+    pub(super) lacks_aggregates: AtomicBool,
+}
+
+impl Shared {
+    /// An expression for the name of the tables' database, in a transaction of the store.
+    pub(super) fn schema_sql(&self) -> String {
+        // With a binary string, MariaDB would open the tables of every database to search the information schema.
+        let literal = |name: &String| format!("'{}'", name.replace('\\', r"\\").replace('\'', "''"));
+        self.schema.as_ref().map_or_else(|| "database()".to_owned(), literal)
+    }
+
+    /// An expression for the name of a lock on these tables. It may have at most 64 characters.
+    pub(super) fn lock_name(&self, purpose: &str) -> String {
+        format!(
+            "sha2(concat('aftercommit {purpose} {} ', {}), 256)",
+            self.options.prefix.as_str(),
+            self.schema_sql()
+        )
+    }
+}
+
+impl MySqlInbox {
+    /// Creates an inbox on an existing pool, which needs at least one connection per lane plus two.
+    #[must_use]
+    pub fn new(pool: MySqlPool) -> Self {
+        Self::with_options(pool, MySqlInboxOptions::default())
+    }
+
+    /// Like [`new`](Self::new), with options.
+    #[must_use]
+    pub fn with_options(pool: MySqlPool, options: MySqlInboxOptions) -> Self {
+        let server = pool.connect_options();
+        let schema = options.schema.as_ref().map(Name::as_str).or(server.get_database());
+        Self(Arc::new(Shared {
+            tables: Tables::quoted_by(backquoted, schema, &options.prefix),
+            schema: schema.map(str::to_owned),
+            sql: Statements::new(&options),
+            lacks_aggregates: AtomicBool::new(false),
+            pool,
+            options,
+        }))
+    }
+
+    /// Connects with a new pool of ten connections and default options.
+    ///
+    /// # Errors
+    /// [`Fault::Refused`] if the URL is invalid (see [`mysql_server`](crate::mysql_server)), [`Fault::Unavailable`] if the server is
+    /// unreachable. Neither error contains the URL.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a dropped future leaves no connection open.
+    pub async fn connect(url: &str) -> Result<Self, StoreError> {
+        Self::connect_with(url, MySqlInboxOptions::default()).await
+    }
+
+    /// Like [`connect`](Self::connect), with options.
+    ///
+    /// # Errors
+    /// As for [`connect`](Self::connect).
+    ///
+    /// # Cancel safety
+    /// As for [`connect`](Self::connect).
+    pub async fn connect_with(url: &str, options: MySqlInboxOptions) -> Result<Self, StoreError> {
+        let url = MySqlUrl::parse(url).map_err(|error| StoreError::new(Fault::Refused, error.to_string()))?;
+        let timeout = url.connect_timeout.unwrap_or(TIMEOUT);
+        reach(&url.server, timeout).await?;
+        let pool = MySqlPoolOptions::new()
+            .max_connections(url.pool_size.or(options.pool_size).unwrap_or(10))
+            .acquire_timeout(url.pool_timeout.unwrap_or(timeout.max(TIMEOUT)));
+        Ok(Self::with_options(pool.connect_lazy_with(url.server), options))
+    }
+
+    /// Creates or upgrades the inbox and outbox tables.
+    ///
+    /// It is idempotent, safe to call from several instances at once, and independent of the application's migrations.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`] if the tables are newer than this release or the application has a table of the same name,
+    /// [`Fault::Refused`] if the user may not create them, [`Fault::Unavailable`] or [`Fault::Conflict`] if a retry may succeed.
+    ///
+    /// # Cancel safety
+    /// MySQL commits each table by itself, so an error or a dropped future may leave some of them. The next call creates the others.
+    pub async fn migrate(&self) -> Result<(), StoreError> {
+        migrate::run(self).await
+    }
+
+    /// Returns the optional tables that [`migrate`](Self::migrate) has yet to create, without schema and prefix.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn pending_tables(&self) -> Result<Vec<&'static str>, StoreError> {
+        Ok(migrate::pending(self).await?.iter().map(|addition| addition.name).collect())
+    }
+
+    /// Returns each setting that can lose a commit, and each table that cannot roll back. [`check`](InboxStore::check) refuses the
+    /// same settings, but stops at its first error, such as a missing table.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn durability_findings(&self) -> Result<Vec<Finding>, StoreError> {
+        check::durability(self).await
+    }
+
+    /// Returns the database that holds the tables, or in which [`migrate`](Self::migrate) will create them.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`] if neither the options nor the connection name one.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn schema(&self) -> Result<String, StoreError> {
+        if let Some(schema) = &self.0.schema {
+            return Ok(schema.clone());
+        }
+        let rows = self.select("reading the database's name", "SELECT database()", &[]).await?;
+        let what = "no database is selected; name one in the URL, or set the schema";
+        rows.first()
+            .and_then(|row| row.text(0))
+            .map(str::to_owned)
+            .ok_or_else(|| StoreError::new(Fault::Schema, what))
+    }
+
+    /// Returns an outbox with the same pool and options. [`migrate`](Self::migrate) creates the tables of both.
+    #[must_use]
+    pub fn outbox(&self) -> MySqlOutbox {
+        MySqlOutbox::from_inbox(self.clone())
+    }
+
+    /// Returns the connection pool.
+    #[must_use]
+    pub fn pool(&self) -> &MySqlPool {
+        &self.0.pool
+    }
+
+    /// Returns a connection that is outside a transaction. If the application left one open, beginning another would commit it.
+    pub(super) async fn acquire(&self) -> Result<PoolConnection<MySql>, StoreError> {
+        const ATTEMPTS: usize = 4;
+        for _ in 0..ATTEMPTS {
+            let mut conn = match self.0.pool.acquire().await {
+                Ok(conn) => conn,
+                Err(source) => return Err(self.not_acquired(source).await),
+            };
+            // The first statement fails inside a transaction, and the second undoes it.
+            let probe = sqlx::raw_sql(AssertSqlSafe(format!("SET TRANSACTION READ WRITE; {ROLLBACK}")));
+            match with_timeout(self.0.options.response_timeout(), probe.execute(&mut *conn)).await {
+                Ok(_) if !conn.is_in_transaction() => return Ok(conn),
+                Err(source) if fault::number(&source) != Some(fault::IN_TRANSACTION) => {
+                    drop(conn.detach());
+                    return Err(fault::with_fault(Fault::Unavailable, "acquiring a connection", source));
+                }
+                _ => drop(conn.detach()),
+            }
+            tracing::warn!("closed a pooled connection that was left inside a transaction");
+        }
+        Err(StoreError::new(Fault::Unavailable, "the pool's connections were left inside transactions"))
+    }
+
+    async fn not_acquired(&self, source: sqlx::Error) -> StoreError {
+        let what = match source {
+            // The pool reports a timeout whatever the cause, so connect directly to get the real error.
+            sqlx::Error::PoolTimedOut => match reach(&self.0.pool.connect_options(), TIMEOUT).await {
+                Ok(()) => "the connection pool is exhausted; it needs one connection per lane plus two",
+                Err(error) => return error,
+            },
+            _ => "failed to acquire a MySQL connection",
+        };
+        StoreError::new(Fault::Unavailable, what).with_source(source)
+    }
+}
+
+/// Opens and closes one connection.
+fn reach(server: &MySqlConnectOptions, timeout: Duration) -> BoxFuture<'_, Result<(), StoreError>> {
+    Box::pin(async move {
+        with_timeout(timeout, async { server.connect().await?.close().await }).await.map_err(|source| {
+            let address = match server.get_socket() {
+                Some(socket) => socket.display().to_string(),
+                None => format!("{}:{}", server.get_host(), server.get_port()),
+            };
+            StoreError::new(Fault::Unavailable, format!("failed to connect to MySQL at {address}"))
+                .with_source(source)
+        })
+    })
+}
+
+#[async_trait]
+impl InboxStore for MySqlInbox {
+    type Connection = MySqlConnection;
+    type Session = MySqlSession;
+
+    fn product(&self) -> &'static str {
+        "mysql"
+    }
+
+    fn max_sessions(&self) -> usize {
+        let connections = usize::try_from(self.0.pool.options().get_max_connections()).unwrap_or(usize::MAX);
+        connections.saturating_sub(2).max(1)
+    }
+
+    async fn check(&self) -> Result<(), StoreError> {
+        check::run(self, Feature::Inbox).await
+    }
+
+    async fn open(&self) -> Result<MySqlSession, StoreError> {
+        Ok(MySqlSession::new(self.acquire().await?, Arc::clone(&self.0)))
+    }
+
+    fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
+        classify_chain(error, fault::of_handler)
+    }
+
+    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
+        Some(Arc::new(FailureTables(Box::new(self.clone()))))
+    }
+
+    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
+        Some(Arc::new(Admin(Box::new(self.clone()))))
+    }
+
+    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
+        Some(Arc::new(ControlTables(Box::new(self.clone()))))
+    }
+
+    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
+        Some(Arc::new(ProgressTables(Box::new(self.clone()))))
+    }
+
+    async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
+        let sql =
+            format!("SELECT 1 FROM {{messages}} WHERE consumer_name = {} LIMIT 1", text(consumer.as_str()));
+        Ok(self.select("reading the inbox", &sql, &[]).await?.is_empty())
+    }
+
+    async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
+        self.newest_pruned_record(consumer).await
+    }
+}
+
+impl std::fmt::Debug for MySqlInbox {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // Omits the pool, whose connect options contain the password.
+        f.debug_struct("MySqlInbox").field("options", &self.0.options).finish_non_exhaustive()
+    }
+}

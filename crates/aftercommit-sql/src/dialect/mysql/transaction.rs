@@ -1,0 +1,324 @@
+//! A handler's transaction: its claims, its proof and its end.
+//!
+//! It is an XA transaction that commits in one phase, so it is never prepared and ends with its connection like any other. While it is
+//! active, the server refuses COMMIT, ROLLBACK and every statement that commits implicitly. Once the server has rolled it back, as after a
+//! deadlock, it refuses every write until the store ends it. Only the store knows its id, so a handler cannot.
+//!
+//! Each claim carries the transaction's random token. It tells new claims from duplicates whether or not the pool counts found rows, and
+//! the proof counts the claims that still have it. These statements run under the application's settings, so they depend on none.
+
+use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::store::NextClaim;
+use aftercommit_inbox::{Fault, StoreError};
+use futures_util::TryStreamExt as _;
+use sqlx::mysql::MySqlTransactionManager;
+use sqlx::{AssertSqlSafe, SqlSafeStr as _};
+use sqlx_core::transaction::TransactionManager as _;
+
+use super::executor::{decode, of_messages, text};
+use super::fault;
+use super::session::MySqlSession;
+use crate::executor::list;
+use crate::session::{IN_TRANSACTION, NestingChecks as _, Phase, claim_results};
+use crate::timeout::with_timeout;
+
+const PROOF: &str = "the proof";
+
+const CLAIM_MISSING: &str =
+    "the transaction does not hold exactly what it claimed; a handler must not write to the inbox tables";
+
+#[derive(Clone, Copy)]
+pub(super) struct Transaction {
+    token: i64,
+    /// How many claims were inserted and not unclaimed.
+    held: usize,
+    /// Whether an id had a record already.
+    has_duplicate: bool,
+}
+
+impl Transaction {
+    fn new() -> Self {
+        Self { token: rand::random_range(1..=i64::MAX), held: 0, has_duplicate: false }
+    }
+
+    /// No two transactions share an id, because a replica may apply them concurrently.
+    fn xa(self, verb: &str) -> String {
+        format!("XA {verb} 'aftercommit-{:x}'", self.token)
+    }
+
+    /// Rows are inserted in the order of the ids, which are sorted, so claims do not deadlock. A duplicate sets the last insert id of the
+    /// response. `INSERT IGNORE` would also skip a row for other reasons, and its message would be lost.
+    fn claim(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+        let consumer = text(consumer.as_str());
+        format!(
+            "INSERT INTO {{messages}} (consumer_name, message_id, claim_token) VALUES {} \
+             ON DUPLICATE KEY UPDATE claim_token = claim_token + 0 * last_insert_id(1)",
+            list(ids.iter().map(|id| format!("({consumer}, {}, {})", text(id.as_str()), self.token)))
+        )
+    }
+
+    fn holds(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+        format!("{} AND claim_token = {}", of_messages(consumer, ids), self.token)
+    }
+
+    /// Fails with [`OUT_OF_RANGE`](fault::OUT_OF_RANGE) if a claim is missing, so that a COMMIT in the same query does not run.
+    fn proof(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+        format!(
+            "SELECT ~0 + (count(*) <> {}) INTO @aftercommit FROM {{messages}} WHERE {} LIMIT 1",
+            ids.len(),
+            self.holds(consumer, ids)
+        )
+    }
+}
+
+/// The response to a query of several statements.
+struct Response {
+    /// How many statements succeeded.
+    completed: usize,
+    /// Whether the last statement was a claim that met a duplicate.
+    result: Result<bool, sqlx::Error>,
+}
+
+impl MySqlSession {
+    async fn execute(&mut self, statements: &[String]) -> Response {
+        let (sql, limit, mut completed) =
+            (self.shared.tables.fill(&statements.join("; ")), self.start_call(), 0);
+        let results =
+            sqlx::raw_sql(AssertSqlSafe(sql)).execute_many(self.conn()).try_fold(false, |_, done| {
+                completed += 1;
+                std::future::ready(Ok(done.last_insert_id() != 0))
+            });
+        let result = with_timeout(limit, results).await;
+        Response { completed, result }
+    }
+
+    /// Returns the handler's transaction, if a call may continue it.
+    pub(super) fn current(
+        &mut self,
+        phases: &[Phase],
+        call: &'static str,
+    ) -> Result<Transaction, StoreError> {
+        self.phase.expect(phases, call)?;
+        self.expect_top_level(call)?;
+        self.transaction.ok_or_else(|| {
+            self.abort(Phase::Failed, format!("{call} was called outside a handler's transaction"))
+        })
+    }
+
+    /// Begins a transaction and claims the ids, in one round trip unless sqlx must count the transaction. Its depth stays at one
+    /// afterwards, so that a handler's `begin()` creates a savepoint.
+    pub(super) async fn start(
+        &mut self,
+        claim: Option<(&ConsumerName, &[&MessageId])>,
+    ) -> Result<Vec<bool>, StoreError> {
+        self.phase.expect(&[Phase::Idle], "begin")?;
+        let transaction = *self.transaction.insert(Transaction::new());
+        let mut statements = vec![self.shared.sql.before_handler.clone(), transaction.xa("START")];
+        if self.depth() == 0 {
+            let sql = AssertSqlSafe(std::mem::take(&mut statements).join("; ")).into_sql_str();
+            let response =
+                with_timeout(self.start_call(), MySqlTransactionManager::begin(self.conn(), Some(sql))).await;
+            self.finish_call("begin", response, Phase::Open)?;
+        }
+        self.claim_after(statements, transaction, claim).await
+    }
+
+    /// Runs the statements and then the claim, if it has ids.
+    pub(super) async fn claim_after(
+        &mut self,
+        mut statements: Vec<String>,
+        transaction: Transaction,
+        claim: Option<(&ConsumerName, &[&MessageId])>,
+    ) -> Result<Vec<bool>, StoreError> {
+        let claim = claim.filter(|(_, ids)| !ids.is_empty());
+        statements.extend(claim.map(|(consumer, ids)| transaction.claim(consumer, ids)));
+        if statements.is_empty() {
+            return Ok(Vec::new());
+        }
+        let response = self.execute(&statements).await.result;
+        let met_duplicate = self.finish_call("claim", response, Phase::Open)?;
+        match claim {
+            Some((consumer, ids)) => self.read_claims(consumer, ids, met_duplicate).await,
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Returns which ids the last claim has inserted.
+    pub(super) async fn read_claims(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        met_duplicate: bool,
+    ) -> Result<Vec<bool>, StoreError> {
+        let mut transaction = self.current(&[Phase::Open], "claim")?;
+        let mut results = vec![true; ids.len()];
+        if met_duplicate {
+            // The limit overrides sql_select_limit.
+            let sql = format!(
+                "SELECT message_id FROM {{messages}} WHERE {} LIMIT {}",
+                transaction.holds(consumer, ids),
+                ids.len()
+            );
+            let response = self.send(self.shared.tables.fill(&sql)).await.and_then(decode);
+            results = claim_results(
+                ids,
+                self.finish_call("claim", response, Phase::Open)?.iter().map(|row| row.string(0)).collect(),
+            );
+        }
+        transaction.held += results.iter().filter(|is_new| **is_new).count();
+        transaction.has_duplicate |= results.contains(&false);
+        self.transaction = Some(transaction);
+        Ok(results)
+    }
+
+    /// One statement for each id, because a DELETE of several may scan and lock the records of other transactions.
+    pub(super) async fn delete_claims(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        let mut transaction = self.current(&[Phase::Open], "unclaim")?;
+        let deletes = ids
+            .iter()
+            .map(|id| format!("DELETE FROM {{messages}} WHERE {}; ", transaction.holds(consumer, &[id])));
+        let sql = AssertSqlSafe(self.shared.tables.fill(&(String::from_iter(deletes) + "DO 0")));
+        let response = with_timeout(self.start_call(), sqlx::raw_sql(sql).execute(self.conn())).await;
+        if usize::try_from(self.finish_call("unclaim", response, Phase::Open)?.rows_affected())
+            != Ok(ids.len())
+        {
+            return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
+        }
+        transaction.held = transaction.held.saturating_sub(ids.len());
+        self.transaction = Some(transaction);
+        Ok(())
+    }
+
+    /// Does the part of the proof that needs no server, and returns the statements of the rest.
+    fn proof(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<String>, StoreError> {
+        let transaction = self.current(&[Phase::Open, Phase::Proved], PROOF)?;
+        if transaction.held != ids.len() {
+            return Err(self.abort(Phase::Failed, CLAIM_MISSING));
+        }
+        Ok(vec![transaction.proof(consumer, ids), self.shared.sql.require_durable.to_owned()])
+    }
+
+    pub(super) async fn run_proof(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+    ) -> Result<(), StoreError> {
+        let proof = self.proof(consumer, ids)?;
+        let result = self.execute(&proof).await.result.map(drop).map_err(proof_error);
+        self.phase.finish(result, Phase::Proved)
+    }
+
+    /// Proves, commits and claims the next id, in one round trip.
+    pub(super) async fn finish(
+        &mut self,
+        consumer: &ConsumerName,
+        ids: &[&MessageId],
+        next: &mut NextClaim<'_>,
+    ) -> Result<(), StoreError> {
+        let proof = self.proof(consumer, ids)?;
+        let next = (ids.len() == 1).then(next).flatten();
+        self.commit_after(proof, next.map(|id| (consumer, id))).await
+    }
+
+    pub(super) async fn commit_after(
+        &mut self,
+        mut statements: Vec<String>,
+        next: Option<(&ConsumerName, MessageId)>,
+    ) -> Result<(), StoreError> {
+        let ending = self.current(&[Phase::Open, Phase::Proved], "commit")?;
+        statements.extend([ending.xa("END"), ending.xa("COMMIT") + " ONE PHASE"]);
+        let through_commit = statements.len();
+        let next = next.map(|(consumer, id)| (Transaction::new(), consumer, id));
+        match &next {
+            Some((next, consumer, id)) => statements.extend([next.xa("START"), next.claim(consumer, &[id])]),
+            None => statements.push(self.shared.sql.after_handler.clone()),
+        }
+        let Response { completed, result } = self.execute(&statements).await;
+        self.transaction = next.as_ref().map(|(next, ..)| *next);
+        match (result, next) {
+            (Err(source), _) if completed < through_commit => {
+                self.transaction = Some(ending);
+                return self
+                    .phase
+                    .finish(Err(commit_error(source, completed + 1 == through_commit)), Phase::Failed);
+            }
+            (Ok(met_duplicate), Some((_, _, id))) => {
+                (self.phase, self.claimed_ahead) = (Phase::Open, Some((id, met_duplicate)))
+            }
+            (Ok(_), None) => self.phase = Phase::Idle,
+            // COMMIT has succeeded, so the next call reports a lost connection.
+            (Err(source), Some(_)) if fault::of_statement(&source) != Fault::Unavailable => {
+                drop(self.roll_back().await)
+            }
+            (Err(_), _) => self.phase = Phase::Dead,
+        }
+        if ending.has_duplicate && ending.held == 0 { self.confirm_duplicate().await } else { Ok(()) }
+    }
+
+    pub(super) async fn roll_back(&mut self) -> Result<(), StoreError> {
+        self.claimed_ahead = None;
+        while self.depth() > IN_TRANSACTION {
+            MySqlTransactionManager::start_rollback(self.conn());
+        }
+        let Some(transaction) = self.transaction.take() else {
+            let response = self.send(self.shared.sql.rollback.clone()).await;
+            return self.finish_call("rollback", response.map(drop), Phase::Idle);
+        };
+        let statements =
+            [transaction.xa("END"), transaction.xa("ROLLBACK"), self.shared.sql.after_handler.clone()];
+        let mut response = self.execute(&statements).await;
+        // XA END fails once the server has rolled back.
+        if response.completed == 0
+            && response.result.as_ref().is_err_and(|error| fault::of_statement(error) == Fault::Conflict)
+        {
+            response = self.execute(&statements[1..]).await;
+        }
+        let result =
+            response.result.map_err(|source| fault::with_fault(Fault::Unavailable, "rollback", source));
+        self.phase.finish(result, Phase::Idle)?;
+        if transaction.has_duplicate { self.confirm_duplicate().await } else { Ok(()) }
+    }
+
+    /// Waits until a record that another transaction wrote is durable.
+    ///
+    /// Without a binary log, InnoDB makes a commit visible before it syncs it. MariaDB by default also does so before a semisynchronous
+    /// replica has it. Both logs are written in order, so one more commit covers the record.
+    pub(super) async fn confirm_duplicate(&mut self) -> Result<(), StoreError> {
+        const CALL: &str = "confirming that an inbox record is durable";
+        self.phase.expect(&[Phase::Idle], CALL)?;
+        let id = rand::random::<u64>();
+        let sql = format!(
+            "INSERT INTO {{attempts}} (consumer_name, message_id) VALUES ('aftercommit', '{id}'); \
+             DELETE FROM {{attempts}} WHERE consumer_name = 'aftercommit' AND message_id = '{id}'; {}",
+            self.shared.sql.require_durable
+        );
+        // The message is not at fault, whatever the error.
+        let result =
+            self.try_script(&sql).await.map_err(|source| fault::with_fault(Fault::Unavailable, CALL, source));
+        self.phase.finish(result.map(drop), Phase::Idle)
+    }
+}
+
+fn proof_error(source: sqlx::Error) -> StoreError {
+    if fault::number(&source) == Some(fault::OUT_OF_RANGE) {
+        return StoreError::new(Fault::Aborted, CLAIM_MISSING);
+    }
+    fault::error(PROOF, source)
+}
+
+/// Classifies an error of a query that contains COMMIT. MySQL has no deferred constraints, so of COMMIT's own errors only a deadlock or a
+/// rolled-back transaction proves that it did not commit.
+fn commit_error(source: sqlx::Error, is_of_commit: bool) -> StoreError {
+    match fault::of_statement(&source) {
+        Fault::Unavailable => fault::with_fault(Fault::Unknown, "commit", source),
+        _ if !is_of_commit => proof_error(source),
+        _ => {
+            let is_conflict = fault::of_handler(&source) == Some(Fault::Conflict);
+            fault::with_fault(if is_conflict { Fault::Conflict } else { Fault::Unknown }, "commit", source)
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The SQL in which the databases differ.
+
+use crate::clock::Clock;
+use crate::executor::list;
+
+pub(crate) struct Dialect {
+    pub(crate) clock: Clock,
+    /// An expression for any text. No quote, backslash or brace of the text appears in it.
+    pub(crate) text: fn(&str) -> String,
+    /// Follows a column, and tests it against a correlated subquery with one index lookup per result. `None` where that
+    /// subquery cannot have a limit.
+    pub(crate) any_of: Option<fn(&str) -> String>,
+    pub(crate) for_update: &'static str,
+    pub(crate) for_update_skip_locked: &'static str,
+    /// PostgreSQL and SQLite agree on the syntax that the methods return.
+    pub(crate) is_mysql: bool,
+}
+
+impl Dialect {
+    /// Precedes the assignments to a row whose `key` an INSERT repeats. Its old values are `{table}.column`. MySQL assigns from
+    /// left to right, so no assignment may depend on a column that an earlier one changes.
+    pub(crate) fn on_duplicate(&self, key: &str) -> String {
+        if self.is_mysql {
+            "ON DUPLICATE KEY UPDATE".to_owned()
+        } else {
+            format!("ON CONFLICT ({key}) DO UPDATE SET")
+        }
+    }
+
+    /// In those assignments, the value that the INSERT has for a column.
+    pub(crate) fn inserted(&self, column: &str) -> String {
+        if self.is_mysql { format!("VALUES({column})") } else { format!("excluded.{column}") }
+    }
+
+    /// Makes an INSERT skip the rows that repeat a unique column.
+    pub(crate) fn skip_duplicate(&self, column: &str) -> String {
+        if self.is_mysql {
+            format!("ON DUPLICATE KEY UPDATE {column} = {column}")
+        } else {
+            format!("ON CONFLICT ({column}) DO NOTHING")
+        }
+    }
+
+    /// Follows the INSERT of one row, and returns its generated id.
+    pub(crate) const fn returning_id(&self) -> &'static str {
+        if self.is_mysql { "; SELECT last_insert_id()" } else { " RETURNING id" }
+    }
+
+    /// A query for at least one row, each given as a list of expressions.
+    pub(crate) fn rows(&self, rows: impl IntoIterator<Item = String>) -> String {
+        if self.is_mysql {
+            Vec::from_iter(rows.into_iter().map(|row| format!("SELECT {row}"))).join(" UNION ALL ")
+        } else {
+            format!("VALUES {}", list(rows.into_iter().map(|row| format!("({row})"))))
+        }
+    }
+
+    /// Follows a table whose rows a statement locks. InnoDB waits for every row that it reads, and it scans small tables.
+    pub(crate) fn using(&self, index: &str) -> String {
+        if self.is_mysql { format!("FORCE INDEX ({index})") } else { String::new() }
+    }
+
+    /// Deletes the rows that have one of these values in the column of a unique index. Further conditions may follow, each after AND.
+    ///
+    /// MySQL's DELETE may scan the table even with a forced index, but not in a join.
+    pub(crate) fn delete(
+        &self,
+        table: &str,
+        index: &str,
+        column: &str,
+        values: impl IntoIterator<Item = String>,
+    ) -> String {
+        if !self.is_mysql {
+            return format!("DELETE FROM {table} WHERE {column} IN ({})", list(values));
+        }
+        let wanted = self.rows(std::iter::once("NULL AS wanted".to_owned()).chain(values));
+        format!(
+            "DELETE {table} FROM ({wanted}) AS w STRAIGHT_JOIN {table} {} WHERE {column} = wanted",
+            self.using(index)
+        )
+    }
+
+    pub(crate) fn to_integer(&self, expression: &str) -> String {
+        format!("CAST({expression} AS {})", if self.is_mysql { "SIGNED" } else { "bigint" })
+    }
+
+    /// The operator that divides integers without a fraction.
+    pub(crate) const fn divided_by(&self) -> &'static str {
+        if self.is_mysql { "DIV" } else { "/" }
+    }
+
+    /// The function that counts the characters of a text.
+    pub(crate) const fn char_length(&self) -> &'static str {
+        if self.is_mysql { "char_length" } else { "length" }
+    }
+}

@@ -1,0 +1,162 @@
+//! MySQL URLs, as sqlx, hosting providers and Prisma write them.
+//!
+//! sqlx ignores a query key that it does not know, so a misspelt `ssl-mode` would connect without verifying the server. Every key is
+//! therefore passed on, honoured here, or refused.
+
+use std::str::FromStr as _;
+use std::time::Duration;
+
+use aftercommit_core::ConfigError;
+use aftercommit_core::settings::{ENCODING_ADVICE, unknown_key};
+use sqlx::mysql::MySqlConnectOptions;
+use sqlx_core::Url;
+
+use super::{MIN_POOL_SIZE, check_password_encoding};
+
+/// The keys that are passed to sqlx as they are.
+const DRIVER: [&str; 7] = [
+    "charset",
+    "collation",
+    "socket",
+    "statement-cache-capacity",
+    "time-zone",
+    "timezone",
+    "tls-sni-servername",
+];
+
+/// What a URL asks for.
+pub(crate) struct MySqlUrl {
+    pub(crate) server: MySqlConnectOptions,
+    pub(crate) connect_timeout: Option<Duration>,
+    pub(crate) pool_timeout: Option<Duration>,
+    pub(crate) pool_size: Option<u32>,
+}
+
+/// Parses a `mysql://user:password@host:port/database` URL. The scheme may also be `mariadb`.
+///
+/// It accepts sqlx's query keys, `sslMode`, `tls`, and Prisma's `sslaccept`, `connection_limit`, `connect_timeout` and `pool_timeout`.
+/// The last three take effect only in [`MySqlInbox::connect`](crate::MySqlInbox::connect). With `ssl-ca` and no mode, the server's
+/// certificate is verified, as by the `mysql` client.
+///
+/// # Errors
+/// [`ConfigError`] if the URL is invalid or has an unknown key. The error names the key, never a value.
+pub fn mysql_server(url: &str) -> Result<MySqlConnectOptions, ConfigError> {
+    Ok(MySqlUrl::parse(url)?.server)
+}
+
+impl MySqlUrl {
+    pub(crate) fn parse(text: &str) -> Result<Self, ConfigError> {
+        let mut url = Url::parse(text).map_err(|error| unencoded(&error.to_string()))?;
+        if !matches!(url.scheme(), "mysql" | "mariadb") || url.cannot_be_a_base() {
+            return Err(invalid("it must look like mysql://user:password@host:port/database"));
+        }
+        check_password_encoding(&url).map_err(unencoded)?;
+        let (mut connect_timeout, mut pool_timeout, mut pool_size) = (None, None, None);
+        let mut for_driver = Vec::new();
+        for (key, value) in url.query_pairs().into_owned() {
+            let invalid_value = || invalid(format!("invalid value for query key {key:?}"));
+            let number = || value.parse::<u32>().map_err(|_| invalid_value());
+            // 0 stands for no limit, which would leave a consumer waiting without a report.
+            let seconds =
+                || number().map(|seconds| (seconds > 0).then(|| Duration::from_secs(seconds.into())));
+            match key.as_str() {
+                "connect_timeout" => connect_timeout = seconds()?,
+                "pool_timeout" => pool_timeout = seconds()?,
+                "connection_limit" => pool_size = Some(number()?.max(MIN_POOL_SIZE)),
+                _ => {
+                    let pair = driver_pair(&key, &value).ok_or_else(|| invalid(unknown_key(text, &key)))?;
+                    // sqlx's own error would quote the value.
+                    let alone =
+                        Url::parse_with_params("mysql://localhost", [&pair]).map_err(|_| invalid_value())?;
+                    MySqlConnectOptions::from_str(alone.as_str()).map_err(|_| invalid_value())?;
+                    for_driver.push(pair);
+                }
+            }
+        }
+        let has = |key| for_driver.iter().any(|(name, _)| *name == key);
+        if has("ssl-cert") != has("ssl-key") {
+            return Err(invalid(
+                "a client certificate needs both ssl-cert and ssl-key; pass the server's CA in ssl-ca",
+            ));
+        }
+        if has("ssl-ca") && !has("ssl-mode") {
+            for_driver.push(("ssl-mode", "VERIFY_CA".to_owned()));
+        }
+        url.query_pairs_mut().clear().extend_pairs(for_driver);
+        let server = MySqlConnectOptions::from_str(url.as_str())
+            .map_err(|_| unencoded("a percent-encoded part is not UTF-8"))?;
+        Ok(Self { server, connect_timeout, pool_timeout, pool_size })
+    }
+}
+
+/// Returns a key and value as sqlx names them, or `None` for an unknown key.
+fn driver_pair(key: &str, value: &str) -> Option<(&'static str, String)> {
+    let (key, value) = match (key, value) {
+        ("tls", "true") | ("sslaccept", "strict") => ("ssl-mode", "VERIFY_IDENTITY"),
+        ("tls", "skip-verify") | ("sslaccept", "accept_invalid_certs") => ("ssl-mode", "REQUIRED"),
+        ("tls", "false") => ("ssl-mode", "DISABLED"),
+        ("ssl-mode" | "sslmode" | "sslMode" | "ssl_mode" | "tls" | "sslaccept", _) => ("ssl-mode", value),
+        ("ssl-ca" | "sslca" | "ssl_ca", _) => ("ssl-ca", value),
+        ("ssl-cert" | "sslcert" | "ssl_cert", _) => ("ssl-cert", value),
+        ("ssl-key" | "sslkey" | "ssl_key", _) => ("ssl-key", value),
+        _ => (DRIVER.into_iter().find(|known| *known == key)?, value),
+    };
+    Some((key, value.to_owned()))
+}
+
+fn unencoded(reason: &str) -> ConfigError {
+    invalid(format!("{reason}; {ENCODING_ADVICE}"))
+}
+
+fn invalid(reason: impl Into<String>) -> ConfigError {
+    ConfigError::Invalid { what: "the MySQL URL", reason: reason.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_spelling_of_tls_selects_its_mode() {
+        for (query, mode) in [
+            ("", "Preferred"),
+            ("ssl-mode=REQUIRED", "Required"),
+            ("sslMode=VERIFY_IDENTITY", "VerifyIdentity"),
+            ("sslaccept=strict", "VerifyIdentity"),
+            ("tls=true", "VerifyIdentity"),
+            ("tls=false", "Disabled"),
+            ("ssl-ca=/ca.pem", "VerifyCa"),
+            ("ssl-ca=/ca.pem&ssl-mode=required", "Required"),
+        ] {
+            let server = mysql_server(&format!("mariadb://app@db:3307/shop?{query}")).unwrap();
+            assert_eq!(format!("{:?}", server.get_ssl_mode()), mode, "{query}");
+            assert_eq!((server.get_port(), server.get_database()), (3307, Some("shop")));
+        }
+    }
+
+    #[test]
+    fn pool_keys_are_read() {
+        let url = MySqlUrl::parse("mysql://app@db/shop?connection_limit=2&connect_timeout=3&pool_timeout=0")
+            .unwrap();
+        assert_eq!(
+            (url.pool_size, url.connect_timeout, url.pool_timeout),
+            (Some(5), Some(Duration::from_secs(3)), None)
+        );
+    }
+
+    #[test]
+    fn an_invalid_url_is_refused_without_its_secrets() {
+        for (url, reason) in [
+            ("mysql://app:secret@db/shop?ssl-mod=REQUIRED", "unknown query key \"ssl-mod\""),
+            ("mysql://app@db/shop?ssl-mode=secret", "invalid value for query key \"ssl-mode\""),
+            ("mysql://app@db/shop?connection_limit=secret", "invalid value"),
+            ("mysql://app@db/shop?sslcert=secret.pem", "ssl-ca"),
+            ("mysql://app:1/secret@db/shop", "an @ after the host"),
+            ("mysql://app:secret#1@db/shop", "%"),
+            ("postgres://app:secret@db/shop", "must look like mysql://"),
+        ] {
+            let error = mysql_server(url).map(drop).unwrap_err().to_string();
+            assert!(error.contains(reason) && !error.contains("secret"), "{url}: {error}");
+        }
+    }
+}

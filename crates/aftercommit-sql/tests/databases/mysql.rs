@@ -1,0 +1,81 @@
+//! Behaviour specific to MySQL and MariaDB.
+
+/// Runs each of these tests on both servers.
+macro_rules! on_both_servers {
+    ($($test:ident),+ $(,)?) => {
+        on_both_servers!(@ mysql: $($test),+);
+        on_both_servers!(@ mariadb: $($test),+);
+    };
+    (@ $module:ident: $($test:ident),+) => {
+        mod $module {
+            $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn $test() {
+                let stage = $crate::stage::mysql::Stage::new(&xtask::services::$module::url().unwrap()).await.unwrap();
+                super::$test(&stage).await;
+                aftercommit_conformance::store::StoreStage::strike(&stage).await.unwrap();
+            })+
+        }
+    };
+}
+
+mod handlers;
+mod pools;
+mod private_server;
+mod producers;
+mod setup;
+
+use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_core::MessageId;
+use aftercommit_inbox::{InboxStore as _, Session as _, StoreError};
+use aftercommit_sql::{MySqlInbox, MySqlSession};
+use sqlx::{AssertSqlSafe, ConnectOptions as _, MySqlConnection};
+
+use crate::database::billing;
+use crate::stage::mysql::{Stage, number};
+
+async fn migrated(stage: &Stage) -> MySqlInbox {
+    let store = stage.store(20).await.unwrap();
+    store.migrate().await.unwrap();
+    store
+}
+
+/// A session whose transaction has claimed a new id.
+async fn claimed(store: &MySqlInbox, id: &str) -> MySqlSession {
+    let mut session = store.open().await.unwrap();
+    assert_eq!(session.begin_and_claim(&billing(), &[&MessageId::new(id).unwrap()]).await.unwrap(), [true]);
+    session
+}
+
+async fn commit(session: &mut MySqlSession, id: &str) -> Result<(), StoreError> {
+    session.prove_and_commit(&billing(), &[&MessageId::new(id).unwrap()]).await
+}
+
+/// Returns the number of the statements' error.
+async fn run(db: &mut MySqlConnection, sql: &str) -> Result<(), u16> {
+    let result = sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(db).await;
+    result.map(drop).map_err(|error| number(&error).unwrap_or_else(|| panic!("{sql}: {error}")))
+}
+
+/// Makes the transaction of `db` the victim of a deadlock in `statement`, which must lock the second parent. Returns its result.
+async fn deadlock(stage: &Stage, db: &mut MySqlConnection, statement: &str) -> Result<(), u16> {
+    let mut other = stage.server().connect().await.unwrap();
+    // InnoDB rolls back the transaction that has written less.
+    let rows = vec!["('other')"; 200].join(", ");
+    let begin = format!(
+        "INSERT IGNORE INTO parents VALUES (1), (2); BEGIN; INSERT INTO effects VALUES {rows}; SELECT * FROM parents WHERE id = 2 FOR UPDATE"
+    );
+    run(&mut other, &begin).await.unwrap();
+    run(db, "SELECT * FROM parents WHERE id = 1 FOR UPDATE").await.unwrap();
+    let (ours, theirs) = tokio::join!(
+        run(db, statement),
+        run(&mut other, "SELECT * FROM parents WHERE id = 1 FOR UPDATE; ROLLBACK")
+    );
+    theirs.unwrap();
+    ours
+}
+
+const LOCK_SECOND_PARENT: &str = "SELECT * FROM parents WHERE id = 2 FOR UPDATE";
+
+async fn expect_nothing_committed(stage: &Stage) {
+    assert_eq!((stage.effects().await.unwrap(), stage.claims().await.unwrap()), (vec![], vec![]));
+}

@@ -1,0 +1,157 @@
+//! The inbox record and the handler's writes commit together or not at all, whatever the handler runs and ignores.
+
+use std::time::Duration;
+
+use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_core::{Fault, MessageId};
+use aftercommit_inbox::{InboxStore as _, Session as _};
+use aftercommit_sql::MySqlInboxOptions;
+use sqlx::{ConnectOptions as _, Connection as _};
+
+use super::{LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_nothing_committed, migrated, run};
+use crate::database::billing;
+use crate::stage::mysql::{Stage, store_with};
+
+on_both_servers!(
+    statements_that_end_a_transaction_are_refused,
+    nothing_commits_after_an_ignored_deadlock,
+    a_deadlock_in_a_savepoint_is_a_conflict,
+    an_ignored_statement_error_undoes_only_its_statement,
+    a_handler_can_use_temporary_tables,
+    the_server_frees_the_claim_of_an_idle_transaction,
+    a_commit_claims_the_next_id,
+);
+
+async fn statements_that_end_a_transaction_are_refused(stage: &Stage) {
+    let store = migrated(stage).await;
+    stage.outside("CREATE PROCEDURE {s}.commits() COMMIT").await.unwrap();
+    let mut session = claimed(&store, "1").await;
+    run(session.connection(), "INSERT INTO effects VALUES ('before')").await.unwrap();
+    for statement in [
+        "COMMIT",
+        "COMMIT AND CHAIN",
+        "ROLLBACK",
+        "BEGIN",
+        "CREATE TABLE created (id integer)",
+        "ALTER TABLE parents ADD added integer",
+        "TRUNCATE parents",
+        "LOCK TABLES parents WRITE",
+        "ANALYZE TABLE parents",
+        "SET autocommit = 0; SET autocommit = 1",
+        "CALL commits()",
+    ] {
+        assert_eq!(run(session.connection(), statement).await, Err(1399), "{statement}");
+        expect_nothing_committed(stage).await;
+    }
+    run(session.connection(), "INSERT INTO effects VALUES ('after')").await.unwrap();
+    commit(&mut session, "1").await.unwrap();
+    assert_eq!(stage.effects().await.unwrap(), ["after", "before"]);
+    assert_eq!(stage.claims().await.unwrap().len(), 1);
+}
+
+async fn nothing_commits_after_an_ignored_deadlock(stage: &Stage) {
+    migrated(stage).await;
+    let ignores = "CREATE PROCEDURE {s}.ignores() BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; \
+        DELETE FROM parents WHERE id = 2; INSERT INTO effects VALUES ('in the procedure'); END";
+    stage.outside(ignores).await.unwrap();
+    for (setup, statement, result) in [
+        ("DO 0", LOCK_SECOND_PARENT, Err(1213)),
+        ("SET autocommit = 0", LOCK_SECOND_PARENT, Err(1213)),
+        ("DO 0", "CALL ignores()", Ok(())),
+    ] {
+        let mut session =
+            claimed(&store_with(stage.server(), setup, MySqlInboxOptions::default()), "1").await;
+        run(session.connection(), "INSERT INTO effects VALUES ('before')").await.unwrap();
+        assert_eq!(deadlock(stage, session.connection(), statement).await, result);
+        for statement in [
+            "INSERT INTO effects VALUES ('after')",
+            "COMMIT",
+            "BEGIN",
+            "INSERT INTO effects VALUES ('again')",
+        ] {
+            run(session.connection(), statement).await.unwrap_err();
+        }
+        assert_eq!(
+            commit(&mut session, "1").await.unwrap_err().fault(),
+            Fault::Conflict,
+            "{setup}, {statement}"
+        );
+        session.rollback().await.unwrap();
+        expect_nothing_committed(stage).await;
+        assert_eq!(
+            session.begin_and_claim(&billing(), &[&MessageId::new("1").unwrap()]).await.unwrap(),
+            [true]
+        );
+        session.rollback().await.unwrap();
+    }
+}
+
+async fn a_deadlock_in_a_savepoint_is_a_conflict(stage: &Stage) {
+    let mut session = claimed(&migrated(stage).await, "1").await;
+    let mut nested = session.connection().begin().await.unwrap();
+    assert_eq!(deadlock(stage, &mut nested, LOCK_SECOND_PARENT).await, Err(1213));
+    // It queues a rollback to a savepoint that no longer exists.
+    drop(nested);
+    assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
+    session.rollback().await.unwrap();
+    expect_nothing_committed(stage).await;
+}
+
+async fn an_ignored_statement_error_undoes_only_its_statement(stage: &Stage) {
+    migrated(stage).await;
+    let options = MySqlInboxOptions::default().lock_timeout(Duration::from_millis(1)).unwrap();
+    let store = store_with(stage.server(), "DO 0", options);
+    let mut other = stage.server().connect().await.unwrap();
+    run(&mut other, "BEGIN; INSERT INTO parents VALUES (2)").await.unwrap();
+    let mut session = claimed(&store, "1").await;
+    run(session.connection(), "INSERT INTO effects VALUES ('kept')").await.unwrap();
+    assert_eq!(run(session.connection(), "INSERT INTO parents VALUES (7), (7)").await, Err(1062));
+    let timeout =
+        sqlx::query("INSERT INTO parents VALUES (8), (2)").execute(session.connection()).await.unwrap_err();
+    assert_eq!(store.classify(&timeout), Some(Fault::Conflict));
+    commit(&mut session, "1").await.unwrap();
+    run(&mut other, "ROLLBACK").await.unwrap();
+    assert_eq!(
+        sqlx::query_scalar::<_, i32>("SELECT id FROM parents").fetch_all(&mut other).await.unwrap(),
+        [0; 0]
+    );
+    assert_eq!(
+        (stage.effects().await.unwrap(), stage.claims().await.unwrap().len()),
+        (vec!["kept".to_owned()], 1)
+    );
+}
+
+async fn a_handler_can_use_temporary_tables(stage: &Stage) {
+    let mut session = claimed(&migrated(stage).await, "1").await;
+    let sql = "CREATE TEMPORARY TABLE work (value text); INSERT INTO work VALUES ('copied'); \
+        INSERT INTO effects SELECT * FROM work; DROP TEMPORARY TABLE work";
+    run(session.connection(), sql).await.unwrap();
+    expect_nothing_committed(stage).await;
+    commit(&mut session, "1").await.unwrap();
+    assert_eq!(stage.effects().await.unwrap(), ["copied"]);
+}
+
+async fn the_server_frees_the_claim_of_an_idle_transaction(stage: &Stage) {
+    let store = migrated(stage).await;
+    let options = MySqlInboxOptions::default().idle_in_transaction_timeout(Duration::from_secs(1)).unwrap();
+    let impatient = store_with(stage.server(), "DO 0", options);
+    let mut idle = claimed(&impatient, "0").await;
+    commit(&mut idle, "0").await.unwrap();
+    let mut frozen = claimed(&impatient, "1").await;
+    commit(&mut claimed(&store, "1").await, "1").await.unwrap();
+    assert_eq!(commit(&mut frozen, "1").await.unwrap_err().fault(), Fault::Unknown);
+    let is_recorded = idle.has_records(&billing(), &[&MessageId::new("1").unwrap()]).await;
+    assert_eq!(is_recorded.unwrap(), [true], "a connection outside a transaction stays open");
+}
+
+async fn a_commit_claims_the_next_id(stage: &Stage) {
+    let mut session = claimed(&migrated(stage).await, "1").await;
+    let [first, second] = ["1", "2"].map(|id| MessageId::new(id).unwrap());
+    assert!(session.commit_and_claim(&billing(), &[&first], &mut || Some(second.clone())).await.unwrap());
+    assert_eq!(stage.claims().await.unwrap().len(), 1);
+    assert_eq!(session.begin_and_claim(&billing(), &[&second]).await.unwrap(), [true]);
+    assert!(session.commit_and_claim(&billing(), &[&second], &mut || Some(first.clone())).await.unwrap());
+    assert_eq!(session.begin_and_claim(&billing(), &[&first]).await.unwrap(), [false]);
+    session.rollback().await.unwrap();
+    assert_eq!(stage.claims().await.unwrap().len(), 2);
+}

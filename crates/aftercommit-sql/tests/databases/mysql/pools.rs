@@ -1,0 +1,124 @@
+//! Pools that the application opened, with its own settings.
+
+use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_core::{Destination, Message, MessageId};
+use aftercommit_inbox::admin::Filter;
+use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
+use aftercommit_outbox::{Event, OutboxStore as _};
+use aftercommit_sql::MySqlInboxOptions;
+
+use super::{claimed, commit, migrated, run};
+use crate::database::billing;
+use crate::producing::publish;
+use crate::stage::mysql::{Stage, store_with};
+
+on_both_servers!(
+    the_pools_settings_change_no_result,
+    a_connection_returns_to_the_pool_with_its_settings,
+    a_transaction_that_the_application_left_open_is_not_committed,
+);
+
+async fn the_pools_settings_change_no_result(stage: &Stage) {
+    migrated(stage).await;
+    let pools = [
+        (stage.server().found_rows(false), "DO 0"),
+        (stage.server().pipes_as_concat(false), "SET sql_mode = ''"),
+        (
+            stage.server(),
+            "SET sql_mode = 'ANSI,NO_BACKSLASH_ESCAPES,TRADITIONAL,ONLY_FULL_GROUP_BY,HIGH_NOT_PRECEDENCE'",
+        ),
+        (stage.server(), "SET autocommit = 0, sql_safe_updates = 1, sql_select_limit = 1, unique_checks = 0"),
+        (stage.server(), "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE"),
+        (stage.server(), "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED"),
+        (stage.server().charset("latin1"), "SET time_zone = '+08:00'"),
+    ];
+    for (number, (server, setup)) in pools.into_iter().enumerate() {
+        let store = store_with(server, setup, MySqlInboxOptions::default());
+        store.migrate().await.unwrap();
+        store.check().await.unwrap();
+        let [a, b, c, d] = ["'\\", "A", "a", "🦀"].map(|id| MessageId::new(format!("{number}{id}")).unwrap());
+        commit(&mut claimed(&store, b.as_str()).await, b.as_str()).await.unwrap();
+
+        let (outbox, mut session) = (store.outbox(), store.open().await.unwrap());
+        assert_eq!(
+            session.begin_and_claim(&billing(), &[&a, &b, &c, &d]).await.unwrap(),
+            [true, false, true, true],
+            "{setup}"
+        );
+        session.unclaim(&billing(), &[&c]).await.unwrap();
+        let event = Event::new(
+            Destination::new("é").with_routing_key("🦀"),
+            Message::new("{}").with_id(d.to_string()).with_type("🦀"),
+        );
+        outbox.append(session.connection(), &[event.unwrap()]).await.unwrap();
+        session.prove_and_commit(&billing(), &[&a, &d]).await.unwrap();
+        assert_eq!(
+            session.has_records(&billing(), &[&a, &b, &c, &d]).await.unwrap(),
+            [true, true, false, true],
+            "{setup}"
+        );
+        let failed_at = session.record_failure(&billing(), &c, "🦀").await.unwrap().last_at;
+        assert!(
+            (time::OffsetDateTime::now_utc() - failed_at).whole_minutes().abs() < 10,
+            "{setup}: {failed_at}"
+        );
+
+        let mut filter = Filter::default();
+        filter.id = Some(c.to_string());
+        assert_eq!(store.list(&filter, 9).await.unwrap()[0].last_error.as_deref(), Some("🦀"), "{setup}");
+        let published = publish(&outbox, 9).await.pop().unwrap();
+        assert_eq!(
+            (published.id, published.message.event_type.as_deref()),
+            (d.to_string(), Some("🦀")),
+            "{setup}"
+        );
+        assert_eq!(published.destination, Destination::new("é").with_routing_key("🦀"), "{setup}");
+    }
+}
+
+async fn a_connection_returns_to_the_pool_with_its_settings(stage: &Stage) {
+    migrated(stage).await;
+    let store = stage.store(1).await.unwrap();
+    let state = async || {
+        let sql = "SELECT concat_ws(' ', connection_id(), @@sql_mode, @@wait_timeout, @@innodb_lock_wait_timeout, @@lock_wait_timeout, \
+            @@character_set_results, @@sql_select_limit, @@sql_safe_updates, @@autocommit)";
+        sqlx::query_scalar::<_, String>(sql).fetch_one(store.pool()).await.unwrap()
+    };
+    run(
+        &mut store.pool().acquire().await.unwrap(),
+        "SET wait_timeout = 777, sql_mode = 'ANSI', sql_safe_updates = 1",
+    )
+    .await
+    .unwrap();
+    let before = state().await;
+    store.check().await.unwrap();
+    assert!(publish(&store.outbox(), 1).await.is_empty());
+    let (mut session, id) = (store.open().await.unwrap(), MessageId::new("1").unwrap());
+    session.begin().await.unwrap();
+    session.claim(&billing(), &[&id]).await.unwrap();
+    session.prove_and_commit(&billing(), &[&id]).await.unwrap();
+    drop(session);
+    assert_eq!(state().await, before);
+
+    let mut transaction = store.pool().begin().await.unwrap();
+    run(&mut transaction, "INSERT INTO effects VALUES ('committed')").await.unwrap();
+    transaction.commit().await.unwrap();
+    assert_eq!(stage.effects().await.unwrap(), ["committed"]);
+}
+
+async fn a_transaction_that_the_application_left_open_is_not_committed(stage: &Stage) {
+    migrated(stage).await;
+    let store = stage.store(1).await.unwrap();
+    let leave_open = async || {
+        run(&mut store.pool().acquire().await.unwrap(), "BEGIN; INSERT INTO effects VALUES ('left')")
+            .await
+            .unwrap()
+    };
+    leave_open().await;
+    store.check().await.unwrap();
+    leave_open().await;
+    store.migrate().await.unwrap();
+    leave_open().await;
+    commit(&mut claimed(&store, "1").await, "1").await.unwrap();
+    assert_eq!((stage.effects().await.unwrap(), stage.claims().await.unwrap().len()), (vec![], 1));
+}

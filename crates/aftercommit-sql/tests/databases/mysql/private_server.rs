@@ -1,0 +1,116 @@
+//! Settings of the whole server, and restarts.
+
+use std::time::Duration;
+
+use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_core::{Fault, chain};
+use aftercommit_inbox::{InboxStore as _, Session as _};
+use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
+use sqlx::ConnectOptions as _;
+use xtask::services::mysql::{Flavor, Node, NodeOptions};
+
+use super::{claimed, commit, expect_nothing_committed, migrated, run};
+use crate::stage::mysql::{Stage, store_with};
+
+const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
+
+async fn start(flavor: Flavor, extra_config: &str) -> (Node, Stage) {
+    let node = Node::start(NodeOptions { flavor, extra_config }).unwrap();
+    let stage = Stage::new(&node.url()).await.unwrap();
+    (node, stage)
+}
+
+#[tokio::test]
+async fn unsafe_settings_are_refused_at_the_start_and_at_each_commit() {
+    for flavor in FLAVORS {
+        let (node, stage) = start(flavor, "log_bin\nserver_id = 1\nsync_binlog = 1").await;
+        let store = migrated(&stage).await;
+        for (name, value) in [("innodb_flush_log_at_trx_commit", 2), ("sync_binlog", 0)] {
+            store.check().await.unwrap();
+            let mut session = claimed(&store, "1").await;
+            node.sql(&format!("SET GLOBAL {name} = {value}")).unwrap();
+            for error in [commit(&mut session, "1").await.unwrap_err(), store.check().await.unwrap_err()] {
+                assert!(
+                    error.fault() == Fault::Unsafe && error.to_string().contains(&format!("{name} = 1")),
+                    "{error}"
+                );
+            }
+            session.rollback().await.unwrap();
+            expect_nothing_committed(&stage).await;
+            assert_eq!(store.durability_findings().await.unwrap()[0].place, format!("{name} = {value}"));
+            node.sql(&format!("SET GLOBAL {name} = 1")).unwrap();
+        }
+        node.sql("SET GLOBAL sync_binlog = 0").unwrap();
+        let allowed =
+            store_with(stage.server(), "DO 0", MySqlInboxOptions::default().allow_unsafe_commit(true));
+        allowed.check().await.unwrap();
+        commit(&mut claimed(&allowed, "1").await, "1").await.unwrap();
+        node.sql("SET GLOBAL read_only = ON").unwrap();
+        assert_eq!(allowed.check().await.unwrap_err().fault(), Fault::Unavailable);
+    }
+}
+
+#[tokio::test]
+async fn nothing_commits_after_a_lock_timeout_that_rolls_back() {
+    for flavor in FLAVORS {
+        let (_node, stage) = start(flavor, "innodb_rollback_on_timeout = ON").await;
+        migrated(&stage).await;
+        let options = MySqlInboxOptions::default().lock_timeout(Duration::from_secs(1)).unwrap();
+        let mut other = stage.server().connect().await.unwrap();
+        run(&mut other, "BEGIN; INSERT INTO parents VALUES (2)").await.unwrap();
+        let mut session = claimed(&store_with(stage.server(), "DO 0", options), "1").await;
+        assert_eq!(run(session.connection(), "INSERT INTO parents VALUES (2)").await, Err(1205));
+        run(session.connection(), "INSERT INTO effects VALUES ('after')").await.unwrap_err();
+        assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
+        session.rollback().await.unwrap();
+        expect_nothing_committed(&stage).await;
+    }
+}
+
+#[tokio::test]
+async fn a_crash_keeps_committed_transactions_and_leaves_none_prepared() {
+    for flavor in FLAVORS {
+        let (node, stage) = start(flavor, "").await;
+        let store = migrated(&stage).await;
+        let (mut committed, mut open) = (claimed(&store, "1").await, claimed(&store, "2").await);
+        run(committed.connection(), "INSERT INTO effects VALUES ('1')").await.unwrap();
+        run(open.connection(), "INSERT INTO effects VALUES ('2')").await.unwrap();
+        commit(&mut committed, "1").await.unwrap();
+        node.kill().unwrap();
+        node.start_again().unwrap();
+        assert_eq!(node.sql("XA RECOVER").unwrap().trim(), "");
+        assert_eq!(
+            (stage.effects().await.unwrap(), stage.claims().await.unwrap().len()),
+            (vec!["1".to_owned()], 1)
+        );
+        commit(&mut claimed(&store, "2").await, "2").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn tls_verifies_the_server_and_a_password_works_after_a_restart() {
+    for flavor in FLAVORS {
+        let (mut node, _stage) = start(flavor, "").await;
+        node.sql("CREATE USER app IDENTIFIED BY 'secret' REQUIRE SSL; GRANT ALL ON aftercommit.* TO app")
+            .unwrap();
+        let certificates = node.enable_tls().unwrap();
+        let (port, ca) = (node.port(), format!("ssl-ca={}", certificates.authority().display()));
+        let connect = async |host: &str, query: &str| {
+            MySqlInbox::connect(&format!("mysql://app:secret@{host}:{port}/aftercommit?{query}")).await
+        };
+        for query in ["", &ca, &format!("{ca}&ssl-mode=VERIFY_IDENTITY")] {
+            connect("localhost", query).await.unwrap().migrate().await.unwrap();
+        }
+        for (host, query) in [
+            ("localhost", "ssl-mode=DISABLED"),
+            ("localhost", "ssl-mode=VERIFY_CA"),
+            ("127.0.0.1", &format!("{ca}&ssl-mode=VERIFY_IDENTITY")),
+        ] {
+            let error = connect(host, query).await.unwrap_err();
+            assert!(
+                error.fault() == Fault::Unavailable && !chain(&error).contains("secret"),
+                "{query}: {error:?}"
+            );
+        }
+    }
+}
