@@ -2,8 +2,10 @@
 
 mod entity;
 mod failures;
+mod mysql;
 mod postgres;
 mod sqlite;
 
+pub use mysql::{FLAVORS, MySqlBooks};
 pub use postgres::{PostgresBooks, SeaOrmBooks};
 pub use sqlite::SqliteBooks;

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
-use xtask::services::{kafka, postgres, pulsar, rabbitmq, rocketmq};
+use xtask::services::{kafka, mysql, postgres, pulsar, rabbitmq, rocketmq};
 
 use crate::until::{PATIENCE, until};
 
@@ -82,6 +82,12 @@ pub async fn common_postgres() -> &'static postgres::Node {
         Ok(NODE.get_or_init(|| start().unwrap_or_else(|error| panic!("{error}"))))
     })
     .await
+}
+
+/// Starts a MySQL or MariaDB for one test.
+pub async fn mysql(flavor: mysql::Flavor) -> Private<mysql::Node> {
+    let start = move || mysql::Node::start(mysql::NodeOptions { flavor, extra_config: "" });
+    Private(Arc::new(blocking(start).await))
 }
 
 /// Starts a RabbitMQ for one test.

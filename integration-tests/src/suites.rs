@@ -3,41 +3,62 @@
 use std::sync::Arc;
 
 use aftercommit_conformance::broker::BrokerFixture;
+use aftercommit_conformance::inbox::Books;
 use aftercommit_conformance::outbox::{Broken, BrokenFixture, BrokenOutbox, OutboxFixture};
-use aftercommit_conformance::trial::Trial;
+use aftercommit_conformance::trial::{Absent, Trial};
 use aftercommit_conformance::{inbox, relay};
-use aftercommit_sql::{PgOutbox, SqliteOutbox};
+use aftercommit_inbox::{InboxAdmin, LeaseStore};
+use aftercommit_outbox::OutboxStore;
+use aftercommit_sql::SqliteOutbox;
 
-use crate::books::{PostgresBooks, SqliteBooks};
+use crate::books::{FLAVORS, MySqlBooks, PostgresBooks, SqliteBooks};
 
 // A link to aftercommit-sql's fixtures. Unlike `#[path]`, a link is followed by `cargo package`.
 mod database;
 
-/// The inbox and relay suites with PostgreSQL and with SQLite. The two broker fixtures may be the same.
+/// The inbox and relay suites with each database. The two broker fixtures may be the same.
 #[must_use]
-pub fn trials(with_postgres: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
-    let postgres: Arc<dyn OutboxFixture<PgOutbox>> = Arc::new(database::postgres::outbox::Fixture);
-    let folder = std::env::temp_dir();
-    let sqlite: Arc<dyn OutboxFixture<SqliteOutbox>> = Arc::new(database::sqlite::outbox::Fixture(folder));
-    let mut trials = Vec::new();
-    trials.extend(under("postgres::inbox", inbox::trials(with_postgres, &Arc::new(PostgresBooks))));
-    trials.extend(under(
-        "postgres::inbox",
-        inbox::lease_and_retention_trials(with_postgres, &Arc::new(PostgresBooks)),
-    ));
-    trials.extend(under(
-        "postgres::stored",
-        inbox::stored_failure_trials(with_postgres, &Arc::new(PostgresBooks)),
-    ));
-    trials.extend(under("postgres::relay", relay::trials(with_postgres, &postgres)));
-    trials.extend(under("sqlite::inbox", inbox::trials(with_sqlite, &Arc::new(SqliteBooks))));
-    trials.extend(under(
-        "sqlite::inbox",
-        inbox::lease_and_retention_trials(with_sqlite, &Arc::new(SqliteBooks)),
-    ));
-    trials.extend(under("sqlite::stored", inbox::stored_failure_trials(with_sqlite, &Arc::new(SqliteBooks))));
-    trials.extend(under("sqlite::relay", relay::trials(with_sqlite, &sqlite)));
-    trials
+pub fn trials(with_server: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
+    let postgres = on(with_server, PostgresBooks, database::postgres::outbox::Fixture);
+    let sqlite = on(with_sqlite, SqliteBooks, database::sqlite::outbox::Fixture(std::env::temp_dir()));
+    let mysql = FLAVORS
+        .into_iter()
+        .flat_map(|flavor| on(with_server, MySqlBooks(flavor), database::mysql::outbox::Fixture(flavor)));
+    postgres.into_iter().chain(sqlite).chain(mysql.map(unless_it_ends_the_transaction)).collect()
+}
+
+fn on<B: Books, O: OutboxStore>(
+    broker: &Arc<dyn BrokerFixture>,
+    books: B,
+    outbox: impl OutboxFixture<O>,
+) -> Vec<Trial>
+where
+    B::Store: LeaseStore + InboxAdmin + Clone,
+{
+    let books = Arc::new(books);
+    let outbox: Arc<dyn OutboxFixture<O>> = Arc::new(outbox);
+    let trials = under("inbox", inbox::trials(broker, &books))
+        .chain(under("inbox", inbox::lease_and_retention_trials(broker, &books)))
+        .chain(under("stored", inbox::stored_failure_trials(broker, &books)))
+        .chain(under("relay", relay::trials(broker, &outbox)));
+    under(books.product(), trials.collect()).collect()
+}
+
+/// Skips the tests in which a handler's COMMIT or ROLLBACK must have an effect.
+fn unless_it_ends_the_transaction(trial: Trial) -> Trial {
+    const TESTS: [&str; 4] = [
+        "::a_raw_commit_is_never_confirmed_as_applied",
+        "::a_raw_rollback_is_never_confirmed_as_applied",
+        "::a_handler_that_ends_the_transaction_harms_no_other_message",
+        "::a_batch_handler_that_ends_the_transaction_harms_no_other_message",
+    ];
+    if !TESTS.iter().any(|test| trial.name().ends_with(test)) {
+        return trial;
+    }
+    trial.without(Absent {
+        what: "ending the transaction".into(),
+        reason: "the server refuses a handler's COMMIT and ROLLBACK".into(),
+    })
 }
 
 /// The relay suite on SQLite, optionally with an outbox that violates a guarantee.

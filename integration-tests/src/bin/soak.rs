@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use aftercommit_core::FailureStorage;
+use aftercommit_integration_tests::soak::operations::DatabaseKind;
 use aftercommit_integration_tests::soak::{self, Plan, Product, operations, services};
 use aftercommit_integration_tests::{outage, products};
 use clap::{CommandFactory as _, Parser};
@@ -21,12 +22,15 @@ struct Args {
     /// Stop the database for two minutes, and likewise the brokers that --services supports
     #[arg(long, conflicts_with_all = ["services", "minutes", "messages", "orders", "seed"])]
     outage: bool,
-    /// Deploy, scale and kill instances that have default settings and a backlog
+    /// Deploy, scale and kill instances that have default settings and a backlog, and kill their database
     #[arg(long, conflicts_with_all = ["services", "outage", "minutes", "messages", "orders"])]
     operations: bool,
     /// With --operations: keep failures in the database, and let some handlers fail and block their key
     #[arg(long, requires = "operations")]
     stored_failures: bool,
+    /// With --operations: the database (default: postgres)
+    #[arg(long, requires = "operations")]
+    database: Option<DatabaseKind>,
     /// How many consecutive seeds to run with --operations (default: 10; with --seed 1)
     #[arg(long, requires = "operations", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
@@ -123,14 +127,15 @@ async fn operations_soaks(args: &Args, program: &Path) -> ExitCode {
     } else {
         (FailureStorage::Broker, "")
     };
+    let database = args.database.unwrap_or(DatabaseKind::Postgres);
     let first = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let mut code = ExitCode::SUCCESS;
     for product in args.select(&Product::ALL, Product::name) {
         let seeds = (0..count).map(|offset| first.wrapping_add(offset));
-        for seed in operations::run(product, failures, seeds, program.to_owned()).await {
-            let name = product.name();
+        for seed in operations::run(product, database, failures, seeds, program.to_owned()).await {
+            let (name, database) = (product.name(), database.name());
             eprintln!(
-                "soak: FAILED; to repeat these steps, run: cargo xtask soak --operations{flag} --product {name} --seed {seed}"
+                "soak: FAILED; to repeat these steps, run: cargo xtask soak --operations{flag} --database {database} --product {name} --seed {seed}"
             );
             code = ExitCode::FAILURE;
         }

@@ -1,4 +1,4 @@
-//! Reads the failure table with SQL that both databases accept, independently of the stores.
+//! Reads the failure table independently of the stores. MySQL needs its own form of the last two statements.
 
 use aftercommit_core::message::json;
 use aftercommit_core::{BoxError, ConsumerName, Diagnostics, FailureClass, Message};

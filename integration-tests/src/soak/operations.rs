@@ -1,37 +1,38 @@
 //! Deploys, scaling, kills, one slow key, an outage, a pause and pruning, with a backlog that holds duplicates.
 //!
-//! No server fails here. Every message must have one effect, in the order of its key, every partition must make progress after
+//! The database is killed once; the broker does not fail. Every message must have one effect, in the order of its key, every partition must make progress after
 //! each step, no instance may publish a message, and the inbox must end empty. With failures in the database, some handlers also fail
 //! once and block their key.
 
 mod backlog;
 mod broker;
+mod database;
 pub mod instance;
 mod instances;
 mod schedule;
+mod statements;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, FailureStorage};
-use aftercommit_inbox::InboxStore as _;
 use futures_util::StreamExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::history::listed;
 use super::{CONSUMER, Product};
-use crate::database::Database;
-use crate::node;
 use crate::until::until;
 use backlog::Backlog;
 use broker::OrderedBroker;
+pub use database::DatabaseKind;
+use database::PrivateDatabase;
 use instances::Instances;
 use schedule::Step;
 
 /// How long a partition may take to show progress, including a rebalance.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a killed instance keeps its keys in the failure table.
+/// How long a key in the failure table stays leased after a kill.
 const KEY_TAKEOVER: Duration = Duration::from_secs(10);
 /// Progress is this many messages. A partition that moves only as fast as the slow key does not reach it in time.
 const PROGRESS: usize = 15;
@@ -40,36 +41,35 @@ const SLOW_MESSAGES: usize = 4;
 /// Within the retry delays, because the circuit breaker lets one blocked key spend its attempts.
 const OUTAGE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
-/// The handlers mostly wait, so several seeds share the servers.
+/// The handlers mostly wait, so several seeds share the broker.
 const CONCURRENT_SEEDS: usize = 5;
 
-/// Runs each seed on a source of its own, and returns the seeds that violated a guarantee. `program` is the soak binary.
+/// Runs each seed on its own source and database server, and returns the seeds that violated a guarantee. `program` is the soak binary.
 pub async fn run(
     product: Product,
+    database: DatabaseKind,
     failures: FailureStorage,
     seeds: impl IntoIterator<Item = u64>,
     program: PathBuf,
 ) -> Vec<u64> {
-    let (broker, postgres) =
-        tokio::join!(OrderedBroker::start(product, failures), node::postgres("max_connections = 300\n"));
-    let broker = Arc::new(broker);
+    let broker = Arc::new(OrderedBroker::start(product, failures).await);
     let runs = seeds.into_iter().map(|seed| {
-        let run = tokio::spawn(run_seed(Arc::clone(&broker), postgres.url(), seed, program.clone()));
+        let run = tokio::spawn(run_seed(Arc::clone(&broker), database, seed, program.clone()));
         async move { run.await.is_err().then_some(seed) }
     });
     let results: Vec<_> = futures_util::stream::iter(runs).buffer_unordered(CONCURRENT_SEEDS).collect().await;
     results.into_iter().flatten().collect()
 }
 
-async fn run_seed(broker: Arc<OrderedBroker>, database: String, seed: u64, program: PathBuf) {
-    let (name, source) = (format!("{} seed {seed}", broker.product.name()), format!("orders-{seed}"));
-    let db = Database::create(&database, "operations").await;
-    db.run(instance::TABLES).await;
+async fn run_seed(broker: Arc<OrderedBroker>, database: DatabaseKind, seed: u64, program: PathBuf) {
+    let name = format!("{} with {}, seed {seed}", broker.product.name(), database.name());
+    let (source, db) = (format!("orders-{seed}"), PrivateDatabase::start(database).await);
     let mut backlog = Backlog::new(&broker, &source, db.clone()).await;
     while backlog.refill().await {}
     let published = broker.detect_publish(&backlog.body);
     let storage = if broker.stores_failures() { instance::IN_DATABASE } else { "broker" };
-    let arguments = [instance::MODE, storage, &db.url(), db.schema(), &broker.instance_url, &source];
+    let [url, schema] = db.location();
+    let arguments = [instance::MODE, storage, &url, &schema, &broker.instance_url, &source];
     let instances = Instances::start(program, &arguments).await;
     println!("soak: {name}: the instances log to {}", instances.fleet.logs().display());
     let mut run = Run { name, broker, db, backlog, instances, has_slow_key: false };
@@ -88,7 +88,7 @@ async fn run_seed(broker: Arc<OrderedBroker>, database: String, seed: u64, progr
 struct Run {
     name: String,
     broker: Arc<OrderedBroker>,
-    db: Database,
+    db: PrivateDatabase,
     backlog: Backlog,
     instances: Instances,
     has_slow_key: bool,
@@ -97,6 +97,7 @@ struct Run {
 impl Run {
     async fn apply(&mut self, step: Step) {
         let (began, mut timeout) = (Instant::now(), PROGRESS_TIMEOUT);
+        let takeover = if self.broker.stores_failures() { KEY_TAKEOVER } else { Duration::ZERO };
         self.backlog.resend().await;
         match step {
             Step::Outage => self.outage().await,
@@ -105,8 +106,11 @@ impl Run {
             Step::Scale { to, pick } => self.instances.scale(to, pick).await,
             Step::Kill => {
                 self.instances.kill(&self.backlog.latest_instance).await;
-                let takeover = if self.broker.stores_failures() { KEY_TAKEOVER } else { Duration::ZERO };
                 timeout += self.broker.failure_detection().max(takeover);
+            }
+            Step::KillDatabase => {
+                self.kill_database().await;
+                timeout += takeover;
             }
             Step::SlowKey(is_slow) => {
                 self.has_slow_key = is_slow;
@@ -141,12 +145,19 @@ impl Run {
         instance::set_outage(&self.db, false).await;
     }
 
+    async fn kill_database(&self) {
+        self.db.kill().await;
+        until("an instance reports that the database is unavailable", PROGRESS_TIMEOUT, || async {
+            let health = self.instances.health();
+            health.iter().any(|health| health != instance::READY).then_some(()).ok_or(health.concat())
+        })
+        .await;
+        self.db.start_again().await;
+    }
+
     async fn pause(&mut self) {
         const PAUSED: &str = "SELECT count(*) FROM inbox_instances WHERE state = 'paused'";
-        let (control, consumer) = (
-            self.db.inbox().consumer_control().expect("a store"),
-            ConsumerName::new(CONSUMER).expect("a name"),
-        );
+        let (control, consumer) = (self.db.control(), ConsumerName::new(CONSUMER).expect("a name"));
         control.pause(&consumer, "soak").await.expect("a pause");
         until("every instance is paused", PROGRESS_TIMEOUT, || async {
             let paused = self.db.number(PAUSED).await;

@@ -1,22 +1,30 @@
 //! One seed of `cargo xtask soak --operations` on each broker, with each storage of failures.
+//!
+//! That is with PostgreSQL. MySQL runs once on each broker, and MariaDB once with each storage.
 
 use aftercommit_core::FailureStorage;
+use aftercommit_integration_tests::soak::operations::DatabaseKind;
 use aftercommit_integration_tests::soak::{Product, operations};
 
 macro_rules! on_brokers {
-    ($failures:ident; $($name:ident: $product:ident),*) => {$(
+    ($database:ident, $failures:ident; $($name:ident: $product:ident),*) => {$(
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $name() {
-            let failed = operations::run(Product::$product, FailureStorage::$failures, [1], env!("CARGO_BIN_EXE_soak").into()).await;
+            let program = env!("CARGO_BIN_EXE_soak").into();
+            let failed = operations::run(Product::$product, DatabaseKind::$database, FailureStorage::$failures, [1], program).await;
             assert!(failed.is_empty(), "seeds {failed:?} violated a guarantee");
         }
     )*};
 }
 
-on_brokers!(Broker; rabbitmq: RabbitMq, kafka: Kafka, pulsar: Pulsar, rocketmq: RocketMq);
+on_brokers!(Postgres, Broker; rabbitmq: RabbitMq, kafka: Kafka, pulsar: Pulsar, rocketmq: RocketMq);
+on_brokers!(MySql, Broker; rabbitmq_mysql: RabbitMq, pulsar_mysql: Pulsar);
+on_brokers!(MariaDb, Broker; kafka_mariadb: Kafka);
 
 mod stored {
     use super::*;
 
-    on_brokers!(Database; rabbitmq: RabbitMq, kafka: Kafka, pulsar: Pulsar, rocketmq: RocketMq);
+    on_brokers!(Postgres, Database; rabbitmq: RabbitMq, kafka: Kafka, pulsar: Pulsar, rocketmq: RocketMq);
+    on_brokers!(MySql, Database; kafka_mysql: Kafka, rocketmq_mysql: RocketMq);
+    on_brokers!(MariaDb, Database; rabbitmq_mariadb: RabbitMq);
 }

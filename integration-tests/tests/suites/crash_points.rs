@@ -17,7 +17,7 @@ use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
 use aftercommit_conformance::inbox::Books;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{BoxError, ConfigError, FailureStorage, RetryPolicy};
-use aftercommit_integration_tests::books::{PostgresBooks, SeaOrmBooks};
+use aftercommit_integration_tests::books::{FLAVORS, MySqlBooks, PostgresBooks, SeaOrmBooks};
 use futures_util::future::BoxFuture;
 
 use crate::fixtures::{kafka, pulsar, rocketmq};
@@ -51,8 +51,12 @@ pub(crate) fn trials() -> Vec<Trial> {
     let pulsar: Arc<dyn BrokerFixture> = Arc::new(pulsar::Fixture::default());
     let servers = [kafka, pulsar, Arc::new(rocketmq::Fixture::default())];
     let mut all: Vec<_> = servers.iter().flat_map(|it| at_every_seam(it, &Arc::new(PostgresBooks))).collect();
-    // The handler's driver is independent of the broker, so one suffices.
+    // The handler's driver and the database are independent of the broker, so one suffices.
     all.extend(at_every_seam(&servers[0], &Arc::new(SeaOrmBooks)));
+    for books in FLAVORS.map(|flavor| Arc::new(MySqlBooks(flavor))) {
+        all.extend(at_every_seam(&servers[0], &books));
+        all.extend(moves::in_memory(&books));
+    }
     all.extend(moves::trials(servers));
     all
 }

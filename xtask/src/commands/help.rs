@@ -43,8 +43,8 @@ const SOAK: &[(&str, &str, &str)] = &[
         "cargo xtask soak --product kafka --minutes 5",
     ),
     (
-        "soak --operations [--stored-failures] [--product rabbitmq|kafka|pulsar|rocketmq] [--seed S] [--seeds N]",
-        "deploys, scaling, kills and one slow key, with default settings and a backlog",
+        "soak --operations [--stored-failures] [--database postgres|mysql|mariadb] [--product rabbitmq|kafka|pulsar|rocketmq] [--seed S] [--seeds N]",
+        "deploys, scaling, kills of instances and of the database, and one slow key, with default settings and a backlog",
         "cargo xtask soak --operations --product kafka",
     ),
     (

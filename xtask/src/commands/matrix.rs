@@ -16,7 +16,7 @@ use results::{Outcome, Results};
 
 /// The columns of each table, in order.
 const BROKERS: &[&str] = &["memory", "sqlqueue", "rabbitmq", "kafka", "pulsar", "rocketmq"];
-const DATABASES: &[&str] = &["sqlite", "postgres"];
+const DATABASES: &[&str] = &["sqlite", "postgres", "mysql", "mariadb"];
 /// The crash lab needs a broker that several processes can share.
 const LAB_BROKERS: &[&str] = &["sqlqueue", "rabbitmq", "kafka", "pulsar", "rocketmq"];
 
@@ -121,8 +121,11 @@ fn crash(broker: &str, database: &str) -> Result<String> {
         "rocketmq" => pass("--broker", "AFTERCOMMIT_ROCKETMQ_URL"),
         _ => {}
     }
-    if database == "postgres" {
-        pass("--database", "AFTERCOMMIT_POSTGRES_URL");
+    match database {
+        "postgres" => pass("--database", "AFTERCOMMIT_POSTGRES_URL"),
+        "mysql" => pass("--database", "AFTERCOMMIT_MYSQL_URL"),
+        "mariadb" => pass("--database", "AFTERCOMMIT_MARIADB_URL"),
+        _ => {}
     }
     page::figures(&output(&mut lab)?)
 }

@@ -6,24 +6,19 @@ use std::collections::btree_map::{BTreeMap, Entry};
 
 use aftercommit_core::{Destination, Message, Outgoing, Publisher};
 use futures_util::future::try_join_all;
-use sqlx::postgres::PgConnection;
 
 use super::broker::OrderedBroker;
+use super::database::PrivateDatabase;
 use super::instance::SLOW_KEY;
-use crate::database::Database;
 use crate::soak::history::{self, Finding};
 use crate::soak::load;
 
 /// Several times the prefetch of all instances.
 const SIZE: usize = 2400;
 
-/// Removes the effects that it returns. A cursor would skip those that commit out of order.
-const TAKE_EFFECTS: &str =
-    "WITH taken AS (DELETE FROM effects RETURNING *) SELECT message_id, note FROM taken ORDER BY number";
-
 pub(super) struct Backlog {
     publisher: Box<dyn Publisher>,
-    conn: PgConnection,
+    db: PrivateDatabase,
     partitions: Vec<Destination>,
     keys: usize,
     /// The body of all messages, which differs for each source.
@@ -39,11 +34,11 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub(super) async fn new(broker: &OrderedBroker, source: &str, db: Database) -> Self {
+    pub(super) async fn new(broker: &OrderedBroker, source: &str, db: PrivateDatabase) -> Self {
         let partitions = broker.partitions(source);
         Self {
             publisher: broker.declare(source).await,
-            conn: db.connect().await,
+            db,
             keys: broker.keys(),
             body: format!("\"a message of {source}\""),
             published: vec![0; partitions.len()],
@@ -85,8 +80,7 @@ impl Backlog {
 
     /// Returns the number of new effects.
     pub(super) async fn read_effects(&mut self) -> usize {
-        let rows: Vec<(String, String)> =
-            sqlx::query_as(TAKE_EFFECTS).fetch_all(&mut self.conn).await.expect("the effects");
+        let rows = self.db.take_effects().await;
         for (id, instance) in &rows {
             let number = load::number(id).expect("a soak id");
             self.applied[number % self.partitions.len()] += 1;

@@ -12,6 +12,8 @@ pub(super) enum Step {
     Scale { to: usize, pick: usize },
     /// Kills an instance that is handling messages, and replaces it.
     Kill,
+    /// Kills the database server, and starts it again.
+    KillDatabase,
     /// One key's handler becomes slow, or fast again.
     SlowKey(bool),
     /// Every handler call fails for some time.
@@ -38,5 +40,6 @@ pub(super) fn steps(seed: u64) -> Vec<Step> {
     let from = random.random_range(0..steps.len() - 1);
     steps.insert(random.random_range(from + 2..=steps.len()), Step::SlowKey(false));
     steps.insert(from, Step::SlowKey(true));
+    steps.insert(random.random_range(0..=steps.len()), Step::KillDatabase);
     steps
 }

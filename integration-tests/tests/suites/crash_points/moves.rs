@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
+use aftercommit_conformance::inbox::Books;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
 use aftercommit_integration_tests::books::PostgresBooks;
@@ -59,35 +60,48 @@ pub(super) fn tiers() -> Result<RetryPolicy, ConfigError> {
     Ok(RetryPolicy::new([Duration::from_secs(1); 2])?.with_max_local_delay(Duration::ZERO))
 }
 
+/// The moves on every broker, with PostgreSQL.
 pub(crate) fn trials(servers: [Arc<dyn BrokerFixture>; 3]) -> Vec<Trial> {
     let rabbitmq = Arc::new(rabbitmq::Fixture { queue_type: QueueType::Quorum });
-    let products: [(Arc<dyn BrokerFixture>, _); 3] = [
-        (Arc::new(memory::Fixture { patience: PATIENCE, ..memory::Fixture::default() }), WITH_TIERS),
-        (Arc::new(sqlqueue::Fixture), WITHOUT),
-        (rabbitmq, WITH_TIERS),
-    ];
-    let mut trials = Vec::new();
-    for (fixture, moves) in products.into_iter().chain(servers.map(|server| (server, WITH_TIERS))) {
-        trials.extend(rows::trials(&fixture));
-        let at_broker = moves.into_iter().map(|way| (FailureStorage::Broker, way));
-        let moves = at_broker.chain(IN_DATABASE.map(|way| (FailureStorage::Database, way)));
-        let steps =
-            moves.flat_map(|(failures, way)| way.steps.iter().map(move |step| (failures, way, *step)));
-        for ((failures, way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault)))
-        {
-            let name = format!("{}::to_{}::{fault:?}_{side:?}_{step:?}", fixture.product(), way.to);
-            let run = move |world: Arc<World<PostgresBooks>>| -> BoxFuture<'static, Done> {
-                Box::pin(async move { way.inject(&world, (step, side), fault).await })
-            };
-            trials.push(trial(name.to_lowercase(), &fixture, &Arc::new(PostgresBooks), failures, tiers, run));
-        }
+    let products: [(Arc<dyn BrokerFixture>, _); 3] =
+        [(memory(), WITH_TIERS), (Arc::new(sqlqueue::Fixture), WITHOUT), (rabbitmq, WITH_TIERS)];
+    let products = products.into_iter().chain(servers.map(|server| (server, WITH_TIERS)));
+    let books = Arc::new(PostgresBooks);
+    products.flat_map(|(fixture, moves)| on(fixture.product(), &fixture, &books, moves)).collect()
+}
+
+/// The moves on the in-memory broker, with another database.
+pub(crate) fn in_memory<B: Books>(books: &Arc<B>) -> Vec<Trial> {
+    on(&format!("memory_{}", books.product()), &memory(), books, WITH_TIERS)
+}
+
+fn memory() -> Arc<dyn BrokerFixture> {
+    Arc::new(memory::Fixture { patience: PATIENCE, ..memory::Fixture::default() })
+}
+
+fn on<B: Books>(
+    name: &str,
+    fixture: &Arc<dyn BrokerFixture>,
+    books: &Arc<B>,
+    moves: [Move; 2],
+) -> Vec<Trial> {
+    let mut trials = rows::trials(name, fixture, books);
+    let at_broker = moves.into_iter().map(|way| (FailureStorage::Broker, way));
+    let moves = at_broker.chain(IN_DATABASE.map(|way| (FailureStorage::Database, way)));
+    let steps = moves.flat_map(|(failures, way)| way.steps.iter().map(move |step| (failures, way, *step)));
+    for ((failures, way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault))) {
+        let name = format!("{name}::to_{}::{fault:?}_{side:?}_{step:?}", way.to);
+        let run = move |world: Arc<World<B>>| -> BoxFuture<'static, Done> {
+            Box::pin(async move { way.inject(&world, (step, side), fault).await })
+        };
+        trials.push(trial(name.to_lowercase(), fixture, books, failures, tiers, run));
     }
     trials
 }
 
 impl Move {
     /// Runs with the fault, then without. Also fails if the fault did not hit this move.
-    async fn inject(self, world: &World<PostgresBooks>, target: (Seam, Side), fault: Fault) -> Done {
+    async fn inject<B: Books>(self, world: &World<B>, target: (Seam, Side), fault: Fault) -> Done {
         let earlier: Vec<_> = self.steps.iter().copied().take_while(|step| *step != target.0).collect();
         let script = Script::record().at_step(self.id, (&earlier, target.0, target.1), self.before, fault);
         // Batch size 1, because a failure in a larger batch reruns the other messages.

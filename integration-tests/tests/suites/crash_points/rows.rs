@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::faults::{Script, Seam};
+use aftercommit_conformance::inbox::Books;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{FailureStorage, RetryPolicy};
-use aftercommit_integration_tests::books::PostgresBooks;
 use futures_util::future::BoxFuture;
 
 use super::moves::{FAULTS, tiers};
@@ -22,11 +22,11 @@ const STEPS: [(Seam, Seam); 5] = [
     (Seam::RemoveRows, Seam::Commit),
 ];
 
-pub(super) fn trials(fixture: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
+pub(super) fn trials<B: Books>(name: &str, fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
     let points = STEPS.into_iter().flat_map(|step| FAULTS.map(|fault| (step, fault)));
     Vec::from_iter(points.map(|((earlier, step), (side, fault))| {
-        let name = format!("{}::blocked_key::{fault:?}_{side:?}_{step:?}", fixture.product());
-        let run = move |world: Arc<World<PostgresBooks>>| -> BoxFuture<'static, Done> {
+        let name = format!("{name}::blocked_key::{fault:?}_{side:?}_{step:?}");
+        let run = move |world: Arc<World<B>>| -> BoxFuture<'static, Done> {
             Box::pin(async move {
                 let script = Script::record().after(&[earlier], step, side, fault);
                 twice(&world, &script, (step, side), fault, 1).await?;
@@ -34,6 +34,6 @@ pub(super) fn trials(fixture: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
             })
         };
         let blocking = || tiers().map(RetryPolicy::blocking_keys);
-        trial(name.to_lowercase(), fixture, &Arc::new(PostgresBooks), FailureStorage::Database, blocking, run)
+        trial(name.to_lowercase(), fixture, books, FailureStorage::Database, blocking, run)
     }))
 }
