@@ -27,7 +27,7 @@ use crate::target::{DELAY, Target};
 /// Measures the selected cells on one broker, printing progress to standard error.
 ///
 /// # Errors
-/// If a server is unreachable, PostgreSQL's commits are not durable, or a run loses or duplicates a message.
+/// If a server is unreachable, the database's commits are not durable, or a run loses or duplicates a message.
 ///
 /// # Cancel safety
 /// Dropping the future leaves behind schemas, queues and topics named `bench_…`.
@@ -49,11 +49,19 @@ pub async fn run(target: &Target, options: &Options) -> Result<Report> {
     })
 }
 
+/// Runs a cell with MySQL in place of PostgreSQL.
+async fn on_mysql(target: &Target, cell: impl AsyncFnOnce(&Target) -> Result<Row>) -> Result<Row> {
+    let (target, setup) = target.on_mysql().await?;
+    let row = cell(&target).await?;
+    Ok(Row { title: format!("{}, on MySQL", row.title), setup: Some(setup), ..row })
+}
+
 async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<Row>> {
     let backlog = |aggregates| backlog::long_against_short(target, options, aggregates);
     Ok(match cell {
         Cell::One => vec![throughput::one(target, options).await?],
         Cell::Batch => vec![throughput::batch(target, options).await?],
+        Cell::OneMysql => vec![on_mysql(target, async |mysql| throughput::one(mysql, options).await).await?],
         Cell::Remote => vec![throughput::remote(target, options).await?],
         Cell::BatchLoop => vec![throughput::batch_loop(target, options).await?],
         Cell::Instances => instances::scaling(target, options, DELAY).await?,
@@ -77,6 +85,13 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Stuck => vec![relay::stuck(target, options).await?],
         Cell::Stale => vec![relay::stale(target, options).await?],
         Cell::Backlog => vec![backlog(Aggregates::Interleaved(100)).await?],
+        Cell::BacklogMysql => {
+            let aggregates = Aggregates::Interleaved(100);
+            vec![
+                on_mysql(target, async |mysql| backlog::long_against_short(mysql, options, aggregates).await)
+                    .await?,
+            ]
+        }
         Cell::BacklogOne => vec![backlog(Aggregates::Interleaved(1)).await?],
         Cell::BacklogMany => vec![backlog(Aggregates::Interleaved(5_000)).await?],
         Cell::BacklogSerial => vec![backlog(Aggregates::Serial(100)).await?],

@@ -1,15 +1,17 @@
 //! The queue and schema of one run. Separate clients fill them beforehand and verify them afterwards.
 
+mod schema;
+
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::SystemTime;
 
 use futures_util::future::try_join_all;
-use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{AssertSqlSafe, Connection as _};
+use sqlx::postgres::PgConnectOptions;
 
 use crate::error::{Error, Result};
 use crate::queue::{self, AckStats, Queue};
 use crate::target::Target;
+use schema::Schema;
 
 /// The number of publishes in flight while filling.
 const WINDOW: u32 = 1_000;
@@ -21,7 +23,7 @@ pub(crate) struct Fixture {
     /// Added to the number of each message, for runs that share an inbox.
     pub(crate) first_number: u32,
     queue: Box<dyn Queue>,
-    database: PgConnection,
+    schema: Schema,
     wal: i64,
 }
 
@@ -40,14 +42,9 @@ impl Fixture {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let name = format!("bench_{}_{}_{number}", since.as_secs(), std::process::id());
-        let mut database = target.connect().await?;
-        sqlx::raw_sql(AssertSqlSafe(format!(
-            "CREATE SCHEMA {name}; CREATE TABLE {name}.effects (message_id text NOT NULL, body bytea NOT NULL)"
-        )))
-        .execute(&mut database)
-        .await?;
+        let schema = Schema::create(target, &name).await?;
         let queue = queue::open(target, &name).await?;
-        Ok(Self { target: target.clone(), name, first_number: 0, queue, database, wal: 0 })
+        Ok(Self { target: target.clone(), name, first_number: 0, queue, schema, wal: 0 })
     }
 
     /// Connection options with this run's schema as the search path.
@@ -80,25 +77,19 @@ impl Fixture {
 
     /// Like [`Self::settle`], for runs without a consumer.
     pub(crate) async fn settle_database(&mut self) -> Result<()> {
-        // If the role lacks permission, a checkpoint may occur during the run, which affects both sides equally.
-        let _ = sqlx::raw_sql("CHECKPOINT").execute(&mut self.database).await;
+        self.schema.checkpoint().await;
         self.mark_wal().await
     }
 
     /// Starts counting WAL bytes.
     pub(crate) async fn mark_wal(&mut self) -> Result<()> {
-        self.wal = self.wal_position().await?;
+        self.wal = self.schema.mark().await?;
         Ok(())
     }
 
     /// The WAL bytes since [`Self::mark_wal`].
     pub(crate) async fn wal_bytes(&mut self) -> Result<i64> {
-        Ok(self.wal_position().await? - self.wal)
-    }
-
-    async fn wal_position(&mut self) -> Result<i64> {
-        let sql = "SELECT pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::bigint";
-        Ok(sqlx::query_scalar(sql).fetch_one(&mut self.database).await?)
+        Ok(self.schema.wal_position().await? - self.wal)
     }
 
     /// Checks the meter against the broker, before the consumer is closed.
@@ -115,9 +106,7 @@ impl Fixture {
 
     /// Checks that this many messages wrote exactly one row each, and returns the number of their transactions.
     pub(crate) async fn verify_effects(&mut self, messages: u32) -> Result<i64> {
-        let sql = "SELECT count(*), count(DISTINCT message_id), count(DISTINCT xmin::text) FROM";
-        let sql = AssertSqlSafe(format!("{sql} {}.effects", self.name));
-        let (rows, ids, commits): (i64, i64, i64) = sqlx::query_as(sql).fetch_one(&mut self.database).await?;
+        let (rows, ids, commits) = self.schema.count_effects(&self.name).await?;
         if rows != i64::from(messages) || ids != rows {
             return Err(Error::new(format!(
                 "expected one row for each of {messages} messages, found {rows} rows with {ids} distinct ids"
@@ -132,12 +121,8 @@ impl Fixture {
     }
 
     /// Removes the schema, the queue, and the dead-letter queue if aftercommit created one.
-    pub(crate) async fn close(mut self, dead_letters: Option<String>) -> Result<()> {
-        sqlx::raw_sql(AssertSqlSafe(format!("DROP SCHEMA {} CASCADE", self.name)))
-            .execute(&mut self.database)
-            .await?;
-        self.queue.remove(dead_letters).await?;
-        self.database.close().await?;
-        Ok(())
+    pub(crate) async fn close(self, dead_letters: Option<String>) -> Result<()> {
+        self.schema.remove(&self.name).await?;
+        self.queue.remove(dead_letters).await
     }
 }

@@ -10,6 +10,7 @@ mod fixture;
 mod ledger;
 mod meter;
 mod metered;
+mod mysql;
 mod options;
 mod ours;
 mod payload;

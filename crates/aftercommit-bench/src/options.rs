@@ -15,7 +15,7 @@ use crate::target::Product;
 pub use cell::{Cell, Subject};
 
 const SERVERS: &str = "\
-The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL,
+The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_MYSQL_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL,
 AFTERCOMMIT_PULSAR_URL and AFTERCOMMIT_ROCKETMQ_URL. `cargo xtask bench` starts them and sets these variables.";
 
 /// The options that only some benchmarks accept, by field name.
@@ -30,7 +30,7 @@ const SPECIFIC: [(&str, &[Subject]); 8] = [
     ("in_flight", &[Subject::Relay]),
 ];
 
-/// Benchmarks of aftercommit on PostgreSQL
+/// Benchmarks of aftercommit on PostgreSQL and MySQL
 #[derive(Parser)]
 #[command(args_override_self = true)]
 enum Cli {

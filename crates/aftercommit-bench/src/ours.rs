@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
-use aftercommit_inbox::{Consumer, Handled, Running, batch_fn, handler_fn, typed};
+use aftercommit_inbox::{Consumer, Handled, InboxStore, Running, batch_fn, handler_fn, typed};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use sqlx::mysql::MySqlConnection;
 use sqlx::postgres::{PgConnection, PgPoolOptions};
 
 use crate::error::Result;
@@ -37,12 +38,19 @@ pub(crate) enum Workload {
     InsertBatch,
 }
 
+/// On MySQL, the workload is always [`Workload::Insert`].
 pub(crate) async fn start(
     fixture: &Fixture,
     shape: Shape,
     workload: Workload,
     meter: &Arc<Meter>,
 ) -> Result<Ours> {
+    if let Some(server) = &fixture.target.mysql {
+        let store = server.store(&fixture.name, shape.connections).await?;
+        let consumer = Consumer::new(store, handler_fn(|db, message| Box::pin(apply_on_mysql(db, message))));
+        let consumer = consumer.lanes(shape.connections).max_batch(shape.batch);
+        return start_metered(fixture, consumer, shape.prefetch, meter).await;
+    }
     let store = store(&fixture.target, &fixture.name, shape.connections).await?;
     let sized = |consumer: Consumer<PgInbox>| consumer.lanes(shape.connections).max_batch(shape.batch);
     let consumer = match workload {
@@ -93,7 +101,7 @@ pub(crate) fn waiting(store: PgInbox) -> Consumer<PgInbox> {
 
 pub(crate) async fn start_metered(
     fixture: &Fixture,
-    consumer: Consumer<PgInbox>,
+    consumer: Consumer<impl InboxStore>,
     prefetch: u16,
     meter: &Arc<Meter>,
 ) -> Result<Ours> {
@@ -102,7 +110,7 @@ pub(crate) async fn start_metered(
 
 pub(crate) async fn subscribe(
     fixture: &Fixture,
-    consumer: Consumer<PgInbox>,
+    consumer: Consumer<impl InboxStore>,
     subscription: Subscription,
     meter: &Arc<Meter>,
 ) -> Result<Ours> {
@@ -204,6 +212,15 @@ pub(crate) async fn store_for(
 
 pub(crate) async fn apply(db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
     sqlx::query("INSERT INTO effects (message_id, body) VALUES ($1, $2)")
+        .bind(text(message))
+        .bind(bytes(message))
+        .execute(db)
+        .await?;
+    Ok(Handled::Applied)
+}
+
+async fn apply_on_mysql(db: &mut MySqlConnection, message: &Message) -> Result<Handled, Failure> {
+    sqlx::query("INSERT INTO effects (message_id, body) VALUES (?, ?)")
         .bind(text(message))
         .bind(bytes(message))
         .execute(db)

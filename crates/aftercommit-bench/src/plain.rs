@@ -7,6 +7,7 @@
 mod batch;
 mod client;
 mod kafka;
+mod mysql;
 mod pulsar;
 mod rabbitmq;
 pub(crate) mod rocketmq;
@@ -18,7 +19,9 @@ use std::sync::Arc;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _};
 use sqlx::Connection as _;
-use sqlx::postgres::{PgConnectOptions, PgConnection};
+use sqlx::mysql::MySql;
+use sqlx::pool::PoolConnection;
+use sqlx::postgres::PgConnection;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
@@ -65,13 +68,18 @@ pub struct Loop {
     closing: futures_util::future::BoxFuture<'static, Result<()>>,
 }
 
+/// A worker's connection. On MySQL, a transaction always has one message.
+enum Database {
+    Postgres(PgConnection),
+    MySql(PoolConnection<MySql>),
+}
+
 struct Worker<D> {
-    database: PgConnection,
     deliveries: Arc<Mutex<BoxStream<'static, Result<D>>>>,
     meter: Arc<Meter>,
 }
 
-/// Starts a baseline on a queue, creating its table in the first schema of the search path.
+/// Starts a baseline on a queue, creating its table in the schema of the same name.
 ///
 /// # Errors
 /// If a server is unreachable or rejects a request.
@@ -79,18 +87,13 @@ struct Worker<D> {
 /// # Cancel safety
 /// If the future is dropped, nothing has been consumed.
 pub async fn start(
-    postgres: &PgConnectOptions,
     target: &Target,
     queue: &str,
     shape: Shape,
     writes: Writes,
     meter: &Arc<Meter>,
 ) -> Result<Loop> {
-    sqlx::raw_sql(sql::TABLE).execute(&mut PgConnection::connect_with(postgres).await?).await?;
-    let mut databases = Vec::with_capacity(shape.connections);
-    for _ in 0..shape.connections {
-        databases.push(PgConnection::connect_with(postgres).await?);
-    }
+    let databases = connect(target, queue, shape.connections).await?;
     Ok(match target.product {
         Product::RabbitMq => {
             spawn(rabbitmq::open(&target.url, queue, shape.prefetch).await?, databases, shape, writes, meter)
@@ -113,9 +116,22 @@ pub async fn start(
     })
 }
 
+async fn connect(target: &Target, schema: &str, count: usize) -> Result<Vec<Database>> {
+    if let Some(server) = &target.mysql {
+        return Ok(mysql::connect(server, schema, count).await?.into_iter().map(Database::MySql).collect());
+    }
+    let postgres = target.measured_within(schema);
+    sqlx::raw_sql(sql::TABLE).execute(&mut PgConnection::connect_with(&postgres).await?).await?;
+    let mut databases = Vec::with_capacity(count);
+    for _ in 0..count {
+        databases.push(Database::Postgres(PgConnection::connect_with(&postgres).await?));
+    }
+    Ok(databases)
+}
+
 fn spawn<D: Delivery>(
     client: Client<D>,
-    databases: Vec<PgConnection>,
+    databases: Vec<Database>,
     shape: Shape,
     writes: Writes,
     meter: &Arc<Meter>,
@@ -125,12 +141,13 @@ fn spawn<D: Delivery>(
     workers.spawn(client.background);
     for database in databases {
         let (deliveries, meter) = (Arc::clone(&deliveries), Arc::clone(meter));
-        let worker = Worker { database, deliveries, meter };
-        if shape.batch > 1 {
-            workers.spawn(worker.batches(shape.batch, writes));
-        } else {
-            workers.spawn(worker.singles());
-        }
+        let worker = Worker { deliveries, meter };
+        match database {
+            Database::Postgres(database) if shape.batch > 1 => {
+                workers.spawn(worker.batches(database, shape.batch, writes))
+            }
+            database => workers.spawn(worker.singles(database)),
+        };
     }
     Loop { workers, closing: client.closing }
 }

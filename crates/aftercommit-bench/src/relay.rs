@@ -1,10 +1,11 @@
 //! The sides of the relay cells: relays that drain an outbox, and a loop that only publishes.
 
+mod mysql;
 mod outbox;
 
 use std::sync::Arc;
 
-use aftercommit_outbox::{Relay, Running};
+use aftercommit_outbox::{OutboxStore, Relay, Running};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::timeout;
@@ -18,7 +19,8 @@ use crate::ours;
 use crate::queue::AckStats;
 use crate::rounds::{Run, STALLED};
 use crate::target::Target;
-pub(crate) use outbox::{Aggregates, Outbox};
+pub(crate) use mysql::MySqlBacklog;
+pub(crate) use outbox::{Aggregates, Outbox, Sequences};
 
 /// The number of events and the relay's concurrency.
 #[derive(Clone, Copy, Debug)]
@@ -142,13 +144,21 @@ impl Load {
         mode: Mode,
         meter: &Arc<Meter>,
     ) -> Result<Running> {
-        let store = ours::store(&fixture.target, schema, self.lanes).await?;
         let broker = Metered {
             inner: ours::broker(&fixture.target, &fixture.name).await?,
             meter: Arc::clone(meter),
             mode,
         };
-        let relay = Relay::new(store.outbox()).lanes(self.lanes).batch(self.batch).in_flight(self.in_flight);
+        match &fixture.target.mysql {
+            Some(server) => self.start_on(server.store(schema, self.lanes).await?.outbox(), broker).await,
+            None => {
+                self.start_on(ours::store(&fixture.target, schema, self.lanes).await?.outbox(), broker).await
+            }
+        }
+    }
+
+    async fn start_on(self, outbox: impl OutboxStore, broker: Metered) -> Result<Running> {
+        let relay = Relay::new(outbox).lanes(self.lanes).batch(self.batch).in_flight(self.in_flight);
         Ok(relay.start(Arc::new(broker)).await?)
     }
 }

@@ -77,6 +77,8 @@ pub struct Row {
     pub goal: Option<f64>,
     /// The median round trip to the database, if it was delayed.
     pub round_trip_ms: Option<f64>,
+    /// The database and its settings, if they are not those of the report.
+    pub setup: Option<String>,
     /// Further observations.
     pub note: String,
 }
@@ -154,6 +156,7 @@ impl Row {
             bar: required,
             goal,
             round_trip_ms: None,
+            setup: None,
             note: String::new(),
         }
     }

@@ -66,10 +66,9 @@ impl Side {
                 Started::Ours(Box::new(ours::start(fixture, self.shape, workload, meter).await?))
             }
             Variant::Plain | Variant::PlainShared => {
-                let (postgres, target) = (fixture.target.measured_within(&fixture.name), &fixture.target);
                 let writes =
                     if self.variant == Variant::Plain { Writes::SetBased } else { Writes::PerMessage };
-                let plain = plain::start(&postgres, target, &fixture.name, self.shape, writes, meter).await?;
+                let plain = plain::start(&fixture.target, &fixture.name, self.shape, writes, meter).await?;
                 Started::Plain(Box::new(plain))
             }
         })

@@ -8,6 +8,7 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{Connection, Row};
 
 use crate::error::{Error, Result};
+use crate::mysql;
 use crate::proxy::Proxy;
 use crate::report::Figure;
 
@@ -71,6 +72,8 @@ impl Product {
 #[derive(Clone)]
 pub struct Target {
     pub(crate) postgres: PgConnectOptions,
+    /// If set, runs use this server instead of PostgreSQL.
+    pub(crate) mysql: Option<mysql::Server>,
     pub(crate) product: Product,
     pub(crate) url: String,
     /// The number of distinct Kafka keys; 0 for none.
@@ -122,8 +125,16 @@ impl Target {
                 "AFTERCOMMIT_PULSAR_URL must have the form pulsar://HOST:PORT?admin=http://HOST:PORT",
             ));
         }
-        let target =
-            Self { postgres, product, url, keys, query: String::new(), proxy: None, round_trip_ms: None };
+        let target = Self {
+            postgres,
+            mysql: None,
+            product,
+            url,
+            keys,
+            query: String::new(),
+            proxy: None,
+            round_trip_ms: None,
+        };
         Ok(target.with_query(Product::Kafka, "partitions=1"))
     }
 
@@ -139,6 +150,13 @@ impl Target {
             "" => self.url.clone(),
             query => format!("{}{}{query}", self.url, if self.url.contains('?') { '&' } else { '?' }),
         }
+    }
+
+    /// The same broker with MySQL, and a description of that server.
+    pub(crate) async fn on_mysql(&self) -> Result<(Self, String)> {
+        let server = mysql::Server::from_env()?;
+        let setup = server.setup().await?;
+        Ok((Self { mysql: Some(server), ..self.clone() }, setup))
     }
 
     /// The same servers, with the database 2 ms away from the measured sides.
@@ -249,7 +267,7 @@ fn pulsar(url: &str) -> Option<(&str, &str)> {
     (is_plain(broker, "pulsar://") && is_plain(admin, "http://")).then_some((broker, admin))
 }
 
-fn variable(name: &str) -> Result<String> {
+pub(crate) fn variable(name: &str) -> Result<String> {
     std::env::var(name).map_err(|_| {
         Error::new(format!("{name} is not set: run `cargo xtask bench`, which starts the servers"))
     })

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::error::{Error, Result};
@@ -10,8 +11,9 @@ use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::metered::Mode;
 use crate::options::Options;
+use crate::process::wait_until_idle;
 use crate::progress::check_order;
-use crate::relay::{Aggregates, Load, Outbox};
+use crate::relay::{Aggregates, Load, MySqlBacklog, Outbox, Sequences};
 use crate::report::Row;
 use crate::rounds::compare_rates;
 use crate::target::{Product, Target};
@@ -36,10 +38,7 @@ pub(super) async fn long_against_short(
 async fn run(target: &Target, load: Load, aggregates: Aggregates, waiting: u32) -> Result<f64> {
     let mut fixture = Fixture::open(target).await?;
     fixture.declare().await?;
-    let mut outbox = Outbox::open(target, &fixture.name).await?;
-    fixture.settle_database().await?;
-    outbox.append_sequenced(waiting, aggregates, &fixture).await?;
-    outbox.analyse().await?;
+    let published_sequences = fill(&mut fixture, waiting, aggregates).await?;
 
     let meter = Arc::new(Meter::new(load.events as usize));
     let relay = load.start(&fixture, &fixture.name, Mode::Publish, &meter).await?;
@@ -55,14 +54,32 @@ async fn run(target: &Target, load: Load, aggregates: Aggregates, waiting: u32) 
     if published == 0 {
         return Err(Error::new(format!("no event was published in {TIME_LIMIT:?}")));
     }
-    verify(&fixture, outbox).await?;
+    verify(&fixture, &published_sequences.await?).await?;
     fixture.close(None).await?;
     Ok(f64::from(published) / elapsed.as_secs_f64())
 }
 
+/// Fills the outbox, and returns a future that reads its published events when awaited.
+async fn fill(
+    fixture: &mut Fixture,
+    events: u32,
+    aggregates: Aggregates,
+) -> Result<BoxFuture<'static, Result<Sequences>>> {
+    if let Some(server) = &fixture.target.mysql {
+        let backlog = MySqlBacklog::fill(server, fixture, events, aggregates).await?;
+        // In place of a checkpoint: InnoDB flushes the new pages in the background.
+        wait_until_idle().await?;
+        return Ok(Box::pin(backlog.published_sequences()));
+    }
+    let mut outbox = Outbox::open(&fixture.target, &fixture.name).await?;
+    fixture.settle_database().await?;
+    outbox.append_sequenced(events, aggregates, fixture).await?;
+    outbox.analyse().await?;
+    Ok(Box::pin(outbox.published_sequences()))
+}
+
 /// Checks that the broker has the events that are marked as published, in the order of each aggregate.
-async fn verify(fixture: &Fixture, outbox: Outbox) -> Result<()> {
-    let marked = outbox.published_sequences().await?;
+async fn verify(fixture: &Fixture, marked: &Sequences) -> Result<()> {
     let mut positions = Vec::with_capacity(marked.len());
     for id in fixture.published_ids(u32::try_from(marked.len())?).await? {
         let (aggregate, sequence) = marked

@@ -23,7 +23,9 @@ pub enum Subject {
 pub enum Cell {
     /// One message per transaction, 16 connections ÷ plain
     One,
-    /// The same with the database 2 ms away
+    /// The same on MySQL
+    OneMysql,
+    /// The one cell with the database 2 ms away
     Remote,
     /// `max_batch(50)`, 4 connections ÷ plain at 16
     Batch,
@@ -71,7 +73,9 @@ pub enum Cell {
     Stale,
     /// Sequenced events of 100 interleaved aggregates, 150000 waiting ÷ 10000
     Backlog,
-    /// The same with one aggregate (opt-in)
+    /// The same on MySQL
+    BacklogMysql,
+    /// The backlog cell with one aggregate (opt-in)
     BacklogOne,
     /// The same with 5000 aggregates (opt-in)
     BacklogMany,
@@ -133,6 +137,7 @@ impl Subject {
         match self {
             Self::Inbox => &[
                 Cell::One,
+                Cell::OneMysql,
                 Cell::Remote,
                 Cell::Batch,
                 Cell::BatchLoop,
@@ -159,6 +164,7 @@ impl Subject {
                 Cell::Stuck,
                 Cell::Stale,
                 Cell::Backlog,
+                Cell::BacklogMysql,
                 Cell::BacklogOne,
                 Cell::BacklogMany,
                 Cell::BacklogSerial,

@@ -2,6 +2,7 @@ use std::collections::HashSet;
 
 use futures_util::future::try_join_all;
 use sqlx::Connection as _;
+use sqlx::postgres::PgConnection;
 
 use super::client::Delivery;
 use super::sql::{CLAIMS, EFFECT, EFFECTS};
@@ -10,21 +11,21 @@ use crate::error::Result;
 
 impl<D: Delivery> Worker<D> {
     /// One transaction for up to `max` messages with one claim, then an acknowledgement for each.
-    pub(super) async fn batches(mut self, max: usize, writes: Writes) -> Result<()> {
+    pub(super) async fn batches(self, mut database: PgConnection, max: usize, writes: Writes) -> Result<()> {
         loop {
             let deliveries = self.receive(max).await?;
             if deliveries.is_empty() {
                 return Ok(());
             }
-            self.apply_all(&deliveries, writes).await?;
+            Self::apply_all(&mut database, &deliveries, writes).await?;
             try_join_all(deliveries.iter().map(|delivery| delivery.confirm(&self.meter))).await?;
         }
     }
 
-    async fn apply_all(&mut self, deliveries: &[D], writes: Writes) -> Result<()> {
+    async fn apply_all(database: &mut PgConnection, deliveries: &[D], writes: Writes) -> Result<()> {
         let mut all = deliveries.iter().map(D::id).collect::<Result<Vec<_>>>()?;
         all.sort_unstable();
-        let mut transaction = self.database.begin().await?;
+        let mut transaction = database.begin().await?;
         let claimed: Vec<String> =
             sqlx::query_scalar(CLAIMS).bind(CONSUMER).bind(&all).fetch_all(&mut *transaction).await?;
         let ours: HashSet<&str> = claimed.iter().map(String::as_str).collect();

@@ -30,6 +30,19 @@ pub(crate) enum Aggregates {
     Serial(u32),
 }
 
+impl Aggregates {
+    /// The number of aggregates, and how many events of each are written at a time.
+    pub(super) const fn layout(self, events: u32) -> (u32, u32) {
+        match self {
+            Self::Interleaved(count) => (count, 1),
+            Self::Serial(count) => (count, events.div_ceil(count)),
+        }
+    }
+}
+
+/// The aggregate and sequence of each published event, by id.
+pub(crate) type Sequences = HashMap<String, (String, i64)>;
+
 impl fmt::Display for Aggregates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -131,10 +144,7 @@ impl Outbox {
         aggregates: Aggregates,
         fixture: &Fixture,
     ) -> Result<()> {
-        let (count, consecutive) = match aggregates {
-            Aggregates::Interleaved(count) => (count, 1),
-            Aggregates::Serial(count) => (count, events.div_ceil(count)),
-        };
+        let (count, consecutive) = aggregates.layout(events);
         let to = ours::destination(fixture);
         let append = sqlx::query(SEQUENCED).bind(to.name).bind(to.routing_key).bind(body());
         let append = append.bind(i64::from(events)).bind(i64::from(count)).bind(i64::from(consecutive));
@@ -142,8 +152,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// The aggregate and sequence of each published event, by id.
-    pub(crate) async fn published_sequences(mut self) -> Result<HashMap<String, (String, i64)>> {
+    pub(crate) async fn published_sequences(mut self) -> Result<Sequences> {
         let sql = "SELECT event_id, aggregate_id, sequence FROM outbox_events WHERE published_at IS NOT NULL";
         let rows: Vec<(String, String, i64)> = sqlx::query_as(sql).fetch_all(&mut self.database).await?;
         self.database.close().await?;

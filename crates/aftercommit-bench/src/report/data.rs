@@ -48,7 +48,7 @@ impl Record {
             goal: row.goal,
             round_trip_ms: row.round_trip_ms.map(|millis| round(millis, 2)),
             title: row.title.clone(),
-            setup: report.settings.to_string(),
+            setup: row.setup.clone().unwrap_or_else(|| report.settings.to_string()),
         }
     }
 

@@ -48,6 +48,9 @@ impl Report {
             if let Some(millis) = row.round_trip_ms {
                 let _ = write!(text, "\n  round trip to the database: {millis:.2} ms");
             }
+            if let Some(setup) = &row.setup {
+                let _ = write!(text, "\n  {setup}");
+            }
             if !row.note.is_empty() {
                 let _ = write!(text, "\n  {}", row.note);
             }

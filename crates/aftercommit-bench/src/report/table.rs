@@ -8,10 +8,11 @@ use crate::target::Product;
 
 const ABSENT: &str = "–";
 
-/// The cells that are always shown, with their labels.
-const MAIN: [(&str, &str); 23] = [
+/// The cells that are shown once they are measured, with their labels.
+const MAIN: [(&str, &str); 25] = [
     ("one", "16 lanes ÷ plain"),
     ("remote", "The same, 2 ms away"),
+    ("one-mysql", "16 lanes ÷ plain, on MySQL"),
     ("batch-loop", "`max_batch(50)` ÷ hand-written batches"),
     ("set", "Batch handler ÷ plain-batch"),
     ("ordered", "Ordered `consume` ÷ plain, 2 ms away"),
@@ -24,6 +25,7 @@ const MAIN: [(&str, &str); 23] = [
     ("large", "10 million inbox records ÷ none"),
     ("large-pruning", "The same while pruning"),
     ("backlog", "Sequenced relay: 150,000 waiting ÷ 10,000"),
+    ("backlog-mysql", "The same, on MySQL"),
     ("stale", "Relay: stale statistics ÷ fresh"),
     ("scheduled", "Relay: a million scheduled events ÷ none"),
     ("bare", "Relay ÷ bare publish"),
@@ -51,6 +53,7 @@ const ABSOLUTE: [&str; 2] = ["bodies", "partitions"];
 
 pub(super) fn render(data: &Data) -> String {
     let mut cells = MAIN.to_vec();
+    cells.retain(|(cell, _)| data.records().iter().any(|record| record.cell == *cell));
     for record in data.records().iter().filter(|record| record.is_miss()) {
         if cells.iter().all(|(cell, _)| *cell != record.cell) {
             let labelled = OTHER.into_iter().find(|(cell, _)| *cell == record.cell);
