@@ -36,10 +36,12 @@ impl Columns {
     }
 
     /// Adds the columns that never change.
-    pub(super) fn message(&mut self, scope: &Scope, record: &Record) {
+    pub(super) fn message(&mut self, dialect: &Dialect, scope: &Scope, record: &Record) {
         self.bind("fingerprint", Value::text(&record.fingerprint));
         self.bind("consumer_name", Value::text(scope.consumer.as_str()));
         self.bind("source", Value::text(&scope.source));
+        // MySQL computes a generated column before the default that it depends on.
+        self.set("stored_at", dialect.clock.now);
         self.set("size", record.message.size());
         self.bind("message_key", Value::Bytes(record.ordering_key.clone()));
         self.bind("envelope", Value::text(envelope::encode(record)));
@@ -122,7 +124,7 @@ pub(crate) async fn store(
     let sql = if let Some(row) = row {
         format!("UPDATE {{failures}} SET {assignments} WHERE id = {row} AND {IS_NOT_DEAD}")
     } else {
-        columns.message(scope, record);
+        columns.message(dialect, scope, record);
         let (names, row) = columns.take_row();
         format!(
             "INSERT INTO {{failures}} {names} VALUES {row} {} {assignments}",
@@ -259,7 +261,7 @@ fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (Str
         columns.identity(record, record.key_id);
         columns.set("state", "'waiting'");
         columns.set("due_at", dialect.clock.now);
-        columns.message(scope, record);
+        columns.message(dialect, scope, record);
         let row;
         (names, row) = columns.take_row();
         row
@@ -271,7 +273,7 @@ fn insert_waiting(dialect: &Dialect, scope: &Scope, records: &[&Record]) -> (Str
 }
 
 /// For statements that select rows by id. Written plainly, it would let a planner with stale statistics scan a partial index.
-const IS_NOT_DEAD: &str = "coalesce(state, '') <> 'dead'";
+const IS_NOT_DEAD: &str = "state || '' <> 'dead'";
 
 /// Deletes handled rows.
 pub(crate) fn remove(dialect: &Dialect, rows: &[impl ToString]) -> String {

@@ -35,6 +35,9 @@ macro_rules! on_each_database {
 }
 
 pub(crate) trait Store: LeaseStore + InboxAdmin {
+    /// Whether the server refuses a handler's ROLLBACK, which is then an ordinary failed statement.
+    const REFUSES_ROLLBACK: bool = false;
+
     /// Runs SQL; `{s}` qualifies a table.
     async fn execute(&self, sql: &str);
 
@@ -59,6 +62,8 @@ impl Store for PgInbox {
 }
 
 impl Store for MySqlInbox {
+    const REFUSES_ROLLBACK: bool = true;
+
     async fn execute(&self, sql: &str) {
         let sql = sql.replace("{s}", &self.schema().await.unwrap());
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(self.pool()).await.unwrap();

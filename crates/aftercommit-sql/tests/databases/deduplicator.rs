@@ -131,7 +131,10 @@ async fn closure_that_ends_the_transaction_is_not_reported_as_applied<S: Store>(
         act(database, db, Act::Rollback).await
     };
     let error = inbox.once("a", roll_back).await.unwrap_err();
-    assert!(matches!(&error, OnceError::Store(error) if error.fault() == Fault::Aborted), "{error:?}");
+    match &error {
+        OnceError::Store(error) => assert_eq!((error.fault(), S::REFUSES_ROLLBACK), (Fault::Aborted, false)),
+        other => assert!(matches!(other, OnceError::Failed(_)) && S::REFUSES_ROLLBACK, "{other:?}"),
+    }
     assert_eq!(apply(database, &inbox, "a").await.unwrap(), Some(()));
     assert_eq!(database.stage.effects().await.unwrap(), ["a"]);
 }

@@ -56,8 +56,8 @@ async fn consumers_are_found_in_every_table<S: Store>(database: &Database<S>) {
         INSERT INTO {s}.inbox_attempts (consumer_name, message_id) VALUES ('b', '3'), ('failing', '1'); \
         INSERT INTO {s}.inbox_leases (consumer_name, message_id, expires_at) VALUES ('leased', '1', {time}); \
         INSERT INTO {s}.inbox_archive (consumer_name, message_id, processed_at) VALUES ('archived', '1', {time}); \
-        INSERT INTO {s}.inbox_failures (fingerprint, consumer_name, source, key_id, state, size, envelope) \
-        VALUES ('f', 'imported', 'orders', 'k', 'dead', 0, '{}')";
+        INSERT INTO {s}.inbox_failures (fingerprint, consumer_name, source, key_id, state, size, envelope, stored_at) \
+        VALUES ('f', 'imported', 'orders', 'k', 'dead', 0, '{}', {time})";
     database.store.execute(&sql.replace("{time}", &S::time("2020-01-01"))).await;
     assert_eq!(
         database.store.consumers().await.unwrap(),

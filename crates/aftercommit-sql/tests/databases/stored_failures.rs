@@ -310,8 +310,9 @@ async fn a_row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(databa
             ended.rollback().await.unwrap();
             ended.begin_and_claim(&billing(), &[&id]).await.unwrap();
         }
-        database.stage.act(ended.connection(), Act::Rollback).await.unwrap();
-        assert_eq!(ended.failures().unwrap().remove(&row).await.unwrap_err().fault(), Fault::Aborted);
+        assert_eq!(database.stage.act(ended.connection(), Act::Rollback).await.is_err(), S::REFUSES_ROLLBACK);
+        let removed = ended.failures().unwrap().remove(&row).await.map_err(|error| error.fault());
+        assert_eq!(removed, if S::REFUSES_ROLLBACK { Ok(row.to_vec()) } else { Err(Fault::Aborted) });
         ended.discard();
     }
 

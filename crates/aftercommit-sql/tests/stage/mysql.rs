@@ -74,6 +74,12 @@ impl Stage {
         connected.map_err(|error| format!("MySQL is unavailable ({error}): cargo xtask services up").into())
     }
 
+    /// The ids of the stores' connections.
+    async fn connections(&self, conn: &mut MySqlConnection) -> Result<Vec<i64>, sqlx::Error> {
+        let sql = self.sql("SELECT CAST(id AS SIGNED) FROM information_schema.processlist WHERE db = '{s}'");
+        sqlx::query_scalar(sql).fetch_all(conn).await
+    }
+
     /// Runs SQL on a separate connection; `{s}` is the database.
     pub(crate) async fn outside(&self, sql: &str) -> Result<(), BoxError> {
         let mut conn = self.observe().await?;
@@ -158,14 +164,17 @@ impl StoreStage<MySqlInbox> for Stage {
             .collect()
     }
 
-    /// InnoDB's own list is a cache that frequent reads keep from being refreshed. A transaction holds a metadata lock on each table that it
-    /// has used, so this asks for a conflicting one and returns 0 or 1.
+    /// It reads InnoDB's status, because `innodb_trx` is a cache that frequent reads keep from being refreshed.
     async fn open_transactions(&self) -> Result<usize, BoxError> {
-        let lock = "SET lock_wait_timeout = 1; LOCK TABLES {s}.inbox_messages WRITE, {s}.inbox_attempts WRITE, {s}.effects WRITE";
-        match self.outside(lock).await {
-            Err(error) if error.downcast_ref().and_then(number) == Some(1205) => Ok(1),
-            locked => locked.map(|()| 0),
-        }
+        let mut conn = self.observe().await?;
+        let status: String =
+            sqlx::raw_sql("SHOW ENGINE INNODB STATUS").fetch_one(&mut conn).await?.try_get_unchecked(2)?;
+        let active = status
+            .split("---TRANSACTION ")
+            .skip(1)
+            .filter(|it| it.lines().next().is_some_and(|line| line.contains("ACTIVE")));
+        let ids = self.connections(&mut conn).await?;
+        Ok(active.filter(|it| ids.iter().any(|id| it.contains(&format!(" thread id {id},")))).count())
     }
 
     async fn unsafe_stores(&self) -> Result<Vec<(&'static str, MySqlInbox)>, BoxError> {
@@ -182,9 +191,7 @@ impl StoreStage<MySqlInbox> for Stage {
     async fn kill(&self) -> Result<(), BoxError> {
         let mut conn = self.observe().await?;
         loop {
-            let sql =
-                self.sql("SELECT CAST(id AS SIGNED) FROM information_schema.processlist WHERE db = '{s}'");
-            let ids: Vec<i64> = sqlx::query_scalar(sql).fetch_all(&mut conn).await?;
+            let ids = self.connections(&mut conn).await?;
             if ids.is_empty() {
                 return Ok(());
             }

@@ -43,9 +43,7 @@ impl Statements {
             (Some(MYSQL), "max_execution_time", options.statement_timeout.as_millis().to_string()),
             (Some(MARIADB), "max_statement_time", format!("{:.3}", options.statement_timeout.as_secs_f64())),
         ];
-        // With its default, an XA transaction cannot use temporary tables.
-        let (before_handler, after_handler) =
-            change(&timeouts, &[(Some(MYSQL), "xa_detach_on_prepare", "0".to_owned())]);
+        let (before_handler, after_handler) = change(&timeouts, &[]);
         let own = [
             ("sql_mode", "'STRICT_ALL_TABLES,PIPES_AS_CONCAT,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION'"),
             ("sql_safe_updates", "0"),

@@ -200,7 +200,7 @@ fn insert_dead(dialect: &Dialect, scope: &Scope, letters: &[(Record, Letter)]) -
     let (mut columns, mut names) = (Columns::default(), String::new());
     let rows = list(letters.iter().map(|(record, letter)| {
         columns.identity(record, record.key_id);
-        columns.message(scope, record);
+        columns.message(dialect, scope, record);
         columns.set("state", "'dead'");
         columns.set("attempts", letter.attempts.unwrap_or(0));
         for (column, time) in

@@ -17,7 +17,7 @@ on_both_servers!(
     nothing_commits_after_an_ignored_deadlock,
     a_deadlock_in_a_savepoint_is_a_conflict,
     an_ignored_statement_error_undoes_only_its_statement,
-    a_handler_can_use_temporary_tables,
+    a_handler_can_use_temporary_tables_with_the_documented_setting,
     the_server_frees_the_claim_of_an_idle_transaction,
     a_commit_claims_the_next_id,
 );
@@ -86,6 +86,26 @@ async fn nothing_commits_after_an_ignored_deadlock(stage: &Stage) {
     }
 }
 
+/// MariaDB has this setting on by default from 11.6.2.
+#[tokio::test]
+async fn mariadb_commits_nothing_after_an_ignored_snapshot_conflict() {
+    let stage = Stage::new(&xtask::services::mariadb::url().unwrap()).await.unwrap();
+    migrated(&stage).await;
+    stage.outside("INSERT INTO {s}.parents VALUES (2)").await.unwrap();
+    let store =
+        store_with(stage.server(), "SET innodb_snapshot_isolation = ON", MySqlInboxOptions::default());
+    let mut session = claimed(&store, "1").await;
+    run(session.connection(), "SELECT * FROM parents").await.unwrap();
+    stage.outside("DELETE FROM {s}.parents; INSERT INTO {s}.parents VALUES (2)").await.unwrap();
+    let conflict = sqlx::query(LOCK_SECOND_PARENT).execute(session.connection()).await.unwrap_err();
+    assert_eq!(store.classify(&conflict), Some(Fault::Conflict));
+    run(session.connection(), "INSERT INTO effects VALUES ('after')").await.unwrap_err();
+    assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
+    session.rollback().await.unwrap();
+    expect_nothing_committed(&stage).await;
+    stage.strike().await.unwrap();
+}
+
 async fn a_deadlock_in_a_savepoint_is_a_conflict(stage: &Stage) {
     let mut session = claimed(&migrated(stage).await, "1").await;
     let mut nested = session.connection().begin().await.unwrap();
@@ -121,8 +141,14 @@ async fn an_ignored_statement_error_undoes_only_its_statement(stage: &Stage) {
     );
 }
 
-async fn a_handler_can_use_temporary_tables(stage: &Stage) {
-    let mut session = claimed(&migrated(stage).await, "1").await;
+async fn a_handler_can_use_temporary_tables_with_the_documented_setting(stage: &Stage) {
+    migrated(stage).await;
+    let store = store_with(
+        stage.server(),
+        "SET /*!80000 xa_detach_on_prepare = OFF, */ @unused = 0",
+        MySqlInboxOptions::default(),
+    );
+    let mut session = claimed(&store, "1").await;
     let sql = "CREATE TEMPORARY TABLE work (value text); INSERT INTO work VALUES ('copied'); \
         INSERT INTO effects SELECT * FROM work; DROP TEMPORARY TABLE work";
     run(session.connection(), sql).await.unwrap();
