@@ -151,12 +151,13 @@ impl Command {
 const MIGRATE_EXAMPLES: &str = "\
 Examples:
   aftercommit migrate --database postgres://app@localhost/shop --schema inventory
+  aftercommit migrate --database mysql://app@localhost/shop
   aftercommit migrate --database sqlite:inventory.db";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = MIGRATE_EXAMPLES)]
 pub(crate) struct MigrateArgs {
-    /// Database URL: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    /// Database URL: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,
     #[command(flatten)]

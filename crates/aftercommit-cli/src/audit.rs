@@ -49,7 +49,8 @@ pub(crate) async fn record(
 
 /// The `audit` command.
 pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CliError> {
-    let config = args.config.as_deref().map(Config::load).transpose()?;
+    let config =
+        args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
     let url = required_database_url(args.database.as_deref(), config.as_ref())?;
     stoppable("closing the database", async |stop| {
         let database =

@@ -8,6 +8,7 @@ mod read;
 mod routes;
 pub(crate) mod source;
 pub(crate) mod statement;
+pub(crate) mod syntax;
 #[cfg(feature = "config")]
 mod table;
 #[cfg(test)]
@@ -85,15 +86,16 @@ impl Display for Location {
 }
 
 impl Config {
-    pub(crate) fn load(path: &Path) -> Result<Self, CliError> {
+    /// `database` is the option that overrides the file's URL, which decides how the statements are split.
+    pub(crate) fn load(path: &Path, database: Option<&str>) -> Result<Self, CliError> {
         let file = path.display().to_string();
         let bytes = std::fs::read(path);
         let bytes = bytes
             .map_err(|error| CliError::Usage(format!("failed to read the config file {file}: {error}")))?;
-        Self::parse(&file, &bytes)
+        Self::parse(&file, &bytes, database)
     }
 
-    pub(crate) fn parse(file: &str, bytes: &[u8]) -> Result<Self, CliError> {
+    pub(crate) fn parse(file: &str, bytes: &[u8], database: Option<&str>) -> Result<Self, CliError> {
         // Editors write the same byte order marks as producers do.
         let bytes = json_text(bytes);
         let text = std::str::from_utf8(&bytes).map_err(|error| {
@@ -103,7 +105,7 @@ impl Config {
             ))
         })?;
         #[cfg(feature = "config")]
-        return read::config(file, &text.replace("\r\n", "\n"));
+        return read::config(file, &text.replace("\r\n", "\n"), database);
         #[cfg(not(feature = "config"))]
         Err(CliError::NotCompiled(vec!["config"]))
     }

@@ -23,7 +23,8 @@ use crate::{exit, output};
 const DEFAULT_PORT: u16 = 8740;
 
 pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CliError> {
-    let config = args.config.as_deref().map(Config::load).transpose()?;
+    let config =
+        args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
     let url = required_database_url(args.database.as_deref(), config.as_ref())?;
     let retention = args.retention.or_else(|| config.as_ref()?.retention);
     let server =

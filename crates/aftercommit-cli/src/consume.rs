@@ -5,6 +5,8 @@ mod dialect;
 mod dry_run;
 mod handler;
 mod insert;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod order;
 #[cfg(feature = "postgres")]
 mod postgres;
@@ -41,7 +43,7 @@ const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor -
 const LAG_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
-    let config = Config::load(&args.config)?;
+    let config = Config::load(&args.config, args.database.as_deref())?;
     let mapping = Arc::new(config.mapping_with_registry(args.schema_registry.as_deref())?);
     let is_service = !args.check && args.samples.is_none();
     let broker = match args.samples {

@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CliError> {
     let target = command.target();
-    let config = target.config.as_deref().map(Config::load).transpose()?;
+    let config =
+        target.config.as_deref().map(|path| Config::load(path, target.database.as_deref())).transpose()?;
     let url = required_database_url(target.database.as_deref(), config.as_ref())?;
     let consumer = target.consumer.clone().or(config.map(|config| config.first().consumer.clone()));
     stoppable("closing the database", async |stop| {

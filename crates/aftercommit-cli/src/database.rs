@@ -2,6 +2,8 @@
 
 #[cfg(feature = "_database")]
 mod backend;
+#[cfg(feature = "mysql")]
+mod mysql;
 #[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "sqlite")]
@@ -24,7 +26,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The features of which a command that opens a database needs one.
 #[cfg(not(feature = "_database"))]
-pub(crate) const FEATURES: [&str; 2] = ["postgres", "sqlite"];
+pub(crate) const FEATURES: [&str; 3] = ["postgres", "mysql", "sqlite"];
 
 /// What a database is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +44,8 @@ pub(crate) enum Purpose {
 pub(crate) enum Database {
     #[cfg(feature = "postgres")]
     Postgres(aftercommit::sql::PgInbox),
+    #[cfg(feature = "mysql")]
+    MySql(aftercommit::sql::MySqlInbox),
     #[cfg(feature = "sqlite")]
     Sqlite(aftercommit::sql::SqliteInbox),
 }
@@ -52,6 +56,8 @@ macro_rules! with_store {
         match *$database {
             #[cfg(feature = "postgres")]
             $crate::database::Database::Postgres(ref $store) => $body,
+            #[cfg(feature = "mysql")]
+            $crate::database::Database::MySql(ref $store) => $body,
             #[cfg(feature = "sqlite")]
             $crate::database::Database::Sqlite(ref $store) => $body,
         }
@@ -96,6 +102,8 @@ impl Database {
         match DatabaseKind::of(url)? {
             #[cfg(feature = "postgres")]
             DatabaseKind::Postgres => Ok(postgres::connect(purpose, url, store).await?.map(Self::Postgres)),
+            #[cfg(feature = "mysql")]
+            DatabaseKind::MySql => Ok(mysql::connect(purpose, url, store).await?.map(Self::MySql)),
             #[cfg(feature = "sqlite")]
             DatabaseKind::Sqlite => Ok(sqlite::connect(purpose, url, store).await?.map(Self::Sqlite)),
             other => Err(CliError::NotCompiled(vec![other.name()])),

@@ -23,7 +23,8 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_RETENTION: Duration = Duration::from_hours(1);
 
 pub(crate) async fn run(args: &DoctorArgs) -> Result<u8, CliError> {
-    let config = args.config.as_deref().map(Config::load).transpose()?;
+    let config =
+        args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
     let broker = broker_url(args.broker.as_deref(), config.as_ref())?;
     let database = database_url(args.database.as_deref(), config.as_ref())?;
     if broker.is_none() && database.is_none() {

@@ -18,7 +18,8 @@ const SCHEMA_ADVICE: &str = "use the version that created these tables, or a new
     choose another schema with --schema NAME";
 const FILE_ADVICE: &str = "use the version that created these tables, or a newer one; if they belong to another application, \
     choose another file with --database sqlite:FILE";
-const RETRY_ADVICE: &str = "fix the cause, then run the command again; a migration is atomic";
+const RETRY_ADVICE: &str =
+    "fix the cause, then run the command again; an interrupted migration is safe to repeat";
 
 pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
     let url = args.database()?;

@@ -35,7 +35,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 type Item = Result<(u64, Message), CliError>;
 
 pub(crate) async fn run(args: &PublishArgs) -> Result<u8, CliError> {
-    let config = args.config.as_deref().map(Config::load).transpose()?;
+    let config = args.config.as_deref().map(|path| Config::load(path, None)).transpose()?;
     let url = broker_url(args.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
     let to = destination(args, config.as_ref(), &url)?;
     let template = Arc::new(Template::new(args, config.as_ref(), &to)?);

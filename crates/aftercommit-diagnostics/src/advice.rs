@@ -127,7 +127,7 @@ fn of_broker(error: &BrokerError) -> Option<Advice> {
 }
 
 /// Advice for a failed connection. `wrong_protocol` names the ports and TLS settings of the expected server.
-#[cfg(any(feature = "rabbitmq", feature = "postgres"))]
+#[cfg(any(feature = "rabbitmq", feature = "_database"))]
 const fn of_connection(kind: ErrorKind, wrong_protocol: Advice) -> Advice {
     match kind {
         ErrorKind::ConnectionRefused | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => {

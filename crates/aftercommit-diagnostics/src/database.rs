@@ -10,13 +10,17 @@ use crate::urls::{UrlError, unsupported};
 pub enum DatabaseKind {
     /// PostgreSQL.
     Postgres,
+    /// MySQL or MariaDB.
+    MySql,
     /// SQLite.
     Sqlite,
 }
 
-const SCHEMES: [(&str, DatabaseKind); 3] = [
+const SCHEMES: [(&str, DatabaseKind); 5] = [
     ("postgres", DatabaseKind::Postgres),
     ("postgresql", DatabaseKind::Postgres),
+    ("mysql", DatabaseKind::MySql),
+    ("mariadb", DatabaseKind::MySql),
     ("sqlite", DatabaseKind::Sqlite),
 ];
 
@@ -39,6 +43,7 @@ impl DatabaseKind {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",
+            Self::MySql => "mysql",
             Self::Sqlite => "sqlite",
         }
     }
@@ -48,6 +53,8 @@ impl DatabaseKind {
         match self {
             #[cfg(feature = "postgres")]
             Self::Postgres => Ok(|url| aftercommit::sql::postgres_server(url).map(drop)),
+            #[cfg(feature = "mysql")]
+            Self::MySql => Ok(|url| aftercommit::sql::mysql_server(url).map(drop)),
             #[cfg(feature = "sqlite")]
             Self::Sqlite => Ok(|url| aftercommit::sql::sqlite_file(url).map(drop)),
             #[allow(unreachable_patterns, reason = "a build may have every database")]

@@ -35,7 +35,7 @@ impl RunContext {
         format!("{}.{}", self.destination, self.run)
     }
 
-    #[cfg(feature = "postgres")]
+    #[cfg(any(feature = "postgres", feature = "mysql"))]
     pub(crate) fn schema(&self) -> String {
         format!("aftercommit_lab_{}", self.run)
     }

@@ -2,8 +2,12 @@
 
 #[cfg(feature = "_database")]
 mod common;
+#[cfg(feature = "mysql")]
+mod mysql;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+mod server;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
@@ -84,6 +88,8 @@ pub(crate) async fn open(ctx: &RunContext) -> Result<Arc<dyn RunDatabase>, LabEr
     match DatabaseKind::of(&ctx.database)? {
         #[cfg(feature = "postgres")]
         DatabaseKind::Postgres => Ok(Arc::new(postgres::open(ctx).await?)),
+        #[cfg(feature = "mysql")]
+        DatabaseKind::MySql => Ok(Arc::new(mysql::open(ctx).await?)),
         #[cfg(feature = "sqlite")]
         DatabaseKind::Sqlite => Ok(Arc::new(sqlite::open(ctx).await?)),
         other => Err(LabError::NotCompiled(vec![other.name()])),

@@ -8,7 +8,7 @@
 //! - [`Demo`] sends a thousand orders through four crashes.
 //! - [`role`] is the entry point of the child processes.
 //!
-//! Each run creates its own queue or topic and its own schema or file, and deletes them afterwards, even if
+//! Each run creates its own queue or topic and its own schema, database or file, and deletes them afterwards, even if
 //! interrupted.
 
 mod archive;

@@ -1,4 +1,4 @@
-//! A transactional inbox and outbox for RabbitMQ, Kafka, Pulsar and RocketMQ, with PostgreSQL or SQLite.
+//! A transactional inbox and outbox for RabbitMQ, Kafka, Pulsar and RocketMQ, with PostgreSQL, MySQL or SQLite.
 //!
 //! A [`Consumer`] commits your handler's writes and the inbox record in one database transaction, and only then
 //! acknowledges the message. A crash causes a redelivery, which is skipped as a duplicate. An [`outbox::Relay`] publishes
@@ -48,9 +48,10 @@
 //! | `memory` | [`memory`](mod@memory): an in-memory broker for tests |
 //! | `postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
 //! | `postgres-tls` | TLS for PostgreSQL, with rustls and the system's root certificates |
+//! | `mysql` | [`sql::MySqlInbox`] and [`sql::MySqlOutbox`] for MySQL and MariaDB, on sqlx, with TLS |
 //! | `sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
-//! | `sea-orm` | [`sql::SeaOrmConnection`]: SeaORM 2 in handlers, with `postgres` or `sqlite` |
-//! | `outbox-sql` | Only [`sql::OutboxSql`], to append events with any driver; `postgres`, `sqlite` and `sea-orm` include it |
+//! | `sea-orm` | [`sql::SeaOrmConnection`]: SeaORM 2 in handlers, with `postgres`, `mysql` or `sqlite` |
+//! | `outbox-sql` | Only [`sql::OutboxSql`], to append events with any driver; each database and `sea-orm` include it |
 //! | `avro` | [`avro`](mod@avro): Avro bodies as JSON, with schemas from a Schema Registry |
 //! | `otel` | [W3C trace context](aftercommit_core::trace) from the producer to the handler, with tracing-opentelemetry |
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
@@ -65,6 +66,7 @@
         feature = "sqlqueue",
         feature = "memory",
         feature = "postgres",
+        feature = "mysql",
         feature = "sqlite",
         feature = "sea-orm",
         feature = "avro",
@@ -97,7 +99,7 @@ pub use aftercommit_pulsar as pulsar;
 pub use aftercommit_rabbitmq as rabbitmq;
 #[cfg(feature = "rocketmq")]
 pub use aftercommit_rocketmq as rocketmq;
-#[cfg(any(feature = "postgres", feature = "sqlite", feature = "outbox-sql"))]
+#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite", feature = "outbox-sql"))]
 pub use aftercommit_sql as sql;
 #[cfg(feature = "sqlqueue")]
 pub use aftercommit_sqlqueue as sqlqueue;

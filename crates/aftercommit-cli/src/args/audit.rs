@@ -16,7 +16,7 @@ pub(crate) struct AuditArgs {
     /// Take the database from this config file of `consume`
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Database URL: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    /// Database URL: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     pub(crate) database: Option<SecretUrl>,
     /// Only the changes that named this message or event

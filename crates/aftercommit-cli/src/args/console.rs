@@ -21,7 +21,7 @@ pub(crate) struct ConsoleArgs {
     /// Take the database, the retention and the doctor's checks from this config file of `consume`
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Database URL: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    /// Database URL: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     pub(crate) database: Option<SecretUrl>,
     /// The address to listen on (default: 127.0.0.1:8740, or a free port if that is taken). Beyond loopback it needs credentials

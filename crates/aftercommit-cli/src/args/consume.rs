@@ -27,8 +27,8 @@ sql = "UPDATE stock SET n = n - :qty WHERE sku = :sku"
 params = { sku.text = "/sku", qty.integer = "/qty" }
 
 A parameter is text, integer, decimal, boolean, json, bytes, base64, epoch_seconds, epoch_millis, epoch_micros, epoch_nanos,
-epoch_days, time_millis, time_micros or connect_decimal. It comes from a JSON pointer, "header:NAME", "key", "key:/POINTER",
-"routing_key", "topic", "body", "id" or "type". SIGTERM and Ctrl-C shut the consumer down gracefully."#;
+epoch_days, rfc3339, time_millis, time_micros or connect_decimal. It comes from a JSON pointer, "header:NAME", "key",
+"key:/POINTER", "routing_key", "topic", "body", "id" or "type". SIGTERM and Ctrl-C shut the consumer down gracefully."#;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

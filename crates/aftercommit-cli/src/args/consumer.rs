@@ -48,7 +48,7 @@ pub(crate) struct TargetArgs {
     /// Take the database and the consumer from this config file of `consume`
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The consumer's database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    /// The consumer's database: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     pub(crate) database: Option<url::SecretUrl>,
     #[command(flatten)]

@@ -117,7 +117,7 @@ pub(crate) struct LettersArgs {
     /// A config file of `consume`, which supplies the consumer, the source, the storage and the URLs
     #[arg(long, value_name = "FILE", conflicts_with_all = ["source", "consumer"])]
     pub(crate) config: Option<PathBuf>,
-    /// The consumer's database: `postgres://…` or `sqlite:FILE`. For dead letters at a broker, `replay` uses it to skip
+    /// The consumer's database: `postgres://…`, `mysql://…` or `sqlite:FILE`. For dead letters at a broker, `replay` uses it to skip
     /// messages that were already handled [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     pub(crate) database: Option<url::SecretUrl>,

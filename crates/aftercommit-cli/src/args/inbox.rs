@@ -109,7 +109,7 @@ impl RecordsCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecordsArgs {
-    /// The consumer's database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    /// The consumer's database: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,
     #[command(flatten)]
@@ -205,7 +205,7 @@ pub(crate) struct PruneArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ReconcileArgs {
-    /// The first database, usually the producing service's: `postgres://user:password@host:port/database` or `sqlite:FILE`
+    /// The first database, usually the producing service's: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE`
     /// [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,

@@ -94,7 +94,7 @@ impl OutboxCommand {
 /// The arguments that all `outbox` commands share.
 #[derive(Debug, clap::Args)]
 pub(crate) struct EventsArgs {
-    /// The outbox's database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env:
+    /// The outbox's database: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env:
     /// AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,

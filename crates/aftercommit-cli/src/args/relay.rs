@@ -30,7 +30,7 @@ pub(crate) struct RelayArgs {
     /// URL of the broker to publish to [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
     broker: Option<url::SecretUrl>,
-    /// The outbox's database: `postgres://user:password@host:port/database` or `sqlite:FILE` [env:
+    /// The outbox's database: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env:
     /// AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+#[cfg(feature = "mysql")]
+use aftercommit::sql::MySqlInboxOptions;
 #[cfg(feature = "postgres")]
 use aftercommit::sql::PgInboxOptions;
 #[cfg(feature = "sqlite")]
@@ -12,18 +14,18 @@ use crate::database::Purpose;
 use crate::error::CliError;
 
 /// The library's default. Connections are opened only when needed.
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "postgres", feature = "mysql"))]
 const MIN_POOL_SIZE: u32 = 10;
 
 /// Generous, because a query may scan millions of rows and the operator can interrupt it.
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "postgres", feature = "mysql"))]
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(600);
 
 const HEADING: &str = "Database options";
 
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct StoreArgs {
-    /// PostgreSQL schema of the inbox and outbox tables (default: the URL's `schema`, else from the `search_path`)
+    /// PostgreSQL schema or MySQL database of the inbox and outbox tables (default: the URL's `schema`, else from the `search_path`; on MySQL, the URL's database)
     #[arg(long, value_name = "NAME", help_heading = HEADING)]
     pub(crate) schema: Option<String>,
     /// Prefix of the tables' names
@@ -35,13 +37,13 @@ pub(crate) struct StoreArgs {
     /// PostgreSQL: do not name prepared statements, as behind PgBouncer before 1.21. Only `relay`, `consume`, `doctor` and `dlq import` name them
     #[arg(long, help_heading = HEADING)]
     no_named_statements: bool,
-    /// PostgreSQL: timeout for a statement (default: 10m for `console`, `inbox`, `outbox` and `dlq` except `import`, else 30s)
+    /// PostgreSQL and MySQL: timeout for a statement (default: 10m for `console`, `inbox`, `outbox` and `dlq` except `import`, else 30s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     pub(crate) statement_timeout: Option<Duration>,
-    /// PostgreSQL: how long a statement may wait for a lock (default: 10s)
+    /// PostgreSQL and MySQL: how long a statement may wait for a lock (default: 10s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     lock_timeout: Option<Duration>,
-    /// PostgreSQL: how long a transaction may be idle (default: 60s)
+    /// PostgreSQL and MySQL: how long a transaction may be idle (default: 60s)
     #[arg(long, value_name = "TIME", value_parser = parse_duration, help_heading = HEADING)]
     idle_in_transaction_timeout: Option<Duration>,
     /// SQLite: how long to wait for another process's write lock (default: 5s)
@@ -49,12 +51,32 @@ pub(crate) struct StoreArgs {
     busy_timeout: Option<Duration>,
     /// The number of connections that the command's lanes need.
     #[arg(skip)]
-    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
+    #[cfg_attr(not(any(feature = "postgres", feature = "mysql")), expect(dead_code))]
     connections: Option<usize>,
     /// Whether the store runs a config file's statements.
     #[arg(skip)]
-    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
-    runs_statements: bool,
+    #[cfg_attr(not(any(feature = "postgres", feature = "mysql")), expect(dead_code))]
+    pub(crate) runs_statements: bool,
+}
+
+/// The options that the database servers have in common. Their types share no trait.
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+macro_rules! server_options {
+    ($args:ident, $purpose:ident, $options:ident) => {{
+        if $args.busy_timeout.is_some() {
+            return Err(CliError::Usage("--busy-timeout is for SQLite; use --lock-timeout".to_owned()));
+        }
+        let options = $options::default().allow_unsafe_commit($args.allows_unsafe_commit($purpose));
+        let options = $args.schema.iter().try_fold(options, $options::schema)?;
+        let options = $args.table_prefix.iter().try_fold(options, $options::table_prefix)?;
+        let timeout = $args.statement_timeout.or(($purpose == Purpose::Operator).then_some(OPERATOR_TIMEOUT));
+        let options = timeout.into_iter().try_fold(options, $options::statement_timeout)?;
+        let options = $args.lock_timeout.into_iter().try_fold(options, $options::lock_timeout)?;
+        let timeout = $args.idle_in_transaction_timeout;
+        let options = timeout.into_iter().try_fold(options, $options::idle_in_transaction_timeout)?;
+        let size = $args.connections.map(|it| u32::try_from(it).unwrap_or(u32::MAX).max(MIN_POOL_SIZE));
+        size.into_iter().try_fold(options, $options::pool_size)?
+    }};
 }
 
 impl StoreArgs {
@@ -75,24 +97,17 @@ impl StoreArgs {
 
     #[cfg(feature = "postgres")]
     pub(crate) fn postgres(&self, purpose: Purpose) -> Result<PgInboxOptions, CliError> {
-        if self.busy_timeout.is_some() {
-            return Err(CliError::Usage("--busy-timeout is for SQLite; use --lock-timeout".to_owned()));
-        }
-        let options = PgInboxOptions::default().allow_unsafe_commit(self.allows_unsafe_commit(purpose));
-        let options = self.schema.iter().try_fold(options, PgInboxOptions::schema)?;
-        let options = self.table_prefix.iter().try_fold(options, PgInboxOptions::table_prefix)?;
-        let timeout = self.statement_timeout.or((purpose == Purpose::Operator).then_some(OPERATOR_TIMEOUT));
-        let options = timeout.into_iter().try_fold(options, PgInboxOptions::statement_timeout)?;
-        let options = self.lock_timeout.into_iter().try_fold(options, PgInboxOptions::lock_timeout)?;
-        let options = self
-            .idle_in_transaction_timeout
-            .into_iter()
-            .try_fold(options, PgInboxOptions::idle_in_transaction_timeout)?;
-        let pool_size =
-            self.connections.map(|needed| u32::try_from(needed).unwrap_or(u32::MAX).max(MIN_POOL_SIZE));
-        let options = pool_size.into_iter().try_fold(options, PgInboxOptions::pool_size)?;
         let is_named = !self.no_named_statements && matches!(purpose, Purpose::Service | Purpose::Check);
+        let options = server_options!(self, purpose, PgInboxOptions);
         Ok(options.named_statements(is_named).server_time_settings(self.runs_statements))
+    }
+
+    #[cfg(feature = "mysql")]
+    pub(crate) fn mysql(&self, purpose: Purpose) -> Result<MySqlInboxOptions, CliError> {
+        if self.no_named_statements {
+            return Err(CliError::Usage("--no-named-statements is for PostgreSQL; omit it".to_owned()));
+        }
+        Ok(server_options!(self, purpose, MySqlInboxOptions))
     }
 
     #[cfg(feature = "sqlite")]
@@ -100,14 +115,14 @@ impl StoreArgs {
         if self.schema.is_some() {
             return Err(CliError::Usage("SQLite has no schemas; omit --schema".to_owned()));
         }
-        let for_postgres = [
+        let for_servers = [
             ("--no-named-statements", self.no_named_statements),
             ("--statement-timeout", self.statement_timeout.is_some()),
             ("--lock-timeout", self.lock_timeout.is_some()),
             ("--idle-in-transaction-timeout", self.idle_in_transaction_timeout.is_some()),
         ];
-        if let Some((option, _)) = for_postgres.iter().find(|(_, is_given)| *is_given) {
-            return Err(CliError::Usage(format!("{option} is for PostgreSQL; omit it")));
+        if let Some((option, _)) = for_servers.iter().find(|(_, is_given)| *is_given) {
+            return Err(CliError::Usage(format!("{option} is for a database server; omit it")));
         }
         let options = SqliteInboxOptions::default().allow_unsafe_commit(self.allows_unsafe_commit(purpose));
         let options = self.busy_timeout.into_iter().fold(options, SqliteInboxOptions::busy_timeout);

@@ -29,6 +29,8 @@ pub(crate) enum Encoding {
     /// Units since 1970, of which a second has 10 to this power.
     Epoch(u8),
     EpochDays,
+    /// A timestamp with an offset, which MySQL does not read in every form.
+    Rfc3339,
     /// Such units since midnight.
     TimeOfDay(u8),
     /// Kafka Connect's decimal: the unscaled number as big-endian bytes in base64.
@@ -39,7 +41,7 @@ pub(crate) enum Encoding {
 }
 
 /// The types by their key in the file.
-pub(crate) const TYPES: [(&str, Kind, Option<Encoding>); 15] = [
+pub(crate) const TYPES: [(&str, Kind, Option<Encoding>); 16] = [
     ("text", Kind::Text, None),
     ("integer", Kind::Integer, None),
     ("decimal", Kind::Decimal, None),
@@ -52,6 +54,7 @@ pub(crate) const TYPES: [(&str, Kind, Option<Encoding>); 15] = [
     ("epoch_micros", Kind::Text, Some(Encoding::Epoch(6))),
     ("epoch_nanos", Kind::Text, Some(Encoding::Epoch(9))),
     ("epoch_days", Kind::Text, Some(Encoding::EpochDays)),
+    ("rfc3339", Kind::Text, Some(Encoding::Rfc3339)),
     ("time_millis", Kind::Text, Some(Encoding::TimeOfDay(3))),
     ("time_micros", Kind::Text, Some(Encoding::TimeOfDay(6))),
     ("connect_decimal", Kind::Decimal, Some(Encoding::ConnectDecimal { scale: None })),

@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use aftercommit::core::{ConfigError, ConsumerName};
 use aftercommit::{IdSource, Retention, RetryPolicy, Subscription};
+use aftercommit_diagnostics::DatabaseKind;
 
-use super::environment::expand_name;
+use super::environment::{expand_name, expand_url};
 use super::source::{NOTATION, Part, Source};
+use super::syntax::Syntax;
 use super::table::{Entry, File};
 use super::{Config, default_prefetch, parse_binding, parse_storage};
 use crate::args::parse_duration;
+use crate::args::url::DATABASE;
 use crate::error::CliError;
 use crate::mapping::{Decoder, Id, Mapping};
 
@@ -20,7 +23,7 @@ const MAX_BATCH: i32 = 1000;
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
 
-pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
+pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> Result<Config, CliError> {
     let file = File { name, text };
     let document = file.parse()?;
     let root = file.root(&document);
@@ -105,7 +108,7 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
             .flat_map(Entry::items)
             .map(|item| source_except(&item, &[], ", \"id\", \"type\""))
             .collect::<Result<_, _>>()?,
-        routes: super::routes::routes(&routes)?,
+        routes: super::routes::routes(&routes, syntax(database_option, database.as_ref()))?,
         decoder: Decoder::new(
             max_decompressed_size.map_or(Ok(DEFAULT_MAX_DECOMPRESSED_SIZE), |size| size.count(i32::MAX))?,
         ),
@@ -134,6 +137,19 @@ pub(super) fn config(name: &str, text: &str) -> Result<Config, CliError> {
         declare: flag(declare, true)?,
         migrate: flag(migrate, true)?,
     })
+}
+
+/// The syntax of the database that the option, else the file, else the environment names. Only a command that needs the URL
+/// reports what is wrong with it.
+fn syntax(option: Option<&str>, in_file: Option<&Entry<'_>>) -> Option<Syntax> {
+    let url = match (option, in_file) {
+        (None, Some(entry)) => {
+            let template = entry.text().ok()?;
+            expand_url(template).unwrap_or_else(|_| template.to_owned())
+        }
+        _ => DATABASE.given(option).ok()??.url,
+    };
+    Some(if DatabaseKind::of(&url).ok()? == DatabaseKind::MySql { Syntax::MySql } else { Syntax::Standard })
 }
 
 /// Parses a name after replacing its environment variables.

@@ -4,14 +4,20 @@ use super::parameter::{Encoding, MAX_SCALE, Parameter, TYPES};
 use super::read::flag;
 use super::source::Source;
 use super::statement::{self, Statement};
+use super::syntax::Syntax;
 use super::table::Entry;
 use super::{ANY_TYPE, Route};
 use crate::error::CliError;
 
-pub(super) fn routes(entries: &[Entry<'_>]) -> Result<Vec<Route>, CliError> {
+/// Without a database, as in `publish`, the statements are not run and may have any syntax.
+pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Vec<Route>, CliError> {
+    let Some(syntax) = syntax else {
+        let standard = routes(entries, Some(Syntax::Standard));
+        return standard.or_else(|error| routes(entries, Some(Syntax::MySql)).or(Err(error)));
+    };
     let mut routes: Vec<Route> = Vec::new();
     for entry in entries {
-        let route = route(entry)?;
+        let route = route(entry, syntax)?;
         let is_taken = |name: &&String| routes.iter().any(|other| other.event_types.contains(name));
         if let Some(name) = route.event_types.iter().find(is_taken) {
             return Err(entry
@@ -30,7 +36,7 @@ fn event_type(name: &str) -> Result<String, &'static str> {
     Ok(name.to_owned())
 }
 
-fn route(entry: &Entry<'_>) -> Result<Route, CliError> {
+fn route(entry: &Entry<'_>, syntax: Syntax) -> Result<Route, CliError> {
     // TOML reads [on.order.created] as a table within a table.
     let is_nested = |inner: &&Entry<'_>| {
         !["params", "sql"].contains(&inner.name)
@@ -50,7 +56,7 @@ fn route(entry: &Entry<'_>) -> Result<Route, CliError> {
     let parameters = declared.iter().map(parameter).collect::<Result<Vec<_>, _>>()?;
     let names: Vec<_> = declared.iter().map(|entry| entry.name).collect();
     let require_row = flag(require_row, false)?;
-    let statements = sql.items().into_iter().map(|item| statements(item, &names, require_row));
+    let statements = sql.items().into_iter().map(|item| statements(item, &names, require_row, syntax));
     let statements = statements.collect::<Result<Vec<_>, _>>()?.concat();
     let is_used = |index: usize| statements.iter().any(|statement| statement.parameters.contains(&index));
     if let Some((_, unused)) = declared.iter().enumerate().find(|(index, _)| !is_used(*index)) {
@@ -62,14 +68,19 @@ fn route(entry: &Entry<'_>) -> Result<Route, CliError> {
 }
 
 /// An item of `sql` is a string, or a table that has its own `require_row`.
-fn statements(item: Entry<'_>, names: &[&str], require_row: bool) -> Result<Vec<Statement>, CliError> {
+fn statements(
+    item: Entry<'_>,
+    names: &[&str],
+    require_row: bool,
+    syntax: Syntax,
+) -> Result<Vec<Statement>, CliError> {
     let (sql, requires_row) = if item.is_table() {
         let [sql, own] = item.keys(["sql", "require_row"])?;
         (sql.ok_or_else(|| item.missing("sql", "\"UPDATE …\""))?, flag(own, require_row)?)
     } else {
         (item, require_row)
     };
-    let mut statements = statement::parse(sql.text()?, names, &sql.start_of_text())?;
+    let mut statements = statement::parse(sql.text()?, names, &sql.start_of_text(), syntax)?;
     for statement in &mut statements {
         if requires_row && statement.is_call() {
             return Err(statement

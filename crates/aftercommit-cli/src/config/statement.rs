@@ -3,6 +3,7 @@
 //! It recognises only quotes and comments. The database parses the rest, so that all of its dialect is available.
 
 use super::Location;
+use super::syntax::{Syntax, Token, is_word};
 use crate::error::CliError;
 
 /// Other statements could end the transaction, or take effect when they are only prepared.
@@ -17,6 +18,7 @@ pub(crate) struct Statement {
     /// Whether it fails if it affects no row.
     pub(crate) requires_row: bool,
     pub(crate) at: Location,
+    syntax: Syntax,
 }
 
 impl Statement {
@@ -43,30 +45,25 @@ impl Statement {
     /// Whether it names the outbox table, with any prefix.
     pub(crate) fn uses_outbox(&self) -> bool {
         let is_outbox =
-            |token: &&str| token.trim_matches('"').to_ascii_lowercase().ends_with("outbox_events");
-        tokens(&self.render(|_| " ".to_owned())).iter().any(is_outbox)
+            |token: &&str| token.trim_matches(['"', '`']).to_ascii_lowercase().ends_with("outbox_events");
+        self.syntax.tokens(&self.render(|_| " ".to_owned())).iter().any(is_outbox)
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Token {
-    /// White space or a comment.
-    Blank,
-    Semicolon,
-    Named,
-    Numbered,
-    Other,
-}
-
 /// `names` are the route's parameters, and `start` is where `sql` begins.
-pub(super) fn parse(sql: &str, names: &[&str], start: &Location) -> Result<Vec<Statement>, CliError> {
+pub(super) fn parse(
+    sql: &str,
+    names: &[&str],
+    start: &Location,
+    syntax: Syntax,
+) -> Result<Vec<Statement>, CliError> {
     let (mut statements, mut open) = (Vec::new(), None::<Statement>);
     let (mut at, mut offset) = (start.clone(), 0);
     let mut brackets = Vec::new();
     while offset < sql.len() {
         let (before, rest) = sql.split_at(offset);
         let (token, length) =
-            next_token(before, rest).ok_or_else(|| at.error("a quote or comment is not closed"))?;
+            syntax.next_token(before, rest).ok_or_else(|| at.error("a quote or comment is not closed"))?;
         let text = &rest[..length];
         match text {
             "(" | "[" => brackets.push(text),
@@ -86,6 +83,7 @@ pub(super) fn parse(sql: &str, names: &[&str], start: &Location) -> Result<Vec<S
                     parameters: Vec::new(),
                     requires_row: false,
                     at: at.clone(),
+                    syntax,
                 });
             }
             (_, None) => {
@@ -130,80 +128,11 @@ fn is_slice_colon(before: &str, is_declared: bool) -> bool {
     ends_value(before) || !is_declared && ends_value(before.trim_end())
 }
 
-/// The words, quoted texts and symbols of a statement that [`parse`] has accepted.
-pub(crate) fn tokens(sql: &str) -> Vec<&str> {
-    let (mut tokens, mut offset) = (Vec::new(), 0);
-    while let Some((token, length)) = next_token(&sql[..offset], &sql[offset..]) {
-        tokens.extend((token != Token::Blank).then(|| &sql[offset..offset + length]));
-        offset += length;
-    }
-    tokens
-}
-
-/// The token at the start of `rest`, and its length. `None` if it is not closed.
-fn next_token(before: &str, rest: &str) -> Option<(Token, usize)> {
-    let word = |from: usize| {
-        rest[from..].find(|character| !is_word(character)).map_or(rest.len(), |length| from + length)
-    };
-    let until = |end: &str, from: usize| Some(from + rest[from..].find(end)? + end.len());
-    let mut characters = rest.chars();
-    Some(match (characters.next()?, characters.next().unwrap_or(' ')) {
-        (';', _) => (Token::Semicolon, 1),
-        ('-', '-') => (Token::Blank, until("\n", 2).unwrap_or(rest.len())),
-        // SQLite's comments do not nest.
-        ('/', '*') => (Token::Blank, nested_comment(rest).or_else(|| until("*/", 2))?),
-        // A doubled quote reads as two adjacent strings, which has the same effect.
-        ('\'' | '"' | '`', _) => (Token::Other, until(&rest[..1], 1)?),
-        ('E' | 'e', '\'') => (Token::Other, escape_string(rest)?),
-        (':', ':') => (Token::Other, 2),
-        // After a word it is an array slice, as in `a[1:n]`.
-        (':', next) if (next.is_alphabetic() || next == '_') && !before.ends_with(is_word) => {
-            (Token::Named, word(1))
-        }
-        ('$' | '?', '0'..='9') if !before.ends_with(is_word) => (Token::Numbered, word(1)),
-        ('$', _) if !before.ends_with(is_word) && rest[word(1)..].starts_with('$') => {
-            let tag = &rest[..=word(1)];
-            (Token::Other, until(tag, tag.len())?)
-        }
-        (first, _) if is_word(first) => (Token::Other, word(0)),
-        (first, _) => (if first.is_whitespace() { Token::Blank } else { Token::Other }, first.len_utf8()),
-    })
-}
-
-fn is_word(character: char) -> bool {
-    character.is_alphanumeric() || character == '_'
-}
-
-/// The length of a comment under PostgreSQL's rule that comments nest.
-fn nested_comment(rest: &str) -> Option<usize> {
-    let (bytes, mut index, mut depth) = (rest.as_bytes(), 2, 1);
-    while depth > 0 {
-        let step = match bytes.get(index..index + 2)? {
-            b"/*" => 1,
-            b"*/" => -1,
-            _ => 0,
-        };
-        depth += step;
-        index += if step == 0 { 1 } else { 2 };
-    }
-    Some(index)
-}
-
-/// The length of PostgreSQL's `E'…'`, in which a backslash escapes a quote.
-fn escape_string(rest: &str) -> Option<usize> {
-    let (bytes, mut index) = (rest.as_bytes(), 2);
-    loop {
-        match (bytes.get(index)?, bytes.get(index + 1)) {
-            (b'\\', _) | (b'\'', Some(b'\'')) => index += 2,
-            (b'\'', _) => return Some(index + 1),
-            _ => index += 1,
-        }
-    }
-}
-
 #[cfg(test)]
-pub(crate) fn parse_one(sql: &str, names: &[&str]) -> Statement {
-    parse(sql, names, &Location { file: "f".to_owned(), line: 1, key: "sql".to_owned() }).unwrap().remove(0)
+pub(crate) fn parse_one(sql: &str, names: &[&str], syntax: Syntax) -> Statement {
+    parse(sql, names, &Location { file: "f".to_owned(), line: 1, key: "sql".to_owned() }, syntax)
+        .unwrap()
+        .remove(0)
 }
 
 #[cfg(test)]
@@ -213,8 +142,12 @@ mod tests {
     use super::*;
 
     fn rendered(sql: &str) -> Result<Vec<String>, String> {
+        rendered_in(Syntax::Standard, sql)
+    }
+
+    fn rendered_in(syntax: Syntax, sql: &str) -> Result<Vec<String>, String> {
         let start = Location { file: "f".to_owned(), line: 1, key: "sql".to_owned() };
-        let statements = parse(sql, &["a", "é"], &start).map_err(|error| error.to_string())?;
+        let statements = parse(sql, &["a", "é"], &start, syntax).map_err(|error| error.to_string())?;
         Ok(statements.iter().map(|it| it.render(|index| format!("<{}>", it.parameters[index]))).collect())
     }
 
@@ -242,6 +175,21 @@ mod tests {
     }
 
     #[test]
+    fn mysql_has_its_own_quotes_and_comments() {
+        let quoted = r#"SELECT 'it\'s :a;', "\":a;", '\\', `:a;\`, /* /* :a; */ 1 # it's :a;"#;
+        assert_eq!(rendered_in(Syntax::MySql, quoted).unwrap(), [quoted]);
+        let code =
+            rendered_in(Syntax::MySql, "# one\nSELECT 1--:a, $a$, @b:=:é /* /* */; -- it's\nSELECT $1 /* */");
+        assert_eq!(code.unwrap(), ["SELECT 1--<0>, $a$, @b:=<1> /* /* */", "SELECT $1 /* */"]);
+        for sql in ["/*!50000 DROP TABLE t */", "/*M! COMMIT */", "TRUNCATE t", "LOCK TABLES t WRITE"] {
+            assert!(
+                rendered_in(Syntax::MySql, sql).unwrap_err().contains("run in the inbox transaction"),
+                "{sql}"
+            );
+        }
+    }
+
+    #[test]
     fn an_error_names_its_line() {
         for (sql, expected) in [
             ("SELECT 1;\n/* x */ commit", "f:2: sql: statements run in the inbox transaction"),
@@ -257,9 +205,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_parameters_are_replaced(rest in r#"[ aEé:$'"\\/*\n1-]{0,16}"#) {
+        fn only_parameters_are_replaced(rest in r#"[ aEé:$'"\\/*\n1#`!-]{0,16}"#, is_mysql: bool) {
             let sql = format!("SELECT {rest}");
-            if let Ok(statements) = rendered(&sql) {
+            if let Ok(statements) = rendered_in(if is_mysql { Syntax::MySql } else { Syntax::Standard }, &sql) {
                 prop_assert_eq!(statements.concat().replace("<0>", ":a").replace("<1>", ":é"), sql);
             }
         }

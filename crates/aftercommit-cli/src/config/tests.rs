@@ -18,7 +18,7 @@ params.note = { text = "header:note", optional = true }
 "#;
 
 fn parsed(bytes: &[u8]) -> Config {
-    Config::parse("stock.toml", bytes).unwrap()
+    Config::parse("stock.toml", bytes, None).unwrap()
 }
 
 #[test]
@@ -170,14 +170,15 @@ fn an_error_names_file_line_and_key() {
             "stock.toml:12: on.\"order.created\".params.qty.integer: expected a JSON pointer",
         ),
     ] {
-        let error = Config::parse("stock.toml", FILE.replace(old, new).as_bytes()).unwrap_err().to_string();
+        let error =
+            Config::parse("stock.toml", FILE.replace(old, new).as_bytes(), None).unwrap_err().to_string();
         assert!(error.starts_with(expected), "{error}");
     }
 }
 
 #[test]
 fn no_error_or_debug_output_quotes_a_url() {
-    let with = |line: &str| Config::parse("stock.toml", format!("{line}\n{FILE}").as_bytes());
+    let with = |line: &str| Config::parse("stock.toml", format!("{line}\n{FILE}").as_bytes(), None);
     let unclosed = with("broker = \"amqp://u:hunter2@h").unwrap_err().to_string();
     let config = with("broker = \"mqtt://u:hunter2@h\"").unwrap();
     let unknown = broker_url(None, Some(&config)).unwrap_err().to_string();
@@ -189,7 +190,8 @@ fn no_error_or_debug_output_quotes_a_url() {
 
 #[test]
 fn rate_limit_is_a_number_per_second_or_a_rate() {
-    let read = |value: &str| Config::parse("stock.toml", format!("rate_limit = {value}\n{FILE}").as_bytes());
+    let read =
+        |value: &str| Config::parse("stock.toml", format!("rate_limit = {value}\n{FILE}").as_bytes(), None);
     for (value, messages, seconds) in
         [("50", 50, 1), ("'50'", 50, 1), ("'600/m'", 600, 60), ("'5 / 10s'", 5, 10)]
     {

@@ -1,6 +1,5 @@
 //! What differs between the databases.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use aftercommit::Consumer;
@@ -66,13 +65,29 @@ pub(super) struct Prepared {
     /// On PostgreSQL, the code that runs it together with other messages' statements, if the server accepts that.
     #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(super) batch_code: Option<String>,
+    /// On MySQL, the type that each placeholder is sent as if it is a decimal.
+    #[cfg(feature = "mysql")]
+    pub(super) decimals: Vec<Option<sqlx::mysql::MySqlTypeInfo>>,
+    /// On MySQL, whether it may select rows by a message's text, which the server converts leniently.
+    #[cfg(feature = "mysql")]
+    pub(super) compares_text: bool,
 }
 
 impl Prepared {
     /// `sql` comes from the config file and from the database's catalogue, never from a message.
     pub(super) fn new(sql: String, parameters: Vec<usize>) -> Self {
         let sql = AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str();
-        Self { sql, parameters, dates: Vec::new(), returns_rows: false, batch_code: None }
+        Self {
+            sql,
+            parameters,
+            dates: Vec::new(),
+            returns_rows: false,
+            batch_code: None,
+            #[cfg(feature = "mysql")]
+            decimals: Vec::new(),
+            #[cfg(feature = "mysql")]
+            compares_text: false,
+        }
     }
 }
 
@@ -87,6 +102,7 @@ pub(super) enum Cause {
     Other,
 }
 
-pub(super) fn code(error: &sqlx::Error) -> Option<Cow<'_, str>> {
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(super) fn code(error: &sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {
     error.as_database_error()?.code()
 }

@@ -138,7 +138,7 @@ impl<S: Dialect> SqlHandler<S> {
             Cause::Value if !statement.parameters.is_empty() => {}
             Cause::Value | Cause::Other => return Failure::transient(format!("{reason})")),
         }
-        // Neither database says which parameter it means.
+        // No database specifies which parameter it means.
         let used =
             route.parameters.iter().enumerate().filter(|(index, _)| statement.parameters.contains(index));
         let sources: Vec<_> = used.map(|(_, parameter)| parameter.source.to_string()).collect();

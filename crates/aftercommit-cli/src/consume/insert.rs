@@ -1,6 +1,6 @@
 //! Finds the columns that a statement's inserts omit. If one of them needs a value, no message can supply it.
 
-use crate::config::statement::tokens;
+use crate::config::syntax::Syntax;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Insert<'a> {
@@ -18,8 +18,8 @@ enum Columns<'a> {
 
 impl<'a> Insert<'a> {
     /// Leaves out the inserts whose columns are not evident.
-    pub(super) fn find_all(sql: &'a str) -> Vec<Self> {
-        let tokens = tokens(sql);
+    pub(super) fn find_all(sql: &'a str, syntax: Syntax) -> Vec<Self> {
+        let tokens = syntax.tokens(sql);
         tokens.split(|token| token.eq_ignore_ascii_case("INTO")).skip(1).filter_map(Self::parse).collect()
     }
 
@@ -51,7 +51,7 @@ impl<'a> Insert<'a> {
     }
 }
 
-fn unquoted(name: &str) -> &str {
+pub(super) fn unquoted(name: &str) -> &str {
     name.trim_matches(['"', '`', '\''])
 }
 
@@ -87,7 +87,9 @@ mod tests {
             ("INSERT INTO orders SELECT * FROM t", false),
             ("UPDATE orders SET note = 'INTO orders (id)'", false),
         ] {
-            let omits = Insert::find_all(sql).iter().any(|it| it.table == "orders" && it.omits("region", 2));
+            let omits = Insert::find_all(sql, Syntax::Standard)
+                .iter()
+                .any(|it| it.table == "orders" && it.omits("region", 2));
             assert_eq!(omits, expected, "{sql}");
         }
     }

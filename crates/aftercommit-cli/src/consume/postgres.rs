@@ -18,6 +18,7 @@ use super::handler::SqlHandler;
 use super::insert::Insert;
 use crate::config::parameter::Parameter;
 use crate::config::statement::Statement;
+use crate::config::syntax::Syntax;
 use crate::mapping::Value;
 use crate::output;
 
@@ -147,7 +148,7 @@ async fn null_cause(store: &PgInbox, sql: &str, error: &PgDatabaseError) -> Resu
     let omits = |insert: &Insert<'_>| {
         insert.table.eq_ignore_ascii_case(&table) && insert.omits(column, index.try_into().unwrap_or(0))
     };
-    Ok(match Insert::find_all(sql).iter().any(omits) {
+    Ok(match Insert::find_all(sql, Syntax::Standard).iter().any(omits) {
         true if is_computed => Cause::Schema,
         true => Cause::Statement,
         false => Cause::Value,

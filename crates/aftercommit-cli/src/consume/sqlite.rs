@@ -12,6 +12,7 @@ use super::dialect::{Cause, Dialect, Prepared, code};
 use super::insert::Insert;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
+use crate::config::syntax::Syntax;
 use crate::mapping::Value;
 
 /// The result codes TOOBIG, MISMATCH and CONSTRAINT_DATATYPE.
@@ -83,7 +84,7 @@ impl Dialect for SqliteInbox {
                 }
             }
             Some(CONSTRAINT_NOTNULL) => {
-                for insert in Insert::find_all(sql) {
+                for insert in Insert::find_all(sql, Syntax::Standard) {
                     let required: Vec<(String, u16)> =
                         sqlx::query_as(REQUIRED).bind(insert.table).fetch_all(&mut *db).await?;
                     if required.iter().any(|(column, index)| insert.omits(column, (*index).into())) {

@@ -26,7 +26,8 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub(super) fn new(args: &'a LettersArgs, stop: &'a CancellationToken) -> Result<Self, CliError> {
-        let config = args.config.as_deref().map(Config::load).transpose()?;
+        let config =
+            args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
         let is_database =
             if let Some(storage) = args.failures.or_else(|| Some(config.as_ref()?.first().failures)) {
                 storage == FailureStorage::Database

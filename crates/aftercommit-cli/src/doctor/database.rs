@@ -1,7 +1,7 @@
 //! The database's startup checks, as findings.
 
 use aftercommit::admin::doctor::{OTHER_ROLE_FIX, Uses};
-use aftercommit::core::Finding;
+use aftercommit::core::{Finding, Severity};
 
 use super::Subject;
 use crate::consume::check_statements;
@@ -51,6 +51,10 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
 }
 
 fn accepted(finding: Finding) -> Finding {
+    // The option concerns only what stops a start.
+    if finding.severity != Severity::Refuse {
+        return finding;
+    }
     Finding::warn(
         finding.place,
         format!("{} (accepted with --allow-unsafe-commit)", finding.what),

@@ -1,6 +1,9 @@
 //! Chooses the type of a column's parameter.
 
+use aftercommit_diagnostics::DatabaseKind;
 use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use super::columns::Column;
 use super::fields::Field;
@@ -24,13 +27,18 @@ impl<'a> Parameter<'a> {
         pointer: String,
         field: Option<&Field>,
         is_debezium: bool,
+        database: DatabaseKind,
     ) -> Self {
         let (value, schema) =
             field.map_or((&Value::Null, &Value::Null), |field| (&field.value, &field.schema));
         let declared = declared(schema);
         // A null does not show how Debezium would write the value, so its default is assumed.
         let may_be_encoded = is_debezium && !matches!(schema["type"].as_str(), Some("string" | "double"));
-        let (kind, scale) = declared.unwrap_or_else(|| inferred(column, value, is_debezium, may_be_encoded));
+        let (kind, scale) = declared
+            .or_else(|| {
+                on_mysql(column, value).filter(|_| database == DatabaseKind::MySql).map(|kind| (kind, None))
+            })
+            .unwrap_or_else(|| inferred(column, value, is_debezium, may_be_encoded));
         let has_unit = scale.is_some()
             || kind.starts_with("time_")
             || kind.starts_with("epoch_") && kind != "epoch_days";
@@ -55,6 +63,22 @@ fn declared(schema: &Value) -> Option<(&'static str, Option<i32>)> {
         _ => return None,
     };
     Some((kind, schema["parameters"]["scale"].as_str().and_then(|scale| scale.parse().ok())))
+}
+
+/// The type for a column whose type only MySQL has, or reads differently.
+fn on_mysql(column: &Column, value: &Value) -> Option<&'static str> {
+    let has_offset = value.as_str().is_some_and(|text| OffsetDateTime::parse(text, &Rfc3339).is_ok());
+    Some(match column.base_type() {
+        "datetime" | "timestamp" if has_offset => "rfc3339",
+        // Debezium writes a `timestamp` with an offset.
+        "timestamp" if value.is_null() => "rfc3339",
+        "tinyint" | "bit" if value.is_boolean() => "boolean",
+        "tinyint" | "mediumint" | "year" => "integer",
+        // Its range exceeds that of `integer`.
+        "bigint" if column.data_type.contains("unsigned") => "decimal",
+        "binary" | "varbinary" | "tinyblob" | "mediumblob" | "longblob" => "base64",
+        _ => return None,
+    })
 }
 
 fn inferred(

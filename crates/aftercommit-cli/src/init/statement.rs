@@ -9,8 +9,11 @@ use super::parameter::Parameter;
 const OMITTED: &str = "'__debezium_unavailable_value'";
 
 pub(super) fn delete(table: &Table, keys: &[&Parameter<'_>]) -> Vec<String> {
-    let condition = Vec::from_iter(keys.iter().map(|key| format!("{} = :{}", key.column.quoted, key.name)));
-    vec![format!("DELETE FROM {} WHERE {}", table.name, condition.join(" AND "))]
+    vec![format!("DELETE FROM {} WHERE {}", table.name, condition(keys))]
+}
+
+fn condition(keys: &[&Parameter<'_>]) -> String {
+    Vec::from_iter(keys.iter().map(|key| format!("{} = :{}", key.column.quoted, key.name))).join(" AND ")
 }
 
 pub(super) fn upsert(
@@ -19,6 +22,9 @@ pub(super) fn upsert(
     keys: &[&Parameter<'_>],
     is_debezium: bool,
 ) -> Vec<String> {
+    if table.kind == DatabaseKind::MySql {
+        return mysql_upsert(table, parameters, keys, is_debezium);
+    }
     let columns = Vec::from_iter(parameters.iter().map(|it| it.column.quoted.as_str())).join(", ");
     let values = Vec::from_iter(parameters.iter().map(|it| value(table, it, is_debezium))).join(", ");
     let alias = if is_debezium { " AS existing" } else { "" };
@@ -44,6 +50,40 @@ pub(super) fn upsert(
                 update(parameter, is_debezium)
             ));
         }
+    }
+    lines
+}
+
+/// MySQL cannot name the key that conflicts, and has no name for the proposed row that MariaDB also knows.
+fn mysql_upsert(
+    table: &Table,
+    parameters: &[Parameter<'_>],
+    keys: &[&Parameter<'_>],
+    is_debezium: bool,
+) -> Vec<String> {
+    let columns = Vec::from_iter(parameters.iter().map(|it| it.column.quoted.as_str())).join(", ");
+    let unless_omitted = |Parameter { column, name, kind, .. }: &Parameter<'_>, then: &str| {
+        let is_large =
+            ["char", "text", "json", "binary", "blob"].iter().any(|end| column.base_type().ends_with(end));
+        if is_debezium && is_large && matches!(*kind, "text" | "base64") {
+            format!("IF(:{name} = {OMITTED}, {then}, :{name})")
+        } else {
+            format!(":{name}")
+        }
+    };
+    // The row to insert must be valid even if it conflicts.
+    let value = |it: &Parameter<'_>| {
+        if it.column.data_type == "json" { unless_omitted(it, "'null'") } else { format!(":{}", it.name) }
+    };
+    let values = Vec::from_iter(parameters.iter().map(value)).join(", ");
+    let mut lines = vec![format!("INSERT INTO {} ({columns})", table.name), format!("VALUES ({values})")];
+    if let Some(first) = keys.first().map(|key| &key.column.quoted) {
+        lines.push("ON DUPLICATE KEY UPDATE".to_owned());
+        for it in parameters.iter().filter(|it| !it.column.is_key) {
+            lines.push(format!("    {} = {},", it.column.quoted, unless_omitted(it, &it.column.quoted)));
+        }
+        lines.push("    /* Fails if another unique key matched a different row. */".to_owned());
+        lines.push(format!("    {first} = IF({}, {first}, NULL)", condition(keys)));
     }
     lines
 }

@@ -41,7 +41,7 @@ pub(super) fn config(
                 format!("{row}/{name}")
             }
         };
-        parameters.push(Parameter::new(column, name, pointer, field, changes.is_some()));
+        parameters.push(Parameter::new(column, name, pointer, field, changes.is_some(), table.kind));
     }
     if parameters.len() == warnings.len() {
         let columns = Vec::from_iter(table.columns.iter().map(|column| column.quoted.as_str())).join(", ");

@@ -19,6 +19,7 @@ pub(super) const fn expected(encoding: Encoding) -> &'static str {
     match encoding {
         Encoding::Epoch(_) => "a time from the year 1 to 9999 in the parameter's unit since 1970",
         Encoding::EpochDays => "a date from the year 1 to 9999 in days since 1970",
+        Encoding::Rfc3339 => "a time from the year 1 to 9999 with an offset, such as 2026-04-03T10:00:00Z",
         Encoding::TimeOfDay(_) => "a time of day in the parameter's unit since midnight",
         Encoding::ConnectDecimal { scale: Some(_) } => "a Kafka Connect decimal",
         Encoding::ConnectDecimal { scale: None } => {
@@ -28,7 +29,7 @@ pub(super) const fn expected(encoding: Encoding) -> &'static str {
     }
 }
 
-/// Times become ISO 8601 text, which both databases read under any setting.
+/// Times become ISO 8601 text in UTC, whose meaning no setting changes.
 pub(super) fn decode(found: &Found<'_>, encoding: Encoding) -> Option<Value> {
     let text = match encoding {
         Encoding::Base64 => return Some(Value::Bytes(Some(BASE64_STANDARD.decode(found.bytes()?).ok()?))),
@@ -38,6 +39,9 @@ pub(super) fn decode(found: &Found<'_>, encoding: Encoding) -> Option<Value> {
             .split_once('T')?
             .0
             .to_owned(),
+        Encoding::Rfc3339 => {
+            timestamp(OffsetDateTime::parse(&found.text()?, &Rfc3339).ok()?.unix_timestamp_nanos())?
+        }
         Encoding::TimeOfDay(digits) => match nanoseconds(&found.text()?, digits)? {
             NANOS_PER_DAY => "24:00:00".to_owned(),
             nanos @ 0..NANOS_PER_DAY => timestamp(nanos)?.split(['T', 'Z']).nth(1)?.to_owned(),

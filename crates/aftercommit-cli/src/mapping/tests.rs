@@ -13,7 +13,7 @@ fn mapping(keys: &str, parameter: &str) -> Mapping {
     let file = format!(
         "consumer = 'c'\nsource = 's'\n{keys}\n[on.'*']\nsql = 'SELECT :x'\nparams.x = {{ {parameter} }}"
     );
-    Config::parse("f", file.as_bytes()).unwrap().mapping
+    Config::parse("f", file.as_bytes(), None).unwrap().mapping
 }
 
 fn value(message: &Message, parameter: &str) -> Result<Value, String> {
@@ -107,6 +107,7 @@ fn epoch_times_and_connect_types_are_decoded_exactly() {
         ("-1", "epoch_micros", "1969-12-31T23:59:59.999999Z"),
         ("-0.5", "epoch_seconds", "1969-12-31T23:59:59.5Z"),
         ("1700001201000000001", "epoch_nanos", "2023-11-14T22:33:21.000000001Z"),
+        ("\"2026-04-03T01:00:00.5+02:00\"", "rfc3339", "2026-04-02T23:00:00.5Z"),
         ("20546", "epoch_days", "2026-04-03"),
         ("-1", "epoch_days", "1969-12-31"),
         ("3723004", "time_millis", "01:02:03.004"),
@@ -124,6 +125,7 @@ fn epoch_times_and_connect_types_are_decoded_exactly() {
         ("1700001201123", "epoch_seconds"),
         ("\"\"", "epoch_seconds"),
         ("1e9", "epoch_seconds"),
+        ("\"2026-04-03T01:00:00\"", "rfc3339"),
         ("\"2026-04-03\"", "epoch_days"),
         ("1700001201", "epoch_days"),
         ("-1", "time_millis"),

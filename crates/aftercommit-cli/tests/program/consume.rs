@@ -86,7 +86,7 @@ sql = []
 const TENANT: &str = "0af76519-16cd-43dd-8448-eb211c80319c";
 
 /// Publishes one line for each change of a valid payment, consumes them, and returns the reasons of the dead letters.
-fn consume_payments(database: &str, changes: &[(&str, &str)], totals: &str) -> String {
+pub(crate) fn consume_payments(database: &str, changes: &[(&str, &str)], totals: &str) -> String {
     let home = Home::new();
     // `publish` refuses a type that has no table.
     fs::write(home.path("ledger.toml"), format!("{PAYMENTS}[on.refunded]\nsql = []")).unwrap();
@@ -119,7 +119,7 @@ fn consume_payments(database: &str, changes: &[(&str, &str)], totals: &str) -> S
     json.out
 }
 
-fn values_are_exact_and_misfits_are_named(database: &str, [decimal, uuid, json]: [&str; 3]) {
+pub(crate) fn values_are_exact_and_misfits_are_named(database: &str, [decimal, uuid, json]: [&str; 3]) {
     let columns = format!(
         "id text, account bigint, amount {decimal}, note varchar(40), tenant {uuid}, is_final boolean, tags {json}, body text"
     );

@@ -13,7 +13,7 @@ use crate::run::Home;
 use crate::service::{example, example_home, files};
 
 /// Each finding as `level: place: consequence: fix`.
-fn findings(arguments: &[&str], code: i32) -> Vec<String> {
+pub(crate) fn findings(arguments: &[&str], code: i32) -> Vec<String> {
     let json = Home::new().run(&[&["doctor", "--json"], arguments].concat()).expect(code).json();
     let line = |finding: &serde_json::Value| {
         ["level", "place", "consequence", "fix"].map(|key| finding[key].as_str().unwrap()).join(": ")
@@ -22,7 +22,7 @@ fn findings(arguments: &[&str], code: i32) -> Vec<String> {
 }
 
 #[track_caller]
-fn assert_named(findings: &[String], level: &str, words: &[&str]) {
+pub(crate) fn assert_named(findings: &[String], level: &str, words: &[&str]) {
     let matches =
         |finding: &String| finding.starts_with(level) && words.iter().all(|word| finding.contains(word));
     assert!(findings.iter().any(matches), "no {level} with {words:?} in {findings:#?}");

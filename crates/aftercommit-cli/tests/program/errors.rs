@@ -2,7 +2,7 @@
 
 use crate::run::{Ended, Home};
 
-fn fails(arguments: &[&str], code: i32, expected: &[&str]) -> Ended {
+pub(crate) fn fails(arguments: &[&str], code: i32, expected: &[&str]) -> Ended {
     let home = Home::new();
     let ended = home.run(arguments).expect(code);
     for text in expected {
@@ -42,9 +42,9 @@ fn files_of_ones_own_are_refused() {
     fails(&["demo", "--broker", "sqlqueue:mine.db"], 2, &["write sqlqueue: without a path"]);
     fails(&["demo", "--database", "sqlite:mine.db"], 2, &["write sqlite: without a path"]);
     fails(
-        &["demo", "--database", "mysql://u:secret@h/d"],
+        &["demo", "--database", "oracle://u:secret@h/d"],
         2,
-        &["expected one of postgres, postgresql, sqlite"],
+        &["expected one of postgres, postgresql, mysql, mariadb, sqlite"],
     );
 }
 

@@ -7,8 +7,8 @@ use crate::outbox::{prints, sqlite};
 use crate::run::Home;
 
 /// `billing` has been down since February 2020. `sms` has a retention of 30 days, archives, and last caught up in March 2020.
-const ROWS: [&str; 4] = [
-    "INSERT INTO inbox_messages VALUES ('billing', 'old', '2020-01-01T00:00:00.000Z'), \
+pub(crate) const ROWS: [&str; 4] = [
+    "INSERT INTO inbox_messages (consumer_name, message_id, processed_at) VALUES ('billing', 'old', '2020-01-01T00:00:00.000Z'), \
      ('billing', 'last', '2020-02-01T00:00:00.000Z'), ('sms', 'old', '2020-01-01T00:00:00.000Z'), \
      ('sms', 'within', '2020-02-15T00:00:00.000Z')",
     "INSERT INTO inbox_attempts VALUES ('billing', 'old', 2, 0, '2019-12-31T00:00:00.000Z', '2019-12-31T01:00:00.000Z', '503'), \
@@ -19,7 +19,7 @@ const ROWS: [&str; 4] = [
      VALUES ('sms', 2592000, true, '2020-03-01T00:00:00.000Z')",
 ];
 
-fn scenario(home: &Home, url: &str) {
+pub(crate) fn scenario(home: &Home, url: &str) {
     let inbox = |line: &str| {
         home.run(&[&["inbox"], &*Vec::from_iter(line.split(' ')), &["--database", url]].concat())
     };

@@ -28,7 +28,7 @@ fn init(job: &Job, sample: &str, more: &[&str]) -> Ended {
     job.home.run(&[&["init", "--sample", "sample.json", "--database", &job.database], more].concat())
 }
 
-fn try_samples(job: &Job, config: &str, more: &[&str]) -> Ended {
+pub(crate) fn try_samples(job: &Job, config: &str, more: &[&str]) -> Ended {
     job.home.run(
         &[&["consume", "--config", config, "--try", "sample.json", "--database", &job.database], more]
             .concat(),
@@ -89,7 +89,7 @@ fn written_config_runs_its_sample_and_changes_nothing(database: Option<String>) 
 }
 
 /// Returns the stderr of `init`, and the stdout of `--try` with the file that it wrote.
-fn init_and_try(job: &Job, table: &str, samples: &[Value]) -> (String, String) {
+pub(crate) fn init_and_try(job: &Job, table: &str, samples: &[Value]) -> (String, String) {
     let samples: String = samples.iter().map(|sample| format!("{sample}\n")).collect();
     let written = init(job, &samples, &["--table", table]).expect(0);
     fs::write(job.home.path("written.toml"), &written.out).unwrap();
@@ -142,12 +142,15 @@ fn flattened_change_event_deletes_its_row(database: Option<String>) {
 }
 
 fn mirror_keeps_a_value_that_the_change_event_omits(database: Option<String>) {
-    let (id, binary) =
-        if database.is_some() { ("GENERATED ALWAYS AS IDENTITY", "bytea") } else { ("", "blob") };
+    let (id, binary) = match database.as_deref() {
+        Some(url) if url.starts_with("mysql:") => ("AUTO_INCREMENT", "blob"),
+        Some(_) => ("GENERATED ALWAYS AS IDENTITY", "bytea"),
+        None => ("", "blob"),
+    };
     // The constraint fails the second sample if it overwrites a value.
     let schema = format!(
-        "CREATE TABLE t (id int {id} PRIMARY KEY, note varchar(5000), doc jsonb, image {binary}, n int); \
-         CREATE UNIQUE INDEX unchanged ON t ((CASE WHEN note = 'a' AND doc = '[1]' AND length(image) = 1 THEN id ELSE 0 END)); \
+        "CREATE TABLE t (id int {id} PRIMARY KEY, note varchar(5000), doc jsonb, image {binary}, n int, \
+         is_unchanged int GENERATED ALWAYS AS (CASE WHEN note = 'a' AND CAST(doc AS char(3)) = '[1]' AND length(image) = 1 THEN 1 ELSE 0 END) STORED UNIQUE); \
          INSERT INTO t (note) VALUES ('other')"
     );
     let job = Job::new(database, &schema, "");
@@ -157,13 +160,14 @@ fn mirror_keeps_a_value_that_the_change_event_omits(database: Option<String>) {
         json!({"id": 5, "note": omitted, "doc": omitted, "image": "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==", "n": 2}),
     ];
     let (_, tried) = init_and_try(&job, "t", &rows.map(|row| json!({"after": row, "op": "u"})));
-    assert_eq!(tried.matches(": 1 row").count(), 2, "{tried}");
+    // MySQL counts an updated row twice.
+    assert_eq!(tried.replace(": 2 rows", ": 1 row").matches(": 1 row").count(), 2, "{tried}");
 }
 
 fn failing_sample_is_explained_and_the_others_run(database: Option<String>) {
     let config = r#"id = "/event"
 [on.created]
-sql = "INSERT INTO products (id, \"Full Name\") VALUES (:id, 'x')"
+sql = "INSERT INTO products VALUES (:id, 'x', NULL, NULL, 0)"
 params.id.integer = "/id"
 "#;
     let job = Job::new(database, SCHEMA, config);
@@ -192,7 +196,7 @@ params.id.integer = "/id"
     assert!(job.rows("SELECT 'x' FROM products").is_empty() && !job.home.path("queue.db").exists());
 }
 
-const TESTS: [fn(Option<String>); 6] = [
+pub(crate) const TESTS: [fn(Option<String>); 6] = [
     written_config_runs_its_sample_and_changes_nothing,
     connect_schema_gives_units_and_scales,
     column_gets_the_field_of_its_own_name,

@@ -4,7 +4,7 @@
 use crate::run::Home;
 
 /// Runs the experiment, and returns the names of the figures that failed.
-fn failed(broker: &str, more: &[&str], code: i32) -> serde_json::Value {
+pub(crate) fn failed(broker: &str, more: &[&str], code: i32) -> serde_json::Value {
     let home = Home::new();
     let card = home.run(&[&["lab", broker, "lease-takeover", "--json"], more].concat()).expect(code).json();
     assert_eq!(card.at("/assertions").as_array().unwrap().len(), 12);

@@ -7,6 +7,7 @@
         feature = "pulsar",
         feature = "rocketmq",
         feature = "postgres",
+        feature = "mysql",
         feature = "sqlqueue",
         feature = "sqlite"
     )),
@@ -64,6 +65,15 @@ mod migrate;
     feature = "postgres"
 ))]
 mod mirror;
+#[cfg(all(
+    feature = "config",
+    feature = "console",
+    feature = "endpoints",
+    feature = "mysql",
+    feature = "sqlqueue",
+    feature = "sqlite"
+))]
+mod mysql;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
 mod order;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "rabbitmq", feature = "postgres"))]

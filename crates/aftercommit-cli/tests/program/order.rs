@@ -49,7 +49,7 @@ fn finish_in_order(job: &Job, consumer: Service) {
     assert_eq!(job.rows("SELECT account || ':' || n FROM log WHERE at <> n"), [""; 0]);
 }
 
-fn keyless_messages_wait_for_a_retry(database: Option<String>, failures: &str) {
+pub(crate) fn keyless_messages_wait_for_a_retry(database: Option<String>, failures: &str) {
     let (job, consumer) = with_a_failing_account(database, &format!("failures = '{failures}'"));
     assert!(
         consumer
@@ -60,7 +60,7 @@ fn keyless_messages_wait_for_a_retry(database: Option<String>, failures: &str) {
     finish_in_order(&job, consumer);
 }
 
-fn retry_blocks_only_its_key(database: Option<String>, keys: &str) {
+pub(crate) fn retry_blocks_only_its_key(database: Option<String>, keys: &str) {
     let (job, mut consumer) = with_a_failing_account(database, &format!("key = '/account'\n{keys}"));
     assert!(consumer.log().contains("order: by the field /account; later messages wait"));
     consumer.until("the other account", |_| job.rows("SELECT 'x' FROM log").len() == 20);

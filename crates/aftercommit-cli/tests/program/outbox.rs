@@ -6,7 +6,7 @@ use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 use crate::run::{Ended, Home};
 
 /// `evt-1` has failed and `evt-2` waits behind it. The other ids describe their status.
-const EVENTS: &str = "INSERT INTO outbox_events (event_id, aggregate_id, sequence, event_type, destination, payload, status, \
+pub(crate) const EVENTS: &str = "INSERT INTO outbox_events (event_id, aggregate_id, sequence, event_type, destination, payload, status, \
     attempts, last_error, published_at, claim_token, locked_until) VALUES \
     ('evt-1', 'order-1', 1, 'order.created', 'orders', CAST('{}' AS {bytes}), 'failed', 20, 'no queue', NULL, NULL, NULL), \
     ('evt-2', 'order-1', 2, 'order.paid', 'orders', NULL, 'pending', 0, NULL, NULL, NULL, NULL), \
@@ -29,10 +29,14 @@ pub(crate) fn prints(ended: &Ended, all: &[impl AsRef<str>]) {
     }
 }
 
-fn scenario(home: &Home, place: &[&str]) {
+pub(crate) fn scenario(home: &Home, place: &[&str]) {
     let outbox = |words: &[&str]| home.run(&[&["outbox", words[0]], place, &words[1..]].concat());
     // Suggested commands must repeat `--schema`.
-    let schema = if place.contains(&"--schema") { " --schema shop" } else { "" };
+    let schema = place
+        .iter()
+        .position(|word| *word == "--schema")
+        .map(|at| format!(" --schema {}", place[at + 1]))
+        .unwrap_or_default();
 
     let stats = outbox(&["stats"]).expect(0);
     assert_eq!(stats.lines("orders ").len(), 3, "{}", stats.all());

@@ -16,14 +16,14 @@ sql = "INSERT INTO orders (id, qty) VALUES (:id, :qty)"
 params = { id.integer = "/id", qty = { integer = "/qty", optional = true } }
 "#;
 
-struct Deployment {
+pub(crate) struct Deployment {
     home: Home,
     database: String,
     published: usize,
 }
 
 impl Deployment {
-    fn new(database: Option<String>, settings: &str) -> Self {
+    pub(crate) fn new(database: Option<String>, settings: &str) -> Self {
         let home = Home::new();
         let database = database.unwrap_or_else(|| format!("sqlite:{}", home.path("shop.db").display()));
         fs::write(home.path("c.toml"), format!("database = '{database}'\n{settings}\n{CONFIG}")).unwrap();
@@ -54,7 +54,7 @@ impl Deployment {
     }
 
     /// Each step has the damage, the health check's part, and the repair.
-    fn survives(mut self, steps: &[[&str; 3]]) {
+    pub(crate) fn survives(mut self, steps: &[[&str; 3]]) {
         let mut service = self.start();
         let address = service.address();
         for [damage, part, repair] in steps {
@@ -75,11 +75,11 @@ impl Deployment {
 }
 
 /// The circuit breaker probes with later messages, so these must be allowed to overtake.
-const PROBING: &str = "blocking_keys = false";
+pub(crate) const PROBING: &str = "blocking_keys = false";
 
-const RENAMES: [[&str; 3]; 2] = [
+pub(crate) const RENAMES: [[&str; 3]; 2] = [
     ["ALTER TABLE orders RENAME TO old", "handler", "ALTER TABLE old RENAME TO orders"],
-    ["ALTER TABLE orders RENAME qty TO n", "handler", "ALTER TABLE orders RENAME n TO qty"],
+    ["ALTER TABLE orders RENAME COLUMN qty TO n", "handler", "ALTER TABLE orders RENAME COLUMN n TO qty"],
 ];
 
 #[test]

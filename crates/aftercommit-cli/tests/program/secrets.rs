@@ -14,7 +14,7 @@ const FORMS: [&str; 6] =
     [SECRET, "90, 113, 55, 83, 101", "5a71375365", "WnE3U2VDckV0", "pxN1NlQ3JF", "acTdTZUNyRX"];
 
 /// Returns the output.
-fn assert_no_secret(command: &mut Command, filter: &str) -> String {
+pub(crate) fn assert_no_secret(command: &mut Command, filter: &str) -> String {
     let ended = command.env("RUST_LOG", filter).output().unwrap();
     let output = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
     assert_eq!(ended.status.code(), Some(3), "{output}");

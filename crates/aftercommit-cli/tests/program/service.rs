@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection, Row as _, SqliteConnection};
+use sqlx::{AssertSqlSafe, Connection as _, MySqlConnection, PgConnection, Row as _, SqliteConnection};
 
 use crate::run::Home;
 
@@ -92,15 +92,22 @@ pub(crate) fn get(address: &str, path: &str) -> (u16, String) {
         .map_or((0, String::new()), |mut it| (it.status().as_u16(), it.body_mut().read_to_string().unwrap()))
 }
 
-/// Runs SQL on either database, and returns the first column, which must be text.
+/// Runs SQL on any database, and returns the first column, which must be text.
 pub(crate) fn query(url: &str, sql: &str) -> Vec<String> {
-    let sql = sqlx::raw_sql(AssertSqlSafe(sql));
+    let is_mysql = url.starts_with("mysql:");
+    let sql = sqlx::raw_sql(AssertSqlSafe(if is_mysql { for_mysql(sql) } else { sql.to_owned() }));
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         if url.starts_with("sqlite:") {
             let mut conn = SqliteConnection::connect(&format!("{url}?mode=rwc")).await.unwrap();
             let rows = sql.fetch_all(&mut conn).await.unwrap();
             conn.close().await.unwrap();
             rows.iter().map(|row| row.get(0)).collect()
+        } else if is_mysql {
+            let mut conn = MySqlConnection::connect(url).await.unwrap();
+            let rows = sql.fetch_all(&mut conn).await.unwrap();
+            conn.close().await.unwrap();
+            // Ids are binary.
+            rows.iter().map(|row| row.get_unchecked(0)).collect()
         } else {
             // PgBouncer refuses this startup parameter.
             let options = url.parse::<PgConnectOptions>().unwrap().extra_float_digits(None);
@@ -108,6 +115,18 @@ pub(crate) fn query(url: &str, sql: &str) -> Vec<String> {
             rows.iter().map(|row| row.get(0)).collect()
         }
     })
+}
+
+/// Rewrites the types, quotes and times of the SQL that the tests of all databases share.
+fn for_mysql(sql: &str) -> String {
+    let spellings = [
+        (" AS text)", " AS char)"),
+        ("text PRIMARY KEY", "varchar(100) PRIMARY KEY"),
+        ("jsonb", "json"),
+        ("\"Full Name\"", "`Full Name`"),
+        (".000Z'", "'"),
+    ];
+    spellings.iter().fold(sql.to_owned(), |sql, (standard, mysql)| sql.replace(standard, mysql))
 }
 
 /// The files of examples/consume, which the README shows.

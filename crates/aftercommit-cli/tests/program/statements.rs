@@ -43,7 +43,7 @@ fn on_sqlite_a_decimal_acts_like_its_literal() {
     assert_eq!(rows("ours"), rows("literal"));
 }
 
-fn first_start_may_write_to_the_outbox(database: Option<String>) {
+pub(crate) fn first_start_may_write_to_the_outbox(database: Option<String>) {
     let sql = "INSERT INTO outbox_events (destination, aggregate_id) VALUES ('events', :n)";
     let job = Job::new(
         database,

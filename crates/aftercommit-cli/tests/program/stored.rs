@@ -30,7 +30,7 @@ impl Ledger {
     fn consume(&self, settings: &str, ids: &[&str], (sql, count): (&str, usize)) {
         let config = format!(
             "consumer = 'ledger'\nsource = 'entries'\nbroker = '{BROKER}'\ndatabase = '{}'\nid = '/id'\nretry = []\n{settings}\n[on.'*']\n\
-             sql = 'INSERT INTO entries VALUES ((SELECT id FROM accounts WHERE id = :key), :id, (SELECT count(*) FROM entries))'\n\
+             sql = 'INSERT INTO entries SELECT (SELECT id FROM accounts WHERE id = :key), :id, count(*) FROM entries'\n\
              params = {{ key.text = 'key', id.text = 'id' }}",
             self.database
         );
@@ -76,8 +76,9 @@ fn shape(value: &Value) -> Value {
     }
 }
 
-fn switch_and_replay(ledger: &Ledger) {
+pub(crate) fn switch_and_replay(database: Option<String>) {
     const BLOCKING: &str = "failures = 'database'\nblocking_dead_letters = true";
+    let ledger = Ledger::new(database);
     let results = || {
         let commands = [
             ("stats", 0),
@@ -127,14 +128,14 @@ fn switch_and_replay(ledger: &Ledger) {
 
 #[test]
 fn a_consumer_switches_to_sqlite_and_replays_in_order() {
-    switch_and_replay(&Ledger::new(None));
+    switch_and_replay(None);
 }
 
 #[cfg(feature = "postgres")]
 #[test]
 fn a_consumer_switches_to_postgres_and_replays_in_order() {
     let database = crate::database::Database::new();
-    switch_and_replay(&Ledger::new(Some(database.url())));
+    switch_and_replay(Some(database.url()));
 }
 
 #[test]

@@ -1,9 +1,17 @@
-//! The SQL that both databases share.
+//! The SQL that the databases share.
+
+/// On PostgreSQL and SQLite, inserts an inbox record unless it exists.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(super) const RECORD: &str =
+    "INSERT INTO inbox_messages (consumer_name, message_id) VALUES ($1, $2) ON CONFLICT DO NOTHING";
 
 /// Implements [`RunDatabase`](super::RunDatabase) for a type that has a `store` field and the inherent items
 /// `create_storage`, `remove_storage`, `storage_resources` and `VERSION`.
+///
+/// The literals are the dialect's first two placeholders and its 64-bit type in a cast. `$record` inserts an inbox record, and
+/// affects no row if it exists.
 macro_rules! impl_run_database {
-    ($database:ty, $store:ty, $connection:ty) => {
+    ($database:ty, $store:ty, $connection:ty, [$first:literal, $second:literal], $bigint:literal, $record:expr) => {
         #[async_trait::async_trait]
         impl super::RunDatabase for $database {
             async fn version(&self) -> Result<String, LabError> {
@@ -34,15 +42,22 @@ macro_rules! impl_run_database {
             }
 
             async fn processed(&self) -> Result<u64, LabError> {
-                let sql = "SELECT count(*) FROM inbox_messages WHERE consumer_name = $1";
+                let sql = concat!("SELECT count(*) FROM inbox_messages WHERE consumer_name = ", $first);
                 let found = sqlx::query_scalar(sql).bind(CONSUMER).fetch_one(self.store.pool()).await;
                 let found: i64 = found.map_err(LabError::doing("counting inbox records"))?;
                 Ok(found.unsigned_abs())
             }
 
             async fn attempt(&self, id: &str) -> Result<u64, LabError> {
-                let sql = "SELECT CAST(failures AS bigint) FROM inbox_attempts
-                    WHERE consumer_name = $1 AND message_id = $2";
+                let sql = concat!(
+                    "SELECT CAST(failures AS ",
+                    $bigint,
+                    ") FROM inbox_attempts",
+                    " WHERE consumer_name = ",
+                    $first,
+                    " AND message_id = ",
+                    $second
+                );
                 let found = sqlx::query_scalar(sql).bind(CONSUMER).bind(id);
                 let found = found.fetch_optional(self.store.pool()).await;
                 let failures: Option<i64> = found.map_err(LabError::doing("reading the attempts"))?;
@@ -85,12 +100,18 @@ macro_rules! impl_run_database {
             }
 
             async fn write_record(&self, id: &str) -> Result<(), LabError> {
-                let written = sqlx::query(RECORD).bind(CONSUMER).bind(id).execute(self.store.pool()).await;
+                let written = sqlx::query($record).bind(CONSUMER).bind(id).execute(self.store.pool()).await;
                 written.map(drop).map_err(LabError::doing("writing the inbox record"))
             }
 
             async fn is_recorded(&self, id: &str) -> Result<bool, LabError> {
-                let sql = "SELECT count(*) FROM inbox_messages WHERE consumer_name = $1 AND message_id = $2";
+                let sql = concat!(
+                    "SELECT count(*) FROM inbox_messages",
+                    " WHERE consumer_name = ",
+                    $first,
+                    " AND message_id = ",
+                    $second
+                );
                 let found =
                     sqlx::query_scalar(sql).bind(CONSUMER).bind(id).fetch_one(self.store.pool()).await;
                 let found: i64 = found.map_err(LabError::doing("reading the inbox"))?;
@@ -100,7 +121,7 @@ macro_rules! impl_run_database {
             async fn write_both(&self, message: &Message) -> Result<bool, LabError> {
                 let both = async {
                     let mut transaction = self.store.pool().begin().await?;
-                    let record = sqlx::query(RECORD).bind(CONSUMER).bind(id_of(message));
+                    let record = sqlx::query($record).bind(CONSUMER).bind(id_of(message));
                     if record.execute(&mut *transaction).await?.rows_affected() == 0 {
                         return Ok(false);
                     }
@@ -147,13 +168,11 @@ macro_rules! impl_run_database {
         }
 
         async fn effect(db: &mut $connection, message: &Message) -> Result<(), sqlx::Error> {
-            let sql = "INSERT INTO effects (message_id, order_id) VALUES ($1, $2)";
+            let sql =
+                concat!("INSERT INTO effects (message_id, order_id) VALUES (", $first, ", ", $second, ")");
             let order = message.aggregate_id.as_deref().unwrap_or_default();
             sqlx::query(sql).bind(id_of(message)).bind(order).execute(db).await.map(drop)
         }
-
-        const RECORD: &str = "INSERT INTO inbox_messages (consumer_name, message_id) VALUES ($1, $2)
-            ON CONFLICT DO NOTHING";
     };
 }
 

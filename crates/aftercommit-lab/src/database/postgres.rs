@@ -1,23 +1,18 @@
 //! PostgreSQL: each run has its own schema, which is its connections' `search_path`.
 
-use std::time::Duration;
-
 use aftercommit::sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions};
-use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection};
+use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::sql::{PgInbox, PgInboxOptions, postgres_server};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_conformance::faults::{FaultyHandler, Script};
-use tokio::time::timeout;
 
-use super::common::impl_run_database;
+use super::common::{RECORD, impl_run_database};
+use super::server::{CONNECT_TIMEOUT, probe};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
-use crate::error::timed_out;
 use crate::order::id_of;
 use crate::resource::{Resource, word};
 use crate::role::Journal;
-
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Postgres {
     store: PgInbox,
@@ -31,17 +26,7 @@ pub(super) async fn open(ctx: &RunContext) -> Result<Postgres, LabError> {
     let server = postgres_server(&ctx.database)?;
     let server = server.application_name("aftercommit-lab").options([("search_path", &schema)]);
     let location = format!("PostgreSQL at {}", address(&server));
-    // A pool would keep retrying and then report only a timeout.
-    let timeout_message = format!("{location} did not respond within {CONNECT_TIMEOUT:?}");
-    let first = timeout(CONNECT_TIMEOUT, PgConnection::connect_with(&server)).await;
-    let first =
-        first.map_err(|_| LabError::doing(timeout_message)(timed_out()))?.map_err(|error| match error {
-            sqlx::Error::Database(error) => {
-                LabError::doing(format!("{location} refused access"))(error.into_error())
-            }
-            error => LabError::doing(format!("{location} cannot be reached"))(error),
-        })?;
-    first.close().await.map_err(LabError::doing(format!("disconnecting from {location}")))?;
+    probe(&server, &location).await?;
     let pool = PgPoolOptions::new().max_connections(5).acquire_timeout(CONNECT_TIMEOUT);
     let options = PgInboxOptions::default().schema(&*schema);
     let options = options.map_err(LabError::doing("validating the schema name"))?;
@@ -87,4 +72,4 @@ fn address(server: &PgConnectOptions) -> String {
     socket.unwrap_or_else(|| format!("{}:{}", server.get_host(), server.get_port()))
 }
 
-impl_run_database!(Postgres, PgInbox, PgConnection);
+impl_run_database!(Postgres, PgInbox, PgConnection, ["$1", "$2"], "bigint", RECORD);

@@ -5,7 +5,7 @@ use aftercommit::sql::{SqliteInbox, SqliteInboxOptions, sqlite_file};
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_conformance::faults::{FaultyHandler, Script};
 
-use super::common::impl_run_database;
+use super::common::{RECORD, impl_run_database};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::order::id_of;
@@ -41,4 +41,4 @@ impl Sqlite {
     }
 }
 
-impl_run_database!(Sqlite, SqliteInbox, SqliteConnection);
+impl_run_database!(Sqlite, SqliteInbox, SqliteConnection, ["$1", "$2"], "bigint", RECORD);

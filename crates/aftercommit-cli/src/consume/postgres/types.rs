@@ -11,7 +11,8 @@ use aftercommit::sql::sqlx::{
 
 use super::block;
 use crate::config::parameter::{Kind, Parameter};
-use crate::config::statement::{Statement, tokens};
+use crate::config::statement::Statement;
+use crate::config::syntax::Syntax;
 use crate::consume::dialect::{Prepared, code};
 
 /// Names a type without any length limit, because a cast would truncate where an assignment fails. So it resolves a domain,
@@ -95,7 +96,7 @@ pub(super) async fn prepare(
 /// the old one. It parses a statement again when its tables change, and the planner removes them, so they cost nothing per message.
 fn guard(statement: &Statement, columns: &[(String, Oid, String)], inferred: &[(usize, Oid)]) -> String {
     let sql = statement.render(|_| " ".to_owned());
-    let words = tokens(&sql);
+    let words = Syntax::Standard.tokens(&sql);
     // An insert need not name its columns, and the type of `day + :delay` is not its column's.
     let is_relevant = |(name, oid, _): &&(String, Oid, String)| {
         inferred.iter().any(|(_, it)| it == oid)

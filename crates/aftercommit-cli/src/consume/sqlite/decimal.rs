@@ -2,7 +2,8 @@
 //!
 //! Any text is greater than any number there, so only a decimal that is just stored, cast or concatenated stays text.
 
-use crate::config::statement::{Statement, tokens};
+use crate::config::statement::Statement;
+use crate::config::syntax::Syntax;
 
 /// The addition converts as a literal would, so `5.0` stays a float. The cast makes a comparison with a text column numeric.
 pub(super) const AS_NUMBER: &str = "CAST(? + 0 AS NUMERIC)";
@@ -32,7 +33,7 @@ fn is(token: Option<&&str>, words: &[&str]) -> bool {
 /// Whether this occurrence of a parameter can stay text.
 pub(super) fn stays_text(statement: &Statement, occurrence: usize) -> bool {
     let sql = statement.render(|other| if other == occurrence { MARK } else { "?" }.to_owned());
-    let tokens = tokens(&sql);
+    let tokens = Syntax::Standard.tokens(&sql);
     tokens.iter().position(|token| *token == MARK).is_some_and(|at| is_text(&tokens[..at], &tokens[at + 1..]))
 }
 
@@ -91,7 +92,7 @@ mod tests {
 
     #[test]
     fn decimal_stays_text_only_where_it_is_stored_cast_or_concatenated() {
-        let is_text = |sql| stays_text(&parse_one(sql, &["x"]), 0);
+        let is_text = |sql| stays_text(&parse_one(sql, &["x"], Syntax::Standard), 0);
         for sql in [
             "INSERT INTO t (a, b) VALUES (f(1), :x)",
             "INSERT INTO t VALUES (1), (coalesce(:x, 0)) ON CONFLICT DO NOTHING",

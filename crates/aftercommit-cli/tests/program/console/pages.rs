@@ -4,7 +4,7 @@ use super::{Console, href, ledger, publish, wait_for_rows};
 use crate::job::Job;
 use crate::run::Home;
 
-macro_rules! on_both {
+macro_rules! on_every_database {
     ($($test:ident),+) => {
         mod sqlite {
             $(#[test]
@@ -19,10 +19,14 @@ macro_rules! on_both {
                 super::$test(Some(crate::database::Database::new().url()));
             })+
         }
+        #[cfg(all(feature = "endpoints", feature = "mysql"))]
+        mod mysql {
+            crate::mysql::on_both_servers!($($test: |url| super::super::$test(Some(url.to_owned())),)+);
+        }
     };
 }
 
-on_both!(
+on_every_database!(
     confirmation_covers_its_group_and_nothing_that_arrives_later,
     outbox_changes_cover_exactly_the_counted_events,
     empty_unmatched_and_unreadable_pages_differ

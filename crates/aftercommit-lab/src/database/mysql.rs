@@ -1,0 +1,75 @@
+//! MySQL and MariaDB: each run has its own database, which is its connections' default.
+
+use aftercommit::sql::sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlPoolOptions};
+use aftercommit::sql::sqlx::{self, AssertSqlSafe, Connection as _, Executor as _};
+use aftercommit::sql::{MySqlInbox, mysql_server};
+use aftercommit::{Consumer, Failure, Handled, Handler, Message};
+use aftercommit_conformance::faults::{FaultyHandler, Script};
+
+use super::common::impl_run_database;
+use super::server::{CONNECT_TIMEOUT, probe};
+use crate::LabError;
+use crate::context::{CONSUMER, RunContext};
+use crate::order::id_of;
+use crate::resource::{Resource, word};
+use crate::role::Journal;
+
+/// `ON DUPLICATE KEY UPDATE` would report a row for a duplicate too. The run's ids are too short for `IGNORE` to truncate them.
+const RECORD: &str = "INSERT IGNORE INTO inbox_messages (consumer_name, message_id) VALUES (?, ?)";
+
+pub(super) struct MySql {
+    store: MySqlInbox,
+    database: String,
+    server: MySqlConnectOptions,
+    location: String,
+}
+
+pub(super) async fn open(ctx: &RunContext) -> Result<MySql, LabError> {
+    let (database, server) = (ctx.schema(), mysql_server(&ctx.database)?);
+    let socket = server.get_socket().map(|path| path.display().to_string());
+    let address = socket.unwrap_or_else(|| format!("{}:{}", server.get_host(), server.get_port()));
+    let location = format!("MySQL at {address}");
+    probe(&server, &location).await?;
+    let pool = MySqlPoolOptions::new().max_connections(5).acquire_timeout(CONNECT_TIMEOUT);
+    let store = MySqlInbox::new(pool.connect_lazy_with(server.clone().database(&database)));
+    Ok(MySql { store, database, server, location })
+}
+
+impl MySql {
+    const VERSION: &str = "SELECT version()";
+
+    /// The pool cannot connect while the run's database is missing.
+    async fn execute_outside(&self, sql: String) -> Result<(), sqlx::Error> {
+        let mut connection = MySqlConnection::connect_with(&self.server).await?;
+        connection.execute(AssertSqlSafe(sql)).await?;
+        connection.close().await
+    }
+
+    async fn create_storage(&self) -> Result<(), LabError> {
+        let created = self.execute_outside(format!("CREATE DATABASE {}", self.database)).await;
+        created
+            .map_err(LabError::doing(format!("creating the database {} on {}", self.database, self.location)))
+    }
+
+    async fn remove_storage(&self) -> Result<(), LabError> {
+        let removed = self.execute_outside(format!("DROP DATABASE IF EXISTS {}", self.database)).await;
+        self.store.pool().close().await;
+        removed.map_err(LabError::doing(format!(
+            "removing the database {} from {}",
+            self.database, self.location
+        )))
+    }
+
+    fn storage_resources(&self) -> Vec<Resource> {
+        let (server, database) = (&self.server, &self.database);
+        let address = server.get_socket().map_or_else(
+            || format!("--protocol=tcp -h {} -P {}", word(server.get_host()), server.get_port()),
+            |path| format!("-S {}", word(&path.to_string_lossy())),
+        );
+        let command =
+            format!("mysql {address} -u {} -p -e 'DROP DATABASE {database}'", word(server.get_username()));
+        vec![Resource { what: format!("the database {database} on {}", self.location), command }]
+    }
+}
+
+impl_run_database!(MySql, MySqlInbox, MySqlConnection, ["?", "?"], "SIGNED", RECORD);
