@@ -33,7 +33,7 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
 
 async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Result<(), CliError> {
     let backend = database.backend();
-    let location = backend.location().await.map_err(|error| failed(error, "the database", advice))?;
+    let location = backend.location().await.map_err(|error| failed(error, "the database", RETRY_ADVICE))?;
     let failed = |error| failed(error, &location, advice);
     let version = async || {
         let version = backend.version(&format!("{prefix}inbox_schema_versions")).await;
@@ -66,8 +66,8 @@ async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Res
 
 /// Applied versions are recorded, so a migration does not recreate what was dropped later. The check finds that.
 fn report_check(checked: Result<(), StoreError>, location: &str) -> Result<(), CliError> {
-    const RESTORE: &str = "restore what was dropped or altered from a backup; or, if the data is not needed, drop all tables that \
-        `migrate` creates, including inbox_schema_versions, and run it again";
+    const RESTORE: &str = "if a privilege is missing, grant it; otherwise restore what was dropped or altered from a backup; or, if \
+        the data is not needed, drop all tables that `migrate` creates, including inbox_schema_versions, and run it again";
     match checked {
         Ok(()) => Ok(()),
         Err(error) if error.fault() == Fault::Schema => {

@@ -5,7 +5,7 @@
 //! first unpublished event. It looks unpublished whether it is unclaimed, claimed, or locked by an uncommitted claim, so nothing
 //! overtakes it.
 //!
-//! One statement reads a *window* of the longest due events, and takes:
+//! One statement, or on MySQL one transaction, reads a *window* of the longest due events, and takes:
 //!
 //! 1. the window's events that are in no queue, and the head of each queue that has an event in the window;
 //! 2. if a full window has few queues, the heads of other queues, found by skipping through the index of queues, so that many

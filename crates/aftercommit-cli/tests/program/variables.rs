@@ -18,7 +18,7 @@ fn an_error_names_the_variable() {
     let home = Home::new();
     for (variable, value, code) in [
         ("AFTERCOMMIT_BROKER_URL", OsStr::new("nats://u:secret@h"), 2),
-        ("AFTERCOMMIT_DATABASE_URL", OsStr::new("mysql://u:secret@h/d"), 2),
+        ("AFTERCOMMIT_DATABASE_URL", OsStr::new("oracle://u:secret@h/d"), 2),
         ("AFTERCOMMIT_BROKER_URL", OsStr::from_bytes(b"amqp://\xff"), 2),
         #[cfg(feature = "rabbitmq")]
         ("AFTERCOMMIT_BROKER_URL", OsStr::new("amqp://u:secret@127.0.0.1:1"), 3),
@@ -28,7 +28,7 @@ fn an_error_names_the_variable() {
         let ended = run(&home, &["demo"], &[(variable, value)]).expect(code);
         assert!(ended.err.contains(variable) && !ended.err.contains("secret"), "{}", ended.all());
     }
-    let url = OsStr::new("mysql://u:secret@h/d");
+    let url = OsStr::new("oracle://u:secret@h/d");
     let ended = run(&home, &["migrate"], &[("AFTERCOMMIT_DATABASE_URL", url)]).expect(2);
     assert!(ended.err.contains("AFTERCOMMIT_DATABASE_URL"), "{}", ended.all());
     // An option overrides the variable, and the error names the option.

@@ -42,7 +42,8 @@ CREATE TABLE IF NOT EXISTS {events} (
         <=> concat_ws(' ', event_id, aggregate_id, destination)),
     UNIQUE KEY by_id (event_id),
     UNIQUE KEY by_sequence (aggregate_id, sequence),
-    KEY by_due (outcome, next_attempt_at, position),
+    -- It has all that a claim reads from its window, which may be a long backlog behind leased events.
+    KEY by_due (outcome, next_attempt_at, position, attempts, queue, aggregate_id, destination),
     KEY by_queue (queue, aggregate_id, destination, sequence, position),
     KEY by_publication (published_at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC DEFAULT CHARSET = utf8mb4 COLLATE = utf8mb4_bin COMMENT = 'aftercommit';

@@ -7,7 +7,6 @@ use super::migrate;
 use super::settings::{self, Settings};
 use super::store::MySqlInbox;
 use crate::executor::{Database as _, READ_WRITE};
-use crate::migration::missing_table;
 use crate::names::backquoted;
 
 /// Selects the tables to check.
@@ -93,7 +92,9 @@ async fn require(inbox: &MySqlInbox, table: &str, privileges: &[&str]) -> Result
     let what = if migrate::is_visible(inbox, table).await? {
         format!("the user lacks a required privilege; run {grant}")
     } else {
-        format!("{}; if it exists, run {grant}", missing_table(&name))
+        format!(
+            "table {name} is missing or hidden from this user; run migrate(), or if it exists, run {grant}"
+        )
     };
     Err(StoreError::new(Fault::Schema, what))
 }

@@ -9,9 +9,9 @@ use sqlx::{AssertSqlSafe, Column as _, Row as _, TypeInfo as _, ValueRef as _};
 use time::OffsetDateTime;
 
 use super::check::{self, Feature};
-use super::fault;
 use super::session::MySqlSession;
 use super::store::MySqlInbox;
+use super::{fault, packet};
 use crate::clock::Clock;
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind, list};
 use crate::session::Phase;
@@ -178,8 +178,12 @@ impl MySqlSession {
     }
 
     /// MySQL syncs every commit, but one that an acknowledgement follows also checks that it still does.
-    fn before_commit(&self, durability: Durability) -> &'static str {
-        if durability == Durability::Full { self.shared.sql.require_durable } else { "DO 0" }
+    fn before_commit(&self, durability: Durability) -> String {
+        if durability == Durability::Full {
+            self.shared.sql.require_durable.clone()
+        } else {
+            "DO 0".to_owned()
+        }
     }
 }
 
@@ -209,10 +213,22 @@ impl Executor for MySqlSession {
         sql: &str,
         values: &[Value],
     ) -> Result<Vec<Row>, StoreError> {
+        self.phase.expect(&[Phase::Idle, Phase::Open], call)?;
         let rows = if values.is_empty() {
             self.write_rows(call, sql).await?
         } else {
             let (sql, values) = positional(sql, values);
+            let bytes = values
+                .iter()
+                .map(|value| if let Value::Bytes(Some(bytes)) = value { bytes.len() } else { 0 })
+                .sum();
+            let (phase, limit) = (self.phase, self.start_call());
+            // As on a full disk, the message waits for the operator.
+            let checked =
+                tokio::time::timeout(limit, packet::check(self.conn(), call, bytes, Fault::Full)).await;
+            let timed_out =
+                |_| StoreError::new(Fault::Unavailable, format!("{call} failed: the server did not respond"));
+            self.phase.finish(checked.map_err(timed_out).flatten(), phase)?;
             let query = sqlx::query(AssertSqlSafe(self.shared.tables.fill(&sql)));
             self.write_query(call, bind(query, &values)).await?
         };
@@ -221,7 +237,7 @@ impl Executor for MySqlSession {
 
     async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], call)?;
-        self.write_and_commit(call, self.before_commit(durability)).await.map(drop)
+        self.write_and_commit(call, &self.before_commit(durability)).await.map(drop)
     }
 
     async fn confirm_records(&mut self) -> Result<(), StoreError> {

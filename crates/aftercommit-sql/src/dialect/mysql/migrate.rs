@@ -103,7 +103,17 @@ impl Migrator<'_> {
             if let (Some(schema), true) = (&self.shared.schema, self.run(&exists).await?.is_empty()) {
                 self.run(&format!("CREATE DATABASE IF NOT EXISTS {}", backquoted(schema))).await?;
             }
-            self.run(VERSIONS).await?;
+            self.try_run(VERSIONS).await.map_err(|source| {
+                if !fault::is_denied(&source) {
+                    return failed(source);
+                }
+                let what = format!(
+                    "migrating failed: this user may neither read nor create {}; if it exists, grant SELECT on it, and otherwise \
+                     migrate as a user with CREATE",
+                    self.shared.tables.versions
+                );
+                StoreError::new(Fault::Refused, what).with_source(source)
+            })?;
         }
         let steps = missing(MIGRATIONS, version(&self.run(VERSION).await?))?;
         for step in steps {
@@ -136,9 +146,10 @@ impl Migrator<'_> {
         let found = self.run(&comments(self.shared, ADDITIONS.iter().map(|addition| addition.table))).await?;
         for addition in absent(self.shared, &found) {
             match self.try_run(addition.sql.trim_end()).await {
-                Err(source) if fault::is_denied(&source) => tracing::warn!(
+                // The table may well exist, because the user cannot see one without a privilege on it.
+                Err(source) if fault::is_denied(&source) => tracing::debug!(
                     table = addition.name,
-                    "this user may not create or access a table that an optional feature needs; to use that, migrate as one who may"
+                    "this user may neither access nor create a table that an optional feature needs"
                 ),
                 result => drop(result.map_err(failed)?),
             }

@@ -12,6 +12,7 @@ mod lease;
 mod migrate;
 mod options;
 mod outbox;
+mod packet;
 mod retention;
 mod sequences;
 mod session;

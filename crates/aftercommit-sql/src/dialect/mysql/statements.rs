@@ -11,10 +11,9 @@ use super::options::MySqlInboxOptions;
 pub(super) const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
 const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
 
-/// Fails with [`WRONG_VALUE`](super::fault::WRONG_VALUE) if an operator has made commits unsafe since the startup check. Otherwise it
-/// changes nothing.
-const REQUIRE_DURABLE: &str = "SET sql_safe_updates = \
-    if(@@innodb_flush_log_at_trx_commit IN (1, 3) AND (@@sync_binlog = 1 OR @@log_bin = 0), @@sql_safe_updates, 2)";
+/// False if an operator has made commits unsafe since the startup check.
+const IS_DURABLE: &str =
+    "(@@innodb_flush_log_at_trx_commit IN (1, 3) AND (@@sync_binlog = 1 OR @@log_bin = 0))";
 
 const MYSQL: &str = "/*!80000";
 const MARIADB: &str = "/*M!";
@@ -30,7 +29,9 @@ pub(super) struct Statements {
     pub(super) begin: String,
     pub(super) commit: String,
     pub(super) rollback: String,
-    pub(super) require_durable: &'static str,
+    pub(super) is_durable: &'static str,
+    /// Fails with [`WRONG_VALUE`](super::fault::WRONG_VALUE) unless commits are durable, and changes nothing.
+    pub(super) require_durable: String,
 }
 
 impl Statements {
@@ -52,13 +53,15 @@ impl Statements {
             ("character_set_results", "NULL"),
         ];
         let (set, restore) = change(&timeouts, &own.map(|(name, value)| (None, name, value.to_owned())));
+        let is_durable = if options.allow_unsafe_commit { "true" } else { IS_DURABLE };
         Self {
             before_handler,
             after_handler,
             begin: format!("{set}; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION"),
             commit: format!("{COMMIT}; {restore}"),
             rollback: format!("{ROLLBACK}; {restore}"),
-            require_durable: if options.allow_unsafe_commit { "DO 0" } else { REQUIRE_DURABLE },
+            is_durable,
+            require_durable: format!("SET sql_safe_updates = if({is_durable}, @@sql_safe_updates, 2)"),
         }
     }
 }

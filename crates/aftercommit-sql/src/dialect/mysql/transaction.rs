@@ -61,10 +61,11 @@ impl Transaction {
         format!("{} AND claim_token = {}", of_messages(consumer, ids), self.token)
     }
 
-    /// Fails with [`OUT_OF_RANGE`](fault::OUT_OF_RANGE) if a claim is missing, so that a COMMIT in the same query does not run.
-    fn proof(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+    /// Fails with [`OUT_OF_RANGE`](fault::OUT_OF_RANGE) if a claim is missing or commits are not durable, so that a COMMIT in the
+    /// same query does not run.
+    fn proof(self, consumer: &ConsumerName, ids: &[&MessageId], is_durable: &str) -> String {
         format!(
-            "SELECT ~0 + (count(*) <> {}) INTO @aftercommit FROM {{messages}} WHERE {} LIMIT 1",
+            "SELECT ~0 + (count(*) <> {} OR {is_durable} = 0) INTO @aftercommit FROM {{messages}} WHERE {} LIMIT 1",
             ids.len(),
             self.holds(consumer, ids)
         )
@@ -199,7 +200,7 @@ impl MySqlSession {
         if transaction.held != ids.len() {
             return Err(self.abort(Phase::Failed, CLAIM_MISSING));
         }
-        Ok(vec![transaction.proof(consumer, ids), self.shared.sql.require_durable.to_owned()])
+        Ok(vec![transaction.proof(consumer, ids, self.shared.sql.is_durable)])
     }
 
     pub(super) async fn run_proof(
@@ -208,8 +209,21 @@ impl MySqlSession {
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
         let proof = self.proof(consumer, ids)?;
-        let result = self.execute(&proof).await.result.map(drop).map_err(proof_error);
+        let result = match self.execute(&proof).await.result {
+            Ok(_) => Ok(()),
+            Err(source) => Err(self.proof_error(source).await),
+        };
         self.phase.finish(result, Phase::Proved)
+    }
+
+    async fn proof_error(&mut self, source: sqlx::Error) -> StoreError {
+        if fault::number(&source) != Some(fault::OUT_OF_RANGE) {
+            return fault::error(PROOF, source);
+        }
+        match self.send(self.shared.sql.require_durable.clone()).await {
+            Ok(_) => StoreError::new(Fault::Aborted, CLAIM_MISSING),
+            Err(source) => fault::error(PROOF, source),
+        }
     }
 
     /// Proves, commits and claims the next id, in one round trip.
@@ -242,9 +256,11 @@ impl MySqlSession {
         match (result, next) {
             (Err(source), _) if completed < through_commit => {
                 self.transaction = Some(ending);
-                return self
-                    .phase
-                    .finish(Err(commit_error(source, completed + 1 == through_commit)), Phase::Failed);
+                let may_have_committed =
+                    completed + 1 == through_commit || fault::of_statement(&source) == Fault::Unavailable;
+                let error =
+                    if may_have_committed { commit_error(source) } else { self.proof_error(source).await };
+                return self.phase.finish(Err(error), Phase::Failed);
             }
             (Ok(met_duplicate), Some((_, _, id))) => {
                 (self.phase, self.claimed_ahead) = (Phase::Open, Some((id, met_duplicate)))
@@ -303,22 +319,8 @@ impl MySqlSession {
     }
 }
 
-fn proof_error(source: sqlx::Error) -> StoreError {
-    if fault::number(&source) == Some(fault::OUT_OF_RANGE) {
-        return StoreError::new(Fault::Aborted, CLAIM_MISSING);
-    }
-    fault::error(PROOF, source)
-}
-
-/// Classifies an error of a query that contains COMMIT. MySQL has no deferred constraints, so of COMMIT's own errors only a deadlock or a
-/// rolled-back transaction proves that it did not commit.
-fn commit_error(source: sqlx::Error, is_of_commit: bool) -> StoreError {
-    match fault::of_statement(&source) {
-        Fault::Unavailable => fault::with_fault(Fault::Unknown, "commit", source),
-        _ if !is_of_commit => proof_error(source),
-        _ => {
-            let is_conflict = fault::of_handler(&source) == Some(Fault::Conflict);
-            fault::with_fault(if is_conflict { Fault::Conflict } else { Fault::Unknown }, "commit", source)
-        }
-    }
+/// MySQL has no deferred constraints, so only a conflict proves that COMMIT has failed.
+fn commit_error(source: sqlx::Error) -> StoreError {
+    let is_conflict = fault::of_handler(&source) == Some(Fault::Conflict);
+    fault::with_fault(if is_conflict { Fault::Conflict } else { Fault::Unknown }, "commit", source)
 }

@@ -1,10 +1,13 @@
 //! Settings of the whole server, and restarts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::store::StoreStage as _;
-use aftercommit_core::{Fault, chain};
+use aftercommit_core::{Destination, Fault, Message, Subscription, chain};
+use aftercommit_inbox::failures::{Record, Scope};
 use aftercommit_inbox::{InboxStore as _, Session as _};
+use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::ConnectOptions as _;
 use xtask::services::mysql::{Flavor, Node, NodeOptions};
@@ -64,6 +67,30 @@ async fn nothing_commits_after_a_lock_timeout_that_rolls_back() {
         assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
         session.rollback().await.unwrap();
         expect_nothing_committed(&stage).await;
+    }
+}
+
+#[tokio::test]
+async fn a_message_above_the_packet_limit_is_refused_by_name() {
+    for flavor in FLAVORS {
+        let (_node, stage) = start(flavor, "max_allowed_packet = 1M").await;
+        let store = migrated(&stage).await;
+        let message = |bytes| Message::new(vec![b'x'; bytes]).with_id("large");
+        let (outbox, mut tx) = (store.outbox(), store.pool().begin().await.unwrap());
+        let event = |bytes| [Event::new(Destination::new("orders"), message(bytes)).unwrap()];
+        let refused = outbox.append(&mut tx, &event(3 << 19)).await.unwrap_err();
+        outbox.append(&mut tx, &event(1 << 19)).await.unwrap();
+        tx.commit().await.unwrap();
+
+        let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
+        let record = Record::new(&scope, Arc::new(message(3 << 19)), None);
+        let full = store.failure_store().unwrap().enqueue(&scope, &[record]).await.unwrap_err();
+        for (error, fault) in [(refused, Fault::Refused), (full, Fault::Full)] {
+            assert!(
+                error.fault() == fault && error.to_string().contains("max_allowed_packet of 1048576"),
+                "{error}"
+            );
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use sqlx::mysql::MySqlConnection;
 use sqlx::{AssertSqlSafe, Connection as _};
 
 use super::super::executor::{decode, fetch, text};
-use super::super::fault;
+use super::super::{fault, packet};
 use super::MySqlOutbox;
 use crate::executor::{Row, list};
 use crate::outbox_sql::Statement;
@@ -142,6 +142,7 @@ async fn insert(
     };
     let largest = statements.iter().map(size).max().unwrap_or(0);
     for rows in statements.chunks((MAX_BYTES / largest.max(1)).clamp(1, MAX_ROWS)) {
+        packet::check(db, call, rows.iter().map(size).sum(), Fault::Refused).await?;
         let sql = &rows[0].sql;
         let another = format!(", {}", sql.rsplit_once("VALUES ").unwrap_or_default().1);
         // The server limits the prepared statements of all connections together.

@@ -26,7 +26,7 @@ const CALL: &str = "claiming events";
 const COLUMNS: &str = "next_attempt_at, position, event_id, sequence, attempts, claims, destination, routing_key, event_type, \
     schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers, native, payload, occurred_at";
 
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone)]
 struct Queue {
     /// The column `queue`.
     kind: i64,
@@ -57,14 +57,13 @@ fn first_events(
     )
 }
 
-#[derive(Clone, PartialEq, Eq, Hash)]
 enum Candidate {
     /// The position of an event that is in no queue.
     Event(i64),
     Queue(Queue),
 }
 
-/// The condition on the events of the window and on the heads of queues.
+/// The request's condition on the events of the window and on the heads of queues.
 fn selected(wanted: &ClaimRequest<'_>) -> String {
     let ones = wanted.destinations.ones().map(|one| {
         format!(
@@ -76,7 +75,7 @@ fn selected(wanted: &ClaimRequest<'_>) -> String {
     let names = wanted.destinations.names().map(|name| format!("destination = {}", text(name)));
     let is_listed = Vec::from_iter(ones.chain(names).chain(["false".to_owned()])).join(" OR ");
     let conditions = [
-        Some(format!("{DUE} AND ({is_listed}) = {}", wanted.destinations.is_only())),
+        Some(format!("({is_listed}) = {}", wanted.destinations.is_only())),
         wanted.refused.map(|refused| format!("(attempts > 0) = {refused}")),
         wanted.newer_than.map(|age| format!("next_attempt_at >= {}", DIALECT.clock.ago(age))),
     ];
@@ -125,7 +124,8 @@ impl Claim<'_> {
         Ok(self.run(&sql).await?.iter().filter_map(|row| Some((row.int(0)?, row.count(1)))).collect())
     }
 
-    /// Returns the window's candidates in the order of their first events, and its end.
+    /// Returns the window's candidates in the order of their first events, and its end. It includes leased events, so that it
+    /// reads only the index.
     async fn read_window(
         &mut self,
         window: &Window<OffsetDateTime>,
@@ -138,7 +138,7 @@ impl Claim<'_> {
         });
         let sql = format!(
             "SELECT position, next_attempt_at, queue, aggregate_id, destination FROM {{events}} FORCE INDEX (by_due) \
-             WHERE {} {after} ORDER BY next_attempt_at, position LIMIT {}",
+             WHERE outcome IS NULL AND next_attempt_at <= {NOW} AND {} {after} ORDER BY next_attempt_at, position LIMIT {}",
             selected(self.wanted),
             window.size
         );
@@ -147,17 +147,21 @@ impl Claim<'_> {
             .last()
             .filter(|_| i64::try_from(rows.len()) == Ok(window.size))
             .and_then(|row| row.time(1).zip(row.int(0)));
-        let candidate = |row: &Row| match row
-            .int(2)
-            .filter(|_| self.wanted.orders.of(&row.string(4)) != Order::None)
-        {
-            Some(kind) => {
-                Some(Candidate::Queue(Queue { kind, aggregate: row.string(3), destination: row.string(4) }))
+        let (mut candidates, mut queues) = (Vec::new(), HashSet::new());
+        for row in &rows {
+            let [aggregate, destination] = [3, 4].map(|column| row.text(column).unwrap_or_default());
+            match row.int(2).filter(|_| self.wanted.orders.of(destination) != Order::None) {
+                Some(kind) if queues.insert((kind, aggregate, destination)) => {
+                    candidates.push(Candidate::Queue(Queue {
+                        kind,
+                        aggregate: aggregate.to_owned(),
+                        destination: destination.to_owned(),
+                    }))
+                }
+                Some(_) => {}
+                None => candidates.extend(row.int(0).map(Candidate::Event)),
             }
-            None => row.int(0).map(Candidate::Event),
-        };
-        let mut candidates = Vec::from_iter(rows.iter().filter_map(candidate));
-        let queues = HashSet::<&Queue>::from_iter(candidates.iter().filter_map(Candidate::queue));
+        }
         let limit = usize::try_from(window.min_queues).unwrap_or(0);
         if let Some(last) = candidates
             .iter()
@@ -165,11 +169,10 @@ impl Claim<'_> {
             .find_map(Candidate::queue)
             .filter(|_| end.is_some() && queues.len() < limit)
         {
-            let others = self.other_queues(last, limit).await?;
+            let mut others = self.other_queues(last, limit).await?;
+            others.retain(|other| !queues.contains(&(other.kind, &other.aggregate, &other.destination)));
             candidates.extend(others.into_iter().map(Candidate::Queue));
         }
-        let mut seen = HashSet::new();
-        candidates.retain(|candidate| seen.insert(candidate.clone()));
         Ok((candidates, end))
     }
 
@@ -205,7 +208,7 @@ impl Claim<'_> {
         &mut self,
         mut candidates: &[Candidate],
     ) -> Result<VecDeque<(Queue, Vec<i64>)>, StoreError> {
-        let mut open = VecDeque::new();
+        let (mut open, condition) = (VecDeque::new(), format!("{DUE} AND {}", selected(self.wanted)));
         while !candidates.is_empty() && self.remaining() > 0 {
             // If the last events wanted were tried one by one, each blocked queue would cost a round trip.
             let count = self.remaining().max(candidates.len() / 8);
@@ -216,7 +219,7 @@ impl Claim<'_> {
                 Candidate::Event(position) => Some(*position),
                 Candidate::Queue(_) => heads.next().and_then(|row| row.int(0)),
             }));
-            let locked = self.lock(positions.iter().flatten().copied(), &selected(self.wanted)).await?;
+            let locked = self.lock(positions.iter().flatten().copied(), &condition).await?;
             for (candidate, position) in next.iter().zip(positions) {
                 if let Some(position) = position.filter(|position| self.take(*position, &locked)) {
                     open.extend(candidate.queue().map(|queue| (queue.clone(), vec![position])));
