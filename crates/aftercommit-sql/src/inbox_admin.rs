@@ -121,7 +121,7 @@ pub(crate) async fn with_sources(
 /// Lists the consumers that have rows in these tables, with one index lookup for each consumer and table. In a recursive query, MySQL
 /// would scan the index for each.
 async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>, StoreError> {
-    let (mut executor, mut names) = (db.executor().await?, Vec::<String>::new());
+    let mut names = Vec::<String>::new();
     loop {
         let last = (db.dialect().text)(names.last().map_or("", String::as_str));
         let next =
@@ -130,7 +130,7 @@ async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>,
             "SELECT min(name) FROM ({}) AS n",
             Vec::from_iter(tables.iter().map(next)).join(" UNION ALL ")
         );
-        match executor.read("listing the consumers", &sql, &[]).await?.first().and_then(|row| row.text(0)) {
+        match db.select("listing the consumers", &sql, &[]).await?.first().and_then(|row| row.text(0)) {
             Some(name) => names.push(name.to_owned()),
             None => return Ok(names),
         }

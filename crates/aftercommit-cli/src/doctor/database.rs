@@ -56,8 +56,8 @@ fn accepted(finding: Finding) -> Finding {
         return finding;
     }
     Finding::warn(
-        finding.place,
+        &finding.place,
         format!("{} (accepted with --allow-unsafe-commit)", finding.what),
-        finding.mend,
+        finding.fix(),
     )
 }

@@ -41,6 +41,17 @@ async fn opened(file: &Path) -> SqliteInbox {
 }
 
 #[tokio::test]
+async fn default_pool_serves_queries_while_six_consumers_hold_sessions() {
+    let stage = here().await;
+    let store = opened(&stage.file()).await;
+    let mut sessions = Vec::new();
+    for _ in 0..6 {
+        sessions.push(store.open().await.unwrap());
+    }
+    assert!(store.is_empty_for(&billing()).await.unwrap());
+}
+
+#[tokio::test]
 async fn what_it_opens_is_safe() {
     let stage = here().await;
     let store = opened(&stage.file()).await;

@@ -28,6 +28,9 @@ pub(super) const DIALECT: Dialect = Dialect {
 
 pub(super) const NOW: &str = Clock::MYSQL.now;
 
+/// Stands where there may be no statement, because MySQL refuses an empty one.
+pub(super) const NO_OP: &str = "DO 0";
+
 /// The purpose of the lock that [`Database::writer`] releases.
 pub(super) const WRITER_LOCK: &str = "scheduler";
 
@@ -156,7 +159,7 @@ impl MySqlSession {
         query: Query<'_, MySql, MySqlArguments>,
     ) -> Result<Vec<MySqlRow>, StoreError> {
         if self.phase != Phase::Open {
-            self.write_rows(call, "DO 0").await?;
+            self.write_rows(call, NO_OP).await?;
         }
         let response = with_timeout(self.start_call(), query.persistent(false).fetch_all(self.conn())).await;
         self.finish_call(call, response, Phase::Open)
@@ -182,7 +185,7 @@ impl MySqlSession {
         if durability == Durability::Full {
             self.shared.sql.require_durable.clone()
         } else {
-            "DO 0".to_owned()
+            NO_OP.to_owned()
         }
     }
 }

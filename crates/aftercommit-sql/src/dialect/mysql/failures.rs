@@ -4,7 +4,7 @@ use aftercommit_inbox::failures::{FailureSession, KeyId, Record, Scope, Transiti
 use aftercommit_inbox::{Fault, StoreError};
 use async_trait::async_trait;
 
-use super::executor::decode;
+use super::executor::{NO_OP, decode};
 use super::fault;
 use super::session::MySqlSession;
 use crate::failures::storing;
@@ -38,7 +38,7 @@ impl FailureSession for MySqlSession {
             let row = format!("FROM {{failures}} WHERE id = {id} AND state <> 'dead'");
             format!("SELECT id {row} LIMIT 1 FOR UPDATE; DELETE {row}; ")
         };
-        let sql = self.shared.tables.fill(&(String::from_iter(rows.iter().map(remove)) + "DO 0"));
+        let sql = self.shared.tables.fill(&(String::from_iter(rows.iter().map(remove)) + NO_OP));
         let removed =
             self.send(sql).await.and_then(decode).map_err(|source| match fault::of_statement(&source) {
                 // A missing privilege affects every row, so it must not spend attempts.

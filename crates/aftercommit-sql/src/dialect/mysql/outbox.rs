@@ -19,7 +19,7 @@ use sqlx::mysql::{MySqlConnection, MySqlPool, MySqlRow};
 use time::OffsetDateTime;
 
 use super::check::{self, Feature};
-use super::executor::{DIALECT, NOW, WRITER_LOCK, text};
+use super::executor::{DIALECT, NO_OP, NOW, WRITER_LOCK, text};
 use super::options::MySqlOutboxOptions;
 use super::store::MySqlInbox;
 use crate::executor::{Database as _, Durability, Executor as _, list, or_null};
@@ -138,7 +138,7 @@ impl MySqlOutbox {
             )
         });
         let counts =
-            self.inbox.change(call, &(String::from_iter(updates) + "DO 0"), Durability::Unsynced).await?;
+            self.inbox.change(call, &(String::from_iter(updates) + NO_OP), Durability::Unsynced).await?;
         Ok(counts.iter().map(|row| row.count(0)).sum::<u64>().try_into().unwrap_or(usize::MAX))
     }
 }

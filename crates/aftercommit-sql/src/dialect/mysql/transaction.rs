@@ -15,7 +15,7 @@ use sqlx::mysql::MySqlTransactionManager;
 use sqlx::{AssertSqlSafe, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
-use super::executor::{decode, of_messages, text};
+use super::executor::{NO_OP, decode, of_messages, text};
 use super::fault;
 use super::session::MySqlSession;
 use crate::executor::list;
@@ -182,7 +182,7 @@ impl MySqlSession {
         let deletes = ids
             .iter()
             .map(|id| format!("DELETE FROM {{messages}} WHERE {}; ", transaction.holds(consumer, &[id])));
-        let sql = AssertSqlSafe(self.shared.tables.fill(&(String::from_iter(deletes) + "DO 0")));
+        let sql = AssertSqlSafe(self.shared.tables.fill(&(String::from_iter(deletes) + NO_OP)));
         let response = with_timeout(self.start_call(), sqlx::raw_sql(sql).execute(self.conn())).await;
         if usize::try_from(self.finish_call("unclaim", response, Phase::Open)?.rows_affected())
             != Ok(ids.len())

@@ -34,6 +34,9 @@ use crate::migration::missing_table;
 use crate::names::Tables;
 use crate::progress::ProgressTables;
 
+/// Each consumer keeps one connection, and a writer keeps one while it waits for the write lock.
+const POOL_SIZE: u32 = 10;
+
 pub(super) type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
 
 /// A transactional inbox in an SQLite file. Cheap to clone.
@@ -76,6 +79,8 @@ impl Shared {
 impl SqliteInbox {
     /// Opens or creates a database file, in WAL mode and synced at every commit.
     ///
+    /// The pool has up to 10 connections, of which each consumer keeps one.
+    ///
     /// # Errors
     /// [`Fault::Unavailable`] if the file cannot be opened.
     ///
@@ -109,7 +114,7 @@ impl SqliteInbox {
     ) -> BoxFuture<'static, Result<Self, StoreError>> {
         Box::pin(async move {
             let path = file.get_filename().to_owned();
-            let pool = SqlitePoolOptions::new().max_connections(4).connect_with(file).await;
+            let pool = SqlitePoolOptions::new().max_connections(POOL_SIZE).connect_with(file).await;
             let pool = pool
                 .map_err(|source| fault::error(&path, Fault::Unavailable, "opening the database", source))?;
             Ok(Self::with_options(pool, options))

@@ -10,7 +10,7 @@ use aftercommit_outbox::{Cancellation, Event};
 use sqlx::mysql::MySqlConnection;
 use sqlx::{AssertSqlSafe, Connection as _};
 
-use super::super::executor::{decode, fetch, text};
+use super::super::executor::{NO_OP, decode, fetch, text};
 use super::super::{fault, packet};
 use super::MySqlOutbox;
 use crate::executor::{Row, list};
@@ -38,7 +38,7 @@ impl MySqlOutbox {
         const CALL: &str = "appending events";
         let statements =
             events.iter().map(|event| self.statements.append(event)).collect::<Result<Vec<_>, _>>()?;
-        self.fetch_in_transaction(db, CALL, "DO 0").await?;
+        self.fetch_in_transaction(db, CALL, NO_OP).await?;
         insert(db, CALL, &statements).await
     }
 

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use sqlx::mysql::MySqlRow;
 use time::OffsetDateTime;
 
-use super::super::executor::{DIALECT, NOW, text};
+use super::super::executor::{DIALECT, NO_OP, NOW, text};
 use super::super::fault;
 use super::super::session::MySqlSession;
 use super::{DUE, MySqlOutbox};
@@ -192,7 +192,7 @@ impl Claim<'_> {
             sql += &next.repeat((queues.len() + 2).min(limit - queues.len()));
             // An empty name marks the end of the index.
             for aggregate in
-                self.run(&(std::mem::take(&mut sql) + "DO 0")).await?.iter().map(|row| row.string(0))
+                self.run(&(std::mem::take(&mut sql) + NO_OP)).await?.iter().map(|row| row.string(0))
             {
                 if !seen.insert(aggregate.clone()) {
                     return Ok(queues);
@@ -313,7 +313,7 @@ impl WindowStore for MySqlOutbox {
             DIALECT.clock.after(lease)
         );
         let rows =
-            claim.session.write_and_commit(CALL, if claim.taken.is_empty() { "DO 0" } else { &sql }).await?;
+            claim.session.write_and_commit(CALL, if claim.taken.is_empty() { NO_OP } else { &sql }).await?;
         let read = |row: &MySqlRow| {
             let (position, event) = claimed(row)?;
             Ok(((row.time("next_attempt_at")?.unwrap_or(OffsetDateTime::UNIX_EPOCH), position), event))
