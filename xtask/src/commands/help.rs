@@ -25,9 +25,9 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ),
     ("ci [--full]", "formatting, lints, docs and dependency checks, then the tests", "cargo xtask ci"),
     (
-        "matrix",
-        "runs all suites and the crash lab on every broker with every database, and writes docs/matrix.md",
-        "cargo xtask matrix",
+        "matrix [FILTER...]",
+        "the suites and the crash lab by broker and database; writes docs/matrix.md once every part has run",
+        "cargo xtask matrix kafka/mysql",
     ),
     (
         "bench [ARGS...]",

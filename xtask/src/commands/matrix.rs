@@ -2,16 +2,18 @@
 
 mod guarantees;
 mod page;
+mod parts;
 mod results;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::{Command, Stdio};
 
 use xtask::{Error, Result};
 
-use super::cargo::{cargo, output, root};
-use super::{servers, setup};
+use super::cargo::root;
+use super::setup;
+use super::testing::tiers;
+use parts::Part;
 use results::{Outcome, Results};
 
 /// The columns of each table, in order.
@@ -22,6 +24,8 @@ const LAB_BROKERS: &[&str] = &["sqlqueue", "rabbitmq", "kafka", "pulsar", "rocke
 
 const GUARANTEES: &str = "docs/guarantees.md";
 const MATRIX: &str = "docs/matrix.md";
+/// Where the output of each part is kept between runs.
+const OUTPUT: &str = "target/matrix";
 
 /// A broker and a database.
 type Pair = (&'static str, &'static str);
@@ -45,92 +49,59 @@ impl Report {
     }
 }
 
-/// Runs the suites and the crash lab, and writes docs/matrix.md even if tests fail. Returns whether all passed.
-pub(crate) fn run(args: &[String]) -> Result<bool> {
-    if !args.is_empty() {
-        return Err(Error::new("usage: cargo xtask matrix"));
-    }
-    setup::install(true)?;
-    let file = root().join(GUARANTEES);
-    let text = fs::read_to_string(&file).map_err(|e| Error::new(format!("reading {GUARANTEES}: {e}")))?;
-    let groups = guarantees::read(&text);
+/// `cargo xtask matrix [FILTER...]`: runs the parts whose names match. Returns whether all passed.
+///
+/// Once every part has run, it writes docs/matrix.md, even if tests failed.
+pub(crate) fn run(filters: &[String]) -> Result<bool> {
+    let selected = select(filters)?;
+    let text = fs::read_to_string(root().join(GUARANTEES));
+    let groups = guarantees::read(&text.map_err(|e| Error::new(format!("reading {GUARANTEES}: {e}")))?);
     if groups.is_empty() {
         return Err(Error::new(format!("{GUARANTEES} has no ### section that cites tests")));
     }
-    let report = run_all()?;
-    for error in report.crashes.values().filter_map(|crash| crash.as_ref().err()) {
-        println!("matrix: the lab failed: {error}");
-    }
-    let (page, passed) = page::render(&groups, &report);
-    fs::write(root().join(MATRIX), page).map_err(|e| Error::new(format!("writing {MATRIX}: {e}")))?;
-    println!("matrix: wrote {MATRIX}; {}", if passed { "all tests passed" } else { "it lists FAILURES" });
-    Ok(passed)
-}
-
-fn run_all() -> Result<Report> {
-    let mut report = Report::default();
-    for &broker in BROKERS {
-        report.brokers.insert(broker, suite(&format!("aftercommit-{broker}"), "conformance", "")?);
-    }
-    for &database in DATABASES {
-        report.stores.insert(database, suite("aftercommit-sql", "conformance", &format!("{database}::"))?);
-    }
-    for &broker in BROKERS {
-        for &database in DATABASES {
-            let only = format!("on_{broker}::{database}::");
-            report.pairs.insert((broker, database), suite("aftercommit-integration-tests", "suites", &only)?);
-            if LAB_BROKERS.contains(&broker) {
-                report.crashes.insert((broker, database), crash(broker, database));
-            }
+    setup::install(true)?;
+    let folder = root().join(OUTPUT);
+    let passed = parts::run(&selected, &folder)?;
+    let report = match parts::read(&folder) {
+        Ok(report) => report,
+        Err(missing) => {
+            println!("matrix: {MATRIX} is written once these parts have run too: {}", names(&missing));
+            return Ok(passed);
         }
-    }
-    Ok(report)
-}
-
-/// Runs the tests of a suite whose names contain `only`.
-fn suite(package: &str, test: &str, only: &str) -> Result<Results> {
-    println!("matrix: {package}, {test} {only}");
-    let mut command = cargo(&["test", "--quiet", "--all-features", "--package", package, "--test", test]);
-    command.args(["--", only]);
-    servers::provide(&mut command, true)?;
-    // Ignore the exit status: the output has the result of each test.
-    let ran = command.stderr(Stdio::inherit()).output();
-    let ran = ran.map_err(|e| Error::new(format!("starting the tests of {package}: {e}")))?;
-    let results = Results::read(&String::from_utf8_lossy(&ran.stdout));
-    if results.is_empty() {
-        return Err(Error::new(format!("{package}, {test}: no test ran")));
-    }
-    Ok(results)
-}
-
-/// Runs the lab's consumer-crash experiment through the CLI.
-fn crash(broker: &str, database: &str) -> Result<String> {
-    println!("matrix: lab {broker} consumer-crash with {database}");
-    let mut lab = cargo(&["run", "--quiet", "--package", "aftercommit-cli", "--all-features", "--", "lab"]);
-    lab.args([broker, "consumer-crash", "--json"]);
-    servers::provide(&mut lab, true)?;
-    let urls = urls(&lab);
-    let mut pass = |option: &str, variable: &str| {
-        let url = urls.get(variable).cloned();
-        lab.args(url.iter().flat_map(|url| [option, url.as_str()]));
     };
-    match broker {
-        "rabbitmq" => pass("--broker", "AFTERCOMMIT_RABBITMQ_URL"),
-        "kafka" => pass("--broker", "AFTERCOMMIT_KAFKA_URL"),
-        "pulsar" => pass("--broker", "AFTERCOMMIT_PULSAR_URL"),
-        "rocketmq" => pass("--broker", "AFTERCOMMIT_ROCKETMQ_URL"),
-        _ => {}
+    let (page, is_clean) = page::render(&groups, &report);
+    fs::write(root().join(MATRIX), page).map_err(|e| Error::new(format!("writing {MATRIX}: {e}")))?;
+    println!("matrix: wrote {MATRIX}; {}", if is_clean { "all tests passed" } else { "it lists FAILURES" });
+    if is_clean {
+        // The next matrix must not reuse these results.
+        fs::remove_dir_all(&folder).map_err(|e| Error::new(format!("removing {OUTPUT}: {e}")))?;
     }
-    match database {
-        "postgres" => pass("--database", "AFTERCOMMIT_POSTGRES_URL"),
-        "mysql" => pass("--database", "AFTERCOMMIT_MYSQL_URL"),
-        "mariadb" => pass("--database", "AFTERCOMMIT_MARIADB_URL"),
-        _ => {}
-    }
-    page::figures(&output(&mut lab)?)
+    Ok(passed && is_clean)
 }
 
-fn urls(command: &Command) -> BTreeMap<String, String> {
-    let text = |text: &std::ffi::OsStr| text.to_string_lossy().into_owned();
-    command.get_envs().filter_map(|(name, value)| Some((text(name), text(value?)))).collect()
+fn select(filters: &[String]) -> Result<Vec<Part>> {
+    let all = Part::all();
+    let matches = |filter: &String, part: &Part| tiers::matches(filter, &part.name());
+    if let Some(unknown) = filters.iter().find(|filter| !all.iter().any(|part| matches(filter, part))) {
+        return Err(Error::new(format!("no part matches {unknown}; the parts are {}", names(&all))));
+    }
+    let is_selected = |part: &Part| filters.is_empty() || filters.iter().any(|filter| matches(filter, part));
+    Ok(all.into_iter().filter(is_selected).collect())
+}
+
+fn names(parts: &[Part]) -> String {
+    Vec::from_iter(parts.iter().map(|part| part.name())).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_select_parts_and_an_unknown_one_is_refused() {
+        let selected = |filter: &str| select(&[filter.to_owned()]).map(|parts| names(&parts));
+        assert_eq!(selected("kafka/mysql").unwrap(), "suites/kafka/mysql lab/kafka/mysql");
+        assert!(selected("oracle").unwrap_err().to_string().contains("no part matches oracle"));
+        assert_eq!(select(&[]).unwrap(), Part::all());
+    }
 }

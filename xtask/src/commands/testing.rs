@@ -1,11 +1,11 @@
 //! `cargo xtask test`
 
-mod binary;
+pub(super) mod binary;
 mod direct;
-mod job;
+pub(super) mod job;
 mod plan;
-mod scheduler;
-mod tiers;
+pub(super) mod scheduler;
+pub(super) mod tiers;
 
 use std::io::Write as _;
 use std::process::Command;
@@ -50,7 +50,7 @@ pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
     for job in &mut jobs {
         job.command.envs(variables.iter().cloned());
     }
-    let (mut totals, mut failures) = scheduler::run(jobs)?;
+    let (mut totals, mut failures) = scheduler::run(jobs, &root().join("target/test-output"))?;
     let mut record = |id: &str, result: Result<()>| {
         let result = Totals::one(result.inspect_err(|e| failures.add(id, &e.to_string())).is_ok());
         println!("tests: {id}: {result}");

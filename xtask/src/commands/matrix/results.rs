@@ -29,12 +29,14 @@ impl Results {
         results
     }
 
-    pub(super) fn get(&self, test: &str) -> Option<&Outcome> {
-        self.0.get(test)
+    /// Returns `None` if the suite was interrupted or ran no test.
+    pub(super) fn read_finished(text: &str) -> Option<Self> {
+        let is_finished = text.lines().any(|line| line.starts_with("test result: "));
+        Some(Self::read(text)).filter(|results| is_finished && !results.0.is_empty())
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    pub(super) fn get(&self, test: &str) -> Option<&Outcome> {
+        self.0.get(test)
     }
 
     pub(super) fn failed(&self) -> impl Iterator<Item = &str> {
@@ -86,6 +88,6 @@ mod tests {
 
     #[test]
     fn nothing_is_read_from_other_lines() {
-        assert!(Results::read("running 3 tests\ntest result: ok. 1 passed ... fine\n").is_empty());
+        assert_eq!(Results::read_finished("running 3 tests\ntest result: ok. 1 passed ... fine\n"), None);
     }
 }

@@ -9,15 +9,15 @@ use xtask::{Error, Result};
 use crate::commands::cargo::{cargo_test, output};
 
 #[derive(Debug)]
-pub(super) struct Binary {
+pub(crate) struct Binary {
     /// `PACKAGE/BINARY`
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(super) tests: Vec<String>,
     program: PathBuf,
     folder: PathBuf,
 }
 
-pub(super) fn build() -> Result<Vec<Binary>> {
+pub(crate) fn build() -> Result<Vec<Binary>> {
     let mut build = cargo_test(&["--no-run", "--message-format=json-render-diagnostics"]);
     let messages = output(build.stderr(Stdio::inherit()))
         .map_err(|_| Error::new("failed to build the tests: see the compiler's messages above"))?;
@@ -59,9 +59,16 @@ impl Binary {
         format!("{}::{test}", self.name)
     }
 
-    pub(super) fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder).stdin(Stdio::null());
+        command
+    }
+
+    /// A program of this package, which cargo builds with its tests and puts one folder above them.
+    pub(crate) fn program_under_test(&self, name: &str) -> Command {
+        let mut command = Command::new(self.program.with_file_name("..").join(name));
+        command.stdin(Stdio::null());
         command
     }
 }

@@ -15,9 +15,9 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Something that runs tests and prints `test result: …`.
 #[derive(Debug)]
-pub(super) struct Job {
-    pub(super) name: String,
-    pub(super) command: Command,
+pub(crate) struct Job {
+    pub(crate) name: String,
+    pub(crate) command: Command,
 }
 
 pub(super) struct Outcome {
@@ -57,7 +57,8 @@ impl Job {
     }
 }
 
-fn log(folder: &Path, name: &str) -> PathBuf {
+/// The file with a job's output.
+pub(crate) fn log(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{}.log", name.replace("::", "-").replace([' ', '/'], "-")))
 }
 

@@ -5,13 +5,13 @@
 
 use std::collections::VecDeque;
 use std::fs;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use xtask::{Error, Result};
 
 use super::job::Job;
-use crate::commands::cargo::root;
 use crate::commands::failures::Failures;
 use crate::commands::totals::Totals;
 
@@ -19,8 +19,9 @@ use crate::commands::totals::Totals;
 /// duration of the broker suites, which puts their timeouts at risk, and the whole run takes longer.
 const AT_ONCE: usize = 2;
 
-pub(super) fn run(jobs: Vec<Job>) -> Result<(Totals, Failures)> {
-    Work { all: jobs.len(), waiting: Mutex::new(jobs.into()), done: Mutex::default() }.run()
+/// Runs the jobs, with their output in `folder`.
+pub(crate) fn run(jobs: Vec<Job>, folder: &Path) -> Result<(Totals, Failures)> {
+    Work { all: jobs.len(), waiting: Mutex::new(jobs.into()), done: Mutex::default() }.run(folder)
 }
 
 struct Work {
@@ -37,13 +38,12 @@ struct Done {
 }
 
 impl Work {
-    fn run(self) -> Result<(Totals, Failures)> {
-        let folder = root().join("target/test-output");
-        fs::create_dir_all(&folder).map_err(|e| Error::new(format!("creating {}: {e}", folder.display())))?;
+    fn run(self, folder: &Path) -> Result<(Totals, Failures)> {
+        fs::create_dir_all(folder).map_err(|e| Error::new(format!("creating {}: {e}", folder.display())))?;
         println!("tests: {} jobs, with their output in {}", self.all, folder.display());
         thread::scope(|scope| {
             let workers: Vec<_> =
-                (0..AT_ONCE).map(|_| scope.spawn(|| self.work(|job| job.run(&folder)))).collect();
+                (0..AT_ONCE).map(|_| scope.spawn(|| self.work(|job| job.run(folder)))).collect();
             let join = |worker: thread::ScopedJoinHandle<'_, Result<()>>| {
                 worker.join().unwrap_or_else(|_| Err(Error::new("a thread that runs tests panicked")))
             };

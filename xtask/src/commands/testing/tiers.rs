@@ -84,7 +84,7 @@ fn is_quick(text: &str, id: &str) -> bool {
 }
 
 /// Whether `id` contains `pattern`, in which `*` stands for any text.
-fn matches(pattern: &str, id: &str) -> bool {
+pub(crate) fn matches(pattern: &str, id: &str) -> bool {
     pattern.split('*').try_fold(id, |rest, part| Some(rest.split_once(part)?.1)).is_some()
 }
 
