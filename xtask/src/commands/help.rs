@@ -26,7 +26,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ("ci [--full]", "formatting, lints, docs and dependency checks, then the tests", "cargo xtask ci"),
     (
         "matrix [FILTER...]",
-        "the suites and the crash lab by broker and database; writes docs/matrix.md once every part has run",
+        "the guarantees' tests and the crash lab by broker and database; writes docs/matrix.md once every part has run",
         "cargo xtask matrix kafka/mysql",
     ),
     (

@@ -61,7 +61,8 @@ pub(crate) fn run(filters: &[String]) -> Result<bool> {
     }
     setup::install(true)?;
     let folder = root().join(OUTPUT);
-    let passed = parts::run(&selected, &folder)?;
+    let cited = groups.iter().flat_map(|group| &group.tests).map(String::as_str).collect();
+    let passed = parts::run(&selected, &cited, &folder)?;
     let report = match parts::read(&folder) {
         Ok(report) => report,
         Err(missing) => {

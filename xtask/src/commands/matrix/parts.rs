@@ -1,11 +1,12 @@
 //! Runs the parts of the matrix, and reads the output that they saved.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use xtask::{Error, Result};
 
-use super::results::Results;
+use super::results::{self, Results};
 use super::{BROKERS, DATABASES, LAB_BROKERS, Pair, Report, page};
 use crate::commands::cargo::output;
 use crate::commands::servers;
@@ -47,7 +48,7 @@ impl Part {
         }
     }
 
-    /// The test binary and the filter for it.
+    /// The test binary, and how the names of its tests begin.
     fn tests(self) -> Option<(String, String)> {
         match self {
             Self::Suites((broker, database)) => {
@@ -64,8 +65,8 @@ impl Part {
     }
 }
 
-/// Runs the parts and saves their output in `folder`. Returns whether all passed.
-pub(super) fn run(parts: &[Part], folder: &Path) -> Result<bool> {
+/// Runs the cited tests of the parts and saves their output in `folder`. Returns whether all passed.
+pub(super) fn run(parts: &[Part], cited: &BTreeSet<&str>, folder: &Path) -> Result<bool> {
     let binaries = binary::build()?;
     let variables = servers::start(true)?;
     let find = |name: &str| {
@@ -73,9 +74,11 @@ pub(super) fn run(parts: &[Part], folder: &Path) -> Result<bool> {
         found.ok_or_else(|| Error::new(format!("the workspace has no test binary {name}")))
     };
     let mut jobs = Vec::new();
-    for (part, (binary, filter)) in parts.iter().filter_map(|part| Some((part, part.tests()?))) {
-        let mut command = find(&binary)?.command();
-        command.arg(filter).envs(variables.iter().cloned());
+    for (part, (binary, prefix)) in parts.iter().filter_map(|part| Some((part, part.tests()?))) {
+        let mut command = find(&binary)?.command_for(|test| {
+            test.starts_with(&prefix) && results::short_name(test).is_some_and(|name| cited.contains(name))
+        });
+        command.envs(variables.iter().cloned());
         jobs.push(Job { name: part.name(), command });
     }
     let (totals, failures) = scheduler::run(jobs, folder)?;
@@ -137,7 +140,7 @@ mod tests {
         }
         let report = read(&folder).unwrap();
         assert_eq!(report.pairs.len(), BROKERS.len() * DATABASES.len());
-        assert_eq!(report.pairs[&("kafka", "mysql")].passed(), 1);
+        assert_eq!(report.outcome("once::twice", ("kafka", "mysql")), Some(&results::Outcome::Passed));
 
         let (interrupted, absent) = (Part::Suites(("kafka", "mysql")), Part::Lab(("pulsar", "sqlite")));
         fs::write(interrupted.file(&folder), STARTED).unwrap();

@@ -42,10 +42,6 @@ impl Results {
     pub(super) fn failed(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter(|(_, outcome)| **outcome == Outcome::Failed).map(|(name, _)| name.as_str())
     }
-
-    pub(super) fn passed(&self) -> usize {
-        self.0.values().filter(|outcome| **outcome == Outcome::Passed).count()
-    }
 }
 
 /// `test [absent: what, reason] variant::topic::test   ... ok`
@@ -55,14 +51,18 @@ fn line(line: &str) -> Option<(String, Outcome)> {
         Some(rest) => rest.rsplit_once(']')?,
         None => ("", head),
     };
-    let mut parts: Vec<_> = name.trim().rsplit("::").take(2).collect();
-    parts.reverse();
     let outcome = match end.trim() {
         "ok" => Outcome::Passed,
         "ignored" => Outcome::Absent(kind.trim_start_matches("absent: ").to_owned()),
         _ => Outcome::Failed,
     };
-    (parts.len() == 2).then(|| (parts.join("::"), outcome))
+    Some((short_name(name.trim())?.to_owned(), outcome))
+}
+
+/// A test's name without its variant, as the guarantees cite it: `topic::test`.
+pub(super) fn short_name(name: &str) -> Option<&str> {
+    let (modules, _) = name.rsplit_once("::")?;
+    Some(&name[modules.rfind("::").map_or(0, |at| at + 2)..])
 }
 
 #[cfg(test)]
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(results.get("once::twice"), Some(&Outcome::Failed));
         assert_eq!(results.get("outage::cut"), Some(&Outcome::Passed));
         assert_eq!(results.get("outage::away"), Some(&Outcome::Absent("Cut, no [wire]".to_owned())));
-        assert_eq!((results.failed().count(), results.passed(), results.0.len()), (1, 1, 3));
+        assert_eq!((results.failed().count(), results.0.len()), (1, 3));
     }
 
     #[test]

@@ -59,9 +59,20 @@ impl Binary {
         format!("{}::{test}", self.name)
     }
 
-    pub(crate) fn command(&self) -> Command {
+    fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.current_dir(&self.folder).env("CARGO_MANIFEST_DIR", &self.folder).stdin(Stdio::null());
+        command
+    }
+
+    /// The command that runs only the tests that `is_selected` accepts.
+    pub(crate) fn command_for(&self, is_selected: impl Fn(&str) -> bool) -> Command {
+        let mut command = self.command();
+        command.arg("--exact");
+        // libtest-mimic takes only one filter, but any number of exclusions.
+        for other in self.tests.iter().filter(|test| !is_selected(test)) {
+            command.args(["--skip", other]);
+        }
         command
     }
 

@@ -49,12 +49,8 @@ fn jobs_of(binary: &Binary, selection: &Selection) -> impl Iterator<Item = Job> 
         groups.entry(name).or_default().push(test);
     }
     groups.into_iter().map(|(name, tests)| {
-        let mut command = binary.command();
-        command.env("RUST_TEST_THREADS", THREADS).arg("--exact");
-        // libtest-mimic takes only one filter, but any number of exclusions.
-        for other in binary.tests.iter().filter(|test| !tests.contains(&test.as_str())) {
-            command.args(["--skip", other]);
-        }
+        let mut command = binary.command_for(|test| tests.contains(&test));
+        command.env("RUST_TEST_THREADS", THREADS);
         Job { name, command }
     })
 }
