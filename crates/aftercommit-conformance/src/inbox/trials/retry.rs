@@ -294,7 +294,7 @@ async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S
 
 /// Neither new policy has the tier in which the messages wait. With `blocking_keys` there is no tier at all.
 async fn former_tiers_are_drained_after_a_policy_change<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let delay = ctx.stage.delay();
+    let delay = ctx.delay();
     let policies = [
         RetryPolicy::default().blocking_keys(),
         RetryPolicy::new([delay * 2])?.with_max_local_delay(Duration::ZERO),
