@@ -26,6 +26,13 @@ const ACCESS: [&str; 3] = [
     "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED",
 ];
 
+/// Each listener generates a self-signed certificate, which no client accepts. With the default key size, that takes
+/// most of the start time.
+const SHORT_KEYS: [&str; 2] = [
+    "-Dio.netty.handler.ssl.util.selfSignedKeyStrength=1024",
+    "-Dio.grpc.netty.shaded.io.netty.handler.ssl.util.selfSignedKeyStrength=1024",
+];
+
 /// The defaults preallocate gigabytes, create a topic for a misspelt name, and spend a third of a core on writing the
 /// timer's checkpoint every second.
 const STORE: &str = "mappedFileSizeCommitLog=67108864\nmappedFileSizeConsumeQueue=600000\n\
@@ -153,7 +160,8 @@ impl Server for RocketMqServer {
             fs::write(&file, text).doing(|| format!("writing {}", file.display()))?;
         }
         let folder = self.folder.display();
-        let mut options = [&self.java[..], &ACCESS.map(str::to_owned)].concat();
+        let mut options =
+            [&self.java[..], &ACCESS.map(str::to_owned), &SHORT_KEYS.map(str::to_owned)].concat();
         options.extend([
             format!("-Duser.home={folder}"),
             format!("-Drocketmq.home.dir={folder}"),
