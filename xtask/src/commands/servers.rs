@@ -27,17 +27,25 @@ fn is_given(service: &dyn Service, place: &Place) -> bool {
     false
 }
 
-/// Starts a tier's servers that the environment does not name, and returns the variables that locate all of them.
+/// The quick tier tests these brokers on private nodes. Their idle JVMs would take a tenth of its CPU time.
+const UNUSED_IN_QUICK_TIER: [&str; 3] = ["kafka", "pulsar", "rocketmq"];
+
+/// Starts the shared servers that a tier's tests use, and returns the variables that locate them.
 pub(crate) fn start(full: bool) -> Result<Vec<(&'static str, String)>> {
-    let place = Place::from_env()?;
-    let needed = services::for_tier(full);
-    let ours: Vec<_> = needed.iter().copied().filter(|service| !is_given(*service, &place)).collect();
-    services::up(&place, &ours)?;
-    Ok(services::variables(&place, &needed))
+    let mut needed = services::for_tier(full);
+    needed.retain(|service| full || !UNUSED_IN_QUICK_TIER.contains(&service.name()));
+    start_unless_given(&needed)
 }
 
-/// Starts a tier's servers for one command.
+/// Starts every server that a tier installs, for one command.
 pub(crate) fn provide(command: &mut Command, full: bool) -> Result<()> {
-    command.envs(start(full)?);
+    command.envs(start_unless_given(&services::for_tier(full))?);
     Ok(())
+}
+
+fn start_unless_given(needed: &[&'static dyn Service]) -> Result<Vec<(&'static str, String)>> {
+    let place = Place::from_env()?;
+    let ours: Vec<_> = needed.iter().copied().filter(|service| !is_given(*service, &place)).collect();
+    services::up(&place, &ours)?;
+    Ok(services::variables(&place, needed))
 }
