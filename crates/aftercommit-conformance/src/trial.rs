@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use libtest_mimic::Completion;
 use tokio::runtime::Runtime;
 
 use aftercommit_core::{BoxError, chain};
@@ -47,6 +48,18 @@ pub enum Outcome {
     Failed(String),
     /// The test was skipped.
     Absent(Absent),
+}
+
+/// The error by which a running test reports that it cannot check anything.
+#[derive(Debug, thiserror::Error)]
+#[error("needs {}: {}", .0.what, .0.reason)]
+struct Skipped(Absent);
+
+/// Returns the error that reports a test as skipped, for a capability that is only known at run time.
+///
+/// `what` names the capability. The test must return the error unwrapped.
+pub(crate) fn skip(what: &str, reason: &str) -> BoxError {
+    Box::new(Skipped(Absent { what: what.to_owned(), reason: reason.to_owned() }))
 }
 
 impl Trial {
@@ -89,7 +102,7 @@ impl Trial {
         &self.name
     }
 
-    /// The reason why the test is skipped, if it is.
+    /// The reason why the test is skipped, if that is known before it runs. [`run`](Self::run) can also skip it.
     #[must_use]
     pub const fn absent(&self) -> Option<&Absent> {
         self.absent.as_ref()
@@ -107,7 +120,10 @@ impl Trial {
         let body = AssertUnwindSafe((self.body)()).catch_unwind();
         match tokio::time::timeout(self.deadline, body).await {
             Ok(Ok(Ok(()))) => Outcome::Passed,
-            Ok(Ok(Err(error))) => Outcome::Failed(chain(error.as_ref())),
+            Ok(Ok(Err(error))) => match error.downcast::<Skipped>() {
+                Ok(skipped) => Outcome::Absent(skipped.0),
+                Err(error) => Outcome::Failed(chain(error.as_ref())),
+            },
             Ok(Err(panic)) => Outcome::Failed(format!("panicked: {}", panic_text(panic.as_ref()))),
             Err(_) => Outcome::Failed(format!("timed out after {:?}", self.deadline)),
         }
@@ -155,26 +171,28 @@ fn as_test(
     server: Arc<RwLock<()>>,
     log: Log,
 ) -> libtest_mimic::Trial {
-    let kind = trial.absent().map(|absent| format!("absent: {}, {}", absent.what, absent.reason));
+    let kind = trial.absent().map(label);
     let name = trial.name().to_owned();
-    let test = libtest_mimic::Trial::test(name, move || {
+    let test = libtest_mimic::Trial::ignorable_test(name, move || {
         // Lock outside the runtime, so that waiting does not count towards the test's timeout.
-        let (_alone, _beside);
+        let (_exclusive, _shared);
         if trial.is_alone() {
-            _alone = server.write().unwrap_or_else(PoisonError::into_inner);
+            _exclusive = server.write().unwrap_or_else(PoisonError::into_inner);
         } else {
-            _beside = server.read().unwrap_or_else(PoisonError::into_inner);
+            _shared = server.read().unwrap_or_else(PoisonError::into_inner);
         }
-        let (begun, lines) = (Instant::now(), log.count());
+        let (start, lines) = (Instant::now(), log.count());
         let outcome = runtime()?.block_on(trial.run());
-        tracing::info!(trial = trial.name(), seconds = begun.elapsed().as_secs_f32(), "ended");
+        tracing::info!(trial = trial.name(), seconds = start.elapsed().as_secs_f32(), "ended");
         match outcome {
-            Outcome::Passed => Ok(()),
+            Outcome::Passed => Ok(Completion::Completed),
             // The reason comes last, because CI systems show the end of the output.
             Outcome::Failed(reason) => {
                 Err(format!("logs of all tests during this one:\n{}{reason}", log.since(lines)).into())
             }
-            Outcome::Absent(absent) => Err(format!("needs {}: {}", absent.what, absent.reason).into()),
+            // `--include-ignored` asked for a test that cannot run.
+            Outcome::Absent(absent) if trial.absent().is_some() => Err(Skipped(absent).into()),
+            Outcome::Absent(absent) => Ok(Completion::ignored_with(label(&absent))),
         }
     });
     match kind {
@@ -183,7 +201,28 @@ fn as_test(
     }
 }
 
+fn label(absent: &Absent) -> String {
+    format!("absent: {}, {}", absent.what, absent.reason)
+}
+
 fn panic_text(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<&str>().copied();
     text.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("non-string payload")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn outcome_of(error: fn() -> BoxError) -> Outcome {
+        let body: Body = Arc::new(move || Box::pin(async move { Err(error()) }));
+        Trial::new("topic::test", Duration::from_secs(5), body).run().await
+    }
+
+    #[tokio::test]
+    async fn only_the_skip_error_reports_a_test_as_absent() {
+        let absent = Absent { what: "Delay".to_owned(), reason: "no timers".to_owned() };
+        assert_eq!(outcome_of(|| skip("Delay", "no timers")).await, Outcome::Absent(absent));
+        assert_eq!(outcome_of(|| "no timers".into()).await, Outcome::Failed("no timers".to_owned()));
+    }
 }
