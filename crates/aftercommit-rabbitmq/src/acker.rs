@@ -25,9 +25,7 @@ impl RabbitAcker {
 impl Acker for RabbitAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let generation = self.item.generation();
-        if generation.is_ended() {
-            return Err(SettleError::lost(LOST));
-        }
+        let Some(_in_flight) = generation.begin_ack() else { return Err(SettleError::lost(LOST)) };
         match generation.ack(self.item.tag()).await {
             Ok(()) => Ok(Settled::Sent),
             // The frame was not fully written, so the broker has not received it. lapin reports this before it marks

@@ -5,6 +5,7 @@ mod delivery_limit;
 mod depth;
 mod flush;
 mod health;
+mod in_flight;
 mod reader_lock;
 mod session;
 mod supervisor;

@@ -10,17 +10,19 @@ use aftercommit_core::delivery::NearDeliveryLimit;
 use aftercommit_core::{Delivery, Message, Redelivered, Redelivery, Settled, SourceError, Waiting};
 use lapin::Channel;
 use lapin::options::BasicAckOptions;
-use tokio::sync::{Notify, RwLock};
+use tokio::sync::{Notify, RwLock, RwLockReadGuard};
 use tokio::time::{Instant, sleep_until};
 
 use super::delivery_limit::Kept;
+use super::in_flight::InFlightAcks;
 use crate::acker::RabbitAcker;
 
 /// One generation of the subscription: the channel that deliveries arrived on. Once ended, it is never reused.
 #[derive(Debug)]
 pub(crate) struct Generation {
     channel: Channel,
-    ended: AtomicBool,
+    /// The consumer's acknowledgements. Closed when the generation ends.
+    pub(super) in_flight: InFlightAcks,
     has_acked: AtomicBool,
     received: AtomicU64,
     /// Acknowledgements wait while this is locked for writing.
@@ -33,7 +35,7 @@ impl Generation {
     pub(super) fn new(channel: Channel) -> Self {
         Self {
             channel,
-            ended: AtomicBool::new(false),
+            in_flight: InFlightAcks::default(),
             has_acked: AtomicBool::new(false),
             received: AtomicU64::new(0),
             ack_gate: RwLock::new(()),
@@ -41,14 +43,19 @@ impl Generation {
         }
     }
 
+    /// Admits an acknowledgement by the consumer, for which a graceful close then waits. `None` if the generation has ended.
+    pub(crate) fn begin_ack(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.in_flight.begin().filter(|_| self.channel.status().connected())
+    }
+
     /// Sends an acknowledgement. Not through lapin's acker, which returns `Ok(false)` instead of an error. A closed channel
     /// is never reopened under the same handle, so a tag cannot reach another delivery.
     pub(crate) async fn ack(&self, tag: u64) -> Result<(), lapin::Error> {
         drop(self.ack_gate.read().await);
         self.has_acked.store(true, Ordering::Release);
-        self.channel.basic_ack(tag, BasicAckOptions::default()).await?;
+        // First, because lapin sends the frame even if this call is cancelled, and the window must not look full then.
         self.unacked().remove(&tag);
-        Ok(())
+        self.channel.basic_ack(tag, BasicAckOptions::default()).await
     }
 
     /// How many deliveries have arrived.
@@ -69,7 +76,7 @@ impl Generation {
     }
 
     pub(crate) fn is_ended(&self) -> bool {
-        self.ended.load(Ordering::Acquire) || !self.channel.status().connected()
+        self.in_flight.is_closed() || !self.channel.status().connected()
     }
 }
 
@@ -174,7 +181,7 @@ impl DeliveryBuffer {
     /// Ends a generation. Its buffered deliveries are dropped and its outstanding ackers become lost.
     pub(super) fn end(&self, generation: &Generation) {
         let mut waiting = self.lock();
-        generation.ended.store(true, Ordering::Release);
+        generation.in_flight.close();
         *waiting = Waiting::default();
     }
 

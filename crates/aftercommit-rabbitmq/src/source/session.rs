@@ -251,6 +251,10 @@ impl Session {
 
     /// Prepares a graceful close: every acknowledgement counts, and unacknowledged messages keep their order.
     pub(super) async fn finish(&mut self) {
+        // The flush covers only the acknowledgements that the channel has by then.
+        if timeout(self.spec.config.connect_timeout, self.generation.in_flight.drained()).await.is_err() {
+            warn!(queue = %self.spec.queue, "acknowledgements are still in flight at the close and may be lost");
+        }
         if self.spec.is_dead_letters && (self.rotation.is_some() || self.generation.has_acked()) {
             // A scan's prefetch can take longer to arrive than the timeouts below allow.
             let mut received = None;
