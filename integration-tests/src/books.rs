@@ -7,5 +7,5 @@ mod postgres;
 mod sqlite;
 
 pub use mysql::{FLAVORS, MySqlBooks};
-pub use postgres::{PostgresBooks, SeaOrmBooks};
+pub use postgres::PostgresBooks;
 pub use sqlite::SqliteBooks;

@@ -10,6 +10,7 @@ use aftercommit_sql::{PgInbox, PgInboxOptions};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
 
+use crate::unique_suffix;
 use crate::until::{PATIENCE, until};
 
 /// The effects table has no unique key, which would hide duplicate effects.
@@ -32,7 +33,7 @@ pub struct Database {
 impl Database {
     /// Creates the schema, the inbox and the effects table.
     pub async fn create(url: &str, name: &str) -> Self {
-        let schema = format!("{name}_{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+        let schema = format!("{name}_{}", unique_suffix());
         let database = Self::existing(url, schema);
         let mut conn = PgConnection::connect_with(&database.server).await.unwrap_or_else(|error| {
             panic!("PostgreSQL at {url}: {error}\nThe tests need it: start it with `cargo xtask services up postgres`")
@@ -123,6 +124,11 @@ impl Database {
     pub async fn run(&self, sql: &str) {
         let mut conn = self.connect().await;
         conn.execute(AssertSqlSafe(sql.to_owned())).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    }
+
+    /// Drops the schema.
+    pub async fn drop_schema(&self) {
+        self.run(&format!("DROP SCHEMA {} CASCADE", self.schema)).await;
     }
 
     /// Queries one number.

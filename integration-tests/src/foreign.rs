@@ -4,9 +4,37 @@ use std::path::Path;
 use std::process::{self, Stdio};
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use aftercommit_core::BoxError;
+use serde_json::Value;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
+
+/// The command for `foreign/NAME`, with its input and output piped.
+pub(crate) fn command(python: process::Command, name: &str, args: &[&str]) -> Command {
+    let mut command = Command::from(python);
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign").join(name)).args(args);
+    command
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true);
+    command
+}
+
+/// Runs a program that takes a JSON list of steps, and returns the messages of each step that reads.
+pub async fn run_steps(
+    python: process::Command,
+    name: &str,
+    broker: &str,
+    steps: Vec<Value>,
+) -> Result<Vec<Vec<Value>>, BoxError> {
+    let mut child = command(python, name, &[broker]).spawn()?;
+    child.stdin.take().expect("a pipe").write_all(Value::from(steps).to_string().as_bytes()).await?;
+    let output = child.wait_with_output().await?;
+    assert!(output.status.success(), "{name} failed: {}", output.status);
+    Ok(String::from_utf8(output.stdout)?.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
+}
 
 /// A running program. Dropping it kills it.
 #[derive(Debug)]
@@ -27,13 +55,8 @@ impl Script {
     /// Like [`Self::start`], with another interpreter from [`xtask::python`].
     #[must_use]
     pub fn start_with(python: process::Command, name: &str, args: &[&str]) -> Self {
-        let mut child = Command::from(python)
-            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign").join(name))
-            .args(args)
-            .env("PYTHONDONTWRITEBYTECODE", "1")
+        let mut child = command(python, name, args)
             .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
             .spawn()
             .unwrap_or_else(|error| panic!("{name}: {error}"));
         let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();

@@ -6,13 +6,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 pub mod books;
-pub mod counted;
+pub mod crash_harness;
+pub mod crash_process;
 pub mod database;
 pub mod events;
-pub mod fatal;
 pub mod foreign;
 pub mod member;
-pub mod mortal;
+pub mod metrics;
 pub mod node;
 pub mod outage;
 pub mod processor;
@@ -21,3 +21,9 @@ pub mod queue;
 pub mod soak;
 pub mod suites;
 pub mod until;
+
+/// Twelve random hexadecimal digits, for the name of a schema, queue or topic on a shared server.
+#[must_use]
+pub fn unique_suffix() -> String {
+    uuid::Uuid::new_v4().simple().to_string()[..12].to_owned()
+}

@@ -12,8 +12,8 @@ use sqlx::postgres::PgConnection;
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 
-use crate::counted::Counted;
 use crate::database::{Database, effect};
+use crate::metrics::Metrics;
 use crate::until::{PATIENCE, until_true};
 
 /// What a handler call does.
@@ -70,7 +70,7 @@ impl TestHandler {
 
     /// A consumer with this handler, whose metrics are recorded.
     pub fn consumer(&self, database: &Database) -> Consumer<PgInbox> {
-        Counted::install();
+        Metrics::install();
         Consumer::new(database.inbox(), self.clone())
     }
 
@@ -106,10 +106,6 @@ pub async fn database() -> Result<Database, BoxError> {
     Ok(Database::create(&xtask::services::postgres::url()?, "cases").await)
 }
 
-pub async fn drop_schema(database: Database) {
-    database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
-}
-
 pub type Tune = fn(Consumer<PgInbox>) -> Consumer<PgInbox>;
 
 pub async fn end(running: Running) -> Result<(), BoxError> {
@@ -119,12 +115,12 @@ pub async fn end(running: Running) -> Result<(), BoxError> {
 
 /// How many messages had this outcome, across all instances of the consumer.
 pub fn outcomes(consumer: &str, outcome: &str) -> u64 {
-    Counted::install().of(consumer, metric::MESSAGES, outcome)
+    Metrics::read().count(consumer, metric::MESSAGES, outcome)
 }
 
 /// How many settlements had this result.
 pub fn settlements(consumer: &str, result: &str) -> u64 {
-    Counted::install().of(consumer, metric::SETTLED, result)
+    Metrics::read().count(consumer, metric::SETTLED, result)
 }
 
 /// A consumer on its own runtime, so that a test can simulate a crash.

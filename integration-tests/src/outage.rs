@@ -20,6 +20,8 @@ use load::Load;
 use process::Process;
 use server::{Phase, Server};
 
+use crate::unique_suffix;
+
 /// CPU use is checked only for outages of at least this length, where other load averages out.
 const LONG: Duration = Duration::from_secs(60);
 
@@ -36,7 +38,7 @@ pub struct Plan {
 
 /// Runs an outage test.
 pub async fn run(plan: Plan) {
-    let name = format!("outage-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+    let name = format!("outage-{}", unique_suffix());
     let (url, subscription) = (plan.product.url(&name), consumer::subscription(&name));
     let broker = products::connect(&url)
         .await

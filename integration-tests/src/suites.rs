@@ -19,7 +19,7 @@ mod database;
 /// The inbox and relay suites with each database. The two broker fixtures may be the same.
 #[must_use]
 pub fn trials(with_server: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
-    let postgres = on(with_server, PostgresBooks, database::postgres::outbox::Fixture);
+    let postgres = on(with_server, PostgresBooks::Sqlx, database::postgres::outbox::Fixture);
     let sqlite = on(with_sqlite, SqliteBooks, database::sqlite::outbox::Fixture(std::env::temp_dir()));
     let mysql = FLAVORS
         .into_iter()

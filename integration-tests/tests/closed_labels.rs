@@ -10,7 +10,7 @@ use aftercommit_conformance::inbox::Books as _;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, handler_fn, metric};
 use aftercommit_integration_tests::books::SqliteBooks;
-use aftercommit_integration_tests::counted::Counted;
+use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use sqlx::sqlite::SqliteConnection;
@@ -19,7 +19,7 @@ const ENDS: [&str; 3] = ["applied", "rejected", "parked"];
 
 #[tokio::test]
 async fn h28_messages_that_differ_in_everything_add_no_series() {
-    let counted = Counted::install();
+    Metrics::install();
     let ledger = SqliteBooks.open("closed_labels").await.unwrap();
     let broker = MemoryBroker::with_settings(Settings { time: Time::Real, ..Settings::default() });
     let retry = RetryPolicy::new([Duration::from_millis(1)]).unwrap();
@@ -52,9 +52,11 @@ async fn h28_messages_that_differ_in_everything_add_no_series() {
             let to = Destination::new("events").with_routing_key(unique("route"));
             publisher.publish(Outgoing::new(to, message)).await.unwrap();
         }
-        let ended = || ENDS.iter().map(|end| counted.of("labels", metric::MESSAGES, end)).sum::<u64>() == to;
+        let ended = || {
+            ENDS.iter().map(|end| Metrics::read().count("labels", metric::MESSAGES, end)).sum::<u64>() == to
+        };
         until_true("all messages have an outcome", PATIENCE, ended).await;
-        let series = counted.series();
+        let series = Metrics::read().series();
         assert!(!series.is_empty());
         assert_eq!(*known.get_or_insert_with(|| series.clone()), series);
     }

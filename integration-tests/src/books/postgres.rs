@@ -15,36 +15,27 @@ use tokio::sync::Mutex;
 use super::{entity, failures};
 
 /// The shared server, with a new schema for each test that is dropped at its end.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct PostgresBooks;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PostgresBooks {
+    /// Handlers write through sqlx.
+    Sqlx,
+    /// Handlers write through SeaORM entities and nested transactions.
+    SeaOrm,
+}
 
 #[async_trait]
 impl Books for PostgresBooks {
     type Store = PgInbox;
 
     fn product(&self) -> &'static str {
-        "postgres"
+        match self {
+            Self::Sqlx => "postgres",
+            Self::SeaOrm => "sea_orm",
+        }
     }
 
     async fn open(&self, _trial: &str) -> Result<Arc<dyn Ledger<PgInbox>>, BoxError> {
-        open(false).await
-    }
-}
-
-/// Like [`PostgresBooks`], with handlers that write through SeaORM entities and nested transactions.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SeaOrmBooks;
-
-#[async_trait]
-impl Books for SeaOrmBooks {
-    type Store = PgInbox;
-
-    fn product(&self) -> &'static str {
-        "sea_orm"
-    }
-
-    async fn open(&self, _trial: &str) -> Result<Arc<dyn Ledger<PgInbox>>, BoxError> {
-        open(true).await
+        open(*self == Self::SeaOrm).await
     }
 }
 

@@ -14,8 +14,8 @@ use sqlx::postgres::PgConnection;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tracing_subscriber::EnvFilter;
 
-use crate::counted::Counted;
 use crate::database::{Database, effect};
+use crate::metrics::Metrics;
 use crate::products;
 
 pub(super) const LANES: u64 = 4;
@@ -56,7 +56,7 @@ pub async fn main(args: &[String]) -> ExitCode {
     let [database, schema, url, name] = args else { panic!("expected 4 arguments: {args:?}") };
     let logged = EnvFilter::from_default_env();
     tracing_subscriber::fmt().with_env_filter(logged).with_writer(std::io::stderr).init();
-    let counted = Counted::install();
+    Metrics::install();
     let begun = Arc::new(AtomicU64::new(0));
     let lanes = usize::try_from(LANES).expect("a small count");
     let inbox = Database::existing(database, schema).inbox();
@@ -68,7 +68,7 @@ pub async fn main(args: &[String]) -> ExitCode {
     let serving = async {
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(_)) = lines.next_line().await {
-            let status = status(&counted, name, &begun, &health);
+            let status = status(name, &begun, &health);
             println!("{}", serde_json::to_string(&status).expect("valid JSON"));
         }
     };
@@ -91,8 +91,9 @@ fn handler(begun: Arc<AtomicU64>) -> impl Handler<PgInbox> {
     })
 }
 
-fn status(counted: &Counted, name: &str, begun: &AtomicU64, health: &Health) -> Status {
-    let count = |metric, label| counted.of(name, metric, label);
+fn status(name: &str, begun: &AtomicU64, health: &Health) -> Status {
+    let metrics = Metrics::read();
+    let count = |metric, label| metrics.count(name, metric, label);
     Status {
         begun: begun.load(Ordering::SeqCst),
         gone: count(metric::SETTLED, "") + count(metric::LOST, ""),

@@ -1,14 +1,15 @@
 //! Publishes through an independent Python client.
 
-use std::path::Path;
-use std::process::{self, Stdio};
+use std::process;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{Child, ChildStdin};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+
+use crate::foreign::command;
 
 /// A program from `foreign/` that reads one message per line and reports each delivery. Dropping it kills it.
 pub(super) struct Producer {
@@ -31,15 +32,7 @@ impl Producer {
         patience: Duration,
         mut report: impl FnMut(&str) + Send + 'static,
     ) -> Self {
-        let mut child = Command::from(python)
-            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign").join(program))
-            .args(args)
-            .env("PYTHONDONTWRITEBYTECODE", "1")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .expect("a Python program");
+        let mut child = command(python, program, &args).spawn().expect("a Python program");
         let (lines, out) = (child.stdin.take().expect("piped"), child.stdout.take().expect("piped"));
         let reports = tokio::spawn(async move {
             let mut lines = BufReader::new(out).lines();

@@ -10,7 +10,6 @@
 //! the end.
 
 mod account;
-mod commits;
 mod producer;
 pub(super) mod server;
 mod watch;
@@ -88,17 +87,6 @@ impl Kafka {
         let account = Arc::default();
         let producer = producer::start(&bootstrap, TOPIC, &account);
         Self { server, broker, subscription, producer, account, seed }
-    }
-
-    /// Describes the partition's commit history around an offset that decreased from `from`, or the error in reading
-    /// it.
-    async fn commits(&self, partition: i32, from: i64) -> String {
-        let bootstrap = self.server.node.bootstrap();
-        let query = move || commits::read(&bootstrap, GROUP, TOPIC, partition);
-        match tokio::task::spawn_blocking(query).await.expect("no panic") {
-            Ok(records) => commits::summary(&records, from),
-            Err(error) => error,
-        }
     }
 
     async fn committed(&self) -> Option<BTreeMap<i32, i64>> {

@@ -38,7 +38,6 @@ use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Broker, Subscription};
 use aftercommit_pulsar::Config;
 use async_trait::async_trait;
-use tokio_util::sync::CancellationToken;
 use xtask::services::postgres::Shutdown;
 use xtask::services::pulsar::Backlog;
 
@@ -147,11 +146,6 @@ impl Subject for Pulsar {
 
     async fn flush(&self) {
         self.producer.flush().await;
-    }
-
-    /// There are no offsets to check.
-    async fn watch(&self, _: &Database, stop: CancellationToken) {
-        stop.cancelled().await;
     }
 
     async fn is_drained(&self) -> Result<(), String> {

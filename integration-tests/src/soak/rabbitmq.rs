@@ -5,7 +5,6 @@ pub(super) mod server;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +13,12 @@ use aftercommit_rabbitmq::Config;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use tokio::sync::OnceCell;
-use tokio_util::sync::CancellationToken;
 use xtask::services::postgres::Shutdown;
 
 use super::chaos::Fault;
-use super::history::Finding;
 use super::servers::Server;
 use super::subject::{FaultSchedule, Member, Pace, Subject};
 use super::{CONSUMER, letters, load};
-use crate::database::Database;
 use crate::queue::Queue;
 use server::RabbitMqServer;
 
@@ -107,14 +103,6 @@ impl Subject for RabbitMq {
         tokio::join!(join_all(forwards), join_all(backwards));
     }
 
-    /// Each publish waits for its confirm.
-    async fn flush(&self) {}
-
-    /// There are no offsets to check.
-    async fn watch(&self, _: &Database, stop: CancellationToken) {
-        stop.cancelled().await;
-    }
-
     async fn is_drained(&self) -> Result<(), String> {
         for queue in QUEUES {
             self.server.node.is_empty(queue).await.map_err(|found| format!("{queue}: {found}"))?;
@@ -131,10 +119,6 @@ impl Subject for RabbitMq {
             all.push((name, letters::read(&*queue.broker, &queue.subscription, depth).await));
         }
         all
-    }
-
-    async fn findings(&self, _: &Database, _: usize, _: &Path) -> Vec<Finding> {
-        Vec::new()
     }
 }
 

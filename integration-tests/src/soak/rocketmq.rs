@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 
 use aftercommit_conformance::proxy::Proxy;
@@ -11,16 +10,13 @@ use aftercommit_core::{Broker, Destination, Publisher, Subscription};
 use aftercommit_inbox::letters::{DeadLetters, Filter};
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use tokio_util::sync::CancellationToken;
 use xtask::services::rocketmq::{Depth, Node};
 
 use super::chaos::Fault;
 use super::consumer::PUBLISH_WITHIN;
-use super::history::Finding;
 use super::servers::Server;
 use super::subject::{FaultSchedule, Member, Pace, Subject};
 use super::{CONSUMER, load};
-use crate::database::Database;
 use crate::node::{self, Private};
 use crate::products::connect_with;
 
@@ -115,14 +111,6 @@ impl Subject for RocketMq {
         join_all(numbers.map(|number| load::send(&*self.publisher, Destination::new(TOPIC), number))).await;
     }
 
-    /// Each publish waits for its confirmation.
-    async fn flush(&self) {}
-
-    /// There are no offsets to check.
-    async fn watch(&self, _: &Database, stop: CancellationToken) {
-        stop.cancelled().await;
-    }
-
     async fn is_drained(&self) -> Result<(), String> {
         match self
             .server
@@ -144,9 +132,5 @@ impl Subject for RocketMq {
             taken.discard().await.expect("a confirmed acknowledgement");
         }
         vec![(self.broker.dead_letter(&self.subscription).name, ids)]
-    }
-
-    async fn findings(&self, _: &Database, _: usize, _: &Path) -> Vec<Finding> {
-        Vec::new()
     }
 }

@@ -59,11 +59,13 @@ pub(super) trait Subject: Send + Sync {
     /// Publishes messages, or passes them to a producer process.
     async fn publish(&self, numbers: Range<usize>);
 
-    /// Waits until everything published is confirmed.
-    async fn flush(&self);
+    /// Waits until everything published is confirmed. Not needed if each publish waits for its confirmation.
+    async fn flush(&self) {}
 
     /// Checks broker and database until stopped, and panics if a guarantee is violated.
-    async fn watch(&self, db: &Database, stop: CancellationToken);
+    async fn watch(&self, _db: &Database, stop: CancellationToken) {
+        stop.cancelled().await;
+    }
 
     /// Checks that nothing is left to consume.
     async fn is_drained(&self) -> Result<(), String>;
@@ -72,5 +74,7 @@ pub(super) trait Subject: Send + Sync {
     async fn letters(&self) -> Vec<(String, BTreeSet<String>)>;
 
     /// Checks the broker-specific guarantees at the end. `logs` is the folder of the members' logs.
-    async fn findings(&self, db: &Database, published: usize, logs: &Path) -> Vec<Finding>;
+    async fn findings(&self, _db: &Database, _published: usize, _logs: &Path) -> Vec<Finding> {
+        Vec::new()
+    }
 }

@@ -86,7 +86,7 @@ async fn rabbitmq_fails_over_to_the_next_host() {
         replicated().await;
     }
     running.until(async {}).await.unwrap();
-    database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
+    database.drop_schema().await;
 }
 
 async fn loses_nothing(cluster: &impl Cluster) {
@@ -172,7 +172,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     watching.abort();
     assert!(watching.await.unwrap_err().is_cancelled(), "the health check failed");
     running.until(async {}).await.unwrap();
-    database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
+    database.drop_schema().await;
 }
 
 const fn is_poison(number: usize) -> bool {

@@ -1,16 +1,15 @@
 //! Injects a crash, an error and a lost response at every point of a recorded run (in-memory broker, SQLite). A second
 //! consumer must finish the work, with one effect per id and no loss.
 
-mod life;
-mod world;
+mod fixture;
 
 use std::collections::BTreeMap;
 
 use aftercommit_conformance::faults::{Fault, Point, Script, Seam, Side};
 use aftercommit_core::FailureStorage;
+use aftercommit_integration_tests::crash_harness::RunEnd;
 
-use life::{End, exec};
-use world::World;
+use fixture::Fixture;
 
 const SEAMS: [Seam; 8] = [
     Seam::Recv,
@@ -56,8 +55,8 @@ with_both_storages! {
 /// Records a clean run, then repeats it with the fault at each of its points.
 fn everywhere(failures: FailureStorage, on_failure: &[Seam], fault: Fault, batch: usize) {
     let clean = Script::record();
-    let world = World::new(failures);
-    assert_eq!(exec(&world, &clean, batch), End::Drained, "the clean run");
+    let world = Fixture::new(failures);
+    assert_eq!(world.run(&clean, batch), RunEnd::Drained, "the clean run");
     world.check("the clean run");
     let points = clean.trace().len();
     let mut reached: BTreeMap<(Seam, Side), usize> = BTreeMap::new();
@@ -95,12 +94,12 @@ fn twice(
     batch: usize,
     hit: impl Fn(&Script) -> Option<Point>,
 ) -> Option<Point> {
-    let world = World::new(failures);
-    let end = exec(&world, script, batch);
+    let world = Fixture::new(failures);
+    let end = world.run(script, batch);
     let hit = hit(script);
     let context = format!("{fault:?} at {hit:?} ({end:?})");
-    assert_eq!(end == End::Crashed, fault == Fault::Crash && hit.is_some(), "{context}");
-    assert_eq!(exec(&world, &Script::record(), batch), End::Drained, "the restart after {context}");
+    assert_eq!(end == RunEnd::Crashed, fault == Fault::Crash && hit.is_some(), "{context}");
+    assert_eq!(world.run(&Script::record(), batch), RunEnd::Drained, "the restart after {context}");
     world.check(&context);
     hit
 }

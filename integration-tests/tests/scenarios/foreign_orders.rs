@@ -9,9 +9,9 @@ mod warehouse;
 use std::time::Duration;
 
 use aftercommit_inbox::{Consumer, Health, metric};
-use aftercommit_integration_tests::counted::Counted;
 use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::foreign::Script;
+use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::node::{self, Private};
 use aftercommit_integration_tests::queue::Queue;
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
@@ -26,7 +26,7 @@ const LONG: Duration = Duration::from_secs(300);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_foreign_orders_are_applied_once_over_two_restarts() {
-    let counted = Counted::install();
+    Metrics::install();
     let node = node::rabbitmq("").await;
     let url = node.amqp_url();
     let queue = Queue::on(&url, CONSUMER, ORDERS).await;
@@ -71,7 +71,7 @@ async fn ten_thousand_foreign_orders_are_applied_once_over_two_restarts() {
     node.empties(ORDERS).await;
     db.nothing_is_idle_in_a_transaction().await;
 
-    let outcome = |name| counted.of(CONSUMER, metric::MESSAGES, name);
+    let outcome = |name| Metrics::read().count(CONSUMER, metric::MESSAGES, name);
     assert_eq!(outcome("applied"), wanted.applicable().count() as u64);
     assert!(outcome("duplicate") >= 190, "too few duplicates were detected");
     let dead = queue.broker.dead_letter(&queue.subscription).routing_key;

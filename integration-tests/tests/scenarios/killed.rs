@@ -9,7 +9,7 @@ use std::time::Duration;
 use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::queue::Queue;
 use aftercommit_integration_tests::until::PATIENCE;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
 use server::Server;
 
@@ -71,8 +71,12 @@ async fn killed(seam: &str) -> Found {
     }
     queue.publish(&ids).await;
 
-    let arguments = [&amqp, &name, &postgres, database.schema(), seam].map(str::to_owned);
-    let mut first = start(&arguments);
+    let start = |seam: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_crash_process"));
+        command.args(["consumer", &postgres, database.schema(), &amqp, &name, seam]);
+        command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
+    };
+    let mut first = start(seam);
     let status = tokio::time::timeout(PATIENCE, first.wait()).await.expect("a timely exit").unwrap();
     assert_eq!(status.signal(), Some(9), "expected SIGKILL, got {status}");
     let left = server.until_back(&name).await;
@@ -86,7 +90,7 @@ async fn killed(seam: &str) -> Found {
     if is_pure {
         queue.publish(["bad"]).await;
     }
-    let mut second = start(&[&amqp, &name, &postgres, database.schema(), "none"].map(str::to_owned));
+    let mut second = start("none");
     database.has_one_effect_each(&ids, PATIENCE).await;
     server.until_settled(&name).await;
     if seam == "after-publish" {
@@ -100,11 +104,6 @@ async fn killed(seam: &str) -> Found {
     assert_eq!(left_at_end, 0, "settled messages were redelivered");
     database.has_one_effect_each(&ids, Duration::ZERO).await;
 
-    database.run(&format!("DROP SCHEMA {} CASCADE", database.schema())).await;
+    database.drop_schema().await;
     Found { effects, left }
-}
-
-fn start(arguments: &[String]) -> Child {
-    let mut victim = Command::new(env!("CARGO_BIN_EXE_victim"));
-    victim.args(arguments).stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
 }

@@ -4,10 +4,9 @@
 //! A crash cuts the network and drops the runtime at once, so nothing that the client's threads send reaches the
 //! broker. Once the network is restored, those threads act as a zombie beside the second consumer.
 
-mod life;
+mod fixture;
 mod moves;
 mod rows;
-mod world;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +15,14 @@ use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
 use aftercommit_conformance::inbox::Books;
 use aftercommit_conformance::trial::Trial;
-use aftercommit_core::{BoxError, ConfigError, FailureStorage, RetryPolicy};
-use aftercommit_integration_tests::books::{FLAVORS, MySqlBooks, PostgresBooks, SeaOrmBooks};
+use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
+use aftercommit_integration_tests::books::{FLAVORS, MySqlBooks, PostgresBooks};
+use aftercommit_integration_tests::crash_harness::RunEnd;
 use futures_util::future::BoxFuture;
 
 use crate::fixtures::{kafka, pulsar, rocketmq};
-use life::{End, exec};
-use world::World;
-
-type Done = Result<(), BoxError>;
+use crate::support::{DEADLINE, TestResult};
+use fixture::Fixture;
 
 /// Calls to the database and to the handler.
 const INNER: [Seam; 5] = [Seam::Begin, Seam::Claim, Seam::Handle, Seam::LastStatement, Seam::Commit];
@@ -43,16 +41,14 @@ const KINDS: [(Fault, usize); 4] =
 /// Short, because every crash waits for it to expire. A slow member just rejoins, which is harmless here.
 const SESSION: Duration = Duration::from_secs(1);
 
-/// Includes server startup.
-const DEADLINE: Duration = Duration::from_secs(600);
-
 pub(crate) fn trials() -> Vec<Trial> {
     let kafka: Arc<dyn BrokerFixture> = Arc::new(kafka::Fixture { session: SESSION });
     let pulsar: Arc<dyn BrokerFixture> = Arc::new(pulsar::Fixture::default());
     let servers = [kafka, pulsar, Arc::new(rocketmq::Fixture::default())];
-    let mut all: Vec<_> = servers.iter().flat_map(|it| at_every_seam(it, &Arc::new(PostgresBooks))).collect();
+    let mut all: Vec<_> =
+        servers.iter().flat_map(|it| at_every_seam(it, &Arc::new(PostgresBooks::Sqlx))).collect();
     // The handler's driver and the database are independent of the broker, so one suffices.
-    all.extend(at_every_seam(&servers[0], &Arc::new(SeaOrmBooks)));
+    all.extend(at_every_seam(&servers[0], &Arc::new(PostgresBooks::SeaOrm)));
     for books in FLAVORS.map(|flavor| Arc::new(MySqlBooks(flavor))) {
         all.extend(at_every_seam(&servers[0], &books));
         all.extend(moves::in_memory(&books));
@@ -61,7 +57,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     all
 }
 
-fn at_every_seam<B: Books>(fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
+fn at_every_seam<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
     let mut trials = Vec::new();
     for ((failures, on_failure), (fault, batch)) in
         ON_FAILURE.into_iter().flat_map(|storage| KINDS.map(|kind| (storage, kind)))
@@ -70,13 +66,13 @@ fn at_every_seam<B: Books>(fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> 
         let inner = INNER.into_iter().filter(|_| fault == Fault::Crash);
         let seams = inner.chain(OUTER).chain(on_failure.iter().copied());
         for (seam, side) in seams.flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
-            let product = format!("{}_{}", fixture.product(), books.product());
+            let product = format!("{}_{}", broker.product(), books.product());
             let name = format!("{product}::{fault:?}_{side:?}_{seam:?}_in_batches_of_{batch}").to_lowercase();
-            let run = move |world: Arc<World<B>>| -> BoxFuture<'static, Done> {
+            let run = move |world: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
                 let script = Script::record().at(seam, side, 0, fault);
                 Box::pin(async move { twice(&world, &script, (seam, side), fault, batch).await })
             };
-            trials.push(trial(name, fixture, books, failures, held, run));
+            trials.push(trial(name, broker, books, failures, held, run));
         }
     }
     trials
@@ -87,20 +83,20 @@ fn held() -> Result<RetryPolicy, ConfigError> {
     RetryPolicy::new([Duration::from_millis(100); 3])
 }
 
-/// A test with its own [`World`].
+/// A test with its own [`Fixture`].
 fn trial<B: Books>(
     name: String,
-    fixture: &Arc<dyn BrokerFixture>,
+    broker: &Arc<dyn BrokerFixture>,
     books: &Arc<B>,
     failures: FailureStorage,
     retry: fn() -> Result<RetryPolicy, ConfigError>,
-    run: impl Fn(Arc<World<B>>) -> BoxFuture<'static, Done> + Copy + Send + Sync + 'static,
+    run: impl Fn(Arc<Fixture<B>>) -> BoxFuture<'static, TestResult> + Copy + Send + Sync + 'static,
 ) -> Trial {
-    let (fixture, books) = (Arc::clone(fixture), Arc::clone(books));
-    let body = move || -> BoxFuture<'static, Done> {
-        let (fixture, books) = (Arc::clone(&fixture), Arc::clone(&books));
+    let (broker, books) = (Arc::clone(broker), Arc::clone(books));
+    let body = move || -> BoxFuture<'static, TestResult> {
+        let (broker, books) = (Arc::clone(&broker), Arc::clone(&books));
         Box::pin(async move {
-            let world = Arc::new(World::new(&*fixture, &*books, failures, retry()?).await?);
+            let world = Arc::new(Fixture::new(&*broker, &*books, failures, retry()?).await?);
             let result = run(Arc::clone(&world)).await;
             world.stage.strike().await?;
             result
@@ -112,22 +108,22 @@ fn trial<B: Books>(
 
 /// Runs with the fault, then without.
 async fn twice<B: Books>(
-    world: &World<B>,
+    world: &Fixture<B>,
     script: &Script,
     target: (Seam, Side),
     fault: Fault,
     batch: usize,
-) -> Done {
-    let end = exec(world, script, batch).await?;
-    if fault == Fault::Crash && end != End::Crashed {
+) -> TestResult {
+    let end = world.run(script, batch).await?;
+    if fault == Fault::Crash && end != RunEnd::Crashed {
         return Err(format!("expected a crash, got {end:?}").into());
     }
     if !script.trace().iter().any(|point| (point.seam, point.side) == target) {
         return Err("the run never reached this point".into());
     }
-    let second = exec(world, &Script::record(), batch).await?;
-    if second != End::Drained {
+    let second = world.run(&Script::record(), batch).await?;
+    if second != RunEnd::Drained {
         return Err(format!("after {end:?} the restart ended with {second:?}").into());
     }
-    world.check().await
+    world.harness.check().await
 }

@@ -14,27 +14,23 @@ use aftercommit_core::{
     BoxError, Delivery, Failure, FailureClass, HeaderValue, Message, RetryPolicy, Subscription,
 };
 use aftercommit_inbox::{Consumer, Handled, Handler, metric};
-use aftercommit_integration_tests::counted::Counted;
 use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::unique_suffix;
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 use tokio::time::timeout;
 
+use crate::support::{DEADLINE, trial};
 use operator::{Failed, Operator};
-
-const DEADLINE: Duration = Duration::from_secs(600);
 
 pub(crate) fn trials() -> Vec<Trial> {
     let products = [Product::RabbitMq, Product::Kafka, Product::Pulsar];
-    let trials = products.map(|product| {
-        let body = move || -> futures_util::future::BoxFuture<'static, _> { Box::pin(by_hand(product)) };
-        let name = "a_letter_is_read_and_moved_back_with_foreign_tools";
-        Trial::new(name, DEADLINE, Arc::new(body)).under(product.name())
-    });
-    trials.to_vec()
+    let name = "a_letter_is_read_and_moved_back_with_foreign_tools";
+    products.map(|product| trial(name, DEADLINE, move || by_hand(product)).under(product.name())).into()
 }
 
 /// Transient failures wait at the broker long enough to be inspected; invariant failures get two attempts.
@@ -44,8 +40,8 @@ fn policy() -> Result<RetryPolicy, BoxError> {
 }
 
 async fn by_hand(product: Product) -> Result<(), BoxError> {
-    let counted = Counted::install();
-    let name = format!("letters-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+    Metrics::install();
+    let name = format!("letters-{}", unique_suffix());
     let operator = Operator::new(product, &name);
     let broker = products::connect(&product.url(&name))
         .await
@@ -59,7 +55,7 @@ async fn by_hand(product: Product) -> Result<(), BoxError> {
     let is_fixed = Arc::new(AtomicBool::new(false));
     let consumer = Consumer::new(database.inbox(), Billing { is_fixed: Arc::clone(&is_fixed) });
     let running = consumer.start(Arc::clone(&broker), subscription.clone()).await?;
-    let outcome = |outcome| counted.of(&operator.consumer, metric::MESSAGES, outcome);
+    let outcome = |outcome| Metrics::read().count(&operator.consumer, metric::MESSAGES, outcome);
 
     let sent = operator.publish("waits").await;
     let waiting = operator.peek(&operator.tier()).await;

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 #[macro_use]
-mod listed;
+mod support;
 
 mod crash_points;
 mod failures;

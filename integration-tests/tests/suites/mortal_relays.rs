@@ -11,43 +11,47 @@ use aftercommit_conformance::faults::{Fault, FaultyOutbox, Script, Seam, Side};
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{BoxError, Broker, Destination, Message, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Running, handler_fn, metric};
-use aftercommit_integration_tests::counted::Counted;
+use aftercommit_integration_tests::crash_process::{BATCH, LEASE, relay};
 use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::mortal::{BATCH, LEASE, relay};
+use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::processor::used_by;
 use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::unique_suffix;
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_outbox::Event;
-use futures_util::future::BoxFuture;
 use rustix::process::{Pid, Signal, WaitIdOptions, kill_process, waitid};
 use sqlx::postgres::PgConnection;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
-type Done = Result<(), BoxError>;
-
-const DEADLINE: Duration = Duration::from_secs(600);
+use crate::support::{DEADLINE, TestResult, trial};
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let mut trials = Vec::new();
-    for product in [Product::RabbitMq, Product::Kafka] {
-        let mut add = |name: &str, run: fn(World) -> BoxFuture<'static, Done>| {
-            let body = move || -> BoxFuture<'static, Done> {
-                Box::pin(async move { run(World::new(product).await?).await })
-            };
-            trials.push(Trial::new(name, DEADLINE, Arc::new(body)).under(product.name()));
-        };
-        add("killed_at_any_step_nothing_is_lost", |world| Box::pin(killed(world)));
-        add("frozen_past_its_lease_a_relay_changes_nothing", |world| Box::pin(frozen(world)));
-        if product == Product::RabbitMq {
-            add("without_its_broker_a_relay_is_idle_and_no_event_pays", |world| Box::pin(idle(world)));
-        }
-    }
-    trials
+    let crashes = [Product::RabbitMq, Product::Kafka].into_iter().flat_map(|product| {
+        [
+            on(product, "killed_at_any_step_nothing_is_lost", killed),
+            on(product, "frozen_past_its_lease_a_relay_changes_nothing", frozen),
+        ]
+    });
+    crashes
+        .chain([on(Product::RabbitMq, "without_its_broker_a_relay_is_idle_and_no_event_pays", idle)])
+        .collect()
+}
+
+fn on<F: Future<Output = TestResult> + Send + 'static>(
+    product: Product,
+    name: &str,
+    run: fn(World) -> F,
+) -> Trial {
+    let body = move || async move {
+        let world = World::new(product).await?;
+        run(world).await
+    };
+    trial(name, DEADLINE, body).under(product.name())
 }
 
 /// Each relay dies holding its own batch, which no other can claim until the lease expires.
-async fn killed(world: World) -> Done {
+async fn killed(world: World) -> TestResult {
     const STEPS: [&str; 4] = ["claimed", "publishing", "published", "marked"];
     let ids: Vec<_> = (0..STEPS.len() * BATCH).map(|number| format!("evt-{number:02}")).collect();
     for ((step, batch), done) in STEPS.into_iter().zip(ids.chunks(BATCH)).zip(1..) {
@@ -68,14 +72,14 @@ async fn killed(world: World) -> Done {
     successor.ended().await?;
     world.database.has_one_effect_each(&ids, PATIENCE).await;
     // Events that were published but not marked are published again with the same ids.
-    let twice = || Counted::install().of(&world.name, metric::MESSAGES, "duplicate") >= BATCH as u64;
+    let twice = || Metrics::read().count(&world.name, metric::MESSAGES, "duplicate") >= BATCH as u64;
     until_true("duplicates are detected", PATIENCE, twice).await;
     world.tear_down(consumer).await
 }
 
 /// One relay is frozen before publishing and one after. They resume and try to record their outcomes while a third
 /// relay holds their events.
-async fn frozen(world: World) -> Done {
+async fn frozen(world: World) -> TestResult {
     let (mut events, mut good) = (Vec::new(), Vec::new());
     for batch in 0..2 {
         for number in 1..BATCH {
@@ -117,7 +121,7 @@ async fn frozen(world: World) -> Done {
 }
 
 /// RabbitMQ only: Kafka clients connect to the advertised address and would bypass the proxy.
-async fn idle(world: World) -> Done {
+async fn idle(world: World) -> TestResult {
     const OUTAGE: Duration = Duration::from_secs(5);
     let events = |range: Range<usize>| -> Result<Vec<_>, BoxError> {
         range.map(|number| world.event(&format!("evt-{number:02}"))).collect()
@@ -139,7 +143,7 @@ async fn idle(world: World) -> Done {
     // This relay would fail an event after a single counted attempt.
     world.database.has_events(50, "status = 'published' AND attempts = 0").await;
     drop(relay);
-    world.database.run(&format!("DROP SCHEMA {} CASCADE", world.database.schema())).await;
+    world.database.drop_schema().await;
     Ok(())
 }
 
@@ -154,8 +158,8 @@ struct World {
 
 impl World {
     async fn new(product: Product) -> Result<Self, BoxError> {
-        Counted::install();
-        let name = format!("mortal-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+        Metrics::install();
+        let name = format!("mortal-{}", unique_suffix());
         let broker = products::connect(&product.url(&name))
             .await
             .map_err(|error| format!("{error}\nStart the broker with `cargo xtask services up`"))?;
@@ -176,8 +180,8 @@ impl World {
     }
 
     fn start_by(&self, broker: &str, end: &[&str]) -> Result<Child, BoxError> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_mortal"));
-        command.args([&*self.database.url(), self.database.schema(), broker]).args(end);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_crash_process"));
+        command.args(["relay", &self.database.url(), self.database.schema(), broker]).args(end);
         Ok(command.stdin(Stdio::null()).kill_on_drop(true).spawn()?)
     }
 
@@ -205,10 +209,10 @@ impl World {
         Ok(consumer.start(Arc::clone(&self.broker), self.subscription.clone()).await?)
     }
 
-    async fn tear_down(&self, consumer: Running) -> Done {
+    async fn tear_down(&self, consumer: Running) -> TestResult {
         consumer.shut_down();
         consumer.ended().await?;
-        self.database.run(&format!("DROP SCHEMA {} CASCADE", self.database.schema())).await;
+        self.database.drop_schema().await;
         Ok(())
     }
 }

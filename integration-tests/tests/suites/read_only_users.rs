@@ -24,21 +24,12 @@ use sqlx::postgres::PgConnection;
 use tokio::task::block_in_place;
 use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
-/// Includes node startup.
-const DEADLINE: Duration = Duration::from_secs(600);
+use crate::support::{DEADLINE, trial};
 
 pub(crate) fn trials() -> Vec<Trial> {
     vec![
-        Trial::new(
-            "kafka::read_and_describe_suffice_to_retry_dead_letter_and_replay",
-            DEADLINE,
-            Arc::new(|| Box::pin(kafka())),
-        ),
-        Trial::new(
-            "rabbitmq::messages_near_the_delivery_limit_are_stored",
-            DEADLINE,
-            Arc::new(|| Box::pin(rabbitmq())),
-        ),
+        trial("kafka::read_and_describe_suffice_to_retry_dead_letter_and_replay", DEADLINE, kafka),
+        trial("rabbitmq::messages_near_the_delivery_limit_are_stored", DEADLINE, rabbitmq),
     ]
 }
 
@@ -70,7 +61,7 @@ impl Handler<PgInbox> for Orders {
 impl Orders {
     async fn new() -> Result<Self, BoxError> {
         Ok(Self {
-            ledger: PostgresBooks.open("read_only").await?,
+            ledger: PostgresBooks::Sqlx.open("read_only").await?,
             flaky_calls: Arc::default(),
             is_fixed: Arc::default(),
         })

@@ -11,21 +11,20 @@ use aftercommit_inbox::Running;
 use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::member::{self, Step, TestHandler, outcomes, settlements};
 use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::unique_suffix;
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
-use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-type Done = Result<(), BoxError>;
+use crate::support::{DEADLINE, TestResult, trial};
 
 const ID: &str = "evt-1";
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let trial = |name, run: fn() -> BoxFuture<'static, Done>| Trial::new(name, 5 * PATIENCE, Arc::new(run));
     vec![
-        trial("h29_a_slow_handler_runs_once_while_its_message_is_renewed", || Box::pin(renewed())),
-        trial("h29_a_handler_that_loses_its_message_has_one_effect", || Box::pin(expired())),
-        trial("h29_the_id_is_the_same_in_every_retry_and_the_dead_letter", || Box::pin(retried())),
-        trial("only_a_new_consumer_is_refused_without_a_name_server", || Box::pin(without_name_server())),
+        trial("h29_a_slow_handler_runs_once_while_its_message_is_renewed", DEADLINE, renewed),
+        trial("h29_a_handler_that_loses_its_message_has_one_effect", DEADLINE, expired),
+        trial("h29_the_id_is_the_same_in_every_retry_and_the_dead_letter", DEADLINE, retried),
+        trial("only_a_new_consumer_is_refused_without_a_name_server", DEADLINE, without_name_server),
     ]
 }
 
@@ -42,7 +41,7 @@ impl Setup {
     async fn new(retry: RetryPolicy) -> Result<Self, BoxError> {
         let url = Product::RocketMq.url("");
         let address = url.trim_start_matches("rocketmq://").split('?').next().unwrap_or_default();
-        let name = format!("h29-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+        let name = format!("h29-{}", unique_suffix());
         let subscription = Subscription::new(&name, &name)?.with_retry(retry);
         let broker = products::connect(&url).await?;
         broker.declare(&subscription).await?;
@@ -75,12 +74,12 @@ impl Setup {
     async fn has_one_effect(self) {
         self.database.has_one_effect_each(&[ID.to_owned()], PATIENCE).await;
         self.database.no_attempt_was_spent().await;
-        member::drop_schema(self.database).await;
+        self.database.drop_schema().await;
     }
 }
 
 /// A second consumer would receive the message if a renewal were missed.
-async fn renewed() -> Done {
+async fn renewed() -> TestResult {
     let setup = Setup::new(RetryPolicy::default()).await?;
     let handler = TestHandler::new(|_| Step::Slow(Duration::from_secs(25)));
     let (first, second) = (setup.start(&handler).await?, setup.start(&handler).await?);
@@ -98,7 +97,7 @@ async fn renewed() -> Done {
 }
 
 /// Renewals fail until the broker has made the message visible again. The first handler commits only then.
-async fn expired() -> Done {
+async fn expired() -> TestResult {
     let setup = Setup::new(RetryPolicy::default()).await?;
     let permits = Arc::new(Semaphore::new(0));
     let handler = TestHandler::new({
@@ -122,7 +121,7 @@ async fn expired() -> Done {
     Ok(())
 }
 
-async fn without_name_server() -> Done {
+async fn without_name_server() -> TestResult {
     let (setup, handler) = (Setup::new(RetryPolicy::default()).await?, TestHandler::new(|_| Step::Apply));
     let broker = products::connect(&format!("rocketmq://{}", setup.proxy.addr())).await?;
     let start = || handler.consumer(&setup.database).start(Arc::clone(&broker), setup.subscription.clone());
@@ -135,7 +134,7 @@ async fn without_name_server() -> Done {
     Ok(())
 }
 
-async fn retried() -> Done {
+async fn retried() -> TestResult {
     let setup =
         Setup::new(RetryPolicy::new([Duration::from_secs(1); 3])?.with_max_local_delay(Duration::ZERO))
             .await?;
@@ -148,6 +147,6 @@ async fn retried() -> Done {
     let letter = setup.broker.dead_letters(&setup.subscription).await?.recv(1).await?.into_vec().remove(0);
     assert_eq!(member::id(&letter.message), ID);
     assert_eq!(envelope::text(&letter.message.headers, header::MESSAGE_ID).as_deref(), Some(ID));
-    member::drop_schema(setup.database).await;
+    setup.database.drop_schema().await;
     Ok(())
 }

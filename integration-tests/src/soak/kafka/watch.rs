@@ -6,21 +6,18 @@ use std::time::Duration;
 
 use sqlx::Connection;
 use sqlx::postgres::PgConnection;
-use tokio::join;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::super::history::Finding;
 use super::super::load;
 use super::account::Due;
-use super::{GROUP, Kafka, TOPIC, panic_at};
+use super::{Kafka, panic_at};
 use crate::database::Database;
 
 const EVERY: Duration = Duration::from_millis(50);
 /// The timeout of a database query.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Long enough for the next commits, which show why an offset decreased.
-const LATER: Duration = Duration::from_secs(2);
 
 /// Checks until stopped.
 pub(super) async fn watch(kafka: &Kafka, db: &Database, stop: &CancellationToken) {
@@ -44,16 +41,15 @@ pub(super) async fn check(kafka: &Kafka, db: &Database, conn: &mut Option<PgConn
         let mut account = kafka.account.lock().unwrap_or_else(PoisonError::into_inner);
         (account.note(&committed), account.due())
     };
-    // Read this first, because the broker may be stopped while `explain` runs.
-    let was_down = kafka.server.was_down();
-    // Query immediately, because a missing effect could be applied moments later.
-    let (query, ()) = join!(timeout(PATIENCE, applied(db, conn, &due)), explain(kafka, &went_back));
     // After a broker restart, offsets occasionally decrease, for reasons not yet known. No message is lost; the
     // messages in between are redelivered.
-    if !was_down {
+    if kafka.server.was_down() {
+        went_back.iter().for_each(|finding| println!("soak: after a broker restart, {finding}"));
+    } else {
         panic_at(&went_back);
     }
-    let Ok(Ok(applied)) = query else {
+    // Query immediately, because a missing effect could be applied moments later.
+    let Ok(Ok(applied)) = timeout(PATIENCE, applied(db, conn, &due)).await else {
         *conn = None;
         return None;
     };
@@ -61,24 +57,6 @@ pub(super) async fn check(kafka: &Kafka, db: &Database, conn: &mut Option<PgConn
     let findings: Vec<Finding> = account.verify(&due, &applied);
     panic_at(&findings);
     Some(due.len())
-}
-
-/// Prints the group's commits, immediately and again shortly afterwards.
-async fn explain(kafka: &Kafka, went_back: &[Finding]) {
-    if went_back.is_empty() {
-        return;
-    }
-    for (when, pause) in [("at once", Duration::ZERO), ("a little later", LATER)] {
-        sleep(pause).await;
-        let stable =
-            kafka.server.ask(|operator| operator.committed_stable(GROUP, TOPIC)).await.unwrap_or_default();
-        for finding in went_back {
-            let Finding::WentBack { partition, from, .. } = finding else { continue };
-            let commits = kafka.commits(*partition, *from).await;
-            let stable = stable.get(partition).map_or_else(|| "unknown".to_owned(), ToString::to_string);
-            println!("soak: noticed: {finding}; {when} {stable} is stable; the group committed {commits}");
-        }
-    }
 }
 
 /// Which of these have an effect.

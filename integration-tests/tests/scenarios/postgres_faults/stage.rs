@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use aftercommit_core::{Message, RetryPolicy};
 use aftercommit_inbox::{Consumer, Handled, Handler, Running, handler_fn, metric};
-use aftercommit_integration_tests::counted::Counted;
 use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::node;
 use aftercommit_integration_tests::queue::Queue;
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
@@ -16,7 +16,6 @@ use sqlx::postgres::PgConnection;
 pub(crate) struct Stage {
     pub(crate) db: Database,
     pub(crate) queue: Queue,
-    counted: Counted,
 }
 
 impl Stage {
@@ -26,10 +25,10 @@ impl Stage {
     }
 
     pub(crate) async fn on(url: &str, name: &str) -> Self {
-        let counted = Counted::install();
+        Metrics::install();
         let db = Database::create(url, name).await;
         let queue = Queue::shared(db.schema()).await;
-        Self { db, queue, counted }
+        Self { db, queue }
     }
 
     /// A consumer on six connections with four lanes and small batches.
@@ -54,11 +53,11 @@ impl Stage {
 
     /// How often the consumer saw this database fault.
     pub(crate) fn faults(&self, fault: &str) -> u64 {
-        self.counted.of(self.queue.consumer(), metric::FAULTS, fault)
+        Metrics::read().count(self.queue.consumer(), metric::FAULTS, fault)
     }
 
     pub(crate) fn outcomes(&self, outcome: &str) -> u64 {
-        self.counted.of(self.queue.consumer(), metric::MESSAGES, outcome)
+        Metrics::read().count(self.queue.consumer(), metric::MESSAGES, outcome)
     }
 
     /// Matching lines in the shared server's log from this stage's sessions.

@@ -58,5 +58,5 @@ pub(crate) async fn end(relays: impl IntoIterator<Item = Running>, db: &Database
         relay.shut_down();
         relay.ended().await.unwrap();
     }
-    db.run(&format!("DROP SCHEMA {} CASCADE", db.schema())).await;
+    db.drop_schema().await;
 }

@@ -10,13 +10,15 @@ use aftercommit_conformance::inbox::Books;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
 use aftercommit_integration_tests::books::PostgresBooks;
+use aftercommit_integration_tests::crash_harness::{BAD, FLAKY, POISON};
 use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_rabbitmq::QueueType;
 use futures_util::future::BoxFuture;
 
-use super::world::{BAD, FLAKY, POISON, World};
-use super::{Done, rows, trial, twice};
+use super::fixture::Fixture;
+use super::{rows, trial, twice};
 use crate::fixtures::{memory, rabbitmq, sqlqueue};
+use crate::support::TestResult;
 
 /// An error after a call is the same as a lost response.
 pub(super) const FAULTS: [(Side, Fault); 4] = [
@@ -66,8 +68,8 @@ pub(crate) fn trials(servers: [Arc<dyn BrokerFixture>; 3]) -> Vec<Trial> {
     let products: [(Arc<dyn BrokerFixture>, _); 3] =
         [(memory(), WITH_TIERS), (Arc::new(sqlqueue::Fixture), WITHOUT), (rabbitmq, WITH_TIERS)];
     let products = products.into_iter().chain(servers.map(|server| (server, WITH_TIERS)));
-    let books = Arc::new(PostgresBooks);
-    products.flat_map(|(fixture, moves)| on(fixture.product(), &fixture, &books, moves)).collect()
+    let books = Arc::new(PostgresBooks::Sqlx);
+    products.flat_map(|(broker, moves)| on(broker.product(), &broker, &books, moves)).collect()
 }
 
 /// The moves on the in-memory broker, with another database.
@@ -79,29 +81,24 @@ fn memory() -> Arc<dyn BrokerFixture> {
     Arc::new(memory::Fixture { patience: PATIENCE, ..memory::Fixture::default() })
 }
 
-fn on<B: Books>(
-    name: &str,
-    fixture: &Arc<dyn BrokerFixture>,
-    books: &Arc<B>,
-    moves: [Move; 2],
-) -> Vec<Trial> {
-    let mut trials = rows::trials(name, fixture, books);
+fn on<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>, moves: [Move; 2]) -> Vec<Trial> {
+    let mut trials = rows::trials(name, broker, books);
     let at_broker = moves.into_iter().map(|way| (FailureStorage::Broker, way));
     let moves = at_broker.chain(IN_DATABASE.map(|way| (FailureStorage::Database, way)));
     let steps = moves.flat_map(|(failures, way)| way.steps.iter().map(move |step| (failures, way, *step)));
     for ((failures, way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault))) {
         let name = format!("{name}::to_{}::{fault:?}_{side:?}_{step:?}", way.to);
-        let run = move |world: Arc<World<B>>| -> BoxFuture<'static, Done> {
+        let run = move |world: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
             Box::pin(async move { way.inject(&world, (step, side), fault).await })
         };
-        trials.push(trial(name.to_lowercase(), fixture, books, failures, tiers, run));
+        trials.push(trial(name.to_lowercase(), broker, books, failures, tiers, run));
     }
     trials
 }
 
 impl Move {
     /// Runs with the fault, then without. Also fails if the fault did not hit this move.
-    async fn inject<B: Books>(self, world: &World<B>, target: (Seam, Side), fault: Fault) -> Done {
+    async fn inject<B: Books>(self, world: &Fixture<B>, target: (Seam, Side), fault: Fault) -> TestResult {
         let earlier: Vec<_> = self.steps.iter().copied().take_while(|step| *step != target.0).collect();
         let script = Script::record().at_step(self.id, (&earlier, target.0, target.1), self.before, fault);
         // Batch size 1, because a failure in a larger batch reruns the other messages.

@@ -9,9 +9,10 @@ use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{FailureStorage, RetryPolicy};
 use futures_util::future::BoxFuture;
 
+use super::fixture::Fixture;
 use super::moves::{FAULTS, tiers};
-use super::world::World;
-use super::{Done, trial, twice};
+use super::{trial, twice};
+use crate::support::TestResult;
 
 /// Each step with the one that must precede it.
 const STEPS: [(Seam, Seam); 5] = [
@@ -22,11 +23,11 @@ const STEPS: [(Seam, Seam); 5] = [
     (Seam::RemoveRows, Seam::Commit),
 ];
 
-pub(super) fn trials<B: Books>(name: &str, fixture: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
+pub(super) fn trials<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
     let points = STEPS.into_iter().flat_map(|step| FAULTS.map(|fault| (step, fault)));
     Vec::from_iter(points.map(|((earlier, step), (side, fault))| {
         let name = format!("{name}::blocked_key::{fault:?}_{side:?}_{step:?}");
-        let run = move |world: Arc<World<B>>| -> BoxFuture<'static, Done> {
+        let run = move |world: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
             Box::pin(async move {
                 let script = Script::record().after(&[earlier], step, side, fault);
                 twice(&world, &script, (step, side), fault, 1).await?;
@@ -34,6 +35,6 @@ pub(super) fn trials<B: Books>(name: &str, fixture: &Arc<dyn BrokerFixture>, boo
             })
         };
         let blocking = || tiers().map(RetryPolicy::blocking_keys);
-        trial(name.to_lowercase(), fixture, books, FailureStorage::Database, blocking, run)
+        trial(name.to_lowercase(), broker, books, FailureStorage::Database, blocking, run)
     }))
 }

@@ -3,32 +3,32 @@
 use std::process::Stdio;
 
 use aftercommit_core::{BoxError, Message};
-use aftercommit_integration_tests::fatal::{ID, STARTS, subscription};
+use aftercommit_integration_tests::crash_process::{ABORTING_ID, CRASH_LIMIT, subscription};
 use aftercommit_integration_tests::products::Product;
 use aftercommit_integration_tests::until::PATIENCE;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use super::Done;
 use super::place::{Setup, all_named, class, named};
+use crate::support::TestResult;
 
-pub(crate) async fn with_id(product: Product) -> Done {
-    is_parked_alone(product, named(ID)).await
+pub(crate) async fn with_id(product: Product) -> TestResult {
+    is_parked_alone(product, named(ABORTING_ID)).await
 }
 
-pub(crate) async fn without_id(product: Product) -> Done {
-    is_parked_alone(product, Message::new(ID)).await
+pub(crate) async fn without_id(product: Product) -> TestResult {
+    is_parked_alone(product, Message::new(ABORTING_ID)).await
 }
 
 /// Restarts the consumer whenever it dies. The message is dead-lettered at its start limit, and the nineteen delivered
 /// with it are applied.
-async fn is_parked_alone(product: Product, fatal: Message) -> Done {
-    let setup = Setup::new(product, "fatal", subscription).await?;
+async fn is_parked_alone(product: Product, aborting: Message) -> TestResult {
+    let setup = Setup::new(product, "abort", subscription).await?;
     let others: Vec<_> = (0..19).map(|number| format!("m{number:02}")).collect();
     let (before, after) = others.split_at(7);
     setup.publish(all_named(before)).await;
-    setup.publish(vec![fatal]).await;
+    setup.publish(vec![aborting]).await;
     setup.publish(all_named(after)).await;
 
     let mut crashes = 0;
@@ -41,12 +41,12 @@ async fn is_parked_alone(product: Product, fatal: Message) -> Done {
         }
         setup.expire_leases().await?;
         crashes += 1;
-        assert!(crashes <= STARTS + 1, "the message is never dead-lettered");
+        assert!(crashes <= CRASH_LIMIT + 1, "the message is never dead-lettered");
     }
-    assert_eq!(crashes, STARTS + 1, "the first start is not counted");
+    assert_eq!(crashes, CRASH_LIMIT + 1, "the first start is not counted");
     let letters = setup.letters(1).await?;
     let letter = letters.values().next().map(|letter| (letter.body.as_deref(), class(letter)));
-    assert_eq!(letter, Some((Some(ID.as_bytes()), "crash")));
+    assert_eq!(letter, Some((Some(ABORTING_ID.as_bytes()), "crash")));
     setup.database.has_one_effect_each(&others, PATIENCE).await;
     Ok(())
 }
@@ -58,8 +58,14 @@ fn start(setup: &Setup) -> Result<Child, BoxError> {
         Product::RocketMq => format!("{}&invisible_time=10000", setup.url),
         Product::SqlQueue | Product::RabbitMq | Product::Classic | Product::Pulsar => setup.url.clone(),
     };
-    let child = Command::new(env!("CARGO_BIN_EXE_fatal"))
-        .args([&url, setup.name(), &xtask::services::postgres::url()?, setup.database.schema()])
+    let child = Command::new(env!("CARGO_BIN_EXE_crash_process"))
+        .args([
+            "aborting-consumer",
+            &xtask::services::postgres::url()?,
+            setup.database.schema(),
+            &url,
+            setup.name(),
+        ])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
@@ -73,7 +79,7 @@ async fn is_parked_by(consumer: &mut Child) -> Result<bool, BoxError> {
 
     let mut lines = BufReader::new(consumer.stdout.take().expect("a pipe")).lines();
     if let Some(line) = timeout(PATIENCE, lines.next_line()).await?? {
-        assert_eq!(line, "parked crash");
+        assert_eq!(line, "dead-lettered crash");
         return Ok(true);
     }
     let status = consumer.wait().await?;

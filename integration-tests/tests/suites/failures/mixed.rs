@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler, metric};
-use aftercommit_integration_tests::counted::Counted;
 use aftercommit_integration_tests::database::effect;
+use aftercommit_integration_tests::member::id;
+use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::products::Product;
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
-use super::Done;
-use super::place::{Setup, all_named, attempts, class, id};
+use super::place::{Setup, all_named, attempts, class};
+use crate::support::TestResult;
 
 /// 2,000 messages expose miscounts; 10,000 on one broker expose slowness.
 const fn messages(product: Product) -> usize {
@@ -55,15 +56,16 @@ fn subscription(name: &str) -> Subscription {
 }
 
 /// Applied, rejected and dead-lettered messages add up to exactly those published.
-pub(crate) async fn accounted_for(product: Product) -> Done {
-    let (counted, messages) = (Counted::install(), messages(product));
+pub(crate) async fn accounted_for(product: Product) -> TestResult {
+    Metrics::install();
+    let messages = messages(product);
     let ids = |of: fn(Kind) -> bool| ids(messages, of);
     let setup = Setup::new(product, "mixed", subscription).await?;
     let consumer = Consumer::new(setup.database.inbox(), TestHandler).max_batch(20);
     let running = consumer.start(setup.broker.clone(), setup.subscription.clone()).await?;
     setup.publish(all_named(&ids(|_| true))).await;
 
-    let outcome = |outcome| counted.of(setup.name(), metric::MESSAGES, outcome);
+    let outcome = |outcome| Metrics::read().count(setup.name(), metric::MESSAGES, outcome);
     let count = || ["applied", "rejected", "parked"].map(&outcome).iter().sum::<u64>();
     // The timeout applies to progress, not to the total time.
     let mut ended = count();
@@ -74,7 +76,7 @@ pub(crate) async fn accounted_for(product: Product) -> Done {
     running.shut_down();
     running.ended().await?;
     let dead = ids(|kind| matches!(kind, Kind::Transient | Kind::Poison | Kind::Invariant));
-    let lost = counted.of(setup.name(), metric::SETTLED, "lost");
+    let lost = Metrics::read().count(setup.name(), metric::SETTLED, "lost");
     assert_eq!(outcome("parked"), dead.len() as u64, "dead letters, after {lost} lost settlements");
 
     let done = ids(|kind| matches!(kind, Kind::Recovers | Kind::Rejected | Kind::Fine));

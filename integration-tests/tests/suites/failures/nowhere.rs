@@ -6,14 +6,15 @@ use std::time::Duration;
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler, HealthIssue, Running};
 use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::member::id;
 use aftercommit_integration_tests::products::Product;
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
-use super::Done;
-use super::place::{Setup, all_named, id, named};
+use super::place::{Setup, all_named, named};
+use crate::support::TestResult;
 
 const TIER: Duration = Duration::from_secs(1);
 
@@ -26,7 +27,7 @@ fn subscription(name: &str) -> Subscription {
 }
 
 /// H21: the dead-letter destination is deleted.
-pub(crate) async fn letters(product: Product) -> Done {
+pub(crate) async fn letters(product: Product) -> TestResult {
     let setup = Setup::new(product, "letters", subscription).await?;
     let gone = setup.broker.dead_letter(&setup.subscription);
     let running = start(&setup, Failure::poison).await?;
@@ -39,12 +40,12 @@ pub(crate) async fn letters(product: Product) -> Done {
 }
 
 /// The retry tier is deleted.
-pub(crate) async fn tier(product: Product) -> Done {
+pub(crate) async fn tier(product: Product) -> TestResult {
     let setup = Setup::new(product, "tier", subscription).await?;
-    let Some(copy) = setup.broker.again(&setup.subscription, Message::default(), TIER) else {
-        // This broker has no retry tiers: failed messages wait in the source.
-        return Ok(());
-    };
+    let copy = setup
+        .broker
+        .retry_copy(&setup.subscription, Message::default(), TIER)
+        .ok_or("the broker has no retry tiers")?;
     let running = start(&setup, Failure::transient).await?;
     setup.remove(&copy.destination).await?;
     is_held_until_repaired(&setup, &running, "tiers").await;

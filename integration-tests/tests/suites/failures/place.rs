@@ -7,7 +7,9 @@ use std::time::Duration;
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Message, Publisher, Subscription};
 use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::member::id;
 use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::unique_suffix;
 use aftercommit_integration_tests::until::PATIENCE;
 use tokio::time::timeout;
 
@@ -30,7 +32,7 @@ impl Setup {
         test: &str,
         with: impl FnOnce(&str) -> Subscription,
     ) -> Result<Self, BoxError> {
-        let name = format!("{test}-{}", &uuid::Uuid::new_v4().simple().to_string()[..12]);
+        let name = format!("{test}-{}", unique_suffix());
         let url = match product {
             // These tests count dead letters exactly. If a busy machine let a lease expire, its message could have two.
             Product::SqlQueue => format!("{}?visibility={}", product.url(&name), DEADLINE.as_secs()),
@@ -77,10 +79,6 @@ impl Setup {
         }
         Ok(letters)
     }
-}
-
-pub(crate) fn id(message: &Message) -> String {
-    String::from_utf8_lossy(message.id.as_deref().unwrap_or_default()).into_owned()
 }
 
 pub(crate) fn all_named(ids: &[String]) -> Vec<Message> {

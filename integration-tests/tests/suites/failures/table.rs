@@ -6,16 +6,17 @@ use std::time::{Duration, Instant};
 use aftercommit_conformance::faults::{FaultyBroker, Script, Seam, Side};
 use aftercommit_core::{BoxError, Delay, Failure, HeaderValue, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler, metric};
-use aftercommit_integration_tests::counted::Counted;
 use aftercommit_integration_tests::database::effect;
+use aftercommit_integration_tests::member::id;
+use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::products::Product;
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
-use super::Done;
-use super::place::{Setup, attempts, class, id, named};
+use super::place::{Setup, attempts, class, named};
+use crate::support::TestResult;
 
 struct Row {
     id: &'static str,
@@ -59,7 +60,7 @@ fn subscription(name: &str) -> Subscription {
     Subscription::new(name, name).expect("valid names").with_retry(tiers)
 }
 
-pub(crate) async fn each_class(product: Product) -> Done {
+pub(crate) async fn each_class(product: Product) -> TestResult {
     for row in &ROWS {
         let setup = Setup::new(product, "table", subscription).await?;
         check_row(&setup, row).await.map_err(|error| format!("{}: {error}", row.id))?;
@@ -67,8 +68,8 @@ pub(crate) async fn each_class(product: Product) -> Done {
     Ok(())
 }
 
-async fn check_row(setup: &Setup, row: &'static Row) -> Done {
-    let counted = Counted::install();
+async fn check_row(setup: &Setup, row: &'static Row) -> TestResult {
+    Metrics::install();
     let (script, seen) = (Script::record(), Arc::new(Mutex::new(Vec::new())));
     let broker = Arc::new(FaultyBroker::new(setup.broker.clone(), script.clone()));
     let handler = TestHandler { row, seen: Arc::clone(&seen) };
@@ -78,7 +79,10 @@ async fn check_row(setup: &Setup, row: &'static Row) -> Done {
     sent.headers.append("foreign", HeaderValue::text("kept"));
     setup.publish(vec![sent]).await;
     let ended = || {
-        ["applied", "parked"].iter().map(|end| counted.of(setup.name(), metric::MESSAGES, end)).sum::<u64>()
+        ["applied", "parked"]
+            .iter()
+            .map(|end| Metrics::read().count(setup.name(), metric::MESSAGES, end))
+            .sum::<u64>()
             == 1
     };
     until_true("the message has an outcome", PATIENCE, ended).await;

@@ -11,8 +11,8 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::Done;
 use crate::fixtures::kafka::server::Door;
+use crate::support::TestResult;
 
 /// A request's API key and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Connection {
         mut from: OwnedReadHalf,
         mut to: OwnedWriteHalf,
         back: &Mutex<OwnedWriteHalf>,
-    ) -> Done {
+    ) -> TestResult {
         loop {
             let request = read(&mut from).await?;
             let kind = Kind::of(&request);
@@ -128,7 +128,7 @@ impl Connection {
         }
     }
 
-    async fn responses(&self, mut responses: OwnedReadHalf, back: &Mutex<OwnedWriteHalf>) -> Done {
+    async fn responses(&self, mut responses: OwnedReadHalf, back: &Mutex<OwnedWriteHalf>) -> TestResult {
         loop {
             let mut response = read(&mut responses).await?;
             let kind = self.kinds.lock().await.remove(&number(&response));
@@ -146,7 +146,7 @@ async fn read(from: &mut OwnedReadHalf) -> Result<Vec<u8>, BoxError> {
     Ok(frame)
 }
 
-async fn write(to: &mut OwnedWriteHalf, frame: &[u8]) -> Done {
+async fn write(to: &mut OwnedWriteHalf, frame: &[u8]) -> TestResult {
     to.write_u32(frame.len().try_into()?).await?;
     Ok(to.write_all(frame).await?)
 }

@@ -10,10 +10,10 @@ use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use futures_util::future::{join, join_all};
 use tokio::time::timeout;
 
-use super::Done;
 use super::place::{QUIET, Setup, ack, by, ids, take};
 use super::threads;
 use crate::fixtures::kafka::server::{Server, Way};
+use crate::support::TestResult;
 
 trials! { "close":
     a_restart_sees_nothing_again_that_was_confirmed,
@@ -38,7 +38,7 @@ const ALIVE: Duration = Duration::from_secs(30);
 /// How long the client's threads may take to exit once the broker responds.
 const EXIT_WITHIN: Duration = Duration::from_secs(120);
 
-async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
+async fn a_restart_sees_nothing_again_that_was_confirmed() -> TestResult {
     let setup = Setup::new(3).await?;
     for partition in 0..3 {
         setup.send(partition, (0..50).map(|number| format!("{partition}-{number}"))).await?;
@@ -79,7 +79,7 @@ async fn a_restart_sees_nothing_again_that_was_confirmed() -> Done {
     Ok(())
 }
 
-async fn what_is_out_is_lost_and_comes_again() -> Done {
+async fn what_is_out_is_lost_and_comes_again() -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..3)).await?;
     let mut source = setup.source(setup.config()).await?;
@@ -99,7 +99,7 @@ async fn what_is_out_is_lost_and_comes_again() -> Done {
     Ok(())
 }
 
-async fn with_a_silent_broker() -> Done {
+async fn with_a_silent_broker() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.way()?;
     closes_despite(&setup, by(&way).with_session_timeout(ALIVE)?, async {
@@ -114,7 +114,7 @@ async fn with_a_silent_broker() -> Done {
 }
 
 /// Does not wait for the source's threads, which may live until the broker responds.
-async fn with_a_broker_that_refuses() -> Done {
+async fn with_a_broker_that_refuses() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.way()?;
     closes_despite(&setup, by(&way).with_session_timeout(ALIVE)?, async {
@@ -124,7 +124,7 @@ async fn with_a_broker_that_refuses() -> Done {
     .await
 }
 
-async fn with_a_broker_frozen_killed_and_stopped() -> Done {
+async fn with_a_broker_frozen_killed_and_stopped() -> TestResult {
     let server = Server::own().await?;
     // One topic per case: threads are counted by topic, and earlier ones may still exist.
     let setup = || Setup::on(Arc::clone(&server), 2, &[]);
@@ -149,8 +149,8 @@ fn disconnect(way: &Way) {
 async fn closes_despite(
     setup: &Setup,
     config: aftercommit_kafka::Config,
-    outage: impl Future<Output = Done> + Send,
-) -> Done {
+    outage: impl Future<Output = TestResult> + Send,
+) -> TestResult {
     for partition in 0..2 {
         setup.send(partition, ids(0..5)).await?;
     }
@@ -184,7 +184,7 @@ async fn closes_despite(
 }
 
 /// A rebalance waits for an unsettled message for longer than the close timeout.
-async fn while_partitions_are_being_taken() -> Done {
+async fn while_partitions_are_being_taken() -> TestResult {
     let setup = Setup::new(2).await?;
     setup.send(0, ["0"]).await?;
     setup.send(1, ["1"]).await?;
@@ -206,7 +206,7 @@ async fn while_partitions_are_being_taken() -> Done {
     Ok(())
 }
 
-async fn dropping_a_source_leaves_no_thread() -> Done {
+async fn dropping_a_source_leaves_no_thread() -> TestResult {
     let setup = Setup::new(2).await?;
     setup.send(0, ids(0..5)).await?;
     let mut source = setup.source(setup.config()).await?;
@@ -220,7 +220,7 @@ async fn dropping_a_source_leaves_no_thread() -> Done {
     Ok(())
 }
 
-async fn dropping_a_source_without_a_broker_leaves_no_thread() -> Done {
+async fn dropping_a_source_without_a_broker_leaves_no_thread() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.way()?;
     setup.send(0, ids(0..5)).await?;
@@ -240,7 +240,7 @@ async fn dropping_a_source_without_a_broker_leaves_no_thread() -> Done {
     Ok(())
 }
 
-async fn before_the_group_was_joined() -> Done {
+async fn before_the_group_was_joined() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.way()?;
     let config = by(&way).with_close_within(CLOSE_WITHIN)?;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{BoxError, Settled, Source, SourceError};
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 
-use super::Done;
 use super::place::{Setup, ack, at, start, start_killable, take};
 use super::threads;
+use crate::support::TestResult;
 
 trials! { "fenced":
     a_member_comes_back_when_who_took_its_name_is_gone_by_range,
@@ -26,15 +26,15 @@ const NAMED: fn(Config) -> Config = |config| config.with_group_instance_id("one"
 const RIVAL_SESSION: Duration = Duration::from_secs(6);
 const MEMBER_SESSION: Duration = Duration::from_secs(16);
 
-async fn a_member_comes_back_when_who_took_its_name_is_gone_by_range() -> Done {
+async fn a_member_comes_back_when_who_took_its_name_is_gone_by_range() -> TestResult {
     comes_back(Assignor::Range).await
 }
 
-async fn a_member_comes_back_when_who_took_its_name_is_gone_cooperatively() -> Done {
+async fn a_member_comes_back_when_who_took_its_name_is_gone_cooperatively() -> TestResult {
     comes_back(Assignor::CooperativeSticky).await
 }
 
-async fn comes_back(assignor: Assignor) -> Done {
+async fn comes_back(assignor: Assignor) -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(2).await?), database().await?);
     let (handler, rivals) = (TestHandler::new(|_| Step::Apply), TestHandler::new(|_| Step::Apply));
     let all: Vec<_> = ["before", "meanwhile", "after"].map(str::to_owned).to_vec();
@@ -62,12 +62,12 @@ async fn comes_back(assignor: Assignor) -> Done {
     assert!(handler.calls("meanwhile") == 1 && handler.calls("after") == 1);
     setup.until_no_lag().await;
     end(member).await?;
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
 /// Deliveries in flight at the fencing are lost, and closing waits for neither the instance id nor their holders.
-async fn a_source_that_was_fenced_can_be_closed() -> Done {
+async fn a_source_that_was_fenced_can_be_closed() -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ["0"]).await?;
     // The first source would fail if the instance id stayed taken for longer than this.

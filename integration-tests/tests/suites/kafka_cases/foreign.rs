@@ -1,12 +1,10 @@
 //! An independent client: Python's `confluent_kafka`.
 
-use std::path::Path;
-use std::process::Stdio;
+use std::process::Command;
 
 use aftercommit_core::BoxError;
+use aftercommit_integration_tests::foreign::run_steps;
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
 
 use super::place::Setup;
 
@@ -33,20 +31,6 @@ pub(crate) fn read(topic: &str) -> Value {
 
 /// Runs the steps and returns the records of each read.
 pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
-    let python = xtask::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}"));
-    let mut child = Command::new(python)
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign/kafka_steps.py"))
-        .arg(setup.server.bootstrap())
-        .env("PYTHONDONTWRITEBYTECODE", "1")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    let mut input = child.stdin.take().expect("a pipe");
-    input.write_all(Value::from(steps).to_string().as_bytes()).await?;
-    drop(input);
-    let ended = child.wait_with_output().await?;
-    assert!(ended.status.success(), "the foreign client: {}", ended.status);
-    let lines = String::from_utf8(ended.stdout)?;
-    Ok(lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
+    let python = Command::new(xtask::python::with_confluent_kafka()?);
+    run_steps(python, "kafka_steps.py", &setup.server.bootstrap(), steps).await
 }

@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use aftercommit_core::{BoxError, Destination, Message, Outgoing, SettleError};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 
-use super::Done;
 use super::between::{Action, Interceptor, KafkaProxy, Kind};
 use super::place::{SHORT_SESSION, Setup, ack, at, broker, ids};
+use crate::support::TestResult;
 
 trials! { "forgotten":
     a_source_that_was_told_of_no_broker_reads_on,
     a_publisher_that_was_told_of_no_broker_publishes_on,
 }
 
-async fn a_source_that_was_told_of_no_broker_reads_on() -> Done {
+async fn a_source_that_was_told_of_no_broker_reads_on() -> TestResult {
     let setup = Setup::new(1).await?;
     let no_brokers = Arc::<NoBrokers>::default();
     let proxy = KafkaProxy::start(setup.server.door()?, no_brokers.clone()).await?;
@@ -51,7 +51,7 @@ async fn a_source_that_was_told_of_no_broker_reads_on() -> Done {
     Ok(())
 }
 
-async fn a_publisher_that_was_told_of_no_broker_publishes_on() -> Done {
+async fn a_publisher_that_was_told_of_no_broker_publishes_on() -> TestResult {
     let setup = Setup::new(1).await?;
     let no_brokers = Arc::<NoBrokers>::default();
     let proxy = KafkaProxy::start(setup.server.door()?, no_brokers.clone()).await?;

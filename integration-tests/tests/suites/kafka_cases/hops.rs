@@ -9,16 +9,16 @@ use aftercommit_core::dead_letter::{HEADER_PREFIX, MAX_ERROR, MAX_FIELD, header}
 use aftercommit_core::{HeaderValue, Message};
 use aftercommit_inbox::letters::{DeadLetters, Filter, Letter, Replayed};
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_kafka::{Compression, Config};
 use rand::Rng as _;
 use serde_json::{Value, json};
 
-use super::Done;
 use super::foreign::{self, named, read, send};
 use super::place::{Setup, broker, start};
 use crate::fixtures::kafka::server::Server;
+use crate::support::TestResult;
 
 trials! { "hops":
     h24_a_tombstone_stays_one_through_tier_letter_and_replay,
@@ -74,7 +74,7 @@ fn broken(ids: &'static [&'static str], reason: &str) -> (TestHandler, Arc<Atomi
     (TestHandler::new(step), is_broken)
 }
 
-async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> Done {
+async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> TestResult {
     let setup = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let (setup, database) = (setup.with_tiers(&[Duration::from_millis(300); 2]).await?, database().await?);
     let (handler, is_broken) = broken(&["gone"], "it fails");
@@ -104,7 +104,7 @@ async fn h24_a_tombstone_stays_one_through_tier_letter_and_replay() -> Done {
     for message in of_it {
         assert_eq!((message.key.as_deref(), message.body.as_deref()), (Some(&b"k"[..]), None));
     }
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
@@ -124,7 +124,7 @@ fn ours(message: &Message) -> BTreeSet<String> {
 const ATTEMPTS: usize = 20;
 
 /// One message is close to the broker's size limit, leaving little room for diagnostics.
-async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics() -> Done {
+async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics() -> TestResult {
     let tiers: Vec<_> = (0..ATTEMPTS as u64 - 1).map(|n| Duration::from_millis(200 + 50 * (n % 4))).collect();
     let (setup, database) = (Setup::new(1).await?.with_tiers(&tiers).await?, database().await?);
     let (handler, is_broken) = broken(&["small", "large"], &"größe → ∞; ".repeat(4096));
@@ -166,12 +166,12 @@ async fn h25_twenty_attempts_and_a_replay_leave_one_bounded_set_of_diagnostics()
             assert!(sets.len() <= 1, "{of}: the set changes from hop to hop: {sets:?}");
         }
     }
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
 /// Five megabytes that fit the topic only when compressed. The consumer's size limit must be raised.
-async fn h25_what_came_compressed_goes_on_compressed() -> Done {
+async fn h25_what_came_compressed_goes_on_compressed() -> TestResult {
     let setup = Setup::new(1).await?.with_tiers(&[Duration::from_millis(300)]).await?;
     let database = database().await?;
     let wide = || setup.config().with_max_message_size(6 << 20).expect("a size");
@@ -187,6 +187,6 @@ async fn h25_what_came_compressed_goes_on_compressed() -> Done {
     let found = letters(&setup, wide(), 1, None).await?;
     assert!(found[0].1.body.as_deref() == Some(&*body), "the body differs: {:?}", found[0].0);
     assert_eq!(found[0].1.headers.get(header::ATTEMPTS).and_then(HeaderValue::as_str), Some("2"));
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use aftercommit_core::BoxError;
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Step, TestHandler, Tune, database, drop_schema, end, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, Tune, database, end, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use tokio::sync::Semaphore;
 
-use super::Done;
 use super::between::{Action, Interceptor, KafkaProxy, Kind};
 use super::foreign;
 use super::place::{Setup, at, ids, start, start_killable};
+use crate::support::TestResult;
 
 trials! { "h23":
     the_committed_offset_stays_behind_a_slow_message,
@@ -24,7 +24,7 @@ trials! { "h23":
 const LANES: Tune = |consumer| consumer.lanes(4).max_batch(1);
 
 /// Waits until all but the sixth message are applied, checking the committed offset throughout.
-async fn others_are_applied(setup: &Setup, database: &Database) -> Done {
+async fn others_are_applied(setup: &Setup, database: &Database) -> TestResult {
     until("all others are applied", PATIENCE, || async {
         let committed = setup.committed().await.map_err(|error| error.to_string())?;
         assert!(committed.values().all(|committed| *committed <= 5), "committed {committed:?}");
@@ -59,7 +59,7 @@ async fn dead(setup: &Setup) -> Result<(), BoxError> {
     Ok(())
 }
 
-async fn the_committed_offset_stays_behind_a_slow_message() -> Done {
+async fn the_committed_offset_stays_behind_a_slow_message() -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(1).await?), database().await?);
     let permits = Arc::new(Semaphore::new(0));
     let first =
@@ -77,15 +77,15 @@ async fn the_committed_offset_stays_behind_a_slow_message() -> Done {
     assert_eq!(second.seen().len(), 1, "only the unsettled message may be handled again");
     assert_eq!(second.calls("m005"), 1);
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 14);
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn the_committed_offset_stays_behind_an_unconfirmed_dead_letter() -> Done {
+async fn the_committed_offset_stays_behind_an_unconfirmed_dead_letter() -> TestResult {
     stays_behind_its_copy(Setup::new(1).await?, || Step::Poison).await
 }
 
-async fn the_committed_offset_stays_behind_an_unconfirmed_copy_for_a_tier() -> Done {
+async fn the_committed_offset_stays_behind_an_unconfirmed_copy_for_a_tier() -> TestResult {
     let setup = Setup::new(1).await?.with_tiers(&[Duration::from_millis(300)]).await?;
     stays_behind_its_copy(setup, || Step::Fail).await
 }
@@ -107,7 +107,7 @@ impl Interceptor for DropProduce {
     }
 }
 
-async fn stays_behind_its_copy(setup: Setup, fails: fn() -> Step) -> Done {
+async fn stays_behind_its_copy(setup: Setup, fails: fn() -> Step) -> TestResult {
     let (setup, database) = (Arc::new(setup), database().await?);
     let handler = TestHandler::new(move |id| if id == "m005" { fails() } else { Step::Apply });
     setup.send(0, ids(0..20)).await?;
@@ -130,6 +130,6 @@ async fn stays_behind_its_copy(setup: Setup, fails: fn() -> Step) -> Done {
     let letters = foreign::run(&setup, vec![foreign::read(&setup.letters())]).await?;
     let values: Vec<_> = letters[0].iter().map(|letter| letter["value"].as_str().unwrap()).collect();
     assert!(!values.is_empty() && values.iter().all(|value| *value == "m005"), "found {values:?}");
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

@@ -1,13 +1,13 @@
 //! Offsets without deliverable records: compaction gaps, aborted transactions and transaction markers.
 
 use aftercommit_core::Settled;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 
-use super::Done;
 use super::foreign::{self, named, read, send, transaction};
 use super::place::{Setup, ack, ids, start, take, take_all};
 use crate::fixtures::kafka::server::Server;
+use crate::support::TestResult;
 
 trials! { "logs":
     gaps_of_compaction_are_passed,
@@ -24,7 +24,7 @@ const COMPACTED: &[(&str, &str)] = &[
     ("delete.retention.ms", "0"),
 ];
 
-async fn gaps_of_compaction_are_passed() -> Done {
+async fn gaps_of_compaction_are_passed() -> TestResult {
     let setup = Setup::on(Server::shared().await?, 1, COMPACTED).await?;
     let database = database().await?;
     let keyed =
@@ -52,7 +52,7 @@ async fn gaps_of_compaction_are_passed() -> Done {
     let effects = database.effects().await;
     assert!(last.last().is_some_and(|last| effects.contains_key(last)), "the last record has no effect");
     assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
@@ -64,7 +64,7 @@ fn named_all(ids: &[String]) -> Vec<serde_json::Value> {
     ids.iter().map(|id| named(id, 0, None, Some("v"))).collect()
 }
 
-async fn aborted_transactions_are_not_handed_out() -> Done {
+async fn aborted_transactions_are_not_handed_out() -> TestResult {
     let setup = Setup::new(1).await?;
     let topic = &setup.topic;
     let aborted: Vec<String> = (0..5).map(|number| format!("aborted-{number}")).collect();
@@ -90,7 +90,7 @@ async fn aborted_transactions_are_not_handed_out() -> Done {
 }
 
 /// Markers are not committed while an earlier message is unsettled.
-async fn markers_at_the_end_are_passed() -> Done {
+async fn markers_at_the_end_are_passed() -> TestResult {
     let setup = Setup::new(1).await?;
     let topic = &setup.topic;
     let steps = vec![
@@ -112,7 +112,7 @@ async fn markers_at_the_end_are_passed() -> Done {
     Ok(())
 }
 
-async fn nothing_but_an_aborted_transaction_is_a_lag_until_the_next_message() -> Done {
+async fn nothing_but_an_aborted_transaction_is_a_lag_until_the_next_message() -> TestResult {
     let setup = Setup::new(1).await?;
     let steps = vec![transaction(&setup.topic, "abort", &named_all(&ids(0..3)))];
     foreign::run(&setup, steps).await?;

@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use aftercommit_core::{Settled, SourceError};
 use aftercommit_inbox::ConsumerError;
-use aftercommit_integration_tests::member::{
-    Step, TestHandler, database, drop_schema, end, id, outcomes, settlements,
-};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id, outcomes, settlements};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_kafka::{Assignor, Config};
 use tokio::time::timeout;
 
-use super::Done;
 use super::place::{Setup, ack, start, take};
 use super::threads;
+use crate::support::TestResult;
 
 trials! { "members":
     come_and_go_while_messages_are_in_work_by_range,
@@ -22,15 +20,15 @@ trials! { "members":
     the_first_of_two_with_one_instance_id_ends_and_says_why,
 }
 
-async fn come_and_go_while_messages_are_in_work_by_range() -> Done {
+async fn come_and_go_while_messages_are_in_work_by_range() -> TestResult {
     come_and_go(Assignor::Range).await
 }
 
-async fn come_and_go_while_messages_are_in_work_cooperatively() -> Done {
+async fn come_and_go_while_messages_are_in_work_cooperatively() -> TestResult {
     come_and_go(Assignor::CooperativeSticky).await
 }
 
-async fn come_and_go(assignor: Assignor) -> Done {
+async fn come_and_go(assignor: Assignor) -> TestResult {
     let (setup, database) = (Setup::new(6).await?, database().await?);
     // Enough work to outlast two rebalances, which members learn of only through heartbeats.
     let handler = TestHandler::new(|_| Step::Slow(Duration::from_millis(50)));
@@ -66,7 +64,7 @@ async fn come_and_go(assignor: Assignor) -> Done {
     let (duplicates, lost) =
         (outcomes(&setup.consumer(), "duplicate"), settlements(&setup.consumer(), "lost"));
     assert_eq!((duplicates, lost), (0, 0), "duplicates and lost settlements");
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
@@ -76,7 +74,7 @@ fn static_id(setup: &Setup, instance: &str) -> Config {
     config.with_drain(Duration::from_millis(200)).unwrap()
 }
 
-async fn a_static_member_that_is_started_again_moves_no_partition() -> Done {
+async fn a_static_member_that_is_started_again_moves_no_partition() -> TestResult {
     let setup = Setup::new(2).await?;
     // Long enough for a restart on a busy machine.
     let static_id = |instance| static_id(&setup, instance).with_session_timeout(Duration::from_secs(30));
@@ -99,7 +97,7 @@ async fn a_static_member_that_is_started_again_moves_no_partition() -> Done {
     Ok(())
 }
 
-async fn the_first_of_two_with_one_instance_id_ends_and_says_why() -> Done {
+async fn the_first_of_two_with_one_instance_id_ends_and_says_why() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ["before"]).await?;
@@ -122,6 +120,6 @@ async fn the_first_of_two_with_one_instance_id_ends_and_says_why() -> Done {
     database.has_one_effect_each(&["before", "after"].map(str::to_owned), PATIENCE).await;
     setup.until_no_lag().await;
     end(second).await?;
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

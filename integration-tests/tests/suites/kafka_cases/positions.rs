@@ -2,14 +2,14 @@
 
 use aftercommit_core::{IdPolicy, Message};
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 use futures_util::future::try_join_all;
 use tokio::process::Command;
 
-use super::Done;
 use super::place::{Setup, ids, start};
 use super::topics::recreate;
+use crate::support::TestResult;
 
 trials! { "positions":
     each_of_2000_records_is_applied_once_despite_a_kill,
@@ -24,14 +24,16 @@ async fn until_effects(database: &Database, count: usize) {
     .await;
 }
 
-async fn each_of_2000_records_is_applied_once_despite_a_kill() -> Done {
+async fn each_of_2000_records_is_applied_once_despite_a_kill() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     try_join_all(ids(0..2000).into_iter().map(|body| setup.publish(Message::new(body)))).await?;
     let url = format!("kafka://{}?session_timeout=4000", setup.server.bootstrap());
-    let mut victim = Command::new(env!("CARGO_BIN_EXE_victim"));
-    victim.args([&url, &setup.topic, &database.url(), database.schema(), "none"]).kill_on_drop(true);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_crash_process"));
+    command
+        .args(["consumer", &database.url(), database.schema(), &url, &setup.topic, "none"])
+        .kill_on_drop(true);
 
-    let mut first = victim.spawn()?;
+    let mut first = command.spawn()?;
     until_effects(&database, 300).await;
     first.kill().await?;
     let (applied, committed) = (database.effects().await.len(), setup.committed().await?[&0]);
@@ -40,14 +42,14 @@ async fn each_of_2000_records_is_applied_once_despite_a_kill() -> Done {
         "{applied} applied, {committed} committed: nothing would be repeated"
     );
 
-    let _second = victim.spawn()?;
+    let _second = command.spawn()?;
     setup.until_no_lag().await;
     database.has_one_effect_each(&ids(0..2000), PATIENCE).await;
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn a_recreated_topic_with_the_same_records_has_other_ids() -> Done {
+async fn a_recreated_topic_with_the_same_records_has_other_ids() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     for round in 1..=2 {
@@ -66,6 +68,6 @@ async fn a_recreated_topic_with_the_same_records_has_other_ids() -> Done {
     positions.sort();
     positions.dedup();
     assert_eq!((handler.count(), positions.len()), (10, 5));
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::Message;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::Done;
 use super::foreign::{self, named, read, record, send};
 use super::place::{Setup, ids, start};
 use crate::fixtures::kafka::server::Server;
+use crate::support::TestResult;
 
 trials! { "records":
     h02_long_ids_of_a_foreign_client_are_never_merged,
@@ -24,7 +24,7 @@ trials! { "records":
     h24_a_tombstone_is_parked_and_replayed_as_one,
 }
 
-async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> Done {
+async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     let a = "a".repeat(255);
@@ -47,7 +47,7 @@ async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> Done {
         let error = header(letter, "aftercommit-last-error").unwrap();
         assert!(error.starts_with("message id too long"), "{error:?}");
     }
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
@@ -58,7 +58,7 @@ fn header(record: &Value, name: &str) -> Option<String> {
     found[1].as_str().map(str::to_owned)
 }
 
-async fn h03_a_null_header_is_no_id() -> Done {
+async fn h03_a_null_header_is_no_id() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     let nameless =
@@ -80,11 +80,11 @@ async fn h03_a_null_header_is_no_id() -> Done {
     for letter in &letters {
         assert!(header(letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
     }
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> Done {
+async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     let all = ids(0..100);
@@ -105,11 +105,11 @@ async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> Done {
     let first =
         database.number("SELECT count(*) FROM effects WHERE message_id = 'm003' AND note = '0/3'").await;
     assert_eq!(first, 1, "the second copy was applied instead of the first");
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn h11_the_same_id_in_two_partitions_at_once() -> Done {
+async fn h11_the_same_id_in_two_partitions_at_once() -> TestResult {
     let (setup, database) = (Setup::new(2).await?, database().await?);
     let permits = Arc::new(Semaphore::new(0));
     let gate = Arc::clone(&permits);
@@ -133,7 +133,7 @@ async fn h11_the_same_id_in_two_partitions_at_once() -> Done {
     end(first).await?;
     end(second).await?;
     assert_eq!(handler.calls("twin"), 1);
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
@@ -142,7 +142,7 @@ fn seen(handler: &TestHandler, of: &str) -> Message {
 }
 
 /// Uses two topics, because a compacted topic rejects records without a key.
-async fn h24_null_and_empty_are_told_apart() -> Done {
+async fn h24_null_and_empty_are_told_apart() -> TestResult {
     let (plain, database) = (Setup::new(1).await?, database().await?);
     let compacted = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let cases = [("null", Some("k"), None), ("empty", Some("k2"), Some("")), ("both", Some(""), Some(""))];
@@ -163,11 +163,11 @@ async fn h24_null_and_empty_are_told_apart() -> Done {
         assert_eq!(message.key.as_deref(), key.map(str::as_bytes), "the key of {of}");
         assert_eq!(message.body.as_deref(), value.map(str::as_bytes), "the body of {of}");
     }
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> Done {
+async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> TestResult {
     let setup = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let database = database().await?;
     let broken = Arc::new(AtomicBool::new(true));
@@ -199,6 +199,6 @@ async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> Done {
     assert_eq!((&last["key"], &last["value"]), (&json!("k"), &Value::Null));
     let handled = handler.seen().into_iter().rfind(|message| id(message) == "gone").unwrap();
     assert_eq!((handled.key.as_deref(), handled.body.as_deref()), (Some(&b"k"[..]), None));
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

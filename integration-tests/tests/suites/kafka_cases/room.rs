@@ -7,8 +7,8 @@ use aftercommit_integration_tests::member::id;
 use aftercommit_integration_tests::until::PATIENCE;
 use tokio::time::timeout;
 
-use super::Done;
 use super::place::{QUIET, Setup, ack, broker, take};
+use crate::support::TestResult;
 
 trials! { "room":
     one_open_message_stops_its_partition_and_no_other,
@@ -28,7 +28,7 @@ async fn settle(deliveries: Vec<Delivery>) -> Result<Vec<Settled>, aftercommit_c
     Ok(futures_util::future::try_join_all(acks).await?)
 }
 
-async fn one_open_message_stops_its_partition_and_no_other() -> Done {
+async fn one_open_message_stops_its_partition_and_no_other() -> TestResult {
     let setup = Setup::new(2).await?;
     let of = |partition: i32, range: std::ops::Range<usize>| {
         range.map(move |number| format!("{partition}-{number:03}")).collect::<Vec<_>>()
@@ -68,7 +68,7 @@ async fn one_open_message_stops_its_partition_and_no_other() -> Done {
 }
 
 /// Holds whichever partition is polled first.
-async fn partitions_take_turns_where_there_is_room_for_one_message() -> Done {
+async fn partitions_take_turns_where_there_is_room_for_one_message() -> TestResult {
     let setup = Setup::new(3).await?;
     for partition in 0..3 {
         setup.send(partition, (0..300).map(|number| format!("{partition}-{number}"))).await?;

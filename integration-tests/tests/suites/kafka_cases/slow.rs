@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{SettleError, Settled};
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 use tokio::sync::Semaphore;
 
-use super::Done;
 use super::place::{Setup, ack, ids, start, take};
+use crate::support::TestResult;
 
 trials! { "h22":
     a_member_stays_while_its_handler_takes_longer_than_the_poll_interval,
@@ -46,7 +46,7 @@ async fn send(setup: &Setup) -> Result<Vec<String>, aftercommit_core::BoxError> 
     Ok(all)
 }
 
-async fn a_member_stays_while_its_handler_takes_longer_than_the_poll_interval() -> Done {
+async fn a_member_stays_while_its_handler_takes_longer_than_the_poll_interval() -> TestResult {
     // A margin, so that a busy machine does not delay polling beyond the interval.
     const MORE: Duration = Duration::from_secs(8);
     let (setup, database, handler) = (Setup::new(3).await?, database().await?, handler(SLOW + MORE));
@@ -75,19 +75,19 @@ async fn a_member_stays_while_its_handler_takes_longer_than_the_poll_interval() 
     end(member).await?;
     handler.was_called_once_each(&all);
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 0);
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn a_second_member_comes_and_goes_meanwhile_by_range() -> Done {
+async fn a_second_member_comes_and_goes_meanwhile_by_range() -> TestResult {
     comes_and_goes(Assignor::Range).await
 }
 
-async fn a_second_member_comes_and_goes_meanwhile_cooperatively() -> Done {
+async fn a_second_member_comes_and_goes_meanwhile_cooperatively() -> TestResult {
     comes_and_goes(Assignor::CooperativeSticky).await
 }
 
-async fn comes_and_goes(assignor: Assignor) -> Done {
+async fn comes_and_goes(assignor: Assignor) -> TestResult {
     let (setup, database, handler) = (Setup::new(3).await?, database().await?, handler(SLOW));
     let all = send(&setup).await?;
     let config = || short_timeouts(&setup).with_assignor(assignor);
@@ -106,7 +106,7 @@ async fn comes_and_goes(assignor: Assignor) -> Done {
     // The slow message's next owner waited for its claim and saw a duplicate.
     handler.was_called_once_each(&all);
     database.no_attempt_was_spent().await;
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
@@ -115,7 +115,7 @@ fn named(config: Config, name: &str) -> Config {
     config.with_assignor(Assignor::Range).with_client_id(name)
 }
 
-async fn what_is_settled_after_a_revocation_is_not_committed() -> Done {
+async fn what_is_settled_after_a_revocation_is_not_committed() -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..10)).await?;
     let drain = Duration::from_millis(300);
@@ -150,7 +150,7 @@ async fn what_is_settled_after_a_revocation_is_not_committed() -> Done {
     Ok(())
 }
 
-async fn the_next_owner_sees_a_duplicate() -> Done {
+async fn the_next_owner_sees_a_duplicate() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let permits = Arc::new(Semaphore::new(0));
     let gate = Arc::clone(&permits);
@@ -174,6 +174,6 @@ async fn the_next_owner_sees_a_duplicate() -> Done {
     end(early).await?;
     handler.was_called_once_each(&ids(0..4));
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 3);
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_kafka::Assignor;
 
-use super::Done;
 use super::between::{Action, Interceptor, KafkaProxy, Kind};
 use super::place::{Setup, ack, at, ids, take};
+use crate::support::TestResult;
 
 trials! { "stuck":
     a_place_that_is_asked_for_in_vain_is_asked_for_again_by_range,
@@ -18,23 +18,24 @@ trials! { "stuck":
     a_place_whose_answer_is_lost_while_the_group_changes_is_asked_for_again_cooperatively,
 }
 
-async fn a_place_that_is_asked_for_in_vain_is_asked_for_again_by_range() -> Done {
+async fn a_place_that_is_asked_for_in_vain_is_asked_for_again_by_range() -> TestResult {
     is_asked_for_again(Assignor::Range).await
 }
 
-async fn a_place_that_is_asked_for_in_vain_is_asked_for_again_cooperatively() -> Done {
+async fn a_place_that_is_asked_for_in_vain_is_asked_for_again_cooperatively() -> TestResult {
     is_asked_for_again(Assignor::CooperativeSticky).await
 }
 
-async fn a_place_whose_answer_is_lost_while_the_group_changes_is_asked_for_again_by_range() -> Done {
+async fn a_place_whose_answer_is_lost_while_the_group_changes_is_asked_for_again_by_range() -> TestResult {
     is_asked_for_again_after_a_loss(Assignor::Range).await
 }
 
-async fn a_place_whose_answer_is_lost_while_the_group_changes_is_asked_for_again_cooperatively() -> Done {
+async fn a_place_whose_answer_is_lost_while_the_group_changes_is_asked_for_again_cooperatively() -> TestResult
+{
     is_asked_for_again_after_a_loss(Assignor::CooperativeSticky).await
 }
 
-async fn is_asked_for_again(assignor: Assignor) -> Done {
+async fn is_asked_for_again(assignor: Assignor) -> TestResult {
     let setup = Setup::new(2).await?;
     let fault = FetchFault::with(Mode::NotCoordinator);
     let proxy = KafkaProxy::start(setup.server.door()?, fault.clone()).await?;
@@ -50,7 +51,7 @@ async fn is_asked_for_again(assignor: Assignor) -> Done {
     Ok(())
 }
 
-async fn is_asked_for_again_after_a_loss(assignor: Assignor) -> Done {
+async fn is_asked_for_again_after_a_loss(assignor: Assignor) -> TestResult {
     let setup = Setup::new(2).await?;
     let fault = FetchFault::with(Mode::NoResponse);
     let proxy = KafkaProxy::start(setup.server.door()?, fault.clone()).await?;

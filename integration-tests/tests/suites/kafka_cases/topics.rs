@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Broker, BrokerError, Settled};
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, id};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_kafka::Config;
 
-use super::Done;
 use super::foreign;
 use super::place::{SHORT_SESSION, Setup, ack, broker, by, ids, start, take, take_all};
+use crate::support::TestResult;
 
 trials! { "topics":
     made_again_while_nobody_runs_with_fewer_messages,
@@ -27,21 +27,21 @@ trials! { "topics":
     a_broker_away_for_longer_than_everything,
 }
 
-async fn made_again_while_nobody_runs_with_fewer_messages() -> Done {
+async fn made_again_while_nobody_runs_with_fewer_messages() -> TestResult {
     made_again_while_nobody_runs(4).await
 }
 
-async fn made_again_while_nobody_runs_with_more_messages() -> Done {
+async fn made_again_while_nobody_runs_with_more_messages() -> TestResult {
     made_again_while_nobody_runs(30).await
 }
 
-pub(super) async fn recreate(setup: &Setup) -> Done {
+pub(super) async fn recreate(setup: &Setup) -> TestResult {
     let topic = setup.topic.clone();
     setup.server.operate(move |operator| operator.delete_topic(&topic)).await?;
     create(setup).await
 }
 
-async fn create(setup: &Setup) -> Done {
+async fn create(setup: &Setup) -> TestResult {
     // The old topic's deletion may still be in progress.
     until("the topic is recreated", PATIENCE, || async {
         let topic = setup.topic.clone();
@@ -53,7 +53,7 @@ async fn create(setup: &Setup) -> Done {
 }
 
 /// Deleting a topic also deletes its committed offsets.
-async fn made_again_while_nobody_runs(messages: usize) -> Done {
+async fn made_again_while_nobody_runs(messages: usize) -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..10)).await?;
     let mut source = setup.source(setup.config()).await?;
@@ -85,7 +85,7 @@ async fn made_again_while_nobody_runs(messages: usize) -> Done {
     Ok(())
 }
 
-async fn made_again_while_a_consumer_runs() -> Done {
+async fn made_again_while_a_consumer_runs() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ids(0..10)).await?;
@@ -107,24 +107,24 @@ async fn made_again_while_a_consumer_runs() -> Done {
     until_true("health recovers", PATIENCE, || health.is_ready()).await;
     end(member).await?;
     handler.was_called_once_each(&all);
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
 /// The topic is recreated before the next metadata refresh, and the consumer's position is beyond its end.
-async fn made_again_at_once_with_fewer_messages() -> Done {
+async fn made_again_at_once_with_fewer_messages() -> TestResult {
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..104)).collect();
     made_again_at_once(4, &all).await
 }
 
 /// A documented limit: the client cannot tell the new topic from the old one and resumes at its old position. Earlier
 /// records are missed unless it fetched while the new topic was still shorter.
-async fn made_again_at_once_and_longer_than_before() -> Done {
+async fn made_again_at_once_and_longer_than_before() -> TestResult {
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(110..130)).collect();
     made_again_at_once(30, &all).await
 }
 
-async fn made_again_at_once(messages: usize, wanted: &[String]) -> Done {
+async fn made_again_at_once(messages: usize, wanted: &[String]) -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ids(0..10)).await?;
@@ -150,20 +150,20 @@ async fn made_again_at_once(messages: usize, wanted: &[String]) -> Done {
     .await;
     setup.until_no_lag().await;
     end(member).await?;
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn messages_deleted_below_the_committed_offset_are_not_missed() -> Done {
+async fn messages_deleted_below_the_committed_offset_are_not_missed() -> TestResult {
     deleted(3, 5..20).await
 }
 
 /// Records deleted by retention or an operator are skipped, and delivery resumes at the earliest remaining one.
-async fn messages_deleted_above_the_committed_offset_are_skipped() -> Done {
+async fn messages_deleted_above_the_committed_offset_are_skipped() -> TestResult {
     deleted(12, 12..20).await
 }
 
-async fn deleted(before: i64, left: std::ops::Range<usize>) -> Done {
+async fn deleted(before: i64, left: std::ops::Range<usize>) -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..20)).await?;
     let mut source = setup.source(setup.config()).await?;
@@ -184,7 +184,7 @@ async fn deleted(before: i64, left: std::ops::Range<usize>) -> Done {
     Ok(())
 }
 
-async fn a_partition_added_is_read_from_its_beginning() -> Done {
+async fn a_partition_added_is_read_from_its_beginning() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ids(0..5)).await?;
@@ -199,7 +199,7 @@ async fn a_partition_added_is_read_from_its_beginning() -> Done {
     setup.until_no_lag().await;
     end(member).await?;
     handler.was_called_once_each(&ids(0..10));
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
@@ -214,7 +214,7 @@ async fn connected(config: &Config) -> Arc<dyn Broker> {
     .await
 }
 
-async fn no_broker_at_the_start() -> Done {
+async fn no_broker_at_the_start() -> TestResult {
     let setup = Setup::new(1).await?;
     let way = setup.server.way()?;
     let known = connected(&by(&way)).await;
@@ -229,7 +229,7 @@ async fn no_broker_at_the_start() -> Done {
     Ok(())
 }
 
-async fn a_silent_broker_at_the_start() -> Done {
+async fn a_silent_broker_at_the_start() -> TestResult {
     let setup = Setup::new(1).await?;
     let way = setup.server.way()?;
     let config = by(&way).with_request_timeout(Duration::from_secs(2))?;
@@ -245,7 +245,7 @@ async fn a_silent_broker_at_the_start() -> Done {
     Ok(())
 }
 
-async fn a_broker_silent_for_longer_than_everything() -> Done {
+async fn a_broker_silent_for_longer_than_everything() -> TestResult {
     outage(
         |way| way.proxy().blackhole(),
         |way| {
@@ -256,7 +256,7 @@ async fn a_broker_silent_for_longer_than_everything() -> Done {
     .await
 }
 
-async fn a_broker_away_for_longer_than_everything() -> Done {
+async fn a_broker_away_for_longer_than_everything() -> TestResult {
     outage(
         |way| {
             way.proxy().refuse();
@@ -270,8 +270,8 @@ async fn a_broker_away_for_longer_than_everything() -> Done {
 /// An outage that outlasts the session timeout and the commit retries. Handlers finish and more is published meanwhile.
 async fn outage(
     begin: fn(&crate::fixtures::kafka::server::Way),
-    recover: fn(&crate::fixtures::kafka::server::Way) -> Done,
-) -> Done {
+    recover: fn(&crate::fixtures::kafka::server::Way) -> TestResult,
+) -> TestResult {
     let (setup, database) = (Setup::new(2).await?, database().await?);
     let way = setup.server.way()?;
     let handler =
@@ -295,7 +295,7 @@ async fn outage(
     until_true("health recovers", PATIENCE, || health.is_ready()).await;
     end(member).await?;
     handler.was_called_once_each(&ids(0..15));
-    drop_schema(database).await;
+    database.drop_schema().await;
     let mut source = setup.source(setup.config()).await?;
     assert!(take_all(&mut source).await?.is_empty(), "unexpected redelivery");
     source.close().await?;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_integration_tests::member::{Step, TestHandler, Tune, database, drop_schema, end, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, Tune, database, end, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until};
 use tokio::sync::Semaphore;
 
-use super::Done;
 use super::foreign::{self, message, named, send, send_batches, send_chunks};
 use super::place::{Setup, ids, start, start_killable};
+use crate::support::TestResult;
 
 trials! { "batches":
     a_crash_after_the_first_commit_of_10_loses_none_of_the_others,
@@ -20,19 +20,19 @@ trials! { "batches":
 
 const ONE_BY_ONE: Tune = |consumer| consumer.lanes(1).max_batch(1);
 
-async fn a_crash_after_the_first_commit_of_10_loses_none_of_the_others() -> Done {
+async fn a_crash_after_the_first_commit_of_10_loses_none_of_the_others() -> TestResult {
     crash(10, "ZLib").await
 }
 
-async fn a_crash_after_the_first_commit_of_100_loses_none_of_the_others() -> Done {
+async fn a_crash_after_the_first_commit_of_100_loses_none_of_the_others() -> TestResult {
     crash(100, "LZ4").await
 }
 
-async fn a_crash_after_the_first_commit_of_1000_loses_none_of_the_others() -> Done {
+async fn a_crash_after_the_first_commit_of_1000_loses_none_of_the_others() -> TestResult {
     crash(1000, "ZSTD").await
 }
 
-async fn crash(size: usize, compression: &str) -> Done {
+async fn crash(size: usize, compression: &str) -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(None).await?), database().await?);
     let all = ids(0..size);
     let messages: Vec<_> = all.iter().map(|id| named(id)).collect();
@@ -58,11 +58,11 @@ async fn crash(size: usize, compression: &str) -> Done {
     end(member).await?;
     assert_eq!(second.count(), size - 1, "the committed message must not be handled again");
     assert_eq!(outcomes(setup.consumer(), "duplicate"), 1);
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn a_chunked_message_is_retried_and_applied_once() -> Done {
+async fn a_chunked_message_is_retried_and_applied_once() -> TestResult {
     let (setup, database) = (Setup::new(None).await?.with_tier().await?, database().await?);
     let before = ids(0..5).iter().map(|id| named(id)).collect::<Vec<_>>();
     let after = ids(5..10).iter().map(|id| named(id)).collect::<Vec<_>>();
@@ -83,6 +83,6 @@ async fn a_chunked_message_is_retried_and_applied_once() -> Done {
     end(member).await?;
     assert_eq!(handler.count(), 12);
     assert_eq!(outcomes(setup.consumer(), "parked"), 0);
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end};
 use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
 use aftercommit_pulsar::{Config, SubscriptionType};
 
-use super::Done;
 use super::place::{Setup, id_of, start, start_killable};
 use crate::fixtures::pulsar::server::Server;
+use crate::support::TestResult;
 
 trials! { "changes":
     a_topic_is_unloaded_under_2000_messages,
@@ -23,12 +23,12 @@ const KEYS: usize = 20;
 const EACH: usize = 100;
 
 /// Publishes and consumes concurrently, and runs `happens` halfway.
-async fn stream<F: Future<Output = Done>>(
+async fn stream<F: Future<Output = TestResult>>(
     setup: &Setup,
     kind: SubscriptionType,
     database: &Database,
     happens: impl FnOnce() -> F,
-) -> Done {
+) -> TestResult {
     let handler = TestHandler::new(|_| Step::Apply);
     let config = || setup.config().with_subscription_type(kind);
     let one = start(setup, config(), database, &handler, |consumer| consumer).await?;
@@ -62,29 +62,29 @@ async fn in_order(database: &Database) {
     }
 }
 
-async fn a_topic_is_unloaded_under_2000_messages() -> Done {
+async fn a_topic_is_unloaded_under_2000_messages() -> TestResult {
     let setup = Setup::new(Some(3)).await?.blocking_keys();
     let unload = || async { setup.operate(|operator, topic| operator.unload(topic)).await };
     let database = database().await?;
     stream(&setup, SubscriptionType::KeyShared, &database, unload).await?;
     in_order(&database).await;
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
-async fn a_broker_is_killed_under_2000_messages() -> Done {
+async fn a_broker_is_killed_under_2000_messages() -> TestResult {
     let server = Server::own().await?;
     let setup = Setup::on(Arc::clone(&server), Some(3)).await?.blocking_keys();
     let kill = || async { server.does(|node| node.kill().and_then(|()| node.start_again())).await };
     let database = database().await?;
     stream(&setup, SubscriptionType::KeyShared, &database, kill).await?;
     in_order(&database).await;
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
 /// Keys may move to another partition, so order is not checked.
-async fn partitions_are_added_under_2000_messages() -> Done {
+async fn partitions_are_added_under_2000_messages() -> TestResult {
     let setup = Setup::new(Some(1)).await?;
     let add = || async {
         setup.operate(|operator, topic| operator.add_partitions(topic, 4)).await?;
@@ -99,12 +99,12 @@ async fn partitions_are_added_under_2000_messages() -> Done {
         let backlog = server.operate(move |operator| operator.stats(&name)).await?;
         assert!(backlog["msgInCounter"].as_u64().unwrap() > 0, "nothing went through partition {partition}");
     }
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
 /// Each partition has one active consumer, and its successor resumes where it stopped.
-async fn an_active_member_dies_under_2000_messages() -> Done {
+async fn an_active_member_dies_under_2000_messages() -> TestResult {
     let kind = SubscriptionType::Failover;
     let setup = Arc::new(Setup::new(Some(3)).await?.blocking_keys());
     let (database, handler) = (database().await?, TestHandler::new(|_| Step::Apply));
@@ -117,6 +117,6 @@ async fn an_active_member_dies_under_2000_messages() -> Done {
     };
     stream(&setup, kind, &database, die).await?;
     in_order(&database).await;
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

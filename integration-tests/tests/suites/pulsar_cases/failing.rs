@@ -1,12 +1,12 @@
 //! H26: on every subscription type, a failing message follows our backoff and attempt limit while others proceed.
 
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, outcomes};
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
 use aftercommit_pulsar::SubscriptionType;
 
-use super::Done;
 use super::foreign::{self, body, property, read};
 use super::place::{BACKOFF, Setup, id_of, start};
+use crate::support::TestResult;
 
 trials! { "h26":
     a_failing_message_is_given_up_on_shared,
@@ -15,23 +15,23 @@ trials! { "h26":
     a_failing_message_is_given_up_on_exclusive,
 }
 
-async fn a_failing_message_is_given_up_on_shared() -> Done {
+async fn a_failing_message_is_given_up_on_shared() -> TestResult {
     is_dead_lettered(SubscriptionType::Shared).await
 }
 
-async fn a_failing_message_is_given_up_on_key_shared() -> Done {
+async fn a_failing_message_is_given_up_on_key_shared() -> TestResult {
     is_dead_lettered(SubscriptionType::KeyShared).await
 }
 
-async fn a_failing_message_is_given_up_on_failover() -> Done {
+async fn a_failing_message_is_given_up_on_failover() -> TestResult {
     is_dead_lettered(SubscriptionType::Failover).await
 }
 
-async fn a_failing_message_is_given_up_on_exclusive() -> Done {
+async fn a_failing_message_is_given_up_on_exclusive() -> TestResult {
     is_dead_lettered(SubscriptionType::Exclusive).await
 }
 
-async fn is_dead_lettered(kind: SubscriptionType) -> Done {
+async fn is_dead_lettered(kind: SubscriptionType) -> TestResult {
     let (setup, database) = (Setup::new(None).await?, database().await?);
     let bad = id_of(0, 0);
     let fails = bad.clone();
@@ -55,6 +55,6 @@ async fn is_dead_lettered(kind: SubscriptionType) -> Done {
     let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
     let found: Vec<_> = letters.iter().map(|letter| (body(letter), property(letter, "messageId"))).collect();
     assert_eq!(found, [(bad.clone().into_bytes(), Some(&*bad))]);
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

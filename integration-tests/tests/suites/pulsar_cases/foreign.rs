@@ -1,14 +1,10 @@
 //! An independent client: Python's `pulsar-client`.
 
-use std::path::Path;
-use std::process::Stdio;
-
 use aftercommit_core::BoxError;
+use aftercommit_integration_tests::foreign::run_steps;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
 
 use super::place::Setup;
 
@@ -50,21 +46,6 @@ pub(crate) fn property<'a>(read: &'a Value, name: &str) -> Option<&'a str> {
 
 /// Runs the steps and returns the messages of each read.
 pub(crate) async fn run(setup: &Setup, steps: Vec<Value>) -> Result<Vec<Vec<Value>>, BoxError> {
-    let python = xtask::python::with_pulsar_client().unwrap_or_else(|error| panic!("{error}"));
-    let url = setup.server.url();
-    let mut child = Command::from(python)
-        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign/pulsar_steps.py"))
-        .arg(url.split('?').next().unwrap_or(&url))
-        .env("PYTHONDONTWRITEBYTECODE", "1")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .kill_on_drop(true)
-        .spawn()?;
-    let mut input = child.stdin.take().expect("a pipe");
-    input.write_all(Value::from(steps).to_string().as_bytes()).await?;
-    drop(input);
-    let ended = child.wait_with_output().await?;
-    assert!(ended.status.success(), "the foreign client: {}", ended.status);
-    let lines = String::from_utf8(ended.stdout)?;
-    Ok(lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
+    let (python, url) = (xtask::python::with_pulsar_client()?, setup.server.url());
+    run_steps(python, "pulsar_steps.py", url.split('?').next().unwrap_or(&url), steps).await
 }

@@ -2,24 +2,24 @@
 
 use aftercommit_core::Message;
 use aftercommit_inbox::{Consumer, Handled, Router, typed};
-use aftercommit_integration_tests::counted::Counted;
 use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, drop_schema, end, outcomes};
+use aftercommit_integration_tests::member::{Step, TestHandler, database, end, outcomes};
+use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_sql::PgInbox;
 use serde_json::json;
 use sqlx::postgres::PgConnection;
 
-use super::Done;
 use super::foreign::{self, body, message, named, property, read, send, send_batches};
 use super::place::{Setup, broker, ids, start};
+use crate::support::TestResult;
 
 trials! { "records":
     h03_missing_and_empty_ids_are_parked_and_collapse_nothing,
     h30_what_nobody_can_read_is_parked_byte_exactly,
 }
 
-async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> Done {
+async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> TestResult {
     let (setup, database) = (Setup::new(None).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     let nameless = [json!({}), json!({"messageId": ""}), json!({"messageId": "   "})];
@@ -45,7 +45,7 @@ async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> Done {
         assert_eq!(body(letter), b"same");
         assert!(property(letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
     }
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }
 
@@ -67,7 +67,7 @@ fn reading() -> Router<PgInbox> {
     Router::new().on("order.created", 1, write)
 }
 
-async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
+async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> TestResult {
     let (setup, database) = (Setup::new(None).await?, database().await?);
     let (known, version) = ("order.created", "1");
     let bad: [(&[u8], &str, &str, &str); 8] = [
@@ -97,7 +97,7 @@ async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
     // One entry with both valid and invalid messages.
     foreign::run(&setup, vec![send_batches(&setup.topic, messages.len(), "ZSTD", &messages)]).await?;
     setup.until_entries(1).await;
-    Counted::install();
+    Metrics::install();
     let consumer = Consumer::new(database.inbox(), reading());
     let member = consumer.start(broker(setup.config()).await?, setup.subscription()).await?;
     setup.until_no_backlog().await;
@@ -117,6 +117,6 @@ async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> Done {
         let error = property(letter, "aftercommit-last-error").unwrap();
         assert!(error.contains(reason), "{error}");
     }
-    drop_schema(database).await;
+    database.drop_schema().await;
     Ok(())
 }

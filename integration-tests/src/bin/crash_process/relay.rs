@@ -1,20 +1,18 @@
-//! A relay that kills or freezes itself at a given step.
+//! `relay … [killed|frozen STEP]`: a relay that kills or freezes itself at a step.
 //!
-//! `mortal POSTGRES-URL SCHEMA BROKER-URL [killed|frozen STEP]`. A frozen relay resumes on SIGCONT, finishes its batch
-//! and exits successfully. Without a step it runs until it is killed.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test programs fail by panicking")]
+//! A frozen relay resumes on SIGCONT, finishes its batch and exits successfully. Without a step it runs until it is killed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
-use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::until::{PATIENCE, until_true};
-use aftercommit_integration_tests::{mortal, products};
+use aftercommit_integration_tests::{crash_process, products};
+use aftercommit_sql::PgOutbox;
 use rustix::process::{Signal, getpid, kill_process};
 
 /// The step is the first claim, its second publish (with others in flight), or its status update.
-fn at(step: &str, fault: Fault) -> Script {
+fn script_at(step: &str, fault: Fault) -> Script {
     let (seam, side, nth) = match step {
         "claimed" => (Seam::Claim, Side::After, 0),
         "publishing" => (Seam::Publish, Side::After, 1),
@@ -25,21 +23,17 @@ fn at(step: &str, fault: Fault) -> Script {
     Script::record().at(seam, side, nth, fault)
 }
 
-#[tokio::main]
-async fn main() {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let (targets, end) = arguments.split_at(arguments.len().min(3));
-    let [postgres, schema, broker] = targets else { panic!("mortal POSTGRES-URL SCHEMA BROKER-URL …") };
-    let is_killed = end.first().is_some_and(|end| end == "killed");
-    let script = match end {
+pub(crate) async fn run(outbox: PgOutbox, url: &str, fault: &[&str]) {
+    let is_killed = fault.first() == Some(&"killed");
+    let script = match fault {
         [] => Script::record(),
-        [_, step] => at(step, if is_killed { Fault::Crash } else { Fault::Delay }),
-        _ => panic!("… killed|frozen STEP"),
+        [_, step] => script_at(step, if is_killed { Fault::Crash } else { Fault::Delay }),
+        _ => panic!("expected killed|frozen STEP"),
     };
-    let broker = FaultyBroker::new(products::connect(broker).await.unwrap(), script.clone());
-    let outbox = FaultyOutbox::new(Database::existing(postgres, schema).inbox().outbox(), script.clone());
-    let (relay, broker) = (mortal::relay(outbox), Arc::new(broker));
-    if end.is_empty() {
+    let broker = FaultyBroker::new(products::connect(url).await.unwrap(), script.clone());
+    let outbox = FaultyOutbox::new(outbox, script.clone());
+    let (relay, broker) = (crash_process::relay(outbox), Arc::new(broker));
+    if fault.is_empty() {
         // The default interval, because the test measures the cost of polling.
         let running = relay.poll_every(Duration::from_millis(250)).start(broker).await.unwrap();
         return running.ended().await.unwrap();
@@ -47,8 +41,7 @@ async fn main() {
     let running = relay.start(broker).await.unwrap();
     if is_killed {
         script.crashed().await;
-        // Like the OOM killer: nothing is flushed, closed or logged.
-        kill_process(getpid(), Signal::KILL).unwrap();
+        super::kill_self().await;
     }
     script.delayed().await;
     kill_process(getpid(), Signal::STOP).unwrap();

@@ -1,8 +1,7 @@
-//! A consumer from RabbitMQ or Kafka into PostgreSQL that kills itself at a seam, for a test to restart.
+//! `consumer … SOURCE SEAM`: a consumer from RabbitMQ or Kafka that kills itself at a seam of [`script`], or never with
+//! `none`.
 //!
-//! `victim BROKER-URL SOURCE POSTGRES-URL SCHEMA SEAM`, with a seam of [`seam`] or `none`. It never exits normally. From Kafka it
-//! reads records without ids, slowly.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test programs fail by panicking")]
+//! It never exits normally. From Kafka it reads records without ids, slowly.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +9,7 @@ use std::time::Duration;
 use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyHandler, FaultyStore, Script, Seam, Side};
 use aftercommit_core::{Failure, IdPolicy, Message, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler};
-use aftercommit_integration_tests::database::{Database, effect};
+use aftercommit_integration_tests::database::effect;
 use aftercommit_integration_tests::products;
 use aftercommit_integration_tests::until::PATIENCE;
 use aftercommit_rabbitmq::Config;
@@ -19,7 +18,7 @@ use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
 /// The crash points. Most use the second occurrence, so that some work precedes the crash.
-fn seam(name: &str) -> Script {
+fn script(name: &str) -> Script {
     let (seam, side) = match name {
         "none" => return Script::record(),
         "after-claim" => (Seam::Claim, Side::After),
@@ -32,13 +31,8 @@ fn seam(name: &str) -> Script {
     Script::record().at(seam, side, 1, Fault::Crash)
 }
 
-#[tokio::main]
-async fn main() {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [url, queue, postgres, schema, name] = arguments.as_slice() else {
-        panic!("victim BROKER-URL SOURCE POSTGRES-URL SCHEMA SEAM");
-    };
-    let script = seam(name);
+pub(crate) async fn run(inbox: PgInbox, url: &str, queue: &str, seam: &str) {
+    let script = script(seam);
     let (broker, ids) = if url.starts_with("kafka") {
         (products::connect(url).await.unwrap(), IdPolicy::position())
     } else {
@@ -47,7 +41,7 @@ async fn main() {
             config.and_then(|config| config.with_publish_deadline(PATIENCE)).expect("a RabbitMQ URL");
         (aftercommit_rabbitmq::connect(config).await.unwrap(), IdPolicy::default())
     };
-    let store = FaultyStore::new(Database::existing(postgres, schema).inbox(), script.clone());
+    let store = FaultyStore::new(inbox, script.clone());
     let running = Consumer::new(store, FaultyHandler::new(TestHandler, script.clone()))
         .max_batch(2)
         .ids(ids)
@@ -61,9 +55,7 @@ async fn main() {
         _ = script.crashed() => {}
         ended = running.ended() => panic!("the consumer ended: {ended:?}"),
     }
-    // Like the OOM killer: nothing is flushed, closed or logged.
-    rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL).unwrap();
-    std::future::pending::<()>().await;
+    super::kill_self().await;
 }
 
 struct TestHandler;

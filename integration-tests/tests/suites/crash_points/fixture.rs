@@ -1,0 +1,141 @@
+//! The crash harness on a conformance stage, whose network a crash cuts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::broker::{Ability, BrokerFixture, Stage};
+use aftercommit_conformance::faults::{FaultyBroker, Script};
+use aftercommit_conformance::inbox::Books;
+use aftercommit_core::{BoxError, Broker, FailureStorage, Message, Outgoing, RetryPolicy, Subscription};
+use aftercommit_integration_tests::crash_harness::{BAD, CONSUMER, Harness, POISON, Queues, RunEnd, SENT};
+use aftercommit_integration_tests::member::id;
+use aftercommit_integration_tests::until::PATIENCE;
+use async_trait::async_trait;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+const TOPIC: &str = "orders";
+/// Longer than a group member waits for its partitions.
+const IDLE: Duration = Duration::from_secs(10);
+
+pub(crate) struct Fixture<B: Books> {
+    pub(crate) stage: Arc<dyn Stage>,
+    pub(crate) harness: Harness<B::Store, StageQueues>,
+}
+
+impl<B: Books> Fixture<B> {
+    /// A broker with all messages in its source, and an empty database.
+    pub(crate) async fn new(
+        brokers: &dyn BrokerFixture,
+        books: &B,
+        failures: FailureStorage,
+        retry: RetryPolicy,
+    ) -> Result<Self, BoxError> {
+        let stage = brokers.stage("crash_points", &[]).await?;
+        tokio::spawn(tick(Arc::clone(&stage)));
+        let has_key = retry.blocks_keys();
+        let is_ordered = has_key && brokers.absent().iter().all(|(ability, _)| *ability != Ability::Order);
+        let mut subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(retry);
+        subscription.failures = failures;
+        let broker = stage.connect().await?;
+        broker.declare(&subscription).await?;
+        let tiers =
+            if subscription.has_failures_at_broker() { tiers(&*broker, &subscription)? } else { Vec::new() };
+        let publisher = broker.publisher().await?;
+        for id in SENT {
+            let mut message = Message::new(id).with_id(id);
+            message.key = has_key.then(|| "key".into());
+            publisher.publish(Outgoing::new(stage.destination(TOPIC), message)).await?;
+        }
+        let (ledger, queues) =
+            (books.open("crash_points").await?, StageQueues { stage: Arc::clone(&stage), tiers });
+        Ok(Self { stage, harness: Harness { queues, ledger, subscription, is_ordered } })
+    }
+
+    /// Runs a consumer on its own runtime and connections until the source is empty or it crashes.
+    pub(crate) async fn run(&self, script: &Script, batch: usize) -> Result<RunEnd, BoxError> {
+        let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let (stage, subscription) = (Arc::clone(&self.stage), self.harness.subscription.clone());
+        let broker = process.spawn(async move { stage.connect().await }).await??;
+        let broker: Arc<dyn Broker> = Arc::new(FaultyBroker::new(broker, script.clone()));
+        let fails_until_stored = batch > 1 && !subscription.has_failures_at_broker();
+        let consumer = self.harness.consumer(script, batch, fails_until_stored).await?;
+        // The restart waits this long for the stored keys of a crashed run.
+        let consumer = consumer.lease_duration(Duration::from_secs(1));
+        let stop = CancellationToken::new();
+        let stopped = stop.clone().cancelled_owned();
+        let running = process.spawn(async move { consumer.run(broker, subscription, stopped).await });
+        let consuming = async {
+            let end = self.harness.wait(script, IDLE, &|| running.is_finished()).await?;
+            stop.cancel();
+            // Injected faults may make the run fail, which is not under test.
+            let _ = running.await?;
+            Ok(end)
+        };
+        let end: Result<RunEnd, BoxError> = tokio::select! {
+            _ = script.crashed() => Ok(RunEnd::Crashed),
+            end = consuming => end,
+        };
+        if matches!(end, Ok(RunEnd::Crashed)) {
+            self.stage.take_down().await?;
+            process.shutdown_background();
+            self.stage.lose().await?;
+            self.stage.bring_up().await?;
+        } else {
+            process.shutdown_background();
+        }
+        end
+    }
+}
+
+pub(crate) struct StageQueues {
+    stage: Arc<dyn Stage>,
+    /// The retry tiers, each as a source.
+    tiers: Vec<Subscription>,
+}
+
+#[async_trait]
+impl Queues for StageQueues {
+    async fn depth(&self, subscription: &Subscription) -> Result<u64, BoxError> {
+        let mut depth = 0;
+        for queue in self.tiers.iter().chain([subscription]) {
+            depth += self.stage.depth(queue).await?.total();
+        }
+        Ok(depth)
+    }
+
+    async fn dead_letters(&self, subscription: &Subscription) -> Result<Vec<String>, BoxError> {
+        let broker = self.stage.connect().await?;
+        let mut source = broker.dead_letters(subscription).await?;
+        let mut ids: Vec<String> = Vec::new();
+        loop {
+            // Once both have arrived, wait only briefly for more.
+            let has_both = [BAD, POISON].iter().all(|expected| ids.iter().any(|id| id == expected));
+            let wait = if has_both { self.stage.quiet() } else { PATIENCE };
+            let Ok(batch) = tokio::time::timeout(wait, source.recv(10)).await else { break };
+            ids.extend(batch?.into_iter().map(|delivery| id(&delivery.message)));
+        }
+        source.close().await?;
+        Ok(ids)
+    }
+}
+
+fn tiers(broker: &dyn Broker, subscription: &Subscription) -> Result<Vec<Subscription>, BoxError> {
+    let mut tiers = Vec::new();
+    for delay in subscription.retry.tiers() {
+        // Brokers without retry tiers delay messages in the source.
+        let Some(copy) = broker.retry_copy(subscription, Message::default(), delay) else { continue };
+        let to = copy.destination;
+        let queue = if to.routing_key.is_empty() { to.name } else { to.routing_key };
+        tiers.push(Subscription::new(CONSUMER, queue)?);
+    }
+    Ok(tiers)
+}
+
+/// Advances the stage's clock, if it is virtual, until the runtime stops.
+async fn tick(stage: Arc<dyn Stage>) {
+    loop {
+        stage.pass(Duration::from_millis(20)).await;
+        sleep(Duration::from_millis(2)).await;
+    }
+}

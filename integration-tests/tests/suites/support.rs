@@ -1,0 +1,30 @@
+//! Turns async functions into tests.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::trial::Trial;
+use aftercommit_core::BoxError;
+
+pub(crate) type TestResult = Result<(), BoxError>;
+
+/// The usual limit of a test, including server startup.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(600);
+
+pub(crate) fn trial<F: Future<Output = TestResult> + Send + 'static>(
+    name: impl Into<String>,
+    deadline: Duration,
+    run: impl Fn() -> F + Send + Sync + 'static,
+) -> Trial {
+    Trial::new(name, deadline, Arc::new(move || Box::pin(run())))
+}
+
+/// Defines `trials()` from a list of test functions.
+macro_rules! trials {
+    ($module:literal: $($name:ident),* $(,)?) => {
+        pub(crate) fn trials() -> Vec<aftercommit_conformance::trial::Trial> {
+            use $crate::support::{DEADLINE, trial};
+            vec![$(trial(concat!($module, "::", stringify!($name)), DEADLINE, $name)),*]
+        }
+    };
+}
