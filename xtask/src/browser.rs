@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::process::run;
 use crate::programs::on_path;
 use crate::services::jars::Jars;
@@ -33,5 +33,5 @@ pub fn axe_core() -> Result<String> {
     let (home, mut jar) = (AXE.home()?, Command::new("jar"));
     jar.current_dir(&home).args(["xf", "libs/selenium-4.11.0.jar", "axe.min.js"]);
     run(jar)?;
-    std::fs::read_to_string(home.join("axe.min.js")).doing(|| "reading axe.min.js".to_owned())
+    std::fs::read_to_string(home.join("axe.min.js")).with_context(|| "reading axe.min.js".to_owned())
 }

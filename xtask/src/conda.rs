@@ -4,10 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::process::run;
 use crate::programs::{lock, on_path, programs, remove};
-use crate::wait::Say;
+use crate::wait::Progress;
 
 /// The current major versions of the servers.
 pub const SERVERS: Environment =
@@ -60,7 +60,7 @@ impl Environment {
     /// # Errors
     ///
     /// When `micromamba` is missing or fails.
-    pub fn install(&self, say: Say<'_>) -> Result<()> {
+    pub fn install(&self, progress: Progress<'_>) -> Result<()> {
         let _lock = lock()?;
         if self.prefix().is_ok() {
             return Ok(());
@@ -69,13 +69,13 @@ impl Environment {
         if !on_path("micromamba") {
             return Err(Error::new(format!("cannot install {packages}: put micromamba on PATH")));
         }
-        say(&format!("installing {packages} from conda-forge"));
+        progress(&format!("installing {packages} from conda-forge"));
         remove(&prefix)?;
         let mut micromamba = Command::new("micromamba");
         micromamba.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]);
         micromamba.arg("--prefix").arg(&prefix).args(self.packages);
         run(micromamba)?;
         let marker = prefix.join(MARKER);
-        fs::write(&marker, packages).doing(|| format!("writing {}", marker.display()))
+        fs::write(&marker, packages).with_context(|| format!("writing {}", marker.display()))
     }
 }

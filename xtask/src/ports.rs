@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 
 /// Below the kernel's ephemeral range. An outgoing connection could take an ephemeral port while its server restarts,
 /// and a reconnecting client could even connect to itself.
@@ -48,7 +48,7 @@ pub fn reserve() -> Result<Reserved> {
 
 fn try_reserve(port: u16, folder: &std::path::Path) -> Result<Option<Reserved>> {
     let file = folder.join(port.to_string());
-    let lock = File::create(&file).doing(|| format!("creating {}", file.display()))?;
+    let lock = File::create(&file).with_context(|| format!("creating {}", file.display()))?;
     if lock.try_lock().is_err() || !is_free(port) {
         return Ok(None);
     }
@@ -59,7 +59,7 @@ fn reservations() -> Result<PathBuf> {
     let uid = rustix::process::geteuid().as_raw();
     // Independent of `TMPDIR`, because all processes share the ports.
     let folder = PathBuf::from(format!("/var/tmp/aftercommit-ports-{uid}"));
-    fs::create_dir_all(&folder).doing(|| format!("creating {}", folder.display()))?;
+    fs::create_dir_all(&folder).with_context(|| format!("creating {}", folder.display()))?;
     Ok(folder)
 }
 
@@ -68,11 +68,11 @@ pub(crate) fn is_free(port: u16) -> bool {
 }
 
 /// Between fork and exec, a child process holds copies of all our sockets, including the one that just tested a port.
-const COPIES_GONE_WITHIN: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Fails if the port is in use, naming its purpose and the process that holds it.
 pub(crate) fn must_be_free(port: u16, purpose: &str) -> Result<()> {
-    let end = Instant::now() + COPIES_GONE_WITHIN;
+    let end = Instant::now() + RELEASE_TIMEOUT;
     while !is_free(port) {
         if Instant::now() >= end {
             return Err(taken(port, purpose));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_port_is_reported_with_its_holder() {
+    fn taken_port_error_names_the_process() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let text = must_be_free(port, "AMQP").unwrap_err().to_string();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_is_let_go_at_once_is_free() {
+    fn must_be_free_waits_for_a_briefly_held_port() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let holder = thread::spawn(move || {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_listening_socket_is_preferred_to_a_connection_on_the_same_port() {
+    fn socket_lookup_prefers_the_listening_socket() {
         let table = "header\n\
             0: 0100007F:D898 0100007F:9C40 01 0:0 00:0 0 0 0 11 1\n\
             1: 0100007F:D898 00000000:0000 0A 0:0 00:0 0 0 0 22 1\n";

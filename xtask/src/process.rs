@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::wait;
 
 /// A process, identified by pid and start time.
@@ -56,13 +56,13 @@ impl Process {
 
     pub(crate) fn record(&self, file: &Path) -> Result<()> {
         fs::write(file, format!("{} {}\n", self.pid, self.started))
-            .doing(|| format!("writing {}", file.display()))
+            .with_context(|| format!("writing {}", file.display()))
     }
 
     pub(crate) fn forget(file: &Path) -> Result<()> {
         match fs::remove_file(file) {
             Err(e) if e.kind() != ErrorKind::NotFound => {
-                Err(e).doing(|| format!("removing {}", file.display()))
+                Err(e).with_context(|| format!("removing {}", file.display()))
             }
             _ => Ok(()),
         }
@@ -89,7 +89,7 @@ impl Process {
     pub(crate) fn freeze(&self) -> Result<()> {
         self.signal(Signal::STOP)?;
         let what = format!("process {} to stop", self.pid);
-        wait::until(&what, Duration::from_secs(10), wait::SILENT, || Ok(self.is_frozen()))
+        wait::until(&what, Duration::from_secs(10), wait::NO_PROGRESS, || Ok(self.is_frozen()))
     }
 
     fn is_frozen(&self) -> bool {
@@ -106,7 +106,12 @@ impl Process {
             return Ok(());
         }
         self.signal(signal)?;
-        wait::until(&format!("process {} to end", self.pid), limit, wait::SILENT, || Ok(!self.is_alive()))
+        wait::until(
+            &format!("process {} to end", self.pid),
+            limit,
+            wait::NO_PROGRESS,
+            || Ok(!self.is_alive()),
+        )
     }
 
     /// Ends the process with `signal`, and kills it if that takes longer than `limit`.
@@ -160,11 +165,11 @@ fn as_user(user: &User) -> [String; 5] {
 pub(crate) fn spawn(mut command: Command, log: &Path) -> Result<Process> {
     // Keep the previous log, which shows why that run ended.
     let _ = fs::rename(log, log.with_extension("log.1"));
-    let out = File::create(log).doing(|| format!("creating {}", log.display()))?;
-    let err = out.try_clone().doing(|| "duplicating the log's handle".to_owned())?;
+    let out = File::create(log).with_context(|| format!("creating {}", log.display()))?;
+    let err = out.try_clone().with_context(|| "duplicating the log's handle".to_owned())?;
     command.stdin(Stdio::null()).stdout(out).stderr(err);
-    let mut child = command.spawn().doing(|| format!("starting {command:?}"))?;
-    let pid = i32::try_from(child.id()).doing(|| "reading the pid".to_owned())?;
+    let mut child = command.spawn().with_context(|| format!("starting {command:?}"))?;
+    let pid = i32::try_from(child.id()).with_context(|| "reading the pid".to_owned())?;
     let process = Process::of(pid);
     // Reap the child, because tests kill and restart private nodes many times.
     thread::spawn(move || child.wait());
@@ -176,7 +181,7 @@ pub(crate) fn run(mut command: Command) -> Result<String> {
     let output = command
         .stdin(Stdio::null())
         .output()
-        .doing(|| format!("starting {}", command.get_program().display()))?;
+        .with_context(|| format!("starting {}", command.get_program().display()))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
         return Ok(text);
@@ -201,13 +206,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pid_file_counts_only_for_the_very_process() {
+    fn pid_file_matches_only_the_same_pid_and_start_time() {
         let file = std::env::temp_dir().join(format!("aftercommit-process-{}.pid", std::process::id()));
-        let me = Process::of(i32::try_from(std::process::id()).unwrap()).unwrap();
-        me.record(&file).unwrap();
-        assert_eq!(Process::recorded(&file), Some(me.clone()));
+        let current = Process::of(i32::try_from(std::process::id()).unwrap()).unwrap();
+        current.record(&file).unwrap();
+        assert_eq!(Process::recorded(&file), Some(current.clone()));
         // The same pid after a reboot.
-        Process { started: "another boot:1".to_owned(), ..me }.record(&file).unwrap();
+        Process { started: "another boot:1".to_owned(), ..current }.record(&file).unwrap();
         assert_eq!(Process::recorded(&file), None);
         Process::forget(&file).unwrap();
         Process::forget(&file).unwrap();
@@ -215,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frozen_process_stands_still() {
+    fn freeze_suspends_the_process() {
         let mut child = Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap();
         let process = Process::of(i32::try_from(child.id()).unwrap()).unwrap();
         assert!(!process.is_frozen());
@@ -226,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_corpse_is_gone() {
+    fn zombie_process_is_not_alive() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let process = Process::of(i32::try_from(child.id()).unwrap()).unwrap();
         process.end(Signal::KILL, Duration::from_secs(10)).unwrap();
@@ -235,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_command_says_what_it_printed() {
+    fn failed_command_error_includes_status_and_output() {
         let mut sh = command("sh", None);
         sh.args(["-c", "echo out; echo no >&2; exit 3"]);
         let text = run(sh).unwrap_err().to_string();

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 
 /// `AFTERCOMMIT_PROGRAMS_DIR`, or a folder per user under `/var/tmp`: it outlives the servers' data.
 pub(crate) fn programs() -> Result<PathBuf> {
@@ -12,7 +12,7 @@ pub(crate) fn programs() -> Result<PathBuf> {
     let given = std::env::var_os("AFTERCOMMIT_PROGRAMS_DIR").filter(|folder| !folder.is_empty());
     let folder =
         given.map_or_else(|| PathBuf::from(format!("/var/tmp/aftercommit-programs-{uid}")), PathBuf::from);
-    std::path::absolute(&folder).doing(|| format!("resolving {}", folder.display()))
+    std::path::absolute(&folder).with_context(|| format!("resolving {}", folder.display()))
 }
 
 /// Whether a directory on `PATH` contains `program`.
@@ -34,7 +34,7 @@ pub(crate) fn path_with(directory: &Path) -> OsString {
 
 /// The version in the name of an entry of `directory`: `4.2.5` for `rabbit-4.2.5` or `rabbit-4.2.5.jar`.
 pub(crate) fn version_in(directory: &Path, name: &str) -> Result<String> {
-    let entries = fs::read_dir(directory).doing(|| format!("reading {}", directory.display()))?;
+    let entries = fs::read_dir(directory).with_context(|| format!("reading {}", directory.display()))?;
     let version = entries.flatten().find_map(|entry| {
         let file = entry.file_name().into_string().ok()?;
         let version = file.strip_prefix(name)?.strip_prefix('-')?.trim_end_matches(".jar");
@@ -45,10 +45,10 @@ pub(crate) fn version_in(directory: &Path, name: &str) -> Result<String> {
 
 pub(crate) fn lock() -> Result<File> {
     let programs = programs()?;
-    fs::create_dir_all(&programs).doing(|| format!("creating {}", programs.display()))?;
+    fs::create_dir_all(&programs).with_context(|| format!("creating {}", programs.display()))?;
     let file = programs.join("lock");
-    let lock = File::create(&file).doing(|| format!("creating {}", file.display()))?;
-    lock.lock().doing(|| format!("locking {}", file.display()))?;
+    let lock = File::create(&file).with_context(|| format!("creating {}", file.display()))?;
+    lock.lock().with_context(|| format!("locking {}", file.display()))?;
     Ok(lock)
 }
 
@@ -56,15 +56,15 @@ pub(crate) fn lock() -> Result<File> {
 pub(crate) fn build(folder: &Path, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     let unfinished = folder.with_extension("unfinished");
     remove(&unfinished)?;
-    fs::create_dir(&unfinished).doing(|| format!("creating {}", unfinished.display()))?;
+    fs::create_dir(&unfinished).with_context(|| format!("creating {}", unfinished.display()))?;
     fill(&unfinished)?;
     remove(folder)?;
-    fs::rename(&unfinished, folder).doing(|| format!("renaming {}", unfinished.display()))
+    fs::rename(&unfinished, folder).with_context(|| format!("renaming {}", unfinished.display()))
 }
 
 pub(crate) fn remove(folder: &Path) -> Result<()> {
     if folder.exists() {
-        fs::remove_dir_all(folder).doing(|| format!("removing {}", folder.display()))?;
+        fs::remove_dir_all(folder).with_context(|| format!("removing {}", folder.display()))?;
     }
     Ok(())
 }

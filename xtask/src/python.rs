@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::programs::{build, lock, programs};
 
 const PULSAR_CLIENT: &str = "pulsar-client==3.13.0";
@@ -30,11 +30,11 @@ pub fn with_confluent_kafka() -> Result<PathBuf> {
 ///
 /// If the client is not installed.
 pub fn with_pulsar_client() -> Result<Command> {
-    let mut command = bare()?;
+    let mut command = interpreter()?;
     command.env("PYTHONPATH", pulsar_client()?);
-    let mut trial = bare()?;
-    trial.env("PYTHONPATH", pulsar_client()?).args(["-c", "import pulsar"]);
-    if succeeds(&mut trial) {
+    let mut import_check = interpreter()?;
+    import_check.env("PYTHONPATH", pulsar_client()?).args(["-c", "import pulsar"]);
+    if succeeds(&mut import_check) {
         return Ok(command);
     }
     Err(Error::new("python3 cannot import pulsar: run `cargo xtask setup`"))
@@ -45,12 +45,12 @@ pub fn with_pulsar_client() -> Result<Command> {
 /// # Errors
 ///
 /// If pip is missing or fails.
-pub fn fetch_pulsar_client(say: &dyn Fn(&str)) -> Result<()> {
+pub fn fetch_pulsar_client(progress: &dyn Fn(&str)) -> Result<()> {
     if with_pulsar_client().is_ok() {
         return Ok(());
     }
     let _lock = lock()?;
-    say(&format!("fetching {PULSAR_CLIENT} with pip"));
+    progress(&format!("fetching {PULSAR_CLIENT} with pip"));
     install(&pulsar_client()?, &[PULSAR_CLIENT])
 }
 
@@ -67,17 +67,17 @@ pub fn with_packages(packages: &[&str]) -> Result<Command> {
     if !folder.exists() {
         install(&folder, packages)?;
     }
-    let mut command = bare()?;
+    let mut command = interpreter()?;
     command.env("PYTHONPATH", folder);
     Ok(command)
 }
 
 fn install(folder: &Path, packages: &[&str]) -> Result<()> {
     build(folder, |unfinished| {
-        let mut pip = bare()?;
+        let mut pip = interpreter()?;
         pip.args(["-m", "pip", "install", "--quiet", "--no-input", "--disable-pip-version-check"]);
         pip.args(["--root-user-action=ignore", "--target"]).arg(unfinished).args(packages);
-        let status = pip.stdin(Stdio::null()).status().doing(|| "starting pip".to_owned())?;
+        let status = pip.stdin(Stdio::null()).status().with_context(|| "starting pip".to_owned())?;
         if status.success() {
             Ok(())
         } else {
@@ -89,23 +89,23 @@ fn install(folder: &Path, packages: &[&str]) -> Result<()> {
 /// Whether pip is available.
 #[must_use]
 pub fn has_pip() -> bool {
-    bare().is_ok_and(|mut python| succeeds(python.args(["-m", "pip", "--version"])))
+    interpreter().is_ok_and(|mut python| succeeds(python.args(["-m", "pip", "--version"])))
 }
 
 fn pulsar_client() -> Result<PathBuf> {
     programs().map(|folder| folder.join(PULSAR_CLIENT.replace("==", "-")))
 }
 
-fn bare() -> Result<Command> {
+fn interpreter() -> Result<Command> {
     with("sys").map(Command::new)
 }
 
 fn with(module: &str) -> Result<PathBuf> {
     let named = std::env::var_os("AFTERCOMMIT_PYTHON").map(PathBuf::from);
-    let usual = ["/usr/bin/python3", "python3"].map(PathBuf::from);
+    let defaults = ["/usr/bin/python3", "python3"].map(PathBuf::from);
     named
         .into_iter()
-        .chain(usual)
+        .chain(defaults)
         .find(|python| imports(python, module))
         .ok_or_else(|| Error::new(format!("python3 cannot import {module}: run `cargo xtask setup`")))
 }

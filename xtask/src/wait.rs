@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 
 /// A callback that reports progress.
-pub(crate) type Say<'a> = &'a dyn Fn(&str);
+pub(crate) type Progress<'a> = &'a dyn Fn(&str);
 
 /// Discards progress, for tests.
-pub(crate) const SILENT: Say<'static> = &|_| {};
+pub(crate) const NO_PROGRESS: Progress<'static> = &|_| {};
 
 /// Polls `ready` ten times a second, and stops at its first error.
 pub(crate) fn until(
     what: &str,
     limit: Duration,
-    say: Say<'_>,
+    progress: Progress<'_>,
     mut ready: impl FnMut() -> Result<bool>,
 ) -> Result<()> {
     let start = Instant::now();
@@ -27,7 +27,7 @@ pub(crate) fn until(
         }
         if waited.as_secs() >= reported + 5 {
             reported = waited.as_secs();
-            say(&format!("waiting for {what} ({reported} s of {} s)", limit.as_secs()));
+            progress(&format!("waiting for {what} ({reported} s of {} s)", limit.as_secs()));
         }
         thread::sleep(Duration::from_millis(100));
     }

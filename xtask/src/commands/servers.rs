@@ -1,24 +1,24 @@
 use std::process::Command;
 
-use xtask::services::{self, Place, Service};
+use xtask::services::{self, ServerSet, Service};
 use xtask::{Error, Result};
 
 /// `cargo xtask services up|down|status [NAME...]`
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     let usage = || Error::new("usage: cargo xtask services up|down|status [NAME...]");
     let (action, names) = args.split_first().ok_or_else(usage)?;
-    let place = Place::from_env()?;
+    let server_set = ServerSet::from_env()?;
     let chosen = services::named(names)?;
     match action.as_str() {
-        "up" => services::up(&place, &chosen).map(|()| true),
-        "down" => services::down(&place, &chosen).map(|()| true),
-        "status" => Ok(services::status(&place, &chosen)),
+        "up" => services::up(&server_set, &chosen).map(|()| true),
+        "down" => services::down(&server_set, &chosen).map(|()| true),
+        "status" => Ok(services::status(&server_set, &chosen)),
         _ => Err(usage()),
     }
 }
 
-fn is_given(service: &dyn Service, place: &Place) -> bool {
-    let first = service.variables(place).into_iter().next();
+fn is_given(service: &dyn Service, server_set: &ServerSet) -> bool {
+    let first = service.variables(server_set).into_iter().next();
     let given = first.filter(|(name, _)| std::env::var_os(name).is_some());
     if let Some((name, _)) = given {
         println!("{}: not started, {name} is set", service.name());
@@ -27,13 +27,17 @@ fn is_given(service: &dyn Service, place: &Place) -> bool {
     false
 }
 
-/// The quick tier tests these brokers on private nodes. Their idle JVMs would take a tenth of its CPU time.
-const UNUSED_IN_QUICK_TIER: [&str; 3] = ["kafka", "pulsar", "rocketmq"];
-
 /// Starts the shared servers that a tier's tests use, and returns the variables that locate them.
 pub(crate) fn start(full: bool) -> Result<Vec<(&'static str, String)>> {
     let mut needed = services::for_tier(full);
-    needed.retain(|service| full || !UNUSED_IN_QUICK_TIER.contains(&service.name()));
+    needed.retain(|service| full || service.is_shared_in_quick_tier());
+    start_unless_given(&needed)
+}
+
+/// Like [`start`], for the servers with these names.
+pub(crate) fn start_named(names: &[String]) -> Result<Vec<(&'static str, String)>> {
+    let mut needed = services::for_tier(true);
+    needed.retain(|service| names.iter().any(|name| name == service.name()));
     start_unless_given(&needed)
 }
 
@@ -44,8 +48,8 @@ pub(crate) fn provide(command: &mut Command, full: bool) -> Result<()> {
 }
 
 fn start_unless_given(needed: &[&'static dyn Service]) -> Result<Vec<(&'static str, String)>> {
-    let place = Place::from_env()?;
-    let ours: Vec<_> = needed.iter().copied().filter(|service| !is_given(*service, &place)).collect();
-    services::up(&place, &ours)?;
-    Ok(services::variables(&place, needed))
+    let server_set = ServerSet::from_env()?;
+    let managed: Vec<_> = needed.iter().copied().filter(|service| !is_given(*service, &server_set)).collect();
+    services::up(&server_set, &managed)?;
+    Ok(services::variables(&server_set, needed))
 }

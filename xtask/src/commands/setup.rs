@@ -62,7 +62,7 @@ fn progress(text: &str) {
 fn fetch() -> Result<()> {
     python::fetch_pulsar_client(&progress)?;
     services::in_parallel(services::ALL, |service| {
-        service.complete(&|progress| println!("setup: {}: {progress}", service.name()))
+        service.finish_install(&|progress| println!("setup: {}: {progress}", service.name()))
     })
 }
 
@@ -210,7 +210,7 @@ mod tests {
     "#;
 
     #[test]
-    fn an_installation_starts_and_enables_no_service_even_if_it_fails() {
+    fn installation_starts_and_enables_no_service_even_if_it_fails() {
         for status in ["0", "100"] {
             let root =
                 std::env::temp_dir().join(format!("aftercommit-setup-{}-{status}", std::process::id()));

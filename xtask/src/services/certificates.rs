@@ -1,7 +1,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::process::run;
 
 /// A temporary certificate authority with a server and a client certificate, as PEM files in the node's folder. The
@@ -14,15 +14,15 @@ impl Certificates {
     pub const KEY_PASSWORD: &str = "hunter2-key";
 
     /// Generates them with `openssl` in an existing folder.
-    pub(crate) fn make(folder: &Path) -> Result<Self> {
-        let made = Self(folder.to_owned());
+    pub(crate) fn generate(folder: &Path) -> Result<Self> {
+        let generated = Self(folder.to_owned());
         let openssl = |arguments: &str| {
             let mut openssl = Command::new("openssl");
             openssl.args(arguments.split(' ')).current_dir(folder);
             run(openssl).map(drop)
         };
         let write = |name: &str, text: &str| {
-            std::fs::write(folder.join(name), text).doing(|| format!("writing {name}"))
+            std::fs::write(folder.join(name), text).with_context(|| format!("writing {name}"))
         };
         write("san.txt", "subjectAltName=DNS:localhost\n")?;
         openssl(
@@ -42,10 +42,11 @@ impl Certificates {
             Self::KEY_PASSWORD
         ))?;
         // Kafka takes key and certificate in one file.
-        let read =
-            |name: &str| std::fs::read_to_string(folder.join(name)).doing(|| format!("reading {name}"));
+        let read = |name: &str| {
+            std::fs::read_to_string(folder.join(name)).with_context(|| format!("reading {name}"))
+        };
         write("server.store.pem", &(read("server.key")? + &read("server.pem")?))?;
-        Ok(made)
+        Ok(generated)
     }
 
     /// The authority's certificate, which a client must trust.

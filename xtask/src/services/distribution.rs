@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_setting_overrides_what_is_available() {
+    fn explicit_setting_overrides_detection() {
         assert_eq!(Distribution::choose("", true).unwrap(), Distribution::CondaForge);
         assert_eq!(Distribution::choose("", false).unwrap(), Distribution::Debian);
         assert_eq!(Distribution::choose("debian", true).unwrap(), Distribution::Debian);
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_value_lists_the_valid_ones() {
+    fn unknown_value_error_lists_the_valid_values() {
         let text = Distribution::choose("old", true).unwrap_err().to_string();
         assert!(text.contains("=old") && text.contains("conda-forge") && text.contains("debian"), "{text}");
     }

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::process::{detached, run, spawn, tail};
 use crate::programs::{build, lock, on_path, programs};
-use crate::wait::{self, Say};
+use crate::wait::{self, Progress};
 
 /// Records which jars the folder contains.
 const MARKER: &str = "pom.xml";
 const ARCHIVE: &str = "classes.jsa";
 const GOAL: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
-const FETCHED_WITHIN: Duration = Duration::from_secs(900);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// The jars of one server.
 #[derive(Debug)]
@@ -84,7 +84,7 @@ impl Jars {
         if !folder.exists() {
             build(&folder, |unfinished| {
                 let file = unfinished.join(format!("{class}.java"));
-                fs::write(&file, source).doing(|| format!("writing {}", file.display()))?;
+                fs::write(&file, source).with_context(|| format!("writing {}", file.display()))?;
                 let mut javac = Command::new("javac");
                 javac
                     .current_dir(unfinished)
@@ -104,23 +104,29 @@ impl Jars {
 
     /// Creates a class data archive, which halves the start time of all our JVMs, unless it exists. `run` must start a
     /// JVM with the given option and shut it down gracefully.
-    pub(crate) fn archive(&self, say: Say<'_>, run: impl FnOnce(String) -> Result<()>) -> Result<()> {
+    pub(crate) fn archive(
+        &self,
+        progress: Progress<'_>,
+        run: impl FnOnce(String) -> Result<()>,
+    ) -> Result<()> {
         let home = self.installed()?;
         if home.join(ARCHIVE).exists() {
             return Ok(());
         }
-        say("starting the server once to speed up later starts");
+        progress("starting the server once to speed up later starts");
         let unfinished = home.join(format!("{ARCHIVE}.{}", std::process::id()));
         run(format!("-XX:ArchiveClassesAtExit={}", unfinished.display()))?;
         match fs::rename(&unfinished, home.join(ARCHIVE)) {
-            Err(e) if e.kind() == ErrorKind::NotFound => say("this JVM does not create class data archives"),
-            other => other.doing(|| format!("renaming {}", unfinished.display()))?,
+            Err(e) if e.kind() == ErrorKind::NotFound => {
+                progress("this JVM does not create class data archives")
+            }
+            other => other.with_context(|| format!("renaming {}", unfinished.display()))?,
         }
         Ok(())
     }
 
     /// Downloads the jars unless they are up to date.
-    pub(crate) fn fetch(&self, say: Say<'_>) -> Result<()> {
+    pub(crate) fn fetch(&self, progress: Progress<'_>) -> Result<()> {
         let home = self.home()?;
         if self.is_complete(&home) {
             return Ok(());
@@ -130,23 +136,23 @@ impl Jars {
         if self.is_complete(&home) {
             return Ok(());
         }
-        build(&home, |unfinished| self.run_maven(unfinished, say))
+        build(&home, |unfinished| self.run_maven(unfinished, progress))
     }
 
-    fn run_maven(&self, folder: &Path, say: Say<'_>) -> Result<()> {
+    fn run_maven(&self, folder: &Path, progress: Progress<'_>) -> Result<()> {
         let log = programs()?.join(format!("{}-maven.log", self.name));
         let pom = folder.join(MARKER);
-        fs::write(&pom, self.pom).doing(|| format!("writing {}", pom.display()))?;
-        say(&format!("fetching the jars with Maven (log: {})", log.display()));
+        fs::write(&pom, self.pom).with_context(|| format!("writing {}", pom.display()))?;
+        progress(&format!("fetching the jars with Maven (log: {})", log.display()));
         let mut mvn = detached("mvn", None);
         if std::env::var_os("MAVEN_OPTS").is_none() {
-            mvn.env("MAVEN_OPTS", short_lived("-Xmx1g").join(" "));
+            mvn.env("MAVEN_OPTS", short_lived_options("-Xmx1g").join(" "));
         }
         // By default, a checksum mismatch is only a warning.
         mvn.args(["--batch-mode", "--strict-checksums", GOAL, "-DincludeScope=runtime"]);
         mvn.arg("--file").arg(&pom).arg(format!("-DoutputDirectory={}", folder.join("libs").display()));
         let maven = spawn(mvn, &log)?;
-        let ended = wait::until("Maven to fetch the jars", FETCHED_WITHIN, say, || Ok(!maven.is_alive()))
+        let ended = wait::until("Maven to fetch the jars", FETCH_TIMEOUT, progress, || Ok(!maven.is_alive()))
             .or_else(|e| {
                 maven.end_or_kill(Signal::TERM, Duration::from_secs(10))?;
                 Err(e)
@@ -163,7 +169,7 @@ impl Jars {
 }
 
 /// Options for a JVM that runs for seconds or minutes, where start time matters more than peak speed.
-pub(crate) fn short_lived(heap: &str) -> Vec<String> {
+pub(crate) fn short_lived_options(heap: &str) -> Vec<String> {
     ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", heap].map(str::to_owned).to_vec()
 }
 

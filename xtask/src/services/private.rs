@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use rustix::process::Signal;
 
 use super::Server;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::ports::Reserved;
 use crate::process::Process;
-use crate::wait::SILENT;
+use crate::wait::NO_PROGRESS;
 
 /// A server for one test, with its own folder and with ports that stay the same across restarts.
 ///
@@ -46,7 +46,7 @@ impl<S: Server> PrivateNode<S> {
 
     /// Starts the server on the same data and ports, and waits until it is ready.
     pub fn start_again(&self) -> Result<()> {
-        self.server.start(SILENT)
+        self.server.start(NO_PROGRESS)
     }
 
     /// The server's process id, if it is running.
@@ -58,7 +58,7 @@ impl<S: Server> PrivateNode<S> {
     /// What the server has logged so far.
     pub fn log(&self) -> Result<String> {
         let file = super::server::log(&self.server);
-        std::fs::read_to_string(&file).doing(|| format!("reading {}", file.display()))
+        std::fs::read_to_string(&file).with_context(|| format!("reading {}", file.display()))
     }
 
     /// Kills the server, even if it is frozen.
@@ -111,7 +111,7 @@ impl Cleanup {
         let mut sh = Command::new("setsid");
         sh.args(["sh", "-c", SCRIPT, "aftercommit-keeper"]).arg(folder).arg(signal).current_dir("/");
         sh.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        sh.spawn().map(Self).doing(|| "starting the cleanup process of a private node".to_owned())
+        sh.spawn().map(Self).with_context(|| "starting the cleanup process of a private node".to_owned())
     }
 }
 
@@ -133,12 +133,12 @@ fn folder(server: &str) -> Result<PathBuf> {
         match DirBuilder::new().mode(0o755).create(&folder) {
             Ok(()) => {
                 let what = || format!("opening {} to the server's user", folder.display());
-                set_permissions(&folder, Permissions::from_mode(0o755)).doing(what)?;
+                set_permissions(&folder, Permissions::from_mode(0o755)).with_context(what)?;
                 return Ok(folder);
             }
             // Left by an earlier process with the same pid, whose cleanup process was killed too.
             Err(e) if e.kind() == ErrorKind::AlreadyExists => {}
-            Err(e) => return Err(e).doing(|| format!("creating {}", folder.display())),
+            Err(e) => return Err(e).with_context(|| format!("creating {}", folder.display())),
         }
     }
 }

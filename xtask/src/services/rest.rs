@@ -7,7 +7,7 @@ use serde_json::Value;
 use ureq::http::Response;
 use ureq::{Agent, Body};
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 
 pub(crate) struct RestClient {
     base: String,
@@ -45,7 +45,7 @@ impl RestClient {
     fn text(&self, method: &str, path: &str, body: Option<&Value>) -> Result<String> {
         let mut response = self.send(method, path, body)?;
         let what = || format!("{method} {}/{path}", self.base);
-        let text = response.body_mut().read_to_string().doing(what)?;
+        let text = response.body_mut().read_to_string().with_context(what)?;
         if response.status().is_success() {
             return Ok(text);
         }
@@ -65,7 +65,7 @@ impl RestClient {
         if body.is_some() {
             request = request.header("content-type", "application/json");
         }
-        self.agent.run(request.body(text).doing(what)?).doing(what)
+        self.agent.run(request.body(text).with_context(what)?).with_context(what)
     }
 }
 
@@ -74,7 +74,7 @@ fn json(text: &str) -> Result<Value> {
     if text.trim().is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_str(text).doing(|| format!("parsing the response {text}"))
+    serde_json::from_str(text).with_context(|| format!("parsing the response {text}"))
 }
 
 impl fmt::Debug for RestClient {

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::error::{Error, Result};
 use crate::process::{Process, spawn, tail};
-use crate::wait::{self, Say};
+use crate::wait::{self, Progress};
 
 /// A server process with its own folder for data, log and pid file.
 ///
@@ -26,7 +26,7 @@ pub trait Server {
     /// The main client port.
     fn port(&self) -> u16;
     /// Checks the ports, writes the configuration, and returns the detached command that runs the server.
-    fn prepare(&self, say: Say<'_>) -> Result<Command>;
+    fn prepare(&self, progress: Progress<'_>) -> Result<Command>;
     /// Succeeds if the server is serving requests.
     fn probe(&self) -> Result<()>;
 
@@ -61,18 +61,18 @@ pub trait Server {
     }
 
     /// Starts the server unless it is running, and waits until it is ready.
-    fn start(&self, say: Say<'_>) -> Result<()> {
+    fn start(&self, progress: Progress<'_>) -> Result<()> {
         if let Some(running) = self.process() {
             self.before_reuse()?;
-            let ready = await_ready(self, &running, say);
+            let ready = await_ready(self, &running, progress);
             // A process that was just killed may still be exiting.
             if ready.is_ok() || running.is_alive() {
                 return ready;
             }
         }
-        let process = spawn(self.prepare(say)?, &log(self))?;
+        let process = spawn(self.prepare(progress)?, &log(self))?;
         process.record(&pid_file(self))?;
-        await_ready(self, &process, say)
+        await_ready(self, &process, progress)
     }
 
     /// Sends the signal and waits for the process to exit.
@@ -89,12 +89,12 @@ pub trait Server {
     }
 }
 
-fn await_ready(server: &(impl Server + ?Sized), process: &Process, say: Say<'_>) -> Result<()> {
+fn await_ready(server: &(impl Server + ?Sized), process: &Process, progress: Progress<'_>) -> Result<()> {
     let name = server.name();
     let ready = || {
         if process.is_alive() { Ok(server.probe().is_ok()) } else { Err(Error::new("the process exited")) }
     };
-    wait::until(&format!("{name} on port {}", server.port()), server.start_timeout(), say, ready)
+    wait::until(&format!("{name} on port {}", server.port()), server.start_timeout(), progress, ready)
         .and_then(|()| server.after_ready())
         .map_err(|e| Error::new(format!("{name} failed to start: {e}\n{}", tail(&log(server)))))
 }

@@ -5,9 +5,9 @@ use std::panic::resume_unwind;
 use std::thread;
 use std::time::Instant;
 
-use super::{Place, Server, kafka, mysql, postgres, pulsar, rabbitmq, rocketmq};
+use super::{Server, ServerSet, kafka, mysql, postgres, pulsar, rabbitmq, rocketmq};
 use crate::error::{Error, Result};
-use crate::wait::Say;
+use crate::wait::Progress;
 
 /// A server that `cargo xtask services` can install and start.
 pub trait Service: Sync {
@@ -19,18 +19,23 @@ pub trait Service: Sync {
     fn is_optional(&self) -> bool {
         false
     }
+    /// Whether the quick tier's tests use the shared server. If they use only private nodes, it is not started: the idle
+    /// JVMs would take a tenth of that tier's CPU time.
+    fn is_shared_in_quick_tier(&self) -> bool {
+        true
+    }
     /// Whether the programs from those packages are available.
     fn is_installed(&self) -> bool;
     /// The installed version. Fails if it is not installed.
     fn version(&self) -> Result<String>;
     /// Installs what the packages do not provide, unless it is already installed.
-    fn complete(&self, _say: Say<'_>) -> Result<()> {
+    fn finish_install(&self, _progress: Progress<'_>) -> Result<()> {
         Ok(())
     }
     /// The shared server's configuration.
-    fn server(&self, place: &Place) -> Box<dyn Server>;
+    fn server(&self, server_set: &ServerSet) -> Box<dyn Server>;
     /// The environment variables that locate it. If the user sets the first one, that external server is used instead.
-    fn variables(&self, place: &Place) -> Vec<(&'static str, String)>;
+    fn variables(&self, server_set: &ServerSet) -> Vec<(&'static str, String)>;
 }
 
 /// All shared servers.
@@ -68,22 +73,22 @@ fn one(name: &str) -> Result<&'static dyn Service> {
 }
 
 /// Starts the services and waits until they are ready, printing progress. If one fails, the others still start.
-pub fn up(place: &Place, services: &[&dyn Service]) -> Result<()> {
-    let _lock = place.lock()?;
+pub fn up(server_set: &ServerSet, services: &[&dyn Service]) -> Result<()> {
+    let _lock = server_set.lock()?;
     in_parallel(services, |service| {
         let name = service.name();
-        let server = service.server(place);
+        let server = service.server(server_set);
         if let Some(process) = server.process().filter(|_| server.probe().is_ok()) {
             println!("{name}: already running (pid {})", process.pid());
             return Ok(());
         }
-        if stop(service, &place.other_distribution())? {
+        if stop(service, &server_set.other_distribution())? {
             println!("{name}: stopped the server that was started with another AFTERCOMMIT_SERVERS");
         }
         println!(
             "{name}: starting version {} in {}",
             service.version()?,
-            place.folder().join(name).display()
+            server_set.folder().join(name).display()
         );
         let start = Instant::now();
         server.start(&|progress| println!("{name}: {progress}"))?;
@@ -108,10 +113,10 @@ pub fn in_parallel(
 }
 
 /// Stops the services in reverse order.
-pub fn down(place: &Place, services: &[&dyn Service]) -> Result<()> {
-    let _lock = place.lock()?;
+pub fn down(server_set: &ServerSet, services: &[&dyn Service]) -> Result<()> {
+    let _lock = server_set.lock()?;
     for service in services.iter().rev() {
-        let ran = stop(*service, place)? | stop(*service, &place.other_distribution())?;
+        let ran = stop(*service, server_set)? | stop(*service, &server_set.other_distribution())?;
         let was = if ran { "stopped" } else { "was not running" };
         println!("{}: {was}", service.name());
     }
@@ -119,8 +124,8 @@ pub fn down(place: &Place, services: &[&dyn Service]) -> Result<()> {
 }
 
 /// Returns whether the server was running.
-fn stop(service: &dyn Service, place: &Place) -> Result<bool> {
-    let server = service.server(place);
+fn stop(service: &dyn Service, server_set: &ServerSet) -> Result<bool> {
+    let server = service.server(server_set);
     let ran = server.process().is_some();
     server.stop()?;
     Ok(ran)
@@ -128,11 +133,11 @@ fn stop(service: &dyn Service, place: &Place) -> Result<bool> {
 
 /// Prints the state of each service, and returns whether all are ready.
 #[must_use]
-pub fn status(place: &Place, services: &[&dyn Service]) -> bool {
-    println!("ports from {}, folder {}", place.base(), place.folder().display());
+pub fn status(server_set: &ServerSet, services: &[&dyn Service]) -> bool {
+    println!("ports from {}, folder {}", server_set.base(), server_set.folder().display());
     let mut all = true;
     for service in services {
-        let server = service.server(place);
+        let server = service.server(server_set);
         let state = server.process().map(|process| (process.pid(), server.probe()));
         all &= matches!(state, Some((_, Ok(()))));
         let text = match state {
@@ -141,7 +146,7 @@ pub fn status(place: &Place, services: &[&dyn Service]) -> bool {
             None => "stopped".to_owned(),
         };
         println!("{:10} {text}", service.name());
-        for (name, value) in service.variables(place) {
+        for (name, value) in service.variables(server_set) {
             println!("{:10} {name}={value}", "");
         }
     }
@@ -150,14 +155,14 @@ pub fn status(place: &Place, services: &[&dyn Service]) -> bool {
 
 /// The services' variables as passed to tests. Values already in the environment take precedence.
 #[must_use]
-pub fn variables(place: &Place, services: &[&dyn Service]) -> Vec<(&'static str, String)> {
-    let kept = |(name, default): (&'static str, String)| (name, std::env::var(name).unwrap_or(default));
-    services.iter().flat_map(|s| s.variables(place)).map(kept).collect()
+pub fn variables(server_set: &ServerSet, services: &[&dyn Service]) -> Vec<(&'static str, String)> {
+    let resolve = |(name, default): (&'static str, String)| (name, std::env::var(name).unwrap_or(default));
+    services.iter().flat_map(|s| s.variables(server_set)).map(resolve).collect()
 }
 
 /// The value of an environment variable, or else its default for the shared servers.
-pub(super) fn variable(name: &str, default: impl FnOnce(&Place) -> String) -> Result<String> {
-    std::env::var(name).or_else(|_| Ok(default(&Place::from_env()?)))
+pub(super) fn variable(name: &str, default: impl FnOnce(&ServerSet) -> String) -> Result<String> {
+    std::env::var(name).or_else(|_| Ok(default(&ServerSet::from_env()?)))
 }
 
 #[cfg(test)]

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use xtask::services::kafka::{Node, Operator};
 
-/// How long anything may take before a test fails.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The timeout for each wait and request.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An operator whose deadline allows for a busy machine.
-fn patient_operator(node: &Node) -> Operator {
-    Operator::at(&node.bootstrap(), PATIENCE).unwrap()
+fn start_operator(node: &Node) -> Operator {
+    Operator::at(&node.bootstrap(), TIMEOUT).unwrap()
 }
 
 fn until(what: &str, condition: impl FnMut() -> bool) {
-    crate::lifetime::until(what, PATIENCE, condition);
+    crate::lifetime::until(what, TIMEOUT, condition);
 }

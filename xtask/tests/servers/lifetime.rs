@@ -20,14 +20,14 @@ pub(crate) fn until(what: &str, limit: Duration, mut condition: impl FnMut() -> 
 }
 
 /// Whether the process exists and is not a zombie.
-pub(crate) fn runs(pid: i32) -> bool {
+pub(crate) fn is_running(pid: i32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
 pub(crate) fn check_drop(node: PrivateNode<impl Server>, port: u16) {
     let pid = node.pid().unwrap();
     drop(node);
-    assert!(!runs(pid));
+    assert!(!is_running(pid));
     TcpListener::bind(("127.0.0.1", port)).unwrap();
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn check_freeze(
     node.freeze().unwrap();
     let pid = node.pid().unwrap();
     node.kill().unwrap();
-    assert!(!runs(pid));
+    assert!(!is_running(pid));
     node.freeze().unwrap_err();
 }
 
@@ -73,7 +73,7 @@ impl ChildTest {
         let mut process = command.spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let node = lines.find_map(|line| line.unwrap().strip_prefix("node ")?.parse().ok()).unwrap();
-        assert!(runs(node));
+        assert!(is_running(node));
         Self { process, node, folder: std::fs::read_link(format!("/proc/{node}/cwd")).unwrap() }
     }
 
@@ -82,6 +82,6 @@ impl ChildTest {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
         let what = format!("the removal of node {} and {}", self.node, self.folder.display());
-        until(&what, limit, || !runs(self.node) && !self.folder.exists());
+        until(&what, limit, || !is_running(self.node) && !self.folder.exists());
     }
 }

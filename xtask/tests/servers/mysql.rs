@@ -39,10 +39,10 @@ fn tls_uses_the_returned_authority() {
 }
 
 #[test]
-fn a_failed_start_names_the_unknown_setting() {
+fn startup_error_names_the_unknown_setting() {
     for flavor in FLAVORS {
-        let wrong = NodeOptions { flavor, extra_config: "no_such_setting = 1" };
-        let text = Node::start(wrong).unwrap_err().to_string();
+        let invalid = NodeOptions { flavor, extra_config: "no_such_setting = 1" };
+        let text = Node::start(invalid).unwrap_err().to_string();
         assert!(text.contains("no_such_setting"), "{text}");
     }
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use xtask::services::{postgres, rabbitmq};
 
-use crate::lifetime::{ChildTest, runs};
+use crate::lifetime::{ChildTest, is_running};
 
 #[test]
-fn postgres_keeps_committed_rows_over_restart_and_kill() {
+fn postgres_committed_rows_survive_restart_and_kill() {
     let node = postgres::Node::start(postgres::NodeOptions { extra_config: "work_mem = 5MB" }).unwrap();
     assert_eq!(node.sql("SHOW work_mem").unwrap().trim(), "5MB");
     assert_eq!(node.sql("SHOW synchronous_commit").unwrap().trim(), "on");
     node.sql("CREATE TABLE t AS SELECT 7 AS n").unwrap();
-    for how in [postgres::Shutdown::Fast, postgres::Shutdown::Immediate] {
-        node.restart(how).unwrap();
+    for mode in [postgres::Shutdown::Fast, postgres::Shutdown::Immediate] {
+        node.restart(mode).unwrap();
         assert_eq!(node.sql("SELECT n FROM t").unwrap().trim(), "7");
     }
     let killed = node.pid().unwrap();
@@ -26,25 +26,25 @@ fn postgres_keeps_committed_rows_over_restart_and_kill() {
     assert_eq!(node.sql("SELECT n FROM t").unwrap().trim(), "7");
     let last = node.pid().unwrap();
     drop(node);
-    assert!(!runs(last));
+    assert!(!is_running(last));
 }
 
 #[test]
-fn postgres_that_cannot_start_says_why() {
-    let wrong = postgres::NodeOptions { extra_config: "no_such_setting = 1" };
-    let text = postgres::Node::start(wrong).unwrap_err().to_string();
+fn postgres_startup_error_names_the_unknown_setting() {
+    let invalid = postgres::NodeOptions { extra_config: "no_such_setting = 1" };
+    let text = postgres::Node::start(invalid).unwrap_err().to_string();
     assert!(text.contains("no_such_setting"), "{text}");
 }
 
 #[test]
-fn rabbitmq_that_cannot_start_says_why() {
-    let wrong = rabbitmq::NodeOptions { extra_config: "no_such_setting = 1" };
-    let text = rabbitmq::Node::start(wrong).unwrap_err().to_string();
+fn rabbitmq_startup_error_names_the_unknown_setting() {
+    let invalid = rabbitmq::NodeOptions { extra_config: "no_such_setting = 1" };
+    let text = rabbitmq::Node::start(invalid).unwrap_err().to_string();
     assert!(text.contains("no_such_setting"), "{text}");
 }
 
 #[test]
-fn rabbitmq_keeps_durable_queues_over_stop_and_kill_and_takes_its_epmd_along() {
+fn rabbitmq_queues_survive_stop_and_kill_and_drop_stops_epmd() {
     let node =
         rabbitmq::Node::start(rabbitmq::NodeOptions { extra_config: "consumer_timeout = 60000" }).unwrap();
     let timeout = "application:get_env(rabbit, consumer_timeout).";
@@ -58,7 +58,7 @@ fn rabbitmq_keeps_durable_queues_over_stop_and_kill_and_takes_its_epmd_along() {
         } else {
             node.kill().unwrap()
         }
-        assert!(!runs(before));
+        assert!(!is_running(before));
         node.start_again().unwrap();
         assert!(node.ctl(&["list_queues", "name"]).unwrap().contains("kept"));
     }
@@ -67,13 +67,13 @@ fn rabbitmq_keeps_durable_queues_over_stop_and_kill_and_takes_its_epmd_along() {
     TcpStream::connect(("127.0.0.1", epmd)).unwrap();
     let last = node.pid().unwrap();
     drop(node);
-    assert!(!runs(last));
+    assert!(!is_running(last));
     TcpStream::connect(("127.0.0.1", epmd)).unwrap_err();
 }
 
 #[test]
-fn a_killed_test_leaves_no_server_and_no_folder() {
-    const NAME: &str = "private_nodes::a_killed_test_leaves_no_server_and_no_folder";
+fn killing_the_test_removes_server_and_folder() {
+    const NAME: &str = "private_nodes::killing_the_test_removes_server_and_folder";
     let start = || (postgres::Node::start(postgres::NodeOptions::default()).unwrap(), ());
     let mut child = ChildTest::spawn(NAME, start);
     // The postmaster's working directory is its data directory, inside the node's folder.

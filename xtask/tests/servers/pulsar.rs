@@ -8,9 +8,9 @@ mod security;
 
 use std::time::Duration;
 
-/// How long anything may take before a test fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout for each wait and request.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn until(what: &str, condition: impl FnMut() -> bool) {
-    crate::lifetime::until(what, PATIENCE, condition);
+    crate::lifetime::until(what, TIMEOUT, condition);
 }

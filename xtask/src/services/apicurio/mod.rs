@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::jars::{Jars, short_lived};
+use super::jars::{Jars, short_lived_options};
 use super::proxied::port;
 use super::rest::RestClient;
 use super::{PrivateNode, Server};
@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::ports::must_be_free;
 use crate::process::{detached, run};
 use crate::programs::version_in;
-use crate::wait::Say;
+use crate::wait::Progress;
 
 const JARS: Jars = Jars { title: "Apicurio Registry", name: "apicurio", pom: include_str!("pom.xml") };
 const ARTIFACT: &str = "apicurio-registry-app";
@@ -76,11 +76,11 @@ impl Server for RegistryServer {
         self.port
     }
 
-    fn prepare(&self, say: Say<'_>) -> Result<Command> {
-        JARS.fetch(say)?;
+    fn prepare(&self, progress: Progress<'_>) -> Result<Command> {
+        JARS.fetch(progress)?;
         must_be_free(self.port, JARS.title)?;
         let mut java = detached("java", None);
-        java.args(short_lived("-Xmx256m")).arg("-XX:-UsePerfData");
+        java.args(short_lived_options("-Xmx256m")).arg("-XX:-UsePerfData");
         java.arg(format!("-Djava.io.tmpdir={}", self.folder.display()));
         java.args(["-Dquarkus.http.host=127.0.0.1", &format!("-Dquarkus.http.port={}", self.port)]);
         java.arg("-jar").arg(self.unpack()?).current_dir(&self.folder);

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::program;
-use crate::error::{Doing, Error, Result};
-use crate::services::jars::short_lived;
+use crate::error::{Context, Error, Result};
+use crate::services::jars::short_lived_options;
 
 /// Added to each request's deadline, because the JVM may start slowly on a busy machine.
 const GRACE: Duration = Duration::from_secs(60);
@@ -34,11 +34,11 @@ struct Pipes {
 
 impl Admin {
     pub(crate) fn start(bootstrap: &str, deadline: Duration) -> Result<Self> {
-        let mut java = program::operator(&short_lived("-Xmx128m"), Command::new("java"))?;
+        let mut java = program::operator(&short_lived_options("-Xmx128m"), Command::new("java"))?;
         java.arg(bootstrap).arg(deadline.as_millis().to_string()).current_dir("/");
         // Its standard error only says that no logging binding is installed.
         java.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut child = java.spawn().doing(|| "starting java".to_owned())?;
+        let mut child = java.spawn().with_context(|| "starting java".to_owned())?;
         let no_pipes = || Error::new("java has no pipes");
         let input = child.stdin.take().ok_or_else(no_pipes)?;
         let output = child.stdout.take().ok_or_else(no_pipes)?;
@@ -54,7 +54,7 @@ impl Admin {
         pipes.last_id += 1;
         let id = pipes.last_id;
         request["id"] = id.into();
-        writeln!(pipes.input, "{request}").doing(|| what.clone())?;
+        writeln!(pipes.input, "{request}").with_context(|| what.clone())?;
         let until = Instant::now() + self.deadline + GRACE;
         loop {
             let mut response =

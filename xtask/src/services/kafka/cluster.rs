@@ -2,7 +2,7 @@ use std::{fs, thread};
 
 use super::node::{Node, NodeOptions};
 use super::server::cluster_id;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 
 /// Three Kafka nodes, each broker and controller, for one test. `default.replication.factor` stays at Kafka's default of 1.
 /// Dropping it removes them.
@@ -53,7 +53,7 @@ impl Cluster {
         let node = &self.nodes[index];
         let data = node.server.folder.join("data");
         node.kill()?;
-        fs::remove_dir_all(&data).doing(|| format!("removing {}", data.display()))?;
+        fs::remove_dir_all(&data).with_context(|| format!("removing {}", data.display()))?;
         node.start_again()
     }
 }

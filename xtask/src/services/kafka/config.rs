@@ -143,11 +143,11 @@ mod tests {
     }
 
     #[test]
-    fn a_proxied_listener_sends_clients_elsewhere() {
+    fn proxied_listener_advertises_the_proxy_port() {
         let text = settings().text(Path::new("/data"));
         let line = |start: &str| text.lines().find(|line| line.starts_with(start)).unwrap().to_owned();
-        let there = "OPERATOR://127.0.0.1:1,PROXIED_0://127.0.0.1:2,SASL://127.0.0.1:4";
-        assert_eq!(line("listeners="), format!("listeners={there},CONTROLLER://127.0.0.1:9"));
+        let bound = "OPERATOR://127.0.0.1:1,PROXIED_0://127.0.0.1:2,SASL://127.0.0.1:4";
+        assert_eq!(line("listeners="), format!("listeners={bound},CONTROLLER://127.0.0.1:9"));
         let advertised = "OPERATOR://127.0.0.1:1,PROXIED_0://127.0.0.1:3,SASL://localhost:4";
         assert_eq!(line("advertised.listeners="), format!("advertised.listeners={advertised}"));
         assert!(line("listener.security").contains("PROXIED_0:PLAINTEXT,SASL:SASL_PLAINTEXT"));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn extra_lines_come_last_and_so_win() {
+    fn extra_settings_follow_the_defaults() {
         let text = settings().text(Path::new("/data"));
         assert!(text.find("backoff.ms=200").unwrap() < text.find("backoff.ms=1\n").unwrap());
     }

@@ -9,7 +9,7 @@ use super::{bootstrap_at, program};
 use crate::error::Result;
 use crate::process::run;
 use crate::services::certificates::Certificates;
-use crate::services::jars::short_lived;
+use crate::services::jars::short_lived_options;
 use crate::services::proxied::{Proxied, port};
 use crate::services::{PrivateNode, Server};
 
@@ -50,7 +50,7 @@ impl Node {
                 listeners.push(Listener::secured(security, port(ports)?));
             }
             let with_tls = options.secured.iter().any(|security| security.is_tls());
-            let certificates = if with_tls { Some(Certificates::make(&folder)?) } else { None };
+            let certificates = if with_tls { Some(Certificates::generate(&folder)?) } else { None };
             let settings = Settings {
                 listeners,
                 controller,
@@ -58,7 +58,7 @@ impl Node {
                 certificates,
                 extra: options.extra_config.to_owned(),
             };
-            let java = short_lived("-Xmx512m").into_iter().chain(java).collect();
+            let java = short_lived_options("-Xmx512m").into_iter().chain(java).collect();
             let format = scram(options.users);
             Ok(KafkaServer { folder, port: own, settings, proxied, format, java, cluster_id: None })
         })
@@ -102,7 +102,7 @@ impl Node {
     /// Runs one of Kafka's command line tools, such as `org.apache.kafka.tools.TopicCommand`, and returns its output.
     /// Each run takes a second or two, so prefer [`Operator`] where it suffices.
     pub fn tool(&self, class: &str, args: &[&str]) -> Result<String> {
-        let mut java = program::JARS.java(&short_lived("-Xmx128m"), Command::new("java"))?;
+        let mut java = program::JARS.java(&short_lived_options("-Xmx128m"), Command::new("java"))?;
         java.arg(class).args(args).current_dir(&self.server.folder);
         run(java)
     }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::admin::Admin;
 use super::probe;
 use crate::error::{Error, Result};
-use crate::wait::{self, SILENT};
+use crate::wait::{self, NO_PROGRESS};
 
 /// How long a responsive broker may take to list itself. A broker that was frozen for longer than its session is fenced
 /// until its next heartbeat.
@@ -194,7 +194,7 @@ impl Operator {
     fn send(&self, request: Value) -> Result<Value> {
         // Otherwise the admin client would retry until its deadline and report only a timeout.
         let what = format!("kafka on {} to list a broker", self.bootstrap);
-        wait::until(&what, UNFENCE_TIMEOUT, SILENT, || probe::lists_broker(&self.bootstrap))?;
+        wait::until(&what, UNFENCE_TIMEOUT, NO_PROGRESS, || probe::lists_broker(&self.bootstrap))?;
         self.admin.send(request)
     }
 }

@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::error::Result;
 use crate::programs::on_path;
 use crate::services::jars::Jars;
-use crate::wait::Say;
+use crate::wait::Progress;
 
 pub(crate) const JARS: Jars = Jars { title: "Kafka", name: "kafka", pom: include_str!("pom.xml") };
 const OPERATOR: (&str, &str) = ("Operator", include_str!("Operator.java"));
@@ -16,8 +16,8 @@ pub(crate) fn has_packages() -> bool {
 }
 
 /// Downloads the jars and compiles the operator, unless they are up to date.
-pub(crate) fn fetch(say: Say<'_>) -> Result<()> {
-    JARS.fetch(say)?;
+pub(crate) fn fetch(progress: Progress<'_>) -> Result<()> {
+    JARS.fetch(progress)?;
     JARS.compile(OPERATOR).map(drop)
 }
 

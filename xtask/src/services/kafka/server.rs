@@ -4,13 +4,13 @@ use std::process::Command;
 
 use super::config::Settings;
 use super::{bootstrap_at, probe, program};
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::ports::must_be_free;
 use crate::process::{detached, run};
 use crate::services::Server;
-use crate::services::jars::short_lived;
+use crate::services::jars::short_lived_options;
 use crate::services::proxied::Proxied;
-use crate::wait::Say;
+use crate::wait::Progress;
 
 const LOGGING: &str = include_str!("log4j2.properties");
 
@@ -43,23 +43,23 @@ impl Server for KafkaServer {
         self.port
     }
 
-    fn prepare(&self, say: Say<'_>) -> Result<Command> {
+    fn prepare(&self, progress: Progress<'_>) -> Result<Command> {
         for listener in &self.settings.listeners {
             must_be_free(listener.port, &format!("Kafka, {}", listener.name.to_lowercase()))?;
         }
         must_be_free(self.settings.controller, "Kafka, controller")?;
         // A killed JVM leaves its unpacked native libraries behind, so keep them out of /tmp.
         let temporary = self.folder.join("tmp");
-        fs::create_dir_all(&temporary).doing(|| format!("creating {}", temporary.display()))?;
+        fs::create_dir_all(&temporary).with_context(|| format!("creating {}", temporary.display()))?;
         let [properties, logging] = ["server.properties", "log4j2.properties"].map(|n| self.folder.join(n));
         let data = self.folder.join("data");
         let write = |file: &PathBuf, text: &str| {
-            fs::write(file, text).doing(|| format!("writing {}", file.display()))
+            fs::write(file, text).with_context(|| format!("writing {}", file.display()))
         };
         write(&properties, &self.settings.text(&data))?;
         write(&logging, LOGGING)?;
         if !data.join("meta.properties").exists() {
-            say("formatting the data directory");
+            progress("formatting the data directory");
             self.format(&properties)?;
         }
         let mut java = program::JARS.java(&self.java, detached("java", None))?;
@@ -73,14 +73,14 @@ impl Server for KafkaServer {
 
     /// Kafka opens its listeners in no fixed order, and serves on the first ones before the rest are open.
     fn probe(&self) -> Result<()> {
-        probe::serves(&bootstrap_at(self.port))?;
+        probe::check_ready(&bootstrap_at(self.port))?;
         self.settings.listeners.iter().try_for_each(|listener| probe::accepts(listener.port))
     }
 }
 
 impl KafkaServer {
     fn format(&self, properties: &Path) -> Result<()> {
-        let mut java = program::JARS.java(&short_lived("-Xmx128m"), Command::new("java"))?;
+        let mut java = program::JARS.java(&short_lived_options("-Xmx128m"), Command::new("java"))?;
         let id = self.cluster_id.clone().map_or_else(cluster_id, Ok)?;
         java.args(["kafka.tools.StorageTool", "format", "--cluster-id", &id]);
         java.arg("--config").arg(properties).args(&self.format);
@@ -91,6 +91,6 @@ impl KafkaServer {
 /// A random cluster id: 22 base64 characters, the last of which encodes only two bits.
 pub(super) fn cluster_id() -> Result<String> {
     let what = || "reading a random number".to_owned();
-    let uuid = fs::read_to_string("/proc/sys/kernel/random/uuid").doing(what)?;
+    let uuid = fs::read_to_string("/proc/sys/kernel/random/uuid").with_context(what)?;
     Ok(uuid.chars().filter(char::is_ascii_hexdigit).take(21).chain(['A']).collect())
 }

@@ -7,8 +7,8 @@ use super::server::KafkaServer;
 use crate::error::Result;
 use crate::programs::version_in;
 use crate::services::shared::variable;
-use crate::services::{Place, Server, Service};
-use crate::wait::Say;
+use crate::services::{Server, ServerSet, Service};
+use crate::wait::Progress;
 
 const URL: &str = "AFTERCOMMIT_KAFKA_URL";
 
@@ -18,7 +18,7 @@ pub struct Shared;
 
 /// The shared server's URL: `AFTERCOMMIT_KAFKA_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
-    variable(URL, |place| url_at(server(place).port))
+    variable(URL, |server_set| url_at(server(server_set).port))
 }
 
 /// The comma-separated `HOST:PORT` list of [`url`].
@@ -36,16 +36,16 @@ fn url_at(port: u16) -> String {
     format!("kafka://{}", bootstrap_at(port))
 }
 
-fn server(place: &Place) -> KafkaServer {
-    let port = place.port(92);
+fn server(server_set: &ServerSet) -> KafkaServer {
+    let port = server_set.port(92);
     let settings = Settings {
         listeners: vec![Listener::plain("OPERATOR", port)],
-        controller: place.port(93),
+        controller: server_set.port(93),
         logins: String::new(),
         certificates: None,
         extra: String::new(),
     };
-    let folder = place.folder().join(Shared.name());
+    let folder = server_set.folder().join(Shared.name());
     KafkaServer {
         cluster_id: None,
         folder,
@@ -66,26 +66,31 @@ impl Service for Shared {
         &["openjdk-17-jdk-headless", "maven"]
     }
 
+    fn is_shared_in_quick_tier(&self) -> bool {
+        false
+    }
+
     fn is_installed(&self) -> bool {
         program::has_packages()
     }
 
-    fn complete(&self, say: Say<'_>) -> Result<()> {
-        program::fetch(say)?;
-        program::JARS
-            .archive(say, |option| Node::prepare(NodeOptions::default(), Some(option))?.started()?.stop())
+    fn finish_install(&self, progress: Progress<'_>) -> Result<()> {
+        program::fetch(progress)?;
+        program::JARS.archive(progress, |option| {
+            Node::prepare(NodeOptions::default(), Some(option))?.started()?.stop()
+        })
     }
 
     fn version(&self) -> Result<String> {
         version_in(&program::JARS.installed()?.join("libs"), "kafka-tools")
     }
 
-    fn server(&self, place: &Place) -> Box<dyn Server> {
-        Box::new(server(place))
+    fn server(&self, server_set: &ServerSet) -> Box<dyn Server> {
+        Box::new(server(server_set))
     }
 
-    fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {
-        vec![(URL, url_at(server(place).port))]
+    fn variables(&self, server_set: &ServerSet) -> Vec<(&'static str, String)> {
+        vec![(URL, url_at(server(server_set).port))]
     }
 }
 
@@ -94,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_what_is_neither_login_nor_path() {
+    fn hosts_exclude_credentials_and_path() {
         assert_eq!(hosts("kafka://127.0.0.1:25492"), "127.0.0.1:25492");
         assert_eq!(hosts("kafka://me:pw@a:1,b:2/?x=y"), "a:1,b:2");
         assert_eq!(hosts("a:1"), "a:1");

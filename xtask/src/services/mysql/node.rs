@@ -62,7 +62,7 @@ impl Node {
     ///
     /// Until then MySQL uses a certificate that it generated itself, and MariaDB 10.11 has no TLS.
     pub fn enable_tls(&mut self) -> Result<Certificates> {
-        let certificates = Certificates::make(&self.server.folder)?;
+        let certificates = Certificates::generate(&self.server.folder)?;
         self.server.config += &format!(
             "\nssl_cert = {}\nssl_key = {}\nssl_ca = {}\n",
             certificates.server_certificate().display(),

@@ -3,12 +3,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::flavor::{Flavor, Programs};
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::ports::must_be_free;
 use crate::process::{detached, run};
 use crate::programs::build;
 use crate::services::{Server, Service as _};
-use crate::wait::Say;
+use crate::wait::Progress;
 
 /// One MySQL or MariaDB server: a folder with its data, log and pid file, and a port.
 #[derive(Debug)]
@@ -62,13 +62,13 @@ impl Server for MySqlServer {
         self.port
     }
 
-    fn prepare(&self, say: Say<'_>) -> Result<Command> {
+    fn prepare(&self, progress: Progress<'_>) -> Result<Command> {
         must_be_free(self.port, self.name())?;
         let programs = self.flavor.programs()?;
-        fs::create_dir_all(&self.folder).doing(|| format!("creating {}", self.folder.display()))?;
+        fs::create_dir_all(&self.folder).with_context(|| format!("creating {}", self.folder.display()))?;
         let data = self.folder.join("data");
         if !data.exists() {
-            say("creating the data directory");
+            progress("creating the data directory");
             build(&data, |unfinished| self.initialise(&programs, unfinished))?;
         }
         let mut server = detached(&programs.server, None);
@@ -98,14 +98,14 @@ impl MySqlServer {
 
     /// Writes the option file, and returns the arguments that select it and the data directory.
     fn arguments(&self, flavor: Flavor, data: &Path, extra: &str) -> Result<[String; 2]> {
-        let file = self.write("my.cnf", &whole_config(flavor, self.port, extra))?;
+        let file = self.write("my.cnf", &full_config(flavor, self.port, extra))?;
         Ok([format!("--defaults-file={file}"), format!("--datadir={}", data.display())])
     }
 
     /// Returns the file's path.
     fn write(&self, name: &str, text: &str) -> Result<String> {
         let file = self.folder.join(name);
-        fs::write(&file, text).doing(|| format!("writing {}", file.display()))?;
+        fs::write(&file, text).with_context(|| format!("writing {}", file.display()))?;
         Ok(file.display().to_string())
     }
 
@@ -120,7 +120,7 @@ impl MySqlServer {
     }
 }
 
-fn whole_config(flavor: Flavor, port: u16, extra: &str) -> String {
+fn full_config(flavor: Flavor, port: u16, extra: &str) -> String {
     let own = if flavor == Flavor::MySql { MYSQL_SETTINGS } else { "" };
     // Both servers run as root only when asked to.
     let user = if rustix::process::geteuid().is_root() { "user = root\n" } else { "" };

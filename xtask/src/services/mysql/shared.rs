@@ -3,7 +3,7 @@ use super::server::MySqlServer;
 use super::url_at;
 use crate::error::Result;
 use crate::services::shared::variable;
-use crate::services::{Place, Server, Service};
+use crate::services::{Server, ServerSet, Service};
 
 /// The shared server's URL: `AFTERCOMMIT_MYSQL_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
@@ -13,7 +13,7 @@ pub fn url() -> Result<String> {
 impl Flavor {
     /// The URL of this flavor's shared server.
     pub fn url(self) -> Result<String> {
-        variable(self.variable(), |place| url_at(self.port(place)))
+        variable(self.variable(), |server_set| url_at(self.port(server_set)))
     }
 
     const fn variable(self) -> &'static str {
@@ -23,10 +23,10 @@ impl Flavor {
         }
     }
 
-    const fn port(self, place: &Place) -> u16 {
+    const fn port(self, server_set: &ServerSet) -> u16 {
         match self {
-            Self::MySql => place.port(6),
-            Self::MariaDb => place.port(7),
+            Self::MySql => server_set.port(6),
+            Self::MariaDb => server_set.port(7),
         }
     }
 }
@@ -56,11 +56,11 @@ impl Service for Flavor {
         self.programs()?.version()
     }
 
-    fn server(&self, place: &Place) -> Box<dyn Server> {
+    fn server(&self, server_set: &ServerSet) -> Box<dyn Server> {
         Box::new(MySqlServer {
             flavor: *self,
-            folder: place.folder().join(self.name()),
-            port: self.port(place),
+            folder: server_set.folder().join(self.name()),
+            port: self.port(server_set),
             // Prepared statements are limited per server, and each connection caches up to 100.
             config:
                 "max_connections = 500\nmax_prepared_stmt_count = 65536\ninnodb_buffer_pool_size = 256M\n"
@@ -68,7 +68,7 @@ impl Service for Flavor {
         })
     }
 
-    fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {
-        vec![(self.variable(), url_at(self.port(place)))]
+    fn variables(&self, server_set: &ServerSet) -> Vec<(&'static str, String)> {
+        vec![(self.variable(), url_at(self.port(server_set)))]
     }
 }

@@ -5,7 +5,7 @@ use rustix::process::Signal;
 
 use super::server::{PostgresServer, server_user};
 use super::url_at;
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::services::proxied::port;
 use crate::services::{Certificates, PrivateNode, Server};
 
@@ -73,12 +73,12 @@ impl Node {
 
     /// Restarts the server with TLS. It accepts the client certificate of the returned authority.
     pub fn enable_tls(&self) -> Result<Certificates> {
-        let certificates = Certificates::make(&self.server.folder)?;
+        let certificates = Certificates::generate(&self.server.folder)?;
         // PostgreSQL refuses a key that other users can read.
         let (key, user) = (certificates.server_key(), server_user()?);
         fs::set_permissions(&key, Permissions::from_mode(0o600))
             .and_then(|()| chown(&key, user.map(|user| user.uid), None))
-            .doing(|| format!("restricting access to {}", key.display()))?;
+            .with_context(|| format!("restricting access to {}", key.display()))?;
         for (name, file) in
             [("cert", certificates.server_certificate()), ("key", key), ("ca", certificates.authority())]
         {

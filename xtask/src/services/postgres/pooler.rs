@@ -6,12 +6,12 @@ use std::process::Command;
 use super::node::Node;
 use super::server::server_user;
 use super::url_at;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::ports::must_be_free;
 use crate::process::detached;
 use crate::services::proxied::port;
 use crate::services::{PrivateNode, Server};
-use crate::wait::Say;
+use crate::wait::Progress;
 
 /// Where Debian installs it, which is not on an ordinary user's `PATH`.
 const PROGRAM: &str = "/usr/sbin/pgbouncer";
@@ -62,7 +62,7 @@ impl Server for PoolerServer {
         self.port
     }
 
-    fn prepare(&self, _: Say<'_>) -> Result<Command> {
+    fn prepare(&self, _: Progress<'_>) -> Result<Command> {
         if !Pooler::is_installed() {
             return Err(Error::new("PgBouncer is not installed: run `cargo xtask setup`"));
         }
@@ -74,13 +74,15 @@ impl Server for PoolerServer {
              pool_mode = transaction\ndefault_pool_size = {pool_size}\n"
         );
         let file = self.folder.join("pgbouncer.ini");
-        fs::write(&file, config).doing(|| format!("writing {}", file.display()))?;
+        fs::write(&file, config).with_context(|| format!("writing {}", file.display()))?;
         let mut pgbouncer = detached(PROGRAM, server_user()?.as_ref());
         pgbouncer.arg(file);
         Ok(pgbouncer)
     }
 
     fn probe(&self) -> Result<()> {
-        TcpStream::connect(("127.0.0.1", self.port)).map(drop).doing(|| "connecting to PgBouncer".to_owned())
+        TcpStream::connect(("127.0.0.1", self.port))
+            .map(drop)
+            .with_context(|| "connecting to PgBouncer".to_owned())
     }
 }

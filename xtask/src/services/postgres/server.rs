@@ -7,11 +7,11 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use crate::conda;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::ports::must_be_free;
 use crate::process::{Process, User, command, detached, run};
 use crate::services::{Distribution, Server};
-use crate::wait::{self, Say};
+use crate::wait::{self, Progress};
 
 /// One PostgreSQL server: a folder with its data, log and pid file, and a port.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub struct PostgresServer {
     pub(crate) config: String,
 }
 
-const STOPPED_WITHIN: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Server for PostgresServer {
     fn name(&self) -> &'static str {
@@ -37,20 +37,20 @@ impl Server for PostgresServer {
         self.port
     }
 
-    fn prepare(&self, say: Say<'_>) -> Result<Command> {
+    fn prepare(&self, progress: Progress<'_>) -> Result<Command> {
         must_be_free(self.port, "PostgreSQL")?;
         let programs = programs()?;
         let user = server_user()?;
         self.create_folder(user.as_ref())?;
         let data = self.folder.join("data");
         if !data.exists() {
-            say("creating the data directory");
+            progress("creating the data directory");
             self.initialise(&programs, &data, user.as_ref())?;
         }
         end_sessions(&data, Duration::from_secs(5))?;
         remove_stale_lock(&data)?;
         let file = data.join("postgresql.conf");
-        fs::write(&file, self.whole_config()).doing(|| format!("writing {}", file.display()))?;
+        fs::write(&file, self.full_config()).with_context(|| format!("writing {}", file.display()))?;
         let mut postgres = detached(programs.join("postgres"), user.as_ref());
         postgres.arg("-D").arg(&data);
         Ok(postgres)
@@ -65,7 +65,7 @@ impl Server for PostgresServer {
     }
 
     fn stop_timeout(&self) -> Duration {
-        STOPPED_WITHIN
+        STOP_TIMEOUT
     }
 
     fn after_ready(&self) -> Result<()> {
@@ -91,11 +91,11 @@ impl Server for PostgresServer {
 impl PostgresServer {
     fn create_folder(&self, user: Option<&User>) -> Result<()> {
         let what = || format!("preparing {}", self.folder.display());
-        fs::create_dir_all(&self.folder).doing(what)?;
+        fs::create_dir_all(&self.folder).with_context(what)?;
         let Some(user) = user else {
             return Ok(());
         };
-        chown(&self.folder, Some(user.uid), Some(user.gid)).doing(what)?;
+        chown(&self.folder, Some(user.uid), Some(user.gid)).with_context(what)?;
         let mut test = command("test", Some(user));
         test.arg("-x").arg(&self.folder);
         run(test).map(drop).map_err(|_| {
@@ -111,7 +111,7 @@ impl PostgresServer {
     fn initialise(&self, programs: &Path, data: &Path, user: Option<&User>) -> Result<()> {
         let unfinished = self.folder.join("data.unfinished");
         if unfinished.exists() {
-            fs::remove_dir_all(&unfinished).doing(|| format!("removing {}", unfinished.display()))?;
+            fs::remove_dir_all(&unfinished).with_context(|| format!("removing {}", unfinished.display()))?;
         }
         let mut initdb = command(programs.join("initdb"), user);
         initdb.args([
@@ -123,7 +123,7 @@ impl PostgresServer {
         ]);
         initdb.arg("-D").arg(&unfinished);
         run(initdb)?;
-        fs::rename(&unfinished, data).doing(|| format!("renaming {}", unfinished.display()))
+        fs::rename(&unfinished, data).with_context(|| format!("renaming {}", unfinished.display()))
     }
 
     pub(crate) fn query(&self, database: &str, sql: &str) -> Result<String> {
@@ -145,7 +145,7 @@ impl PostgresServer {
         run(psql)
     }
 
-    fn whole_config(&self) -> String {
+    fn full_config(&self) -> String {
         format!(
             "listen_addresses = '127.0.0.1'\nport = {}\nunix_socket_directories = ''\n\
              fsync = on\nsynchronous_commit = on\nfull_page_writes = on\n\
@@ -157,12 +157,12 @@ impl PostgresServer {
 
 /// PostgreSQL refuses to start while sessions of a killed server remain. Kills those that do not exit within `grace`.
 fn end_sessions(data: &Path, grace: Duration) -> Result<()> {
-    let data = fs::canonicalize(data).doing(|| format!("resolving {}", data.display()))?;
-    let none_left = || Ok(Process::in_folder(&data).is_empty());
-    if wait::until("sessions of a killed server", grace, wait::SILENT, none_left).is_ok() {
+    let data = fs::canonicalize(data).with_context(|| format!("resolving {}", data.display()))?;
+    let all_exited = || Ok(Process::in_folder(&data).is_empty());
+    if wait::until("sessions of a killed server", grace, wait::NO_PROGRESS, all_exited).is_ok() {
         return Ok(());
     }
-    Process::in_folder(&data).iter().try_for_each(|session| session.end(Signal::KILL, STOPPED_WITHIN))
+    Process::in_folder(&data).iter().try_for_each(|session| session.end(Signal::KILL, STOP_TIMEOUT))
 }
 
 /// PostgreSQL also refuses to start if the pid in its lock file exists, even if another program has it after a reboot.
@@ -203,7 +203,7 @@ pub(super) fn server_user() -> Result<Option<User>> {
     if !rustix::process::geteuid().is_root() {
         return Ok(None);
     }
-    let accounts = fs::read_to_string("/etc/passwd").doing(|| "reading /etc/passwd".to_owned())?;
+    let accounts = fs::read_to_string("/etc/passwd").with_context(|| "reading /etc/passwd".to_owned())?;
     let user = ["postgres", "nobody"].into_iter().find_map(|name| {
         let account = accounts.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
         let mut fields = account.split(':').skip(1);
@@ -217,9 +217,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn extra_lines_come_last_and_so_win() {
+    fn extra_settings_follow_the_defaults() {
         let config = PostgresServer { folder: PathBuf::new(), port: 1, config: "fsync = off".to_owned() }
-            .whole_config();
+            .full_config();
         assert!(config.find("fsync = on").unwrap() < config.find("fsync = off").unwrap());
     }
 }

@@ -2,7 +2,7 @@ use super::server::PostgresServer;
 use super::url_at;
 use crate::error::Result;
 use crate::services::shared::variable;
-use crate::services::{Place, Server, Service};
+use crate::services::{Server, ServerSet, Service};
 
 const URL: &str = "AFTERCOMMIT_POSTGRES_URL";
 
@@ -12,13 +12,13 @@ pub struct Shared;
 
 /// The shared server's URL: `AFTERCOMMIT_POSTGRES_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
-    variable(URL, |place| url_at(server(place).port))
+    variable(URL, |server_set| url_at(server(server_set).port))
 }
 
-fn server(place: &Place) -> PostgresServer {
+fn server(server_set: &ServerSet) -> PostgresServer {
     PostgresServer {
-        folder: place.folder().join(Shared.name()),
-        port: place.port(32),
+        folder: server_set.folder().join(Shared.name()),
+        port: server_set.port(32),
         // Commits stay durable, as in production, because the benchmarks use this server.
         config: "max_connections = 300\nshared_buffers = 256MB\nmax_wal_size = 2GB\n".to_owned(),
     }
@@ -41,11 +41,11 @@ impl Service for Shared {
         super::server::version()
     }
 
-    fn server(&self, place: &Place) -> Box<dyn Server> {
-        Box::new(server(place))
+    fn server(&self, server_set: &ServerSet) -> Box<dyn Server> {
+        Box::new(server(server_set))
     }
 
-    fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {
-        vec![(URL, url_at(server(place).port))]
+    fn variables(&self, server_set: &ServerSet) -> Vec<(&'static str, String)> {
+        vec![(URL, url_at(server(server_set).port))]
     }
 }

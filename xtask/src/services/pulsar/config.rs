@@ -153,10 +153,10 @@ mod tests {
     }
 
     #[test]
-    fn a_proxied_listener_sends_clients_elsewhere() {
+    fn proxied_listener_advertises_the_proxy_port() {
         let text = settings().text();
-        let there = "proxied_0:pulsar://127.0.0.1:4,proxied_1:pulsar://127.0.0.1:6";
-        assert!(text.contains(&format!("\nbindAddresses={there}\n")), "{text}");
+        let bound = "proxied_0:pulsar://127.0.0.1:4,proxied_1:pulsar://127.0.0.1:6";
+        assert!(text.contains(&format!("\nbindAddresses={bound}\n")), "{text}");
         let advertised =
             "operator:pulsar://127.0.0.1:1,proxied_0:pulsar://127.0.0.1:5,proxied_1:pulsar://127.0.0.1:7";
         assert!(text.contains(&format!("\nadvertisedListeners={advertised}\n")), "{text}");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn extra_lines_come_last_and_so_win() {
+    fn extra_settings_follow_the_defaults() {
         let text = settings().text();
         assert!(text.find("journalSyncData=true").unwrap() < text.find("journalSyncData=false").unwrap());
     }

@@ -6,7 +6,7 @@ use super::server::{PulsarServer, memory};
 use super::token::Secret;
 use crate::error::Result;
 use crate::services::certificates::Certificates;
-use crate::services::jars::short_lived;
+use crate::services::jars::short_lived_options;
 use crate::services::proxied::{Proxied, port};
 use crate::services::{PrivateNode, Server};
 
@@ -42,7 +42,7 @@ impl Node {
             let proxied = Proxied::reserve(options.proxied, reserved)?;
             let tls = || {
                 let (pulsar, web) = (port(reserved)?, port(reserved)?);
-                Certificates::make(&folder).map(|certificates| Tls { pulsar, web, certificates })
+                Certificates::generate(&folder).map(|certificates| Tls { pulsar, web, certificates })
             };
             let settings = Settings {
                 ports,
@@ -51,7 +51,7 @@ impl Node {
                 secret: options.tokens.then(Secret::random).transpose()?,
                 extra: options.extra_config.to_owned(),
             };
-            let java = short_lived("-Xmx512m").into_iter().chain(memory()).chain(java).collect();
+            let java = short_lived_options("-Xmx512m").into_iter().chain(memory()).chain(java).collect();
             Ok(PulsarServer { folder, settings, java })
         });
         node?.started()

@@ -8,18 +8,18 @@ use rustix::process::Signal;
 use super::config::{SUPERUSER, Settings};
 use super::operator::{Operator, Start};
 use super::{JARS, probe};
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::ports::must_be_free;
 use crate::process::detached;
 use crate::programs::remove;
 use crate::services::Server;
-use crate::wait::Say;
+use crate::wait::Progress;
 
 const LOGGING: &str = include_str!("log4j2.properties");
-const CLOSED_WITHIN: Duration = Duration::from_secs(90);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(90);
 const WARM_UP_TOPIC: &str = "persistent://public/default/warm-up";
 /// The JDK packages that Pulsar's own start script opens.
-const OPENED: &[&str] = &[
+const OPENED_PACKAGES: &[&str] = &[
     "java.base/jdk.internal.loader",
     "java.base/java.nio",
     "java.base/jdk.internal.misc",
@@ -65,7 +65,7 @@ impl Server for PulsarServer {
         self.settings.ports.pulsar
     }
 
-    fn prepare(&self, _say: Say<'_>) -> Result<Command> {
+    fn prepare(&self, _progress: Progress<'_>) -> Result<Command> {
         let ports = self.settings.ports;
         must_be_free(ports.pulsar, "Pulsar")?;
         must_be_free(ports.web, "Pulsar, REST")?;
@@ -81,17 +81,17 @@ impl Server for PulsarServer {
         // start.
         let temporary = self.folder.join("tmp");
         remove(&temporary)?;
-        fs::create_dir_all(&temporary).doing(|| format!("creating {}", temporary.display()))?;
+        fs::create_dir_all(&temporary).with_context(|| format!("creating {}", temporary.display()))?;
         let [conf, logging] = ["standalone.conf", "log4j2.properties"].map(|n| self.folder.join(n));
         let write = |file: &PathBuf, text: &str| {
-            fs::write(file, text).doing(|| format!("writing {}", file.display()))
+            fs::write(file, text).with_context(|| format!("writing {}", file.display()))
         };
         write(&conf, &self.settings.text())?;
         write(&logging, LOGGING)?;
         let mut java = JARS.java(&self.java, detached("java", None))?;
         // Crash dumps are written to the working directory.
         java.current_dir(&self.folder);
-        java.args(OPENED.iter().map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
+        java.args(OPENED_PACKAGES.iter().map(|package| format!("--add-opens={package}=ALL-UNNAMED")));
         java.arg("-Dio.netty.tryReflectionSetAccessible=true");
         java.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
         java.arg(format!("-Djava.io.tmpdir={}", temporary.display()));
@@ -105,7 +105,7 @@ impl Server for PulsarServer {
 
     /// Creating the default namespace is the last step of a start.
     fn probe(&self) -> Result<()> {
-        probe::speaks(&format!("127.0.0.1:{}", self.settings.ports.pulsar))?;
+        probe::check_protocol(&format!("127.0.0.1:{}", self.settings.ports.pulsar))?;
         let operator = self.operator().with_deadline(Duration::from_secs(5));
         operator.get("admin/v2/persistent/public/default").map(drop)
     }
@@ -129,7 +129,7 @@ impl Server for PulsarServer {
         if self.process().is_some() {
             let path = "admin/v2/brokers/shutdown?maxConcurrentUnloadPerSec=0&forcedTerminateTopic=true";
             // If this fails, the signal still ends the process.
-            let _ = self.operator().admin.with_deadline(CLOSED_WITHIN).post(path, None);
+            let _ = self.operator().admin.with_deadline(CLOSE_TIMEOUT).post(path, None);
         }
         self.end(Signal::TERM)
     }

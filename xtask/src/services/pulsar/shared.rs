@@ -6,8 +6,8 @@ use super::server::{PulsarServer, memory};
 use crate::error::{Error, Result};
 use crate::programs::version_in;
 use crate::services::shared::variable;
-use crate::services::{Place, Server, Service};
-use crate::wait::Say;
+use crate::services::{Server, ServerSet, Service};
+use crate::wait::Progress;
 
 const URL: &str = "AFTERCOMMIT_PULSAR_URL";
 
@@ -17,7 +17,7 @@ pub struct Shared;
 
 /// The shared server's URL: `AFTERCOMMIT_PULSAR_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
-    variable(URL, |place| ports(place).url())
+    variable(URL, |server_set| ports(server_set).url())
 }
 
 /// The REST API of [`url`], without a path.
@@ -36,15 +36,20 @@ fn admin_of(url: &str) -> Option<String> {
     query.split('&').find_map(|pair| pair.strip_prefix("admin=")).map(str::to_owned)
 }
 
-fn ports(place: &Place) -> Ports {
-    Ports { pulsar: place.port(94), web: place.port(95), bookie: place.port(96) }
+fn ports(server_set: &ServerSet) -> Ports {
+    Ports { pulsar: server_set.port(94), web: server_set.port(95), bookie: server_set.port(96) }
 }
 
-fn server(place: &Place) -> PulsarServer {
-    let settings =
-        Settings { ports: ports(place), proxied: Vec::new(), tls: None, secret: None, extra: String::new() };
+fn server(server_set: &ServerSet) -> PulsarServer {
+    let settings = Settings {
+        ports: ports(server_set),
+        proxied: Vec::new(),
+        tls: None,
+        secret: None,
+        extra: String::new(),
+    };
     let java = ["-XX:+UseSerialGC", "-Xmx512m"].map(str::to_owned).into_iter().chain(memory()).collect();
-    PulsarServer { folder: place.folder().join(Shared.name()), settings, java }
+    PulsarServer { folder: server_set.folder().join(Shared.name()), settings, java }
 }
 
 impl Service for Shared {
@@ -56,25 +61,29 @@ impl Service for Shared {
         &["openjdk-17-jre-headless", "maven"]
     }
 
+    fn is_shared_in_quick_tier(&self) -> bool {
+        false
+    }
+
     fn is_installed(&self) -> bool {
         JARS.has_packages()
     }
 
-    fn complete(&self, say: Say<'_>) -> Result<()> {
-        JARS.fetch(say)?;
-        JARS.archive(say, |option| Node::start_with(NodeOptions::default(), Some(option))?.stop())
+    fn finish_install(&self, progress: Progress<'_>) -> Result<()> {
+        JARS.fetch(progress)?;
+        JARS.archive(progress, |option| Node::start_with(NodeOptions::default(), Some(option))?.stop())
     }
 
     fn version(&self) -> Result<String> {
         version_in(&JARS.installed()?.join("libs"), "pulsar-broker")
     }
 
-    fn server(&self, place: &Place) -> Box<dyn Server> {
-        Box::new(server(place))
+    fn server(&self, server_set: &ServerSet) -> Box<dyn Server> {
+        Box::new(server(server_set))
     }
 
-    fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {
-        vec![(URL, ports(place).url())]
+    fn variables(&self, server_set: &ServerSet) -> Vec<(&'static str, String)> {
+        vec![(URL, ports(server_set).url())]
     }
 }
 
@@ -83,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_url_names_the_rest_api() {
+    fn admin_url_is_read_from_the_query() {
         let ports = Ports { pulsar: 1, web: 2, bookie: 3 };
         assert_eq!(admin_of(&ports.url()).as_deref(), Some("http://127.0.0.1:2"));
         assert_eq!(admin_of("pulsar://a?token=x&admin=https://b:1").as_deref(), Some("https://b:1"));

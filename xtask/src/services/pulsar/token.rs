@@ -7,13 +7,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
+use hmac::{Hmac, KeyInit, Mac};
 use serde_json::json;
-use sha2::{Digest, Sha256};
+use sha2::Sha256;
 
-use crate::error::{Doing, Result};
-
-/// The block size of SHA-256.
-const BLOCK: usize = 64;
+use crate::error::{Context, Result};
 
 #[derive(Clone)]
 pub(crate) struct Secret([u8; 32]);
@@ -22,7 +20,7 @@ impl Secret {
     pub(crate) fn random() -> Result<Self> {
         let mut key = [0; 32];
         let read = File::open("/dev/urandom").and_then(|mut random| random.read_exact(&mut key));
-        read.doing(|| "reading random bytes".to_owned())?;
+        read.with_context(|| "reading random bytes".to_owned())?;
         Ok(Self(key))
     }
 
@@ -55,15 +53,11 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// RFC 2104, for keys that fit into a block.
 fn hmac_sha256(key: &[u8; 32], text: &[u8]) -> [u8; 32] {
-    let padded = |with: u8| {
-        let mut block = [with; BLOCK];
-        block.iter_mut().zip(key).for_each(|(byte, key)| *byte ^= key);
-        block
-    };
-    let inner = Sha256::new().chain_update(padded(0x36)).chain_update(text).finalize();
-    Sha256::new().chain_update(padded(0x5C)).chain_update(inner).finalize().into()
+    // The infallible constructor takes a whole block. HMAC pads a shorter key with zeros.
+    let mut block = [0; 64];
+    block[..32].copy_from_slice(key);
+    Hmac::<Sha256>::new(&block.into()).chain_update(text).finalize().into_bytes().into()
 }
 
 #[cfg(test)]
@@ -72,7 +66,7 @@ mod tests {
 
     /// RFC 4231, case 1. Its shorter key is equivalent to one padded with zeros.
     #[test]
-    fn signatures_are_as_the_standard_has_them() {
+    fn signature_matches_the_rfc_test_vector() {
         let mut key = [0; 32];
         key[..20].fill(0x0B);
         let hex: String = hmac_sha256(&key, b"Hi There").iter().map(|byte| format!("{byte:02x}")).collect();
@@ -80,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_is_never_shown() {
+    fn debug_output_omits_the_key() {
         assert_eq!(format!("{:?}", Secret([7; 32])), "Secret");
     }
 }

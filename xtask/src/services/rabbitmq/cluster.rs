@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::node::{Node, NodeOptions};
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 
 /// Three RabbitMQ nodes with default settings in one cluster, for one test. Dropping it removes them.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ impl Cluster {
         let options = NodeOptions::default();
         let first = Node::start(options)?;
         let (second, third) =
-            (Node::start_beside(options, Some(&first))?, Node::start_beside(options, Some(&first))?);
+            (Node::start_with_peer(options, Some(&first))?, Node::start_with_peer(options, Some(&first))?);
         join(&second, &first)?;
         join(&third, &first)?;
         Ok(Self { nodes: [first, second, third] })
@@ -43,7 +43,7 @@ impl Cluster {
         let (node, peer) = (&self.nodes[index], &self.nodes[(index + 1) % 3]);
         let (name, data) = (node.server.node_name(), node.server.folder.join("data"));
         node.kill()?;
-        fs::remove_dir_all(&data).doing(|| format!("removing {}", data.display()))?;
+        fs::remove_dir_all(&data).with_context(|| format!("removing {}", data.display()))?;
         peer.ctl(&["forget_cluster_node", &name])?;
         node.start_again()?;
         join(node, peer)?;

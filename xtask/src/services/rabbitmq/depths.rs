@@ -3,7 +3,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use super::server::RabbitMqServer;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 
 /// The message counts of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,7 +74,7 @@ Loop().
 
 /// Connect from an address that no client uses. If a client has the same address and port as this connection, the
 /// management plugin crashes and returns errors from then on.
-const FROM: &str = "[{ip,{127,0,0,2}}]";
+const CONNECT_OPTIONS: &str = "[{ip,{127,0,0,2}}]";
 
 impl Depths {
     pub(crate) fn of_node(server: &RabbitMqServer) -> Result<Self> {
@@ -83,11 +83,11 @@ impl Depths {
         let mut child = erl
             .args(["-noshell", "-hidden", "-sname"])
             .arg(format!("depths-{}-{}@localhost", server.ports.amqp, std::process::id()))
-            .args(["-kernel", "inet_dist_connect_options", FROM, "-eval", PROGRAM])
+            .args(["-kernel", "inet_dist_connect_options", CONNECT_OPTIONS, "-eval", PROGRAM])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .doing(|| "starting erl".to_owned())?;
+            .with_context(|| "starting erl".to_owned())?;
         let no_pipes = || Error::new("erl has no pipes");
         let input = child.stdin.take().ok_or_else(no_pipes)?;
         let output = BufReader::new(child.stdout.take().ok_or_else(no_pipes)?);
@@ -98,9 +98,9 @@ impl Depths {
     pub fn of(&self, queue: &str) -> Result<Depth> {
         let what = || format!("reading the depth of {queue}");
         let mut pipes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        writeln!(pipes.input, "{queue}").doing(what)?;
+        writeln!(pipes.input, "{queue}").with_context(what)?;
         let mut line = String::new();
-        pipes.output.read_line(&mut line).doing(what)?;
+        pipes.output.read_line(&mut line).with_context(what)?;
         let numbers: Vec<u64> = line.split_whitespace().filter_map(|number| number.parse().ok()).collect();
         match numbers[..] {
             [ready, unsettled] => Ok(Depth { ready, unsettled }),

@@ -21,11 +21,11 @@ pub type Node = PrivateNode<RabbitMqServer>;
 impl Node {
     /// Starts a node and waits until it answers AMQP and management requests.
     pub fn start(options: NodeOptions<'_>) -> Result<Self> {
-        Self::start_beside(options, None)
+        Self::start_with_peer(options, None)
     }
 
     /// Starts a node that can form a cluster with `peer`.
-    pub(super) fn start_beside(options: NodeOptions<'_>, peer: Option<&Self>) -> Result<Self> {
+    pub(super) fn start_with_peer(options: NodeOptions<'_>, peer: Option<&Self>) -> Result<Self> {
         let node = Self::create("rabbitmq", "KILL", |folder, reserved| {
             let mut next = || port(reserved);
             let [amqp, management, distribution, epmd] = [next()?, next()?, next()?, next()?];

@@ -104,7 +104,7 @@ impl Operator {
     /// Waits until the queue's effective policy contains `key`. The API reports it only with the next statistics.
     pub fn await_policy(&self, queue: &str, key: &str) -> Result<()> {
         let applied = || Ok(!self.queue(queue)?["effective_policy_definition"][key].is_null());
-        wait::until(&format!("policy key {key} on queue {queue}"), DEADLINE, wait::SILENT, applied)
+        wait::until(&format!("policy key {key} on queue {queue}"), DEADLINE, wait::NO_PROGRESS, applied)
     }
 
     /// Deletes the policy created by [`set_policy`](Self::set_policy).

@@ -1,28 +1,26 @@
 //! Readiness checks for AMQP and the management API.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::time::Duration;
+use std::net::{Ipv4Addr, TcpStream};
 
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
+use crate::services::probe;
 
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// An AMQP 0-9-1 server answers the protocol header with a method frame (type 1): `connection.start`.
+/// An AMQP 0-9-1 server responds to the protocol header with a method frame (type 1): `connection.start`.
 pub(crate) fn amqp(port: u16) -> Result<()> {
     let mut response = [0];
     let mut stream = connect(port)?;
     stream
         .write_all(b"AMQP\x00\x00\x09\x01")
         .and_then(|()| stream.read_exact(&mut response))
-        .doing(|| format!("speaking AMQP on port {port}"))?;
+        .with_context(|| format!("speaking AMQP on port {port}"))?;
     match response {
         [1] => Ok(()),
-        [other] => Err(Error::new(format!("port {port} does not speak AMQP 0-9-1 (answered {other})"))),
+        [other] => Err(Error::new(format!("port {port} does not speak AMQP 0-9-1 (responded with {other})"))),
     }
 }
 
-/// The management API answers an authenticated request.
+/// The management API serves an authenticated request.
 pub(crate) fn management(port: u16) -> Result<()> {
     // guest:guest
     let request =
@@ -32,20 +30,13 @@ pub(crate) fn management(port: u16) -> Result<()> {
     stream
         .write_all(request.as_bytes())
         .and_then(|()| stream.read_exact(&mut status))
-        .doing(|| format!("speaking HTTP on port {port}"))?;
+        .with_context(|| format!("speaking HTTP on port {port}"))?;
     if status.ends_with(b" 200") {
         return Ok(());
     }
-    Err(Error::new(format!("management on port {port} answered {}", String::from_utf8_lossy(&status))))
+    Err(Error::new(format!("management on port {port} responded with {}", String::from_utf8_lossy(&status))))
 }
 
 pub(crate) fn connect(port: u16) -> Result<TcpStream> {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let stream =
-        TcpStream::connect_timeout(&address, TIMEOUT).doing(|| format!("connecting to port {port}"))?;
-    stream
-        .set_read_timeout(Some(TIMEOUT))
-        .and_then(|()| stream.set_write_timeout(Some(TIMEOUT)))
-        .doing(|| "setting timeouts".to_owned())?;
-    Ok(stream)
+    probe::connect((Ipv4Addr::LOCALHOST, port)).with_context(|| format!("connecting to port {port}"))
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::{probe, program};
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::ports::must_be_free;
 use crate::process::{Process, detached, run, spawn};
 use crate::services::Server;
-use crate::wait::{self, Say};
+use crate::wait::{self, Progress};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ports {
@@ -46,7 +46,7 @@ impl Server for RabbitMqServer {
         self.ports.amqp
     }
 
-    fn prepare(&self, _say: Say<'_>) -> Result<Command> {
+    fn prepare(&self, _progress: Progress<'_>) -> Result<Command> {
         let script = program::script("rabbitmq-server")?;
         must_be_free(self.ports.amqp, "RabbitMQ, AMQP")?;
         must_be_free(self.ports.management, "RabbitMQ, management")?;
@@ -100,7 +100,7 @@ impl RabbitMqServer {
         epmd.args(["-address", "127.0.0.1", "-port", &self.ports.epmd.to_string()]);
         let process = spawn(epmd, &self.folder.join("epmd.log"))?;
         process.record(&self.epmd_pid_file())?;
-        wait::until("epmd", Duration::from_secs(10), wait::SILENT, || {
+        wait::until("epmd", Duration::from_secs(10), wait::NO_PROGRESS, || {
             Ok(probe::connect(self.ports.epmd).is_ok())
         })
     }
@@ -109,19 +109,19 @@ impl RabbitMqServer {
         let home = self.folder.join("home");
         for folder in [&self.folder, &home, &self.folder.join("conf.d")] {
             let what = || format!("creating {}", folder.display());
-            DirBuilder::new().recursive(true).mode(0o755).create(folder).doing(what)?;
+            DirBuilder::new().recursive(true).mode(0o755).create(folder).with_context(what)?;
         }
         let write = |name: &str, text: &str| {
             let file = self.folder.join(name);
-            fs::write(&file, text).doing(|| format!("writing {}", file.display()))
+            fs::write(&file, text).with_context(|| format!("writing {}", file.display()))
         };
         write("enabled_plugins", "[rabbitmq_management].\n")?;
         write("rabbitmq-env.conf", "")?;
-        write("rabbitmq.conf", &self.whole_config())?;
+        write("rabbitmq.conf", &self.full_config())?;
         write_cookie(&home.join(".erlang.cookie"))
     }
 
-    fn whole_config(&self) -> String {
+    fn full_config(&self) -> String {
         format!(
             "listeners.tcp.1 = 127.0.0.1:{}\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {}\n{}\n",
             self.ports.amqp, self.ports.management, self.config
@@ -172,8 +172,8 @@ fn is_foreign(name: &[u8]) -> bool {
 fn write_cookie(file: &Path) -> Result<()> {
     let what = || format!("writing {}", file.display());
     match OpenOptions::new().write(true).create_new(true).mode(0o400).open(file) {
-        Ok(mut cookie) => cookie.write_all(b"aftercommit-tests").doing(what),
+        Ok(mut cookie) => cookie.write_all(b"aftercommit-tests").with_context(what),
         Err(e) if e.kind() == ErrorKind::AlreadyExists => Ok(()),
-        Err(e) => Err(e).doing(what),
+        Err(e) => Err(e).with_context(what),
     }
 }

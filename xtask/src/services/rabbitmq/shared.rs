@@ -2,7 +2,7 @@ use super::server::{Ports, RabbitMqServer};
 use super::{amqp_url_at, management_url_at};
 use crate::error::Result;
 use crate::services::shared::variable;
-use crate::services::{Place, Server, Service};
+use crate::services::{Server, ServerSet, Service};
 
 const URL: &str = "AFTERCOMMIT_RABBITMQ_URL";
 const MANAGEMENT_URL: &str = "AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL";
@@ -16,13 +16,13 @@ pub struct Shared;
 
 /// The shared server's AMQP URL: `AFTERCOMMIT_RABBITMQ_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
-    variable(URL, |place| amqp_url_at(server(place).ports.amqp))
+    variable(URL, |server_set| amqp_url_at(server(server_set).ports.amqp))
 }
 
 /// The shared server's management URL, with credentials and without a path: `AFTERCOMMIT_RABBITMQ_MANAGEMENT_URL`, or
 /// that of the server from `cargo xtask services up`.
 pub fn management_url() -> Result<String> {
-    variable(MANAGEMENT_URL, |place| management_url_at(server(place).ports.management))
+    variable(MANAGEMENT_URL, |server_set| management_url_at(server(server_set).ports.management))
 }
 
 /// An operator for the shared server.
@@ -30,14 +30,14 @@ pub fn operator() -> Result<super::Operator> {
     Ok(super::Operator::at(&management_url()?))
 }
 
-fn server(place: &Place) -> RabbitMqServer {
+fn server(server_set: &ServerSet) -> RabbitMqServer {
     let ports = Ports {
-        amqp: place.port(72),
-        management: place.port(73),
-        distribution: place.port(74),
-        epmd: place.port(75),
+        amqp: server_set.port(72),
+        management: server_set.port(73),
+        distribution: server_set.port(74),
+        epmd: server_set.port(75),
     };
-    let folder = place.folder().join(Shared.name());
+    let folder = server_set.folder().join(Shared.name());
     RabbitMqServer { folder, ports, config: CONFIG.to_owned(), epmd_folder: None }
 }
 
@@ -58,12 +58,12 @@ impl Service for Shared {
         super::program::version()
     }
 
-    fn server(&self, place: &Place) -> Box<dyn Server> {
-        Box::new(server(place))
+    fn server(&self, server_set: &ServerSet) -> Box<dyn Server> {
+        Box::new(server(server_set))
     }
 
-    fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {
-        let ports = server(place).ports;
+    fn variables(&self, server_set: &ServerSet) -> Vec<(&'static str, String)> {
+        let ports = server(server_set).ports;
         vec![(URL, amqp_url_at(ports.amqp)), (MANAGEMENT_URL, management_url_at(ports.management))]
     }
 }

@@ -6,7 +6,7 @@ use super::server::{Ports, RocketMqServer};
 use super::{Certificates, Operator};
 use crate::error::Result;
 use crate::ports::Reserved;
-use crate::services::jars::short_lived;
+use crate::services::jars::short_lived_options;
 use crate::services::proxied::port;
 use crate::services::{PrivateNode, Server};
 
@@ -48,13 +48,13 @@ impl Node {
                 options.proxy_config["namesrvAddr"] = format!("127.0.0.1:{other}").into();
             }
             Ok(RocketMqServer {
-                certificates: options.tls.then(|| Certificates::make(&folder)).transpose()?,
+                certificates: options.tls.then(|| Certificates::generate(&folder)).transpose()?,
                 folder,
                 ports,
                 broker_config: options.broker_config.to_owned(),
                 proxy_config: options.proxy_config,
                 access_keys: options.access_keys,
-                java: short_lived("-Xmx768m").into_iter().chain(java).collect(),
+                java: short_lived_options("-Xmx768m").into_iter().chain(java).collect(),
             })
         });
         node?.started()

@@ -7,12 +7,12 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::{Certificates, JARS, MAIN, Operator};
-use crate::error::{Doing, Result};
+use crate::error::{Context, Result};
 use crate::ports::must_be_free;
 use crate::process::detached;
 use crate::programs::remove;
 use crate::services::Server;
-use crate::wait::Say;
+use crate::wait::Progress;
 
 /// The superuser of a node with [`access_keys`](super::NodeOptions::access_keys).
 pub const ACCESS_KEY: &str = "operator";
@@ -141,7 +141,7 @@ impl Server for RocketMqServer {
         self.ports.grpc
     }
 
-    fn prepare(&self, _say: Say<'_>) -> Result<Command> {
+    fn prepare(&self, _progress: Progress<'_>) -> Result<Command> {
         let Ports { grpc, name_server, broker, replication, operator } = self.ports;
         for port in [grpc, name_server, broker, broker - 2, replication, operator] {
             must_be_free(port, "RocketMQ")?;
@@ -149,7 +149,7 @@ impl Server for RocketMqServer {
         // A killed JVM leaves its unpacked native libraries behind, so keep them out of /tmp.
         let temporary = self.folder.join("tmp");
         remove(&temporary)?;
-        fs::create_dir_all(&temporary).doing(|| format!("creating {}", temporary.display()))?;
+        fs::create_dir_all(&temporary).with_context(|| format!("creating {}", temporary.display()))?;
         for (name, text) in [
             ("namesrv.conf", format!("bindAddress=127.0.0.1\nlistenPort={name_server}\n")),
             ("broker.conf", self.broker_conf()),
@@ -157,7 +157,7 @@ impl Server for RocketMqServer {
             ("logback.xml", include_str!("logback.xml").to_owned()),
         ] {
             let file = self.folder.join(name);
-            fs::write(&file, text).doing(|| format!("writing {}", file.display()))?;
+            fs::write(&file, text).with_context(|| format!("writing {}", file.display()))?;
         }
         let folder = self.folder.display();
         let mut options =

@@ -6,10 +6,10 @@ use super::server::{Ports, RocketMqServer};
 use super::{CLIENT, JARS, MAIN, Node, NodeOptions, Operator};
 use crate::error::Result;
 use crate::programs::{on_path, version_in};
-use crate::services::jars::short_lived;
+use crate::services::jars::short_lived_options;
 use crate::services::shared::variable;
-use crate::services::{Place, Server, Service};
-use crate::wait::Say;
+use crate::services::{Server, ServerSet, Service};
+use crate::wait::Progress;
 
 const URL: &str = "AFTERCOMMIT_ROCKETMQ_URL";
 
@@ -19,23 +19,24 @@ pub struct Shared;
 
 /// The shared server's URL: `AFTERCOMMIT_ROCKETMQ_URL`, or that of the server from `cargo xtask services up`.
 pub fn url() -> Result<String> {
-    variable(URL, |place| ports(place).url())
+    variable(URL, |server_set| ports(server_set).url())
 }
 
 /// An operator for the server from `cargo xtask services up`. Other servers do not have its API.
 pub fn operator() -> Result<Operator> {
-    Ok(Operator::at(&ports(&Place::from_env()?).operator_url()))
+    Ok(Operator::at(&ports(&ServerSet::from_env()?).operator_url()))
 }
 
 /// The command that runs a program, given as class name and source, with Apache's Java client.
 pub fn java_client(program: (&str, &str)) -> Result<Command> {
-    let mut options = short_lived("-Xmx256m");
+    let mut options = short_lived_options("-Xmx256m");
     options.push(format!("-Drocketmq.log.root={}", CLIENT.home()?.join("logs").display()));
     CLIENT.program(program, &options, Command::new("java"))
 }
 
-fn ports(place: &Place) -> Ports {
-    let [name_server, broker, replication, grpc, operator] = [76, 79, 80, 81, 82].map(|at| place.port(at));
+fn ports(server_set: &ServerSet) -> Ports {
+    let [name_server, broker, replication, grpc, operator] =
+        [76, 79, 80, 81, 82].map(|at| server_set.port(at));
     Ports { grpc, name_server, broker, replication, operator }
 }
 
@@ -48,25 +49,29 @@ impl Service for Shared {
         &["openjdk-17-jdk-headless", "maven"]
     }
 
+    fn is_shared_in_quick_tier(&self) -> bool {
+        false
+    }
+
     fn is_installed(&self) -> bool {
         on_path("javac") && JARS.has_packages() && CLIENT.has_packages()
     }
 
-    fn complete(&self, say: Say<'_>) -> Result<()> {
-        JARS.fetch(say)?;
-        CLIENT.fetch(say)?;
+    fn finish_install(&self, progress: Progress<'_>) -> Result<()> {
+        JARS.fetch(progress)?;
+        CLIENT.fetch(progress)?;
         JARS.compile(MAIN)?;
-        JARS.archive(say, |option| Node::start_with(NodeOptions::default(), Some(option))?.stop())
+        JARS.archive(progress, |option| Node::start_with(NodeOptions::default(), Some(option))?.stop())
     }
 
     fn version(&self) -> Result<String> {
         version_in(&JARS.installed()?.join("libs"), "rocketmq-broker")
     }
 
-    fn server(&self, place: &Place) -> Box<dyn Server> {
+    fn server(&self, server_set: &ServerSet) -> Box<dyn Server> {
         Box::new(RocketMqServer {
-            folder: place.folder().join(JARS.name),
-            ports: ports(place),
+            folder: server_set.folder().join(JARS.name),
+            ports: ports(server_set),
             broker_config: String::new(),
             proxy_config: serde_json::Value::Null,
             certificates: None,
@@ -75,7 +80,7 @@ impl Service for Shared {
         })
     }
 
-    fn variables(&self, place: &Place) -> Vec<(&'static str, String)> {
-        vec![(URL, ports(place).url())]
+    fn variables(&self, server_set: &ServerSet) -> Vec<(&'static str, String)> {
+        vec![(URL, ports(server_set).url())]
     }
 }

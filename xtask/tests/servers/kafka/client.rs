@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-const BEGIN: &str = "
+const PRELUDE: &str = "
 import sys
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 settings = dict(pair.split('=', 1) for pair in sys.argv[1].split())
@@ -11,14 +11,14 @@ def check(error, message):
 def send(producer, topic, partition, messages):
     for key, value in messages:
         producer.produce(topic, partition=partition, key=key, value=value, on_delivery=check)
-    assert producer.flush(60) == 0, 'not all were sent'
+    assert producer.flush(60) == 0, 'some messages were not sent'
 ";
 
 /// Runs the program with librdkafka `settings` (`NAME=VALUE`, separated by spaces) and returns its output or its error.
 pub(crate) fn python(settings: &str, program: &str) -> Result<String, String> {
     let python = xtask::python::with_confluent_kafka().unwrap_or_else(|error| panic!("{error}"));
     let output =
-        Command::new(python).args(["-c", &format!("{BEGIN}{program}"), settings]).output().expect("python");
+        Command::new(python).args(["-c", &format!("{PRELUDE}{program}"), settings]).output().expect("python");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
@@ -37,7 +37,7 @@ consumer = Consumer({{**settings, 'group.id': 'reader', 'enable.auto.commit': Fa
 consumer.assign([TopicPartition('{topic}', 0, 0)])
 while True:
     message = consumer.poll(60)
-    assert message, 'no end in 60 s'
+    assert message, 'the end of the partition was not reached in 60 s'
     if message.error(): break
     print(message.offset())
 "

@@ -2,20 +2,20 @@ use std::time::{Duration, Instant};
 
 use xtask::services::kafka::{Node, NodeOptions};
 
-use super::{PATIENCE, client, patient_operator, until};
-use crate::lifetime::{ChildTest, check_drop, check_freeze, runs};
+use super::{TIMEOUT, client, start_operator, until};
+use crate::lifetime::{ChildTest, check_drop, check_freeze, is_running};
 
 #[test]
-fn a_node_keeps_messages_and_offsets_over_stop_and_kill() {
+fn messages_and_offsets_survive_stop_and_kill() {
     let node = Node::start(NodeOptions::default()).unwrap();
-    let operator = patient_operator(&node);
+    let operator = start_operator(&node);
     operator.create_topic("kept", 1, &[]).unwrap();
     for (round, graceful) in [true, false].into_iter().enumerate() {
         client::send(&node.bootstrap(), "kept", 10);
         operator.commit("group", "kept", 0, 7).unwrap();
         let before = node.pid().unwrap();
         if graceful { node.stop() } else { node.kill() }.unwrap();
-        assert!(node.pid().is_none() && !runs(before));
+        assert!(node.pid().is_none() && !is_running(before));
         let start = Instant::now();
         let text = operator.ends("kept").unwrap_err().to_string();
         assert!(text.contains(&node.bootstrap()), "{text}");
@@ -31,34 +31,34 @@ fn a_node_keeps_messages_and_offsets_over_stop_and_kill() {
 }
 
 #[test]
-fn a_paused_node_answers_nobody_and_goes_on() {
+fn frozen_node_is_unresponsive_until_thawed() {
     let node = Node::start(NodeOptions::default()).unwrap();
-    let operator = patient_operator(&node);
+    let operator = start_operator(&node);
     operator.create_topic("paused", 1, &[]).unwrap();
     let ends = || operator.ends("paused");
     check_freeze(&node, &node.bootstrap(), || ends().map(drop), || assert_eq!(ends().unwrap()[&0].end, 0));
 }
 
 #[test]
-fn a_node_that_cannot_start_says_why() {
-    let wrong = NodeOptions { extra_config: "log.cleaner.backoff.ms=never", ..NodeOptions::default() };
-    let text = Node::start(wrong).unwrap_err().to_string();
+fn startup_error_names_the_invalid_setting() {
+    let invalid = NodeOptions { extra_config: "log.cleaner.backoff.ms=never", ..NodeOptions::default() };
+    let text = Node::start(invalid).unwrap_err().to_string();
     assert!(text.contains("log.cleaner.backoff.ms"), "{text}");
 }
 
 #[test]
-fn a_killed_test_leaves_no_process_and_no_folder() {
-    const NAME: &str = "kafka::lifetime::a_killed_test_leaves_no_process_and_no_folder";
+fn killing_the_test_removes_node_operator_and_folder() {
+    const NAME: &str = "kafka::lifetime::killing_the_test_removes_node_operator_and_folder";
     let mut child = ChildTest::spawn(NAME, || {
         let node = Node::start(NodeOptions::default()).unwrap();
-        let operator = patient_operator(&node);
+        let operator = start_operator(&node);
         operator.create_topic("left", 1, &[]).unwrap();
         (node, operator)
     });
     let operator = operator_of(child.process.id()).expect("the operator process should exist");
     assert!(child.folder.join("server.properties").exists());
-    child.kill(PATIENCE);
-    until("the operator to exit", || !runs(operator));
+    child.kill(TIMEOUT);
+    until("the operator to exit", || !is_running(operator));
 }
 
 /// The child of this process that runs the operator's program.

@@ -12,8 +12,8 @@ fn advertised_address(settings: &str) -> String {
 
 /// Always takes its full timeout, because the client keeps retrying.
 #[track_caller]
-fn refused(settings: &str, why: &str) {
-    fetch_brokers(settings, 5).expect_err(why);
+fn assert_rejected(settings: &str, reason: &str) {
+    fetch_brokers(settings, 5).expect_err(reason);
 }
 
 fn fetch_brokers(settings: &str, seconds: u8) -> Result<String, String> {
@@ -27,9 +27,8 @@ print(*(f'{{broker.host}}:{{broker.port}}' for broker in brokers))
 }
 
 #[test]
-fn clients_of_a_proxied_listener_are_sent_to_the_proxy() {
+fn proxied_listener_advertises_the_proxy_port() {
     let node = Node::start(NodeOptions { proxied: 3, ..NodeOptions::default() }).unwrap();
-    // Another node beside it.
     let other = Node::start(NodeOptions::default()).unwrap();
     assert_eq!(node.proxied().len(), 3);
     for proxied in node.proxied() {
@@ -44,39 +43,39 @@ fn clients_of_a_proxied_listener_are_sent_to_the_proxy() {
 }
 
 #[test]
-fn logins_and_certificates_are_looked_at() {
+fn credentials_and_certificates_are_verified() {
     let all = [Security::Tls, Security::Sasl, Security::SaslTls];
     let users = [User { name: "alice", password: "wonderland" }, User { name: "bob", password: "builder" }];
     let node = Node::start(NodeOptions { secured: &all, users: &users, ..NodeOptions::default() }).unwrap();
     let authority = node.certificates().unwrap().authority();
-    let trusting = format!("ssl.ca.location={}", authority.display());
-    let at = |security| node.secured(security).unwrap();
+    let ca = format!("ssl.ca.location={}", authority.display());
+    let address = |security| node.secured(security).unwrap();
 
-    let tls = format!("bootstrap.servers={} security.protocol=ssl", at(Security::Tls));
-    assert_eq!(advertised_address(&format!("{tls} {trusting}")), at(Security::Tls));
-    let certified = node.certificates().unwrap();
-    let (certificate, key) = (certified.client_certificate(), certified.client_key());
+    let tls = format!("bootstrap.servers={} security.protocol=ssl", address(Security::Tls));
+    assert_eq!(advertised_address(&format!("{tls} {ca}")), address(Security::Tls));
+    let certificates = node.certificates().unwrap();
+    let (certificate, key) = (certificates.client_certificate(), certificates.client_key());
     let mutual = format!(
-        "{tls} {trusting} ssl.certificate.location={} ssl.key.location={}",
+        "{tls} {ca} ssl.certificate.location={} ssl.key.location={}",
         certificate.display(),
         key.display()
     );
     advertised_address(&mutual);
-    refused(&tls, "an untrusted CA should be rejected");
+    assert_rejected(&tls, "an untrusted CA should be rejected");
     let other_name = tls.replace("localhost", "127.0.0.1");
     let strict = "ssl.endpoint.identification.algorithm=https";
-    advertised_address(&format!("{tls} {trusting} {strict}"));
-    refused(&format!("{other_name} {trusting} {strict}"), "a hostname mismatch should be rejected");
+    advertised_address(&format!("{tls} {ca} {strict}"));
+    assert_rejected(&format!("{other_name} {ca} {strict}"), "a hostname mismatch should be rejected");
 
     for (security, protocol) in [(Security::Sasl, "sasl_plaintext"), (Security::SaslTls, "sasl_ssl")] {
         let login = |name: &str, password: &str| {
-            let how = format!("security.protocol={protocol} sasl.mechanisms=PLAIN {trusting}");
-            let who = format!("sasl.username={name} sasl.password={password}");
-            format!("bootstrap.servers={} {how} {who}", at(security))
+            let mechanism = format!("security.protocol={protocol} sasl.mechanisms=PLAIN {ca}");
+            let credentials = format!("sasl.username={name} sasl.password={password}");
+            format!("bootstrap.servers={} {mechanism} {credentials}", address(security))
         };
-        assert_eq!(advertised_address(&login("alice", "wonderland")), at(security));
-        assert_eq!(advertised_address(&login("bob", "builder")), at(security));
-        refused(&login("alice", "builder"), "a wrong password should be rejected");
+        assert_eq!(advertised_address(&login("alice", "wonderland")), address(security));
+        assert_eq!(advertised_address(&login("bob", "builder")), address(security));
+        assert_rejected(&login("alice", "builder"), "a wrong password should be rejected");
     }
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
         scram(&node, mechanism, "wonderland").unwrap();
@@ -85,7 +84,7 @@ fn logins_and_certificates_are_looked_at() {
     }
 }
 
-/// Alice logs in with Kafka's own client: that of Debian's Python (librdkafka 2.0) fails at SCRAM.
+/// Logs in with Kafka's own client, because SCRAM fails in Debian's Python client (librdkafka 2.0).
 fn scram(node: &Node, mechanism: &str, password: &str) -> xtask::Result<String> {
     let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
     let settings = format!(

@@ -1,13 +1,13 @@
 use xtask::services::kafka::{Ends, Node, NodeOptions, Operator};
 
 use super::client::{offsets, python, send};
-use super::{patient_operator, until};
+use super::{start_operator, until};
 
-/// All in one, because a node takes seconds to start.
+/// One test covers all operations, because a node takes seconds to start.
 #[test]
-fn an_operator_sees_and_changes_what_there_is() {
+fn operator_manages_topics_groups_and_offsets() {
     let node = Node::start(NodeOptions::default()).unwrap();
-    let operator = patient_operator(&node);
+    let operator = start_operator(&node);
     topics(&node, &operator);
     transactions(&node, &operator);
     groups(&node, &operator);
@@ -25,12 +25,12 @@ fn topics(node: &Node, operator: &Operator) {
     operator.add_partitions("topic", 5).unwrap();
     assert_eq!(operator.ends("topic").unwrap().len(), 5);
 
-    let big = "send(Producer(settings), 'topic', 0, [(b'k', bytes(2000))])";
+    let oversized = "send(Producer(settings), 'topic', 0, [(b'k', bytes(2000))])";
     let servers = format!("bootstrap.servers={}", node.bootstrap());
-    let text = python(&servers, big).expect_err("an oversized message should be rejected");
+    let text = python(&servers, oversized).expect_err("an oversized message should be rejected");
     assert!(text.contains("MSG_SIZE_TOO_LARGE"), "{text}");
     operator.configure_topic("topic", &[("max.message.bytes", "3000")]).unwrap();
-    python(&servers, big).unwrap();
+    python(&servers, oversized).unwrap();
     operator.configure_broker(&[("log.cleaner.backoff.ms", "100")]).unwrap();
 
     send(&node.bootstrap(), "topic", 9);
@@ -112,7 +112,7 @@ fn compaction(node: &Node, operator: &Operator) {
     let settings = format!("bootstrap.servers={}", node.bootstrap());
     python(&settings, "send(Producer(settings), 'compacted', 0, [(b'same', b'v')] * 20)").unwrap();
     // A segment rolls when a message arrives after its maximum age.
-    until("gaps", || {
+    until("compaction to leave gaps", || {
         python(&settings, "send(Producer(settings), 'compacted', 0, [(b'other', b'v')])").unwrap();
         let offsets = offsets(&node.bootstrap(), "compacted");
         offsets.contains(&19) && !offsets.contains(&0)

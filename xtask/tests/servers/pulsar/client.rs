@@ -49,7 +49,7 @@ impl Client {
         (client, kind)
     }
 
-    /// Where clients of the topic are sent: the address without TLS and the one with it.
+    /// The plaintext and TLS addresses that the broker advertises for the topic.
     pub(crate) fn lookup(&mut self, topic: &str) -> (String, String) {
         self.try_lookup(topic).unwrap()
     }
@@ -64,15 +64,16 @@ impl Client {
         }
     }
 
-    /// A consumer of a shared subscription that takes up to `permits` messages.
+    /// Creates a consumer on a shared subscription that receives up to `permits` messages.
     pub(crate) fn subscribe(&mut self, topic: &str, subscription: &str, consumer: &str, permits: u64) {
-        let what = [text(1, topic), text(2, subscription), number(3, 1), number(4, CONSUMER), number(5, 2)];
-        self.send(SUBSCRIBE, &[what.concat(), text(6, consumer)].concat());
+        let request =
+            [text(1, topic), text(2, subscription), number(3, 1), number(4, CONSUMER), number(5, 2)];
+        self.send(SUBSCRIBE, &[request.concat(), text(6, consumer)].concat());
         self.await_kind(SUCCESS);
         self.send(FLOW, &[number(1, CONSUMER), number(2, permits)].concat());
     }
 
-    /// The id of the next message, as it is sent.
+    /// The id of the next message, in its wire encoding.
     pub(crate) fn message(&mut self) -> Vec<u8> {
         let message = self.messages.pop_front().unwrap_or_else(|| self.await_kind(MESSAGE));
         bytes(&message, 2).expect("missing message id").to_vec()
@@ -91,10 +92,10 @@ impl Client {
         self.stream.write_all(&frame).unwrap();
     }
 
-    fn await_kind(&mut self, wanted: u64) -> Vec<u8> {
+    fn await_kind(&mut self, expected: u64) -> Vec<u8> {
         loop {
             match self.receive() {
-                (kind, content) if kind == wanted => return content,
+                (kind, content) if kind == expected => return content,
                 (ERROR, content) => panic!("{}", string(&content, 3)),
                 (MESSAGE, content) => self.messages.push_back(content),
                 (PING, _) => self.send(PONG, &[]),

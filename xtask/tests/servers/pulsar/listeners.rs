@@ -5,7 +5,7 @@ use xtask::services::pulsar::{Node, NodeOptions};
 use super::client::Client;
 
 #[test]
-fn clients_of_a_proxied_listener_are_sent_to_the_proxy() {
+fn proxied_listener_advertises_the_proxy_port() {
     let node = Node::start(NodeOptions { proxied: 3, ..NodeOptions::default() }).unwrap();
     node.operator().create_topic("topic", None).unwrap();
     assert_eq!(node.proxied().len(), 3);

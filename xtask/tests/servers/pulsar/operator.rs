@@ -4,9 +4,9 @@ use xtask::services::pulsar::{Backlog, Node, NodeOptions, Operator, Start};
 use super::client::Client;
 use super::until;
 
-/// All in one, because a node takes seconds to start.
+/// One test covers all operations, because a node takes seconds to start.
 #[test]
-fn an_operator_sees_and_changes_what_there_is() {
+fn operator_manages_topics_subscriptions_and_policies() {
     let node = Node::start(NodeOptions::default()).unwrap();
     let operator = node.operator();
     topics(&operator);
@@ -18,7 +18,11 @@ fn an_operator_sees_and_changes_what_there_is() {
 
 fn topics(operator: &Operator) {
     operator.stats("none").unwrap_err();
-    assert_eq!(operator.topics("public/default").unwrap(), Vec::<String>::new(), "on a new node");
+    assert_eq!(
+        operator.topics("public/default").unwrap(),
+        Vec::<String>::new(),
+        "a new node should have no topics"
+    );
     operator.create_topic("plain", None).unwrap();
     let text = operator.create_topic("plain", None).unwrap_err().to_string();
     assert!(text.contains("409"), "{text}");
@@ -48,10 +52,10 @@ fn subscriptions(operator: &Operator) {
     operator.create_subscription("work", "early", Start::Earliest).unwrap();
     operator.publish("work", &["a", "b", "c", "d", "e"]).unwrap();
     operator.create_subscription("work", "late", Start::Latest).unwrap();
-    operator.create_subscription("work", "again", Start::Earliest).unwrap();
+    operator.create_subscription("work", "second", Start::Earliest).unwrap();
     operator.create_subscription("none", "early", Start::Earliest).unwrap_err();
     let entries = |topic: &str, subscription: &str| operator.backlog(topic, subscription).unwrap().entries;
-    assert_eq!(["early", "late", "again"].map(|s| entries("work", s)), [5, 0, 5]);
+    assert_eq!(["early", "late", "second"].map(|s| entries("work", s)), [5, 0, 5]);
     let mut seen = Vec::new();
     for topic in ["work-partition-0", "work-partition-1"] {
         let count = entries(topic, "early");
@@ -64,45 +68,45 @@ fn subscriptions(operator: &Operator) {
     }
     seen.sort();
     assert_eq!(seen, ["a", "b", "c", "d", "e"]);
-    let fuller = ["work-partition-0", "work-partition-1"].into_iter().max_by_key(|t| entries(t, "early"));
-    operator.skip(fuller.unwrap(), "early", 2).unwrap();
-    assert_eq!(["early", "again"].map(|s| entries("work", s)), [3, 5]);
-    operator.delete_subscription("work", "again").unwrap();
-    let mut left = operator.subscriptions("work").unwrap();
-    left.sort();
-    assert_eq!(left, ["early", "late"]);
+    let largest = ["work-partition-0", "work-partition-1"].into_iter().max_by_key(|t| entries(t, "early"));
+    operator.skip(largest.unwrap(), "early", 2).unwrap();
+    assert_eq!(["early", "second"].map(|s| entries("work", s)), [3, 5]);
+    operator.delete_subscription("work", "second").unwrap();
+    let mut remaining = operator.subscriptions("work").unwrap();
+    remaining.sort();
+    assert_eq!(remaining, ["early", "late"]);
 }
 
 fn consumers(node: &Node, operator: &Operator) {
-    operator.create_topic("taken", None).unwrap();
-    operator.create_subscription("taken", "s", Start::Earliest).unwrap();
-    operator.publish("taken", &["m"; 5]).unwrap();
-    assert!(operator.consumers("taken", "s").unwrap().is_empty());
+    operator.create_topic("consumed", None).unwrap();
+    operator.create_subscription("consumed", "s", Start::Earliest).unwrap();
+    operator.publish("consumed", &["m"; 5]).unwrap();
+    assert!(operator.consumers("consumed", "s").unwrap().is_empty());
     let mut client = Client::connect(node.port());
-    client.subscribe("taken", "s", "somebody", 3);
+    client.subscribe("consumed", "s", "consumer", 3);
     let id = client.message();
-    client.ack("taken", &id);
+    client.ack("consumed", &id);
     let expected = Backlog { entries: 4, unacked: 2 };
-    until("one of three to be acknowledged", || operator.backlog("taken", "s").unwrap() == expected);
-    let consumers = operator.consumers("taken", "s").unwrap();
+    until("one of three to be acknowledged", || operator.backlog("consumed", "s").unwrap() == expected);
+    let consumers = operator.consumers("consumed", "s").unwrap();
     let [consumer] = &consumers[..] else { panic!("{consumers:?}") };
-    assert_eq!((consumer.name.as_str(), consumer.unacked), ("somebody", 2));
+    assert_eq!((consumer.name.as_str(), consumer.unacked), ("consumer", 2));
     assert!(consumer.address.starts_with("127.0.0.1:") && !consumer.connected_since.is_empty());
     drop(client);
-    until("the consumer to disconnect", || operator.consumers("taken", "s").unwrap().is_empty());
-    assert_eq!(operator.backlog("taken", "s").unwrap(), Backlog { entries: 4, unacked: 0 });
+    until("the consumer to disconnect", || operator.consumers("consumed", "s").unwrap().is_empty());
+    assert_eq!(operator.backlog("consumed", "s").unwrap(), Backlog { entries: 4, unacked: 0 });
 }
 
 fn policies(operator: &Operator) {
-    let set = |policy: &str, value: Value| operator.set_on_topic("taken", policy, &value).unwrap();
+    let set = |policy: &str, value: Value| operator.set_on_topic("consumed", policy, &value).unwrap();
     set("messageTTL", json!(600));
     set("maxUnackedMessagesOnConsumer", json!(7));
     set("retention", json!({"retentionTimeInMinutes": 5, "retentionSizeInMB": 1}));
     set("backlogQuota", json!({"limitSize": 1_000_000, "policy": "consumer_backlog_eviction"}));
-    assert_eq!(operator.of_topic("taken", "messageTTL").unwrap(), json!(600));
-    operator.remove_from_topic("taken", "messageTTL").unwrap();
-    assert_eq!(operator.of_topic("taken", "messageTTL").unwrap(), Value::Null);
-    operator.set_on_topic("taken", "noSuchPolicy", &json!(1)).unwrap_err();
+    assert_eq!(operator.of_topic("consumed", "messageTTL").unwrap(), json!(600));
+    operator.remove_from_topic("consumed", "messageTTL").unwrap();
+    assert_eq!(operator.of_topic("consumed", "messageTTL").unwrap(), Value::Null);
+    operator.set_on_topic("consumed", "noSuchPolicy", &json!(1)).unwrap_err();
 
     operator.create_namespace("public/other").unwrap();
     operator.create_namespace("public/other").unwrap_err();

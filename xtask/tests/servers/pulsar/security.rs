@@ -5,7 +5,7 @@ use xtask::services::pulsar::{Node, NodeOptions, Operator, Start};
 use super::client::{CONNECTED, Client, ERROR};
 
 #[test]
-fn tokens_and_certificates_are_looked_at() {
+fn tokens_and_certificates_are_verified() {
     let node = Node::start(NodeOptions { tls: true, tokens: true, ..NodeOptions::default() }).unwrap();
     let operator = node.operator();
     operator.create_topic("topic", None).unwrap();
@@ -21,11 +21,11 @@ fn tokens_and_certificates_are_looked_at() {
 
 fn tokens(node: &Node) {
     let response = |token: Option<&str>| Client::try_connect(node.port(), token).1;
-    let good = node.token("operator").unwrap();
-    let wrong = format!("{}A", node.token("another").unwrap());
-    assert_eq!(response(Some(&good)), CONNECTED);
-    assert_eq!([response(None), response(Some("none")), response(Some(&wrong))], [ERROR; 3]);
-    for token in [None, Some(wrong.as_str())] {
+    let valid = node.token("operator").unwrap();
+    let forged = format!("{}A", node.token("another").unwrap());
+    assert_eq!(response(Some(&valid)), CONNECTED);
+    assert_eq!([response(None), response(Some("none")), response(Some(&forged))], [ERROR; 3]);
+    for token in [None, Some(forged.as_str())] {
         let text = Operator::at(&node.admin_url(), token).topics("public/default").unwrap_err().to_string();
         assert!(text.contains("401"), "{text}");
     }
@@ -36,8 +36,8 @@ fn permissions(node: &Node, operator: &Operator) {
     let guest = || Client::try_connect(node.port(), Some(&token)).0;
     let refused = guest().try_lookup("topic").expect_err("the guest has no permission yet");
     assert!(refused.contains("uthorized") || refused.contains("permission"), "{refused}");
-    let by_rest = Operator::at(&node.admin_url(), Some(&token));
-    let text = by_rest.backlog("topic", "s").unwrap_err().to_string();
+    let guest_operator = Operator::at(&node.admin_url(), Some(&token));
+    let text = guest_operator.backlog("topic", "s").unwrap_err().to_string();
     assert!(text.contains("403") || text.contains("401"), "{text}");
     operator.grant("public/default", "guest", &["consume"]).unwrap();
     let mut guest = guest();
@@ -47,19 +47,19 @@ fn permissions(node: &Node, operator: &Operator) {
     guest.subscribe("topic", "s", "guest", 1);
     let id = guest.message();
     guest.ack("topic", &id);
-    by_rest.create_topic("another", None).unwrap_err();
+    guest_operator.create_topic("another", None).unwrap_err();
 }
 
-/// Both addresses show a certificate for `localhost` that the authority has signed.
+/// Both listeners present a certificate for `localhost`, signed by the CA.
 fn tls(node: &Node) {
     let authority = node.certificates().unwrap().authority();
     let url = node.tls_url().unwrap();
     let (pulsar, admin) = url.split_once("?admin=").unwrap();
     let hosts = [pulsar.trim_start_matches("pulsar+ssl://"), admin.trim_start_matches("https://")];
     for host in hosts {
-        let handshake = |with: &[&str]| {
+        let handshake = |options: &[&str]| {
             let mut openssl = Command::new("openssl");
-            openssl.args(["s_client", "-connect", host, "-verify_return_error"]).args(with);
+            openssl.args(["s_client", "-connect", host, "-verify_return_error"]).args(options);
             openssl.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
             openssl.status().unwrap().success()
         };

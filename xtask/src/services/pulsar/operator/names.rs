@@ -7,7 +7,7 @@ pub(super) fn escaped(name: &str) -> String {
 }
 
 /// `TENANT/NAMESPACE/TOPIC`
-pub(super) fn place(topic: &str) -> String {
+pub(super) fn full_name(topic: &str) -> String {
     let name = topic.strip_prefix("persistent://").unwrap_or(topic);
     let mut parts: Vec<_> = name.splitn(3, '/').collect();
     if parts.len() < 3 {
@@ -17,7 +17,7 @@ pub(super) fn place(topic: &str) -> String {
 }
 
 pub(super) fn topic(topic: &str) -> String {
-    format!("admin/v2/persistent/{}", place(topic))
+    format!("admin/v2/persistent/{}", full_name(topic))
 }
 
 pub(super) fn subscription(topic: &str, subscription: &str) -> String {
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_without_a_place_is_in_the_default_one() {
+    fn short_topic_name_uses_the_default_namespace() {
         assert_eq!(topic("t-1"), "admin/v2/persistent/public/default/t%2D1");
         for full in ["a/b/t", "persistent://a/b/t"] {
             assert_eq!(topic(full), "admin/v2/persistent/a/b/t");

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::Operator;
 use super::names::{namespace, topic};
 use crate::error::Result;
-use crate::wait::{self, SILENT};
+use crate::wait::{self, NO_PROGRESS};
 
 /// Topic policies propagate asynchronously through a system topic.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,7 +32,7 @@ impl Operator {
             self.set(&format!("{}/{policy}", topic(name)), value)?;
         }
         let applied = || Ok(includes(&self.of_topic(name, policy)?, value));
-        wait::until(&format!("{policy} of {name} to be {value}"), PROPAGATION_TIMEOUT, SILENT, applied)
+        wait::until(&format!("{policy} of {name} to be {value}"), PROPAGATION_TIMEOUT, NO_PROGRESS, applied)
     }
 
     /// A policy of a topic, `null` when it has none of its own.
@@ -44,7 +44,12 @@ impl Operator {
     pub fn remove_from_topic(&self, name: &str, policy: &str) -> Result<()> {
         self.remove(&format!("{}/{policy}", topic(name)))?;
         let applied = || Ok(is_unset(&self.of_topic(name, policy)?));
-        wait::until(&format!("the removal of {policy} from {name}"), PROPAGATION_TIMEOUT, SILENT, applied)
+        wait::until(
+            &format!("the removal of {policy} from {name}"),
+            PROPAGATION_TIMEOUT,
+            NO_PROGRESS,
+            applied,
+        )
     }
 }
 
@@ -76,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_is_found_where_the_broker_puts_it() {
+    fn policy_matches_a_nested_or_extended_report() {
         let quota = json!({"limitSize": 5, "policy": "consumer_backlog_eviction"});
         let reported = json!({"limitSize": 5, "limitTime": -1, "policy": "consumer_backlog_eviction"});
         assert!(includes(&json!({"destination_storage": reported}), &quota));

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::names::{subscription, topic};
 use super::{Operator, unexpected};
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 
 /// Where a new subscription begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ impl Operator {
         }
         let path = format!("{}/position/{position}", subscription(on, name));
         let mut response = self.admin.send("GET", &path, None)?;
-        let payload = response.body_mut().read_to_vec().doing(|| format!("reading {path}"))?;
+        let payload = response.body_mut().read_to_vec().with_context(|| format!("reading {path}"))?;
         if !response.status().is_success() {
             let status = response.status().as_u16();
             return Err(Error::new(format!("{path}: {status} {}", String::from_utf8_lossy(&payload))));
@@ -120,7 +120,8 @@ impl Operator {
                 "x-pulsar-message-id" => found.id = value,
                 "x-pulsar-partition-key" => found.key = Some(value),
                 "x-pulsar-property" => {
-                    found.properties = serde_json::from_str(&value).doing(|| format!("reading {value}"))?;
+                    found.properties =
+                        serde_json::from_str(&value).with_context(|| format!("reading {value}"))?;
                 }
                 _ => {}
             }

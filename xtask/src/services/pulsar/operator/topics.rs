@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::names::{escaped, namespace, place, topic};
+use super::names::{escaped, full_name, namespace, topic};
 use super::{Operator, strings, unexpected};
 use crate::error::Result;
 
@@ -31,8 +31,8 @@ impl Operator {
     }
 
     /// The topics of a namespace as `persistent://TENANT/NAMESPACE/TOPIC`, with one entry per partition.
-    pub fn topics(&self, of: &str) -> Result<Vec<String>> {
-        strings(&self.admin.get(&format!("{}/topics", namespace(of)))?)
+    pub fn topics(&self, name: &str) -> Result<Vec<String>> {
+        strings(&self.admin.get(&format!("{}/topics", namespace(name)))?)
     }
 
     /// Unloads a topic, which disconnects all its producers and consumers.
@@ -53,7 +53,7 @@ impl Operator {
 
     /// Gives a topic a schema, such as `{"type": "STRING", "schema": "", "properties": {}}`.
     pub fn upload_schema(&self, name: &str, schema: &Value) -> Result<()> {
-        self.set(&format!("admin/v2/schemas/{}/schema", place(name)), schema)
+        self.set(&format!("admin/v2/schemas/{}/schema", full_name(name)), schema)
     }
 
     /// Publishes payloads without a key, one entry each, and waits for their receipts.
@@ -61,10 +61,10 @@ impl Operator {
         let messages: Vec<_> = payloads.iter().map(|payload| json!({"payload": payload})).collect();
         let schema = json!({"name": "", "schema": "", "type": "STRING", "properties": {}}).to_string();
         let request = json!({"valueSchema": schema, "messages": messages});
-        let response = self.admin.post(&format!("topics/persistent/{}", place(name)), Some(&request))?;
+        let response = self.admin.post(&format!("topics/persistent/{}", full_name(name)), Some(&request))?;
         let results = response["messagePublishResults"].as_array().ok_or_else(|| unexpected(&response))?;
-        let taken = results.iter().filter(|result| result["errorCode"] == 0).count();
-        if taken == payloads.len() { Ok(()) } else { Err(unexpected(&response)) }
+        let accepted = results.iter().filter(|result| result["errorCode"] == 0).count();
+        if accepted == payloads.len() { Ok(()) } else { Err(unexpected(&response)) }
     }
 
     /// Creates a namespace.

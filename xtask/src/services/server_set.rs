@@ -4,9 +4,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::Distribution;
-use crate::error::{Doing, Error, Result};
+use crate::error::{Context, Error, Result};
 
-/// The location of one set of shared servers: a folder and a base port.
+/// One set of shared servers, located by a folder and a base port.
 ///
 /// | port | server |
 /// |---|---|
@@ -27,7 +27,7 @@ use crate::error::{Doing, Error, Result};
 /// | base + 95 | Pulsar, REST |
 /// | base + 96 | Pulsar, bookie |
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ServerSet {
     folder: PathBuf,
     base: u16,
     distribution: Distribution,
@@ -38,7 +38,7 @@ const SPAN: u16 = 100;
 /// Below the kernel's ephemeral range, and distinct from the ports of `.ci/run`.
 const DEFAULT_BASE: u16 = 25_400;
 
-impl Place {
+impl ServerSet {
     /// Reads `AFTERCOMMIT_PORT_BASE` (default 25400) and `AFTERCOMMIT_SERVICES_DIR`, the folder's parent. That defaults
     /// to a folder per user under `/var/tmp`, which is on disk, unlike some `/tmp`, and accessible to PostgreSQL's
     /// user.
@@ -63,7 +63,8 @@ impl Place {
         };
         let uid = rustix::process::geteuid().as_raw();
         let parent = parent.unwrap_or_else(|| PathBuf::from(format!("/var/tmp/aftercommit-services-{uid}")));
-        let parent = std::path::absolute(&parent).doing(|| format!("resolving {}", parent.display()))?;
+        let parent =
+            std::path::absolute(&parent).with_context(|| format!("resolving {}", parent.display()))?;
         Ok(Self { folder: parent.join(base.to_string()), base, distribution: Distribution::Debian })
     }
 
@@ -108,8 +109,9 @@ impl Place {
             .recursive(true)
             .mode(0o755)
             .create(&self.folder)
-            .doing(|| format!("creating {}", self.folder.display()))?;
-        let owner = fs::metadata(&self.folder).doing(|| format!("reading {}", self.folder.display()))?.uid();
+            .with_context(|| format!("creating {}", self.folder.display()))?;
+        let owner =
+            fs::metadata(&self.folder).with_context(|| format!("reading {}", self.folder.display()))?.uid();
         if owner != rustix::process::geteuid().as_raw() {
             return Err(Error::new(format!(
                 "{} belongs to another user: set AFTERCOMMIT_SERVICES_DIR",
@@ -117,8 +119,8 @@ impl Place {
             )));
         }
         let file = self.folder.join("lock");
-        let lock = File::create(&file).doing(|| format!("creating {}", file.display()))?;
-        lock.lock().doing(|| format!("locking {}", file.display()))?;
+        let lock = File::create(&file).with_context(|| format!("creating {}", file.display()))?;
+        lock.lock().with_context(|| format!("locking {}", file.display()))?;
         Ok(lock)
     }
 }
@@ -128,34 +130,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_counted_from_the_base() {
-        let place = Place::new(None, None).unwrap();
-        assert_eq!((place.port(32), place.port(72)), (25_432, 25_472));
-        let place = Place::new(Some("20000"), None).unwrap();
-        assert_eq!((place.port(32), place.port(75)), (20_032, 20_075));
+    fn ports_are_offsets_from_the_base() {
+        let server_set = ServerSet::new(None, None).unwrap();
+        assert_eq!((server_set.port(32), server_set.port(72)), (25_432, 25_472));
+        let server_set = ServerSet::new(Some("20000"), None).unwrap();
+        assert_eq!((server_set.port(32), server_set.port(75)), (20_032, 20_075));
     }
 
     #[test]
-    fn a_base_without_room_for_all_ports_is_refused() {
-        for wrong in ["80", "65436", "65536", "-1", "many"] {
-            let text = Place::new(Some(wrong), None).unwrap_err().to_string();
-            assert!(text.contains(&format!("AFTERCOMMIT_PORT_BASE={wrong}")), "{text}");
+    fn invalid_base_port_is_rejected() {
+        for invalid in ["80", "65436", "65536", "-1", "many"] {
+            let text = ServerSet::new(Some(invalid), None).unwrap_err().to_string();
+            assert!(text.contains(&format!("AFTERCOMMIT_PORT_BASE={invalid}")), "{text}");
         }
-        Place::new(Some("65435"), None).unwrap();
+        ServerSet::new(Some("65435"), None).unwrap();
     }
 
     #[test]
     fn distributions_share_ports_but_not_data() {
-        let place = Place::new(None, None).unwrap();
-        let other = place.other_distribution();
-        assert_eq!(place.port(32), other.port(32));
-        assert_ne!(place.folder(), other.folder());
-        assert_eq!(place.folder(), other.other_distribution().folder());
+        let server_set = ServerSet::new(None, None).unwrap();
+        let other = server_set.other_distribution();
+        assert_eq!(server_set.port(32), other.port(32));
+        assert_ne!(server_set.folder(), other.folder());
+        assert_eq!(server_set.folder(), other.other_distribution().folder());
     }
 
     #[test]
     fn two_bases_never_share_a_folder() {
-        let folder = |base| Place::new(Some(base), Some(PathBuf::from("/x"))).unwrap().folder().to_owned();
+        let folder =
+            |base| ServerSet::new(Some(base), Some(PathBuf::from("/x"))).unwrap().folder().to_owned();
         assert_eq!(folder("2000"), Path::new("/x/2000"));
         assert_ne!(folder("2000"), folder("3000"));
     }
