@@ -11,9 +11,9 @@ use crate::args::AuditArgs;
 use crate::config::{Config, required_database_url};
 use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
-use crate::inbox::{failed, printable};
+use crate::inbox::error::failed;
 use crate::interrupt::{stoppable, unless_stopped};
-use crate::table::{aligned, or_dash, to_the_second};
+use crate::table::{aligned, or_dash, printable, to_the_second};
 use crate::{exit, output};
 
 /// The name of the person who runs this program.

@@ -1,6 +1,7 @@
 //! The config file of `consume`, which `publish`, `doctor` and `dlq` also read.
 
 mod environment;
+mod location;
 pub(crate) mod parameter;
 #[cfg(feature = "config")]
 mod read;
@@ -15,7 +16,6 @@ mod table;
 #[cfg(feature = "config")]
 mod tests;
 
-use std::fmt::{self, Display};
 use std::path::Path;
 use std::time::Duration;
 
@@ -24,17 +24,13 @@ use aftercommit::core::body::json_text;
 use aftercommit::core::{Binding, FailureStorage};
 use aftercommit_diagnostics::{UrlError, check_broker_url, check_database_url};
 
-use self::parameter::Parameter;
-use self::statement::Statement;
+use self::location::Location;
 use crate::args::url::{self, SecretUrl, UrlSetting};
 use crate::error::CliError;
 use crate::mapping::Mapping;
 
 /// The library's default on PostgreSQL.
 const DEFAULT_LANES: usize = 4;
-
-/// The event type of the route for all other messages.
-pub(crate) const ANY_TYPE: &str = "*";
 
 #[derive(Debug)]
 pub(crate) struct Config {
@@ -54,35 +50,6 @@ pub(crate) struct Config {
     pub(crate) max_batch: usize,
     pub(crate) declare: bool,
     pub(crate) migrate: bool,
-}
-
-/// What to do with the messages of some event types.
-#[derive(Clone, Debug)]
-pub(crate) struct Route {
-    pub(crate) event_types: Vec<String>,
-    pub(crate) parameters: Vec<Parameter>,
-    pub(crate) statements: Vec<Statement>,
-}
-
-/// A key in the file.
-#[derive(Clone, Debug)]
-pub(crate) struct Location {
-    file: String,
-    pub(crate) line: usize,
-    key: String,
-}
-
-impl Location {
-    pub(crate) fn error(&self, what: impl Display) -> CliError {
-        CliError::InvalidLine(format!("{self}: {what}"))
-    }
-}
-
-impl Display for Location {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let separator = if self.key.is_empty() { "" } else { ": " };
-        write!(f, "{}:{}{separator}{}", self.file, self.line, self.key)
-    }
 }
 
 impl Config {

@@ -23,7 +23,7 @@ use aftercommit::{ConsumerError, Running};
 use tokio_util::sync::CancellationToken;
 
 use self::dialect::Dialect;
-use self::handler::SqlHandler;
+use self::handler::{BuildConsumer, SqlHandler};
 use self::progress::Effects;
 use crate::args::ConsumeArgs;
 use crate::config::{Config, broker_url, missing_url, required_database_url};
@@ -109,7 +109,7 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run<S: Dialect + RetentionStore>(&self, store: &S) -> Result<u8, CliError> {
+    async fn run<S: BuildConsumer + RetentionStore>(&self, store: &S) -> Result<u8, CliError> {
         let Self { args, config, mapping, service, stop, .. } = *self;
         if let Some(file) = &args.samples {
             return dry_run::run(store, config, mapping, (file, &args.sample)).await;
@@ -147,7 +147,7 @@ impl Job<'_> {
         done.map(|()| exit::OK).map_err(failed)
     }
 
-    async fn start<S: Dialect + RetentionStore>(
+    async fn start<S: BuildConsumer + RetentionStore>(
         &self,
         store: &S,
         effects: &Arc<Effects>,

@@ -14,8 +14,9 @@ use crate::args::consumer::{ConsumerCommand, PauseArgs, TargetArgs};
 use crate::config::{Config, required_database_url};
 use crate::database::Database;
 use crate::error::CliError;
-use crate::inbox::{LABEL, failed, printable};
+use crate::inbox::error::{LABEL, failed};
 use crate::interrupt::{stoppable, unless_stopped};
+use crate::table::printable;
 use crate::{audit, exit, output};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

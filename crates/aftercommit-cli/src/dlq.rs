@@ -18,6 +18,7 @@ use aftercommit::inbox::letters::LettersError;
 use self::target::Target;
 use crate::args::DlqCommand;
 use crate::error::CliError;
+use crate::inbox::error::TABLES_ADVICE;
 use crate::interrupt::stoppable;
 use crate::relay::UNSAFE_ADVICE;
 
@@ -44,7 +45,6 @@ pub(crate) async fn run(command: DlqCommand) -> Result<u8, CliError> {
 
 const NAMES_ADVICE: &str = "check that --source and --consumer match the consumer's subscription; its dead-letter queue is \
     created when the subscription is declared, unless it has failures in the database (--failures database)";
-const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
 const STALLED_ADVICE: &str = "nothing is lost; check for a quota on this client, another reader of these dead letters or an \
     open transaction, then run the command again (a --wait above 60s waits longer)";
 const RETRY_ADVICE: &str = "nothing is lost; fix the cause, then run the command again";

@@ -1,7 +1,7 @@
 //! Exit codes, as listed in `--help`, and error reports.
 
 use crate::error::CliError;
-use crate::{logging, output};
+use crate::output;
 
 pub(crate) const OK: u8 = 0;
 /// The command ran, but found a violation or did not process everything.
@@ -24,8 +24,8 @@ pub(crate) fn report(error: &CliError, json: bool, notes: &[String]) -> u8 {
 
 /// Prints the error, notes and advice to stderr. Returns the exit code.
 pub(crate) fn print_error(error: &CliError, notes: &[String]) -> u8 {
-    if logging::is_json() {
-        tracing::error!(target: logging::STATUS, remedy = error.advice(), exitCode = code(error), "{error}");
+    if output::is_json() {
+        tracing::error!(target: output::STATUS, remedy = error.advice(), exitCode = code(error), "{error}");
         return code(error);
     }
     output::err(format!("error: {error}"));

@@ -1,23 +1,20 @@
 //! `inbox list`, `show`, `stats`, `prune` and `forget`.
 
 mod entries;
+pub(crate) mod error;
 mod forget;
 mod prune;
 mod show;
 mod stats;
 
 use aftercommit::core::StoreError;
-use aftercommit::core::dead_letter::{MAX_ERROR, readable};
 use tokio_util::sync::CancellationToken;
 
+use self::error::{LABEL, failed};
 use crate::args::inbox::RecordsCommand;
-use crate::database::{Database, DatabaseLabel};
+use crate::database::Database;
 use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
-
-const TABLES_ADVICE: &str = "check that this is the consumer's database and schema (--schema NAME); `aftercommit migrate` creates missing tables";
-pub(crate) const LABEL: DatabaseLabel =
-    DatabaseLabel { name: "the consumer's database", advice: TABLES_ADVICE };
 
 pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
     stoppable("finishing the current batch", async |stop| {
@@ -48,14 +45,4 @@ async fn read<T>(
     query: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, CliError> {
     unless_stopped(stop, "the database to read the inbox", async { query.await.map_err(failed) }).await
-}
-
-pub(crate) fn failed(error: StoreError) -> CliError {
-    let advice = if error.is_retryable() { "run the command again" } else { TABLES_ADVICE };
-    CliError::new(error, Some(advice))
-}
-
-/// Stored text, without control characters that a terminal would obey.
-pub(crate) fn printable(text: &str) -> String {
-    readable(text, MAX_ERROR)
 }

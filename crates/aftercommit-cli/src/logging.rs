@@ -1,7 +1,6 @@
 //! Sends the log to stderr, as text or as JSON.
 
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use tracing::{Level, Metadata};
 use tracing_subscriber::filter::{FilterExt as _, LevelFilter, filter_fn};
@@ -11,7 +10,7 @@ use tracing_subscriber::{EnvFilter, Layer as _};
 
 use crate::args::{Command, LogFormat};
 use crate::error::CliError;
-use crate::output;
+use crate::output::{self, STATUS};
 use crate::telemetry::{self, Exporter};
 
 /// Errors, stalled destinations and warnings about a database URL. lapin is off because it logs intentional disconnects
@@ -26,16 +25,6 @@ const INDEX_FILTER: &str = "aftercommit_sql::index=warn";
 
 /// The demo's planned failures would push its link off the screen.
 const DEMO_FILTER: &str = "aftercommit_inbox::lane::failure=off";
-
-/// The target of the program's own messages in a JSON log.
-pub(crate) const STATUS: &str = "aftercommit::status";
-
-static IS_JSON: AtomicBool = AtomicBool::new(false);
-
-/// Whether every line on stderr must be a JSON object.
-pub(crate) fn is_json() -> bool {
-    IS_JSON.load(Ordering::Relaxed)
-}
 
 /// `RUST_LOG` replaces the default filter. Returns the span exporter, if there is one, for the caller to flush.
 pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CliError> {
@@ -57,7 +46,7 @@ pub(crate) fn init(command: &Command) -> Result<Option<Exporter>, CliError> {
         LogFormat::Text => log.boxed(),
         #[cfg(feature = "json-logs")]
         LogFormat::Json => {
-            IS_JSON.store(true, Ordering::Relaxed);
+            output::use_json();
             log.json().flatten_event(true).with_span_list(false).boxed()
         }
         #[cfg(not(feature = "json-logs"))]

@@ -1,5 +1,6 @@
 //! Reads a message as a config file describes: its type, id, key, route and values.
 
+mod convert;
 mod decoder;
 mod encoding;
 mod reader;
@@ -19,9 +20,12 @@ pub(crate) use self::decoder::Decoder;
 use self::reader::Reader;
 pub(crate) use self::reused_ids::ReusedIds;
 pub(crate) use self::value::{MAX_QUOTED, Value};
-use crate::config::parameter::Kind;
+use crate::config::parameter::{Kind, Parameter};
 use crate::config::source::{Part, Source};
-use crate::config::{ANY_TYPE, Route};
+use crate::config::statement::Statement;
+
+/// The event type of the route for all other messages.
+pub(crate) const ANY_TYPE: &str = "*";
 
 #[derive(Clone, Debug)]
 pub(crate) struct Mapping {
@@ -34,6 +38,14 @@ pub(crate) struct Mapping {
     pub(crate) key: Vec<Source>,
     pub(crate) routes: Vec<Route>,
     pub(crate) decoder: Decoder,
+}
+
+/// What to do with the messages of some event types.
+#[derive(Clone, Debug)]
+pub(crate) struct Route {
+    pub(crate) event_types: Vec<String>,
+    pub(crate) parameters: Vec<Parameter>,
+    pub(crate) statements: Vec<Statement>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,7 +123,7 @@ impl Mapping {
             if let (Err(error), false) = (&key, route.statements.is_empty()) {
                 return Err(format!("no ordering key: {error}"));
             }
-            route.parameters.iter().map(|parameter| value::read(&reader, parameter)).collect()
+            route.parameters.iter().map(|parameter| convert::read(&reader, parameter)).collect()
         });
         Mapped { event_type: reader.event_type, id, key: key.unwrap_or_default(), route, values }
     }

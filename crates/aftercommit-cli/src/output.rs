@@ -8,12 +8,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit::core::is_terminal_control;
 
-use crate::logging::{STATUS, is_json};
-
 /// The first error writing to stdout, other than a closed pipe.
 static WRITE_ERROR: Mutex<Option<std::io::Error>> = Mutex::new(None);
 
 static IS_OPEN: AtomicBool = AtomicBool::new(true);
+
+/// The target of the program's own messages in a JSON log.
+pub(crate) const STATUS: &str = "aftercommit::status";
+
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Whether every line on stderr must be a JSON object.
+pub(crate) fn is_json() -> bool {
+    IS_JSON.load(Ordering::Relaxed)
+}
+
+#[cfg(feature = "json-logs")]
+pub(crate) fn use_json() {
+    IS_JSON.store(true, Ordering::Relaxed);
+}
 
 /// Whether every write to stdout has succeeded. A command that only prints can end otherwise.
 pub(crate) fn is_open() -> bool {

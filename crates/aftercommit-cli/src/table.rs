@@ -1,5 +1,6 @@
 //! Formats text tables and their cells.
 
+use aftercommit::core::dead_letter::{MAX_ERROR, readable};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -32,4 +33,9 @@ pub(crate) fn at(time: Option<OffsetDateTime>) -> Option<String> {
 /// Formats a time without fractional seconds.
 pub(crate) fn to_the_second(time: Option<OffsetDateTime>) -> Option<String> {
     at(time.and_then(|time| time.replace_nanosecond(0).ok()))
+}
+
+/// Stored text, without control characters that a terminal would obey.
+pub(crate) fn printable(text: &str) -> String {
+    readable(text, MAX_ERROR)
 }

@@ -4,12 +4,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_admin::Admin;
 use aftercommit_core::StoreError;
 use askama::Template;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-
-use crate::request::Session;
 
 const OUTAGE_ADVICE: &str = "Check that the database is running and reachable.";
 const TABLES_ADVICE: &str = "Check the schema, the table prefix and the role's privileges. With the same schema and prefix, `aftercommit migrate` creates missing tables.";
@@ -57,16 +56,16 @@ impl PageError {
     }
 
     /// For the error of a change, which must not read like that of a page.
-    pub(crate) fn not_changed(session: &Session, error: StoreError) -> Self {
-        let (status, problem) = Self::from(error).explain(session);
+    pub(crate) fn not_changed(admin: &Admin, error: StoreError) -> Self {
+        let (status, problem) = Self::from(error).explain(admin);
         Self::Other(status, Problem { title: "The change failed".to_owned(), ..problem })
     }
 
-    pub(crate) fn explain(&self, session: &Session) -> (StatusCode, Problem) {
+    pub(crate) fn explain(&self, admin: &Admin) -> (StatusCode, Problem) {
         match self {
             Self::Other(status, problem) => (*status, problem.clone()),
             Self::Store(error) => {
-                let (what, advice) = session.admin().explain(error);
+                let (what, advice) = admin.explain(error);
                 let fix = if error.is_retryable() { advice.unwrap_or(OUTAGE_ADVICE) } else { TABLES_ADVICE };
                 (
                     StatusCode::SERVICE_UNAVAILABLE,
@@ -79,14 +78,14 @@ impl PageError {
 
 /// The result of one part of a page. A missing table or privilege affects only that part, and an outage fails the page.
 pub(crate) fn part<T>(
-    session: &Session,
+    admin: &Admin,
     name: &str,
     result: Result<T, impl Into<PageError>>,
 ) -> Result<Result<T, Problem>, PageError> {
     match result.map_err(Into::into) {
         Ok(value) => Ok(Ok(value)),
         Err(PageError::Store(error)) if !error.is_retryable() => {
-            let (_, problem) = PageError::Store(error).explain(session);
+            let (_, problem) = PageError::Store(error).explain(admin);
             Ok(Err(Problem { title: format!("Cannot read {name}"), ..problem }))
         }
         Err(error) => Err(error),

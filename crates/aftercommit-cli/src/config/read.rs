@@ -8,9 +8,10 @@ use aftercommit::{IdSource, Retention, RetryPolicy, Subscription};
 use aftercommit_diagnostics::DatabaseKind;
 
 use super::environment::{expand_name, expand_url};
+use super::location::Location;
 use super::source::{NOTATION, Part, Source};
 use super::syntax::Syntax;
-use super::table::{Entry, File};
+use super::table::{Entry, File, flag};
 use super::{Config, default_prefetch, parse_binding, parse_storage};
 use crate::args::parse_duration;
 use crate::args::url::DATABASE;
@@ -188,11 +189,7 @@ fn sources(
     Ok(all)
 }
 
-pub(super) fn flag(entry: Option<Entry<'_>>, default: bool) -> Result<bool, CliError> {
-    entry.map_or(Ok(default), |entry| entry.boolean())
-}
-
-fn url(entry: Entry<'_>) -> Result<(super::SecretUrl, super::Location), CliError> {
+fn url(entry: Entry<'_>) -> Result<(super::SecretUrl, Location), CliError> {
     Ok((entry.text()?.to_owned().into(), entry.at))
 }
 

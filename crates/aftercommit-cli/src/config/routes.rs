@@ -1,13 +1,12 @@
 //! The tables under `on`: each event type's statements and parameters.
 
 use super::parameter::{Encoding, MAX_SCALE, Parameter, TYPES};
-use super::read::flag;
 use super::source::Source;
 use super::statement::{self, Statement};
 use super::syntax::Syntax;
-use super::table::Entry;
-use super::{ANY_TYPE, Route};
+use super::table::{Entry, flag};
 use crate::error::CliError;
+use crate::mapping::{ANY_TYPE, Route};
 
 /// Without a database, as in `publish`, the statements are not run and may have any syntax.
 pub(super) fn routes(entries: &[Entry<'_>], syntax: Option<Syntax>) -> Result<Vec<Route>, CliError> {

@@ -2,7 +2,7 @@
 //!
 //! It recognises only quotes and comments. The database parses the rest, so that all of its dialect is available.
 
-use super::Location;
+use super::location::Location;
 use super::syntax::{Syntax, Token, is_word};
 use crate::error::CliError;
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use toml::de::{DeTable, DeValue};
 
-use super::Location;
+use super::location::Location;
 use crate::error::CliError;
 
 /// The file's name and text.
@@ -131,4 +131,8 @@ impl<'a> Entry<'a> {
     pub(super) fn count(&self, max: i32) -> Result<usize, CliError> {
         self.integer(1..=max).map(|count| count.unsigned_abs() as usize)
     }
+}
+
+pub(super) fn flag(entry: Option<Entry<'_>>, default: bool) -> Result<bool, CliError> {
+    entry.map_or(Ok(default), |entry| entry.boolean())
 }

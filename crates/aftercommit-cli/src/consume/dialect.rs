@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
-use aftercommit::Consumer;
 use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, SqlSafeStr as _, SqlStr};
 use async_trait::async_trait;
 
-use super::handler::SqlHandler;
 use crate::config::parameter::Parameter;
 use crate::config::statement::Statement;
 use crate::mapping::Value;
@@ -16,11 +14,6 @@ use crate::mapping::Value;
 #[async_trait]
 pub(super) trait Dialect: InboxStore + Clone {
     async fn create_tables(&self) -> Result<(), StoreError>;
-
-    /// Creates a consumer that runs the handler's statements.
-    fn consumer(&self, handler: SqlHandler<Self>, _max_batch: usize) -> Consumer<Self> {
-        Consumer::new(self.clone(), handler)
-    }
 
     /// Prepares a statement without running it. `parameters` are its route's.
     async fn prepare(&self, statement: &Statement, parameters: &[Parameter])

@@ -6,16 +6,15 @@ use std::sync::{Arc, PoisonError, RwLock};
 use aftercommit::core::StoreError;
 use aftercommit::core::dead_letter::readable;
 use aftercommit::sql::sqlx;
-use aftercommit::{Failure, Handled, Handler, Message};
+use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_diagnostics::describe;
 use async_trait::async_trait;
 
 use super::converter;
 use super::dialect::{Cause, Dialect, Prepared};
-use crate::config::Route;
 use crate::config::statement::Statement;
 use crate::error::CliError;
-use crate::mapping::{MAX_QUOTED, Mapping, Value};
+use crate::mapping::{MAX_QUOTED, Mapping, Route, Value};
 
 const POOLER_ADVICE: &str =
     "check the database; behind PgBouncer in transaction mode, add pgbouncer=true to its URL";
@@ -36,6 +35,14 @@ pub(super) struct SqlHandler<S> {
     /// Each statement of each route. It is replaced when its tables change.
     prepared: Vec<Vec<RwLock<Arc<Prepared>>>>,
     store: S,
+}
+
+/// Chooses how a database runs the handler: by default, one message at a time.
+pub(super) trait BuildConsumer: Dialect {
+    /// Creates a consumer that runs the handler's statements.
+    fn consumer(&self, handler: SqlHandler<Self>, _max_batch: usize) -> Consumer<Self> {
+        Consumer::new(self.clone(), handler)
+    }
 }
 
 /// Checks a statement against the database.

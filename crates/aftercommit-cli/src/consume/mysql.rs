@@ -15,6 +15,7 @@ use futures_util::TryStreamExt as _;
 
 use self::decimal::Decimal;
 use super::dialect::{Cause, Dialect, Prepared};
+use super::handler::BuildConsumer;
 use super::insert::Insert;
 use crate::config::parameter::{Encoding, Kind, Parameter};
 use crate::config::statement::Statement;
@@ -34,6 +35,8 @@ const BROKEN_OBJECT: [u16; 5] = [1399, 1356, 1449, 1467, 167];
 const REQUIRED: &str = "SELECT CAST(column_name AS char) FROM information_schema.columns \
     WHERE table_schema = database() AND table_name = ? AND is_nullable = 'NO' AND column_default IS NULL AND extra = '' \
     AND data_type <> 'enum'";
+
+impl BuildConsumer for MySqlInbox {}
 
 #[async_trait]
 impl Dialect for MySqlInbox {

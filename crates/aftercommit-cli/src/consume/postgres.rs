@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use self::batch::Batched;
 use super::dialect::{Cause, Dialect, Prepared, code};
-use super::handler::SqlHandler;
+use super::handler::{BuildConsumer, SqlHandler};
 use super::insert::Insert;
 use crate::config::parameter::Parameter;
 use crate::config::statement::Statement;
@@ -31,12 +31,7 @@ const COLUMN: &str = "SELECT root.relname::text, \
     JOIN pg_class AS root ON root.oid = coalesce(pg_partition_root(t.oid), t.oid) JOIN pg_attribute AS a ON a.attrelid = root.oid \
     WHERE n.nspname = $1 AND t.relname = $2 AND a.attname = $3";
 
-#[async_trait]
-impl Dialect for PgInbox {
-    async fn create_tables(&self) -> Result<(), StoreError> {
-        self.migrate().await
-    }
-
+impl BuildConsumer for PgInbox {
     fn consumer(&self, handler: SqlHandler<Self>, max_batch: usize) -> Consumer<Self> {
         if max_batch > 1 {
             let mut statements =
@@ -51,6 +46,13 @@ impl Dialect for PgInbox {
             );
         }
         Consumer::new(self.clone(), handler)
+    }
+}
+
+#[async_trait]
+impl Dialect for PgInbox {
+    async fn create_tables(&self) -> Result<(), StoreError> {
+        self.migrate().await
     }
 
     async fn prepare(

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 
 use super::dialect::{Cause, Dialect, Prepared, code};
+use super::handler::BuildConsumer;
 use super::insert::Insert;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
@@ -24,6 +25,8 @@ const ERROR: &str = "1";
 /// The columns of a table that an insert must supply. An integer primary key gets the row id.
 const REQUIRED: &str = "SELECT name, cid FROM pragma_table_info(?) \
     WHERE \"notnull\" AND dflt_value IS NULL AND NOT (pk AND upper(type) = 'INTEGER')";
+
+impl BuildConsumer for SqliteInbox {}
 
 #[async_trait]
 impl Dialect for SqliteInbox {

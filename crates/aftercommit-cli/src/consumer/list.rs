@@ -8,8 +8,8 @@ use aftercommit::inbox::control::{ConsumerControl, Instance, Pause};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
-use crate::inbox::{failed, printable};
-use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
+use crate::inbox::error::failed;
+use crate::table::{MAX_CELL, aligned, at, or_dash, printable, to_the_second};
 use crate::{exit, output};
 
 const HEAD: [&str; 7] = ["CONSUMER", "SOURCE", "INSTANCE", "STATE", "LAG", "ERROR AT", "LAST ERROR"];

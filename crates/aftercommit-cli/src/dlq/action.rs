@@ -5,11 +5,9 @@ use std::time::Duration;
 use aftercommit::admin::{Admin, Operation, Recording};
 use aftercommit::core::FailureStorage;
 use aftercommit::inbox::failures::{Query, StoredFailures};
-use aftercommit::inbox::letters::{
-    Bulk, End, Filter, IfHandled, Incomplete, Letter, Objection, Outcome, Summary,
-};
+use aftercommit::inbox::letters::{Bulk, End, Filter, IfHandled, Incomplete, Letter, Outcome, Summary};
 
-use super::report::Report;
+use super::report::{Action, Report};
 use super::target::Target;
 use super::{failed, inbox, store_failed};
 use crate::args::{ActionArgs, ReplayArgs};
@@ -18,12 +16,6 @@ use crate::error::CliError;
 use crate::{audit, output};
 
 const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
-    Replay(IfHandled),
-    Discard,
-}
 
 pub(super) async fn replay(args: &ReplayArgs, target: &Target<'_>) -> Result<u8, CliError> {
     let handled = match (args.force, args.discard_handled) {
@@ -173,31 +165,4 @@ fn counting(
         recording.count(&outcome);
         progress(letter, outcome, summary);
     }
-}
-
-impl Action {
-    /// The verbs for a real run and for a dry run.
-    pub(super) const fn verbs(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Replay(_) => ("replayed", "would replay"),
-            Self::Discard => ("discarded", "would discard"),
-        }
-    }
-}
-
-/// Why a dead letter was kept, and what to do about it.
-pub(super) const fn advice(objection: Objection) -> &'static str {
-    match objection {
-        Objection::Applied => "already handled (--discard-handled discards it)",
-        Objection::Forgotten => {
-            "older than the inbox's retention or of unknown age (--force replays it, and may handle it twice)"
-        }
-        Objection::Blocked => "an earlier dead letter of its key was kept (replay or discard that first)",
-        _ => "already replayed in this run, so it failed again or is a copy (inspect it, then replay again)",
-    }
-}
-
-pub(super) fn label(letter: &Letter) -> String {
-    let event_type = letter.event_type.as_deref().unwrap_or("-");
-    format!("{} ({event_type})", super::format::id(letter))
 }

@@ -2,16 +2,31 @@
 
 use std::time::Instant;
 
-use aftercommit::inbox::letters::{End, Letter, Outcome, Summary};
+use aftercommit::inbox::letters::{End, IfHandled, Letter, Objection, Outcome, Summary};
 use serde_json::{Value, json};
 
-use super::action::{Action, advice, label};
 use super::end::{self, Scan};
 use super::target::Target;
 use super::{PROGRESS_INTERVAL, failed};
 use crate::args::ActionArgs;
 use crate::error::CliError;
 use crate::{exit, output};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Replay(IfHandled),
+    Discard,
+}
+
+impl Action {
+    /// The verbs for a real run and for a dry run.
+    const fn verbs(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Replay(_) => ("replayed", "would replay"),
+            Self::Discard => ("discarded", "would discard"),
+        }
+    }
+}
 
 pub(super) struct Report<'a> {
     args: &'a ActionArgs,
@@ -123,4 +138,21 @@ impl<'a> Report<'a> {
         }
         code
     }
+}
+
+/// Why a dead letter was kept, and what to do about it.
+const fn advice(objection: Objection) -> &'static str {
+    match objection {
+        Objection::Applied => "already handled (--discard-handled discards it)",
+        Objection::Forgotten => {
+            "older than the inbox's retention or of unknown age (--force replays it, and may handle it twice)"
+        }
+        Objection::Blocked => "an earlier dead letter of its key was kept (replay or discard that first)",
+        _ => "already replayed in this run, so it failed again or is a copy (inspect it, then replay again)",
+    }
+}
+
+fn label(letter: &Letter) -> String {
+    let event_type = letter.event_type.as_deref().unwrap_or("-");
+    format!("{} ({event_type})", super::format::id(letter))
 }

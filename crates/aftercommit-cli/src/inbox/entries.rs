@@ -6,10 +6,10 @@ use aftercommit::inbox::admin::{Entry, Filter};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::{printable, read};
+use super::read;
 use crate::args::inbox::ListArgs;
 use crate::error::CliError;
-use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
+use crate::table::{MAX_CELL, aligned, at, or_dash, printable, to_the_second};
 use crate::{exit, output};
 
 pub(super) async fn list(

@@ -5,9 +5,10 @@ use aftercommit::core::ConsumerName;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::{failed, printable};
+use super::error::failed;
 use crate::args::inbox::ForgetArgs;
 use crate::error::CliError;
+use crate::table::printable;
 use crate::{audit, exit, output};
 
 pub(super) async fn run(args: &ForgetArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {

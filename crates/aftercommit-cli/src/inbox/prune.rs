@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
-use super::{failed, printable, read};
+use super::error::failed;
+use super::read;
 use crate::args::format_duration;
 use crate::args::inbox::PruneArgs;
 use crate::error::CliError;
-use crate::table::{at, or_dash, to_the_second};
+use crate::table::{at, or_dash, printable, to_the_second};
 use crate::{audit, exit, output};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);

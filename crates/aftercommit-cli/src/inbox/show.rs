@@ -7,11 +7,11 @@ use aftercommit::inbox::failures::admin::Detail;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::{entries, printable, read};
+use super::{entries, read};
 use crate::args::inbox::ShowArgs;
 use crate::dlq::format::history_fields;
 use crate::error::CliError;
-use crate::table::at;
+use crate::table::{at, printable};
 use crate::{exit, output};
 
 pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {

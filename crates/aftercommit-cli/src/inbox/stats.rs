@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
-use super::{printable, read};
+use super::read;
 use crate::args::inbox::RecordsArgs;
 use crate::args::{format_age, format_duration};
 use crate::error::CliError;
-use crate::table::{aligned, at, or_dash, to_the_second};
+use crate::table::{aligned, at, or_dash, printable, to_the_second};
 use crate::{exit, output};
 
 const HEAD: [&str; 9] = [

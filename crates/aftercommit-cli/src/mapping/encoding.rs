@@ -6,7 +6,7 @@ use num_bigint::BigInt;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::reader::Found;
+use super::reader::{Found, scaled};
 use super::value::Value;
 use crate::config::parameter::{Encoding, MAX_SCALE};
 
@@ -81,16 +81,4 @@ fn decimal(found: &Found<'_>, scale: Option<i32>) -> Option<String> {
     let bytes =
         BASE64_STANDARD.decode(base64).ok().filter(|bytes| (1..=MAX_DECIMAL_BYTES).contains(&bytes.len()))?;
     Some(scaled(&BigInt::from_signed_bytes_be(&bytes).to_string(), scale))
-}
-
-/// Divides an integer by 10 to the power of `scale`.
-pub(super) fn scaled(integer: &str, scale: i32) -> String {
-    let places = scale.unsigned_abs() as usize;
-    if scale <= 0 {
-        return format!("{integer}{}", "0".repeat(places));
-    }
-    let (sign, digits) = integer.split_at(usize::from(integer.starts_with('-')));
-    let digits = format!("{digits:0>width$}", width = places + 1);
-    let (whole, fraction) = digits.split_at(digits.len() - places);
-    format!("{sign}{whole}.{fraction}")
 }

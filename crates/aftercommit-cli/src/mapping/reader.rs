@@ -164,7 +164,19 @@ fn header_text(value: &HeaderValue) -> Option<String> {
         HeaderValue::F32(number) => number.to_string(),
         HeaderValue::F64(number) => number.to_string(),
         HeaderValue::Timestamp(seconds) => seconds.to_string(),
-        HeaderValue::Decimal { scale, value } => super::encoding::scaled(&value.to_string(), (*scale).into()),
+        HeaderValue::Decimal { scale, value } => scaled(&value.to_string(), (*scale).into()),
         other => other.as_i64()?.to_string(),
     })
+}
+
+/// Divides an integer by 10 to the power of `scale`.
+pub(super) fn scaled(integer: &str, scale: i32) -> String {
+    let places = scale.unsigned_abs() as usize;
+    if scale <= 0 {
+        return format!("{integer}{}", "0".repeat(places));
+    }
+    let (sign, digits) = integer.split_at(usize::from(integer.starts_with('-')));
+    let digits = format!("{digits:0>width$}", width = places + 1);
+    let (whole, fraction) = digits.split_at(digits.len() - places);
+    format!("{sign}{whole}.{fraction}")
 }

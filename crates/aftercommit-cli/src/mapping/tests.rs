@@ -60,7 +60,10 @@ fn a_value_that_does_not_fit_is_named() {
         ("{}", "text", Kind::Text),
         (r#""a\u0000""#, "text", Kind::Text),
     ] {
-        assert_eq!(field(json, name), Err(format!("the field /x is not {}: {json}", value::expected(kind))));
+        assert_eq!(
+            field(json, name),
+            Err(format!("the field /x is not {}: {json}", convert::expected(kind)))
+        );
     }
     assert_eq!(field("null", "integer").unwrap_err(), "the field /x is missing or null");
     assert!(field("", "text").unwrap_err().starts_with("cannot read the field /x: the body is not JSON"));

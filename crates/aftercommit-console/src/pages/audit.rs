@@ -73,7 +73,7 @@ pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>
 
 pub(super) async fn stop(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
     let requested = session.admin().audit_log().request_stop(id, &session.user.name).await;
-    requested.map_err(|error| PageError::not_changed(&session, error))?;
+    requested.map_err(|error| PageError::not_changed(session.admin(), error))?;
     Ok(Redirect::to(&format!("change?id={id}")).into_response())
 }
 

@@ -18,7 +18,7 @@ struct ErrorPage {
 /// Replaces the response of an error with its page, which needs the session. An unreadable page reloads itself until it can be read.
 pub(crate) fn render_error(mut response: Response, session: &Session, is_page: bool) -> Response {
     let Some(error) = response.extensions_mut().remove::<PageError>() else { return response };
-    let (status, problem) = error.explain(session);
+    let (status, problem) = error.explain(session.admin());
     let layout =
         Layout::new(session, "", &problem.title).live(is_page && status == StatusCode::SERVICE_UNAVAILABLE);
     (status, render(&ErrorPage { layout, problem })).into_response()

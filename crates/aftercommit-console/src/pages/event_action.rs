@@ -61,7 +61,7 @@ pub(super) async fn start(
     let (filter, selection, admin) =
         (events.filter(), parse::<EventSelection>(&form)?, session.admin().clone());
     let recording = session.record(&Operation::Events(action, &filter), Some(selection.count)).await;
-    let recording = Arc::new(recording.map_err(|error| PageError::not_changed(&session, error))?);
+    let recording = Arc::new(recording.map_err(|error| PageError::not_changed(session.admin(), error))?);
     Ok(audit::follow(&session, Arc::clone(&recording), async move {
         admin.change_selected_events(action, &filter, selection, &recording).await
     }))

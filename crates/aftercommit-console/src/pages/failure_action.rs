@@ -119,7 +119,7 @@ pub(super) async fn start(
         _ => return Err(PageError::invalid("the choice for handled messages is unknown")),
     };
     let recording = session.record(&action.operation(&query, if_handled), Some(form.count as u64)).await;
-    let recording = Arc::new(recording.map_err(|error| PageError::not_changed(&session, error))?);
+    let recording = Arc::new(recording.map_err(|error| PageError::not_changed(session.admin(), error))?);
     let bulk =
         if action == Action::Discard { Bulk::discard() } else { Bulk::replay().if_handled(if_handled) };
     let (bulk, failures) = (bulk.stop_on(recording.stop().clone()), session.admin().failures().clone());

@@ -45,7 +45,8 @@ pub(super) async fn list(
     let (mut query, reads) = (selection.query()?, &session.console.reads);
     let invalid = || PageError::invalid("the position in the list is malformed");
     let after = position.after.as_deref().map(|text| Cursor::parse(text).ok_or_else(invalid)).transpose()?;
-    let consumers = part(&session, "the consumers", session.admin().consumers().await)?.unwrap_or_default();
+    let consumers =
+        part(session.admin(), "the consumers", session.admin().consumers().await)?.unwrap_or_default();
 
     query.limit = Some(PAGE_SIZE);
     let (failures, listed) = (session.admin().failures().clone(), query.clone());

@@ -64,11 +64,13 @@ struct Figure {
 pub(super) async fn show(session: Session) -> PageResult {
     let (reads, [for_totals, for_backlog]) =
         (&session.console.reads, [(); 2].map(|()| session.admin().clone()));
-    let consumers = part(&session, "the consumers", session.admin().consumers().await)?;
+    let consumers = part(session.admin(), "the consumers", session.admin().consumers().await)?;
     let totals = reads.get("totals".to_owned(), async move { for_totals.stored_totals().await }).await;
     let backlog = reads.get("backlog".to_owned(), async move { for_backlog.backlog().await }).await;
-    let (totals, backlog) =
-        (part(&session, "the stored messages", totals)?, part(&session, "the outbox", backlog)?);
+    let (totals, backlog) = (
+        part(session.admin(), "the stored messages", totals)?,
+        part(session.admin(), "the outbox", backlog)?,
+    );
     let problems = Vec::from_iter(
         [consumers.as_ref().err(), totals.as_ref().err(), backlog.as_ref().err()]
             .into_iter()

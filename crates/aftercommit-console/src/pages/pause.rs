@@ -52,7 +52,7 @@ pub(super) async fn confirm(session: Session, Params(target): Params<Target>) ->
 pub(super) async fn pause(session: Session, Params(target): Params<Target>, form: String) -> PageResult {
     let (Form { reason }, (consumer, earlier)) = (parse(&form)?, target.known(&session).await?);
     let reason = given(reason.trim()).or(earlier.map(|pause| pause.reason)).unwrap_or_default();
-    let failed = |error| PageError::not_changed(&session, error);
+    let failed = |error| PageError::not_changed(session.admin(), error);
     let recording =
         session.record(&Operation::Pause(consumer.as_str(), &reason), None).await.map_err(failed)?;
     session.admin().pause(&consumer, &reason, recording).await.map_err(failed)?;
@@ -61,7 +61,7 @@ pub(super) async fn pause(session: Session, Params(target): Params<Target>, form
 
 pub(super) async fn resume(session: Session, Params(target): Params<Target>) -> PageResult {
     let (consumer, _) = target.known(&session).await?;
-    let failed = |error| PageError::not_changed(&session, error);
+    let failed = |error| PageError::not_changed(session.admin(), error);
     let recording = session.record(&Operation::Resume(consumer.as_str()), None).await.map_err(failed)?;
     session.admin().resume(&consumer, recording).await.map_err(failed)?;
     Ok(Redirect::to("overview").into_response())

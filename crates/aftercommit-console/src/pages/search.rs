@@ -107,7 +107,9 @@ impl Timeline {
         name: &str,
         result: Result<Vec<T>, StoreError>,
     ) -> Result<Vec<T>, PageError> {
-        Ok(part(session, name, result)?.map_err(|problem| self.problems.push(problem)).unwrap_or_default())
+        Ok(part(session.admin(), name, result)?
+            .map_err(|problem| self.problems.push(problem))
+            .unwrap_or_default())
     }
 }
 

@@ -1,0 +1,74 @@
+//! Converts a part of a message to the value that a parameter binds.
+
+use aftercommit::core::dead_letter::readable;
+
+use super::encoding;
+use super::reader::{Found, Reader};
+use super::value::{MAX_QUOTED, Value};
+use crate::config::parameter::{Kind, Parameter};
+use crate::config::source::Part;
+use crate::json::Document;
+
+/// The error is a dead letter's reason.
+pub(super) fn read(reader: &Reader<'_>, parameter: &Parameter) -> Result<Value, String> {
+    let Parameter { source, kind, encoding, is_optional, .. } = parameter;
+    let found = match (kind, encoding) {
+        (Kind::Bytes, None) => reader.find_raw(source),
+        (Kind::Json, _) if source.part == Part::Body => reader.find_json(source),
+        _ => reader.find(source),
+    };
+    let Some(found) = found? else {
+        return if *is_optional { Ok(null(*kind)) } else { Err(reader.missing(source)) };
+    };
+    let value = match encoding {
+        Some(encoding) => encoding::decode(&found, *encoding).ok_or_else(|| encoding::expected(*encoding)),
+        None => convert(&found, *kind).ok_or_else(|| expected(*kind)),
+    };
+    value
+        .map_err(|expected| format!("{source} is not {expected}: {}", readable(&found.written(), MAX_QUOTED)))
+}
+
+const fn null(kind: Kind) -> Value {
+    match kind {
+        Kind::Text | Kind::Decimal | Kind::Json => Value::Text(None),
+        Kind::Integer => Value::Integer(None),
+        Kind::Boolean => Value::Boolean(None),
+        Kind::Bytes => Value::Bytes(None),
+    }
+}
+
+pub(super) const fn expected(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Text => "text (UTF-8 without NUL)",
+        Kind::Integer => "a signed 64-bit integer",
+        Kind::Decimal => "a number",
+        Kind::Boolean => "true or false",
+        Kind::Json => "JSON",
+        Kind::Bytes => "a string",
+    }
+}
+
+/// Numbers and booleans may be quoted, as protobuf's JSON does with 64-bit integers. Nothing is rounded.
+fn convert(found: &Found<'_>, kind: Kind) -> Option<Value> {
+    let text = match (found, kind) {
+        (Found::Json(json), Kind::Json) => return Some(Value::Text(Some(json.to_string()))),
+        (_, Kind::Bytes) => return found.bytes().map(|bytes| Value::Bytes(Some(bytes))),
+        _ => found.text()?,
+    };
+    let is_valid = match kind {
+        Kind::Boolean => return text.parse().ok().map(|value| Value::Boolean(Some(value))),
+        Kind::Integer => {
+            let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
+            let is_whole = fraction.bytes().all(|digit| digit == b'0');
+            return whole.parse().ok().filter(|_| is_whole).map(|value| Value::Integer(Some(value)));
+        }
+        // PostgreSQL cannot store NUL, and SQLite's functions stop at it.
+        Kind::Text | Kind::Bytes => !text.contains('\0'),
+        // The float is discarded. The other characters would admit NaN and infinity.
+        Kind::Decimal => {
+            text.parse::<f64>().is_ok() && text.bytes().all(|byte| b"0123456789+-.eE".contains(&byte))
+        }
+        Kind::Json => Document::parse(text.as_bytes()).is_ok(),
+    };
+    is_valid.then_some(Value::Text(Some(text)))
+}
