@@ -29,6 +29,7 @@ pub mod budget;
 pub mod capabilities;
 mod chain;
 pub mod cloud_events;
+mod config_error;
 mod converter;
 pub mod dead_letter;
 pub mod delivery;

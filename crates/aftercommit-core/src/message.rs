@@ -10,7 +10,7 @@ use time::OffsetDateTime;
 
 use crate::failure::Failure;
 use crate::headers::{HeaderValue, Headers};
-use crate::identity::MessageId;
+use crate::identity::message_id::MessageId;
 
 /// The [native](Message::native) property in which a source states why it could not decode a body. Such a message is poison.
 pub const UNREADABLE: &str = "unreadable";

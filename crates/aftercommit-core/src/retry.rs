@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::config_error::ConfigError;
 use crate::failure::FailureClass;
-use crate::subscription::ConfigError;
 
 /// What happens after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

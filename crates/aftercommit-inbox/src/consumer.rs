@@ -1,4 +1,4 @@
-//! The consumer: its builder, startup and shutdown.
+//! The consumer and its builder methods.
 
 pub(crate) mod advice;
 mod lag;
@@ -11,18 +11,17 @@ pub(crate) mod shutdown;
 mod start;
 pub(crate) mod supervisor;
 mod topology;
-pub(crate) mod worker;
+mod worker;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Failure, Subscription};
+use aftercommit_core::Failure;
 
-use self::running::Running;
 use self::settings::Settings;
 use crate::breaker::Selection;
-use crate::error::ConsumerError;
-use crate::handler::call::{AnyHandler, Mode};
+use crate::handler::call::AnyHandler;
+use crate::handler::mode::Mode;
 use crate::handler::{BatchHandler, Handler};
 use crate::lease::{LeaseHandler, LeaseStore, Leasing};
 use crate::rate_limit::RateLimit;
@@ -37,7 +36,7 @@ use crate::store::InboxStore;
 /// was committed.
 ///
 /// ```no_run
-/// # use aftercommit_core::{Broker, Failure, Subscription};
+/// # use aftercommit_core::Failure;
 /// # use aftercommit_inbox::Handled;
 /// # struct PgConnection;
 /// # #[derive(serde::Deserialize)]
@@ -89,7 +88,7 @@ impl<S: InboxStore> Consumer<S> {
     /// handler runs at least once, for one instance at a time, and holds no transaction or connection.
     ///
     /// ```no_run
-    /// # use aftercommit_core::{Broker, Failure, Subscription};
+    /// # use aftercommit_core::Failure;
     /// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(
     /// #     store: impl aftercommit_inbox::LeaseStore,
@@ -312,83 +311,5 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub fn on_parked(self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
         self.on_dead_letter(callback)
-    }
-
-    /// Checks the database and the broker, and starts consuming.
-    ///
-    /// # Errors
-    /// [`ConsumerError`], naming the setting, table, queue or privilege that is missing or wrong. Nothing was consumed.
-    ///
-    /// # Cancel safety
-    /// A dropped future has consumed nothing.
-    pub async fn start(
-        self,
-        broker: Arc<dyn Broker>,
-        subscription: Subscription,
-    ) -> Result<Running, ConsumerError> {
-        self.start_all(broker, [subscription]).await
-    }
-
-    /// Like [`start`](Self::start), for several subscriptions with this handler. They share one health, one shutdown, the
-    /// memory budget and the pool; each has its own [lanes](Self::lanes). For different handlers, use [`Running::join`].
-    ///
-    /// Subscriptions with the same consumer name share an inbox, so ids must be unique across their sources.
-    ///
-    /// # Errors
-    /// As [`start`](Self::start), and if there is no subscription or one is repeated. None has consumed anything.
-    ///
-    /// # Cancel safety
-    /// A dropped future has consumed nothing.
-    pub async fn start_all(
-        self,
-        broker: Arc<dyn Broker>,
-        subscriptions: impl IntoIterator<Item = Subscription>,
-    ) -> Result<Running, ConsumerError> {
-        start::start(self, broker, Vec::from_iter(subscriptions)).await
-    }
-
-    /// Starts and runs until `until` is ready, then shuts down gracefully: starts no further handler,
-    /// commits and acknowledges finished work, and releases the other messages for redelivery.
-    ///
-    /// # Errors
-    /// [`ConsumerError`] if startup fails, the consumer fails while running, or the shutdown times out.
-    ///
-    /// # Cancel safety
-    /// Dropping the future begins a graceful shutdown in the background.
-    pub async fn run(
-        self,
-        broker: Arc<dyn Broker>,
-        subscription: Subscription,
-        until: impl Future<Output = ()> + Send,
-    ) -> Result<(), ConsumerError> {
-        let running = self.start(broker, subscription).await?;
-        running.until(until).await
-    }
-
-    /// Like [`run`](Self::run), for several subscriptions; see [`start_all`](Self::start_all).
-    ///
-    /// ```no_run
-    /// # use aftercommit_core::{Broker, Subscription};
-    /// # use aftercommit_inbox::{Consumer, InboxStore, Router, shutdown_signal};
-    /// # async fn example<S: InboxStore>(store: S, router: Router<S>, broker: std::sync::Arc<dyn Broker>)
-    /// # -> Result<(), Box<dyn std::error::Error>> {
-    /// let subscriptions = [Subscription::new("billing", "orders")?, Subscription::new("billing", "refunds")?];
-    /// Consumer::new(store, router).run_all(broker, subscriptions, shutdown_signal()).await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// As [`run`](Self::run). A failure of one subscription shuts the others down.
-    ///
-    /// # Cancel safety
-    /// Dropping the future begins a graceful shutdown in the background.
-    pub async fn run_all(
-        self,
-        broker: Arc<dyn Broker>,
-        subscriptions: impl IntoIterator<Item = Subscription>,
-        until: impl Future<Output = ()> + Send,
-    ) -> Result<(), ConsumerError> {
-        let running = self.start_all(broker, subscriptions).await?;
-        running.until(until).await
     }
 }

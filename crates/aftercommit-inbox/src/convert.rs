@@ -1,55 +1,20 @@
-//! Runs the [converters](Converter), and chooses the key by which a delivery is ordered.
+//! Runs the [converters](aftercommit_core::Converter), and chooses the key by which a delivery is ordered.
+
+pub(crate) mod hooks;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use aftercommit_core::{ConsumerName, Converter, Delivery, Message, chain, inert};
-use bytes::Bytes;
-use futures_util::FutureExt as _;
+use aftercommit_core::cloud_events::{self, Attributes};
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{ConsumerName, Delivery, HeaderValue, IdSource, Message, chain, inert, origin};
 use sha2::{Digest as _, Sha256};
 
 use crate::consumer::settings::Settings;
-use crate::lane::identify::restore_fields;
-use crate::lane::job::panic_text;
+use crate::panic::panic_text;
 
 /// A longer key is replaced by its digest, because it has to fit a dead letter's header. Databases store it, so it must not change.
 const MAX_DERIVED_KEY: usize = 256;
-
-/// The application's functions that see every message.
-#[derive(Clone, Default)]
-pub(crate) struct Hooks {
-    pub(crate) converters: Vec<Arc<dyn Converter>>,
-    pub(crate) key: Option<Arc<dyn Fn(&Message) -> Option<Bytes> + Send + Sync>>,
-    pub(crate) on_committed: Option<Arc<dyn Fn(&Message) + Send + Sync>>,
-}
-
-impl Hooks {
-    /// The error is the reason of an outage. Cancel safe.
-    pub(crate) async fn load(&self, deliveries: &[Delivery]) -> Result<(), String> {
-        for converter in &self.converters {
-            let messages = Vec::from_iter(deliveries.iter().map(|delivery| &*delivery.message));
-            let loaded = AssertUnwindSafe(converter.load(&messages)).catch_unwind().await;
-            loaded
-                .map_err(|panic| format!("the converter panicked: {}", panic_text(&*panic)))?
-                .map_err(|error| chain(&*error))?;
-        }
-        Ok(())
-    }
-
-    pub(crate) fn committed(&self, message: &Message) {
-        if let Some(callback) = &self.on_committed
-            && let Err(panic) = catch_unwind(AssertUnwindSafe(|| callback(message)))
-        {
-            tracing::error!(panic = %inert(panic_text(&*panic)), "on_committed callback panicked");
-        }
-    }
-}
-
-impl std::fmt::Debug for Hooks {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Hooks").field("converters", &self.converters.len()).finish_non_exhaustive()
-    }
-}
 
 /// A message after the converters. It is not kept while the delivery waits, because the memory budget counts only the original.
 pub(crate) struct Converted {
@@ -93,8 +58,34 @@ pub(crate) fn set_ordering_key(delivery: &mut Delivery, settings: &Settings, con
     }
 }
 
+/// Sets the origin of a retry to that of its first delivery, and the type and time of a CloudEvent.
+pub(crate) fn restore_fields(message: &mut Arc<Message>, settings: &Settings, consumer: &ConsumerName) {
+    // Another consumer's diagnostics, which its handler forwarded, describe another publish.
+    let is_own_retry =
+        message.headers.get(header::CONSUMER).and_then(HeaderValue::as_str) == Some(consumer.as_str());
+    if let Some(first) = is_own_retry.then(|| origin::recorded(&message.headers)).flatten() {
+        Arc::make_mut(message).origin = first;
+    }
+    if let Some(event) = cloud_event(message, settings) {
+        let message = Arc::make_mut(message);
+        message.event_type.get_or_insert(event.event_type);
+        message.occurred_at = message.occurred_at.or(event.time);
+    }
+}
+
+fn cloud_event(message: &Message, settings: &Settings) -> Option<Attributes> {
+    Attributes::from_headers(message).or_else(|| {
+        // Without this condition, every JSON body would be parsed twice.
+        let is_expected =
+            settings.ids.source == IdSource::CloudEvents || cloud_events::is_declared_structured(message);
+        (is_expected && settings.check_body(message).is_ok()).then(|| Attributes::from_body(message))?
+    })
+}
+
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::testing::delivery;
 

@@ -56,12 +56,6 @@ struct Shared<S: InboxStore> {
 }
 
 impl<S: InboxStore> Deduplicator<S> {
-    /// Begins the configuration. Ids are unique within `consumer`, so give each sender its own name.
-    #[must_use]
-    pub fn builder(store: S, consumer: impl Into<String>) -> DeduplicatorBuilder<S> {
-        DeduplicatorBuilder::new(store, consumer.into())
-    }
-
     /// Runs `effect` unless the inbox has a record of `id`, and commits its writes together with that record.
     ///
     /// Returns the closure's value after the commit, or `None` for a duplicate. While another call or process has the id in an open

@@ -16,13 +16,9 @@ use crate::lane::job::PreparedBatch;
 use blocked::{Blocked, DeadLetterGuard, Until};
 use in_flight::InFlight;
 use queues::Queues;
+pub(crate) use queues::key_of;
 
 const BACKLOG_PER_LANE: usize = 10;
-
-/// The key by which a delivery is ordered.
-pub(crate) fn key_of(delivery: &Delivery) -> Option<&[u8]> {
-    delivery.ordering_key().map(|key| &key[..])
-}
 
 /// The queues between the source and the lanes.
 ///

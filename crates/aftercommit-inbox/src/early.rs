@@ -3,54 +3,26 @@
 //! They wait in the client, unacknowledged and without blocking their key, while one query polls all their aggregates. [`held`]
 //! decides when one runs again, and when it returns to the broker so that its predecessor can be received.
 
+pub(crate) mod event;
 mod held;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::{
-    BoxFuture, Capabilities, Delivery, Diagnostics, RetryPolicy, StoreError, chain, inert,
-};
+use aftercommit_core::{BoxFuture, Capabilities, Delivery, Diagnostics, RetryPolicy, chain, inert};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::TaskTracker;
 
+use self::event::{Early, LastApplied};
 use self::held::HeldEvents;
 use crate::dispatch::Dispatch;
 use crate::failures::Gap;
 use crate::metrics::Metrics;
 use crate::settle::Settler;
 
-/// The default gap timeout of a policy with short delays. The predecessor may be waiting in another instance's prefetch.
-const MIN_GAP_TIMEOUT: Duration = Duration::from_secs(10);
-
 const MIN_POLL: Duration = Duration::from_millis(5);
 const MAX_POLL: Duration = Duration::from_millis(200);
-
-/// Calls [`SequenceStore::last_applied`](crate::SequenceStore::last_applied).
-pub(crate) type LastApplied =
-    Arc<dyn Fn(Vec<String>) -> BoxFuture<'static, Result<Vec<i64>, StoreError>> + Send + Sync>;
-
-/// The source of an early event's failure, by which the lane recognises it.
-#[derive(Clone, thiserror::Error)]
-#[error("{gap}")]
-pub(crate) struct Early {
-    pub(crate) gap: Gap,
-    pub(crate) timeout: Option<Duration>,
-    pub(crate) last_applied: LastApplied,
-}
-
-impl Early {
-    pub(crate) fn timeout(&self, retry: &RetryPolicy) -> Duration {
-        self.timeout.unwrap_or_else(|| retry.longest().max(MIN_GAP_TIMEOUT))
-    }
-}
-
-impl std::fmt::Debug for Early {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Early").field("gap", &self.gap).finish_non_exhaustive()
-    }
-}
 
 /// One subscription's early events. Clones share them.
 #[derive(Clone)]

@@ -17,7 +17,8 @@ mod delivery_limit;
 mod gauges;
 mod lane;
 mod poller;
-mod record;
+pub(crate) mod record;
+mod schedule;
 mod store;
 mod window;
 
@@ -27,8 +28,9 @@ pub use admin::{FailureAdmin, Query, StoredFailures};
 pub use cause::{cause, may_contain};
 pub(crate) use delivery::{StoredRow, stored_rows};
 pub(crate) use gauges::monitor_totals;
-pub(crate) use poller::{Poller, Schedule};
+pub(crate) use poller::Poller;
 pub use record::{Attempt, Gap, KeyId, Record, Scope, State, Transition};
+use schedule::Schedule;
 pub use store::{
     DueRow, FailureSession, FailureStore, LeaseRequest, Leased, LeasedKey, Limits, Pending, Totals,
 };

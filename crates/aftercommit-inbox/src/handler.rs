@@ -2,6 +2,7 @@
 
 pub(crate) mod call;
 pub(crate) mod decode;
+pub(crate) mod mode;
 pub(crate) mod router;
 pub(crate) mod sequence;
 pub(crate) mod typed;

@@ -1,12 +1,12 @@
 //! A lane: a task that processes one batch at a time on one connection.
 //!
-//! [`job`] groups the deliveries by id, [`admission`] decides when they start, and [`crash_loop`] guards the redelivered ones.
+//! [`prepare`](mod@prepare) groups the deliveries by id, [`admission`] decides when they start, and [`crash_loop`] guards the redelivered ones.
 //! [`execute`] runs each [`transaction`] that the [`plan`] yields, [`disposition`] settles the jobs, and [`failure`] retries or
 //! dead-letters the failed ones. Under load, [`claim_ahead`] lets consecutive transactions share a round trip.
 
-pub(crate) mod admission;
+mod admission;
 pub(crate) mod batch_size;
-pub(crate) mod claim_ahead;
+mod claim_ahead;
 mod crash_loop;
 mod deferral;
 mod disposition;
@@ -17,6 +17,7 @@ pub(crate) mod generated_id;
 pub(crate) mod identify;
 pub(crate) mod job;
 mod plan;
+mod prepare;
 pub(crate) mod sessions;
 pub(crate) mod transaction;
 
@@ -27,11 +28,11 @@ use aftercommit_core::{ConsumerName, Delivery, MessageId, RetryPolicy, chain, in
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::batch_size::BatchSize;
-use self::claim_ahead::Begun;
+use self::batch_size::{BATCH_BUDGET, BatchSize};
 use self::job::Job;
+use self::prepare::{Begun, prepare};
 use self::sessions::Sessions;
-use self::transaction::BATCH_BUDGET;
+use crate::backoff::outage_backoff;
 use crate::breaker::{Breaker, Probe};
 use crate::consumer::advice::Load;
 use crate::consumer::settings::Settings;
@@ -39,7 +40,8 @@ use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::early::EarlyEvents;
 use crate::failures::Storage;
-use crate::handler::call::{Mode, Spans};
+use crate::handler::call::Spans;
+use crate::handler::mode::Mode;
 use crate::health::gate::{Gate, Paused};
 use crate::health::{Busy, SubscriptionHealth};
 use crate::lease::{Completions, Held};
@@ -123,7 +125,7 @@ impl<S: InboxStore> Lane<S> {
         while let Some(deliveries) = self.take().await {
             let _busy = self.busy.enter();
             let deliveries = self.store_blocked(deliveries).await;
-            let mut batch = job::prepare(deliveries, &self.settings, &self.consumer);
+            let mut batch = prepare(deliveries, &self.settings, &self.consumer);
             let ids = self.dispatch.begin(&mut batch);
             self.process(Begun { batch, ids }).await;
             while let Some(next) = self.next.take() {
@@ -250,7 +252,7 @@ impl<S: InboxStore> Lane<S> {
             self.busy.touch();
             // The first reconnect is immediate.
             if self.consecutive_failures > 0 {
-                let wait = tokio::time::sleep(admission::outage_backoff(self.consecutive_failures - 1));
+                let wait = tokio::time::sleep(outage_backoff(self.consecutive_failures - 1));
                 if self.stop.run_until_cancelled(wait).await.is_none() {
                     return false;
                 }

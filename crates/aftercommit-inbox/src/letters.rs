@@ -147,22 +147,6 @@ impl DeadLetters {
         Ok(Browsing::new(self.open(filter, filter.browsing_window()).await?))
     }
 
-    /// Starts a scan in which each dead letter can be replayed or discarded.
-    ///
-    /// # Errors
-    /// [`LettersError::Broker`] if the dead letters cannot be opened, or [`LettersError::Store`] if the inbox check
-    /// fails.
-    ///
-    /// # Cancel safety
-    /// Cancel safe.
-    pub async fn take(&self, filter: &Filter) -> Result<Taking, LettersError> {
-        if let Some(inbox) = &self.inbox {
-            inbox.check().await?;
-        }
-        let publisher = self.broker.publisher().await?;
-        Ok(Taking::new(self.clone(), publisher, self.open(filter, usize::MAX).await?))
-    }
-
     async fn open(&self, filter: &Filter, window: usize) -> Result<Reader, LettersError> {
         let mut subscription = self.subscription.clone();
         // The same for every scan: a quorum queue puts what one reader releases behind what an earlier one released.

@@ -17,6 +17,7 @@
 
 pub mod admin;
 pub mod audit;
+mod backoff;
 mod breaker;
 mod consumer;
 pub mod control;
@@ -34,6 +35,7 @@ mod lane;
 pub mod lease;
 pub mod letters;
 mod metrics;
+mod panic;
 mod rate_limit;
 pub mod retention;
 mod settle;

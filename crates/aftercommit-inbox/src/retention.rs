@@ -24,10 +24,10 @@ use aftercommit_core::{ConfigError, ConsumerName, Subscription};
 
 pub(crate) use intake::Intake;
 pub use progress::{ProgressReport, ProgressStore, Recorded, SourceProgress};
-pub use prune::{Prune, Pruned};
+pub use prune::Pruned;
 pub(crate) use pruner::Pruner;
 pub(crate) use reporter::Reporter;
-pub use store::{Report, RetentionStore};
+pub use store::{Prune, Report, RetentionStore};
 
 /// The longest age that is subtracted from a timestamp: 100 years.
 pub const MAX_AGE: Duration = Duration::from_hours(100 * 365 * 24);

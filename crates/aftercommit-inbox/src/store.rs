@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use crate::control::ConsumerControl;
+pub use crate::failures::record::Failures;
 use crate::failures::{FailureAdmin, FailureSession, FailureStore};
 use crate::retention::ProgressStore;
 
@@ -175,24 +176,31 @@ pub trait Session: Send {
     /// Returns the connection for the handler, inside the transaction. A nested `begin` creates a savepoint.
     fn connection(&mut self) -> &mut Self::Connection;
 
-    /// Creates a savepoint around one handler call.
+    /// Creates a savepoint around one handler call. The consumer uses no savepoints; a dry run and the store conformance suite do.
     ///
     /// # Errors
-    /// [`StoreError`] if the statement fails.
-    async fn savepoint(&mut self) -> Result<(), StoreError>;
+    /// [`StoreError`] if the statement fails. Default: [`Fault::Refused`], as for [`release`](Self::release) and
+    /// [`rollback_to`](Self::rollback_to).
+    async fn savepoint(&mut self) -> Result<(), StoreError> {
+        Err(no_savepoints())
+    }
 
     /// Releases the savepoint, keeping its changes.
     ///
     /// # Errors
     /// [`Fault::Aborted`] if the handler ignored an SQL error, so that the savepoint cannot be released.
     /// [`rollback_to`](Self::rollback_to) may still be called.
-    async fn release(&mut self) -> Result<(), StoreError>;
+    async fn release(&mut self) -> Result<(), StoreError> {
+        Err(no_savepoints())
+    }
 
     /// Rolls back to the savepoint. The transaction continues.
     ///
     /// # Errors
     /// [`StoreError`]: the whole transaction is lost.
-    async fn rollback_to(&mut self) -> Result<(), StoreError>;
+    async fn rollback_to(&mut self) -> Result<(), StoreError> {
+        Err(no_savepoints())
+    }
 
     /// Deletes this transaction's claims of unhandled messages, which a commit would turn into duplicates.
     ///
@@ -370,26 +378,13 @@ pub trait Session: Send {
     fn discard(self);
 }
 
+fn no_savepoints() -> StoreError {
+    let what =
+        "the session has no savepoints; implement or forward Session::savepoint, release and rollback_to";
+    StoreError::new(Fault::Refused, what)
+}
+
 pub(crate) fn failures_of(session: &mut impl Session) -> Result<&mut dyn FailureSession, StoreError> {
     let what = "the session cannot store failures; implement or forward Session::failures";
     session.failures().ok_or_else(|| StoreError::new(Fault::Schema, what))
-}
-
-/// The failures of one message so far.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failures {
-    /// The number of failures, including the latest.
-    pub count: u32,
-    /// When the first was recorded, by the database's clock.
-    pub first_at: OffsetDateTime,
-    /// When the last was recorded, by the database's clock.
-    pub last_at: OffsetDateTime,
-}
-
-impl Failures {
-    /// Creates the result of [`Session::record_failure`].
-    #[must_use]
-    pub const fn new(count: u32, first_at: OffsetDateTime, last_at: OffsetDateTime) -> Self {
-        Self { count, first_at, last_at }
-    }
 }

@@ -2,8 +2,10 @@
 
 pub(crate) mod batch;
 mod claim;
+pub(crate) mod failed;
+pub(crate) mod kind;
 pub(crate) mod lease;
-pub(crate) mod record;
+mod record;
 pub(crate) mod scan;
 pub(crate) mod stalled;
 
@@ -15,8 +17,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::lane::batch::{InFlightBatch, InFlightBatches};
+use crate::lane::failed::OnFailed;
+use crate::lane::kind::LaneKind;
 use crate::lane::lease::Lease;
-use crate::lane::record::OnFailed;
 use crate::lane::scan::ScanWindow;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::settings::Settings;
@@ -31,16 +34,6 @@ const MIN_SLOW_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// Looking for retries reads past every fresh event that is due, so under a backlog it gets one part in this many of the time.
 const RETRY_SCAN_RATIO: u32 = 20;
-
-/// Which events a lane claims. Retries have their own lane so that many of them cannot delay fresh events.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LaneKind {
-    /// Events that were never refused.
-    Fresh,
-    /// Events that were refused before.
-    Retry,
-    All,
-}
 
 pub(crate) struct Lane<S> {
     pub(crate) store: RetryingStore<S>,

@@ -28,7 +28,7 @@ pub use crate::metrics::name as metric;
 pub use admin::OutboxAdmin;
 pub use error::RelayError;
 pub use event::{Event, EventError};
-pub use lane::record::Failed;
+pub use lane::failed::Failed;
 pub use order::{Order, Orders};
 pub use relay::Relay;
 pub use relay::health::Health;

@@ -17,11 +17,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::RelayError;
+use crate::lane::Lane;
 use crate::lane::batch::InFlightBatches;
-use crate::lane::record::{Failed, OnFailed};
+use crate::lane::failed::{Failed, OnFailed};
+use crate::lane::kind::LaneKind;
 use crate::lane::scan::{RescanSignal, ScanWindow};
 use crate::lane::stalled::StalledLane;
-use crate::lane::{Lane, LaneKind};
 use crate::metrics::Metrics;
 use crate::order::Orders;
 use crate::relay::maintenance::Maintenance;

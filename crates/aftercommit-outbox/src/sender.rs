@@ -21,7 +21,7 @@ use aftercommit_core::{Publisher, Signal};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore};
 use tokio::time::Instant;
 
-use crate::lane::LaneKind;
+use crate::lane::kind::LaneKind;
 use crate::sender::log_throttle::LogThrottle;
 use crate::sender::outcome::PublishOutcome;
 use crate::sender::stalled::StalledDestinations;

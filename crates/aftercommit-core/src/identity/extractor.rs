@@ -3,7 +3,7 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use super::{IdError, MessageId};
+use super::message_id::{IdError, MessageId};
 use crate::message::Message;
 
 type Extract = dyn Fn(&Message) -> Result<MessageId, IdError> + Send + Sync;

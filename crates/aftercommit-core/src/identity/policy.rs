@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 
-use super::{Extractor, IdError, MessageId, as_text, position};
+use super::extractor::Extractor;
+use super::message_id::{IdError, MessageId, as_text, join};
+use super::position;
 use crate::headers::HeaderValue;
 use crate::message::Message;
 use crate::{body, cloud_events};
@@ -147,19 +149,6 @@ fn joined(fields: &[Field], message: &Message) -> Result<MessageId, IdError> {
         parts.push(part(field, message, &mut json)?);
     }
     join(&parts)
-}
-
-/// Joins the parts with `:`, escaping `:` and `\` with `\`. Otherwise `a:b` + `c` and `a` + `b:c` would be the same id.
-pub(super) fn join(parts: &[String]) -> Result<MessageId, IdError> {
-    match parts {
-        [] => Err(IdError::Missing),
-        [only] => MessageId::new(only.as_str()),
-        _ => {
-            let escaped: Vec<_> =
-                parts.iter().map(|part| part.replace('\\', "\\\\").replace(':', "\\:")).collect();
-            MessageId::new(escaped.join(":"))
-        }
-    }
 }
 
 fn part(field: &Field, message: &Message, json: &mut Option<Value>) -> Result<String, IdError> {

@@ -2,7 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 
-use super::{IdError, MessageId};
+use super::message_id::{IdError, MessageId};
 use crate::headers::{HeaderValue, Headers};
 use crate::message::{Message, Origin};
 use crate::origin;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::lane::transaction::BATCH_BUDGET;
+use crate::lane::batch_size::BATCH_BUDGET;
 
 /// The share of its time from which a lane counts as fully used. The rest goes to settling and waiting for messages.
 const SATURATED: f64 = 0.8;

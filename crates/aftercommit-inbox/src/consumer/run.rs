@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, ConfigError, ConsumerName, Hint, IdSource, Message, MessageId, Publisher, RetryPolicy, Source,
-    Subscription, inert,
+    Broker, ConfigError, ConsumerName, Hint, IdSource, Message, MessageId, RetryPolicy, Subscription, inert,
 };
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::Consumer;
 use crate::consumer::supervisor::{LaneFailure, Supervisor};
-use crate::consumer::worker::{Shared, Worker};
+use crate::consumer::worker::{Opened, Shared, Worker};
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::early::EarlyEvents;
@@ -29,14 +28,6 @@ use crate::lease::Completions;
 use crate::settle::waiting::Waiting;
 use crate::settle::{Dependencies, ResetAttempts, Settler};
 use crate::store::{InboxStore, Session as _};
-
-/// The connections of a run that has consumed nothing yet.
-pub(super) struct Opened<S: InboxStore> {
-    publisher: Option<Box<dyn Publisher>>,
-    source: Box<dyn Source>,
-    /// One for each lane, unless the lanes share theirs.
-    sessions: Vec<S::Session>,
-}
 
 impl<S: InboxStore> Worker<S> {
     /// Cancel safe.

@@ -7,7 +7,7 @@ use aftercommit_core::message::UNREADABLE;
 use aftercommit_core::{ConfigError, HeaderValue, IdPolicy, Message, MissingId};
 
 use crate::breaker;
-use crate::convert::Hooks;
+use crate::convert::hooks::Hooks;
 use crate::rate_limit::RateLimit;
 use crate::retention::Retention;
 

@@ -16,7 +16,7 @@ use crate::consumer::worker::{Shared, Worker};
 use crate::control::Agent;
 use crate::error::ConsumerError;
 use crate::failures::FailureStore;
-use crate::handler::call::Mode;
+use crate::handler::mode::Mode;
 use crate::health::SubscriptionHealth;
 use crate::lane::sessions::Sessions;
 use crate::lease::new_token;
@@ -24,7 +24,87 @@ use crate::metrics::Metrics;
 use crate::rate_limit::Limiter;
 use crate::store::InboxStore;
 
-pub(crate) async fn start<S: InboxStore>(
+impl<S: InboxStore> Consumer<S> {
+    /// Checks the database and the broker, and starts consuming.
+    ///
+    /// # Errors
+    /// [`ConsumerError`], naming the setting, table, queue or privilege that is missing or wrong. Nothing was consumed.
+    ///
+    /// # Cancel safety
+    /// A dropped future has consumed nothing.
+    pub async fn start(
+        self,
+        broker: Arc<dyn Broker>,
+        subscription: Subscription,
+    ) -> Result<Running, ConsumerError> {
+        self.start_all(broker, [subscription]).await
+    }
+
+    /// Like [`start`](Self::start), for several subscriptions with this handler. They share one health, one shutdown, the
+    /// memory budget and the pool; each has its own [lanes](Self::lanes). For different handlers, use [`Running::join`].
+    ///
+    /// Subscriptions with the same consumer name share an inbox, so ids must be unique across their sources.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start), and if there is no subscription or one is repeated. None has consumed anything.
+    ///
+    /// # Cancel safety
+    /// A dropped future has consumed nothing.
+    pub async fn start_all(
+        self,
+        broker: Arc<dyn Broker>,
+        subscriptions: impl IntoIterator<Item = Subscription>,
+    ) -> Result<Running, ConsumerError> {
+        start(self, broker, Vec::from_iter(subscriptions)).await
+    }
+
+    /// Starts and runs until `until` is ready, then shuts down gracefully: starts no further handler,
+    /// commits and acknowledges finished work, and releases the other messages for redelivery.
+    ///
+    /// # Errors
+    /// [`ConsumerError`] if startup fails, the consumer fails while running, or the shutdown times out.
+    ///
+    /// # Cancel safety
+    /// Dropping the future begins a graceful shutdown in the background.
+    pub async fn run(
+        self,
+        broker: Arc<dyn Broker>,
+        subscription: Subscription,
+        until: impl Future<Output = ()> + Send,
+    ) -> Result<(), ConsumerError> {
+        let running = self.start(broker, subscription).await?;
+        running.until(until).await
+    }
+
+    /// Like [`run`](Self::run), for several subscriptions; see [`start_all`](Self::start_all).
+    ///
+    /// ```no_run
+    /// # use aftercommit_core::{Broker, Subscription};
+    /// # use aftercommit_inbox::{Consumer, InboxStore, Router, shutdown_signal};
+    /// # async fn example<S: InboxStore>(store: S, router: Router<S>, broker: std::sync::Arc<dyn Broker>)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let subscriptions = [Subscription::new("billing", "orders")?, Subscription::new("billing", "refunds")?];
+    /// Consumer::new(store, router).run_all(broker, subscriptions, shutdown_signal()).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`run`](Self::run). A failure of one subscription shuts the others down.
+    ///
+    /// # Cancel safety
+    /// Dropping the future begins a graceful shutdown in the background.
+    pub async fn run_all(
+        self,
+        broker: Arc<dyn Broker>,
+        subscriptions: impl IntoIterator<Item = Subscription>,
+        until: impl Future<Output = ()> + Send,
+    ) -> Result<(), ConsumerError> {
+        let running = self.start_all(broker, subscriptions).await?;
+        running.until(until).await
+    }
+}
+
+async fn start<S: InboxStore>(
     mut consumer: Consumer<S>,
     broker: Arc<dyn Broker>,
     mut subscriptions: Vec<Subscription>,

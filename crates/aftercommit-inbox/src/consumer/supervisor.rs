@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::backoff::outage_backoff;
 use crate::consumer::settings::Settings;
 use crate::convert::set_ordering_key;
 use crate::dispatch::Dispatch;
@@ -18,7 +19,6 @@ use crate::error::ConsumerError;
 use crate::failures::Storage;
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
-use crate::lane::admission::outage_backoff;
 use crate::metrics::Metrics;
 use crate::retention::Intake;
 use crate::settle::waiting::Waiting;

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Signal, Subscription, chain, inert};
+use aftercommit_core::{Broker, Publisher, Signal, Source, Subscription, chain, inert};
 use metrics::Gauge;
 use tokio::time::{sleep, timeout};
 
+use crate::backoff::outage_backoff;
 use crate::breaker::Breaker;
 use crate::consumer::Consumer;
 use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::monitors::Monitors;
-use crate::consumer::run::Opened;
 use crate::consumer::running::Running;
 use crate::consumer::settings::Sizes;
 use crate::consumer::supervisor::Supervisor;
@@ -19,7 +19,6 @@ use crate::control::Agent;
 use crate::error::ConsumerError;
 use crate::failures::FailureStore;
 use crate::health::{RunHealth, SubscriptionHealth};
-use crate::lane::admission::outage_backoff;
 use crate::lane::sessions::Sessions;
 use crate::metrics::{Metrics, name, source_gauge};
 use crate::rate_limit::Limiter;
@@ -30,21 +29,21 @@ use crate::store::InboxStore;
 const DEREGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the subscriptions of one [`Consumer`] share.
-pub(crate) struct Shared<S: InboxStore> {
-    pub(crate) consumer: Consumer<S>,
-    pub(crate) broker: Arc<dyn Broker>,
+pub(super) struct Shared<S: InboxStore> {
+    pub(super) consumer: Consumer<S>,
+    pub(super) broker: Arc<dyn Broker>,
     /// Set if lanes borrow their connections.
     pub(super) sessions: Option<Sessions<S::Session>>,
     pub(super) limiter: Option<Arc<Limiter>>,
 }
 
 /// A subscription that has passed its checks.
-pub(crate) struct Worker<S: InboxStore> {
-    pub(crate) shared: Arc<Shared<S>>,
-    pub(crate) subscription: Subscription,
-    pub(crate) health: SubscriptionHealth,
-    pub(crate) metrics: Metrics,
-    pub(crate) intake: Arc<Intake>,
+pub(super) struct Worker<S: InboxStore> {
+    pub(super) shared: Arc<Shared<S>>,
+    pub(super) subscription: Subscription,
+    pub(super) health: SubscriptionHealth,
+    pub(super) metrics: Metrics,
+    pub(super) intake: Arc<Intake>,
     pub(super) sizes: Sizes,
     pub(super) load: Load,
     /// Whether another subscription has the same consumer name.
@@ -54,6 +53,14 @@ pub(crate) struct Worker<S: InboxStore> {
     pub(super) topology: Signal,
     pub(super) breaker: Arc<Breaker>,
     pub(super) has_opened: bool,
+}
+
+/// The connections of a run that has consumed nothing yet.
+pub(super) struct Opened<S: InboxStore> {
+    pub(super) publisher: Option<Box<dyn Publisher>>,
+    pub(super) source: Box<dyn Source>,
+    /// One for each lane, unless the lanes share theirs.
+    pub(super) sessions: Vec<S::Session>,
 }
 
 impl<S: InboxStore> Worker<S> {
@@ -85,6 +92,7 @@ impl<S: InboxStore> Worker<S> {
         };
         // In lease mode the lanes wait for their handlers, and with a rate limit a growing lag is intended.
         let has_advice = !shared.consumer.mode.is_leased() && settings.rate_limit.is_none();
+        let has_reporter = shared.consumer.retention.is_some() || settings.lag_every.is_some();
         Monitors {
             broker: &shared.broker,
             subscription,
@@ -95,7 +103,19 @@ impl<S: InboxStore> Worker<S> {
             failures: self.failures.clone().map(|(store, _)| store),
             advisor: has_advice.then(|| Advisor::new(self.load.clone(), limits)),
             agent,
-            reporter: Reporter::new(self),
+            reporter: has_reporter.then(|| {
+                let (progress, retention) =
+                    (shared.consumer.store.progress_store(), shared.consumer.retention.clone());
+                Reporter::new(
+                    &shared.broker,
+                    subscription,
+                    health,
+                    &self.intake,
+                    &self.metrics,
+                    progress,
+                    retention,
+                )
+            }),
         }
     }
 

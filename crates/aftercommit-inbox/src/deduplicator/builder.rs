@@ -7,7 +7,8 @@ use aftercommit_core::{ConfigError, Subscription};
 use tokio_util::sync::CancellationToken;
 
 use super::in_flight::InFlight;
-use super::{Deduplicator, Shared, pruning};
+use super::pruning::{self, BROKER};
+use super::{Deduplicator, Shared};
 use crate::consumer::settings::Settings;
 use crate::error::ConsumerError;
 use crate::lane::sessions::Sessions;
@@ -15,8 +16,7 @@ use crate::metrics::Metrics;
 use crate::retention::{Retention, RetentionStore};
 use crate::store::InboxStore;
 
-/// In place of a broker and a queue, in metric labels and `inbox_sources`.
-pub(super) const BROKER: &str = "none";
+/// In place of a queue, in `inbox_sources`.
 const SOURCE: &str = "direct";
 
 /// Configures a [`Deduplicator`].
@@ -29,17 +29,21 @@ pub struct DeduplicatorBuilder<S> {
     retention: Option<(Retention, Arc<dyn RetentionStore>)>,
 }
 
-impl<S: InboxStore> DeduplicatorBuilder<S> {
-    pub(super) fn new(store: S, consumer: String) -> Self {
-        Self {
+impl<S: InboxStore> Deduplicator<S> {
+    /// Begins the configuration. Ids are unique within `consumer`, so give each sender its own name.
+    #[must_use]
+    pub fn builder(store: S, consumer: impl Into<String>) -> DeduplicatorBuilder<S> {
+        DeduplicatorBuilder {
             store: Arc::new(store),
-            consumer,
+            consumer: consumer.into(),
             lanes: None,
             deadline: Duration::from_secs(60),
             retention: None,
         }
     }
+}
 
+impl<S: InboxStore> DeduplicatorBuilder<S> {
     /// How many transactions run concurrently; further calls wait. Default: 4, or the pool's size less two if that is smaller.
     #[must_use]
     pub const fn lanes(mut self, lanes: usize) -> Self {

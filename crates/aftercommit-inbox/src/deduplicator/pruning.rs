@@ -8,10 +8,12 @@ use aftercommit_core::{Subscription, chain};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::builder::BROKER;
 use crate::lease::new_token;
 use crate::metrics::Metrics;
 use crate::retention::{ProgressReport, ProgressStore, Pruner, Retention, RetentionStore};
+
+/// In place of a broker, in metric labels and `inbox_sources`.
+pub(super) const BROKER: &str = "none";
 
 pub(super) fn spawn(
     retention: Retention,

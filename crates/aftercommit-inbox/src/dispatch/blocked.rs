@@ -12,8 +12,7 @@ use aftercommit_core::{Delivery, Message};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::key_of;
-use super::queues::Queues;
+use super::queues::{Queues, key_of};
 use crate::metrics::{BlockedKey, Metrics};
 
 /// How often a lane checks its blocked deliveries for loss. A partition rebalance waits until they are dropped.

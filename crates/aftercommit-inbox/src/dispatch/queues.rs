@@ -8,7 +8,6 @@ use aftercommit_core::Delivery;
 use foldhash::{HashMap, HashMapExt as _};
 use tokio::time::Instant;
 
-use super::key_of;
 use crate::failures::StoredRow;
 
 type Key = Arc<[u8]>;
@@ -357,4 +356,9 @@ impl Queues {
         all.sort_unstable_by_key(|queued| queued.rank.arrival);
         all.into_iter().map(|queued| queued.delivery)
     }
+}
+
+/// The key by which a delivery is ordered.
+pub(crate) fn key_of(delivery: &Delivery) -> Option<&[u8]> {
+    delivery.ordering_key().map(|key| &key[..])
 }

@@ -16,9 +16,9 @@ pub use bulk::retry_conflicts;
 pub(crate) use entry::serialize_time;
 pub use entry::{Detail, Entry, HistoryItem, Page};
 pub use import::Imported;
-pub use query::{Cursor, Query};
+pub use query::{Cursor, Query, Span};
 pub use stats::{Backlog, Cause, Stats, StatsBuilder};
-pub use store::{FailureAdmin, Matches, Span};
+pub use store::{FailureAdmin, Matches};
 
 use crate::InboxStore;
 

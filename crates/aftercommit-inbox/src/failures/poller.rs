@@ -1,28 +1,24 @@
 //! Leases due keys, passes their rows to the lanes, and renews and releases the leases.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, Fault, Signal, StoreError, chain, inert};
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::delivery::{KeyLease, Loaded};
+use super::schedule::{MAX_INTERVAL, MIN_INTERVAL};
 use super::window::Window;
 use super::{KeyId, LeaseRequest, Limits, Storage};
 use crate::consumer::settings::{Settings, Sizes};
-use crate::convert::Hooks;
+use crate::convert::hooks::Hooks;
 use crate::dispatch::Dispatch;
 use crate::lease::new_token;
 use crate::metrics::Metrics;
-
-/// The longest time until an instance notices another's rows, or a replay.
-const MAX_INTERVAL: Duration = Duration::from_millis(500);
-const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The longest time for which finished keys are collected while the lanes have enough rows.
 const MAX_LINGER: Duration = Duration::from_millis(100);
@@ -32,32 +28,6 @@ const MAX_LEASE: Duration = Duration::from_secs(10);
 
 /// The minimum interval of the search for closed gaps, as a multiple of its duration, which grows with the number of gaps.
 const EARLY_IDLE_FACTOR: u32 = 10;
-
-/// Lets lanes advance the poller's next query.
-#[derive(Default)]
-pub(crate) struct Schedule {
-    next: watch::Sender<Option<Instant>>,
-    has_new_gap: AtomicBool,
-}
-
-impl Schedule {
-    pub(super) fn poll_within(&self, delay: Duration) {
-        let at = Instant::now() + delay.clamp(MIN_INTERVAL, MAX_INTERVAL);
-        self.next.send_if_modified(|next| {
-            let is_earlier = next.is_none_or(|next| at < next);
-            if is_earlier {
-                *next = Some(at);
-            }
-            is_earlier
-        });
-    }
-
-    /// Most gaps close within milliseconds, so the search for closed ones starts at its shortest interval.
-    pub(super) fn gap_stored(&self) {
-        self.has_new_gap.store(true, Ordering::Release);
-        self.poll_within(MIN_INTERVAL);
-    }
-}
 
 pub(crate) struct Poller {
     storage: Arc<Storage>,

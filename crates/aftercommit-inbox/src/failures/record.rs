@@ -7,9 +7,8 @@ use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{ConsumerName, FailureClass, Message, MessageId, Subscription};
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
+use time::OffsetDateTime;
 use uuid::Uuid;
-
-use crate::store::Failures;
 
 /// The subscription that rows belong to, and the order that it keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -227,6 +226,25 @@ impl Transition {
             (_, Some(_)) => State::Early,
             (_, None) => State::Retrying,
         }
+    }
+}
+
+/// The failures of one message so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Failures {
+    /// The number of failures, including the latest.
+    pub count: u32,
+    /// When the first was recorded, by the database's clock.
+    pub first_at: OffsetDateTime,
+    /// When the last was recorded, by the database's clock.
+    pub last_at: OffsetDateTime,
+}
+
+impl Failures {
+    /// Creates the result of [`Session::record_failure`](crate::Session::record_failure).
+    #[must_use]
+    pub const fn new(count: u32, first_at: OffsetDateTime, last_at: OffsetDateTime) -> Self {
+        Self { count, first_at, last_at }
     }
 }
 

@@ -10,37 +10,8 @@ use futures_util::future::BoxFuture;
 use tracing::{Instrument as _, Span};
 
 use crate::handler::{BatchHandler, Handled, Handler};
-use crate::lane::job::panic_text;
-use crate::lease::Leasing;
+use crate::panic::panic_text;
 use crate::store::{Fault, InboxStore, StoreError};
-
-/// How a consumer calls the application.
-pub(crate) enum Mode<S: InboxStore> {
-    Transactional(Arc<AnyHandler<S>>),
-    Leased(Arc<Leasing<S>>),
-}
-
-impl<S: InboxStore> Mode<S> {
-    pub(crate) const fn is_leased(&self) -> bool {
-        matches!(self, Self::Leased(_))
-    }
-
-    pub(crate) fn decode(&self, message: &Message) -> Result<(), Failure> {
-        match self {
-            Self::Transactional(handler) => handler.decode(message),
-            Self::Leased(leasing) => leasing.decode(message),
-        }
-    }
-}
-
-impl<S: InboxStore> Clone for Mode<S> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Transactional(handler) => Self::Transactional(Arc::clone(handler)),
-            Self::Leased(leasing) => Self::Leased(Arc::clone(leasing)),
-        }
-    }
-}
 
 /// A type-erased handler of either kind.
 pub(crate) enum AnyHandler<S: InboxStore> {
@@ -57,7 +28,7 @@ pub(crate) enum CallError {
 }
 
 impl<S: InboxStore> AnyHandler<S> {
-    fn decode(&self, message: &Message) -> Result<(), Failure> {
+    pub(super) fn decode(&self, message: &Message) -> Result<(), Failure> {
         match self {
             Self::Single(handler) => handler.decode(message),
             Self::Batch(handler) => handler.decode(message),

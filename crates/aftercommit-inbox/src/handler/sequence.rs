@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use sha2::{Digest as _, Sha256};
 
 pub use self::store::{Advance, SequenceStore};
-use crate::early::Early;
+use crate::early::event::Early;
 use crate::failures::Gap;
 use crate::handler::call::store_failure;
 use crate::handler::{Handled, Handler};

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{backoff, inert};
+use aftercommit_core::inert;
 use tokio::time::{sleep, timeout};
 
+use crate::backoff::outage_backoff;
 use crate::breaker::Admission;
 use crate::lane::Lane;
 use crate::lane::job::{Failed, Job};
@@ -75,8 +76,4 @@ impl<S: InboxStore> Lane<S> {
         }
         None
     }
-}
-
-pub(crate) fn outage_backoff(step: u32) -> Duration {
-    backoff::delay(step, Duration::from_millis(100), Duration::from_secs(5))
 }

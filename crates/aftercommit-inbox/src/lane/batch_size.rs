@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+/// After this long a batch starts no further handler and commits, so that it releases its locks.
+pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
+
 /// Contention divides the size by this. Deadlocks stall every lane, so the size must fall in few steps.
 const REDUCTION: usize = 8;
 

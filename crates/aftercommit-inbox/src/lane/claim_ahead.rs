@@ -9,14 +9,8 @@ use crate::consumer::settings::Settings;
 use crate::dispatch::Dispatch;
 use crate::failures::StoredRow;
 use crate::lane::Lane;
-use crate::lane::job::{self, PreparedBatch};
+use crate::lane::prepare::{Begun, prepare};
 use crate::store::{InboxStore, Session as _};
-
-/// A batch whose ids are registered as in flight.
-pub(crate) struct Begun {
-    pub(super) batch: PreparedBatch,
-    pub(super) ids: Vec<MessageId>,
-}
 
 /// Takes the lane's next message into `next`, and returns the id to claim for it.
 pub(super) fn take_next(
@@ -28,7 +22,7 @@ pub(super) fn take_next(
     // The others need the connection before their claim.
     let delivery =
         dispatch.take_ahead(lane, |it| it.redelivered == Redelivered::No && StoredRow::of(it).is_none())?;
-    let mut batch = job::prepare(vec![delivery], settings, consumer);
+    let mut batch = prepare(vec![delivery], settings, consumer);
     let ids = dispatch.begin(&mut batch);
     let job = next.insert(Begun { batch, ids }).batch.jobs.first()?;
     job.id_error.is_none().then(|| job.id.clone())

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::dispatch::blocked::{DeadLetterGuard, Until};
-use crate::handler::call::{AnyHandler, Mode};
+use crate::handler::call::AnyHandler;
+use crate::handler::mode::Mode;
 use crate::lane::Lane;
 use crate::lane::claim_ahead::take_next;
 use crate::lane::job::{Failed, Job};

@@ -3,16 +3,14 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use aftercommit_core::cloud_events::{self, Attributes};
-use aftercommit_core::dead_letter::header;
 use aftercommit_core::identity::{Field, IdError, Resolved, position};
-use aftercommit_core::{ConsumerName, Delivery, HeaderValue, IdPolicy, IdSource, Message, MessageId, origin};
+use aftercommit_core::{ConsumerName, Delivery, IdPolicy, IdSource, Message, MessageId};
 
 use super::generated_id;
-use super::job::panic_text;
 use crate::consumer::settings::Settings;
-use crate::convert::Converted;
+use crate::convert::{Converted, restore_fields};
 use crate::failures::StoredRow;
+use crate::panic::panic_text;
 
 const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(pointer), IdSource::CloudEvents, \
     IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() if the broker has positions; \
@@ -95,28 +93,4 @@ pub(super) fn for_handler(
     }
     restore_fields(&mut message, settings, consumer);
     message
-}
-
-/// Sets the origin of a retry to that of its first delivery, and the type and time of a CloudEvent.
-pub(crate) fn restore_fields(message: &mut Arc<Message>, settings: &Settings, consumer: &ConsumerName) {
-    // Another consumer's diagnostics, which its handler forwarded, describe another publish.
-    let is_own_retry =
-        message.headers.get(header::CONSUMER).and_then(HeaderValue::as_str) == Some(consumer.as_str());
-    if let Some(first) = is_own_retry.then(|| origin::recorded(&message.headers)).flatten() {
-        Arc::make_mut(message).origin = first;
-    }
-    if let Some(event) = cloud_event(message, settings) {
-        let message = Arc::make_mut(message);
-        message.event_type.get_or_insert(event.event_type);
-        message.occurred_at = message.occurred_at.or(event.time);
-    }
-}
-
-fn cloud_event(message: &Message, settings: &Settings) -> Option<Attributes> {
-    Attributes::from_headers(message).or_else(|| {
-        // Without this condition, every JSON body would be parsed twice.
-        let is_expected =
-            settings.ids.source == IdSource::CloudEvents || cloud_events::is_declared_structured(message);
-        (is_expected && settings.check_body(message).is_ok()).then(|| Attributes::from_body(message))?
-    })
 }

@@ -1,18 +1,14 @@
-//! Groups a batch's deliveries into jobs, one per message id.
+//! A job, the deliveries of one message id in a batch, and its verdict.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, MessageId};
+use aftercommit_core::{Delivery, Failure, FailureClass, Message, MessageId};
 use bytes::Bytes;
-use foldhash::{HashMap, HashMapExt as _};
 
-use super::generated_id::random_id;
-use super::identify::{for_handler, identify};
-use crate::consumer::settings::Settings;
-use crate::convert::convert;
-use crate::early::Early;
+use crate::early::event::Early;
+use crate::panic::panic_text;
 
 /// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
 #[derive(Debug)]
@@ -116,59 +112,6 @@ pub(crate) struct PreparedBatch {
     pub(crate) generated_ids: usize,
 }
 
-/// Resolves the ids of a batch, and merges deliveries of the same id into one job.
-pub(crate) fn prepare(
-    deliveries: Vec<Delivery>,
-    settings: &Settings,
-    consumer: &ConsumerName,
-) -> PreparedBatch {
-    let mut batch = PreparedBatch { jobs: Vec::with_capacity(deliveries.len()), ..PreparedBatch::default() };
-    let mut known: HashMap<MessageId, usize> = HashMap::with_capacity(deliveries.len());
-    for delivery in deliveries {
-        if delivery.is_lost() {
-            batch.lost += 1;
-            continue;
-        }
-        let (converted, key) = (convert(&delivery, settings, consumer), delivery.ordering_key().cloned());
-        let (id, generated_key) = match identify(&delivery, &converted, settings) {
-            Ok(ids) => ids,
-            Err(error) => {
-                let (message, deliveries) = (converted.message, vec![delivery]);
-                let id_error = Some(error);
-                batch.jobs.extend(random_id().map(|id| Job {
-                    id,
-                    message,
-                    key,
-                    deliveries,
-                    generated_key: None,
-                    has_effect: false,
-                    id_error,
-                    conversion_error: None,
-                }));
-                continue;
-            }
-        };
-        let index = *known.entry(id.clone()).or_insert(batch.jobs.len());
-        if let Some(job) = batch.jobs.get_mut(index) {
-            job.deliveries.push(delivery);
-            continue;
-        }
-        let message = for_handler(converted.message, (&id, generated_key.is_some()), settings, consumer);
-        batch.generated_ids += usize::from(generated_key.is_some());
-        batch.jobs.push(Job {
-            id,
-            message,
-            key,
-            deliveries: vec![delivery],
-            generated_key,
-            has_effect: false,
-            id_error: None,
-            conversion_error: converted.error,
-        });
-    }
-    batch
-}
-
 /// Decodes a message, and treats a panic as poison.
 pub(crate) fn decode_caught(
     message: &Message,
@@ -180,13 +123,4 @@ pub(crate) fn decode_caught(
             Err(Failed::new(FailureClass::Poison, format!("decoding panicked: {}", panic_text(&*panic))))
         }
     }
-}
-
-/// Returns a panic's message.
-pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {
-    panic
-        .downcast_ref::<&str>()
-        .copied()
-        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no message")
 }

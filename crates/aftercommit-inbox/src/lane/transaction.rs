@@ -11,11 +11,9 @@ use crate::failures::{StoredRow, stored_rows};
 use crate::handler::Handled;
 use crate::handler::call::{AnyHandler, CallError, Spans, in_span};
 use crate::health::Busy;
+use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, NextClaim, Session, StoreError, failures_of};
-
-/// After this long a batch starts no further handler and commits, so that it releases its locks.
-pub(crate) const BATCH_BUDGET: Duration = Duration::from_millis(100);
 
 /// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
 /// is unknown.

@@ -1,19 +1,16 @@
 //! Retries the completion of a successful call. The lane keeps the lease and the result, because a redelivery would repeat the call.
 
+mod retry;
+
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{Next, RetryPolicy, Signal, inert};
-use tokio::time::{Instant, sleep};
+use aftercommit_core::{Next, RetryPolicy, Signal};
+use tokio::time::Instant;
 
-use super::NotHeld;
-use crate::lane::Lane;
-use crate::lane::admission::outage_backoff;
-use crate::lane::job::{Failed, Job, Verdict};
-use crate::store::InboxStore;
-
-const CALL_SUCCEEDED: &str = "the handler's call had succeeded, and a replay repeats it";
+use crate::backoff::outage_backoff;
+use crate::lane::job::Failed;
 
 /// However short the retry delays are, a completion outlasts a lock or a deploy of this length.
 const MIN_RETRY_TIME: Duration = Duration::from_mins(1);
@@ -104,42 +101,10 @@ impl Completions {
     }
 }
 
-impl<S: InboxStore> Lane<S> {
-    /// If `done` has a completion that is to run again, removes its job and returns it after a backoff.
-    pub(crate) async fn retry_completion(&mut self, done: &mut Vec<(Job, Verdict)>) -> Option<Job> {
-        let (held, (job, verdict)) = (self.held.as_mut()?, done.last_mut()?);
-        let backoff = match verdict {
-            Verdict::Busy => Some(outage_backoff(0)),
-            Verdict::Failed(failed) if !failed.broke_transaction && !failed.is_caused_by::<NotHeld>() => {
-                let backoff = self.completions.after_failure(&mut held.stalled, failed);
-                if backoff.is_some() {
-                    self.health.record_error(&failed.error);
-                    tracing::warn!(
-                        consumer = %self.consumer, message_id = %inert(&job.id), error = %inert(&failed.error),
-                        "failed to commit the result of a successful call; retrying without repeating the call"
-                    );
-                } else {
-                    (failed.is_final, failed.early) = (true, None);
-                    failed.error = format!("{}; {CALL_SUCCEEDED}", failed.error);
-                }
-                backoff
-            }
-            _ => None,
-        };
-        let Some(backoff) = backoff else {
-            self.completions
-                .finish(&mut held.stalled, matches!(verdict, Verdict::Applied | Verdict::Rejected));
-            return None;
-        };
-        let (job, _) = done.pop()?;
-        self.wait(std::slice::from_ref(&job), sleep(backoff)).await;
-        Some(job)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
+    use tokio::time::sleep;
 
     use super::*;
 

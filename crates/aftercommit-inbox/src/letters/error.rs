@@ -1,8 +1,6 @@
 use std::time::Duration;
 
-use aftercommit_core::{BrokerError, PublishError, SettleError, SourceError};
-
-use crate::store::StoreError;
+use aftercommit_core::{BrokerError, PublishError, SettleError, SourceError, StoreError};
 
 /// An error in an operation on dead letters. The affected dead letter remains queued.
 #[derive(Debug, thiserror::Error)]

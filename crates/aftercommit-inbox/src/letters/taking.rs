@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use super::DeadLetters;
 use super::browsing::Seen;
 use super::error::LettersError;
+use super::filter::Filter;
 use super::letter::Letter;
 use super::objection::{Objection, is_forgotten};
 use super::reader::{End, Entry, Reader};
@@ -321,6 +322,22 @@ impl Taken<'_> {
 }
 
 impl DeadLetters {
+    /// Starts a scan in which each dead letter can be replayed or discarded.
+    ///
+    /// # Errors
+    /// [`LettersError::Broker`] if the dead letters cannot be opened, or [`LettersError::Store`] if the inbox check
+    /// fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn take(&self, filter: &Filter) -> Result<Taking, LettersError> {
+        if let Some(inbox) = &self.inbox {
+            inbox.check().await?;
+        }
+        let publisher = self.broker.publisher().await?;
+        Ok(Taking::new(self.clone(), publisher, self.open(filter, usize::MAX).await?))
+    }
+
     /// Builds the message to replay, without the dead-letter headers.
     pub(super) fn replay_message(&self, letter: &Message) -> Result<Outgoing, LettersError> {
         let mut message = letter.clone();

@@ -1,11 +1,10 @@
 //! One pass over a consumer's records.
 
-use aftercommit_core::{ConsumerName, Fault, StoreError};
-use time::OffsetDateTime;
+use aftercommit_core::{Fault, StoreError};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::RetentionStore;
+use super::store::{Prune, RetentionStore};
 
 /// The pause after a batch, as a multiple of its duration. A prune so uses a tenth of one connection, and slows down with the
 /// database.
@@ -13,20 +12,6 @@ const PAUSE_FACTOR: u32 = 9;
 
 /// How many lock conflicts in a row end a prune.
 const MAX_CONFLICTS: u32 = 5;
-
-/// Which records to delete. The caller chooses a safe cutoff; see [`Summary::cutoff`](crate::admin::Summary::cutoff).
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Prune {
-    /// The consumer whose records are deleted.
-    pub consumer: ConsumerName,
-    /// The cutoff: only records of messages handled before it are deleted.
-    pub before: OffsetDateTime,
-    /// Whether to copy them to the archive table, in the same transaction.
-    pub archive: bool,
-    /// Whether to count them and change nothing.
-    pub dry_run: bool,
-}
 
 /// How many rows a prune deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,12 +24,6 @@ pub struct Pruned {
 }
 
 impl Prune {
-    /// Creates a prune that deletes without archiving.
-    #[must_use]
-    pub const fn new(consumer: ConsumerName, before: OffsetDateTime) -> Self {
-        Self { consumer, before, archive: false, dry_run: false }
-    }
-
     /// Prunes in small batches until nothing is left or `stop` is cancelled. `progress` receives the totals after each batch.
     ///
     /// # Errors

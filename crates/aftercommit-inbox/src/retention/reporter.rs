@@ -10,11 +10,13 @@ use tokio::time::{sleep, timeout};
 
 use super::pruner::Pruner;
 use super::watermark::Watermark;
-use super::{Intake, MAX_REPORT_INTERVAL, ProgressReport, ProgressStore, REDELIVERY_TIME, Recorded};
-use crate::consumer::worker::{Shared, Worker};
+use super::{
+    Intake, MAX_REPORT_INTERVAL, ProgressReport, ProgressStore, REDELIVERY_TIME, Recorded, Retention,
+    RetentionStore,
+};
 use crate::health::SubscriptionHealth;
 use crate::lease::new_token;
-use crate::store::InboxStore;
+use crate::metrics::Metrics;
 
 /// The interval grows from this, so that an instance that lives for a minute records progress too.
 const FIRST_INTERVAL: Duration = Duration::from_secs(3);
@@ -37,22 +39,23 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// Returns `None` if the consumer has no retention and does not measure its lag.
-    pub(crate) fn new<S: InboxStore>(worker: &Worker<S>) -> Option<Self> {
-        let Worker { shared, subscription, health, intake, metrics, .. } = worker;
-        let Shared { consumer, broker, .. } = &**shared;
-        let retention = consumer.retention.as_ref().map(|(retention, _)| *retention);
-        let interval = match retention {
-            Some(retention) => retention.report_interval(),
-            None => consumer.settings.lag_every.map(|_| MAX_REPORT_INTERVAL)?,
-        };
-        Some(Self {
-            store: consumer.store.progress_store(),
+    pub(crate) fn new(
+        broker: &Arc<dyn Broker>,
+        subscription: &Subscription,
+        health: &SubscriptionHealth,
+        intake: &Arc<Intake>,
+        metrics: &Metrics,
+        store: Option<Arc<dyn ProgressStore>>,
+        pruning: Option<(Retention, Arc<dyn RetentionStore>)>,
+    ) -> Self {
+        let retention = pruning.as_ref().map(|(retention, _)| *retention);
+        Self {
+            store,
             broker: Arc::clone(broker),
             subscription: subscription.clone(),
             health: health.clone(),
             intake: Arc::clone(intake),
-            pruner: consumer.retention.clone().map(|(retention, store)| {
+            pruner: pruning.map(|(retention, store)| {
                 Pruner::new(
                     retention,
                     store,
@@ -62,7 +65,7 @@ impl Reporter {
                     health.stop.clone(),
                 )
             }),
-            interval,
+            interval: retention.map_or(MAX_REPORT_INTERVAL, |retention| retention.report_interval()),
             watermark: Watermark::default(),
             report: ProgressReport {
                 retention: retention.map(|retention| retention.age),
@@ -76,7 +79,7 @@ impl Reporter {
             },
             superseded: None,
             has_tables: false,
-        })
+        }
     }
 
     /// Runs until the subscription has ended.

@@ -6,8 +6,6 @@ use aftercommit_core::{ConsumerName, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::Prune;
-
 /// An inbox that can delete old records. Any number of instances may call it concurrently.
 ///
 /// It also implements [`InboxStore::pruned_through`](crate::InboxStore::pruned_through) and
@@ -74,5 +72,27 @@ impl Report {
         let quiet = (retention / 10).clamp(Duration::from_secs(2), Duration::from_mins(2));
         let interval = (retention / 24).clamp(quiet, Duration::from_hours(1));
         Self { consumer, retention, archives: false, is_behind: true, quiet, interval }
+    }
+}
+
+/// Which records to delete. The caller chooses a safe cutoff; see [`Summary::cutoff`](crate::admin::Summary::cutoff).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Prune {
+    /// The consumer whose records are deleted.
+    pub consumer: ConsumerName,
+    /// The cutoff: only records of messages handled before it are deleted.
+    pub before: OffsetDateTime,
+    /// Whether to copy them to the archive table, in the same transaction.
+    pub archive: bool,
+    /// Whether to count them and change nothing.
+    pub dry_run: bool,
+}
+
+impl Prune {
+    /// Creates a prune that deletes without archiving.
+    #[must_use]
+    pub const fn new(consumer: ConsumerName, before: OffsetDateTime) -> Self {
+        Self { consumer, before, archive: false, dry_run: false }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, Destination, Diagnostics, FailureClass};
 
-use crate::lane::job::panic_text;
+use crate::panic::panic_text;
 
 /// A dead-lettered message, as passed to [`Consumer::on_dead_letter`](crate::Consumer::on_dead_letter).
 #[derive(Clone, Debug)]

@@ -13,9 +13,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::lane::LaneKind;
+use crate::lane::failed::OnFailed;
+use crate::lane::kind::LaneKind;
 use crate::lane::lease::{Lease, Renewal};
-use crate::lane::record::OnFailed;
 use crate::lane::scan::RescanSignal;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::settings::Settings;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use aftercommit_core::StoreError;
 use tokio::time::Instant;
 
-use crate::lane::{Lane, LaneKind};
+use crate::lane::Lane;
+use crate::lane::kind::LaneKind;
 use crate::store::{ClaimRequest, Claimed, Destinations, OutboxStore, Token};
 
 impl<S: OutboxStore> Lane<S> {

@@ -1,13 +1,13 @@
 //! Records publish results in the store: marks events as published, schedules their retry or fails them.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::backoff::delay;
-use aftercommit_core::{Destination, PublishError, chain, inert};
+use aftercommit_core::{PublishError, chain, inert};
 
 use crate::lane::batch::InFlightBatch;
+use crate::lane::failed::{Failed, OnFailed};
 use crate::relay::settings::Settings;
 use crate::sender::outcome::PublishOutcome;
 use crate::store::{Claimed, OutboxStore, Unsent, Verdict};
@@ -69,22 +69,6 @@ impl<S: OutboxStore> InFlightBatch<S> {
         }
     }
 }
-
-/// An event that the relay stopped retrying. It stays in the outbox. See [`Relay::on_failed`](crate::Relay::on_failed).
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Failed {
-    /// The event id.
-    pub event_id: String,
-    /// The intended destination.
-    pub destination: Destination,
-    /// The number of failed attempts.
-    pub attempts: u32,
-    /// The last error; may be long.
-    pub error: String,
-}
-
-pub(crate) type OnFailed = Arc<dyn Fn(&Failed) + Send + Sync>;
 
 fn call_on_failed(on_failed: &OnFailed, event: &Claimed, unsent: &Unsent) {
     let failed = Failed {

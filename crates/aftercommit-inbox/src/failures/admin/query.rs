@@ -5,7 +5,6 @@ use std::time::Duration;
 use aftercommit_core::FailureClass;
 use time::OffsetDateTime;
 
-use super::Span;
 use crate::failures::State;
 use crate::letters::Filter;
 
@@ -134,5 +133,27 @@ impl std::fmt::Display for Cursor {
 impl serde::Serialize for Cursor {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
+    }
+}
+
+/// Limits a run to the rows that matched when it began, so that it ends although replayed messages fail again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Span {
+    /// The lowest row id.
+    pub first: i64,
+    /// The highest row id.
+    pub last: i64,
+    /// The latest due time. That of a dead letter is when it became one.
+    pub due_by: OffsetDateTime,
+    /// The latest [time](Cursor::at) of a failure or arrival. A retry's due time is in the future, and cannot tell that it is new.
+    pub failed_by: OffsetDateTime,
+}
+
+impl Span {
+    /// Creates a span.
+    #[must_use]
+    pub const fn new(first: i64, last: i64, due_by: OffsetDateTime, failed_by: OffsetDateTime) -> Self {
+        Self { first, last, due_by, failed_by }
     }
 }

@@ -4,7 +4,7 @@ use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::{Backlog, Cursor, Detail, Entry, Query, Stats};
+use super::{Backlog, Cursor, Detail, Entry, Query, Span, Stats};
 use crate::failures::{Record, Scope, State};
 use crate::letters::Letter;
 
@@ -81,26 +81,4 @@ pub struct Matches {
     pub consumers: Vec<(String, u64)>,
     /// The span that contains them, if there are any.
     pub span: Option<Span>,
-}
-
-/// Limits a run to the rows that matched when it began, so that it ends although replayed messages fail again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Span {
-    /// The lowest row id.
-    pub first: i64,
-    /// The highest row id.
-    pub last: i64,
-    /// The latest due time. That of a dead letter is when it became one.
-    pub due_by: OffsetDateTime,
-    /// The latest [time](super::Cursor::at) of a failure or arrival. A retry's due time is in the future, and cannot tell that it is new.
-    pub failed_by: OffsetDateTime,
-}
-
-impl Span {
-    /// Creates a span.
-    #[must_use]
-    pub const fn new(first: i64, last: i64, due_by: OffsetDateTime, failed_by: OffsetDateTime) -> Self {
-        Self { first, last, due_by, failed_by }
-    }
 }
