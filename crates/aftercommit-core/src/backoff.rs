@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_grow_up_to_the_limit_and_never_vanish() {
+    fn delay_stays_between_half_the_first_and_the_maximum() {
         let (first, max) = (Duration::from_millis(10), Duration::from_secs(1));
         for step in [0, 1, 5, 40, u32::MAX] {
             let delay = delay(step, first, max);
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_grow_to_a_bound_and_begin_anew_after_a_healthy_time() {
+    fn reconnect_backoff_is_capped_and_resets_after_stable_uptime() {
         let mut backoff = ReconnectBackoff::default();
         assert!(backoff.next_delay() <= FIRST_RECONNECT);
         for _ in 0..10 {

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn the_depth_limit_is_that_of_the_parser() {
+    fn depth_limit_matches_the_parser() {
         for depth in [MAX_JSON_DEPTH, MAX_JSON_DEPTH + 1] {
             let json = format!(r#"{}"[\"[["{}"#, "[".repeat(depth), "]".repeat(depth));
             assert_eq!(is_too_deep(json.as_bytes()), depth > MAX_JSON_DEPTH);

@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn every_level_is_named() {
+    fn chain_includes_every_source() {
         assert_eq!(
             chain(&levels(&["publishing", "connection lost", "reset"])),
             "publishing: connection lost: reset"
@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrapper_that_repeats_its_source_is_named_once() {
+    fn source_repeated_by_its_wrapper_appears_once() {
         assert_eq!(chain(&levels(&["no route: reset", "reset", "reset"])), "no route: reset");
     }
 }

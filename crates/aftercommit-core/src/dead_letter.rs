@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_letter_keeps_the_message_and_has_one_set_of_diagnostics() {
+    fn dead_letter_keeps_the_message_and_has_one_set_of_diagnostics() {
         let mut message = Message::new(&b"\x00\xff"[..]).with_id("evt-1").with_key("k");
         message.headers.append("foreign", HeaderValue::U16(7));
         message.headers.append("aftercommit-last-error", "from an earlier hop");
@@ -266,11 +266,11 @@ mod tests {
         assert_eq!(headers.get(header::COMMANDS).and_then(HeaderValue::as_str), Some("x-death=orders"));
         assert_eq!(headers.iter().filter(|(name, _)| *name == header::ERROR).count(), 1);
 
-        let mut back = dead_letter.message.clone();
-        back.origin.destination = "tier".to_owned();
-        let again = diagnostics("second").park(&back, Destination::new("dead"));
-        assert_eq!(again.message.headers.get(header::DESTINATION), headers.get(header::DESTINATION));
-        assert_eq!(again.message.headers.len(), headers.len(), "no growth by hops");
+        let mut redelivered = dead_letter.message.clone();
+        redelivered.origin.destination = "tier".to_owned();
+        let second = diagnostics("second").park(&redelivered, Destination::new("dead"));
+        assert_eq!(second.message.headers.get(header::DESTINATION), headers.get(header::DESTINATION));
+        assert_eq!(second.message.headers.len(), headers.len(), "headers must not grow with each hop");
     }
 
     #[test]

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_null_header_reads_as_absent() {
+    fn null_header_reads_as_absent() {
         let mut headers = Headers::new();
         headers.append(header::MESSAGE_ID, HeaderValue::Null);
         headers.append(header::EVENT_TYPE, HeaderValue::Null);

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_error_converts_unstated() {
+    fn any_error_converts_to_a_failure_without_an_explicit_class() {
         let failure: Failure = std::io::Error::other("disk").into();
         assert_eq!(failure.class(), FailureClass::Transient);
         assert!(!failure.is_stated());
@@ -214,14 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn context_does_not_state_a_class() {
+    fn context_sets_no_explicit_class() {
         let failure = Failure::caused_by("inserting the order", std::io::Error::other("reset"));
         assert!(!failure.is_stated());
         assert_eq!(failure.chain(), "inserting the order: reset");
     }
 
     #[test]
-    fn the_chain_names_every_level() {
+    fn chain_includes_the_reason_and_its_source() {
         let failure = Failure::invariant("no such order").with_source(std::io::Error::other("row missing"));
         assert_eq!(failure.chain(), "no such order: row missing");
         assert!(failure.is_stated());

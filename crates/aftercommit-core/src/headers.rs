@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_reads_alike_in_every_width() {
+    fn integers_of_every_width_convert_to_i64() {
         for value in [
             HeaderValue::I8(2),
             HeaderValue::U8(2),

@@ -107,10 +107,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn two_names_never_become_one(one in "[a-c0-2_ é.-]{1,6}", other in "[a-c0-2_ é.-]{1,6}") {
+        fn escaping_keeps_distinct_names_distinct(one in "[a-c0-2_ é.-]{1,6}", other in "[a-c0-2_ é.-]{1,6}") {
             prop_assume!(one != other && !one.trim().is_empty() && !other.trim().is_empty());
-            let letters = |name: String| ConsumerName::new(name).unwrap().in_letters();
-            prop_assert_ne!(letters(one), letters(other));
+            let escaped = |name: String| ConsumerName::new(name).unwrap().in_letters();
+            prop_assert_ne!(escaped(one), escaped(other));
         }
     }
 

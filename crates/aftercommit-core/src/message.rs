@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_is_decoded_once() {
+    fn body_is_decoded_once() {
         let message = Message::new("7");
         let first = message.decode_once(|_| Ok(7_u32)).unwrap();
         let second = message.decode_once::<u32, _>(|_| Err(Failure::poison("decoded twice"))).unwrap();

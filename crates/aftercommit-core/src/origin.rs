@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_carried_origin_replaces_that_of_the_copy_and_leaves_no_header() {
+    fn carried_origin_replaces_that_of_the_copy_and_leaves_no_header() {
         let first = Origin { destination: String::new(), routing_key: Some("orders".into()), position: None };
         let mut copy = Message::new("x");
         copy.headers.set("foreign", "kept");

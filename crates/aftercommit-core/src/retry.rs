@@ -220,7 +220,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn the_fourth_failure_ends_the_default() {
+    fn default_policy_is_exhausted_at_the_fourth_failure() {
         let policy = RetryPolicy::default();
         let next = |failures| policy.next(FailureClass::Transient, failures);
         assert_eq!(next(1), Next::After(Duration::from_secs(30)));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zero_delay_is_refused() {
+    fn zero_delay_is_refused() {
         assert!(RetryPolicy::new([Duration::ZERO]).is_err());
         assert!(RetryPolicy::default().with_class(FailureClass::Invariant, [Duration::ZERO]).is_err());
         assert!(RetryPolicy::default().with_crash_limit(0).is_err());
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_has_delays_of_its_own() {
+    fn each_failure_class_has_its_own_delays() {
         let policy = RetryPolicy::new([SECOND]).unwrap();
         let policy = policy.with_class(FailureClass::Invariant, [SECOND * 9; 2]).unwrap();
         assert_eq!(policy.next(FailureClass::Invariant, 2), Next::After(SECOND * 9));

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_hosts_becomes_a_list_of_urls() {
+    fn host_list_expands_to_one_url_per_host() {
         assert_eq!(
             url_per_host("s://u:p,q@a:1,[::1]/v,w?k=,"),
             ["s://u:p,q@a:1/v,w?k=,", "s://u:p,q@[::1]/v,w?k=,"]

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_needed() {
+    fn empty_consumer_or_source_name_is_refused() {
         assert!(Subscription::new("", "orders").is_err());
         assert!(Subscription::new("billing", "").is_err());
     }

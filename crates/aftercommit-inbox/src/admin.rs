@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cutoff_counts_no_downtime_and_respects_the_retention() {
+    fn cutoff_excludes_downtime_and_respects_the_retention() {
         let (now, day) = (OffsetDateTime::now_utc(), Duration::from_hours(24));
         let empty = Summary::new("billing".to_owned(), now);
         assert_eq!(empty.cutoff(day), None);

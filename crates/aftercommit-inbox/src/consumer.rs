@@ -285,7 +285,7 @@ impl<S: InboxStore> Consumer<S> {
     ///
     /// Half is for messages that are being handled or wait for a retry, and half for those received ahead. Decoded values
     /// are not counted. With very large messages, raise it to twice their size times the lanes, to keep all lanes busy.
-    /// With [failures in the database](Subscription::failures_in_database), a quarter is first set aside for rows that are due.
+    /// With [failures in the database](aftercommit_core::Subscription::failures_in_database), a quarter is first set aside for rows that are due.
     #[must_use]
     pub const fn memory_budget(mut self, bytes: usize) -> Self {
         self.settings.memory_budget = bytes;

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stuck_lane_is_not_alive_unless_the_database_is_unavailable() {
+    async fn stuck_lane_fails_liveness_unless_the_database_is_unavailable() {
         let database = Signal::new("database", "unavailable");
         let health = health(&database);
         let _busy = health.0[0].status().run.as_ref().unwrap().lanes[0].enter();
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_part_that_is_down_is_named() {
+    async fn readiness_names_the_component_that_is_down() {
         let source = Signal::new("source", "connecting");
         let health = health(&source);
         assert_eq!(health.not_ready()[0], HealthIssue { part: "source", reason: "connecting".into() });

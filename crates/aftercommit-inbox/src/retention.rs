@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn h27_a_retention_within_the_retry_delays_is_refused() {
+    fn retention_shorter_than_the_retry_delays_is_refused() {
         let delays = Duration::from_secs(30 + 300 + 1800);
         for age in [Duration::ZERO, Duration::from_secs(1801), delays] {
             assert!(apply(age.into()).unwrap_err().contains("2130s in total"), "{age:?}");
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_compares_it_unless_told_not_to() {
+    fn broker_check_gets_the_retention_unless_disabled() {
         assert_eq!(apply(Retention::days(7)), Ok(Some(Duration::from_secs(604_800))));
         assert_eq!(apply(Retention::days(7).ignore_broker_retention()), Ok(None));
     }

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_begins_with_one_and_needs_an_aggregate() {
+    fn sequence_starts_at_one_and_needs_an_aggregate() {
         assert_eq!(event(|_| ()).unwrap().with_sequence(1).unwrap_err(), EventError::NoAggregate);
         let event = event(|m| m.aggregate_id = Some("order-1".into())).unwrap();
         assert_eq!(event.clone().with_sequence(0).unwrap_err(), EventError::Sequence { found: 0 });

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn no_more_are_in_flight_than_allowed_and_none_beyond_the_lease() {
+    async fn publishes_respect_the_in_flight_limit_and_the_lease() {
         let (slow, publish_timeout) = (Slow::default(), Duration::from_secs(5));
         let sender = Sender::new("any", Box::new(slow.clone()), publish_timeout, 10);
         let (events, run) = run(100);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn events_begin_in_their_order_however_many_there_are() {
+    async fn publishes_start_in_order_beyond_the_in_flight_limit() {
         let slow = Slow::default();
         let sender = Sender::new("any", Box::new(slow.clone()), Duration::from_secs(5), 300);
         let (events, run) = run(1000);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_renewal_lets_no_event_overtake_one_that_the_lease_did_not_cover() {
+    async fn renewal_lets_no_event_overtake_a_skipped_one() {
         let (second, is_over) = (Duration::from_secs(1), AtomicBool::new(false));
         let sender = Sender::new("any", Box::new(Slow::default()), 5 * second, 10);
         let (events, lease, progress) = (run(2).0, Lease::begin(5 * second), Progress::default());
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_unanswered_event_causes_one_isolated_publish() {
+    async fn each_unconfirmed_event_causes_one_isolated_publish() {
         let sender = Sender::new("any", Box::new(Unresponsive), Duration::from_secs(1), 10);
         let permit = sender.permit().await;
         assert!(!permit.is_isolated());
@@ -314,9 +314,9 @@ mod tests {
             false,
             &[PublishOutcome::answered(0), PublishOutcome::unanswered(0), PublishOutcome::unanswered(0)],
         );
-        assert!(sender.signal.is_up(), "one event was answered");
+        assert!(sender.signal.is_up(), "one event got a response");
         sender.observe(false, &[PublishOutcome::unanswered(0)]);
-        assert!(sender.signal.is_up(), "an event was answered recently");
+        assert!(sender.signal.is_up(), "an event got a response recently");
         drop(permit);
         for _ in 0..3 {
             let permit = sender.permit().await;
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stalled_destination_causes_no_isolation_and_recovers() {
+    async fn stalled_destination_causes_no_isolation_and_recovers() {
         let sender = Sender::new("any", Box::new(Unresponsive), Duration::from_secs(10), 10);
         let (events, run) = run(1);
         sender.observe(false, &publish_all(&sender, &events, &run, LEASE).await);
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_publish_releases_its_slot() {
+    async fn slow_publish_releases_its_slot() {
         let sender = Sender::new("any", Box::new(Unresponsive), Duration::from_secs(30), 1);
         let (events, run) = run(1);
         let started = Instant::now();
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_backoff_grows_while_the_broker_is_unresponsive() {
+    async fn backoff_grows_while_the_broker_is_unresponsive() {
         let sender = Sender::new("any", Box::new(Unresponsive), Duration::from_secs(1), 10);
         sender.observe(false, &[PublishOutcome::unanswered(0)]);
         assert!(!sender.signal.is_up());

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn a_message_larger_than_the_budget_is_delivered_alone() {
+fn message_larger_than_the_budget_is_delivered_alone() {
     let wakeups = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&wakeups);
     let budget = Budget::new(Some(10), move || _ = counter.fetch_add(1, Ordering::Relaxed));

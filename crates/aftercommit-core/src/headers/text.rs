@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_form_is_readable() {
+    fn every_value_type_has_a_text_form() {
         let bytes = |bytes: &'static [u8]| HeaderValue::Bytes(Bytes::from_static(bytes));
         let table = HeaderValue::Table(
             [

@@ -89,13 +89,13 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_form_is_stable() {
+    fn stored_form_is_stable() {
         assert_eq!(id(&record()).unwrap().as_str(), "position:3/17:a91e3a194470b8333a3cc30216853180");
         assert_eq!(id(&Message::new("body")), Err(IdError::Missing));
     }
 
     #[test]
-    fn a_changed_origin_keeps_the_released_id_as_a_former_id() {
+    fn changed_origin_keeps_the_released_id_as_a_former_id() {
         let (mut changed, released) = (record(), id(&record()).unwrap());
         let current = Origin { destination: "shop/orders".into(), ..record().origin };
         set_origins(&mut changed, current.clone(), [current, record().origin]);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_equals_the_position_by_chance_is_not_substituted() {
+    fn id_that_equals_the_position_by_chance_is_not_substituted() {
         let mut message = record().with_id("3/17");
         assert!(!is_substituted(&message));
         set_origins(&mut message, record().origin, []);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_keeps_the_id_even_without_room_for_diagnostics() {
+    fn copy_keeps_the_id_even_without_diagnostics() {
         let original = id(&record()).unwrap();
         let mut diagnostics =
             Diagnostics::new(ConsumerName::new("c").unwrap(), FailureClass::Transient, "failed");

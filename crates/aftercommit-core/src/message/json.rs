@@ -108,7 +108,7 @@ mod tests {
         "id_origins":[{"destination":"orders","routing_key":null,"position":"3/17"}]}"#;
 
     #[test]
-    fn the_stored_form_keeps_every_field() {
+    fn stored_form_keeps_every_field() {
         let message = decode(STORED).unwrap();
         assert_eq!(message.id.as_deref(), Some(&b"\x00\xff"[..]));
         assert_eq!(message.published_at.unwrap().nanosecond(), 1);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_is_too_deep_becomes_text() {
+    fn header_that_is_too_deep_becomes_text() {
         let mut message = Message::default();
         message
             .headers

@@ -24,7 +24,7 @@ fn opened(retry: RetryPolicy) -> Arc<Breaker> {
 }
 
 #[test]
-fn failures_between_successes_and_retries_of_bad_messages_keep_it_closed() {
+fn breaker_stays_closed_for_scattered_failures_and_known_bad_messages() {
     let breaker = opened(RetryPolicy::default());
     for number in 0..100 {
         if number % 4 == 0 {
@@ -57,20 +57,20 @@ async fn new_messages_are_probed_with_a_growing_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_messages_make_way_and_are_probed_rarely() {
+async fn failed_messages_are_deferred_and_rarely_probed() {
     let (breaker, start, mut probes) = (opened(RetryPolicy::default()), Instant::now(), 0);
     while start.elapsed() < Duration::from_mins(2) {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         if let Admission::Handle(_probe) = breaker.admit(&id(0), None).await {
             probes += usize::from(!fail(&breaker, 0, None));
         }
-        assert!(asked.elapsed() <= DEFERRAL_INTERVAL);
+        assert!(requested_at.elapsed() <= DEFERRAL_INTERVAL);
     }
     assert!((24..50).contains(&probes), "{probes}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn probe_without_a_result_does_not_keep_it_open() {
+async fn hanging_probe_delays_the_next_by_at_most_the_maximum_backoff() {
     let breaker = opened(RetryPolicy::default());
     let (_hanging, start) = (breaker.admit(&id(5), None).await, Instant::now());
     for duplicate in 6..100 {
@@ -92,9 +92,9 @@ async fn success_admits_all_waiting_lanes() {
 
 #[tokio::test(start_paused = true)]
 async fn one_blocked_key_at_a_time_spends_attempts() {
-    for (retry, again) in [(RetryPolicy::default(), true), (RetryPolicy::new([]).unwrap(), false)] {
+    for (retry, spends_again) in [(RetryPolicy::default(), true), (RetryPolicy::new([]).unwrap(), false)] {
         let breaker = opened(retry);
-        assert_eq!(["a", "b", "a"].map(|key| fail(&breaker, 9, Some(key))), [true, false, again]);
+        assert_eq!(["a", "b", "a"].map(|key| fail(&breaker, 9, Some(key))), [true, false, spends_again]);
         sleep(Duration::from_hours(1)).await;
         assert_eq!(["b", "a"].map(|key| fail(&breaker, 9, Some(key))), [true, false]);
     }
@@ -117,7 +117,7 @@ fn no_key_spends_attempts_if_its_dead_letter_would_block_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_or_intermittent_success_does_not_make_the_failed_messages_bad() {
+async fn late_or_intermittent_success_marks_no_message_as_bad() {
     let before = Instant::now();
     sleep(Duration::from_secs(1)).await;
     let breaker = opened(RetryPolicy::default());

@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lease_mode_has_more_lanes_than_connections_and_refuses_what_it_cannot_honour() {
+    fn lease_mode_sizes_its_lanes_and_refuses_unsupported_settings() {
         let default = Settings::default;
         assert_eq!(default().lease_sizes(None), Ok(Sizes { lanes: 16, prefetch: 80 }));
         assert_eq!(
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn times_that_contradict_each_other_are_refused() {
+    fn contradictory_timeouts_are_refused() {
         let deadline = Some(Duration::from_secs(900));
         for settings in [
             Settings { deadline, ..Settings::default() },
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_memory_budget_in_another_unit_is_refused() {
+    fn implausibly_small_memory_budget_is_refused() {
         let settings = Settings { memory_budget: 256, ..Settings::default() };
         assert!(matches!(settings.sizes(8, None), Err(ConfigError::TooSmall { found: 256, .. })));
     }

@@ -25,7 +25,7 @@ async fn batches_keep_the_order_of_a_key() {
 }
 
 #[tokio::test]
-async fn a_burst_is_shared_with_idle_lanes() {
+async fn burst_is_shared_with_idle_lanes() {
     let dispatch = Arc::new(Dispatch::new(2));
     let other = {
         let dispatch = Arc::clone(&dispatch);
@@ -45,7 +45,7 @@ async fn a_burst_is_shared_with_idle_lanes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_waits_for_the_age_of_its_oldest_only() {
+async fn only_a_partial_batch_waits_for_max_wait() {
     let dispatch = Dispatch::new(1);
     let start = Instant::now();
     dispatch.push([delivery("1", None)]);
@@ -63,7 +63,7 @@ async fn a_batch_waits_for_the_age_of_its_oldest_only() {
 }
 
 #[tokio::test]
-async fn closing_ends_takers_and_returns_the_rest() {
+async fn close_wakes_waiting_lanes_and_returns_queued_deliveries() {
     let dispatch = Arc::new(Dispatch::new(1));
     let taker = {
         let dispatch = Arc::clone(&dispatch);
@@ -79,7 +79,7 @@ async fn closing_ends_takers_and_returns_the_rest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_counts_keyed_and_unkeyed_deliveries() {
+async fn backlog_counts_keyed_and_unkeyed_deliveries() {
     let dispatch = Dispatch::new(2);
     dispatch.push((1..2 * BACKLOG_PER_LANE).map(|n| delivery(&n.to_string(), Some("key"))));
     assert!(!dispatch.has_backlog());
@@ -92,7 +92,7 @@ fn take(dispatch: &Dispatch, lane: usize) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_busy_lane_delays_only_its_own_key() {
+async fn busy_lane_delays_only_its_own_key() {
     let dispatch = Dispatch::new(2);
     dispatch.push([delivery("a1", Some("a")), delivery("a2", Some("a")), delivery("plain", None)]);
     dispatch.push((0..20).map(|n| delivery(&n.to_string(), Some(&n.to_string()))));
@@ -113,7 +113,7 @@ async fn a_busy_lane_delays_only_its_own_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blocked_key_keeps_its_order_while_its_lane_handles_others() {
+async fn blocked_key_keeps_its_order_while_its_lane_handles_others() {
     let (dispatch, second) = (Dispatch::new(2), Duration::from_secs(1));
     dispatch.push([delivery("a1", Some("a")), delivery("b1", Some("b")), delivery("a2", Some("a"))]);
     let first = dispatch.take(0, 1, Duration::ZERO).await.unwrap();
@@ -127,7 +127,7 @@ async fn a_blocked_key_keeps_its_order_while_its_lane_handles_others() {
 }
 
 #[tokio::test]
-async fn a_batch_leaves_keys_for_the_other_lanes() {
+async fn batch_leaves_keys_for_the_other_lanes() {
     let dispatch = Dispatch::new(4);
     dispatch.push((0..400).map(|n| delivery(&n.to_string(), Some(&(n % 8).to_string()))));
     for lane in 0..4 {
@@ -152,7 +152,7 @@ async fn reconnects_do_not_grow_the_queue_of_a_busy_key() {
 }
 
 #[tokio::test]
-async fn a_reassigned_key_waits_for_its_running_handler_and_loses_nothing() {
+async fn reassigned_key_waits_for_its_running_handler_and_loses_nothing() {
     let (dispatch, revoked) = (Dispatch::new(2), Connection::default());
     dispatch.push(["1", "2"].map(|id| revoked.delivery(id, "k").with_partition(0)));
     assert_eq!(take(&dispatch, 0).unwrap(), "1");
@@ -167,7 +167,7 @@ async fn a_reassigned_key_waits_for_its_running_handler_and_loses_nothing() {
 
 /// The model is the list of queued deliveries and the keys of each lane's batch.
 #[tokio::test]
-async fn a_lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
+async fn lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
         let (lanes, keys) = (random.random_range(1..5), random.random_range(1..12));
@@ -240,7 +240,7 @@ async fn deliveries_that_are_stored_together_use_one_turn_of_their_partition() {
 }
 
 #[tokio::test]
-async fn a_partition_skips_many_duplicates_in_one_turn() {
+async fn partition_skips_many_duplicates_in_one_turn() {
     let dispatch = Dispatch::new(1);
     dispatch.push((0..100).map(|n| delivery(&n.to_string(), None).with_partition(0)));
     dispatch.push((0..100).map(|_| delivery("new", None).with_partition(1)));

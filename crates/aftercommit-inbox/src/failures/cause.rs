@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_skips_no_cause_whose_error_matches() {
+    fn search_skips_no_cause_whose_error_matches() {
         for (text, cause) in CASES.into_iter().flat_map(|(error, cause)| [(error, cause), (cause, cause)]) {
             let parts =
                 (0..=text.len()).flat_map(|end| (0..=end).filter_map(move |start| text.get(start..end)));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_skips_causes_that_cannot_match() {
+    fn search_skips_causes_that_cannot_match() {
         for text in ["timeout", "user 7", "order x", "order  of", "7 is late"] {
             assert!(!may_contain("order # of <uuid> is missing", text), "{text}");
         }

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_window_follows_the_rate_between_one_batch_per_lane_and_the_prefetch() {
+    async fn window_follows_the_rate_within_its_bounds() {
         let mut window = Window::new(4, 2, 400);
         assert_eq!((window.keys(), window.rows()), (8, 16));
         window.record(100);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_key_leaves_room_for_the_other_lanes_within_the_prefetch() {
+    fn slow_key_leaves_room_for_the_other_lanes_within_the_prefetch() {
         let window = Window::new(4, 1, 400);
         assert_eq!([window.room(100, 1), window.room(100, 4), window.room(399, 1)], [12, 0, 1]);
     }

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_and_schema_registry_framing_are_skipped() {
+    fn byte_order_mark_and_schema_registry_framing_are_skipped() {
         for body in ["[7]", "\u{feff}[7]", "\0\0\0\0\u{1}[7]"] {
             assert_eq!(json::<[u8; 1]>(&Message::new(body)).unwrap(), [7], "{body:?}");
         }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn the_data_of_an_event_is_the_same_in_both_modes() {
+    fn cloud_event_data_is_the_same_in_both_modes() {
         let mut binary = Message::new("[7]");
         binary.headers.append("ce_type", "order.created");
         let structured = |data| Message::new(format!(r#"{{"specversion":"1.0",{data}}}"#));

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_signal_agrees_with_the_gate_under_concurrent_pauses() {
+    fn signal_agrees_with_the_gate_under_concurrent_pauses() {
         let gate = Gate::new("database");
         let pause_and_resume = |gate: &Gate| {
             for _ in 0..50_000 {
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_gate_opens_when_the_last_lane_resumes() {
+    async fn gate_opens_when_the_last_lane_resumes() {
         let gate = Gate::new("database");
         let (first, second) = (gate.pause("unavailable"), gate.pause("unavailable"));
         assert!(gate.opened().now_or_never().is_none());

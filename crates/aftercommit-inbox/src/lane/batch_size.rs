@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_size_falls_at_once_stays_low_and_recovers_gradually() {
+    async fn size_drops_on_contention_and_recovers_gradually() {
         let size = BatchSize::new(50);
         size.contended(50);
         size.contended(50);
@@ -125,14 +125,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_stays_low_while_larger_batches_are_slower() {
+    async fn size_stays_low_while_larger_batches_are_slower() {
         let size = BatchSize::new(50);
         size.contended(2);
         assert_eq!(sizes(&size, 12, |n| n * n).await, [1, 1, 1, 1, 2, 1, 1, 1, 1, 1, 2, 1]);
     }
 
     #[test]
-    fn a_conflict_of_one_message_is_not_caused_by_batching() {
+    fn conflict_of_one_message_is_not_caused_by_batching() {
         let size = BatchSize::new(50);
         size.contended(1);
         assert_eq!(size.get(), 50);

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redelivered_message_keeps_its_key() {
+    fn redelivered_message_keeps_its_key() {
         assert_eq!(key("a", Some("0/1"), Redelivered::No), key("a", Some("0/1"), Redelivered::Unknown));
         assert_eq!(key("a", None, Redelivered::Yes), key("a", None, Redelivered::Yes));
         let held = Message::new("a");

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_that_fails_leaves_no_member_waiting() {
+    async fn leader_that_fails_leaves_no_member_waiting() {
         let groups = Groups::default();
         let ((group, a), (_, b)) = (groups.join(key("a")), groups.join(key("b")));
         drop(group);

@@ -133,20 +133,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_takeover_is_reported_at_the_next_renewal() {
+    async fn takeover_is_reported_at_the_next_renewal() {
         let ((held, _), start) = (hold(|nth| Some(nth < 2)), Instant::now());
         held.lease.lost().await;
         assert_eq!(start.elapsed(), LEASE / 3 * 2);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_short_outage_does_not_lose_the_lease() {
+    async fn short_outage_does_not_lose_the_lease() {
         let (held, _) = hold(|nth| (nth > 5).then_some(true));
         assert!(tokio::time::timeout(LEASE * 3, held.lease.lost()).await.is_err());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_outage_loses_the_lease_at_its_expiry_for_good() {
+    async fn long_outage_loses_the_lease_permanently_at_its_expiry() {
         let ((held, renewals), start) = (hold(|nth| (nth > 10).then_some(true)), Instant::now());
         held.lease.lost().await;
         assert_eq!(start.elapsed(), LEASE);

@@ -144,7 +144,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    fn letter(now: OffsetDateTime) -> Letter {
+    fn dead_letter(now: OffsetDateTime) -> Letter {
         let message = Message::new("x").with_id("evt-1").with_type("order.created").with_key("k-1");
         let consumer = ConsumerName::new("billing").unwrap();
         let mut diagnostics = Diagnostics::new(consumer, FailureClass::Poison, "broken");
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn each_condition_narrows_the_filter() {
         let now = OffsetDateTime::now_utc();
-        let letter = letter(now);
+        let dead_letter = dead_letter(now);
         let all = Filter::new;
         for (filter, matches) in [
             (all(), true),
@@ -172,7 +172,7 @@ mod tests {
             (all().older_than(3 * HOUR), false),
             (all().newer_than(HOUR), false),
         ] {
-            assert_eq!(filter.matches(&letter, now), matches, "{filter:?}");
+            assert_eq!(filter.matches(&dead_letter, now), matches, "{filter:?}");
         }
         let unknown = Letter::of(&Message::new("x"));
         assert!(

@@ -104,7 +104,7 @@ mod tests {
 
     use super::*;
 
-    fn letter(message: &Message, id: Option<&str>) -> Letter {
+    fn dead_letter(message: &Message, id: Option<&str>) -> Letter {
         let consumer = ConsumerName::new("billing").unwrap();
         let mut diagnostics = Diagnostics::new(consumer, FailureClass::Invariant, "no such order");
         diagnostics.message_id = id.map(str::to_owned);
@@ -113,26 +113,32 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_what_was_written() {
-        let letter = letter(&Message::new("abc").with_type("order.created"), Some("a:7"));
-        assert_eq!(letter.message_id.unwrap().as_str(), "a:7");
-        assert_eq!(letter.event_type.as_deref(), Some("order.created"));
-        assert_eq!((letter.class, letter.attempts), (Some(FailureClass::Invariant), Some(1)));
-        assert_eq!(letter.error.as_deref(), Some("no such order"));
-        assert_eq!(letter.first_failed_at, Some(OffsetDateTime::UNIX_EPOCH));
-        assert_eq!((letter.last_failed_at, letter.size), (None, Some(3)));
+    fn dead_letter_exposes_its_recorded_diagnostics() {
+        let dead_letter = dead_letter(&Message::new("abc").with_type("order.created"), Some("a:7"));
+        assert_eq!(dead_letter.message_id.unwrap().as_str(), "a:7");
+        assert_eq!(dead_letter.event_type.as_deref(), Some("order.created"));
+        assert_eq!((dead_letter.class, dead_letter.attempts), (Some(FailureClass::Invariant), Some(1)));
+        assert_eq!(dead_letter.error.as_deref(), Some("no such order"));
+        assert_eq!(dead_letter.first_failed_at, Some(OffsetDateTime::UNIX_EPOCH));
+        assert_eq!((dead_letter.last_failed_at, dead_letter.size), (None, Some(3)));
     }
 
     #[test]
-    fn an_id_is_exact_where_it_can_be() {
-        let odd = "evt\n1";
-        assert_eq!(letter(&Message::new("").with_id(odd), Some(odd)).message_id.unwrap().as_str(), odd);
+    fn message_id_is_the_exact_id_that_the_consumer_used() {
+        let with_newline = "evt\n1";
+        assert_eq!(
+            dead_letter(&Message::new("").with_id(with_newline), Some(with_newline))
+                .message_id
+                .unwrap()
+                .as_str(),
+            with_newline
+        );
         // The message has a native id, but the consumer took the id from elsewhere.
         assert_eq!(
-            letter(&Message::new("").with_id("native"), Some("a:7")).message_id.unwrap().as_str(),
+            dead_letter(&Message::new("").with_id("native"), Some("a:7")).message_id.unwrap().as_str(),
             "a:7"
         );
-        assert_eq!(letter(&Message::new("").with_id("native"), None).message_id, None);
+        assert_eq!(dead_letter(&Message::new("").with_id("native"), None).message_id, None);
         let foreign = Letter::of(&Message::new("").with_id("evt-1"));
         assert_eq!(foreign.message_id.unwrap().as_str(), "evt-1");
         assert_eq!(Letter::of(&Message::default()).size, None);

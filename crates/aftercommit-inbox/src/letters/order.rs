@@ -40,8 +40,8 @@ mod tests {
     use super::*;
 
     /// Each is a name that starts with its key, the second of its failure, and its recorded order.
-    fn restored(letters: &[(&'static str, Option<u8>, Option<u8>)]) -> Vec<&'static str> {
-        let messages = letters.iter().map(|&(name, second, recorded)| {
+    fn restored(dead_letters: &[(&'static str, Option<u8>, Option<u8>)]) -> Vec<&'static str> {
+        let messages = dead_letters.iter().map(|&(name, second, recorded)| {
             let mut message = Message::new("").with_key(&name[..1]);
             if let Some(second) = second {
                 message.headers.set(header::LAST_FAILED_AT, format!("2026-01-01T00:00:{second:02}Z"));
@@ -56,14 +56,14 @@ mod tests {
 
     #[test]
     fn copies_precede_the_others_when_their_times_are_equal() {
-        let letters = [("a3", Some(1), None), ("a2", Some(1), Some(10)), ("a1", Some(1), Some(9))];
-        assert_eq!(restored(&letters), ["a1", "a2", "a3"]);
+        let dead_letters = [("a3", Some(1), None), ("a2", Some(1), Some(10)), ("a1", Some(1), Some(9))];
+        assert_eq!(restored(&dead_letters), ["a1", "a2", "a3"]);
     }
 
     #[test]
     fn failure_times_order_only_the_dead_letters_of_one_key() {
-        let letters =
+        let dead_letters =
             [("a2", Some(5), None), ("b1", Some(1), None), ("a3", None, None), ("a1", Some(4), None)];
-        assert_eq!(restored(&letters), ["a1", "b1", "a2", "a3"]);
+        assert_eq!(restored(&dead_letters), ["a1", "b1", "a2", "a3"]);
     }
 }

@@ -166,7 +166,7 @@ mod tests {
     use super::Numbers;
 
     #[test]
-    fn the_first_number_is_the_lowest_that_remains() {
+    fn first_returns_the_lowest_remaining_number() {
         for seed in 0..50 {
             let (mut numbers, mut model) = (Numbers::default(), BTreeSet::from_iter(0..300));
             (0..300).for_each(|number| numbers.insert(number));

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_prefetch_full_of_retries_is_reported() {
+    async fn prefetch_full_of_retries_is_reported() {
         let waiting = waiting(Delay::Held { longest: MINUTE });
         waiting.released(MINUTE, 1);
         assert_eq!(waiting.full_reason(), None);
@@ -108,14 +108,14 @@ mod tests {
         let reason = waiting.full_reason().unwrap();
         assert!(reason.contains("all 2 prefetch slots") && reason.contains("31 s"), "{reason}");
         waiting.redelivered();
-        assert_eq!(waiting.full_reason(), None, "one of them is back");
+        assert_eq!(waiting.full_reason(), None, "one retry was redelivered");
         waiting.released(MINUTE / 2, 1);
         tokio::time::advance(MINUTE / 2).await;
-        assert_eq!(waiting.full_reason(), None, "one of them is due");
+        assert_eq!(waiting.full_reason(), None, "one retry is due");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_blocked_partition_is_reported_although_slots_remain_for_others() {
+    async fn blocked_partition_is_reported_although_slots_remain_for_others() {
         let dispatch = Arc::new(Dispatch::new(1));
         let waiting = Waiting::new(&Capabilities::new("any", 10), Arc::clone(&dispatch));
         (0..8).for_each(|_| waiting.released(MINUTE, 1));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_memory_budget_full_of_retries_is_reported() {
+    async fn memory_budget_full_of_retries_is_reported() {
         let waiting = waiting(Delay::Held { longest: MINUTE });
         waiting.released(MINUTE, 50);
         assert!(waiting.full_reason().unwrap().contains("memory budget of 100 bytes"));

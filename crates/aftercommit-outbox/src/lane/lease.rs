@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_lease_ends_by_the_clock_of_this_process_too() {
+    async fn lease_also_expires_by_the_local_clock() {
         let second = Duration::from_secs(1);
         let lease = Lease::begin(60 * second);
         assert!(lease.covers(60 * second) && !lease.covers(61 * second));

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_costs_an_attempt_and_a_timeout_does_not() {
+    fn refusal_spends_an_attempt_and_a_timeout_does_not() {
         let destination = || Destination::new("orders");
         let unroutable = PublishError::Unroutable { destination: destination() };
         assert!(matches!(verdict(1, &unroutable, false), Verdict::Refused { .. }));

@@ -112,11 +112,11 @@ mod tests {
         scan.record_full_scan(Instant::now() - second, false);
         assert!(scan.newer_than().is_some());
         rescan.raise();
-        assert_eq!(scan.newer_than(), None, "something old is due again");
+        assert_eq!(scan.newer_than(), None, "an old event is due again");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_aggregate_with_a_backlog_causes_no_further_exhaustive_scans() {
+    async fn slow_aggregate_with_a_backlog_causes_no_further_exhaustive_scans() {
         let mut busy = ScanWindow::default();
         let (mut idle, started) = (busy.clone(), Instant::now());
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_full_scan_is_still_repeated() {
+    async fn slow_full_scan_is_still_repeated() {
         let mut scan = ScanWindow::default();
         let started = Instant::now();
         tokio::time::advance(MAX_FULL_SCAN_INTERVAL / 2).await;

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_covers_publish_and_completion() {
+    fn lease_covers_publish_and_completion() {
         Settings::default().check().unwrap();
         let seconds = Duration::from_secs;
         let settings = Settings { lease: seconds(39), publish_timeout: seconds(30), ..Settings::default() };

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_destination_for_each_event_fills_neither_log_nor_memory() {
+    async fn warnings_are_bounded_for_any_number_of_destinations() {
         let throttle = LogThrottle::default();
         let warnings = (0..10_000).filter(|number| throttle.is_due(&number.to_string())).count();
         assert_eq!(warnings, MAX_DESTINATIONS);

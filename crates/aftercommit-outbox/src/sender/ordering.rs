@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn events_of_an_aggregate_for_one_destination_are_a_run_by_sequence() {
+    fn runs_group_events_by_aggregate_and_destination_in_sequence() {
         let events = [
             event("orders", "K", 2),
             event("orders", "L", 1),

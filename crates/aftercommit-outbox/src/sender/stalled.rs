@@ -157,26 +157,28 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_stall_ends_when_every_event_is_answered_or_it_expires() {
-        let (stalled, place) = (StalledDestinations::default(), Destination::new("orders"));
-        let events: Vec<_> =
-            ["1", "2"].map(|id| Claimed::new(id, place.clone(), Message::new("{}"))).into_iter().collect();
-        let waiting = stalled.wait_for(&place);
+    async fn stall_ends_when_every_event_has_a_response_or_it_expires() {
+        let (stalled, destination) = (StalledDestinations::default(), Destination::new("orders"));
+        let events: Vec<_> = ["1", "2"]
+            .map(|id| Claimed::new(id, destination.clone(), Message::new("{}")))
+            .into_iter()
+            .collect();
+        let waiting = stalled.wait_for(&destination);
         stalled.remove_recovered(&events, &[PublishOutcome::answered(0)]);
-        assert!(stalled.contains(&place), "another event has no answer");
+        assert!(stalled.contains(&destination), "another event has no response");
         waiting.end(false);
         stalled.remove_recovered(&events, &[PublishOutcome::answered(0), PublishOutcome::unanswered(1)]);
-        assert!(stalled.contains(&place));
+        assert!(stalled.contains(&destination));
         stalled.remove_recovered(&events, &[PublishOutcome::answered(0), PublishOutcome::not_sent(1)]);
         assert!(stalled.is_empty());
-        stalled.wait_for(&place).end(true);
-        assert!(stalled.is_empty(), "it was slow");
-        let waiting = stalled.wait_for(&place);
+        stalled.wait_for(&destination).end(true);
+        assert!(stalled.is_empty(), "the destination was only slow");
+        let waiting = stalled.wait_for(&destination);
         tokio::time::advance(EXPIRY).await;
-        assert_eq!(stalled.all(), [Place::One(place.clone())]);
+        assert_eq!(stalled.all(), [Place::One(destination.clone())]);
         waiting.end(false);
         tokio::time::advance(EXPIRY / 2).await;
-        assert_eq!(stalled.all(), [Place::One(place)]);
+        assert_eq!(stalled.all(), [Place::One(destination)]);
         tokio::time::advance(EXPIRY / 2).await;
         assert!(stalled.all().is_empty());
     }
@@ -193,7 +195,7 @@ mod tests {
         assert!(!stalled.contains(&other));
         let last = waiting.pop().unwrap();
         waiting.into_iter().for_each(|one| one.end(true));
-        assert!(stalled.contains(&keys[0]), "one has no answer");
+        assert!(stalled.contains(&keys[0]), "one event has no response");
         last.end(true);
         assert!(stalled.is_empty());
     }

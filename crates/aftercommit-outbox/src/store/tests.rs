@@ -20,7 +20,7 @@ impl OutboxStore for Minimal {
         Ok(())
     }
 
-    async fn claim(&self, _: &Token, _: Duration, _: &Wanted<'_>) -> Result<Vec<Claimed>, StoreError> {
+    async fn claim(&self, _: &Token, _: Duration, _: &ClaimRequest<'_>) -> Result<Vec<Claimed>, StoreError> {
         Ok(Vec::new())
     }
 
@@ -60,7 +60,7 @@ fn store_that_cannot_schedule_refuses_and_appends_nothing() {
 }
 
 #[test]
-fn an_event_travels_with_its_id_sequence_and_key() {
+fn outgoing_message_carries_the_id_sequence_and_key() {
     let mut message = Message::new("{}").with_id("forged");
     message.aggregate_id = Some("order-1".into());
     let mut claimed = Claimed::new("1", Destination::new("orders"), message);

@@ -40,9 +40,9 @@ proptest! {
     fn headers_round_trip(entries in prop::collection::vec((".*", any_value()), 0..6)) {
         let headers: Headers = entries.into_iter().collect();
         let text = encode(&headers).unwrap();
-        let back = text.as_deref().map_or_else(Headers::new, |text| decode(text).unwrap());
-        prop_assert_eq!(format!("{back:?}"), format!("{headers:?}"));
-        prop_assert_eq!(encode(&back).unwrap(), text);
+        let decoded = text.as_deref().map_or_else(Headers::new, |text| decode(text).unwrap());
+        prop_assert_eq!(format!("{decoded:?}"), format!("{headers:?}"));
+        prop_assert_eq!(encode(&decoded).unwrap(), text);
     }
 }
 
@@ -55,7 +55,7 @@ fn nested(levels: usize) -> Headers {
 }
 
 #[test]
-fn the_maximum_depth_round_trips() {
+fn maximum_depth_round_trips() {
     let deepest = nested(MAX_DEPTH);
     let text = encode(&deepest).unwrap().unwrap();
     assert_eq!(decode(&text), Some(deepest));
@@ -72,7 +72,7 @@ fn malformed_input_is_rejected() {
 }
 
 #[test]
-fn objects_that_others_wrote_are_read() {
+fn plain_json_object_decodes_as_headers() {
     let found =
         decode_object(r#"{"tenant":"a","retries":3,"ratio":0.5,"tags":["x",null],"deep":{"on":true}}"#);
     let found = found.unwrap();

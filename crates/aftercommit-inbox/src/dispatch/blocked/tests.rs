@@ -12,7 +12,7 @@ fn take(dispatch: &Dispatch) -> Vec<String> {
     match dispatch.take(0, 100, Duration::ZERO).now_or_never() {
         Some(Some(batch)) => ids(&batch),
         None => Vec::new(),
-        Some(None) => panic!("it is closed"),
+        Some(None) => panic!("the dispatch is closed"),
     }
 }
 
@@ -44,7 +44,7 @@ async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
     let start = Instant::now();
     let batch = dispatch.take(0, 100, Duration::ZERO).await.unwrap();
     assert_eq!(ids(&batch), ["1", "2", "3", "4", "5"]);
-    assert_eq!(start.elapsed(), MINUTE, "not before its time, and not long after");
+    assert_eq!(start.elapsed(), MINUTE, "the key resumes exactly when it is due");
     dispatch.push([connection.delivery("6", "k")]);
     assert_eq!(take(&dispatch), ["6"], "the key is free");
 }
@@ -54,7 +54,7 @@ async fn held_deliveries_are_lost_with_their_connection() {
     let (dispatch, connection) = (Dispatch::new(1), Connection::default());
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k"), connection.delivery("2", "k")]);
     connection.end();
-    assert_eq!(dispatch.blocked_deliveries().0, 0, "they take no place");
+    assert_eq!(dispatch.blocked_deliveries().0, 0, "lost deliveries use no prefetch slot");
     let connection = Connection::default();
     dispatch.push([connection.delivery("1", "k")]);
     dispatch.push([connection.delivery("2", "k")]);
@@ -64,19 +64,19 @@ async fn held_deliveries_are_lost_with_their_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_key_unblocks_without_a_redelivery() {
+async fn lost_key_unblocks_without_a_redelivery() {
     let (dispatch, connection) = (Dispatch::new(1), Connection::default());
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k")]);
     let start = Instant::now();
     connection.end();
-    // The lane drops what is lost. A partition that moves to another process waits for that.
+    // The lane drops lost deliveries. A partition that moves to another process waits for that.
     assert_eq!(dispatch.take(0, 100, Duration::ZERO).await.unwrap().len(), 1);
     assert!(start.elapsed() <= CHECK_INTERVAL);
 }
 
 /// Models a queue lease whose loss is detected only when the message is leased again.
 #[tokio::test(start_paused = true)]
-async fn a_redelivery_precedes_deliveries_not_yet_known_to_be_lost() {
+async fn redelivery_precedes_deliveries_not_yet_known_to_be_lost() {
     let (dispatch, first, others) = (Dispatch::new(1), Connection::default(), Connection::default());
     block(&dispatch, in_a_minute(), vec![first.delivery("1", "k"), others.delivery("2", "k")]);
     first.end();
@@ -86,7 +86,7 @@ async fn a_redelivery_precedes_deliveries_not_yet_known_to_be_lost() {
 
 /// Models a key that moved between partitions, each of which has its own connection.
 #[tokio::test(start_paused = true)]
-async fn a_later_delivery_does_not_overtake_those_of_a_live_connection() {
+async fn later_delivery_does_not_overtake_those_of_a_live_connection() {
     let (dispatch, ended, other) = (Dispatch::new(1), Connection::default(), Connection::default());
     block(&dispatch, in_a_minute(), vec![ended.delivery("1", "k"), other.delivery("2", "k")]);
     ended.end();
@@ -95,7 +95,7 @@ async fn a_later_delivery_does_not_overtake_those_of_a_live_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_unblocks_when_its_dead_letter_is_published() {
+async fn key_unblocks_when_its_dead_letter_is_published() {
     let (dispatch, connection) = (Arc::new(Dispatch::new(1)), Connection::default());
     let (key_guard, until) = dispatch.dead_letter_guard(0);
     block(&dispatch, until, Vec::new());
@@ -112,11 +112,11 @@ async fn a_key_unblocks_when_its_dead_letter_is_published() {
     let (key_guard, until) = dispatch.dead_letter_guard(0);
     drop(key_guard);
     block(&dispatch, until, vec![connection.delivery("3", "k")]);
-    assert_eq!(take(&dispatch), ["3"], "written before the batch ended");
+    assert_eq!(take(&dispatch), ["3"], "the dead letter was stored before the batch ended");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_key_stays_blocked_and_is_released_in_order() {
+async fn stopped_key_stays_blocked_and_is_released_in_order() {
     let (dispatch, connection) = (Dispatch::new(1), Connection::default());
     dispatch.push([connection.delivery("2", "k")]);
     block(&dispatch, Until::Stopped, vec![connection.delivery("1", "k")]);

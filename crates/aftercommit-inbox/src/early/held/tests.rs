@@ -57,7 +57,7 @@ async fn only_stalled_events_beyond_half_the_prefetch_move_to_a_tier() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_original_does_not_block_an_ordered_source() {
+async fn original_does_not_block_an_ordered_source() {
     let mut held = held(Order::PerKey);
     insert(&mut held, "a", &[2]);
     advance(MAX_ORDERED_HOLD).await;
@@ -65,7 +65,7 @@ async fn an_original_does_not_block_an_ordered_source() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_is_overdue_after_the_timeout_and_a_return_through_the_broker() {
+async fn event_is_overdue_only_after_the_timeout_and_a_redelivery() {
     let (mut held, original, mut returned) =
         (held(Order::PerSource), delivery("a3", None), delivery("a3", None));
     returned.redelivered = Redelivered::Yes;

@@ -43,14 +43,14 @@ fn until_done(plan: &mut BatchPlan, mut step: impl FnMut(&mut BatchPlan, Group))
     let mut calls = 0;
     while let Some(group) = plan.next(usize::MAX) {
         calls += 1;
-        assert!(calls < 1000, "it does not end");
+        assert!(calls < 1000, "the plan does not terminate");
         step(plan, group);
     }
     calls
 }
 
 #[test]
-fn conflicts_make_groups_smaller_and_end() {
+fn repeated_conflicts_end_with_every_job_busy() {
     let mut plan = BatchPlan::new(jobs(8, true));
     until_done(&mut plan, |plan, group| plan.after_conflict(group, false, &conflict()));
     let done = plan.take_done();
@@ -59,7 +59,7 @@ fn conflicts_make_groups_smaller_and_end() {
 }
 
 #[test]
-fn conflicts_that_never_end_once_a_handler_has_run_are_a_failure() {
+fn persistent_conflict_after_a_handler_call_is_a_failure() {
     let mut plan = BatchPlan::new(jobs(1, true));
     let calls = until_done(&mut plan, |plan, group| plan.after_conflict(group, true, &conflict()));
     assert_eq!(calls, 49);
@@ -67,7 +67,7 @@ fn conflicts_that_never_end_once_a_handler_has_run_are_a_failure() {
 }
 
 #[test]
-fn a_statement_that_always_causes_an_outage_blocks_no_other_message() {
+fn statement_that_always_causes_an_outage_blocks_no_other_message() {
     let mut plan = BatchPlan::new(jobs(5, true));
     until_done(&mut plan, |plan, group| {
         if group.jobs.iter().any(|job| job.id.as_str() == "evt-3") {
@@ -84,7 +84,7 @@ fn a_statement_that_always_causes_an_outage_blocks_no_other_message() {
 }
 
 #[test]
-fn an_explicit_outage_spends_no_attempt() {
+fn explicit_outage_spends_no_attempt() {
     let mut plan = BatchPlan::new(jobs(1, true));
     for _ in 0..100 {
         let group = plan.next(usize::MAX).unwrap();
@@ -94,7 +94,7 @@ fn an_explicit_outage_spends_no_attempt() {
 }
 
 #[test]
-fn a_message_that_fails_in_a_batch_runs_again_alone() {
+fn message_that_fails_in_a_batch_runs_again_alone() {
     let mut plan = BatchPlan::new(jobs(120, true));
     let group = plan.next(usize::MAX).unwrap();
     plan.after_failure(group, Some(7), Failed::transient("no"));
@@ -121,7 +121,7 @@ fn jobs_beyond_the_limit_or_without_a_verdict_run_next_in_order() {
 }
 
 #[test]
-fn a_batch_handler_is_called_on_halves_until_the_culprit_is_alone() {
+fn failing_batch_is_bisected_down_to_the_bad_message() {
     let mut plan = BatchPlan::new(jobs(50, true));
     until_done(&mut plan, |plan, group| {
         if group.jobs.iter().any(|job| job.id.as_str() == "evt-17") {
@@ -146,7 +146,7 @@ fn lost_jobs_are_not_run() {
 }
 
 #[test]
-fn a_lost_job_whose_effect_has_happened_is_still_committed() {
+fn lost_job_whose_effect_has_happened_is_still_committed() {
     let mut jobs = jobs(2, false);
     jobs[1].has_effect = true;
     let group = BatchPlan::new(jobs).next(usize::MAX).unwrap();
@@ -154,7 +154,7 @@ fn a_lost_job_whose_effect_has_happened_is_still_committed() {
 }
 
 #[test]
-fn a_duplicate_after_an_unknown_commit_counts_as_applied() {
+fn duplicate_after_an_unknown_commit_counts_as_applied() {
     let mut plan = BatchPlan::new(jobs(2, true));
     let mut group = plan.next(usize::MAX).unwrap();
     group.after_unknown_commit();

@@ -14,11 +14,11 @@ use crate::retention::{Recorded, SourceProgress};
 const RETENTION: u64 = 120;
 const MAX_SKEW: u64 = 10;
 const EXPIRY: u64 = RETENTION / 4;
-/// How long a broker takes to return a crashed instance's deliveries.
+/// How long a broker takes to redeliver a crashed instance's deliveries.
 const DETECTION: u64 = 5;
 const PREFETCH: u64 = 4;
-const TROUBLE: u64 = 15 * RETENTION;
-const STEADY: u64 = 8 * RETENTION;
+const FAULT_PERIOD: u64 = 15 * RETENTION;
+const STEADY_PERIOD: u64 = 8 * RETENTION;
 
 fn time(minute: u64) -> OffsetDateTime {
     OffsetDateTime::UNIX_EPOCH + Duration::from_mins(minute)
@@ -58,7 +58,7 @@ struct Source {
     ready: BTreeSet<usize>,
     unacknowledged: BTreeSet<usize>,
     redelivered: HashSet<usize>,
-    /// With the minute of their return.
+    /// Lost deliveries, each with the minute of its redelivery.
     lost: Vec<(u64, usize)>,
     instances: Vec<Instance>,
     down_until: u64,
@@ -73,18 +73,18 @@ impl Source {
         self.log.push(id);
     }
 
-    fn lose(&mut self, instance: &mut Instance, returns_at: u64) {
+    fn lose(&mut self, instance: &mut Instance, redeliver_at: u64) {
         self.lost.extend(
             instance
                 .unsettled
                 .drain(..)
                 .chain(instance.buffered.drain(..))
-                .map(|offset| (returns_at, offset)),
+                .map(|offset| (redeliver_at, offset)),
         );
         instance.counts.losses += 1;
     }
 
-    fn return_lost(&mut self, now: u64) {
+    fn redeliver_lost(&mut self, now: u64) {
         for (_, offset) in Vec::from_iter(self.lost.extract_if(.., |(at, _)| *at <= now)) {
             if self.kind == Kind::Delivered {
                 self.publish(self.log[offset]);
@@ -161,25 +161,25 @@ struct Model {
     inbox: HashSet<u64>,
     by_age: BTreeSet<(OffsetDateTime, u64)>,
     applied: HashSet<u64>,
-    second_effects: usize,
+    duplicate_effects: usize,
     /// The messages that a producer may still resend, with the minute of their effect.
     recent: VecDeque<(u64, u64)>,
 }
 
 impl Model {
-    /// Whether a fault occurs that does so once in this many minutes.
+    /// Whether a fault occurs now, given its mean interval in minutes.
     fn fault(&mut self, minutes: u32) -> bool {
-        self.now < TROUBLE && self.random.random_ratio(1, minutes)
+        self.now < FAULT_PERIOD && self.random.random_ratio(1, minutes)
     }
 
     fn later(&mut self) -> u64 {
-        TROUBLE.min(self.now + self.random.random_range(1..3 * RETENTION))
+        FAULT_PERIOD.min(self.now + self.random.random_range(1..3 * RETENTION))
     }
 
     fn handle(&mut self, id: u64) {
         if self.inbox.insert(id) {
             self.by_age.insert((time(self.now + self.skew), id));
-            self.second_effects += usize::from(!self.applied.insert(id));
+            self.duplicate_effects += usize::from(!self.applied.insert(id));
             self.recent.push_back((self.now, id));
         }
     }
@@ -198,7 +198,7 @@ impl Model {
         }
         let mut instances = std::mem::take(&mut source.instances);
         instances.retain_mut(|instance| self.consume(source, instance));
-        source.return_lost(self.now);
+        source.redeliver_lost(self.now);
         // Under steady load, no sample finds the source empty.
         if !self.fault(2) {
             source.publish(self.random.random());
@@ -244,13 +244,13 @@ impl Model {
     }
 }
 
-/// Returns the number of second effects, and the largest inbox in the second half of the steady period.
+/// Returns the number of duplicate effects, and the largest inbox in the second half of the steady period.
 fn run(seed: u64, kinds: &[Kind], cutoff: fn(&Recorded) -> Option<OffsetDateTime>) -> (usize, usize) {
     let (random, (inbox, by_age, applied, recent)) = (StdRng::seed_from_u64(seed), Default::default());
-    let mut model = Model { random, now: 0, skew: 0, inbox, by_age, applied, second_effects: 0, recent };
+    let mut model = Model { random, now: 0, skew: 0, inbox, by_age, applied, duplicate_effects: 0, recent };
     let (mut sources, mut largest) =
         (Vec::from_iter(kinds.iter().map(|&kind| Source { kind, ..Source::default() })), 0);
-    for now in 0..TROUBLE + STEADY {
+    for now in 0..FAULT_PERIOD + STEADY_PERIOD {
         model.now = now;
         if model.fault(100) {
             model.skew = model.random.random_range(0..MAX_SKEW);
@@ -265,9 +265,9 @@ fn run(seed: u64, kinds: &[Kind], cutoff: fn(&Recorded) -> Option<OffsetDateTime
             model.by_age.remove(&oldest);
             model.inbox.remove(&oldest.1);
         }
-        largest = if now > TROUBLE + STEADY / 2 { largest.max(model.inbox.len()) } else { 0 };
+        largest = if now > FAULT_PERIOD + STEADY_PERIOD / 2 { largest.max(model.inbox.len()) } else { 0 };
     }
-    (model.second_effects, largest)
+    (model.duplicate_effects, largest)
 }
 
 const SEEDS: u64 = 24;
@@ -275,12 +275,12 @@ const ALL: &[Kind] = &[Kind::Acknowledged, Kind::Delivered, Kind::Depth];
 
 #[test]
 fn pruning_causes_no_second_effect_and_bounds_the_inbox() {
-    // In the last two, an instance stalls with what another has lost, and the clock jumps just after a loss.
+    // In the last two, an instance stalls with deliveries that another has lost, and the clock jumps just after a loss.
     for seed in (0..SEEDS).chain([111, 843]) {
         // Alone too, because a source that is behind hides the errors of the others.
         let kinds = ALL.chunks(1).nth(seed as usize % 4).unwrap_or(ALL);
-        let (second_effects, largest) = run(seed, kinds, Recorded::cutoff);
-        assert_eq!(second_effects, 0, "seed {seed}");
+        let (duplicate_effects, largest) = run(seed, kinds, Recorded::cutoff);
+        assert_eq!(duplicate_effects, 0, "seed {seed}");
         assert!(largest <= kinds.len() * RETENTION as usize * 3 / 2, "seed {seed}: {largest} records");
     }
 }
