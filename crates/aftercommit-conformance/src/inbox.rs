@@ -10,6 +10,7 @@
 //! ```
 
 mod books;
+pub(crate) mod case;
 mod consumer;
 mod context;
 mod lease_probe;
@@ -27,11 +28,12 @@ use std::sync::Arc;
 
 use aftercommit_core::FailureStorage;
 use aftercommit_inbox::{InboxAdmin, LeaseStore};
-use futures_util::future::BoxFuture;
 use tokio::runtime::Runtime;
 
+use self::case::Case;
+use self::context::TestContext;
 use crate::broker::{Ability, BrokerFixture};
-use crate::trial::{self, Absent, Trial};
+use crate::trial::{self, Trial};
 
 /// Returns every test of the suite, bound to a broker and a database.
 pub fn trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
@@ -56,30 +58,30 @@ where
 }
 
 fn bind_all<B: Books>(
-    cases: Vec<trials::Case<B::Store>>,
+    cases: Vec<Case<TestContext<B::Store>>>,
     failures: FailureStorage,
     broker: &Arc<dyn BrokerFixture>,
     books: &Arc<B>,
 ) -> Vec<Trial> {
-    let absent = broker.absent();
-    let bound = cases.into_iter().map(|case| {
-        let lacks = absent.iter().find(|(ability, _)| case.needs.contains(ability));
-        let one_writer = books.one_writer().filter(|_| case.parallel);
+    let bind = |case: Case<TestContext<B::Store>>| {
         // High volumes would share their timeout with every test beside them.
-        let alone = case.needs.contains(&Ability::Restart) || case.name.contains("::ten_thousand_");
-        let trial = bind(&case, failures, Arc::clone(broker), Arc::clone(books));
-        let trial = if alone { trial.alone() } else { trial };
-        match (lacks, one_writer) {
-            (Some((ability, reason)), _) => {
-                trial.without(Absent { what: format!("{ability:?}"), reason: (*reason).to_owned() })
+        let alone = case.test.needs.contains(&Ability::Restart) || case.test.name.contains("::ten_thousand_");
+        let (one_writer, books) = (books.one_writer(), Arc::clone(books));
+        let trial = case.bind(broker, one_writer, move |broker, test| {
+            let books = Arc::clone(&books);
+            async move {
+                let stage = broker.stage(test.name, test.needs).await?;
+                let ledger = books.open(test.name).await?;
+                let ctx = TestContext::open(Arc::clone(&stage), Arc::clone(&ledger), failures).await?;
+                (test.run)(ctx).await?;
+                // Skipped after a failure: consumers may still be running, and the resources remain for inspection.
+                stage.strike().await?;
+                ledger.strike().await
             }
-            (None, Some(reason)) => {
-                trial.without(Absent { what: "parallel transactions".into(), reason: reason.to_owned() })
-            }
-            (None, None) => trial,
-        }
-    });
-    bound.collect()
+        });
+        if alone { trial.alone() } else { trial }
+    };
+    cases.into_iter().map(bind).collect()
 }
 
 /// Runs the suite as a test binary, each test on its own runtime. The runtime must use real time, as the database does.
@@ -89,27 +91,4 @@ pub fn main<B: Books>(
     runtime: fn() -> std::io::Result<Runtime>,
 ) -> ExitCode {
     trial::main(trials(broker, books), runtime)
-}
-
-fn bind<B: Books>(
-    case: &trials::Case<B::Store>,
-    failures: FailureStorage,
-    broker: Arc<dyn BrokerFixture>,
-    books: Arc<B>,
-) -> Trial {
-    let (name, needs, run) = (case.name, case.needs, case.run);
-    let deadline = broker.deadline();
-    let body = move || -> BoxFuture<'static, _> {
-        let (broker, books) = (Arc::clone(&broker), Arc::clone(&books));
-        Box::pin(async move {
-            let stage = broker.stage(name, needs).await?;
-            let ledger = books.open(name).await?;
-            let ctx = context::TestContext::open(Arc::clone(&stage), Arc::clone(&ledger), failures).await?;
-            run(ctx).await?;
-            // Skipped after a failure: consumers may still be running, and the resources remain for inspection.
-            stage.strike().await?;
-            ledger.strike().await
-        })
-    };
-    Trial::new(name, deadline, Arc::new(body))
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use aftercommit_core::RetryPolicy;
 use aftercommit_inbox::{Consumer, Health, InboxStore, Outcome, Running};
 
-use super::context::{TestResult, ensure};
 use super::recorder::TestRecorder;
 use crate::broker::Stage;
 use crate::faults::{FaultyStore, Outage, Script, Starts};
+use crate::support::{TestResult, ensure};
 
 /// A running consumer with its health, metrics and store controls.
 pub(crate) struct TestConsumer {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 use aftercommit_core::{
-    BoxError, Broker, Destination, FailureStorage, Message, Outgoing, PublishError, Publisher, RetryPolicy,
-    Subscription,
+    BoxError, Broker, Destination, FailureStorage, HeaderValue, Message, Outgoing, PublishError, Publisher,
+    RetryPolicy, Subscription,
 };
 use aftercommit_inbox::{Consumer, Handler, InboxStore};
 
@@ -355,4 +355,9 @@ pub(crate) fn ids(range: Range<usize>) -> Vec<String> {
 /// A message whose id and body are both `id`.
 pub(crate) fn message(id: &str) -> Message {
     Message::new(id.to_owned()).with_id(id.to_owned())
+}
+
+/// A header as text, or an empty string if it is missing.
+pub(crate) fn text(message: &Message, name: &str) -> String {
+    message.headers.get(name).and_then(HeaderValue::as_str).unwrap_or_default().to_owned()
 }

@@ -7,15 +7,19 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
 use aftercommit_inbox::admin::{Entry, Filter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey};
-use aftercommit_inbox::{Consumer, Handled, InboxStore, Lease, LeaseHandler};
+use aftercommit_inbox::{Consumer, Handled, InboxAdmin, InboxStore, Lease, LeaseHandler, LeaseStore};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use super::books::{Effect, Ledger};
 use super::context::{CONSUMER, ConsumerSetup, TestContext};
 use super::probe::name_of;
-use super::trials::FullStore;
 use crate::faults::{FaultyStore, Script};
+
+/// A store with lease mode and retention.
+pub(crate) trait FullStore: LeaseStore + InboxAdmin + Clone {}
+
+impl<S: LeaseStore + InboxAdmin + Clone> FullStore for S {}
 
 /// Longer than any test.
 pub(crate) const HOUR: Duration = Duration::from_hours(1);

@@ -8,11 +8,11 @@ use aftercommit_core::dead_letter::header;
 use aftercommit_inbox::{InboxStore, Outcome};
 use tokio::sync::Semaphore;
 
-use super::text;
-use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, until};
+use crate::inbox::case::cases;
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, text, until};
 use crate::inbox::probe::{Step, name_of};
 
-super::cases! { "batch":
+cases! { "batch" where InboxStore:
     a_handler_that_ends_the_transaction_harms_no_other_message,
     a_batch_handler_that_ends_the_transaction_harms_no_other_message,
     a_slow_batch_commits_in_parts,
@@ -74,7 +74,7 @@ async fn a_slow_batch_commits_in_parts<S: InboxStore>(ctx: TestContext<S>) -> Te
         );
     let consumer = ctx.start(ctx.consumer(&probe).await?.in_one_batch(3)).await?;
     for number in 0..3 {
-        ctx.send(super::message(&id(number)).with_key("in order")).await?;
+        ctx.send(message(&id(number)).with_key("in order")).await?;
     }
     ctx.until_effects(1).await?;
     let claims = ctx.ledger.handled().await?;

@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use aftercommit_core::RetryPolicy;
 use aftercommit_inbox::{Consumer, InboxStore, Outcome};
 
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, short_retries, until};
 use crate::inbox::probe::Step;
 
-super::cases! { "breaker":
+cases! { "breaker" where InboxStore:
     outage_dead_letters_nothing,
     ten_thousand_outlast_an_outage_on_three_instances [SharedSource],
     ten_thousand_outlast_an_outage_in_order [Order],

@@ -9,11 +9,11 @@ use aftercommit_core::{BoxError, Converter, IdPolicy, Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome};
 use async_trait::async_trait;
 
-use super::text;
-use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, short_retries};
+use crate::inbox::case::cases;
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, short_retries, text};
 use crate::inbox::probe::Step;
 
-super::cases! { "converters":
+cases! { "converters" where InboxStore:
     derived_keys_keep_their_order_across_retries [Order],
     dead_letters_are_replayed_in_the_order_of_their_derived_key,
     outage_of_a_converter_pauses_without_spending_attempts,

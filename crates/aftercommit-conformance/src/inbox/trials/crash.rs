@@ -8,12 +8,12 @@ use aftercommit_core::{Hint, MessageId, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome, Session as _};
 use tokio::sync::Semaphore;
 
-use super::text;
-use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, short_retries, until};
+use crate::inbox::case::cases;
+use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, short_retries, text, until};
 use crate::inbox::probe::Step;
 use crate::poll::Pacer;
 
-super::cases! { "crash":
+cases! { "crash" where InboxStore:
     a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied,
     an_orderly_end_forgets_the_starts,
     the_clean_path_counts_no_start,

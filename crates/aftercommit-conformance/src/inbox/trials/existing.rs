@@ -8,14 +8,14 @@ use aftercommit_core::{BoxError, IdPolicy, IdSource, Message, Outgoing};
 use aftercommit_inbox::{ConsumerError, InboxStore, Outcome, Router};
 
 use super::retry::with_tiers;
-use super::text;
 use crate::faults::Script;
+use crate::inbox::case::cases;
 use crate::inbox::context::{
-    CONSUMER, TestContext, TestResult, ensure, id, ids, message, short_retries, until,
+    CONSUMER, TestContext, TestResult, ensure, id, ids, message, short_retries, text, until,
 };
 use crate::inbox::probe::{Single, Step};
 
-super::cases! { "existing":
+cases! { "existing" where InboxStore:
     a_position_id_survives_retry_and_replay,
     cloud_events_are_routed_by_type_in_both_modes,
     a_body_above_the_limit_is_dead_lettered_undecoded,

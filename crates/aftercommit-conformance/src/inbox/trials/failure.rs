@@ -11,12 +11,12 @@ use aftercommit_core::dead_letter::header;
 use aftercommit_core::{Delay, HeaderValue, Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome, Router, metric};
 
-use super::text;
 use crate::faults::{Fault, Script, Side};
-use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, until};
+use crate::inbox::case::cases;
+use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, text, until};
 use crate::inbox::probe::{Single, Step};
 
-super::cases! { "failure":
+cases! { "failure" where InboxStore:
     attempts_used_up_are_parked_with_diagnostics,
     the_original_outlives_the_answer_about_its_letter,
     a_letter_without_an_answer_is_sent_again,

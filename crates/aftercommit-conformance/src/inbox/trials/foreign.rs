@@ -10,13 +10,13 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use super::retry::{has_tiers, with_tiers};
-use super::text;
 use crate::faults::Script;
 use crate::inbox::books::Effect;
-use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, until};
+use crate::inbox::case::cases;
+use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, text, until};
 use crate::inbox::probe::Step;
 
-super::cases! { "foreign":
+cases! { "foreign" where InboxStore:
     h19_odd_attempt_headers_never_stretch_the_budget,
     h30_bodies_that_nobody_can_read_are_parked_as_they_came,
 }

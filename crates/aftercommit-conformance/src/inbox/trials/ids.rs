@@ -7,11 +7,11 @@ use aftercommit_core::identity::Field;
 use aftercommit_core::{HeaderValue, IdPolicy, IdSource, Message, MissingId, PublishError};
 use aftercommit_inbox::{InboxStore, Outcome};
 
-use super::text;
-use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message};
+use crate::inbox::case::cases;
+use crate::inbox::context::{TOPIC, TestContext, TestResult, ensure, id, ids, message, text};
 use crate::inbox::probe::Step;
 
-super::cases! { "ids":
+cases! { "ids" where InboxStore:
     h01_ids_that_differ_by_case_or_accent_are_different,
     h01_consumers_that_differ_by_case_are_different [Copies],
     h02_too_long_is_a_dead_letter_and_never_cut,
@@ -60,7 +60,7 @@ async fn h01_consumers_that_differ_by_case_are_different<S: InboxStore>(ctx: Tes
     let mut consumers = Vec::new();
     let names = ["billing", "Billing"];
     for name in names {
-        let subscription = ctx.subscription_of(name, super::TOPIC)?;
+        let subscription = ctx.subscription_of(name, TOPIC)?;
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
         consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?);
@@ -108,11 +108,11 @@ async fn h02_too_long_is_a_dead_letter_and_never_cut<S: InboxStore>(ctx: TestCon
 const MISSING_IDS: [Option<&str>; 6] = [None, None, Some(""), Some(""), Some("   "), Some("\t")];
 
 async fn send_without_ids<S: InboxStore>(ctx: &TestContext<S>) -> TestResult {
-    for (number, id) in MISSING_IDS.into_iter().enumerate() {
-        let mut message = Message::new(format!("body {}", number / 2));
-        message.id = id.map(|id| id.as_bytes().into());
-        ctx.send(message).await?;
-        ctx.send(super::message(&super::id(number))).await?;
+    for (number, missing) in MISSING_IDS.into_iter().enumerate() {
+        let mut without_id = Message::new(format!("body {}", number / 2));
+        without_id.id = missing.map(|id| id.as_bytes().into());
+        ctx.send(without_id).await?;
+        ctx.send(message(&id(number))).await?;
     }
     Ok(())
 }

@@ -9,12 +9,13 @@ use aftercommit_core::{BoxError, Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome};
 
 use crate::faults::{Fault, FaultyBroker, Script, Side};
+use crate::inbox::case::cases;
 use crate::inbox::context::{
     ConsumerSetup, TestConsumer, TestContext, TestResult, ensure, id, ids, message, until,
 };
 use crate::inbox::probe::{Call, Probe, Step};
 
-super::cases! { "keys":
+cases! { "keys" where InboxStore:
     their_order_holds_over_failures [Order],
     their_order_holds_where_batches_are_halved [Order],
     a_blocked_key_holds_up_no_other_or_it_says_so,

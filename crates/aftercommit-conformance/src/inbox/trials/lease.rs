@@ -10,13 +10,13 @@ use aftercommit_inbox::{Consumer, Lease, Outcome, Session as _, metric};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::FullStore;
 use crate::faults::{Fault, Script, Seam, Side};
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, until};
-use crate::inbox::lease_probe::{Calls, HOUR, acquire, entry, key, succeed};
+use crate::inbox::lease_probe::{Calls, FullStore, HOUR, acquire, entry, key, succeed};
 use crate::inbox::probe::Step;
 
-super::cases! { "lease" where FullStore:
+cases! { "lease" where FullStore:
     delivered_three_times_applied_once,
     two_failures_make_three_calls_with_one_idempotency_key,
     handlers_hold_no_connection,

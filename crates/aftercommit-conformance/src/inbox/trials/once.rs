@@ -7,10 +7,11 @@ use aftercommit_core::{Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome};
 use tokio::sync::Semaphore;
 
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message};
 use crate::inbox::probe::Step;
 
-super::cases! { "once":
+cases! { "once" where InboxStore:
     applied_once_and_confirmed,
     delivered_three_times_applied_once,
     h11_the_same_id_twice_in_one_batch,
@@ -85,11 +86,7 @@ async fn h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next<S: Inbo
     for sent in first.chain(second) {
         ctx.send(sent.with_key("one")).await?;
     }
-    // Each batch waits until it is full.
-    let tens = |consumer: aftercommit_inbox::Consumer<_>| {
-        consumer.lanes(1).max_batch(10).max_wait(Duration::from_secs(30))
-    };
-    let consumer = ctx.start(ctx.batch_consumer(&probe).await?.set(tens)).await?;
+    let consumer = ctx.start(ctx.batch_consumer(&probe).await?.in_one_batch(10)).await?;
     ctx.until_empty().await?;
     consumer.counted(Outcome::Applied, 19)?;
     consumer.counted(Outcome::Duplicate, 1)?;

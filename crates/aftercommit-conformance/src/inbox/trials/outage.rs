@@ -6,14 +6,15 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 
 use aftercommit_core::{Hint, Message};
-use aftercommit_inbox::{Consumer, InboxStore, Outcome, metric};
+use aftercommit_inbox::{InboxStore, Outcome, metric};
 
 use crate::broker::Part;
 use crate::faults::{Fault, Script, Seam, Side};
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestConsumer, TestContext, TestResult, ensure, id, ids, message, until};
 use crate::inbox::probe::{Single, Step};
 
-super::cases! { "outage":
+cases! { "outage" where InboxStore:
     connections_cut_in_the_middle_of_a_stream [Cut],
     h18_a_stale_acker_sends_nothing_and_the_message_comes_again [Cut],
     h18_the_quick_ones_go_on_beside_a_slow_one [Cut] & parallel,
@@ -119,8 +120,7 @@ async fn what_is_lost_between_two_rounds_is_neither_judged_nor_retried<S: InboxS
         (true, 1) => Step::WaitInvariant(Arc::clone(&waits)),
         _ => Step::Apply,
     });
-    let one_batch = |consumer: Consumer<_>| consumer.lanes(1).max_batch(2).max_wait(Duration::from_secs(30));
-    let consumer = ctx.start(ctx.consumer(&probe).await?.set(one_batch)).await?;
+    let consumer = ctx.start(ctx.consumer(&probe).await?.in_one_batch(2)).await?;
     ctx.send_ids(0..2).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stage.lose().await?;

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use aftercommit_core::RetryPolicy;
 use aftercommit_inbox::{InboxStore, Outcome};
 
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, short_retries, until};
 use crate::inbox::probe::Step;
 
-super::cases! { "pacing":
+cases! { "pacing" where InboxStore:
     rate_limit_covers_all_lanes,
     shutdown_does_not_wait_for_the_rate_limit,
     named_delay_outlasts_the_longest_tier,

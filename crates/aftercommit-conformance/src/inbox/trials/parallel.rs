@@ -9,11 +9,12 @@ use tokio::sync::Semaphore;
 use aftercommit_inbox::{InboxStore, Outcome, metric};
 
 use crate::faults::{Fault, Script, Seam, Side};
-use crate::inbox::context::{TestConsumer, TestContext, TestResult, ensure, id, ids, message, until};
+use crate::inbox::case::cases;
+use crate::inbox::context::{TOPIC, TestConsumer, TestContext, TestResult, ensure, id, ids, message, until};
 use crate::inbox::probe::Step;
 use crate::poll::Pacer;
 
-super::cases! { "parallel":
+cases! { "parallel" where InboxStore:
     h04_two_instances_share_one_identity [SharedSource],
     h04_two_consumers_of_one_event_each_apply_it_once [Copies],
     h05_a_claim_waits_for_the_one_before_it [SharedSource],
@@ -46,7 +47,7 @@ async fn h04_two_consumers_of_one_event_each_apply_it_once<S: InboxStore>(ctx: T
     let names = ["billing", "mailer"];
     let mut consumers = Vec::new();
     for name in names {
-        let subscription = ctx.subscription_of(name, super::TOPIC)?;
+        let subscription = ctx.subscription_of(name, TOPIC)?;
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
         consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?);

@@ -6,11 +6,12 @@ use std::time::Duration;
 use aftercommit_inbox::control::InstanceState;
 use tokio::sync::Semaphore;
 
-use super::FullStore;
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, ids, until};
+use crate::inbox::lease_probe::FullStore;
 use crate::inbox::probe::Step;
 
-super::cases! { "pause" where FullStore:
+cases! { "pause" where FullStore:
     paused_instance_holds_no_delivery,
     repeated_pauses_keep_key_order [Order],
     operators_pause_survives_a_restart,

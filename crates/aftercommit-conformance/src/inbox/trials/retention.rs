@@ -11,12 +11,12 @@ use aftercommit_inbox::{ConsumerError, DeadLetters, Outcome, Retention, metric};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::FullStore;
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, until};
-use crate::inbox::lease_probe::{entry, succeed};
+use crate::inbox::lease_probe::{FullStore, entry, succeed};
 use crate::inbox::probe::Step;
 
-super::cases! { "retention" where FullStore:
+cases! { "retention" where FullStore:
     a_pruned_message_is_applied_again,
     a_record_outlives_downtime_and_a_backlog,
     stopped_source_prevents_pruning_until_it_is_forgotten,

@@ -11,12 +11,12 @@ use aftercommit_core::{
 };
 use aftercommit_inbox::{InboxStore, Outcome, Parked};
 
-use super::text;
 use crate::faults::{Fault, Script, Side};
-use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, until};
+use crate::inbox::case::cases;
+use crate::inbox::context::{TOPIC, TestContext, TestResult, ensure, id, ids, message, text, until};
 use crate::inbox::probe::{Call, Step};
 
-super::cases! { "retry":
+cases! { "retry" where InboxStore:
     it_comes_again_in_time_and_as_it_was_until_it_is_parked,
     a_replayed_message_is_as_it_was_first_delivered,
     the_attempt_limit_holds_without_an_id,
@@ -174,7 +174,7 @@ async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(
 
 async fn it_comes_again_to_its_own_consumer_alone<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let own = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
-    let other = ctx.subscription_of("mailer", super::TOPIC)?;
+    let other = ctx.subscription_of("mailer", TOPIC)?;
     ctx.broker.declare(&other).await?;
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));

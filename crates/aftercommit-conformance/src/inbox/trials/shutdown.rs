@@ -8,10 +8,11 @@ use aftercommit_inbox::{ConsumerError, InboxStore, Outcome};
 use tokio::sync::Semaphore;
 
 use crate::faults::{Fault, Script, Seam, Side};
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, until};
 use crate::inbox::probe::Step;
 
-super::cases! { "shutdown":
+cases! { "shutdown" where InboxStore:
     in_the_middle_of_a_stream_nothing_is_lost,
     what_is_open_is_finished,
     while_the_database_is_away_it_ends_in_time,

@@ -6,10 +6,11 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, FailureStorage, RetryPolicy, Subscription};
 use aftercommit_inbox::{InboxStore, Outcome};
 
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestConsumer, TestContext, TestResult, ensure, ids, message, until};
 use crate::inbox::probe::{Probe, Step};
 
-super::cases! { "switch":
+cases! { "switch" where InboxStore:
     retries_and_replays_at_the_broker_are_drained,
     a_rolling_deploy_loses_nothing [SharedSource],
 }

@@ -6,11 +6,11 @@ use aftercommit_core::{Failure, Message, RetryPolicy};
 use aftercommit_inbox::lease::Acquisition;
 use aftercommit_inbox::{Lease, Outcome, metric};
 
-use super::FullStore;
+use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, until};
-use crate::inbox::lease_probe::{acquire, entry, expire, key, succeed};
+use crate::inbox::lease_probe::{FullStore, acquire, entry, expire, key, succeed};
 
-super::cases! { "takeover" where FullStore:
+cases! { "takeover" where FullStore:
     a_live_lease_is_waited_for_and_then_taken_over,
     a_key_waits_behind_its_message_in_flight [Order],
     six_copies_on_two_instances_make_one_call [SharedSource],

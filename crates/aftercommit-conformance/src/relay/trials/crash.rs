@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use aftercommit_outbox::{OutboxStore, metric};
 
-use super::cases;
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
+use crate::inbox::case::cases;
 use crate::relay::context::{LEASE, TestContext, TestRelay, TestResult, ensure, fast_relay};
 
-cases! { "crash":
+cases! { "crash" where OutboxStore:
     killed_at_any_step_another_relay_finishes,
     a_relay_that_stood_still_past_its_lease_changes_nothing,
     a_shutdown_finishes_what_is_on_its_way,

@@ -8,12 +8,12 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, Message};
 use aftercommit_outbox::{Event, Order, Orders, OutboxStore};
 
-use super::cases;
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
+use crate::inbox::case::cases;
 use crate::inbox::id;
 use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
 
-cases! { "leaving":
+cases! { "leaving" where OutboxStore:
     what_is_published_is_in_the_queue,
     h13_whatever_commits_leaves_however_late & parallel,
     h14_two_relays_keep_each_aggregates_order,

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use aftercommit_outbox::{OutboxStore, metric};
 
-use super::cases;
 use super::order::{expect_order, write};
 use crate::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
+use crate::inbox::case::cases;
 use crate::inbox::id;
 use crate::outbox::Row;
 use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
@@ -19,7 +19,7 @@ const DEADLINE: Duration = Duration::from_secs(3);
 /// Longer than any stage's patience.
 const NEVER: Duration = Duration::from_secs(600);
 
-cases! { "outage":
+cases! { "outage" where OutboxStore:
     h15_an_outage_costs_no_attempt [Outage],
     a_silent_destination_holds_up_no_other,
     events_without_an_answer_hold_up_no_others_of_their_destination,

@@ -7,11 +7,11 @@ use std::time::Duration;
 use aftercommit_core::Message;
 use aftercommit_outbox::{Event, OutboxStore};
 
-use super::cases;
 use crate::broker::Part;
+use crate::inbox::case::cases;
 use crate::relay::context::{TestContext, TestResult, ensure, event};
 
-cases! { "refusal":
+cases! { "refusal" where OutboxStore:
     h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves [RemovedRoute],
     while_a_consumer_cannot_be_reached_nothing_is_sent [RemovedRoute],
     h15_a_missing_destination_harms_no_other [Missing],
