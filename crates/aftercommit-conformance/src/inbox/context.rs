@@ -55,6 +55,15 @@ impl<S: InboxStore> TestContext<S> {
         Ok(Self { stage, ledger, broker, publisher, subscription, to, clock_task })
     }
 
+    /// Removes the test's resources, and reports it as skipped because the broker lacks `what`.
+    pub(crate) async fn skip(self, what: &str, reason: &str) -> TestResult {
+        let (stage, ledger) = (Arc::clone(&self.stage), Arc::clone(&self.ledger));
+        drop(self);
+        stage.strike().await?;
+        ledger.strike().await?;
+        Err(crate::trial::skip(what, reason))
+    }
+
     /// A handler for the default consumer.
     pub(crate) fn probe(&self, plan: impl Fn(&Call) -> Step + Send + Sync + 'static) -> Arc<Probe<S>> {
         self.probe_of(CONSUMER, plan)

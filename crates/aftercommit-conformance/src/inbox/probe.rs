@@ -78,6 +78,7 @@ struct Seen {
     messages: Vec<Message>,
     times: HashMap<String, usize>,
     read: HashSet<String>,
+    written: HashSet<String>,
     max_concurrent: usize,
     batches: Vec<usize>,
 }
@@ -111,6 +112,11 @@ impl<S: InboxStore> Probe<S> {
     /// Whether a message was decoded, even if it was not handled.
     pub(crate) fn has_read(&self, id: &str) -> bool {
         self.seen().read.contains(id)
+    }
+
+    /// Whether a call has written its effect, committed or not.
+    pub(crate) fn has_written(&self, id: &str) -> bool {
+        self.seen().written.contains(id)
     }
 
     /// The peak number of concurrent calls.
@@ -157,6 +163,7 @@ impl<S: InboxStore> Probe<S> {
             return Ok(Handled::Applied);
         }
         self.ledger.record(db, &effect).await?;
+        self.seen().written.insert(call.id.clone());
         match step {
             Step::Apply | Step::Swallow => Ok(Handled::Applied),
             Step::Reject => Ok(Handled::Rejected),

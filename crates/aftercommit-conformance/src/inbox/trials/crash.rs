@@ -38,7 +38,7 @@ async fn a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied
     ctx: TestContext<S>,
 ) -> TestResult {
     if ctx.stage.hint() == Hint::Never {
-        return Ok(());
+        return ctx.skip("a redelivery flag", "the broker does not mark redeliveries").await;
     }
     const STARTS: u32 = 2;
     let bad = id(3);

@@ -32,7 +32,8 @@ async fn a_position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext
         Err(error) if matches!(error.downcast_ref(), Some(ConsumerError::Config(_))) => {
             let source = ctx.broker.source(&subscription).await?;
             ensure!(!source.capabilities().has_positions, "position ids are refused: {error}");
-            return Ok(source.close().await?);
+            source.close().await?;
+            return ctx.skip("positions", "the broker gives messages no unique position").await;
         }
         started => started?,
     };

@@ -1,5 +1,6 @@
 //! Broker and database outages, and lost responses.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,14 +31,25 @@ cases! { "outage" where InboxStore:
     h16_a_publish_without_an_answer_ends_and_is_made_again [Stall],
 }
 
+/// Each cut happens while a handler has written its effect and waits inside its transaction. Whether that delivery is lost depends
+/// on the broker: Kafka's assignments and RocketMQ's receipt handles outlive a connection.
 async fn connections_cut_in_the_middle_of_a_stream<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(1)));
+    let gates = HashMap::from([25, 65, 105, 145].map(|number| (id(number), Arc::new(Semaphore::new(0)))));
+    let handler_gates = gates.clone();
+    let probe = ctx.probe(move |call| match handler_gates.get(&call.id) {
+        Some(gate) => Step::Wait(Arc::clone(gate)),
+        None => Step::Slow(Duration::from_millis(1)),
+    });
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(5))).await?;
-    for number in 0..150 {
-        ctx.send_with_retry(message(&id(number))).await?;
-        if number % 40 == 25 {
-            ctx.stage.cut().await?;
-        }
+    for id in ids(0..150) {
+        ctx.send_with_retry(message(&id)).await?;
+        let Some(gate) = gates.get(&id) else { continue };
+        ctx.within("the handler to write its effect", until(|| probe.has_written(&id))).await?;
+        ctx.stage.cut().await?;
+        let is_committed = ctx.ledger.effects().await?.iter().any(|effect| effect.id == id.as_bytes());
+        ensure!(!is_committed, "{id} was committed before the cut, so the cut interrupted nothing");
+        // More than one, because a conflict can repeat the call.
+        gate.add_permits(100);
     }
     ctx.until_empty().await?;
     consumer.counted(Outcome::Applied, 150)?;
