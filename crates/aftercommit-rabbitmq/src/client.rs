@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_refusal_is_reported_even_if_it_precedes_the_handshake() {
+    async fn refused_connection_is_reported_even_before_the_handshake() {
         let unused = xtask::ports::reserve().unwrap();
         let config = Config::new(&format!("amqp://127.0.0.1:{}", unused.get())).unwrap();
         let events = Arc::new(AtomicUsize::new(0));

@@ -11,6 +11,9 @@ use aftercommit_core::{ConfigError, Secret};
 
 pub(crate) use hosts::{Host, Hosts};
 
+/// The default maximum number of unsettled deliveries.
+pub(crate) const PREFETCH: u16 = 200;
+
 /// The type of the source queues that [`Broker::declare`](aftercommit_core::Broker::declare) creates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum QueueType {

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_what_has_ended_are_told_from_others() {
+    fn has_ended_matches_only_closed_channels_and_connections() {
         let reset = lapin::Error::from(io::Error::from(io::ErrorKind::ConnectionReset));
         assert!(has_ended(&reset), "{reset}");
         let closed =

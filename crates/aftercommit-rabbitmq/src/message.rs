@@ -3,34 +3,15 @@
 mod envelope;
 mod incoming;
 mod outgoing;
+pub(crate) mod own;
 mod packed;
 pub(crate) mod replacement;
 mod value;
 
 pub(crate) use incoming::incoming;
-pub(crate) use outgoing::{Prepared, Unsendable, prepare};
+pub(crate) use outgoing::{Prepared, prepare};
 pub(crate) use packed::{pack, unpack};
-pub(crate) use value::short;
-
-/// Internal headers, written by the publisher and hidden from handlers by the source.
-pub(crate) mod own {
-    /// Identifies a publish, so that a returned message can be matched to it.
-    pub(crate) const NONCE: &str = "aftercommit-nonce";
-    /// The body is absent. AMQP cannot distinguish an absent body from an empty one.
-    pub(crate) const ABSENT_BODY: &str = "aftercommit-absent-body";
-    /// The id, if it is not UTF-8 or is too long for `message_id`.
-    pub(crate) const RAW_ID: &str = "aftercommit-raw-message-id";
-    /// The headers above, which must never be dropped from a publish.
-    pub(crate) const REQUIRED: [&str; 3] = [NONCE, ABSENT_BODY, RAW_ID];
-    /// The body starts with the rest of the header table.
-    pub(crate) const PACKED: &str = "aftercommit-headers-in-body";
-    /// The original's commands, on a [replacement](super::replacement).
-    pub(crate) const COMMANDS: &str = "aftercommit-commands";
-    /// Written on copies by an earlier release.
-    pub(crate) const COPY: &str = "aftercommit-copy";
-    /// This is the copy of a message that the broker had delivered before.
-    pub(crate) const REDELIVERED: &str = "aftercommit-redelivered";
-}
+pub(crate) use value::{Unsendable, short};
 
 /// The names of AMQP properties in `Message::native`.
 mod native {

@@ -1,5 +1,6 @@
 //! Publishes with publisher confirms.
 
+mod command;
 mod exchange_probe;
 mod lane;
 mod outcome;
@@ -19,7 +20,8 @@ use tokio::time::timeout;
 use crate::config::Config;
 use crate::message::prepare;
 use crate::topology::QueueSettings;
-use supervisor::{Command, Supervisor};
+use command::Command;
+use supervisor::Supervisor;
 
 /// How many publishes can queue for the supervisor before callers have to wait.
 const QUEUE_CAPACITY: usize = 64;

@@ -1,13 +1,18 @@
 //! A queue subscription that reconnects automatically.
 
+mod acker;
 mod buffer;
 mod delivery_limit;
 mod depth;
 mod flush;
+mod generation;
 mod health;
 mod in_flight;
+mod kept;
 mod reader_lock;
 mod session;
+mod shutdown;
+mod spec;
 mod supervisor;
 
 use std::sync::Arc;
@@ -23,14 +28,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::error::PRODUCT;
 use crate::topology::QueueSettings;
+use acker::into_delivery;
+use buffer::DeliveryBuffer;
 use session::Session;
+use spec::SubscriptionSpec;
 use supervisor::Supervisor;
-
-pub(crate) use buffer::{DeliveryBuffer, Item};
-pub(crate) use session::SubscriptionSpec;
-
-/// The default maximum number of unsettled deliveries.
-pub(crate) const PREFETCH: u16 = 200;
 
 /// The deliveries of one queue.
 pub(crate) struct RabbitSource {
@@ -65,7 +67,7 @@ impl RabbitSource {
         let prefetch = spec.prefetch;
         // A reader that was killed, or had another prefetch, may have moved dead letters.
         let order = if spec.is_dead_letters { Order::None } else { Order::PerSource };
-        let buffer = Arc::new(DeliveryBuffer::new(spec.longest_hold(), memory_budget));
+        let buffer = Arc::new(DeliveryBuffer::new(spec.config.longest_hold, memory_budget));
         let signal = Signal::new("source", "subscribing");
         let stop = CancellationToken::new();
         let first = Session::open(&spec, buffer.budget()).await?;
@@ -107,7 +109,7 @@ impl Source for RabbitSource {
     async fn recv(&mut self, max: usize) -> Result<Batch, SourceError> {
         let items = self.buffer.take(max.max(1)).await;
         let deliveries =
-            items.into_iter().map(|item| item.into_delivery(&self.buffer)).collect::<Result<_, _>>()?;
+            items.into_iter().map(|item| into_delivery(item, &self.buffer)).collect::<Result<_, _>>()?;
         // `take` returns at least one item.
         Batch::new(deliveries).ok_or(SourceError::Closed)
     }

@@ -4,6 +4,7 @@ mod admin;
 mod check;
 mod declaration;
 mod declare;
+mod delivery_limit;
 mod depth;
 mod findings;
 mod inspect;
@@ -22,9 +23,10 @@ use crate::message::short;
 
 pub(crate) use check::check;
 pub(crate) use declare::declare;
+pub(crate) use delivery_limit::DeliveryLimit;
 pub(crate) use depth::ready;
 pub(crate) use replicas::lost_majority;
-pub(crate) use settings::{DeliveryLimit, QueueSettings};
+pub(crate) use settings::QueueSettings;
 pub(crate) use tier::tier_queue;
 
 /// AMQP's limit for names, in bytes.

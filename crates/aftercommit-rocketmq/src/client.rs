@@ -14,7 +14,7 @@ use tonic::transport::{Certificate, ClientTlsConfig};
 
 use crate::config::Config;
 use crate::error::ClientError;
-use connection::Connection;
+use connection::{Connection, host};
 pub(crate) use member::{LONG_POLL, MAX_BATCH};
 pub use member::{Member, Session};
 use proto::{code, permission};
@@ -163,10 +163,6 @@ fn client_id() -> String {
     format!("aftercommit@{}@{}", std::process::id(), uuid::Uuid::new_v4().simple())
 }
 
-fn host(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
-}
-
 fn endpoints(config: &Config) -> proto::Endpoints {
     let address = |text: &String| proto::Address {
         host: host(text).to_owned(),
@@ -202,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_configured_host_keeps_its_port_and_another_is_used_as_advertised() {
+    fn configured_hosts_keep_their_port_and_others_are_used_as_advertised() {
         let configured = ["a:1".to_owned(), "b:2".to_owned(), "[::1]:3".to_owned()];
         let via = |hosts: &[&str]| {
             let addresses = hosts.iter().map(|host| proto::Address { host: (*host).to_owned(), port: 8081 });

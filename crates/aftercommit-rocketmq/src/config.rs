@@ -10,6 +10,8 @@ use std::time::Duration;
 use aftercommit_core::settings::{self, between};
 use aftercommit_core::{ConfigError, Secret};
 
+use crate::name::resource_name;
+
 /// RocketMQ lets no client choose a shorter invisible time.
 pub(crate) const MIN_INVISIBLE_TIME: Duration = Duration::from_secs(10);
 
@@ -141,7 +143,7 @@ impl Config {
     /// # Errors
     /// Fails if the name is not valid in RocketMQ.
     pub fn with_cluster(mut self, cluster: &str) -> Result<Self, ConfigError> {
-        self.cluster = crate::topology::resource_name("the cluster name", cluster)?;
+        self.cluster = resource_name("the cluster name", cluster)?;
         Ok(self)
     }
 
@@ -150,7 +152,7 @@ impl Config {
     /// # Errors
     /// Fails if the name is not valid in RocketMQ.
     pub fn with_group(mut self, group: &str) -> Result<Self, ConfigError> {
-        self.group = Some(crate::topology::resource_name("the consumer group", group)?);
+        self.group = Some(resource_name("the consumer group", group)?);
         Ok(self)
     }
 

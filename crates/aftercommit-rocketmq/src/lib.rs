@@ -1,11 +1,11 @@
 #![doc = include_str!("../README.md")]
 
-mod acker;
 mod broker;
 mod client;
 mod config;
 mod error;
 mod message;
+mod name;
 mod publisher;
 mod source;
 mod topology;

@@ -19,7 +19,8 @@ use crate::client::proto::{code, message_type};
 use crate::client::{Client, Route};
 use crate::error::ClientError;
 use crate::message::{Unsendable, check_body_size, outgoing};
-use crate::topology::{create_topic_command, is_own_topic, resource_name};
+use crate::name::resource_name;
+use crate::topology::{create_topic_command, is_own_topic};
 use turns::Turns;
 
 const ROUTE_LIFETIME: Duration = Duration::from_secs(30);

@@ -1,17 +1,20 @@
 //! The source: receives from every broker of its topics, and keeps the messages invisible until they are settled.
 
+mod acker;
 mod acks;
 mod buffer;
 mod feed;
 mod health;
 mod lease;
+mod lease_handle;
 mod monitor;
 mod orderly;
+mod polling;
 mod reader_lock;
+mod shared;
 mod supervisor;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use aftercommit_core::{
     Backlog, Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Settlement, Signal, Source,
@@ -22,54 +25,24 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-pub(crate) use buffer::Buffer;
-pub(crate) use lease::LeaseHandle;
 pub(crate) use reader_lock::MAX_INVISIBLE_TIME;
 
 use crate::client::Client;
 use crate::error::PRODUCT;
 use crate::publisher::RocketMqPublisher;
 use crate::topology::{Admin, Names, require_start_position, set_positions};
+use acker::{LONGEST_HOLD, into_delivery};
+use buffer::Buffer;
 use health::Health;
 use monitor::Monitor;
 use reader_lock::ReaderLock;
+use shared::Shared;
 use supervisor::Supervisor;
 
 /// The default limit on unsettled deliveries.
 const PREFETCH: u16 = 200;
-/// The longest delay for which a message is held in the client.
-pub(crate) const LONGEST_HOLD: Duration = Duration::from_hours(24);
 /// The number of concurrent releases during a close.
 const RELEASES: usize = 32;
-
-/// What the tasks of one source share.
-#[derive(Debug)]
-struct Shared {
-    client: Arc<Client>,
-    subscription: Subscription,
-    names: Names,
-    reads_dead_letters: bool,
-    /// Publishes the copies that the source itself makes.
-    publisher: RocketMqPublisher,
-    buffer: Arc<Buffer>,
-    health: Health,
-    /// Cancelled when no further poll may start.
-    closing: CancellationToken,
-    /// Cancelled when the source is dropped. Ends every task at once, as a crash would.
-    dropped: CancellationToken,
-    /// The tasks that may still add messages to the buffer.
-    receiving: TaskTracker,
-    leases: TaskTracker,
-    /// Cancelled once the leases have ended, because changing an invisible time needs a registered member.
-    released: CancellationToken,
-    supervisors: TaskTracker,
-}
-
-impl Shared {
-    fn spawn(&self, on: &TaskTracker, task: impl Future<Output = ()> + Send + 'static) {
-        on.spawn(self.dropped.clone().run_until_cancelled_owned(task));
-    }
-}
 
 pub(crate) struct RocketMqSource {
     shared: Arc<Shared>,
@@ -199,7 +172,7 @@ impl Source for RocketMqSource {
         }
         let buffer = &self.shared.buffer;
         let deliveries =
-            buffer.take(max.max(1)).await.into_iter().map(|leased| leased.into_delivery(Arc::clone(buffer)));
+            buffer.take(max.max(1)).await.into_iter().map(|leased| into_delivery(leased, Arc::clone(buffer)));
         Batch::new(deliveries.collect::<Result<_, _>>()?).ok_or(SourceError::Closed)
     }
 
@@ -227,7 +200,8 @@ impl Source for RocketMqSource {
         // A poll cannot be cancelled at the broker. It would take the next message and hide it for the invisible time.
         shared.closing.cancel();
         finish(&shared.receiving).await;
-        let releases = stream::iter(shared.buffer.leases()).map(lease::release).buffer_unordered(RELEASES);
+        let releases =
+            stream::iter(shared.buffer.leases()).map(lease_handle::release).buffer_unordered(RELEASES);
         releases.try_collect::<()>().await.map_err(|error| SourceError::Backend {
             what: "failed to release unsettled messages; they are redelivered when their invisible time ends"
                 .to_owned(),

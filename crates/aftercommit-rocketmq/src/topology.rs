@@ -20,9 +20,8 @@ pub(crate) use unread::unread;
 use crate::client::Client;
 use crate::client::proto::message_type;
 use crate::config::Config;
+use crate::name::resource_name;
 
-/// The limit for a group. It also keeps `%RETRY%GROUP_TOPIC` within the broker's 255 bytes.
-const MAX_NAME: usize = 120;
 /// The `retryMaxTimes` of a declared group. The retry policy limits attempts, so the broker should not.
 const UNLIMITED_RETRIES: i32 = 1_000_000_000;
 
@@ -158,22 +157,6 @@ pub(crate) fn is_own_topic(topic: &str) -> bool {
         .any(|rest| rest.contains("--"))
 }
 
-/// Converts a name to RocketMQ's. It allows no dots, which are usual on other brokers, so each becomes `--`.
-pub(crate) fn resource_name(what: &'static str, name: &str) -> Result<String, ConfigError> {
-    if name.is_empty() {
-        return Err(ConfigError::Empty { what });
-    }
-    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.%|".contains(&byte)) {
-        let reason = "RocketMQ allows only ASCII letters, digits and the characters - _ . % |".to_owned();
-        return Err(ConfigError::Invalid { what, reason });
-    }
-    let name = name.replace('.', "--");
-    if name.len() > MAX_NAME {
-        return Err(ConfigError::TooLarge { what, found: name.len(), most: MAX_NAME });
-    }
-    Ok(name)
-}
-
 pub(crate) const fn type_name(kind: i32) -> &'static str {
     match kind {
         message_type::NORMAL => "NORMAL",
@@ -241,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_name_is_reported_as_what_the_user_wrote() {
+    fn invalid_name_error_identifies_the_setting() {
         let error = |consumer, source| names("rocketmq://", consumer, source).unwrap_err().to_string();
         assert!(error("billing", "a/b").starts_with("the source name"));
         assert!(error("a b", "orders").starts_with("the consumer name"));

@@ -29,7 +29,7 @@ fn user_and_password_are_decoded() {
 }
 
 #[test]
-fn query_keys_are_known_or_refused() {
+fn valid_query_keys_are_parsed_and_others_refused() {
     let url = "amqps://h?heartbeat=7&connection_timeout=1500&auth_mechanism=EXTERNAL&cacertfile=/ca.pem\
                &certfile=/c.pem&keyfile=/k.pem&connection_name=x&queue_type=classic\
                &management=http%3A%2F%2Fops%3Asecret%40m%3A15672%2F";
@@ -55,14 +55,14 @@ fn query_keys_are_known_or_refused() {
 }
 
 #[test]
-fn what_is_no_amqp_url_is_refused() {
+fn invalid_urls_are_refused() {
     for bad in ["", "h:5672", "http://h", "amqp:h", "amqp://h/a/b", "amqp://h:99999", "amqp://h/%ff"] {
         assert!(Config::new(bad).is_err(), "{bad}");
     }
 }
 
 #[test]
-fn zero_is_no_limit_and_refused() {
+fn zero_and_out_of_range_settings_are_refused() {
     let config = || Config::new("amqp://h").unwrap();
     assert!(config().with_heartbeat(Duration::ZERO).is_err());
     assert!(config().with_heartbeat(Duration::from_secs(70_000)).is_err());

@@ -5,7 +5,7 @@ use lapin::types::ShortString;
 
 use super::replacement::{EXPIRATION, USER_ID, property};
 use super::value::{short, table_len, table_out};
-use super::{envelope, is_command, native, own};
+use super::{Unsendable, envelope, is_command, native, own};
 
 /// A message that is ready to send. All lengths are validated, so lapin does not panic and the broker does not close
 /// the channel.
@@ -17,19 +17,6 @@ pub(crate) struct Prepared {
     pub(crate) body: Bytes,
     /// The size of the content header frame's payload.
     pub(crate) header_len: usize,
-}
-
-/// Why a message cannot be represented in AMQP.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Unsendable {
-    #[error("{what} has {found} bytes; the maximum is 255")]
-    TooLong { what: &'static str, found: usize },
-    #[error("the header {0:?} is interpreted by the broker and cannot be published")]
-    Command(String),
-    #[error("headers are nested more than 64 deep")]
-    TooDeep,
-    #[error("AMQP cannot represent the header value {0}")]
-    Kind(String),
 }
 
 /// Converts a message to AMQP and tags it with `nonce`.

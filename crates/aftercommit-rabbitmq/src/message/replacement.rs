@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_our_own_user_can_vouch_for_a_user_id() {
+    fn user_id_is_restored_only_from_copies_by_the_same_user() {
         let mut original = Message::default();
         original.commands.set(USER_ID, "admin");
         for (publisher, expected) in [
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_acquired_count_does_not_count_against_the_limit() {
+    fn acquired_count_does_not_count_against_the_limit() {
         let mut message = Message::default();
         message.commands.set("x-acquired-count", HeaderValue::U8(50));
         message.commands.set(DELIVERY_COUNT, HeaderValue::U8(3));

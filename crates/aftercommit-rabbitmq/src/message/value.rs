@@ -4,7 +4,18 @@ use aftercommit_core::{HeaderValue, Headers};
 use bytes::Bytes;
 use lapin::types::{AMQPValue, DecimalValue, FieldArray, FieldTable, LongString, ShortString};
 
-use super::Unsendable;
+/// Why a message cannot be represented in AMQP.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unsendable {
+    #[error("{what} has {found} bytes; the maximum is 255")]
+    TooLong { what: &'static str, found: usize },
+    #[error("the header {0:?} is interpreted by the broker and cannot be published")]
+    Command(String),
+    #[error("headers are nested more than 64 deep")]
+    TooDeep,
+    #[error("AMQP cannot represent the header value {0}")]
+    Kind(String),
+}
 
 pub(super) fn table_in(table: &FieldTable) -> Headers {
     table.into_iter().map(|(name, value)| (name.to_string(), value_in(value))).collect()

@@ -14,9 +14,9 @@ use lapin::{Channel, Confirmation, Event};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
 
+use super::command::Command;
 use super::exchange_probe::ExchangeProbe;
 use super::outcome::{Confirm, Outcome};
-use super::supervisor::Command;
 use crate::client::Client;
 use crate::config::Config;
 use crate::error::{self, PRODUCT, code, reply_code};

@@ -3,35 +3,17 @@
 use std::sync::Arc;
 
 use aftercommit_core::backoff::ReconnectBackoff;
-use aftercommit_core::{BrokerError, Destination, PublishError, Receipt, Signal};
-use tokio::sync::{mpsc, oneshot};
+use aftercommit_core::{BrokerError, Signal};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
+use super::command::Command;
 use super::lane::Lane;
 use crate::config::Config;
-use crate::message::Prepared;
 
 /// The maximum number of publishes in flight.
 const MAX_IN_FLIGHT: usize = 1024;
-
-/// A publish request sent to the supervisor.
-pub(super) struct Command {
-    pub(super) destination: Destination,
-    pub(super) prepared: Prepared,
-    pub(super) nonce: String,
-    pub(super) reply: oneshot::Sender<Result<Receipt, PublishError>>,
-    /// Publishes that follow this one on the same channel, or are not sent.
-    pub(super) following: Vec<Self>,
-}
-
-impl Command {
-    /// Fails a publish that was not sent.
-    pub(super) fn fail(self, error: impl FnOnce(Destination) -> PublishError) {
-        // The caller may have timed out.
-        let _ = self.reply.send(Err(error(self.destination)));
-    }
-}
 
 pub(super) struct Supervisor {
     config: Arc<Config>,

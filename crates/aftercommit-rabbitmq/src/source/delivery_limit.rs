@@ -10,4 +10,4 @@ mod republisher;
 mod rotation;
 
 pub(super) use republisher::Republisher;
-pub(super) use rotation::{Kept, Rotation};
+pub(super) use rotation::{CHUNK, Rotation};

@@ -1,8 +1,9 @@
 //! How many messages a queue has not delivered yet.
 
 use aftercommit_core::Backlog;
+use lapin::Channel;
 
-use super::session::{Session, SubscriptionSpec};
+use super::spec::SubscriptionSpec;
 use crate::client::Client;
 use crate::error::{code, reply_code};
 use crate::topology::declare_passive;
@@ -25,11 +26,11 @@ pub(super) async fn depth(client: &Client, spec: &SubscriptionSpec) -> Depth {
     }
 }
 
-/// Whether messages remain beyond those that the session's consumer stream holds on return.
-pub(super) async fn backlog(session: &Session) -> Backlog {
-    match depth(&session.client, &session.spec).await {
+/// Whether messages remain beyond those that the stream of the `consuming` channel holds on return.
+pub(super) async fn backlog(client: &Client, spec: &SubscriptionSpec, consuming: &Channel) -> Backlog {
+    match depth(client, spec).await {
         // On the consumer's channel, the reply follows the deliveries that are in transit.
-        Depth::Ready(0) => match declare_passive(session.generation().channel(), &session.spec.queue).await {
+        Depth::Ready(0) => match declare_passive(consuming, &spec.queue).await {
             Ok(queue) if queue.message_count() == 0 => Backlog::Drained,
             _ => Backlog::Remaining,
         },

@@ -9,8 +9,9 @@ use lapin::Channel;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::buffer::Generation;
-use super::session::{SubscriptionSpec, barrier};
+use super::generation::Generation;
+use super::session::barrier;
+use super::spec::SubscriptionSpec;
 use crate::client::Client;
 use crate::error::{self, code, reply_code};
 use crate::topology::{declare_passive, lost_majority};

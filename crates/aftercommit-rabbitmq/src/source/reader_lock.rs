@@ -8,7 +8,7 @@ use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use tokio::time::{Instant, sleep};
 
-use super::session::SubscriptionSpec;
+use super::spec::SubscriptionSpec;
 use crate::client::Client;
 use crate::error::{PRODUCT, code, reply_code};
 use crate::topology::{declare_passive, name};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::budget::Budget;
-use aftercommit_core::{Backlog, BrokerError, SourceError, Subscription};
+use aftercommit_core::{Backlog, BrokerError, SourceError};
 use futures_util::StreamExt;
 use lapin::message::Delivery;
 use lapin::options::{BasicCancelOptions, BasicConsumeOptions, BasicQosOptions};
@@ -14,67 +14,21 @@ use lapin::{Channel, Consumer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
 
-use super::buffer::{DeliveryBuffer, Generation, Item};
-use super::delivery_limit::{Kept, Republisher, Rotation};
-use super::{PREFETCH, depth, flush, reader_lock};
+use super::buffer::{DeliveryBuffer, Item};
+use super::delivery_limit::{Republisher, Rotation};
+use super::generation::Generation;
+use super::kept::Kept;
+use super::spec::SubscriptionSpec;
+use super::{depth, reader_lock};
 use crate::client::Client;
-use crate::config::Config;
 use crate::error::{self, PRODUCT};
 use crate::message::{incoming, own, replacement, unpack};
-use crate::topology::{QueueSettings, dead_letter_queue, name};
 
 /// How often the channel's status is polled, in case an event was missed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type BacklogQueries = mpsc::Receiver<oneshot::Sender<Backlog>>;
-
-/// What a session subscribes to.
-#[derive(Clone)]
-pub(crate) struct SubscriptionSpec {
-    pub(super) config: Arc<Config>,
-    pub(super) queue: ShortString,
-    pub(super) prefetch: u16,
-    pub(super) is_dead_letters: bool,
-    pub(super) is_ordered: bool,
-    pub(super) settings: QueueSettings,
-}
-
-impl SubscriptionSpec {
-    pub(super) fn source(settings: QueueSettings, subscription: &Subscription) -> Result<Self, BrokerError> {
-        Ok(Self {
-            config: Arc::clone(&settings.config),
-            settings,
-            queue: name(&subscription.source, "the queue's name")?,
-            prefetch: subscription.prefetch.unwrap_or(PREFETCH),
-            is_dead_letters: false,
-            is_ordered: subscription.retry.blocks_keys(),
-        })
-    }
-
-    pub(super) fn dead_letters(
-        settings: QueueSettings,
-        subscription: &Subscription,
-    ) -> Result<Self, BrokerError> {
-        Ok(Self {
-            config: Arc::clone(&settings.config),
-            settings,
-            queue: name(&dead_letter_queue(subscription), "the queue's name")?,
-            prefetch: subscription.prefetch.unwrap_or(PREFETCH),
-            is_dead_letters: true,
-            is_ordered: true,
-        })
-    }
-
-    pub(super) const fn queue(&self) -> &ShortString {
-        &self.queue
-    }
-
-    pub(crate) fn longest_hold(&self) -> Duration {
-        self.config.longest_hold
-    }
-}
 
 /// Why a session ended.
 pub(super) enum End {
@@ -88,7 +42,7 @@ pub(super) struct Session {
     pub(super) consumer: Consumer,
     generation: Arc<Generation>,
     pub(super) republisher: Republisher,
-    rotation: Option<Arc<Rotation>>,
+    pub(super) rotation: Option<Arc<Rotation>>,
     budget: Budget,
 }
 
@@ -172,7 +126,8 @@ impl Session {
                     continue;
                 }
                 Some(query) = queries.recv() => {
-                    pending_query = stop.run_until_cancelled(depth::backlog(self)).await.map(|backlog| (query, backlog));
+                    let backlog = depth::backlog(&self.client, &self.spec, self.generation.channel());
+                    pending_query = stop.run_until_cancelled(backlog).await.map(|backlog| (query, backlog));
                     continue;
                 }
                 _ = status_check.tick() => {
@@ -242,41 +197,8 @@ impl Session {
             None => self.budget.buffer(message),
             body => self.budget.buffer_parts(message, body),
         };
-        let item = Item::new(message, redelivered, tag, Arc::clone(&self.generation));
-        if kept.is_some() {
-            self.generation.unacked().insert(tag, kept);
-        }
-        Ok(item)
-    }
-
-    /// Prepares a graceful close: every acknowledgement counts, and unacknowledged messages keep their order.
-    pub(super) async fn finish(&mut self) {
-        // The flush covers only the acknowledgements that the channel has by then.
-        if timeout(self.spec.config.connect_timeout, self.generation.in_flight.drained()).await.is_err() {
-            warn!(queue = %self.spec.queue, "acknowledgements are still in flight at the close and may be lost");
-        }
-        if self.spec.is_dead_letters && (self.rotation.is_some() || self.generation.has_acked()) {
-            // A scan's prefetch can take longer to arrive than the timeouts below allow.
-            let mut received = None;
-            while received.replace(self.generation.received()) != received
-                && timeout(self.spec.config.connect_timeout, flush::fill(self)).await.is_err()
-            {}
-        }
-        self.flush().await;
-        if let Some(rotation) = self.rotation.clone() {
-            rotation.rotate(self).await;
-        }
-    }
-
-    async fn flush(&mut self) {
-        let (queue, within) = (self.spec.queue.clone(), self.spec.config.connect_timeout);
-        match timeout(within, flush::acknowledgements(self)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => debug!(%queue, %error, "the last acknowledgements may be lost"),
-            Err(_) => warn!(%queue, "the broker is unresponsive: the last acknowledgements may be lost"),
-        }
-        // After a timeout, the originals of the copies in flight are still to be acknowledged.
-        let _ = timeout(within, self.republisher.publish()).await;
+        self.generation.record(tag, kept);
+        Ok(Item::new(message, redelivered, tag, Arc::clone(&self.generation)))
     }
 
     pub(super) async fn close(self) {

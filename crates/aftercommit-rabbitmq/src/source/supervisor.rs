@@ -7,8 +7,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::buffer::DeliveryBuffer;
-use super::health;
-use super::session::{BacklogQueries, End, Session, SubscriptionSpec};
+use super::session::{BacklogQueries, End, Session};
+use super::spec::SubscriptionSpec;
+use super::{health, shutdown};
 
 /// Keeps one subscription alive, opening a new session whenever one is lost.
 pub(super) struct Supervisor {
@@ -36,7 +37,7 @@ impl Supervisor {
     /// Runs one session to its end. Returns whether to reconnect.
     async fn generation(&self, mut session: Session, queries: &mut BacklogQueries) -> bool {
         self.signal.set_up();
-        info!(queue = %self.spec.queue(), "subscribed");
+        info!(queue = %self.spec.queue, "subscribed");
         let generation = Arc::clone(session.generation());
         let end = tokio::select! {
             biased;
@@ -50,8 +51,8 @@ impl Supervisor {
         self.signal.set_down(reason);
         self.buffer.end(session.generation());
         match &end {
-            End::Stopped => session.finish().await,
-            End::Lost(reason) => warn!(queue = %self.spec.queue(), reason, "subscription lost"),
+            End::Stopped => shutdown::finish(&mut session).await,
+            End::Lost(reason) => warn!(queue = %self.spec.queue, reason, "subscription lost"),
         }
         session.close().await;
         matches!(end, End::Lost(_))

@@ -5,7 +5,7 @@ mod tier;
 use aftercommit_core::{Finding, Severity};
 use serde_json::Value;
 
-use super::DeliveryLimit;
+use super::delivery_limit::DeliveryLimit;
 
 pub(super) use tier::findings as tier_findings;
 

@@ -13,8 +13,7 @@ use super::pattern::covers;
 use super::permissions;
 use super::tier::tiers;
 use super::{dead_letter_queue, findings};
-use crate::config::Config;
-use crate::source::PREFETCH;
+use crate::config::{Config, PREFETCH};
 
 /// The total time to wait for statistics. Policies are reported with them, a few seconds after a queue is created.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(15);

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_covers_what_passes_it() {
+    fn pattern_covers_only_the_keys_and_patterns_that_it_matches() {
         for (pattern, wanted) in [
             ("order.created", "order.created"),
             ("order.*", "order.created"),

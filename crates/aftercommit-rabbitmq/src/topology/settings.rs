@@ -8,29 +8,11 @@ use tokio::time::timeout;
 
 use super::admin::queue_json;
 use super::declaration::{Declaration, Unreadable};
+use super::delivery_limit::DeliveryLimit;
 use super::findings::Queue;
 use super::name;
 use crate::client::Client;
 use crate::config::Config;
-
-/// A queue's delivery limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DeliveryLimit {
-    /// The highest delivery count at which a message is still delivered. `None`: no limit.
-    pub(crate) max: Option<i64>,
-    /// `false` if a policy that cannot be seen may set another limit.
-    pub(crate) is_certain: bool,
-}
-
-impl DeliveryLimit {
-    pub(crate) const NONE: Self = Self { max: None, is_certain: true };
-
-    /// Whether a message with this delivery count must be replaced by a copy. A limit above 2 leaves one delivery for a process
-    /// that is killed while it copies.
-    pub(crate) fn is_near(self, count: i64) -> bool {
-        self.max.is_some_and(|max| count >= if max > 2 { max - 1 } else { max })
-    }
-}
 
 #[derive(Debug, Default)]
 struct Remembered {

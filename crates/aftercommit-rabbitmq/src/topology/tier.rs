@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_beyond_32_bits_is_an_error_that_says_so() {
+    fn delay_beyond_32_bits_is_refused_with_the_maximum() {
         let longest = Duration::from_millis(MAX_TTL.into());
         assert_eq!(tiers(&subscription([longest])).unwrap()[0].ttl, MAX_TTL);
         for longer in [longest + Duration::from_nanos(1), Duration::MAX] {

@@ -15,7 +15,7 @@ use tonic::{Code, Request, Streaming};
 use tonic_prost::ProstCodec;
 
 use super::proto::{self, code};
-use super::{host, sign};
+use super::signature::sign;
 use crate::config::Config;
 use crate::error::ClientError;
 
@@ -225,4 +225,8 @@ impl Link {
             None => Err(self.incomplete()),
         }
     }
+}
+
+pub(super) fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }

@@ -31,7 +31,7 @@ mod tests {
     use super::renewed;
 
     #[test]
-    fn a_renewed_handle_starts_at_its_own_message() {
+    fn renewed_handle_starts_at_its_own_message() {
         let correct = "8 1798314084667 10000 6 0 broker-a 0 8 73676";
         assert_eq!(renewed("1 1798314084667 10000 6 0 broker-a 0 8 73676".to_owned()), correct);
         assert_eq!(renewed(correct.to_owned()), correct);

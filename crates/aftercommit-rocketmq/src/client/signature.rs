@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_matches_the_second_test_case_of_rfc_2202() {
+    fn signature_matches_the_second_test_case_of_rfc_2202() {
         let signature = sign(&Secret::new("Jefe"), b"what do ya want for nothing?");
         assert_eq!(hex::encode(signature), "effcdf6ae5eb2fa2d27416d5f184df9c259a7c79");
     }

@@ -23,7 +23,7 @@ fn every_part_of_a_url_is_read() {
 }
 
 #[test]
-fn an_error_names_the_problem() {
+fn invalid_url_error_names_the_problem() {
     for (url, expected) in [
         ("rmq://a", "rocketmq:// or rocketmqs://"),
         ("rocketmq://a/topic", "host name"),
@@ -45,7 +45,7 @@ fn an_error_names_the_problem() {
 
 proptest! {
     #[test]
-    fn an_unencoded_secret_key_is_never_shown(before in "[0-9?&=/#@:%,]{0,4}", after in "[?&=/#@:%,]{0,4}") {
+    fn unencoded_secret_key_is_never_shown(before in "[0-9?&=/#@:%,]{0,4}", after in "[?&=/#@:%,]{0,4}") {
         let shown = format!("{:?}", Config::new(&format!("rocketmq://me:{before}hunter{after}@host")));
         prop_assert!(!shown.contains("hunter"), "{shown}");
     }

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_waits_only_until_it_is_large_enough_or_the_linger_ends() {
+    async fn batch_waits_only_until_it_is_large_enough_or_the_linger_ends() {
         assert_eq!(gathered(0, 0).await, (1, Duration::ZERO));
         assert_eq!(gathered(5, 0).await, (6, Duration::ZERO));
         assert_eq!(gathered(5, 7).await, (7, Duration::from_millis(10)));

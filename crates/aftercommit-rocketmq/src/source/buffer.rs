@@ -10,14 +10,13 @@ use aftercommit_core::{Backlog, Waiting};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::lease::Commands;
-use crate::acker::Leased;
+use super::lease_handle::{Commands, Leased};
 
 const POLL_LINGER: Duration = Duration::from_millis(25);
 
 /// Feeds poll only while a caller waits here, because every poll delays a close by up to 5 s.
 #[derive(Debug)]
-pub(crate) struct Buffer {
+pub(super) struct Buffer {
     pub(super) prefetch: usize,
     pub(super) budget: Budget,
     state: Mutex<State>,
@@ -161,7 +160,7 @@ impl Buffer {
     }
 
     /// Makes a message that already has a slot available at `due`.
-    pub(crate) fn hold(&self, leased: Leased, due: Instant) {
+    pub(super) fn hold(&self, leased: Leased, due: Instant) {
         self.update(|state| state.waiting.hold(leased, due));
     }
 

@@ -1,30 +1,14 @@
-//! Polls one topic on one broker.
+//! One topic on one broker: the state that its polls and leases share.
 
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicUsize;
 
-use aftercommit_core::dead_letter::order;
-use aftercommit_core::{Diagnostics, FailureClass, Outgoing, Redelivered};
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
-use tokio::sync::{Notify, mpsc};
-use tokio::time::Instant;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::Shared;
 use super::acks::Acks;
-use super::lease::{Lease, LeaseHandle};
-use super::orderly::{self, Batches, Place};
-use crate::acker::Leased;
-use crate::client::{LONG_POLL, MAX_BATCH, Member, Session, proto};
-use crate::error::ClientError;
-use crate::message::{Incoming, Positions, incoming};
-use crate::topology;
-
-/// The limit on a feed's concurrent polls.
-const MAX_POLLS: usize = 4;
+use super::shared::Shared;
+use crate::client::Member;
 
 #[derive(Debug)]
 pub(super) struct Feed {
@@ -41,115 +25,4 @@ pub(super) struct Feed {
     pub(super) unblocked: Notify,
     /// Cancelled when the source is dropped or the topic is no longer on this broker, which ends its leases.
     pub(super) removed: CancellationToken,
-}
-
-impl Feed {
-    /// Polls until the session fails, or until the source is closing and no poll is in flight.
-    pub(super) async fn run(self: &Arc<Self>, session: &Session) -> Result<(), ClientError> {
-        let Shared { buffer, closing, health, names, .. } = &*self.shared;
-        let mut ended = pin!(session.keep_alive());
-        let mut polls = FuturesUnordered::new();
-        // The broker wakes a waiting poll only about 100 ms after an acknowledgement unblocks a queue.
-        let mut is_unblocked = false;
-        // After a full poll. One poll at a time cannot keep batch handlers supplied.
-        let mut has_backlog = false;
-        let (mut positions, mut batches) = (Positions::default(), Batches::default());
-        loop {
-            let queues = self.queues.load(Ordering::Relaxed);
-            let batch =
-                if session.is_orderly { orderly::poll_size(buffer.prefetch, queues) } else { MAX_BATCH };
-            let limit = if is_unblocked || has_backlog { MAX_POLLS } else { 1 };
-            let may_poll = polls.len() < limit && !closing.is_cancelled();
-            let requested = if has_backlog { polls.len() * batch } else { 0 };
-            tokio::select! {
-                biased;
-                Some(polled) = polls.next() => {
-                    let (received, took): (Vec<_>, Duration) = polled?;
-                    health.set_up(&self.place);
-                    // Concurrent polls would reorder replays and dead letters.
-                    has_backlog = received.len() == MAX_BATCH && self.name == names.source.name && !session.is_orderly;
-                    self.acks.has_backlog.store(has_backlog, Ordering::Relaxed);
-                    // An early empty response means only that the proxy filtered out what it found.
-                    if received.is_empty() && took > LONG_POLL / 2 {
-                        buffer.set_drained(&self.place, true);
-                    }
-                    let places = if session.is_orderly { batches.places(&queues_of(&received)) } else { Vec::new() };
-                    let mut places = places.into_iter();
-                    received.into_iter().for_each(|message| self.admit(&mut positions, message, places.next()));
-                    buffer.admitted();
-                }
-                error = &mut ended => return Err(error),
-                () = closing.cancelled(), if polls.is_empty() => return Ok(()),
-                () = self.unblocked.notified() => is_unblocked = true,
-                free = buffer.until_wanted(&self.place, batch, requested), if may_poll => {
-                    is_unblocked = false;
-                    polls.push(poll(session, free));
-                }
-            }
-        }
-    }
-
-    fn admit(self: &Arc<Self>, positions: &mut Positions, wire: proto::Message, place: Option<Place>) {
-        let shared = &self.shared;
-        let received = incoming(&self.name, shared.client.config.id, positions, wire);
-        if received.is_corrupt {
-            let position = received.message.origin.position;
-            tracing::error!(
-                place = self.place,
-                position,
-                "a message does not match its checksum; it is redelivered after the invisible time"
-            );
-            return place.iter().for_each(Place::lose);
-        }
-        let copy = self.dead_letter_if_unreadable(&received);
-        let Incoming { message, receipt, is_redelivery, .. } = received;
-        let (commands, inbox) = mpsc::unbounded_channel();
-        let dead_letter = shared.reads_dead_letters.then(|| {
-            let mut copy = message.clone();
-            order::record(&mut copy.headers);
-            Box::new(shared.buffer.budget.buffer(copy))
-        });
-        let message = shared.buffer.budget.buffer(message);
-        let redelivered = match &place {
-            _ if is_redelivery => Redelivered::Yes,
-            Some(place) if place.may_be_redelivery => Redelivered::Unknown,
-            _ => Redelivered::No,
-        };
-        let leased = Leased { message, redelivered, lease: LeaseHandle(commands.clone(), place.clone()) };
-        let lease = |slot| Lease::new(Arc::clone(self), dead_letter, receipt, inbox, slot, place);
-        let Some(copy) = copy else {
-            return drop(shared.leases.spawn(lease(shared.buffer.admit(commands, Some(leased))).run()));
-        };
-        let lease = lease(shared.buffer.admit(commands, None));
-        shared.spawn(&shared.leases, async move {
-            if lease.copy(copy).await {
-                return lease.ack_original().await;
-            }
-            // The message is abandoned, and copied at its next delivery.
-            drop(leased);
-            lease.run().await;
-        });
-    }
-
-    fn dead_letter_if_unreadable(&self, received: &Incoming) -> Option<Outgoing> {
-        let Shared { subscription, reads_dead_letters, .. } = &*self.shared;
-        // With failures in the database, the consumer stores it.
-        let is_copied = !reads_dead_letters && subscription.has_failures_at_broker();
-        let reason = received.unreadable.as_ref().filter(|_| is_copied)?;
-        let position = received.message.origin.position.as_deref();
-        tracing::error!(place = self.place, position, reason, "dead-lettering an unreadable message");
-        let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, reason);
-        Some(diagnostics.park(&received.message, topology::dead_letter(subscription)))
-    }
-}
-
-fn queues_of(messages: &[proto::Message]) -> Vec<i32> {
-    Vec::from_iter(
-        messages.iter().map(|it| it.system_properties.as_ref().map_or(0, |system| system.queue_id)),
-    )
-}
-
-async fn poll(session: &Session, max: usize) -> Result<(Vec<proto::Message>, Duration), ClientError> {
-    let start = Instant::now();
-    Ok((session.receive(max).await?, start.elapsed()))
 }

@@ -13,60 +13,13 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::buffer::Slot;
 use super::feed::Feed;
+use super::lease_handle::{Command, LeaseHandle};
 use super::orderly::Place;
 use crate::client::proto::{self, code};
 use crate::error::ClientError;
 use crate::topology;
 
 const RENEWAL_BACKOFF: Duration = Duration::from_millis(500);
-
-pub(super) type Commands = mpsc::UnboundedSender<Command>;
-
-#[derive(Debug)]
-pub(super) enum Command {
-    Ack(oneshot::Sender<Result<Settled, SettleError>>),
-    /// The source is closing.
-    Release(oneshot::Sender<Result<(), ClientError>>),
-    /// The handle was dropped: stop renewing.
-    Abandon,
-}
-
-/// The right to settle one message.
-#[derive(Debug)]
-pub(crate) struct LeaseHandle(pub(super) Commands, pub(super) Option<Place>);
-
-impl LeaseHandle {
-    pub(crate) const fn lost() -> SettleError {
-        SettleError::lost("the invisible time has ended, or the source was closed")
-    }
-
-    pub(crate) fn is_lost(&self) -> bool {
-        self.0.is_closed() || self.1.as_ref().is_some_and(Place::is_behind_lost)
-    }
-
-    pub(super) fn is(&self, commands: &Commands) -> bool {
-        self.0.same_channel(commands)
-    }
-
-    pub(crate) async fn ack(&self) -> Result<Settled, SettleError> {
-        let (reply, result) = oneshot::channel();
-        self.0.send(Command::Ack(reply)).map_err(|_| Self::lost())?;
-        result.await.unwrap_or_else(|_| Err(Self::lost()))
-    }
-}
-
-impl Drop for LeaseHandle {
-    fn drop(&mut self) {
-        let _ = self.0.send(Command::Abandon);
-    }
-}
-
-/// Returns a message to the broker. A lease that has already ended is not an error.
-pub(super) async fn release(commands: Commands) -> Result<(), ClientError> {
-    let (reply, result) = oneshot::channel();
-    let _ = commands.send(Command::Release(reply));
-    result.await.unwrap_or(Ok(()))
-}
 
 pub(super) struct Lease {
     feed: Arc<Feed>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::{BrokerError, Finding, Severity};
 use tokio::time::sleep;
 
-use super::Shared;
+use super::shared::Shared;
 use crate::error::ClientError;
 use crate::topology::{self, Admin, Layout, topology_error};
 

@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_depends_on_the_earlier_ones_of_its_queue() {
+    async fn message_depends_on_the_earlier_ones_of_its_queue() {
         let places = Batches::default().places(&[0, 0, 0, 1]);
         places[1].lose();
         assert_eq!(Vec::from_iter(places.iter().map(Place::is_behind_lost)), [false, false, true, false]);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_batch_may_hide_a_redelivery_only_after_an_invisible_time() {
+    async fn batch_may_hide_a_redelivery_only_after_an_invisible_time() {
         let mut batches = Batches::default();
         let mut poll =
             |queues: &[i32]| Vec::from_iter(batches.places(queues).iter().map(|it| it.may_be_redelivery));

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::Shared;
+use super::shared::Shared;
 use crate::topology::Admin;
 
 /// The dead letters of a killed reader must be visible again when its lock expires, a minute after the last renewal.

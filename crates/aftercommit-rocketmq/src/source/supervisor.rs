@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::DropGuard;
 
-use super::Shared;
 use super::acks::Acks;
 use super::feed::Feed;
+use super::shared::Shared;
 use crate::client::proto::message_type;
 use crate::client::{BrokerRoute, Route, Session};
 use crate::error::ClientError;

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_delivery_limit_of_any_broker_is_reported() {
+    fn lowest_delivery_limit_of_any_broker_is_reported() {
         let of = |is_orderly, retries| severity("", NORMAL, &[(is_orderly, 5000), (is_orderly, retries)]);
         assert_eq!([15, 16, 999].map(|retries| of(false, retries)), [Some(Refuse), Some(Warn), None]);
         assert_eq!(of(false, i32::MAX.into()), Some(Refuse));
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_delivery_limit_is_refused_with_failures_in_the_database() {
+    fn default_delivery_limit_is_refused_with_failures_in_the_database() {
         let config = Config::new("rocketmq://").unwrap();
         let names =
             Names::new(&config, &Subscription::new("c", "t").unwrap().failures_in_database()).unwrap();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_not_orderly_is_refused_where_order_was_requested() {
+    fn non_orderly_group_is_refused_if_order_was_requested() {
         assert_eq!(severity("", FIFO, &[(false, 999)]), Some(Warn));
         assert_eq!(severity("fifo=true", FIFO, &[(false, 999)]), Some(Refuse));
         assert_eq!(severity("", FIFO, &[(true, 999), (false, 999)]), Some(Refuse));

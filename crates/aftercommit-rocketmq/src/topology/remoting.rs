@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_frame_is_read_back_and_another_protocol_is_named() {
+    async fn frame_round_trips_and_another_protocol_is_rejected() {
         let config = Config::new("rocketmq://me:hunter@host").unwrap();
         let frame = frame(&config, 105, &[("topic", "orders")], "body").unwrap();
         assert!(!String::from_utf8_lossy(&frame).contains("hunter"));

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_self_signed_certificate_must_be_trusted_unexpired_and_for_the_host() {
+    fn self_signed_certificate_must_be_trusted_unexpired_and_for_the_host() {
         let (trusted, other) = (self_signed(), self_signed());
         let verifier = Verifier::new(vec![trusted.clone()], super::super::provider()).unwrap();
         let verify = |certificate, host: &str, days: u64| {

@@ -8,8 +8,8 @@ use tokio::sync::OnceCell;
 use crate::error::PRODUCT;
 use crate::message::replacement::{self, USER_ID};
 use crate::publisher::RabbitPublisher;
-use crate::source::buffer::Generation;
-use crate::source::session::SubscriptionSpec;
+use crate::source::generation::Generation;
+use crate::source::spec::SubscriptionSpec;
 
 /// How many copies are published at a time. Their acknowledgements stay below the number that the broker buffers and would
 /// drop at a close (see `flush`).

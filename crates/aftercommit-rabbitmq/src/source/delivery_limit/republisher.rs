@@ -11,7 +11,7 @@ use super::copier::{Copier, GROUP};
 use crate::client::Client;
 use crate::message::replacement::delivery_count;
 use crate::source::buffer::Item;
-use crate::source::session::SubscriptionSpec;
+use crate::source::spec::SubscriptionSpec;
 use crate::topology::DeliveryLimit;
 
 /// A group is published early once its copies, which are outside the memory budget, have this many bytes.

@@ -12,39 +12,47 @@ fn queue(arguments: &Value, policy: &Value) -> Value {
     })
 }
 
-fn worst(json: &Value, role: Role, target: Target, major: u32) -> Option<Severity> {
+fn max_severity(json: &Value, role: Role, target: Target, major: u32) -> Option<Severity> {
     let found = findings(&Queue::new("orders", json), role, target, Some(major));
     found.iter().map(|finding| finding.severity).max()
 }
 
 #[test]
-fn a_plain_quorum_queue_is_fine_on_3() {
-    assert_eq!(worst(&queue(&json!({}), &json!({})), SOURCE, Target::None, 3), None);
+fn default_quorum_queue_has_no_findings_on_version_3() {
+    assert_eq!(max_severity(&queue(&json!({}), &json!({})), SOURCE, Target::None, 3), None);
 }
 
 #[test]
-fn what_drops_confirmed_messages_is_refused_or_leads_elsewhere() {
+fn settings_that_drop_messages_are_refused_without_a_dead_letter_route() {
     for setting in ["message-ttl", "max-length", "max-length-bytes"] {
         for json in [
             queue(&json!({ format!("x-{setting}"): 5 }), &json!({})),
             queue(&json!({}), &json!({ setting: 5 })),
         ] {
-            assert_eq!(worst(&json, SOURCE, Target::None, 3), Some(Severity::Refuse), "{setting}");
-            assert_eq!(worst(&json, SOURCE, Target::Unroutable, 3), Some(Severity::Refuse), "{setting}");
-            assert_eq!(worst(&json, SOURCE, Target::Routed, 3), Some(Severity::Warn), "{setting}");
-            assert_eq!(worst(&json, Role::DeadLetters, Target::None, 3), Some(Severity::Refuse), "{setting}");
+            assert_eq!(max_severity(&json, SOURCE, Target::None, 3), Some(Severity::Refuse), "{setting}");
+            assert_eq!(
+                max_severity(&json, SOURCE, Target::Unroutable, 3),
+                Some(Severity::Refuse),
+                "{setting}"
+            );
+            assert_eq!(max_severity(&json, SOURCE, Target::Routed, 3), Some(Severity::Warn), "{setting}");
+            assert_eq!(
+                max_severity(&json, Role::DeadLetters, Target::None, 3),
+                Some(Severity::Refuse),
+                "{setting}"
+            );
         }
     }
 }
 
 #[test]
-fn a_limit_that_rejects_publishes_loses_nothing() {
+fn length_limit_is_accepted_only_if_it_rejects_publishes() {
     for (kind, overflow) in
         [("quorum", "reject-publish"), ("classic", "reject-publish"), ("classic", "reject-publish-dlx")]
     {
         let mut json = queue(&json!({ "x-max-length": 5 }), &json!({ "overflow": overflow }));
         json["type"] = kind.into();
-        assert_eq!(worst(&json, SOURCE, Target::None, 3), None);
+        assert_eq!(max_severity(&json, SOURCE, Target::None, 3), None);
     }
     // The policy wins on a quorum queue, and the argument on a classic queue.
     for (argument, policy, drops) in
@@ -55,7 +63,11 @@ fn a_limit_that_rejects_publishes_loses_nothing() {
         for kind in ["quorum", "classic"] {
             json["type"] = kind.into();
             let expected = (kind == drops).then_some(Severity::Refuse);
-            assert_eq!(worst(&json, SOURCE, Target::None, 3), expected, "{kind}, {argument}, {policy}");
+            assert_eq!(
+                max_severity(&json, SOURCE, Target::None, 3),
+                expected,
+                "{kind}, {argument}, {policy}"
+            );
         }
     }
 }
@@ -70,12 +82,12 @@ fn reject_publish_dlx_on_a_quorum_queue_is_refused_by_name() {
 }
 
 #[test]
-fn a_queue_with_fewer_replicas_than_its_source_is_reported() {
+fn queue_with_fewer_replicas_than_its_source_is_reported() {
     let with = |members: &[&str]| json!({ "vhost": "shop", "members": members });
     let (one, three) = (with(&["a"]), with(&["a", "b", "c"]));
     let source = Queue::new("orders", &three);
     let finding = fewer_replicas(&Queue::new("dead", &one), &source).unwrap();
-    assert!(finding.mend.contains("add_member --vhost 'shop' 'dead'"), "{finding}");
+    assert!(finding.fix().contains("add_member --vhost 'shop' 'dead'"), "{finding}");
     assert_eq!(fewer_replicas(&Queue::new("dead", &three), &source), None);
 }
 
@@ -94,71 +106,75 @@ fn no_delivery_limit_is_assumed_only_on_evidence() {
 }
 
 #[test]
-fn queues_that_end_by_themselves_are_refused() {
+fn temporary_queues_and_streams_are_refused() {
     for (field, value) in [("durable", false), ("auto_delete", true), ("exclusive", true)] {
         let mut json = queue(&json!({}), &json!({}));
         json[field] = value.into();
-        assert_eq!(worst(&json, SOURCE, Target::None, 3), Some(Severity::Refuse), "{field}");
+        assert_eq!(max_severity(&json, SOURCE, Target::None, 3), Some(Severity::Refuse), "{field}");
     }
     let json = queue(&json!({}), &json!({ "expires": 60_000 }));
-    assert_eq!(worst(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
     let mut stream = queue(&json!({}), &json!({}));
     stream["type"] = "stream".into();
-    assert_eq!(worst(&stream, SOURCE, Target::None, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&stream, SOURCE, Target::None, 3), Some(Severity::Refuse));
 }
 
-/// H20: a crash counts against the limit of every prefetched message.
+/// A crash counts against the limit of every prefetched message.
 #[test]
-fn a_delivery_limit_needs_room_and_a_target() {
+fn delivery_limit_needs_headroom_and_a_dead_letter_target() {
     let limit = |n: i64| queue(&json!({ "x-delivery-limit": n }), &json!({}));
-    assert_eq!(worst(&limit(4), SOURCE, Target::Routed, 3), Some(Severity::Refuse), "three starts and one");
-    assert_eq!(worst(&limit(5), SOURCE, Target::Routed, 3), None);
-    assert_eq!(worst(&limit(50), SOURCE, Target::None, 3), Some(Severity::Refuse));
-    assert_eq!(worst(&limit(50), SOURCE, Target::Unroutable, 3), Some(Severity::Refuse));
-    assert_eq!(worst(&limit(50), Role::DeadLetters, Target::Routed, 3), Some(Severity::Warn));
+    assert_eq!(
+        max_severity(&limit(4), SOURCE, Target::Routed, 3),
+        Some(Severity::Refuse),
+        "three starts need a limit above 4"
+    );
+    assert_eq!(max_severity(&limit(5), SOURCE, Target::Routed, 3), None);
+    assert_eq!(max_severity(&limit(50), SOURCE, Target::None, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&limit(50), SOURCE, Target::Unroutable, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&limit(50), Role::DeadLetters, Target::Routed, 3), Some(Severity::Warn));
     // The lower of argument and policy applies.
     let json = queue(&json!({ "x-delivery-limit": 50 }), &json!({ "delivery-limit": 2 }));
-    assert_eq!(worst(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&json, SOURCE, Target::Routed, 3), Some(Severity::Refuse));
     // Each of the ten prefetched messages may crash the process four times.
     let many = Role::Source { starts: 3, prefetch: 10 };
-    assert_eq!(worst(&limit(4), many, Target::Routed, 3), Some(Severity::Refuse));
-    assert_eq!(worst(&limit(39), many, Target::Routed, 3), Some(Severity::Warn));
-    assert_eq!(worst(&limit(40), many, Target::Routed, 3), None);
+    assert_eq!(max_severity(&limit(4), many, Target::Routed, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&limit(39), many, Target::Routed, 3), Some(Severity::Warn));
+    assert_eq!(max_severity(&limit(40), many, Target::Routed, 3), None);
     let mut classic = limit(1);
     classic["type"] = "classic".into();
-    assert_eq!(worst(&classic, SOURCE, Target::None, 3), None, "classic queues do not count");
+    assert_eq!(max_severity(&classic, SOURCE, Target::None, 3), None, "classic queues do not count");
 }
 
 #[test]
-fn minus_one_is_no_limit_since_4_and_loses_at_once_before() {
+fn delivery_limit_of_minus_one_is_unlimited_only_since_version_4() {
     let json = queue(&json!({ "x-delivery-limit": -1 }), &json!({}));
-    assert_eq!(worst(&json, SOURCE, Target::None, 4), None);
-    assert_eq!(worst(&json, SOURCE, Target::None, 3), Some(Severity::Refuse));
+    assert_eq!(max_severity(&json, SOURCE, Target::None, 4), None);
+    assert_eq!(max_severity(&json, SOURCE, Target::None, 3), Some(Severity::Refuse));
     for (argument, policy) in [(-1, 2), (2, -1)] {
         let json = queue(&json!({ "x-delivery-limit": argument }), &json!({ "delivery-limit": policy }));
         assert_eq!(
-            worst(&json, SOURCE, Target::Routed, 4),
+            max_severity(&json, SOURCE, Target::Routed, 4),
             Some(Severity::Refuse),
-            "a limit goes before none"
+            "a limit takes precedence over none"
         );
     }
     let plain = queue(&json!({}), &json!({}));
-    assert_eq!(worst(&plain, SOURCE, Target::None, 4), Some(Severity::Refuse), "20 by default");
-    assert_eq!(worst(&plain, SOURCE, Target::Routed, 4), None, "20 is enough room");
+    assert_eq!(max_severity(&plain, SOURCE, Target::None, 4), Some(Severity::Refuse), "20 by default");
+    assert_eq!(max_severity(&plain, SOURCE, Target::Routed, 4), None, "20 leaves enough headroom");
 }
 
 #[test]
-fn unseen_policies_are_said() {
+fn invisible_policies_are_a_warning() {
     let mut json = queue(&json!({}), &json!({}));
     json.as_object_mut().unwrap().remove("effective_policy_definition");
-    assert_eq!(worst(&json, SOURCE, Target::None, 3), Some(Severity::Warn));
+    assert_eq!(max_severity(&json, SOURCE, Target::None, 3), Some(Severity::Warn));
 }
 
 #[test]
-fn a_finding_names_the_policy_to_change() {
+fn finding_names_the_policy_to_change() {
     let json = queue(&json!({}), &json!({ "message-ttl": 5 }));
     let found = findings(&Queue::new("orders", &json), SOURCE, Target::None, Some(3));
-    assert!(found[0].mend.contains("policy p") && found[0].mend.contains("message-ttl"), "{}", found[0]);
+    assert!(found[0].fix().contains("policy p") && found[0].fix().contains("message-ttl"), "{}", found[0]);
 }
 
 fn tier_findings_of(arguments: &Value, policy: &Value) -> Vec<Finding> {
@@ -169,34 +185,34 @@ fn tier_findings_of(arguments: &Value, policy: &Value) -> Vec<Finding> {
 }
 
 #[test]
-fn a_tier_has_the_settings_that_lead_back() {
-    let right = json!({
+fn tier_settings_must_return_messages_to_the_source() {
+    let expected = json!({
         "x-message-ttl": 30_000, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "orders",
         "x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish",
     });
-    assert_eq!(tier_findings_of(&right, &json!({})), []);
-    assert_eq!(tier_findings_of(&right, &json!({ "max-length": 9, "message-ttl": 60_000 })), []);
-    for key in right.as_object().unwrap().keys() {
+    assert_eq!(tier_findings_of(&expected, &json!({})), []);
+    assert_eq!(tier_findings_of(&expected, &json!({ "max-length": 9, "message-ttl": 60_000 })), []);
+    for key in expected.as_object().unwrap().keys() {
         for wrong in [json!(null), json!(29_999), json!("else")] {
-            let mut arguments = right.clone();
+            let mut arguments = expected.clone();
             arguments[key] = wrong;
             let found = tier_findings_of(&arguments, &json!({}));
             let [finding] = &found[..] else { panic!("{key}: {found:?}") };
             assert_eq!(finding.severity, Severity::Refuse);
-            assert!(finding.what.contains(&key[2..]) && finding.mend.contains("declare"), "{finding}");
+            assert!(finding.what.contains(&key[2..]) && finding.fix().contains("declare"), "{finding}");
         }
     }
     for policy in [json!({ "message-ttl": 5 }), json!({ "overflow": "drop-head" })] {
-        let found = tier_findings_of(&right, &policy);
+        let found = tier_findings_of(&expected, &policy);
         let [finding] = &found[..] else { panic!("{found:?}") };
-        assert!(finding.severity == Severity::Refuse && finding.mend.contains("policy p"), "{finding}");
+        assert!(finding.severity == Severity::Refuse && finding.fix().contains("policy p"), "{finding}");
     }
-    let expires = tier_findings_of(&right, &json!({ "expires": 60_000 }));
+    let expires = tier_findings_of(&expected, &json!({ "expires": 60_000 }));
     assert_eq!(expires.len(), 1, "{expires:?}");
 }
 
 #[test]
-fn a_message_is_copied_only_near_the_lowest_known_limit() {
+fn message_is_copied_only_near_the_lowest_known_limit() {
     for (major, argument, stated, copied_at) in [
         (4, None, None, Some(19)),
         (3, None, None, None),

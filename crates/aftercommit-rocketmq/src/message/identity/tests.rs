@@ -36,7 +36,7 @@ fn ids<const N: usize>(records: [proto::Message; N]) -> [String; N] {
 }
 
 #[test]
-fn the_stored_form_is_stable() {
+fn stored_id_format_is_stable() {
     assert_eq!(
         ids([record(Some("AB"), 1), record(None, 2)]),
         ["AB-2010fd4846a6c7e23f1fdceb18a030d0", "1000-d693c9469889d64b46e2d303ff250db0"]
@@ -65,7 +65,7 @@ fn members_that_differ_in_any_part_have_different_ids_in_any_process() {
 }
 
 #[test]
-fn a_redelivery_keeps_the_id() {
+fn redelivery_keeps_the_id() {
     for id in [Some("AB"), None] {
         let mut copy = record(id, 9);
         system(&mut copy).delivery_attempt = 2;
@@ -76,7 +76,7 @@ fn a_redelivery_keeps_the_id() {
 }
 
 #[test]
-fn a_resend_keeps_the_id() {
+fn resend_keeps_the_id() {
     let mut resent = record(Some("AB"), 2);
     system(&mut resent).born_timestamp = Some(Duration::from_secs(4).into());
     resent.user_properties.insert("traceparent".into(), "another span".into());
@@ -96,14 +96,14 @@ fn identical_members_are_numbered() {
 }
 
 #[test]
-fn an_orderly_group_identifies_a_record_without_an_id_by_its_offset() {
+fn orderly_group_identifies_a_record_without_an_id_by_its_offset() {
     let mut wire = record(None, 17);
     system(&mut wire).receipt_handle = "0 1 10000 999 0 broker-a 0 3 17".into();
     assert_eq!(ids([wire]), ["7F00000100002A9F0000000000000011"]);
 }
 
 #[test]
-fn the_released_position_id_is_a_former_id() {
+fn position_id_of_the_earlier_release_is_a_former_id() {
     let mut released = Message::new("x");
     released.origin = Origin { position: Some("AB".into()), ..Origin::new("orders") };
     let received = incoming("orders", IdFrom::default(), &mut Positions::default(), record(Some("AB"), 1));

@@ -41,14 +41,14 @@ const HEADERS: u16 = 1 << 13;
 const MESSAGE_ID: u16 = 1 << 7;
 
 /// The filter's output when the input is fed in chunks of this size.
-fn through(bytes: &[u8], piece: usize) -> (Vec<u8>, Arc<Captured>) {
+fn filtered(bytes: &[u8], chunk: usize) -> (Vec<u8>, Arc<Captured>) {
     let captured = Arc::new(Captured::default());
     captured.set_budget(&Budget::new(Some(2), || {}));
     let mut filter = Filter::new(Arc::clone(&captured));
     let mut out = Vec::new();
     let mut buf = [0; 7];
-    for piece in bytes.chunks(piece) {
-        filter.feed(piece).unwrap();
+    for chunk in bytes.chunks(chunk) {
+        filter.feed(chunk).unwrap();
         loop {
             match filter.take(&mut buf) {
                 0 => break,
@@ -60,7 +60,7 @@ fn through(bytes: &[u8], piece: usize) -> (Vec<u8>, Arc<Captured>) {
 }
 
 #[test]
-fn sound_frames_pass_unchanged_in_any_pieces() {
+fn valid_frames_pass_unchanged_at_any_chunk_size() {
     let bytes = [
         frame(1, 0, b"\0\x0a\0\x0aanything"),
         frame(8, 0, b""),
@@ -70,26 +70,26 @@ fn sound_frames_pass_unchanged_in_any_pieces() {
         frame(2, 3, b"\0"),
     ]
     .concat();
-    for piece in 1..=bytes.len() {
-        assert_eq!(through(&bytes, piece).0, bytes, "in pieces of {piece}");
+    for chunk in 1..=bytes.len() {
+        assert_eq!(filtered(&bytes, chunk).0, bytes, "in chunks of {chunk} bytes");
     }
 }
 
 #[test]
-fn another_protocol_passes_as_it_is() {
-    assert_eq!(through(b"AMQP\x00\x01\x00\x00 and more", 3).0, b"AMQP\x00\x01\x00\x00 and more");
-    assert_eq!(through(b"HTTP/1.1 400 Bad Request", 3).0, b"HTTP/1.1 400 Bad Request");
+fn another_protocol_passes_unchanged() {
+    assert_eq!(filtered(b"AMQP\x00\x01\x00\x00 and more", 3).0, b"AMQP\x00\x01\x00\x00 and more");
+    assert_eq!(filtered(b"HTTP/1.1 400 Bad Request", 3).0, b"HTTP/1.1 400 Bad Request");
 }
 
 #[test]
-fn texts_are_mended_and_the_id_is_kept() {
+fn invalid_utf8_is_replaced_and_the_raw_id_is_captured() {
     let headers = long(&[short(b"na\xffme"), b"t\x01".to_vec()].concat());
     let bytes = [
         frame(1, 1, &deliver(9, b"r\xffk")),
         frame(2, 1, &content(HEADERS | MESSAGE_ID, &[headers, short(b"id\xc3")].concat())),
     ]
     .concat();
-    let (out, captured) = through(&bytes, 5);
+    let (out, captured) = filtered(&bytes, 5);
     let sanitised: Vec<u8> =
         bytes.iter().map(|byte| if matches!(byte, 0xff | 0xc3) { b'?' } else { *byte }).collect();
     assert_eq!(out, sanitised);
@@ -98,7 +98,7 @@ fn texts_are_mended_and_the_id_is_kept() {
 }
 
 #[test]
-fn a_return_is_known_by_its_nonce_only() {
+fn return_is_identified_only_by_its_nonce() {
     // An application header whose value looks like the nonce entry must not be mistaken for it.
     let decoy = [short(own::NONCE.as_bytes()), b"S".to_vec(), long(b"forged")].concat();
     let headers = |nonce: &[u8]| {
@@ -123,7 +123,7 @@ fn a_return_is_known_by_its_nonce_only() {
         frame(2, 1, &content(HEADERS, &headers(b"n-2"))),
     ]
     .concat();
-    let (out, captured) = through(&bytes, 64);
+    let (out, captured) = filtered(&bytes, 64);
     assert_eq!(out, bytes);
     assert!(captured.take_returned("n-1"));
     assert!(
@@ -132,7 +132,7 @@ fn a_return_is_known_by_its_nonce_only() {
 }
 
 #[test]
-fn the_server_says_its_version_first() {
+fn server_version_is_captured_from_connection_start() {
     let properties = [
         short(b"product"),
         b"S".to_vec(),
@@ -143,13 +143,13 @@ fn the_server_says_its_version_first() {
     ];
     let start =
         [&[0, 10, 0, 10, 0, 9][..], &long(&properties.concat()), &long(b"PLAIN"), &long(b"en_US")].concat();
-    let (_, captured) = through(&frame(1, 0, &start), 3);
+    let (_, captured) = filtered(&frame(1, 0, &start), 3);
     assert_eq!(captured.server_major(), Some(3));
     assert_eq!(Captured::default().server_major(), None);
 }
 
 #[test]
-fn a_return_without_a_nonce_ends_the_connection() {
+fn return_without_a_nonce_ends_the_connection() {
     let bytes = [frame(1, 1, &returned()), frame(2, 1, &content(MESSAGE_ID, &short(b"id")))].concat();
     assert!(Filter::new(Arc::default()).feed(&bytes).is_err());
 }
@@ -167,13 +167,13 @@ fn nested(depth: usize, array: bool) -> Vec<u8> {
 }
 
 #[test]
-fn nesting_beyond_reason_becomes_bytes() {
+fn excessive_nesting_becomes_bytes() {
     for array in [false, true] {
         for (depth, sanitised) in [(5, false), (63, false), (64, true), (20_000, true)] {
             let bytes =
                 [frame(1, 1, &deliver(1, b"rk")), frame(2, 1, &content(HEADERS, &nested(depth, array)))]
                     .concat();
-            let (out, _) = through(&bytes, 1000);
+            let (out, _) = filtered(&bytes, 1000);
             let changed: Vec<_> = out.iter().zip(&bytes).filter(|(out, sent)| out != sent).collect();
             assert_eq!(out.len(), bytes.len());
             assert_eq!(changed.len(), usize::from(sanitised), "depth {depth}");
@@ -183,12 +183,12 @@ fn nesting_beyond_reason_becomes_bytes() {
 }
 
 #[test]
-fn a_nested_value_that_cannot_be_read_becomes_bytes() {
+fn unreadable_nested_value_becomes_bytes() {
     for broken in [&b"Z"[..], b"S\0\0\0\x09x", b"\x05"] {
         let inner = [b"A".to_vec(), long(broken)].concat();
         let headers = long(&[short(b"n"), inner, short(b"after"), b"t\x01".to_vec()].concat());
         let bytes = [frame(1, 1, &deliver(1, b"rk")), frame(2, 1, &content(HEADERS, &headers))].concat();
-        let (out, _) = through(&bytes, 1000);
+        let (out, _) = filtered(&bytes, 1000);
         let changed: Vec<_> = out.iter().zip(&bytes).filter(|(out, sent)| out != sent).collect();
         assert_eq!(changed, [(&b'x', &b'A')], "{broken:?}");
     }
@@ -200,7 +200,7 @@ fn header_of_size(size: u64) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn a_large_body_is_captured_whole_and_lapin_gets_an_empty_one(size in 16_384_usize..40_000, part in 1000_usize..50_000, piece in 1_usize..9000) {
+    fn large_body_is_captured_intact_and_lapin_gets_an_empty_one(size in 16_384_usize..40_000, part in 1000_usize..50_000, chunk in 1_usize..9000) {
         let body: Vec<u8> = (0..=250).cycle().take(size).collect();
         let (method, other) = (frame(1, 1, &deliver(7, b"rk")), frame(3, 2, b"another channel"));
         let mut bytes = [method.clone(), header_of_size(size as u64)].concat();
@@ -209,13 +209,13 @@ proptest! {
             bytes.extend([other.clone(), frame(3, 1, part)].concat());
             expected.extend([other.clone(), frame(8, 0, b"")].concat());
         }
-        let (out, captured) = through(&bytes, piece);
+        let (out, captured) = filtered(&bytes, chunk);
         prop_assert_eq!(out, [expected, header_of_size(0)].concat());
         prop_assert_eq!(captured.take_raw(1, 7).body.unwrap().load().unwrap(), body);
     }
 
     #[test]
-    fn no_bytes_make_it_panic(size in any::<u64>(), start in 0_usize..3, noise in prop::collection::vec(prop_oneof![0_u8..4, any::<u8>()], 0..200)) {
+    fn arbitrary_bytes_cause_no_panic(size in any::<u64>(), start in 0_usize..3, noise in prop::collection::vec(prop_oneof![0_u8..4, any::<u8>()], 0..200)) {
         let captured = Arc::new(Captured::default());
         captured.set_budget(&Budget::new(Some(2), || {}));
         let valid = [frame(1, 1, &deliver(1, b"rk")), header_of_size(size)];
@@ -226,18 +226,18 @@ proptest! {
     }
 
     #[test]
-    fn nothing_makes_it_panic_or_lose_a_byte(
+    fn arbitrary_frames_keep_their_length(
         frames in prop::collection::vec(
             (prop::sample::select(vec![1_u8, 2, 3, 8]), 0_u16..2, prop::collection::vec(any::<u8>(), 0..60)),
             0..6,
         ),
-        piece in 1_usize..50,
+        chunk in 1_usize..50,
     ) {
         let mut bytes = frame(1, 1, &deliver(1, b"rk"));
         for (kind, channel, payload) in &frames {
             let payload = if *kind == 2 { content(0xffff, payload) } else { payload.clone() };
             bytes.extend(frame(*kind, *channel, &payload));
         }
-        prop_assert_eq!(through(&bytes, piece).0.len(), bytes.len());
+        prop_assert_eq!(filtered(&bytes, chunk).0.len(), bytes.len());
     }
 }

@@ -1,28 +1,22 @@
 //! Settling one delivery.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use aftercommit_core::budget::Buffered;
 use aftercommit_core::{Acker, Delivery, Redelivered, Redelivery, SettleError, Settled, SourceError};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
+use super::buffer::Buffer;
+use super::lease_handle::{LeaseHandle, Leased};
 use crate::error::PRODUCT;
-use crate::source::{Buffer, LONGEST_HOLD, LeaseHandle};
 
-/// A received message whose lease is being renewed.
-#[derive(Debug)]
-pub(crate) struct Leased {
-    pub(crate) message: Buffered,
-    pub(crate) redelivered: Redelivered,
-    pub(crate) lease: LeaseHandle,
-}
+/// The longest delay for which a message is held in the client.
+pub(super) const LONGEST_HOLD: Duration = Duration::from_hours(24);
 
-impl Leased {
-    pub(crate) fn into_delivery(mut self, buffer: Arc<Buffer>) -> Result<Delivery, SourceError> {
-        let redelivered = self.redelivered;
-        Ok(Delivery::new(self.message.load()?, redelivered, Box::new(RocketMqAcker { leased: self, buffer })))
-    }
+pub(super) fn into_delivery(mut leased: Leased, buffer: Arc<Buffer>) -> Result<Delivery, SourceError> {
+    let redelivered = leased.redelivered;
+    Ok(Delivery::new(leased.message.load()?, redelivered, Box::new(RocketMqAcker { leased, buffer })))
 }
 
 /// If it is dropped unused, the message is redelivered when its invisible time ends or the source closes.

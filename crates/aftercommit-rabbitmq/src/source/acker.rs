@@ -2,23 +2,25 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
+use aftercommit_core::delivery::NearDeliveryLimit;
+use aftercommit_core::{Acker, Delivery, Redelivery, SettleError, Settled, SourceError};
 use async_trait::async_trait;
 
+use super::buffer::{DeliveryBuffer, Item};
 use crate::error::{PRODUCT, has_ended};
-use crate::source::{DeliveryBuffer, Item};
 
 const LOST: &str = "its channel or connection was closed";
 
-pub(crate) struct RabbitAcker {
-    item: Item,
-    buffer: Arc<DeliveryBuffer>,
+pub(super) fn into_delivery(mut item: Item, buffer: &Arc<DeliveryBuffer>) -> Result<Delivery, SourceError> {
+    let (message, redelivered, is_near_limit) = (item.load()?, item.redelivered, item.is_near_limit);
+    let delivery =
+        Delivery::new(message, redelivered, Box::new(RabbitAcker { item, buffer: Arc::clone(buffer) }));
+    Ok(if is_near_limit { delivery.with_context(NearDeliveryLimit::default()) } else { delivery })
 }
 
-impl RabbitAcker {
-    pub(crate) const fn new(item: Item, buffer: Arc<DeliveryBuffer>) -> Self {
-        Self { item, buffer }
-    }
+struct RabbitAcker {
+    item: Item,
+    buffer: Arc<DeliveryBuffer>,
 }
 
 #[async_trait]
@@ -42,7 +44,7 @@ impl Acker for RabbitAcker {
                 product: PRODUCT,
                 request: format!("hold a delivery for {delay:?}; the maximum is {longest:?}"),
             }),
-            _ => self.buffer.give_back(self.item, when).map_err(|()| SettleError::lost(LOST)),
+            _ => self.buffer.release(self.item, when).map_err(|()| SettleError::lost(LOST)),
         }
     }
 

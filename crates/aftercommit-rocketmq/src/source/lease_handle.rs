@@ -1,0 +1,64 @@
+//! The commands that a message's lease task accepts, and the handle that sends them.
+
+use aftercommit_core::budget::Buffered;
+use aftercommit_core::{Redelivered, SettleError, Settled};
+use tokio::sync::{mpsc, oneshot};
+
+use super::orderly::Place;
+use crate::error::ClientError;
+
+/// A received message whose lease is being renewed.
+#[derive(Debug)]
+pub(super) struct Leased {
+    pub(super) message: Buffered,
+    pub(super) redelivered: Redelivered,
+    pub(super) lease: LeaseHandle,
+}
+
+pub(super) type Commands = mpsc::UnboundedSender<Command>;
+
+#[derive(Debug)]
+pub(super) enum Command {
+    Ack(oneshot::Sender<Result<Settled, SettleError>>),
+    /// The source is closing.
+    Release(oneshot::Sender<Result<(), ClientError>>),
+    /// The handle was dropped: stop renewing.
+    Abandon,
+}
+
+/// The right to settle one message.
+#[derive(Debug)]
+pub(super) struct LeaseHandle(pub(super) Commands, pub(super) Option<Place>);
+
+impl LeaseHandle {
+    pub(super) const fn lost() -> SettleError {
+        SettleError::lost("the invisible time has ended, or the source was closed")
+    }
+
+    pub(super) fn is_lost(&self) -> bool {
+        self.0.is_closed() || self.1.as_ref().is_some_and(Place::is_behind_lost)
+    }
+
+    pub(super) fn is(&self, commands: &Commands) -> bool {
+        self.0.same_channel(commands)
+    }
+
+    pub(super) async fn ack(&self) -> Result<Settled, SettleError> {
+        let (reply, result) = oneshot::channel();
+        self.0.send(Command::Ack(reply)).map_err(|_| Self::lost())?;
+        result.await.unwrap_or_else(|_| Err(Self::lost()))
+    }
+}
+
+impl Drop for LeaseHandle {
+    fn drop(&mut self) {
+        let _ = self.0.send(Command::Abandon);
+    }
+}
+
+/// Returns a message to the broker. A lease that has already ended is not an error.
+pub(super) async fn release(commands: Commands) -> Result<(), ClientError> {
+    let (reply, result) = oneshot::channel();
+    let _ = commands.send(Command::Release(reply));
+    result.await.unwrap_or(Ok(()))
+}
