@@ -15,7 +15,7 @@ async fn check(config: Config, subscription: &Subscription) -> Vec<Finding> {
 }
 
 #[tokio::test]
-async fn a_source_that_loses_messages_at_a_restart_is_refused_unless_accepted() {
+async fn lossy_source_queue_is_refused_unless_accepted() {
     // The broker cuts off its replies after this name.
     let long = "q".repeat(170);
     for (name, auto_delete, arguments, what) in [
@@ -40,13 +40,13 @@ async fn a_source_that_loses_messages_at_a_restart_is_refused_unless_accepted() 
             let findings = check(config, &subscription).await;
             let [found, _policies] = &findings[..] else { panic!("{body}: {findings:?}") };
             assert!(found.severity == severity && found.what.contains(what), "{found:?}");
-            assert_eq!(found.mend.contains("accept_lossy_queue=true"), severity == Severity::Refuse);
+            assert_eq!(found.fix().contains("accept_lossy_queue=true"), severity == Severity::Refuse);
         }
     }
 }
 
 #[tokio::test]
-async fn an_assumed_delivery_limit_is_named_until_it_is_stated() {
+async fn assumed_delivery_limit_is_reported_unless_configured() {
     let default =
         if management::major_version() >= 4 { "a delivery limit of 20" } else { "no delivery limit" };
     let many = json!({
@@ -68,7 +68,7 @@ async fn an_assumed_delivery_limit_is_named_until_it_is_stated() {
                 assumed
             );
             assert_eq!(
-                (found.severity, found.mend.contains("assume_delivery_limit=")),
+                (found.severity, found.fix().contains("assume_delivery_limit=")),
                 (Severity::Warn, assumed.is_some())
             );
         }

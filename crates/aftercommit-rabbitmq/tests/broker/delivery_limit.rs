@@ -7,7 +7,9 @@ use lapin::{BasicProperties, Connection, ConnectionProperties};
 use serde_json::json;
 
 use crate::management;
-use crate::support::{Queue, ack, assert_no_delivery, broker, many, one, plain_config, send, text, unique};
+use crate::support::{
+    Queue, ack, assert_no_delivery, broker, plain_config, recv_many, recv_one, send, text, unique,
+};
 
 fn texts(deliveries: &[Delivery]) -> Vec<String> {
     deliveries.iter().map(text).collect()
@@ -44,7 +46,7 @@ async fn limited(prefetch: u16) -> Queue {
 async fn drain(queue: &Queue, count: usize) -> Vec<usize> {
     let (mut source, mut handled) = (queue.source().await, Vec::new());
     for _ in 0..count {
-        let delivery = one(&mut source).await;
+        let delivery = recv_one(&mut source).await;
         handled.push(text(&delivery).parse().unwrap());
         ack(delivery).await.unwrap();
     }
@@ -55,20 +57,20 @@ async fn drain(queue: &Queue, count: usize) -> Vec<usize> {
 async fn restart(queue: &Queue, times: usize, window: usize) {
     for _ in 0..times {
         let mut source = queue.source().await;
-        many(&mut source, window).await;
+        recv_many(&mut source, window).await;
         source.close().await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_crash_loop_loses_nothing() {
+async fn crash_loop_loses_nothing() {
     let arguments =
         json!({ "x-queue-type": "quorum", "x-delivery-limit": 2, "x-single-active-consumer": true });
     let queue = Queue::existing(plain_config(), &arguments, 20).await;
     queue.publish(0..70).await;
     for _ in 0..10 {
         // Dropped without a close.
-        many(&mut queue.source().await, 20).await;
+        recv_many(&mut queue.source().await, 20).await;
     }
     let mut handled = drain(&queue, 70).await;
     handled.sort_unstable();
@@ -86,11 +88,11 @@ async fn only_messages_near_a_stated_limit_are_copied() {
 }
 
 #[tokio::test]
-async fn a_queue_that_was_declared_without_a_limit_is_never_copied() {
+async fn messages_of_a_queue_declared_without_a_limit_are_never_copied() {
     let queue = Queue::with(plain_config(), "unlimited", Some(5)).await;
     queue.publish(0..10).await;
     restart(&queue, 22, 5).await;
-    let first = one(&mut queue.source().await).await;
+    let first = recv_one(&mut queue.source().await).await;
     assert_eq!((text(&first).as_str(), delivery_count(&first)), ("0", 22));
 }
 
@@ -105,14 +107,14 @@ async fn forty_takeovers_under_the_default_limit_copy_and_reorder_nothing() {
     queue.publish(0..70).await;
     let mut active = queue.source().await;
     for round in 0..40 {
-        let mut window = many(&mut active, 16).await;
+        let mut window = recv_many(&mut active, 16).await;
         let standby = queue.source().await;
         assert_eq!(texts(&window), numbers(round + 16)[round..]);
         // A copy would start at zero.
         assert_eq!(usize::try_from(delivery_count(&window[0])).unwrap(), round.min(16));
         ack(window.remove(0)).await.unwrap();
         // The next delivery proves that the queue has applied the acknowledgement.
-        drop(one(&mut active).await);
+        drop(recv_one(&mut active).await);
         let stopped = std::mem::replace(&mut active, standby);
         if round % 2 == 0 {
             stopped.close().await.unwrap();
@@ -129,7 +131,7 @@ async fn restarts_lose_and_repeat_nothing_while_messages_arrive() {
         for count in [0, 3, 0, 0, 1, 2, 0, 4, 1, 0, 0, 0, 3, 2, 284] {
             let mut source = queue.source().await;
             for _ in 0..count {
-                let delivery = one(&mut source).await;
+                let delivery = recv_one(&mut source).await;
                 handled.push(text(&delivery).parse::<usize>().unwrap());
                 ack(delivery).await.unwrap();
             }
@@ -144,7 +146,7 @@ async fn restarts_lose_and_repeat_nothing_while_messages_arrive() {
 }
 
 #[tokio::test]
-async fn a_copy_equals_its_original_and_reaches_no_other_queue() {
+async fn copy_equals_its_original_and_reaches_no_other_queue() {
     let (queue, other, user) = (limited(1).await, limited(1).await, unique("producer"));
     let key = queue.subscription.source.as_str();
     management::bind(key, "amq.topic", key);
@@ -181,7 +183,7 @@ async fn a_copy_equals_its_original_and_reaches_no_other_queue() {
     let mut original = None;
     for start in 0..5 {
         let mut source = queue.source().await;
-        let delivery = one(&mut source).await;
+        let delivery = recv_one(&mut source).await;
         assert_eq!(
             (delivery_count(&delivery), delivery.redelivered == Redelivered::Yes),
             (start % 2, start > 0)
@@ -202,7 +204,7 @@ async fn dead_letters_are_copied_only_near_a_known_limit() {
     let reader = broker(plain_config().assume_delivery_limit(4)).await;
     for expected in [0, 1, 2, 0, 1, 2] {
         let mut source = reader.dead_letters(&queue.subscription).await.unwrap();
-        assert_eq!(delivery_count(&one(&mut source).await), expected);
+        assert_eq!(delivery_count(&recv_one(&mut source).await), expected);
         source.close().await.unwrap();
     }
 }
@@ -216,8 +218,8 @@ async fn two_consumers_receive_each_republished_message_once() {
     let mut handled = Vec::new();
     while handled.len() < 100 {
         let delivery = tokio::select! {
-            delivery = one(&mut first) => delivery,
-            delivery = one(&mut second) => delivery,
+            delivery = recv_one(&mut first) => delivery,
+            delivery = recv_one(&mut second) => delivery,
         };
         handled.push(text(&delivery).parse::<usize>().unwrap());
         ack(delivery).await.unwrap();
@@ -234,12 +236,12 @@ async fn reading_dead_letters_destroys_none_and_keeps_their_order() {
         let queue = dead_letters(limit, count).await;
         for round in 0..3 {
             let mut source = read(&queue).await;
-            assert_eq!(texts(&many(&mut source, 4).await), numbers(4), "round {round}");
+            assert_eq!(texts(&recv_many(&mut source, 4).await), numbers(4), "round {round}");
             source.close().await.unwrap();
         }
         let mut source = read(&queue).await;
         for expected in numbers(count) {
-            let delivery = many(&mut source, 1).await.remove(0);
+            let delivery = recv_many(&mut source, 1).await.remove(0);
             assert_eq!(text(&delivery), expected);
             ack(delivery).await.unwrap();
         }
@@ -248,22 +250,22 @@ async fn reading_dead_letters_destroys_none_and_keeps_their_order() {
 }
 
 #[tokio::test]
-async fn the_end_of_the_dead_letters_comes_from_the_broker() {
+async fn dead_letter_backlog_is_drained_only_after_the_last_delivery() {
     let queue = dead_letters(5, 12).await;
     let mut source = read(&queue).await;
-    let window = many(&mut source, 10).await;
+    let window = recv_many(&mut source, 10).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "two exceed the prefetch");
     for delivery in window {
         ack(delivery).await.unwrap();
     }
-    many(&mut source, 1).await;
+    recv_many(&mut source, 1).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Remaining, "one is in transit or buffered");
-    many(&mut source, 1).await;
+    recv_many(&mut source, 1).await;
     assert_eq!(source.backlog().await.unwrap(), Backlog::Drained);
 }
 
 #[tokio::test]
-async fn a_user_who_cannot_republish_is_refused_unless_there_is_no_limit() {
+async fn reader_who_cannot_republish_is_refused_unless_there_is_no_limit() {
     let queue = dead_letters(5, 1).await;
     let user = unique("reader");
     management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "" }));

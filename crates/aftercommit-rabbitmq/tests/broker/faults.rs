@@ -16,7 +16,7 @@ use aftercommit_rabbitmq::Config;
 use tokio::time::{Instant, sleep};
 use url::Url;
 
-use crate::support::{PATIENCE, Queue, broker, long_timeouts};
+use crate::support::{Queue, TIMEOUT, broker, long_timeouts};
 
 /// A queue on the shared server, reached through a proxy.
 struct Proxied {
@@ -26,12 +26,12 @@ struct Proxied {
 }
 
 impl Proxied {
-    async fn new(what: &str) -> Self {
-        Self::with(what, |config| config).await
+    async fn new(label: &str) -> Self {
+        Self::with(label, |config| config).await
     }
 
-    async fn with(what: &str, configure: impl FnOnce(Config) -> Config) -> Self {
-        let direct = Queue::new(what).await;
+    async fn with(label: &str, configure: impl FnOnce(Config) -> Config) -> Self {
+        let direct = Queue::new(label).await;
         let mut url = Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
         let upstream = format!("{}:{}", url.host_str().unwrap(), url.port().unwrap_or(5672));
         let proxy = Proxy::start(upstream.parse::<SocketAddr>().expect("not an IP address")).unwrap();
@@ -47,9 +47,9 @@ impl Proxied {
 
 /// Waits for a condition, with a timeout.
 async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until {what}");
+        assert!(Instant::now() < deadline, "timed out after {TIMEOUT:?} waiting until {what}");
         sleep(Duration::from_millis(5)).await;
     }
 }

@@ -2,12 +2,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 #![allow(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
 
+mod confirm_order;
 mod declaration;
 mod delivery_limit;
 mod faults;
 mod management;
-mod oddities;
-mod pairing;
 mod publisher;
 mod raw;
 mod read_only;
@@ -18,3 +17,4 @@ mod standby;
 mod support;
 mod tiers;
 mod topology;
+mod unusual_frames;

@@ -5,27 +5,27 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::management;
-use crate::support::{Queue, ack, assert_no_delivery, config, one, plain_config, send, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, plain_config, recv_one, send, text};
 
 #[tokio::test]
-async fn two_hundred_at_once_get_their_own_answers_with_half_unroutable() {
+async fn concurrent_routable_and_unroutable_publishes_get_their_own_results() {
     let queue = Queue::new("halves").await;
     let publisher = queue.broker.publisher().await.unwrap();
     for round in 0..5 {
         let publishes = (0..200).map(|n| {
-            let good = n % 2 == 0;
-            let to = if good {
+            let is_routable = n % 2 == 0;
+            let to = if is_routable {
                 queue.destination()
             } else {
                 Destination::new("").with_routing_key("test.nowhere")
             };
             let publisher = &publisher;
-            async move { (n, good, send(&**publisher, to, Message::new(format!("{round}/{n}"))).await) }
+            async move { (n, is_routable, send(&**publisher, to, Message::new(format!("{round}/{n}"))).await) }
         });
-        for (n, good, result) in join_all(publishes).await {
+        for (n, is_routable, result) in join_all(publishes).await {
             match result {
-                Ok(_) => assert!(good, "{n} should be unroutable"),
-                Err(PublishError::Unroutable { .. }) => assert!(!good, "{n} should be confirmed"),
+                Ok(_) => assert!(is_routable, "{n} should be unroutable"),
+                Err(PublishError::Unroutable { .. }) => assert!(!is_routable, "{n} should be confirmed"),
                 Err(error) => panic!("{n}: {error}"),
             }
         }
@@ -33,7 +33,7 @@ async fn two_hundred_at_once_get_their_own_answers_with_half_unroutable() {
     let mut source = queue.source().await;
     let mut bodies = HashSet::new();
     while bodies.len() < 500 {
-        let delivery = one(&mut source).await;
+        let delivery = recv_one(&mut source).await;
         bodies.insert(text(&delivery));
         ack(delivery).await.unwrap();
     }
@@ -41,7 +41,7 @@ async fn two_hundred_at_once_get_their_own_answers_with_half_unroutable() {
 }
 
 #[tokio::test]
-async fn a_publish_to_a_missing_exchange_harms_no_later_one() {
+async fn missing_exchange_does_not_affect_later_publishes() {
     let queue = Queue::new("missing").await;
     let publisher = queue.broker.publisher().await.unwrap();
     for _ in 0..3 {
@@ -57,7 +57,7 @@ async fn a_publish_to_a_missing_exchange_harms_no_later_one() {
 }
 
 #[tokio::test]
-async fn a_missing_exchange_among_many_harms_none_of_them() {
+async fn missing_exchange_does_not_affect_concurrent_publishes() {
     let queue = Queue::new("among").await;
     let publisher = queue.broker.publisher().await.unwrap();
     let publishes = (0..60).map(|n| {
@@ -70,18 +70,18 @@ async fn a_missing_exchange_among_many_harms_none_of_them() {
         async move { (n, send(&**publisher, to, Message::new("x")).await) }
     });
     for (n, result) in join_all(publishes).await {
-        let right = match (&result, n % 3) {
+        let is_expected = match (&result, n % 3) {
             (Err(PublishError::Refused { later: true, .. }), 0)
             | (Err(PublishError::Unroutable { .. }), 1) => true,
             (Ok(_), rest) => rest == 2,
             _ => false,
         };
-        assert!(right, "{n}: {result:?}");
+        assert!(is_expected, "{n}: {result:?}");
     }
 }
 
 #[tokio::test]
-async fn an_exchange_deleted_later_leaves_the_open_ones_unknown_and_is_refused_next() {
+async fn deleted_exchange_leaves_in_flight_publishes_unknown_then_is_refused() {
     let queue = Queue::new("deleted").await;
     let exchange = crate::support::unique("deleted.exchange");
     management::put(&format!("exchanges/%2f/{exchange}"), &serde_json::json!({ "type": "fanout" }));
@@ -91,10 +91,10 @@ async fn an_exchange_deleted_later_leaves_the_open_ones_unknown_and_is_refused_n
     management::delete(&format!("exchanges/%2f/{exchange}"));
     let to = |n: u32| if n == 10 { Destination::new(&exchange) } else { queue.destination() };
     let results = join_all((0..20).map(|n| send(&*publisher, to(n), Message::new(n.to_string())))).await;
-    let mut kept = 0;
+    let mut confirmed = 0;
     for (n, result) in (0..).zip(results) {
         match result {
-            Ok(_) if n != 10 => kept += 1,
+            Ok(_) if n != 10 => confirmed += 1,
             Err(PublishError::Unknown { .. }) => {}
             // It was alone in flight if the others had already been confirmed.
             Err(PublishError::Refused { later: true, .. }) if n == 10 => {}
@@ -108,14 +108,14 @@ async fn an_exchange_deleted_later_leaves_the_open_ones_unknown_and_is_refused_n
     let mut source = queue.source().await;
     let mut bodies = Vec::new();
     while bodies.last().is_none_or(|body| body != "last") {
-        bodies.push(text(&one(&mut source).await));
+        bodies.push(text(&recv_one(&mut source).await));
     }
-    assert!(bodies.len() > kept, "{kept} confirmed, received {bodies:?}");
+    assert!(bodies.len() > confirmed, "{confirmed} confirmed, received {bodies:?}");
 }
 
-/// H17: nacks that come with `multiple`, acks and returns all mixed on one channel.
+/// Nacks that come with `multiple`, acks and returns all mixed on one channel.
 #[tokio::test]
-async fn h17_a_full_queue_rejects_and_exactly_the_accepted_are_there() {
+async fn full_queue_stores_exactly_the_confirmed_messages() {
     for kind in ["quorum", "classic"] {
         let name = crate::support::unique("full");
         let arguments =
@@ -147,7 +147,7 @@ async fn h17_a_full_queue_rejects_and_exactly_the_accepted_are_there() {
         let mut source = queue.source().await;
         let mut stored = HashSet::new();
         while stored.len() < accepted.len() {
-            let delivery = one(&mut source).await;
+            let delivery = recv_one(&mut source).await;
             assert!(stored.insert(text(&delivery)), "{kind}: duplicate delivery");
             ack(delivery).await.unwrap();
         }
@@ -179,7 +179,7 @@ async fn names_and_bodies_that_do_not_fit_are_refused_before_sending() {
 }
 
 #[tokio::test]
-async fn a_batch_is_published_in_order_only_to_a_quorum_queue_without_a_length_limit() {
+async fn ordered_batch_requires_a_quorum_queue_without_a_length_limit() {
     let limited = json!({ "x-queue-type": "quorum", "x-max-length": 5, "x-overflow": "reject-publish" });
     for config in [config(), plain_config()] {
         for (arguments, count) in
@@ -193,7 +193,7 @@ async fn a_batch_is_published_in_order_only_to_a_quorum_queue_without_a_length_l
             assert_eq!(results.into_iter().flatten().filter(Result::is_ok).count(), count, "{arguments}");
             let mut source = queue.source().await;
             for number in 0..count {
-                assert_eq!(text(&one(&mut source).await), number.to_string());
+                assert_eq!(text(&recv_one(&mut source).await), number.to_string());
             }
             assert_no_delivery(&mut source).await;
         }

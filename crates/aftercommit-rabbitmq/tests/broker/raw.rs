@@ -38,7 +38,7 @@ impl RawPublisher {
         let address = (url.host_str().unwrap().to_owned(), url.port().unwrap_or(5672));
         let stream =
             TcpStream::connect(address).expect("RabbitMQ: start it with `cargo xtask services up rabbitmq`");
-        stream.set_read_timeout(Some(super::support::PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(super::support::TIMEOUT)).unwrap();
         let mut this = Self { stream };
         this.stream.write_all(b"AMQP\x00\x00\x09\x01").unwrap();
         this.expect(10, 10);

@@ -6,7 +6,7 @@ use serde_json::json;
 use url::Url;
 
 use crate::management;
-use crate::support::{Queue, ack, broker, config, one, plain_config, text, unique};
+use crate::support::{Queue, ack, broker, config, plain_config, recv_one, text, unique};
 
 /// A user who may only read one queue. Deleted on drop.
 struct Reader(String);
@@ -27,8 +27,8 @@ impl Drop for Reader {
     }
 }
 
-fn subscription(what: &str) -> Subscription {
-    Subscription::new("tester", unique(what)).unwrap().failures_in_database()
+fn subscription(label: &str) -> Subscription {
+    Subscription::new("tester", unique(label)).unwrap().failures_in_database()
 }
 
 fn refusals(findings: Vec<Finding>) -> Vec<Finding> {
@@ -36,7 +36,7 @@ fn refusals(findings: Vec<Finding>) -> Vec<Finding> {
 }
 
 #[tokio::test]
-async fn read_on_the_source_is_enough() {
+async fn read_permission_on_the_source_is_sufficient() {
     let exchange = unique("events");
     let queue = Queue::of(broker(config()).await, subscription("read-only").with_binding(&exchange, "a"));
     let subscription = &queue.subscription;
@@ -52,7 +52,7 @@ async fn read_on_the_source_is_enough() {
         queue.publish(["m"]).await;
         broker.lag(subscription).await.unwrap();
         let mut source = broker.source(subscription).await.unwrap();
-        ack(one(&mut source).await).await.unwrap();
+        ack(recv_one(&mut source).await).await.unwrap();
         source.close().await.unwrap();
     }
     let unbound = subscription.clone().with_binding(&exchange, "b");
@@ -61,7 +61,7 @@ async fn read_on_the_source_is_enough() {
 }
 
 #[tokio::test]
-async fn a_message_near_the_delivery_limit_is_marked_before_it_is_copied() {
+async fn message_near_the_delivery_limit_is_marked_before_it_is_copied() {
     let queue = Queue::of(broker(plain_config()).await, subscription("limited"));
     management::queue(
         &queue.subscription.source,
@@ -70,13 +70,13 @@ async fn a_message_near_the_delivery_limit_is_marked_before_it_is_copied() {
     queue.publish(["kept"]).await;
     for is_marked in [false, false, true, true].repeat(2) {
         let mut source = queue.source().await;
-        assert_eq!(one(&mut source).await.context::<NearDeliveryLimit>().is_some(), is_marked);
+        assert_eq!(recv_one(&mut source).await.context::<NearDeliveryLimit>().is_some(), is_marked);
         source.close().await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_source_that_dead_letters_keeps_its_arguments_and_needs_its_target() {
+async fn dead_lettering_source_keeps_its_arguments_and_needs_its_target() {
     let at_broker = Subscription::new("tester", unique("switched")).unwrap();
     let in_database = at_broker.clone().failures_in_database();
     let queue = Queue::of(broker(config()).await, at_broker.clone());
@@ -94,7 +94,7 @@ async fn a_source_that_dead_letters_keeps_its_arguments_and_needs_its_target() {
     let mut source = queue.broker.source(&in_database).await.unwrap();
     management::delete_queue(&format!("{}.tester.retry.30s", at_broker.source));
     assert_eq!(refusals(queue.broker.check(&in_database).await.unwrap()), []);
-    assert_eq!(text(&one(&mut source).await), "kept");
+    assert_eq!(text(&recv_one(&mut source).await), "kept");
     management::delete_queue(&dead);
     let refused = refusals(queue.broker.check(&in_database).await.unwrap());
     assert!(matches!(&refused[..], [only] if only.what.contains("dropped after 50")), "{refused:?}");

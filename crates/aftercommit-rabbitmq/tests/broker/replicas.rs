@@ -12,7 +12,7 @@ use tokio::time::{Instant, interval};
 use xtask::services::rabbitmq::Cluster;
 
 use crate::management;
-use crate::support::{PATIENCE, Queue, ack, broker, one, plain_config, send, unique};
+use crate::support::{Queue, TIMEOUT, ack, broker, plain_config, recv_one, send, unique};
 
 /// A management API that shows five replicas for every queue, in place of a five-node cluster.
 async fn five_replicas() -> String {
@@ -38,8 +38,10 @@ async fn tiers_and_dead_letters_inherit_the_number_of_replicas() {
     {
         let queue = Queue::with(first, "replicas", None).await;
         broker(later).await.declare(&queue.subscription).await.unwrap();
-        let tier =
-            queue.broker.again(&queue.subscription, Message::default(), Duration::from_secs(30)).unwrap();
+        let tier = queue
+            .broker
+            .retry_copy(&queue.subscription, Message::default(), Duration::from_secs(30))
+            .unwrap();
         for to in [tier.destination, queue.broker.dead_letter(&queue.subscription)] {
             assert_eq!(management::arguments(&to.routing_key)["x-quorum-initial-group-size"], expected);
         }
@@ -59,7 +61,7 @@ async fn until(signals: &[Signal], is_up: bool, within: Duration) {
 
 /// The leader keeps responding and does not notify its consumers.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
+async fn idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
     let cluster = block_in_place(Cluster::start).unwrap();
     let node = &cluster.nodes()[0];
     let plain = Config::new(&node.amqp_url()).unwrap();
@@ -95,10 +97,10 @@ async fn an_idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
     }
     let survivor = broker(plain).await;
     let mut source = survivor.source(&backlog).await.unwrap();
-    let unacked = one(&mut source).await;
+    let unacked = recv_one(&mut source).await;
     sources.push(source);
     let signals: Vec<_> = sources.iter().map(|source| source.health()).collect();
-    until(&signals, true, PATIENCE).await;
+    until(&signals, true, TIMEOUT).await;
 
     block_in_place(|| cluster.nodes()[1..].iter().rev().for_each(|node| node.kill().unwrap()));
     ack(unacked).await.unwrap();
@@ -108,5 +110,5 @@ async fn an_idle_consumer_is_not_ready_while_the_leader_has_no_majority() {
     }
     assert_ne!(survivor.lag(&leaderless).await.ok().flatten(), Some(0));
     block_in_place(|| cluster.nodes()[1..].iter().for_each(|node| node.start_again().unwrap()));
-    until(&signals, true, PATIENCE).await;
+    until(&signals, true, TIMEOUT).await;
 }

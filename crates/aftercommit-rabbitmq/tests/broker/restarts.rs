@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_core::Message;
 
-use crate::support::{Queue, ack, config, many, send, text};
+use crate::support::{Queue, ack, config, recv_many, send, text};
 
 /// Acknowledges `count` messages at once, just before the close, and returns their numbers.
 async fn run(queue: &Queue, count: usize) -> Vec<usize> {
     let mut source = queue.source().await;
     let mut numbers = Vec::new();
-    for delivery in many(&mut source, count).await {
+    for delivery in recv_many(&mut source, count).await {
         numbers.push(text(&delivery).parse().unwrap());
         ack(delivery).await.unwrap();
     }
@@ -19,7 +19,7 @@ async fn run(queue: &Queue, count: usize) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn with_a_backlog() {
+async fn restarts_with_a_backlog_repeat_and_reorder_nothing() {
     let queue = Queue::with(config().assume_no_delivery_limit(), "restarts", Some(100)).await;
     queue.publish(0..700).await;
     let mut handled = Vec::new();
@@ -30,7 +30,7 @@ async fn with_a_backlog() {
 }
 
 #[tokio::test]
-async fn while_messages_arrive() {
+async fn restarts_during_publishing_repeat_and_reorder_nothing() {
     let queue = Queue::with(config().assume_no_delivery_limit(), "arrivals", Some(300)).await;
     let done = AtomicBool::new(false);
     let publishing = async {

@@ -1,16 +1,17 @@
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Delay, Redelivered, Redelivery, SettleError, Settled, Subscription};
+use futures_util::FutureExt as _;
 
-use crate::support::{Queue, ack, assert_no_delivery, config, many, one, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, recv_many, recv_one, text};
 
 #[tokio::test]
-async fn what_is_acked_does_not_come_again() {
+async fn acknowledged_messages_are_not_redelivered() {
     for queue in [Queue::new("acked").await, Queue::classic("acked").await] {
         queue.publish(1..=5).await;
         let mut source = queue.source().await;
         assert!(source.health().is_up());
-        for (delivery, body) in many(&mut source, 5).await.into_iter().zip(1..) {
+        for (delivery, body) in recv_many(&mut source, 5).await.into_iter().zip(1..) {
             assert_eq!((text(&delivery), delivery.redelivered), (body.to_string(), Redelivered::No));
             assert_eq!(ack(delivery).await.unwrap(), Settled::Sent);
         }
@@ -20,20 +21,20 @@ async fn what_is_acked_does_not_come_again() {
 }
 
 #[tokio::test]
-async fn settling_touches_no_neighbour() {
+async fn acknowledging_affects_only_that_delivery() {
     let queue = Queue::new("neighbours").await;
     queue.publish(1..=5).await;
     let mut source = queue.source().await;
-    let mut deliveries = many(&mut source, 5).await;
+    let mut deliveries = recv_many(&mut source, 5).await;
     for index in [4, 2, 0] {
         ack(deliveries.remove(index)).await.unwrap();
     }
     source.close().await.unwrap();
     assert!(deliveries.iter().all(aftercommit_core::Delivery::is_lost));
     let mut source = queue.source().await;
-    let again = many(&mut source, 2).await;
-    assert_eq!(again.iter().map(text).collect::<Vec<_>>(), ["2", "4"]);
-    assert!(again.iter().all(|delivery| delivery.redelivered == Redelivered::Yes));
+    let redelivered = recv_many(&mut source, 2).await;
+    assert_eq!(redelivered.iter().map(text).collect::<Vec<_>>(), ["2", "4"]);
+    assert!(redelivered.iter().all(|delivery| delivery.redelivered == Redelivered::Yes));
     assert_no_delivery(&mut source).await;
 }
 
@@ -42,76 +43,79 @@ async fn ackers_of_a_closed_source_are_lost() {
     let queue = Queue::new("closed").await;
     queue.publish(1..=2).await;
     let mut source = queue.source().await;
-    let mut deliveries = many(&mut source, 2).await;
+    let mut deliveries = recv_many(&mut source, 2).await;
     let health = source.health();
     source.close().await.unwrap();
     assert!(!health.is_up());
     let error = ack(deliveries.remove(0)).await.unwrap_err();
     assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
-    let error = deliveries.remove(0).give_back(Redelivery::Now).await.unwrap_err();
+    let error = deliveries.remove(0).release(Redelivery::Now).await.unwrap_err();
     assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
-    assert_eq!(many(&mut queue.source().await, 2).await.len(), 2);
+    assert_eq!(recv_many(&mut queue.source().await, 2).await.len(), 2);
 }
 
 #[tokio::test]
-async fn a_dropped_source_leaves_its_deliveries_to_the_next() {
+async fn dropping_a_source_redelivers_its_unsettled_messages() {
     let queue = Queue::new("dropped").await;
     queue.publish([1]).await;
     let mut source = queue.source().await;
-    drop(one(&mut source).await);
+    drop(recv_one(&mut source).await);
     drop(source);
-    let again = one(&mut queue.source().await).await;
-    assert_eq!(again.redelivered, Redelivered::Yes);
+    let delivery = recv_one(&mut queue.source().await).await;
+    assert_eq!(delivery.redelivered, Redelivered::Yes);
 }
 
 #[tokio::test]
-async fn given_back_now_comes_again_at_once_and_spends_no_delivery_limit() {
+async fn immediate_release_redelivers_at_once_outside_the_delivery_limit() {
     let queue = Queue::with(config().with_delivery_limit(2), "now", None).await;
     queue.publish([1]).await;
     let mut source = queue.source().await;
+    let mut delivery = recv_one(&mut source).await;
+    assert_eq!(delivery.redelivered, Redelivered::No);
     for round in 0..10 {
-        let delivery = one(&mut source).await;
-        let expected = if round == 0 { Redelivered::No } else { Redelivered::Yes };
-        assert_eq!(delivery.redelivered, expected, "round {round}");
         assert_eq!(delivery.release(Redelivery::Now).await.unwrap(), Settled::Staged);
+        // A redelivery that depended on a timer or on the broker could not be ready at the first poll.
+        let batch = source.recv(1).now_or_never().expect("the redelivery should be ready without waiting");
+        delivery = batch.unwrap().into_vec().remove(0);
+        assert_eq!(delivery.redelivered, Redelivered::Yes, "round {round}");
     }
-    ack(one(&mut source).await).await.unwrap();
+    ack(delivery).await.unwrap();
     source.close().await.unwrap();
     assert_no_delivery(&mut queue.source().await).await;
 }
 
 #[tokio::test]
-async fn given_back_for_later_waits_in_the_client_while_others_flow() {
+async fn delayed_release_waits_without_blocking_other_messages() {
     let queue = Queue::new("later").await;
     queue.publish(1..=2).await;
     let mut source = queue.source().await;
     let delay = Duration::from_secs(5);
-    let mut both = many(&mut source, 2).await;
+    let mut both = recv_many(&mut source, 2).await;
     let started = Instant::now();
-    both.remove(0).give_back(Redelivery::After(delay)).await.unwrap();
+    both.remove(0).release(Redelivery::After(delay)).await.unwrap();
     // Held in the client like the first, so that only the delay decides their order.
-    both.remove(0).give_back(Redelivery::Now).await.unwrap();
-    let second = one(&mut source).await;
+    both.remove(0).release(Redelivery::Now).await.unwrap();
+    let second = recv_one(&mut source).await;
     assert_eq!(text(&second), "2");
-    let first = one(&mut source).await;
+    let first = recv_one(&mut source).await;
     assert_eq!(text(&first), "1");
     assert!(started.elapsed() >= delay);
 }
 
 #[tokio::test]
-async fn a_delay_beyond_the_longest_is_refused() {
+async fn delay_above_the_longest_hold_is_refused() {
     let longest = Duration::from_secs(60);
     let queue = Queue::with(config().with_longest_hold(longest).unwrap(), "longest", None).await;
     queue.publish([1]).await;
     let mut source = queue.source().await;
     assert_eq!(source.capabilities().delay, Delay::Held { longest });
     let late = Redelivery::After(longest + Duration::from_millis(1));
-    let error = one(&mut source).await.give_back(late).await.unwrap_err();
+    let error = recv_one(&mut source).await.release(late).await.unwrap_err();
     assert!(matches!(error, SettleError::Unsupported { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn the_prefetch_bounds_what_is_out_and_held() {
+async fn prefetch_bounds_unsettled_and_released_deliveries() {
     for queue in [
         Queue::with(config(), "prefetch", Some(3)).await,
         Queue::with(config().with_queue_type(aftercommit_rabbitmq::QueueType::Classic), "prefetch", Some(3))
@@ -120,18 +124,18 @@ async fn the_prefetch_bounds_what_is_out_and_held() {
         queue.publish(1..=10).await;
         let mut source = queue.source().await;
         assert_eq!(source.capabilities().prefetch, 3);
-        let mut out = many(&mut source, 3).await;
+        let mut unsettled = recv_many(&mut source, 3).await;
         assert_no_delivery(&mut source).await;
-        out.remove(0).give_back(Redelivery::After(Duration::from_secs(60))).await.unwrap();
+        unsettled.remove(0).release(Redelivery::After(Duration::from_secs(60))).await.unwrap();
         assert_no_delivery(&mut source).await;
-        ack(out.remove(0)).await.unwrap();
-        assert_eq!(text(&one(&mut source).await), "4");
+        ack(unsettled.remove(0)).await.unwrap();
+        assert_eq!(text(&recv_one(&mut source).await), "4");
         assert_no_delivery(&mut source).await;
     }
 }
 
 #[tokio::test]
-async fn a_cancelled_recv_has_taken_nothing() {
+async fn cancelled_recv_loses_no_delivery() {
     let queue = Queue::new("cancelled").await;
     let mut source = queue.source().await;
     let publishing = async {
@@ -157,7 +161,7 @@ async fn a_cancelled_recv_has_taken_nothing() {
 }
 
 #[tokio::test]
-async fn a_missing_queue_is_named_at_once() {
+async fn missing_queue_is_a_permanent_error_that_names_it() {
     let queue = Queue::new("present").await;
     let missing = Subscription::new("tester", "test.not.there").unwrap();
     let error = queue.broker.source(&missing).await.err().unwrap();

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::dead_letter::HEADER_PREFIX;
 use aftercommit_core::{
-    Broker, Delivery, Destination, Message, Outgoing, PublishError, Publisher, Receipt, Source, Subscription,
+    Broker, Delivery, Destination, HeaderValue, Headers, Message, Outgoing, PublishError, Publisher, Receipt,
+    Source, Subscription,
 };
 use aftercommit_rabbitmq::{Config, QueueType};
 use tokio::time::timeout;
@@ -12,7 +14,7 @@ use tokio::time::timeout;
 use crate::management;
 
 /// How long anything may take before a test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a test waits for something that must not arrive.
 pub(crate) const QUIET: Duration = Duration::from_millis(300);
 
@@ -31,8 +33,8 @@ pub(crate) fn plain_config() -> Config {
 
 /// Timeouts that suit a busy machine, but short enough that one stuck connection does not time out the test.
 pub(crate) fn long_timeouts(config: Config) -> Config {
-    let config = config.with_connect_timeout(PATIENCE / 3).unwrap();
-    config.with_publish_deadline(PATIENCE).unwrap()
+    let config = config.with_connect_timeout(TIMEOUT / 3).unwrap();
+    config.with_publish_deadline(TIMEOUT).unwrap()
 }
 
 pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
@@ -41,8 +43,8 @@ pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
     })
 }
 
-pub(crate) fn unique(what: &str) -> String {
-    format!("test.{what}.{}", uuid::Uuid::new_v4().simple())
+pub(crate) fn unique(label: &str) -> String {
+    format!("test.{label}.{}", uuid::Uuid::new_v4().simple())
 }
 
 /// A declared queue without bindings, reached through the default exchange.
@@ -52,17 +54,17 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub(crate) async fn new(what: &str) -> Self {
-        Self::with(config(), what, None).await
+    pub(crate) async fn new(label: &str) -> Self {
+        Self::with(config(), label, None).await
     }
 
-    pub(crate) async fn classic(what: &str) -> Self {
-        Self::with(config().with_queue_type(QueueType::Classic), what, None).await
+    pub(crate) async fn classic(label: &str) -> Self {
+        Self::with(config().with_queue_type(QueueType::Classic), label, None).await
     }
 
-    pub(crate) async fn with(config: Config, what: &str, prefetch: Option<u16>) -> Self {
+    pub(crate) async fn with(config: Config, label: &str, prefetch: Option<u16>) -> Self {
         let broker = broker(config).await;
-        let mut subscription = Subscription::new("tester", unique(what)).unwrap();
+        let mut subscription = Subscription::new("tester", unique(label)).unwrap();
         if let Some(prefetch) = prefetch {
             subscription = subscription.with_prefetch(prefetch).unwrap();
         }
@@ -103,7 +105,7 @@ impl Drop for Queue {
     fn drop(&mut self) {
         let Self { broker, subscription } = self;
         let tiers = subscription.retry.tiers().into_iter();
-        let tiers = tiers.filter_map(|tier| broker.again(subscription, Message::default(), tier));
+        let tiers = tiers.filter_map(|tier| broker.retry_copy(subscription, Message::default(), tier));
         let queues = [subscription.source.clone(), broker.dead_letter(subscription).routing_key]
             .into_iter()
             .chain(tiers.map(|outgoing| outgoing.destination.routing_key))
@@ -121,16 +123,16 @@ pub(crate) async fn send(
     publisher.publish(Outgoing::new(to, message)).await
 }
 
-pub(crate) async fn one(source: &mut Box<dyn Source>) -> Delivery {
-    let batch = timeout(PATIENCE, source.recv(1)).await.expect("no delivery").unwrap();
+pub(crate) async fn recv_one(source: &mut Box<dyn Source>) -> Delivery {
+    let batch = timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap();
     batch.into_iter().next().unwrap()
 }
 
-pub(crate) async fn many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
+pub(crate) async fn recv_many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
     let mut deliveries = Vec::new();
     while deliveries.len() < count {
-        let left = count - deliveries.len();
-        let batch = timeout(PATIENCE, source.recv(left)).await.expect("too few deliveries").unwrap();
+        let remaining = count - deliveries.len();
+        let batch = timeout(TIMEOUT, source.recv(remaining)).await.expect("too few deliveries").unwrap();
         deliveries.extend(batch);
     }
     deliveries
@@ -150,4 +152,33 @@ pub(crate) async fn ack(
     delivery: Delivery,
 ) -> Result<aftercommit_core::Settled, aftercommit_core::SettleError> {
     delivery.into_acker().ack().await
+}
+
+/// A message with a binary key and body, properties, and headers of several types.
+pub(crate) fn full_message() -> Message {
+    let mut message = Message::new(&b"\x00\xff{order"[..]).with_id("evt-1").with_type("order.created");
+    message.key = Some((&b"\xfe-1"[..]).into());
+    message.schema_version = Some("1".to_owned());
+    message.aggregate_id = Some("order-1".to_owned());
+    message.correlation_id = Some("corr-1".to_owned());
+    message.native.append("content_type", HeaderValue::ShortText("application/json".to_owned()));
+    message.native.append("priority", HeaderValue::U8(3));
+    let nested: Headers = [("n".to_owned(), HeaderValue::I8(-1))].into_iter().collect();
+    for (name, value) in [
+        ("bytes", HeaderValue::Bytes((&b"\xff\x00"[..]).into())),
+        ("list", HeaderValue::List(vec![HeaderValue::Bool(true), HeaderValue::Table(nested)])),
+        ("number", HeaderValue::U16(7)),
+        ("x-foreign", HeaderValue::F64(0.5)),
+    ] {
+        message.headers.append(name, value);
+    }
+    message
+}
+
+/// The fields that a retry copy or a dead letter must preserve: all but the diagnostics and the route.
+pub(crate) fn preserved_fields(delivery: &Delivery) -> String {
+    let mut message = Message::clone(&delivery.message);
+    message.headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
+    (message.commands, message.origin) = Default::default();
+    format!("{message:?}")
 }

@@ -1,10 +1,15 @@
 use std::time::Duration;
 
-use aftercommit_core::{Broker, BrokerError, Finding, Message, Severity, Subscription};
+use aftercommit_core::{
+    Broker, BrokerError, Diagnostics, FailureClass, Finding, Message, Severity, Subscription,
+};
 use aftercommit_rabbitmq::{Config, QueueType};
 use serde_json::json;
 
-use crate::support::{Queue, ack, assert_no_delivery, broker, config, one, send, text, unique};
+use crate::support::{
+    Queue, ack, assert_no_delivery, broker, config, full_message, preserved_fields, recv_one, send, text,
+    unique,
+};
 use crate::{management, support};
 
 fn refused(findings: &[Finding]) -> Vec<&Finding> {
@@ -13,7 +18,7 @@ fn refused(findings: &[Finding]) -> Vec<&Finding> {
 
 /// Repeats the check until the finding appears, because policies become visible late.
 async fn find(queue: &Queue, severity: Severity, what: &str) -> Finding {
-    let deadline = tokio::time::Instant::now() + support::PATIENCE;
+    let deadline = tokio::time::Instant::now() + support::TIMEOUT;
     loop {
         let findings = queue.broker.check(&queue.subscription).await.unwrap();
         if let Some(found) =
@@ -26,8 +31,8 @@ async fn find(queue: &Queue, severity: Severity, what: &str) -> Finding {
 }
 
 /// The findings once the broker reports the policies of new queues, which it does with their statistics.
-async fn checked(broker: &dyn Broker, subscription: &Subscription) -> Vec<Finding> {
-    let deadline = tokio::time::Instant::now() + support::PATIENCE;
+async fn check_with_policies(broker: &dyn Broker, subscription: &Subscription) -> Vec<Finding> {
+    let deadline = tokio::time::Instant::now() + support::TIMEOUT;
     loop {
         let findings = broker.check(subscription).await.unwrap();
         if findings.iter().all(|found| !found.what.contains("not visible yet")) {
@@ -38,7 +43,7 @@ async fn checked(broker: &dyn Broker, subscription: &Subscription) -> Vec<Findin
 }
 
 #[tokio::test]
-async fn what_we_declare_has_nothing_to_find() {
+async fn declared_topology_passes_the_check_and_routes_messages() {
     for kind in [QueueType::Quorum, QueueType::Classic] {
         let broker = broker(config().with_queue_type(kind)).await;
         let exchange = unique("exchange");
@@ -47,20 +52,20 @@ async fn what_we_declare_has_nothing_to_find() {
         let _queue = Queue::of(broker.clone(), subscription.clone());
         broker.declare(&subscription).await.unwrap();
         broker.declare(&subscription).await.unwrap();
-        assert_eq!(checked(&*broker, &subscription).await, []);
+        assert_eq!(check_with_policies(&*broker, &subscription).await, []);
 
         let to = aftercommit_core::Destination::new(&exchange).with_routing_key("order.created");
         let publisher = broker.publisher().await.unwrap();
         send(&*publisher, to, Message::new("routed")).await.unwrap();
         send(&*publisher, broker.dead_letter(&subscription), Message::new("dead")).await.unwrap();
         let mut source = broker.source(&subscription).await.unwrap();
-        let delivery = one(&mut source).await;
+        let delivery = recv_one(&mut source).await;
         assert_eq!(delivery.message.origin.destination, exchange);
         assert_eq!(delivery.message.origin.routing_key.as_deref(), Some("order.created"));
         assert_eq!(text(&delivery), "routed");
         ack(delivery).await.unwrap();
         let mut dead = broker.dead_letters(&subscription).await.unwrap();
-        assert_eq!(text(&one(&mut dead).await), "dead");
+        assert_eq!(text(&recv_one(&mut dead).await), "dead");
     }
 }
 
@@ -78,31 +83,35 @@ async fn missing_parts_are_refused_and_named() {
 }
 
 #[tokio::test]
-async fn a_missing_binding_is_refused_with_the_command_that_mends_it() {
+async fn missing_binding_is_refused_with_the_command_that_fixes_it() {
     let broker = broker(config()).await;
     let (exchange, source) = (unique("exchange"), unique("unbound"));
     let subscription = Subscription::new("tester", &source).unwrap().with_binding(&exchange, "order.created");
     let _queue = Queue::of(broker.clone(), subscription.clone());
     broker.declare(&subscription).await.unwrap();
-    assert_eq!(checked(&*broker, &subscription).await, []);
+    assert_eq!(check_with_policies(&*broker, &subscription).await, []);
     management::unbind(&source, &exchange, "order.created");
-    let findings = checked(&*broker, &subscription).await;
+    let findings = check_with_policies(&*broker, &subscription).await;
     let [finding] = &findings[..] else { panic!("{findings:?}") };
     assert_eq!(finding.severity, Severity::Refuse);
     for part in [&exchange, &source, "order.created"] {
-        assert!(finding.place.contains(part) && finding.mend.contains(part), "{finding}");
+        assert!(finding.place.contains(part) && finding.fix().contains(part), "{finding}");
     }
     broker.declare(&subscription).await.unwrap();
-    assert_eq!(checked(&*broker, &subscription).await, []);
+    assert_eq!(check_with_policies(&*broker, &subscription).await, []);
 
     management::unbind(&source, &exchange, "order.created");
     let wider = Subscription::new("tester", &source).unwrap().with_binding(&exchange, "order.*");
     broker.declare(&wider).await.unwrap();
-    assert_eq!(checked(&*broker, &subscription).await, [], "a wildcard binding should be accepted");
+    assert_eq!(
+        check_with_policies(&*broker, &subscription).await,
+        [],
+        "a wildcard binding should be accepted"
+    );
 }
 
 #[tokio::test]
-async fn without_the_management_api_the_check_says_what_it_cannot_see() {
+async fn check_without_the_management_api_reports_unchecked_settings() {
     let config = Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap();
     let broker = broker(support::long_timeouts(config)).await;
     let subscription = Subscription::new("tester", unique("unseen")).unwrap();
@@ -111,14 +120,14 @@ async fn without_the_management_api_the_check_says_what_it_cannot_see() {
     let findings = broker.check(&subscription).await.unwrap();
     let [finding] = &findings[..] else { panic!("{findings:?}") };
     assert_eq!(finding.severity, Severity::Warn);
-    assert!(finding.mend.contains("with_management"), "{finding}");
+    assert!(finding.fix().contains("with_management"), "{finding}");
     // The binding may be missing.
     let bound = subscription.with_binding("amq.topic", "order.created");
     assert_eq!(broker.check(&bound).await.unwrap()[0].severity, Severity::Unseen);
 }
 
 #[tokio::test]
-async fn a_management_api_that_is_down_is_said_and_stops_nobody() {
+async fn unavailable_management_api_is_only_a_warning() {
     let unused = xtask::ports::reserve().unwrap();
     let unreachable = format!("http://guest:guest@127.0.0.1:{}", unused.get());
     let config = Config::new(&xtask::services::rabbitmq::url().unwrap()).unwrap();
@@ -133,7 +142,7 @@ async fn a_management_api_that_is_down_is_said_and_stops_nobody() {
 }
 
 #[tokio::test]
-async fn an_existing_source_queue_is_used_as_it_is() {
+async fn existing_source_queue_is_used_unchanged() {
     for arguments in [
         json!({ "x-queue-type": "classic", "x-dead-letter-exchange": "amq.fanout" }),
         json!({ "x-queue-type": "classic", "x-max-priority": 5 }),
@@ -146,7 +155,7 @@ async fn an_existing_source_queue_is_used_as_it_is() {
         broker.declare(&subscription).await.unwrap();
         let findings = broker.check(&subscription).await.unwrap();
         assert!(findings.iter().all(|finding| finding.severity != Severity::Refuse), "{findings:?}");
-        let sent = broker.again(&subscription, Message::new("body"), Duration::ZERO).unwrap();
+        let sent = broker.retry_copy(&subscription, Message::new("body"), Duration::ZERO).unwrap();
         broker.publisher().await.unwrap().publish(sent).await.unwrap();
         let received = broker.source(&subscription).await.unwrap().recv(1).await.unwrap().into_vec();
         assert_eq!(received[0].message.body.as_deref(), Some(&b"body"[..]));
@@ -171,16 +180,16 @@ async fn limits_that_drop_confirmed_messages_are_refused() {
 }
 
 #[tokio::test]
-async fn a_policy_that_comes_later_is_found_by_the_next_check() {
+async fn check_finds_a_policy_added_after_declaration() {
     let queue = Queue::new("policy").await;
-    assert_eq!(checked(&*queue.broker, &queue.subscription).await, []);
+    assert_eq!(check_with_policies(&*queue.broker, &queue.subscription).await, []);
     let _policy = management::Policy::on(&queue.subscription.source, &json!({ "message-ttl": 3_600_000 }));
     let found = find(&queue, Severity::Refuse, "older than 3600000 ms").await;
-    assert!(found.mend.contains(&queue.subscription.source), "{found}");
+    assert!(found.fix().contains(&queue.subscription.source), "{found}");
 }
 
 #[tokio::test]
-async fn a_limit_that_rejects_publishes_is_accepted_and_nacks_what_is_too_much() {
+async fn length_limit_that_rejects_publishes_is_accepted() {
     let broker = broker(config()).await;
     let subscription = Subscription::new("tester", unique("full")).unwrap();
     let _queue = Queue::of(broker.clone(), subscription.clone());
@@ -199,7 +208,7 @@ async fn a_limit_that_rejects_publishes_is_accepted_and_nacks_what_is_too_much()
 }
 
 #[tokio::test]
-async fn a_transient_queue_is_refused() {
+async fn transient_queue_is_refused() {
     let broker = broker(config().with_queue_type(QueueType::Classic)).await;
     let subscription = Subscription::new("tester", unique("transient")).unwrap();
     management::put(
@@ -210,7 +219,7 @@ async fn a_transient_queue_is_refused() {
 }
 
 #[tokio::test]
-async fn permissions_that_lack_are_refused() {
+async fn missing_permissions_are_refused() {
     let user = unique("user");
     management::put(&format!("users/{user}"), &json!({ "password": "p", "tags": "administrator" }));
     let allow = |read: &str, write: &str| {
@@ -220,7 +229,7 @@ async fn permissions_that_lack_are_refused() {
     allow(".*", ".*");
     let config = config().with_credentials(&user, "p");
     let queue = Queue::with(config, "permitted", None).await;
-    assert_eq!(checked(&*queue.broker, &queue.subscription).await, []);
+    assert_eq!(check_with_policies(&*queue.broker, &queue.subscription).await, []);
     allow("^other", "^other");
     let findings = queue.broker.check(&queue.subscription).await.unwrap();
     assert_eq!(refused(&findings).len(), 3, "{findings:?}");
@@ -249,13 +258,13 @@ async fn names_beyond_255_bytes_are_refused_before_anything_is_sent() {
 }
 
 #[tokio::test]
-async fn a_tier_that_leads_nowhere_is_refused_with_what_to_do() {
+async fn missing_or_misconfigured_tier_is_refused_with_a_fix() {
     let queue = Queue::new("tier.checked").await;
     let tier = format!("{}.tester.retry.30s", queue.subscription.source);
     let found = async |what: &str| {
         let found = find(&queue, Severity::Refuse, what).await;
         assert_eq!(found.place, format!("queue {tier}"));
-        found.mend
+        found.fix().to_owned()
     };
     let early = management::Policy::on(&tier, &json!({ "message-ttl": 7 }));
     assert!(found("message-ttl is 7, not 30000").await.contains(&format!("policy {tier}")));
@@ -266,11 +275,11 @@ async fn a_tier_that_leads_nowhere_is_refused_with_what_to_do() {
     assert!(found("dead-letter-exchange is not set").await.contains("delete it when it is empty"));
     management::delete_queue(&tier);
     queue.broker.declare(&queue.subscription).await.unwrap();
-    assert_eq!(checked(&*queue.broker, &queue.subscription).await, []);
+    assert_eq!(check_with_policies(&*queue.broker, &queue.subscription).await, []);
 }
 
 #[tokio::test]
-async fn nothing_is_declared_by_looking() {
+async fn checking_and_subscribing_declare_nothing() {
     let broker = broker(config()).await;
     let subscription = Subscription::new("tester", unique("looking")).unwrap();
     let _queue = Queue::of(broker.clone(), subscription.clone());
@@ -282,20 +291,27 @@ async fn nothing_is_declared_by_looking() {
 }
 
 #[tokio::test]
-async fn a_dead_letter_copy_of_a_message_is_whole_and_routed() {
+async fn dead_letter_preserves_id_key_properties_headers_and_body() {
     let queue = Queue::classic("dead").await;
-    queue.publish(["poison"]).await;
+    let (publisher, sent) = (queue.broker.publisher().await.unwrap(), full_message());
+    send(&*publisher, queue.destination(), sent.clone()).await.unwrap();
     let mut source = queue.source().await;
-    let delivery = one(&mut source).await;
-    let class = aftercommit_core::FailureClass::Poison;
-    let diagnostics = aftercommit_core::Diagnostics::new(queue.subscription.consumer.clone(), class, "bad");
-    let letter = diagnostics.park(&delivery.message, queue.broker.dead_letter(&queue.subscription));
-    queue.broker.publisher().await.unwrap().publish(letter).await.unwrap();
+    let delivery = recv_one(&mut source).await;
+    let original = preserved_fields(&delivery);
+    let diagnostics = Diagnostics::new(queue.subscription.consumer.clone(), FailureClass::Poison, "bad");
+    let copy = diagnostics.park(&delivery.message, queue.broker.dead_letter(&queue.subscription));
+    publisher.publish(copy).await.unwrap();
     ack(delivery).await.unwrap();
     assert_no_delivery(&mut source).await;
-    let mut dead = queue.broker.dead_letters(&queue.subscription).await.unwrap();
-    let letter = one(&mut dead).await;
-    assert_eq!(text(&letter), "poison");
-    let header = letter.message.headers.get("aftercommit-failure-class").unwrap();
-    assert_eq!(header.as_str(), Some("poison"));
+
+    let dead_letter = recv_one(&mut queue.broker.dead_letters(&queue.subscription).await.unwrap()).await;
+    assert_eq!(preserved_fields(&dead_letter), original);
+    let Message { id, key, body, native, headers, .. } = &*dead_letter.message;
+    assert_eq!((id, key, body), (&sent.id, &sent.key, &sent.body));
+    for (received, sent) in [(native, &sent.native), (headers, &sent.headers)] {
+        for (name, value) in sent.iter() {
+            assert_eq!(received.get(name), Some(value), "{name}");
+        }
+    }
+    assert_eq!(headers.get("aftercommit-failure-class").unwrap().as_str(), Some("poison"));
 }

@@ -9,12 +9,14 @@ use aftercommit_rocketmq::Config;
 use serde_json::json;
 use xtask::services::rocketmq::{ACCESS_KEY, NodeOptions, SECRET_KEY};
 
-use crate::support::{PATIENCE, body, consume, declared, mqadmin, node, publish, send, shared, take, until};
+use crate::support::{
+    TIMEOUT, body, consume, declared, mqadmin, node, publish, recv_one, send, shared_url, until,
+};
 
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
 
 async fn error_of(url: &str) -> BrokerError {
-    aftercommit_rocketmq::connect(Config::new(url).unwrap()).await.err().expect("it connected")
+    aftercommit_rocketmq::connect(Config::new(url).unwrap()).await.err().expect("connecting should fail")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,12 +35,12 @@ async fn consuming_and_publishing_continue_on_the_next_endpoint() {
         (broker.source(&subscription).await.unwrap(), broker.publisher().await.unwrap());
     let outgoing = |text| Outgoing::new(Destination::new(&subscription.source), Message::new(text));
     publisher.publish(outgoing("before")).await.unwrap();
-    let in_flight = take(&mut source).await;
+    let in_flight = recv_one(&mut source).await;
     assert_eq!(second.counts().connections, 0);
 
     drop(first);
     in_flight.into_acker().ack().await.expect("a receipt handle is valid on every proxy");
-    until("a confirmed publish", PATIENCE, async || publisher.publish(outgoing("after")).await.is_ok()).await;
+    until("a confirmed publish", TIMEOUT, async || publisher.publish(outgoing("after")).await.is_ok()).await;
     assert_eq!(body(&*consume(&mut source).await), "after");
     assert!(source.health().is_up());
 }
@@ -52,9 +54,9 @@ async fn every_broker_of_a_topic_is_used_and_one_may_fail() {
     let (topic, dead) = (Destination::new(&subscription.source), broker.dead_letter(&subscription));
     let sources =
         [broker.source(&subscription).await.unwrap(), broker.dead_letters(&subscription).await.unwrap()];
-    let [mut source, mut letters] = sources;
+    let [mut source, mut dead_letters] = sources;
     let sent: BTreeSet<_> = (0..16).map(|number| number.to_string()).collect();
-    for (to, from) in [(&topic, &mut source), (&dead, &mut letters)] {
+    for (to, from) in [(&topic, &mut source), (&dead, &mut dead_letters)] {
         for text in &sent {
             publish(&*broker, to.clone(), Message::new(text.clone())).await.unwrap();
         }
@@ -68,13 +70,13 @@ async fn every_broker_of_a_topic_is_used_and_one_may_fail() {
         }
         assert_eq!(received, sent);
     }
-    assert_eq!(letters.backlog().await.unwrap(), Backlog::Drained);
+    assert_eq!(dead_letters.backlog().await.unwrap(), Backlog::Drained);
 
     second.kill().unwrap();
     let is_sent = async || publish(&*broker, topic.clone(), Message::new("after")).await.is_ok();
-    until("a confirmed publish", PATIENCE, is_sent).await;
+    until("a confirmed publish", TIMEOUT, is_sent).await;
     assert_eq!(body(&*consume(&mut source).await), "after");
-    until("ready without the second broker", PATIENCE, async || source.health().is_up()).await;
+    until("ready without the second broker", TIMEOUT, async || source.health().is_up()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,8 +114,8 @@ async fn tls_and_access_keys_are_verified() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disabled_group_is_not_ready_and_gives_the_brokers_reason() {
-    let (broker, subscription) = declared(&shared("")).await;
+async fn disabled_group_sets_health_down_with_the_broker_reason() {
+    let (broker, subscription) = declared(&shared_url("")).await;
     let mut source = broker.source(&subscription).await.unwrap();
     let health = source.health();
     let enable = |on| {
@@ -131,11 +133,11 @@ async fn a_disabled_group_is_not_ready_and_gives_the_brokers_reason() {
         enable(true);
     };
     assert_eq!(body(&tokio::join!(consume(&mut source), operating).0), "waited");
-    until("ready", PATIENCE, async || health.is_up()).await;
+    until("ready", TIMEOUT, async || health.is_up()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_server_is_noticed_without_a_closed_connection() {
+async fn frozen_server_is_detected_without_a_closed_connection() {
     let node = node(NodeOptions::default());
     let (broker, subscription) = declared(&node.url()).await;
     let mut source = broker.source(&subscription).await.unwrap();
@@ -143,7 +145,7 @@ async fn a_frozen_server_is_noticed_without_a_closed_connection() {
     node.freeze().unwrap();
     until("not ready", NOT_READY_WITHIN, async || !health.is_up()).await;
     node.thaw().unwrap();
-    until("ready", PATIENCE, async || health.is_up()).await;
+    until("ready", TIMEOUT, async || health.is_up()).await;
     send(&*broker, &subscription, Message::new("thawed")).await;
     assert_eq!(body(&*consume(&mut source).await), "thawed");
 }

@@ -2,26 +2,18 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, Message, Redelivered, Settled, Source};
+use aftercommit_core::{Message, Redelivered, Settled};
 
-use crate::support::{ack, body, declared, send, shared, take, until};
-
-async fn take_several(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
-    let mut deliveries = Vec::new();
-    while deliveries.len() < count {
-        deliveries.push(take(source).await);
-    }
-    deliveries
-}
+use crate::support::{ack, body, declared, recv_many, send, shared_url, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_behind_an_abandoned_one_are_lost_and_redelivered_in_order() {
-    let (broker, subscription) = declared(&shared("fifo=true&queues=1&invisible_time=10000")).await;
+    let (broker, subscription) = declared(&shared_url("fifo=true&queues=1&invisible_time=10000")).await;
     for (text, key) in [("1", "a"), ("2", "b"), ("3", "c"), ("4", "b")] {
         send(&*broker, &subscription, Message::new(text).with_key(key)).await;
     }
     let mut source = broker.source(&subscription).await.unwrap();
-    let [first, second, third, fourth] = <[_; 4]>::try_from(take_several(&mut source, 4).await).unwrap();
+    let [first, second, third, fourth] = <[_; 4]>::try_from(recv_many(&mut source, 4).await).unwrap();
     assert_eq!(ack(third).await, Settled::Staged);
     assert_eq!(ack(first).await, Settled::Confirmed);
     drop(second);
@@ -29,7 +21,7 @@ async fn messages_behind_an_abandoned_one_are_lost_and_redelivered_in_order() {
     drop(fourth);
     // With a new message in the batch, the broker counts no redelivery.
     send(&*broker, &subscription, Message::new("5").with_key("b")).await;
-    let again = take_several(&mut source, 4).await;
-    assert_eq!(Vec::from_iter(again.iter().map(|it| body(&it.message))), ["2", "3", "4", "5"]);
-    assert_ne!(again[0].redelivered, Redelivered::No);
+    let redelivered = recv_many(&mut source, 4).await;
+    assert_eq!(Vec::from_iter(redelivered.iter().map(|it| body(&it.message))), ["2", "3", "4", "5"]);
+    assert_ne!(redelivered[0].redelivered, Redelivered::No);
 }

@@ -5,12 +5,12 @@ use serde_json::json;
 use xtask::services::rocketmq::NodeOptions;
 
 use crate::support::{
-    PATIENCE, body, connect, consume, declared, findings, mqadmin, node, send, shared, subscription, take,
-    until,
+    TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, recv_one, send, shared_url,
+    subscription, until,
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mixed_topic_preserves_the_order_of_a_key() {
+async fn mixed_topic_preserves_the_order_of_a_key() {
     let node = node(NodeOptions { broker_config: "enableMixedMessageType=true", ..NodeOptions::default() });
     let (broker, subscription) = (connect(&format!("{}&fifo=true", node.url())).await, subscription());
     let create = format!("updateTopic -c DefaultCluster -t {} -a +message.type=MIXED", subscription.source);
@@ -27,7 +27,7 @@ async fn a_mixed_topic_preserves_the_order_of_a_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_source_reads_an_added_broker_in_order_from_its_first_message() {
+async fn running_source_reads_an_added_broker_in_order_from_the_start() {
     let first = node(NodeOptions { proxy_config: json!({"proxyMode": "cluster"}), ..NodeOptions::default() });
     let (broker, subscription) = declared(&format!("{}&fifo=true", first.url())).await;
     let mut source = broker.source(&subscription).await.unwrap();
@@ -50,22 +50,23 @@ async fn a_running_source_reads_an_added_broker_in_order_from_its_first_message(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redeliveries_that_an_orderly_group_cannot_read_are_refused_until_the_advice_is_followed() {
-    let (broker, subscription) = declared(&shared("")).await;
+async fn orderly_group_with_unread_redeliveries_is_refused_until_fixed() {
+    let (broker, subscription) = declared(&shared_url("")).await;
     let (topic, group) = (&subscription.source, format!("{}--billing", subscription.source));
     send(&*broker, &subscription, Message::new("released")).await;
     let mut source = broker.source(&subscription).await.unwrap();
-    drop(take(&mut source).await);
+    drop(recv_one(&mut source).await);
     source.close().await.unwrap();
     let health_source = broker.source(&subscription).await.unwrap();
     mqadmin(&format!("updateSubGroup -c DefaultCluster -g {group} -o true -r 1000"));
 
     let expected = format!("%RETRY%{group}_{topic}");
     let is_named = async || health_source.health().reason().is_some_and(|reason| reason.contains(&expected));
-    until("the health reason", PATIENCE, is_named).await;
-    let refusal = broker.source(&subscription).await.err().expect("it started").to_string();
+    until("the health reason", TIMEOUT, is_named).await;
+    let refusal =
+        broker.source(&subscription).await.err().expect("subscribing should be refused").to_string();
     assert!(refusal.contains(&expected), "{refusal}");
-    connect(&shared("accept_unread_messages=true")).await.source(&subscription).await.unwrap();
+    connect(&shared_url("accept_unread_messages=true")).await.source(&subscription).await.unwrap();
 
     let commands: Vec<_> = refusal.split('`').filter_map(|part| part.strip_prefix("mqadmin ")).collect();
     mqadmin(commands[0]);
@@ -73,17 +74,17 @@ async fn redeliveries_that_an_orderly_group_cannot_read_are_refused_until_the_ad
     assert_eq!(body(&*consume(&mut source).await), "released");
     source.close().await.unwrap();
     mqadmin(commands[1]);
-    until("a start", PATIENCE, async || broker.source(&subscription).await.is_ok()).await;
-    until("ready", PATIENCE, async || health_source.health().is_up()).await;
+    until("a start", TIMEOUT, async || broker.source(&subscription).await.is_ok()).await;
+    until("ready", TIMEOUT, async || health_source.health().is_up()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retries_of_a_classic_consumer_are_named_and_do_not_stop_consumption() {
-    let (broker, subscription) = declared(&shared("")).await;
+    let (broker, subscription) = declared(&shared_url("")).await;
     let held = format!("%RETRY%{}--billing", subscription.source);
     mqadmin(&format!("updateTopic -c DefaultCluster -t {held} -r 1 -w 1"));
     mqadmin(&format!("sendMessage -t {held} -p old"));
-    until("the finding", PATIENCE, async || findings(&*broker, &subscription).await.contains(&held)).await;
+    until("the finding", TIMEOUT, async || findings(&*broker, &subscription).await.contains(&held)).await;
     let mut source = broker.source(&subscription).await.unwrap();
     send(&*broker, &subscription, Message::new("new")).await;
     assert_eq!(body(&*consume(&mut source).await), "new");
@@ -92,7 +93,7 @@ async fn retries_of_a_classic_consumer_are_named_and_do_not_stop_consumption() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn write_only_queues_are_named_in_health() {
-    let (broker, subscription) = (connect(&shared("")).await, subscription());
+    let (broker, subscription) = (connect(&shared_url("")).await, subscription());
     mqadmin(&format!("updateTopic -c DefaultCluster -t {} -r 2 -w 4", subscription.source));
     broker.declare(&subscription).await.unwrap();
     let source = broker.source(&subscription).await.unwrap();

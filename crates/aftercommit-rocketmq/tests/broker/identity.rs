@@ -7,11 +7,11 @@ use aftercommit_core::{Message, envelope};
 use xtask::services::rocketmq::NodeOptions;
 
 use crate::classic::{Record, send_batch};
-use crate::support::{body, consume, declared, node, publish, send, shared, take};
+use crate::support::{body, consume, declared, node, publish, recv_one, send, shared_url};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_member_of_a_batch_has_its_own_id_and_keeps_it_when_redelivered() {
-    let url = shared("");
+async fn batch_members_keep_their_distinct_ids_when_redelivered() {
+    let url = shared_url("");
     let (broker, subscription) = declared(&url).await;
     let members: [Record<'_>; 5] =
         [("x", &[]), ("y", &[]), ("x", &[("TAGS", "a")]), ("x", &[("KEYS", "a")]), ("x", &[("line", "a")])];
@@ -22,7 +22,7 @@ async fn each_member_of_a_batch_has_its_own_id_and_keeps_it_when_redelivered() {
     for ids in &mut rounds {
         let mut source = broker.source(&subscription).await.unwrap();
         for _ in 0..10 {
-            let Message { id, origin, .. } = Message::clone(&take(&mut source).await.message);
+            let Message { id, origin, .. } = Message::clone(&recv_one(&mut source).await.message);
             assert_eq!(id, origin.position.map(Into::into));
             assert!(ids.insert(id.unwrap()), "{ids:?}");
         }
@@ -34,7 +34,7 @@ async fn each_member_of_a_batch_has_its_own_id_and_keeps_it_when_redelivered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn identical_members_of_a_batch_have_different_ids() {
     for (url, has_ids) in
-        ["", "fifo=true"].into_iter().flat_map(|it| [(shared(it), true), (shared(it), false)])
+        ["", "fifo=true"].into_iter().flat_map(|it| [(shared_url(it), true), (shared_url(it), false)])
     {
         let (broker, subscription) = declared(&url).await;
         send_batch(&url, &subscription.source, 0, has_ids, &[("x", &[][..]); 40]).await;
@@ -46,8 +46,8 @@ async fn identical_members_of_a_batch_have_different_ids() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_and_properties_that_the_proxy_refuses_survive_a_retry_and_a_dead_letter() {
-    let url = shared("id=key");
+async fn copies_preserve_keys_and_properties_that_the_proxy_refuses() {
+    let url = shared_url("id=key");
     let (broker, subscription) = declared(&url).await;
     let mut source = broker.source(&subscription).await.unwrap();
     let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();
@@ -56,7 +56,7 @@ async fn keys_and_properties_that_the_proxy_refuses_survive_a_retry_and_a_dead_l
     for properties in [&[("KEYS", "a\tb c")][..], &[("KEYS", &*long)], &[("note", &*long)], &many] {
         send_batch(&url, &subscription.source, 0, true, &[("x", properties)]).await;
         let original = consume(&mut source).await;
-        let retry = broker.again(&subscription, Message::clone(&original), Duration::ZERO).unwrap();
+        let retry = broker.retry_copy(&subscription, Message::clone(&original), Duration::ZERO).unwrap();
         publish(&*broker, retry.destination, retry.message).await.unwrap();
         let retried = Message::clone(&*consume(&mut source).await);
         publish(&*broker, broker.dead_letter(&subscription), retried).await.unwrap();
@@ -75,7 +75,7 @@ async fn retries_of_one_message_that_are_due_together_all_return() {
     send(&*broker, &subscription, Message::new("x").with_id("evt-1")).await;
     let mut source = broker.source(&subscription).await.unwrap();
     let original = Message::clone(&*consume(&mut source).await);
-    let mut retry = broker.again(&subscription, original, Duration::ZERO).unwrap();
+    let mut retry = broker.retry_copy(&subscription, original, Duration::ZERO).unwrap();
     let due = SystemTime::UNIX_EPOCH.elapsed().unwrap() + Duration::from_secs(8);
     retry.message.native.set("delivery_timestamp", i64::try_from(due.as_millis()).unwrap());
     for _ in 0..3 {

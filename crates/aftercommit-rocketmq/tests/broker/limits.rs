@@ -4,12 +4,12 @@ use aftercommit_core::{Message, Redelivered};
 use xtask::services::rocketmq::NodeOptions;
 
 use crate::support::{
-    PATIENCE, connect, consume, declared, findings, mqadmin, node, send, shared, take, until,
+    TIMEOUT, connect, consume, declared, findings, mqadmin, node, recv_one, send, shared_url, until,
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_outlasts_more_restarts_than_the_delivery_limit_and_stays_as_it_was() {
-    let (broker, subscription) = declared(&shared("")).await;
+async fn message_survives_more_restarts_than_the_delivery_limit_unchanged() {
+    let (broker, subscription) = declared(&shared_url("")).await;
     for group in ["billing", "billing--retry"] {
         mqadmin(&format!("updateSubGroup -c DefaultCluster -g {}--{group} -r 2", subscription.source));
     }
@@ -17,7 +17,7 @@ async fn a_message_outlasts_more_restarts_than_the_delivery_limit_and_stays_as_i
     let mut seen = Vec::new();
     for _ in 0..5 {
         let mut source = broker.source(&subscription).await.unwrap();
-        let delivery = take(&mut source).await;
+        let delivery = recv_one(&mut source).await;
         assert_eq!(delivery.redelivered == Redelivered::Yes, !seen.is_empty());
         let Message { id, key, headers, native, origin, .. } = Message::clone(&delivery.message);
         seen.push((id, key, headers, native, origin));
@@ -28,29 +28,29 @@ async fn a_message_outlasts_more_restarts_than_the_delivery_limit_and_stays_as_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_that_the_delivery_limit_took_is_reported() {
-    let (broker, subscription) = declared(&shared("accept_delivery_limit=true")).await;
+async fn message_removed_by_the_delivery_limit_is_reported() {
+    let (broker, subscription) = declared(&shared_url("accept_delivery_limit=true")).await;
     mqadmin(&format!("updateSubGroup -c DefaultCluster -g {}--billing -r 0", subscription.source));
     send(&*broker, &subscription, Message::new("x")).await;
     let mut source = broker.source(&subscription).await.unwrap();
-    drop(take(&mut source).await);
+    drop(recv_one(&mut source).await);
     source.close().await.unwrap();
 
     let mut source = broker.source(&subscription).await.unwrap();
     let expected = format!("Warn topic %DLQ%{}--billing: the broker moved 1 messages", subscription.source);
     let reported =
-        until("the finding", PATIENCE, async || findings(&*broker, &subscription).await.contains(&expected));
+        until("the finding", TIMEOUT, async || findings(&*broker, &subscription).await.contains(&expected));
     tokio::select! {
         () = reported => {}
-        delivery = take(&mut source) => panic!("the limit was not applied: {delivery:?}"),
+        delivery = recv_one(&mut source) => panic!("the limit was not applied: {delivery:?}"),
     }
     let is_named = |reason: Option<String>| reason.is_some_and(|reason| reason.contains("%DLQ%"));
-    until("the health reason", PATIENCE, async || is_named(source.health().reason())).await;
-    let proxy_only = format!("{}?accept_start_position=true", shared("").split('?').next().unwrap());
+    until("the health reason", TIMEOUT, async || is_named(source.health().reason())).await;
+    let proxy_only = format!("{}?accept_start_position=true", shared_url("").split('?').next().unwrap());
     let other = connect(&proxy_only).await.source(&subscription).await.unwrap();
     assert!(is_named(other.health().reason()));
     mqadmin(&format!("deleteTopic -c DefaultCluster -t %DLQ%{}--billing", subscription.source));
-    until("ready", PATIENCE, async || source.health().is_up()).await;
+    until("ready", TIMEOUT, async || source.health().is_up()).await;
 }
 
 /// The broker first deletes files one minute after its start.
@@ -69,7 +69,7 @@ async fn messages_that_the_broker_deleted_unread_are_reported_once() {
     }
     let is_reported =
         async || findings(&*broker, &subscription).await.contains("deleted 2 messages before they were read");
-    until("the finding", 2 * PATIENCE, is_reported).await;
+    until("the finding", 2 * TIMEOUT, is_reported).await;
     assert_eq!(
         consume(&mut broker.source(&subscription).await.unwrap()).await.id.as_deref(),
         Some(&b"3"[..])

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use aftercommit_core::{BrokerError, HeaderValue, Message};
 
-use crate::support::{body, connect, consume, declared, findings, publish, send, shared, subscription};
+use crate::support::{body, connect, consume, declared, findings, publish, send, shared_url, subscription};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_source_is_declared_and_an_unreadable_message_is_delivered_with_its_reason() {
-    let (broker, at_broker) = (connect(&shared("")).await, subscription());
+async fn only_the_source_is_declared_and_unreadable_messages_are_delivered() {
+    let (broker, at_broker) = (connect(&shared_url("")).await, subscription());
     let subscription = at_broker.clone().failures_in_database();
     broker.declare(&subscription).await.unwrap();
     let found = findings(&*broker, &subscription).await;
@@ -26,9 +26,9 @@ async fn only_the_source_is_declared_and_an_unreadable_message_is_delivered_with
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_existing_retry_topic_is_drained() {
-    let (broker, subscription) = declared(&shared("")).await;
-    let retry = broker.again(&subscription, Message::new("waited"), Duration::from_secs(1)).unwrap();
+async fn existing_retry_topic_is_drained() {
+    let (broker, subscription) = declared(&shared_url("")).await;
+    let retry = broker.retry_copy(&subscription, Message::new("waited"), Duration::from_secs(1)).unwrap();
     publish(&*broker, retry.destination, retry.message).await.unwrap();
     let mut source = broker.source(&subscription.failures_in_database()).await.unwrap();
     assert_eq!(body(&*consume(&mut source).await), "waited");

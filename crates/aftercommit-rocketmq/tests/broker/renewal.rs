@@ -1,10 +1,10 @@
 //! Renewing the invisible time. The broker confirms requests with a wrong handle, so only a second consumer can tell.
 
-use aftercommit_core::{Delivery, Message, Settled, Source};
+use aftercommit_core::{Message, Settled};
 use serde_json::json;
 use xtask::services::rocketmq::NodeOptions;
 
-use crate::support::{ack, body, declared, node, send, shared, take};
+use crate::support::{ack, body, declared, node, recv_many, recv_one, send, shared_url};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Held {
@@ -15,21 +15,21 @@ enum Held {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn renewed_messages_are_not_redelivered_in_local_mode() {
-    none_is_redelivered(&shared("invisible_time=10000")).await;
+    assert_no_case_is_redelivered(&shared_url("invisible_time=10000")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn renewed_messages_are_not_redelivered_in_cluster_mode() {
     let node = node(NodeOptions { proxy_config: json!({"proxyMode": "cluster"}), ..NodeOptions::default() });
-    none_is_redelivered(&format!("{}&invisible_time=10000", node.url())).await;
+    assert_no_case_is_redelivered(&format!("{}&invisible_time=10000", node.url())).await;
 }
 
-async fn none_is_redelivered(url: &str) {
+async fn assert_no_case_is_redelivered(url: &str) {
     let cases = [Held::Batch, Held::RedeliveredBatch, Held::FifoBatch];
-    futures_util::future::join_all(cases.map(|held| is_not_redelivered(url, held))).await;
+    futures_util::future::join_all(cases.map(|held| assert_not_redelivered(url, held))).await;
 }
 
-async fn is_not_redelivered(url: &str, held: Held) {
+async fn assert_not_redelivered(url: &str, held: Held) {
     let is_fifo = held == Held::FifoBatch;
     let count = 5;
     let (broker, subscription) = declared(&format!("{url}&queues=1&fifo={is_fifo}")).await;
@@ -38,11 +38,11 @@ async fn is_not_redelivered(url: &str, held: Held) {
         send(&*broker, &subscription, Message::new(number.to_string()).with_key("k")).await;
     }
     if held == Held::RedeliveredBatch {
-        take_all(&mut broker.source(&subscription).await.unwrap(), count).await;
+        recv_many(&mut broker.source(&subscription).await.unwrap(), count.into()).await;
         until_redelivered(url, 1).await;
     }
     let mut holder = broker.source(&subscription).await.unwrap();
-    let deliveries = take_all(&mut holder, count).await;
+    let deliveries = recv_many(&mut holder, count.into()).await;
 
     let mut observer = broker.source(&subscription).await.unwrap();
     let holding = async {
@@ -54,16 +54,8 @@ async fn is_not_redelivered(url: &str, held: Held) {
     };
     tokio::select! {
         () = holding => {}
-        delivery = take(&mut observer) => panic!("{held:?}: message {} was redelivered", body(&delivery.message)),
+        delivery = recv_one(&mut observer) => panic!("{held:?}: message {} was redelivered", body(&delivery.message)),
     }
-}
-
-async fn take_all(source: &mut Box<dyn Source>, count: u16) -> Vec<Delivery> {
-    let mut deliveries = Vec::new();
-    for _ in 0..count {
-        deliveries.push(take(source).await);
-    }
-    deliveries
 }
 
 /// Waits until the broker has redelivered an unsettled message of another topic this many times.
@@ -72,6 +64,6 @@ async fn until_redelivered(url: &str, times: usize) {
     send(&*broker, &subscription, Message::new("x")).await;
     let mut source = broker.source(&subscription).await.unwrap();
     for _ in 0..=times {
-        drop(take(&mut source).await);
+        drop(recv_one(&mut source).await);
     }
 }

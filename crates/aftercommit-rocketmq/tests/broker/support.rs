@@ -12,10 +12,10 @@ use tokio::task::block_in_place;
 use tokio::time::timeout;
 use xtask::services::rocketmq::{self, Node, NodeOptions};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The shared server's URL, with more query keys.
-pub(crate) fn shared(query: &str) -> String {
+pub(crate) fn shared_url(query: &str) -> String {
     format!("{}&{query}", rocketmq::url().unwrap())
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn mqadmin(command: &str) {
 }
 
 pub(crate) async fn connect(url: &str) -> Arc<dyn Broker> {
-    let config = Config::new(url).and_then(|config| config.with_publish_deadline(PATIENCE)).unwrap();
+    let config = Config::new(url).and_then(|config| config.with_publish_deadline(TIMEOUT)).unwrap();
     let connected = aftercommit_rocketmq::connect(config).await;
     connected.unwrap_or_else(|error| panic!("{error}; `cargo xtask services up` starts the shared server"))
 }
@@ -59,8 +59,16 @@ pub(crate) async fn send(broker: &dyn Broker, to: &Subscription, message: Messag
     publish(broker, Destination::new(&to.source), message).await.unwrap();
 }
 
-pub(crate) async fn take(source: &mut Box<dyn Source>) -> Delivery {
-    timeout(PATIENCE, source.recv(1)).await.expect("no delivery").unwrap().into_vec().remove(0)
+pub(crate) async fn recv_one(source: &mut Box<dyn Source>) -> Delivery {
+    timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap().into_vec().remove(0)
+}
+
+pub(crate) async fn recv_many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
+    let mut deliveries = Vec::new();
+    while deliveries.len() < count {
+        deliveries.push(recv_one(source).await);
+    }
+    deliveries
 }
 
 #[expect(clippy::disallowed_methods, reason = "these tests have no inbox")]
@@ -70,7 +78,7 @@ pub(crate) async fn ack(delivery: Delivery) -> Settled {
 
 /// Receives and acknowledges one message.
 pub(crate) async fn consume(source: &mut Box<dyn Source>) -> Arc<Message> {
-    let delivery = take(source).await;
+    let delivery = recv_one(source).await;
     let message = Arc::clone(&delivery.message);
     assert_eq!(ack(delivery).await, Settled::Confirmed);
     message
@@ -85,10 +93,10 @@ pub(crate) async fn findings(broker: &dyn Broker, subscription: &Subscription) -
     found.iter().map(|finding| format!("{:?} {finding}\n", finding.severity)).collect()
 }
 
-pub(crate) async fn until(what: &str, limit: Duration, mut holds: impl AsyncFnMut() -> bool) {
+pub(crate) async fn until(what: &str, limit: Duration, mut condition: impl AsyncFnMut() -> bool) {
     let polling = async {
         let mut pacer = Pacer::start();
-        while !holds().await {
+        while !condition().await {
             pacer.pause().await;
         }
     };

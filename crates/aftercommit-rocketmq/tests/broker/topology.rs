@@ -8,13 +8,13 @@ use xtask::services::rocketmq::NodeOptions;
 
 use crate::classic::send_batch;
 use crate::support::{
-    PATIENCE, body, connect, consume, declared, findings, mqadmin, node, publish, send, shared, subscription,
-    take, until,
+    TIMEOUT, body, connect, consume, declared, findings, mqadmin, node, publish, recv_one, send, shared_url,
+    subscription, until,
 };
 
 /// The broker starts a new group at its newest message, as it does once the first has left the page cache.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_name_server_the_printed_commands_suffice_and_no_dead_letter_is_skipped() {
+async fn printed_commands_suffice_without_a_name_server_and_skip_no_message() {
     let broker_config = "autoCreateSubscriptionGroup=false\ninitPopOffsetByCheckMsgInMem=false";
     let node = node(NodeOptions { broker_config, ..NodeOptions::default() });
     let (broker, subscription) =
@@ -25,14 +25,15 @@ async fn without_a_name_server_the_printed_commands_suffice_and_no_dead_letter_i
     let commands: Vec<_> = text.split('`').filter_map(|part| part.strip_prefix("mqadmin ")).collect();
     assert_eq!(commands.len(), 6, "{text}");
     commands.iter().for_each(|command| node.operator().mqadmin(command).unwrap());
-    until("the proxy finds the topics", PATIENCE, async || broker.declare(&subscription).await.is_ok()).await;
+    until("the proxy finds the topics", TIMEOUT, async || broker.declare(&subscription).await.is_ok()).await;
     let found = findings(&*broker, &subscription).await;
     assert!(found.starts_with("Warn cluster") && found.lines().count() == 1, "{found}");
 
     send_batch(&node.url(), &subscription.source, 0, true, &[("1", &[]), ("2", &[])]).await;
     let mut subscription = subscription;
     subscription.is_new_consumer = true;
-    let refusal = broker.source(&subscription).await.err().expect("it started").to_string();
+    let refusal =
+        broker.source(&subscription).await.err().expect("subscribing should be refused").to_string();
     assert!(refusal.contains("nameserver=") && refusal.contains("accept_start_position=true"), "{refusal}");
     let command = refusal.split('`').find_map(|part| part.strip_prefix("mqadmin ")).unwrap();
     let name_server = format!("127.0.0.1:{}", node.name_server_port());
@@ -44,15 +45,15 @@ async fn without_a_name_server_the_printed_commands_suffice_and_no_dead_letter_i
     for text in ["1", "2", "3"] {
         publish(&*broker, broker.dead_letter(&subscription), Message::new(text)).await.unwrap();
     }
-    let mut letters = broker.dead_letters(&subscription).await.unwrap();
+    let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();
     for text in ["1", "2", "3"] {
-        assert_eq!(body(&*consume(&mut letters).await), text);
+        assert_eq!(body(&*consume(&mut dead_letters).await), text);
     }
-    assert_eq!(letters.backlog().await.unwrap(), Backlog::Unknown, "another reader cannot be ruled out");
+    assert_eq!(dead_letters.backlog().await.unwrap(), Backlog::Unknown, "another reader cannot be ruled out");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_group_starts_at_the_oldest_message() {
+async fn new_group_starts_at_the_oldest_message() {
     let node =
         node(NodeOptions { broker_config: "initPopOffsetByCheckMsgInMem=false", ..NodeOptions::default() });
     let (broker, first) = declared(&format!("{}&queues=1", node.url())).await;
@@ -74,16 +75,16 @@ async fn a_new_group_starts_at_the_oldest_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_default_durability_and_retention_are_warnings() {
-    let (broker, subscription) = declared(&shared("")).await;
+async fn default_durability_and_retention_are_warnings() {
+    let (broker, subscription) = declared(&shared_url("")).await;
     let found = findings(&*broker, &subscription).await;
     assert!(found.lines().all(|line| line.starts_with("Warn broker broker-a")), "{found}");
     assert!(found.contains("flushDiskType=SYNC_FLUSH") && found.contains("after 72 h"), "{found}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refused_publish_says_why() {
-    let (broker, fifo) = declared(&shared("fifo=true")).await;
+async fn refused_publish_reports_its_reason() {
+    let (broker, fifo) = declared(&shared_url("fifo=true")).await;
     let keyed = || Message::new("x").with_key("k");
     let mut large = keyed();
     large.headers.set("note", "x".repeat(17 << 10));
@@ -102,8 +103,8 @@ async fn a_refused_publish_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_tag_filter_applies_to_the_source_but_not_to_retries() {
-    let (broker, subscription) = declared(&shared("queues=1&tags=created||paid")).await;
+async fn tag_filter_applies_to_the_source_but_not_to_retries() {
+    let (broker, subscription) = declared(&shared_url("queues=1&tags=created||paid")).await;
     for tag in ["created", "viewed", "", "paid"] {
         publish(&*broker, Destination::new(&subscription.source).with_routing_key(tag), Message::new("x"))
             .await
@@ -113,21 +114,21 @@ async fn the_tag_filter_applies_to_the_source_but_not_to_retries() {
     for tag in ["created", "paid"] {
         assert_eq!(consume(&mut source).await.origin.routing_key.as_deref(), Some(tag));
     }
-    let replay = broker.again(&subscription, Message::new("replayed"), Duration::ZERO).unwrap();
+    let replay = broker.retry_copy(&subscription, Message::new("replayed"), Duration::ZERO).unwrap();
     publish(&*broker, replay.destination, replay.message).await.unwrap();
     assert_eq!(body(&*consume(&mut source).await), "replayed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fifo_key_waits_for_its_unacknowledged_message_also_after_a_crash() {
-    let (broker, subscription) = declared(&shared("fifo=true&invisible_time=10000")).await;
+async fn unacknowledged_fifo_message_blocks_its_key_even_after_a_crash() {
+    let (broker, subscription) = declared(&shared_url("fifo=true&invisible_time=10000")).await;
     for text in ["1", "2", "3"] {
         send(&*broker, &subscription, Message::new(text).with_key("k")).await;
     }
     let mut crashing = broker.source(&subscription).await.unwrap();
     let mut other = broker.source(&subscription).await.unwrap();
     assert_eq!(other.capabilities().order, Order::PerKey);
-    let held = take(&mut crashing).await;
+    let held = recv_one(&mut crashing).await;
     assert!(
         timeout(Duration::from_secs(13), other.recv(1)).await.is_err(),
         "the renewed message did not block its key"
@@ -139,8 +140,8 @@ async fn a_fifo_key_waits_for_its_unacknowledged_message_also_after_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_orderly_group_with_a_delivery_limit_is_refused_until_the_printed_command_is_run() {
-    let (broker, subscription) = declared(&shared("fifo=true")).await;
+async fn orderly_group_with_a_delivery_limit_is_refused_until_fixed() {
+    let (broker, subscription) = declared(&shared_url("fifo=true")).await;
     mqadmin(&format!("updateSubGroup -c DefaultCluster -g {}--billing -o true -r 16", subscription.source));
     let found = findings(&*broker, &subscription).await;
     let refusal = found.lines().find(|line| line.starts_with("Refuse")).expect(&found);

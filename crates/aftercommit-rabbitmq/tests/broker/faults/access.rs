@@ -9,10 +9,10 @@ use tokio::time::timeout;
 use url::Url;
 use xtask::services::rabbitmq::{Node, NodeOptions};
 
-use crate::support::{PATIENCE, config, long_timeouts};
+use crate::support::{TIMEOUT, config, long_timeouts};
 
 async fn refused(config: Config) -> BrokerError {
-    let result = timeout(PATIENCE, connect(config)).await.expect("connect timed out");
+    let result = timeout(TIMEOUT, connect(config)).await.expect("connect timed out");
     let error = result.err().expect("connecting should fail");
     let shown = format!("{error} {error:?}");
     assert!(!shown.contains("hunter2"), "{shown}");
@@ -20,14 +20,14 @@ async fn refused(config: Config) -> BrokerError {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_denied() {
+async fn wrong_password_is_denied() {
     let error = refused(config().with_credentials("guest", "hunter2")).await;
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");
     assert!(!error.is_retryable());
 }
 
 #[tokio::test]
-async fn a_missing_virtual_host_is_denied_and_named() {
+async fn missing_virtual_host_is_denied_and_named() {
     let mut url = Url::parse(&xtask::services::rabbitmq::url().unwrap()).unwrap();
     url.set_path("test-no-such-vhost");
     match refused(long_timeouts(Config::new(url.as_str()).unwrap())).await {
@@ -37,19 +37,19 @@ async fn a_missing_virtual_host_is_denied_and_named() {
 }
 
 #[tokio::test]
-async fn an_unreachable_host_is_named_quickly() {
+async fn refused_connection_names_the_host_without_waiting_for_the_timeout() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
     let config = Config::new(&format!("amqp://u:hunter2@127.0.0.1:{port}")).unwrap();
     // Long enough that waiting for it would fail the test's time limit.
-    match refused(config.with_connect_timeout(PATIENCE * 2).unwrap()).await {
+    match refused(config.with_connect_timeout(TIMEOUT * 2).unwrap()).await {
         BrokerError::Unreachable { address, .. } => assert_eq!(address, format!("127.0.0.1:{port}")),
         error => panic!("{error:?}"),
     }
 }
 
 #[tokio::test]
-async fn a_host_that_never_answers_is_given_up() {
+async fn unresponsive_host_times_out() {
     // The listen backlog accepts the connection, and nothing responds.
     let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("amqp://u:hunter2@{}", unresponsive.local_addr().unwrap());
@@ -61,7 +61,7 @@ async fn a_host_that_never_answers_is_given_up() {
 }
 
 #[tokio::test]
-async fn what_does_not_speak_amqp_is_unreachable() {
+async fn server_with_another_protocol_is_unreachable() {
     let management = Url::parse(&xtask::services::rabbitmq::management_url().unwrap()).unwrap();
     let url = format!("amqp://u:hunter2@{}:{}", management.host_str().unwrap(), management.port().unwrap());
     let error = refused(Config::new(&url).unwrap()).await;
@@ -80,7 +80,7 @@ async fn wrong_credentials_for_the_management_api_are_denied() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_at_its_connection_limit_is_skipped() {
+async fn node_at_its_connection_limit_is_skipped() {
     let full = block_in_place(|| Node::start(NodeOptions { extra_config: "" })).unwrap();
     // The same reply code as for `connection_max`, but it can be set once the node has started.
     block_in_place(|| full.operator().put("vhost-limits/%2f/max-connections", &json!({ "value": 0 })))

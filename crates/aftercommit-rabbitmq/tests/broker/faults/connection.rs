@@ -11,16 +11,16 @@ use aftercommit_rabbitmq::Config;
 use tokio::io::AsyncReadExt;
 
 use super::{Proxied, until_down, until_up};
-use crate::support::{PATIENCE, ack, assert_no_delivery, many, one, send, text};
+use crate::support::{TIMEOUT, ack, assert_no_delivery, recv_many, recv_one, send, text};
 
 /// Consumes until each of these has been acked at least once, whatever happens to the connection.
 async fn consume(source: &mut Box<dyn aftercommit_core::Source>, numbers: Range<usize>) {
-    let mut left: HashSet<_> = numbers.map(|number| number.to_string()).collect();
-    while !left.is_empty() {
-        let delivery = one(source).await;
+    let mut remaining: HashSet<_> = numbers.map(|number| number.to_string()).collect();
+    while !remaining.is_empty() {
+        let delivery = recv_one(source).await;
         let body = text(&delivery);
         match ack(delivery).await {
-            Ok(_) => drop(left.remove(&body)),
+            Ok(_) => drop(remaining.remove(&body)),
             Err(SettleError::Lost { .. }) => {}
             Err(error) => panic!("{error}"),
         }
@@ -28,49 +28,49 @@ async fn consume(source: &mut Box<dyn aftercommit_core::Source>, numbers: Range<
 }
 
 #[tokio::test]
-async fn consuming_goes_on_after_a_cut_at_any_byte() {
-    let setup = Proxied::new("cut").await;
+async fn consuming_resumes_after_a_cut_at_any_byte() {
+    let proxied = Proxied::new("cut").await;
     let mut published = 0;
     // The handshake takes about 700 bytes each way: before, in and after it, in a frame and between two.
     for direction in [Direction::ToClient, Direction::ToServer] {
         for bytes in [0, 1, 7, 300, 520, 600, 700, 800, 900, 1000, 1500, 3000, 3001, 3002, 3003] {
             let numbers = published..published + 40;
             published = numbers.end;
-            setup.direct.publish(numbers.clone()).await;
-            let mut source = setup.source().await;
+            proxied.direct.publish(numbers.clone()).await;
+            let mut source = proxied.source().await;
             // The first generation, or the next one while it is being built.
-            let cut = setup.proxy.cut_after_bytes(direction, bytes);
-            setup.proxy.cut();
+            let cut = proxied.proxy.cut_after_bytes(direction, bytes);
+            proxied.proxy.cut();
             consume(&mut source, numbers).await;
             cut.disarm();
             source.close().await.unwrap();
         }
     }
     // A message acknowledged just before the cut is redelivered, in this round or the next.
-    let (mut source, mut again) = (setup.direct.source().await, 0);
+    let (mut source, mut redelivered) = (proxied.direct.source().await, 0);
     while let Ok(batch) = timeout(Duration::from_secs(2), source.recv(10)).await {
         for delivery in batch.unwrap() {
             ack(delivery).await.unwrap();
-            again += 1;
+            redelivered += 1;
         }
     }
-    assert!(again < published / 2, "{again} of {published} acks were lost");
+    assert!(redelivered < published / 2, "{redelivered} of {published} acks were lost");
     source.close().await.unwrap();
-    assert_no_delivery(&mut setup.direct.source().await).await;
+    assert_no_delivery(&mut proxied.direct.source().await).await;
 }
 
 #[tokio::test]
-async fn publishing_goes_on_after_a_cut_at_any_byte() {
-    let setup = Proxied::new("cutpub").await;
+async fn publishing_resumes_after_a_cut_at_any_byte() {
+    let proxied = Proxied::new("cutpub").await;
     let mut confirmed = HashSet::new();
-    let publisher = setup.broker.publisher().await.unwrap();
+    let publisher = proxied.broker.publisher().await.unwrap();
     let mut number = 0;
     for direction in [Direction::ToClient, Direction::ToServer] {
         for bytes in [0, 1, 7, 20, 50, 100, 101, 102, 200, 500, 2000] {
-            let cut = setup.proxy.cut_after_bytes(direction, bytes);
+            let cut = proxied.proxy.cut_after_bytes(direction, bytes);
             let batch = number..number + 30;
             number += 30;
-            let (publisher, to) = (&*publisher, || setup.direct.destination());
+            let (publisher, to) = (&*publisher, || proxied.direct.destination());
             let publishes = batch.map(|n| {
                 let sending = send(publisher, to(), Message::new(n.to_string()));
                 async move { (n, sending.await) }
@@ -89,12 +89,12 @@ async fn publishing_goes_on_after_a_cut_at_any_byte() {
             confirmed.insert(last);
         }
     }
-    let mut source = setup.direct.source().await;
+    let mut source = proxied.direct.source().await;
     let mut stored = HashSet::new();
     loop {
         // An unknown number of unconfirmed messages may be in the queue too.
-        let patience = if confirmed.is_subset(&stored) { Duration::from_secs(1) } else { PATIENCE };
-        let Ok(batch) = timeout(patience, source.recv(100)).await else { break };
+        let wait = if confirmed.is_subset(&stored) { Duration::from_secs(1) } else { TIMEOUT };
+        let Ok(batch) = timeout(wait, source.recv(100)).await else { break };
         for delivery in batch.unwrap() {
             assert!(stored.insert(text(&delivery)), "one publish was stored twice");
             ack(delivery).await.unwrap();
@@ -105,106 +105,106 @@ async fn publishing_goes_on_after_a_cut_at_any_byte() {
 }
 
 #[tokio::test]
-async fn a_confirm_that_is_lost_is_unknown_and_the_message_is_there_once() {
-    let setup = Proxied::new("lostconfirm").await;
-    let publisher = setup.broker.publisher().await.unwrap();
+async fn lost_confirm_returns_unknown_and_stores_the_message_once() {
+    let proxied = Proxied::new("lostconfirm").await;
+    let publisher = proxied.broker.publisher().await.unwrap();
     // basic.ack
-    let lost = setup.proxy.cut_before(Direction::ToClient, Pattern::bytes(*b"\0\x3c\0\x50"));
-    let result = send(&*publisher, setup.direct.destination(), Message::new("once")).await;
+    let lost = proxied.proxy.cut_before(Direction::ToClient, Pattern::bytes(*b"\0\x3c\0\x50"));
+    let result = send(&*publisher, proxied.direct.destination(), Message::new("once")).await;
     assert!(matches!(result, Err(PublishError::Unknown { .. })), "{result:?}");
-    timeout(PATIENCE, lost.fired()).await.expect("the proxy should drop the confirm");
-    let mut source = setup.direct.source().await;
-    assert_eq!(text(&one(&mut source).await), "once");
+    timeout(TIMEOUT, lost.fired()).await.expect("the proxy should drop the confirm");
+    let mut source = proxied.direct.source().await;
+    assert_eq!(text(&recv_one(&mut source).await), "once");
     assert_no_delivery(&mut source).await;
 }
 
 #[tokio::test]
 async fn stale_ackers_are_lost_and_send_nothing() {
     // No heartbeat is sent while bytes are counted.
-    let setup = Proxied::with("stale", |config| config.with_heartbeat(PATIENCE).unwrap()).await;
-    setup.direct.publish(0..4).await;
-    let mut source = setup.source().await;
-    let stale = many(&mut source, 4).await;
-    setup.proxy.cut();
+    let proxied = Proxied::with("stale", |config| config.with_heartbeat(TIMEOUT).unwrap()).await;
+    proxied.direct.publish(0..4).await;
+    let mut source = proxied.source().await;
+    let stale = recv_many(&mut source, 4).await;
+    proxied.proxy.cut();
     // The same tags again, on the next channel.
-    let fresh = many(&mut source, 4).await;
-    let sent = setup.proxy.counts().to_server;
+    let fresh = recv_many(&mut source, 4).await;
+    let sent = proxied.proxy.counts().to_server;
     for (n, delivery) in stale.into_iter().enumerate() {
         assert!(delivery.is_lost());
         let result = if n % 2 == 0 { ack(delivery).await } else { delivery.release(Redelivery::Now).await };
         assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
     }
     assert_no_delivery(&mut source).await;
-    assert_eq!(setup.proxy.counts().to_server, sent, "something was sent for a stale acker");
+    assert_eq!(proxied.proxy.counts().to_server, sent, "something was sent for a stale acker");
     for delivery in fresh {
         ack(delivery).await.unwrap();
     }
     source.close().await.unwrap();
-    assert_no_delivery(&mut setup.direct.source().await).await;
+    assert_no_delivery(&mut proxied.direct.source().await).await;
 }
 
 #[tokio::test]
-async fn what_is_held_is_dropped_with_its_generation() {
-    let setup = Proxied::new("held").await;
-    setup.direct.publish([1]).await;
-    let mut source = setup.source().await;
+async fn released_delivery_is_redelivered_only_once_after_a_reconnect() {
+    let proxied = Proxied::new("held").await;
+    proxied.direct.publish([1]).await;
+    let mut source = proxied.source().await;
     // Longer than the client needs to notice the cut; until then it would redeliver a held message that is due.
     let delay = Duration::from_secs(5);
-    one(&mut source).await.give_back(Redelivery::After(delay)).await.unwrap();
+    recv_one(&mut source).await.release(Redelivery::After(delay)).await.unwrap();
     let due = Instant::now() + delay;
-    setup.proxy.cut();
+    proxied.proxy.cut();
     // Once, from the broker; not a second time from the client.
-    let again = one(&mut source).await;
-    assert_eq!(again.redelivered, aftercommit_core::Redelivered::Yes);
+    let delivery = recv_one(&mut source).await;
+    assert_eq!(delivery.redelivered, aftercommit_core::Redelivered::Yes);
     while Instant::now() < due {
         assert_no_delivery(&mut source).await;
     }
     assert_no_delivery(&mut source).await;
-    ack(again).await.unwrap();
+    ack(delivery).await.unwrap();
 }
 
 #[tokio::test]
-async fn readiness_tells_the_truth_in_an_outage() {
-    let setup = Proxied::new("ready").await;
-    let mut source = setup.source().await;
+async fn health_is_down_during_an_outage_and_recovers() {
+    let proxied = Proxied::new("ready").await;
+    let mut source = proxied.source().await;
     let health = source.health();
     assert!(health.is_up());
-    setup.proxy.refuse();
-    setup.proxy.cut();
+    proxied.proxy.refuse();
+    proxied.proxy.cut();
     until_down(&health).await;
-    setup.direct.publish([1]).await;
+    proxied.direct.publish([1]).await;
     assert_no_delivery(&mut source).await;
     let reason = health.reason().unwrap();
     assert!(reason.contains("127.0.0.1") && !reason.contains("guest"), "{reason}");
-    setup.proxy.accept().unwrap();
+    proxied.proxy.accept().unwrap();
     until_up(&health).await;
-    ack(one(&mut source).await).await.unwrap();
+    ack(recv_one(&mut source).await).await.unwrap();
     source.close().await.unwrap();
     assert!(!health.is_up());
 }
 
 #[tokio::test]
-async fn a_silent_peer_is_noticed_by_its_heartbeat() {
+async fn heartbeat_detects_an_unresponsive_broker() {
     let heartbeat = Duration::from_secs(3);
-    let setup = Proxied::with("silent", |config| config.with_heartbeat(heartbeat).unwrap()).await;
-    let mut source = setup.source().await;
+    let proxied = Proxied::with("silent", |config| config.with_heartbeat(heartbeat).unwrap()).await;
+    let mut source = proxied.source().await;
     let health = source.health();
-    setup.proxy.blackhole();
+    proxied.proxy.blackhole();
     let since = Instant::now();
     until_down(&health).await;
     // With the default heartbeat this takes twenty seconds.
     assert!(since.elapsed() < heartbeat * 6, "took {:?}", since.elapsed());
-    setup.proxy.end_blackhole();
+    proxied.proxy.end_blackhole();
     // A connection opened in the meantime has lost bytes and would run into its timeout.
-    setup.proxy.cut();
+    proxied.proxy.cut();
     until_up(&health).await;
-    setup.direct.publish([1]).await;
-    ack(one(&mut source).await).await.unwrap();
+    proxied.direct.publish([1]).await;
+    ack(recv_one(&mut source).await).await.unwrap();
 }
 
 /// Each attempt costs lapin a thread and a socket, which would pile up during an outage unless they are aborted.
 #[tokio::test]
-async fn connections_that_never_answer_are_closed() {
+async fn unresponsive_connection_attempts_are_closed() {
     let unresponsive = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("amqp://{}", unresponsive.local_addr().unwrap());
     // By then even a busy machine has sent the first bytes.
@@ -217,7 +217,7 @@ async fn connections_that_never_answer_are_closed() {
             header
         };
         let both = async { tokio::join!(aftercommit_rabbitmq::connect(config.clone()), until_closed) };
-        let (error, header) = timeout(PATIENCE, both).await.expect("the connection is still open");
+        let (error, header) = timeout(TIMEOUT, both).await.expect("the connection is still open");
         assert!(error.err().unwrap().is_retryable());
         assert_eq!(header, b"AMQP\x00\x00\x09\x01");
     };
@@ -225,28 +225,28 @@ async fn connections_that_never_answer_are_closed() {
 }
 
 #[tokio::test]
-async fn a_publish_without_an_answer_ends_by_its_deadline() {
+async fn unconfirmed_publish_fails_at_its_deadline() {
     let deadline = Duration::from_secs(3);
-    let setup = Proxied::with("deadline", |config| config.with_publish_deadline(deadline).unwrap()).await;
-    let publisher = setup.broker.publisher().await.unwrap();
-    until_sent(&*publisher, &setup).await;
-    setup.proxy.blackhole();
+    let proxied = Proxied::with("deadline", |config| config.with_publish_deadline(deadline).unwrap()).await;
+    let publisher = proxied.broker.publisher().await.unwrap();
+    until_sent(&*publisher, &proxied).await;
+    proxied.proxy.blackhole();
     let publishes =
-        join_all((0..5).map(|_| send(&*publisher, setup.direct.destination(), Message::new("x"))));
-    for result in timeout(PATIENCE, publishes).await.expect("publishes timed out") {
+        join_all((0..5).map(|_| send(&*publisher, proxied.direct.destination(), Message::new("x"))));
+    for result in timeout(TIMEOUT, publishes).await.expect("publishes timed out") {
         match result {
             Err(PublishError::Unknown { reason, .. }) => assert!(reason.contains("within 3s"), "{reason}"),
             result => panic!("{result:?}"),
         }
     }
-    setup.proxy.end_blackhole();
+    proxied.proxy.end_blackhole();
     // The earlier confirms never arrive, so the publisher abandons that connection.
-    until_sent(&*publisher, &setup).await;
+    until_sent(&*publisher, &proxied).await;
 }
 
-async fn until_sent(publisher: &dyn aftercommit_core::Publisher, setup: &Proxied) {
-    let deadline = Instant::now() + PATIENCE;
-    while send(publisher, setup.direct.destination(), Message::new("x")).await.is_err() {
+async fn until_sent(publisher: &dyn aftercommit_core::Publisher, proxied: &Proxied) {
+    let deadline = Instant::now() + TIMEOUT;
+    while send(publisher, proxied.direct.destination(), Message::new("x")).await.is_err() {
         assert!(Instant::now() < deadline, "the publisher did not recover");
     }
 }

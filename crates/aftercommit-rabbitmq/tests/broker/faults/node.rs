@@ -12,25 +12,25 @@ use tokio::time::{Instant, sleep, timeout};
 use xtask::services::rabbitmq::{Node, NodeOptions};
 
 use super::{until_down, until_up};
-use crate::support::{PATIENCE, ack, long_timeouts, many, one, send, text};
+use crate::support::{TIMEOUT, ack, long_timeouts, recv_many, recv_one, send, text};
 
 async fn node(extra_config: &'static str) -> Arc<Node> {
     let started = spawn_blocking(move || Node::start(NodeOptions { extra_config })).await.unwrap();
-    Arc::new(started.expect("failed to start a private RabbitMQ node; run `cargo xtask setup`"))
+    Arc::new(started.expect("failed to start a private RabbitMQ node; run `cargo xtask fixture`"))
 }
 
 /// Runs a blocking operation on a node.
-async fn on<T: Send + 'static>(node: &Arc<Node>, act: impl FnOnce(&Node) -> T + Send + 'static) -> T {
+async fn on<T: Send + 'static>(node: &Arc<Node>, operation: impl FnOnce(&Node) -> T + Send + 'static) -> T {
     let node = Arc::clone(node);
-    spawn_blocking(move || act(&node)).await.unwrap()
+    spawn_blocking(move || operation(&node)).await.unwrap()
 }
 
-struct Setup {
+struct Fixture {
     broker: Arc<dyn Broker>,
     subscription: Subscription,
 }
 
-impl Setup {
+impl Fixture {
     async fn new(config: Config, source: &str) -> Self {
         let broker = aftercommit_rabbitmq::connect(long_timeouts(config)).await.unwrap();
         let subscription = Subscription::new("tester", source).unwrap();
@@ -48,7 +48,7 @@ impl Setup {
     }
 
     async fn publish_until_ok(&self, publisher: &dyn Publisher, body: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while let Err(error) = self.publish(publisher, body).await {
             assert!(error.is_retryable() && Instant::now() < deadline, "{error}");
             sleep(Duration::from_millis(20)).await;
@@ -58,44 +58,44 @@ impl Setup {
 
 /// Each probe of a missing exchange closes a channel, and a connection has a limited number of channel ids.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_missing_exchange_is_refused_however_often_it_is_asked_for() {
+async fn publishes_to_a_missing_exchange_do_not_exhaust_channel_ids() {
     let node = node("channel_max = 8").await;
-    let setup = Setup::new(Config::new(&node.amqp_url()).unwrap(), "often").await;
-    let publisher = setup.broker.publisher().await.unwrap();
+    let fixture = Fixture::new(Config::new(&node.amqp_url()).unwrap(), "often").await;
+    let publisher = fixture.broker.publisher().await.unwrap();
     for number in 0..30 {
         let missing = aftercommit_core::Destination::new("not.there");
         let result = send(&*publisher, missing, Message::new("x")).await;
         assert!(matches!(result, Err(PublishError::Refused { later: true, .. })), "{number}: {result:?}");
     }
-    setup.publish(&*publisher, "x").await.unwrap();
+    fixture.publish(&*publisher, "x").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_restart_loses_nothing_and_consumption_goes_on() {
+async fn node_restart_loses_nothing_and_consuming_resumes() {
     let node = node("").await;
-    for (kind, hard) in [(QueueType::Quorum, true), (QueueType::Classic, false)] {
+    for (kind, is_killed) in [(QueueType::Quorum, true), (QueueType::Classic, false)] {
         let config = Config::new(&node.amqp_url()).unwrap().with_queue_type(kind);
-        let setup = Setup::new(config, &format!("restart.{}", kind as u8)).await;
-        let publisher = setup.broker.publisher().await.unwrap();
+        let fixture = Fixture::new(config, &format!("restart.{}", kind as u8)).await;
+        let publisher = fixture.broker.publisher().await.unwrap();
         for body in ["1", "2", "3"] {
-            setup.publish(&*publisher, body).await.unwrap();
+            fixture.publish(&*publisher, body).await.unwrap();
         }
-        let mut source = setup.source().await;
+        let mut source = fixture.source().await;
         let health = source.health();
-        let mut stale = many(&mut source, 3).await;
+        let mut stale = recv_many(&mut source, 3).await;
         ack(stale.remove(0)).await.unwrap();
-        on(&node, move |node| if hard { node.kill() } else { node.stop() }).await.unwrap();
+        on(&node, move |node| if is_killed { node.kill() } else { node.stop() }).await.unwrap();
         until_down(&health).await;
         assert!(stale.iter().all(aftercommit_core::Delivery::is_lost));
         on(&node, Node::start_again).await.unwrap();
         until_up(&health).await;
         let result = ack(stale.remove(0)).await;
         assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
-        setup.publish_until_ok(&*publisher, "4").await;
+        fixture.publish_until_ok(&*publisher, "4").await;
         // The first acknowledgement may have been lost with the node.
         let mut bodies = Vec::new();
         while bodies.last().is_none_or(|body| body != "4") {
-            let delivery = one(&mut source).await;
+            let delivery = recv_one(&mut source).await;
             bodies.push(text(&delivery));
             ack(delivery).await.unwrap();
         }
@@ -107,28 +107,28 @@ async fn a_node_restart_loses_nothing_and_consumption_goes_on() {
 
 /// The broker closes the channel with 406 because a handler exceeded `consumer_timeout`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_timeout_costs_one_generation_and_no_message() {
+async fn consumer_timeout_causes_a_reconnect_and_loses_no_message() {
     let node = node("consumer_timeout = 2000\n").await;
     // The channel's check interval, which the configuration file cannot set.
     let tick = "application:set_env(rabbit, channel_tick_interval, 1000).";
     on(&node, move |node| node.ctl(&["eval", tick])).await.unwrap();
     for kind in [QueueType::Quorum, QueueType::Classic] {
         let config = Config::new(&node.amqp_url()).unwrap().with_queue_type(kind);
-        let setup = Setup::new(config, &format!("timeout.{}", kind as u8)).await;
-        let publisher = setup.broker.publisher().await.unwrap();
-        setup.publish(&*publisher, "slow").await.unwrap();
-        let mut source = setup.source().await;
+        let fixture = Fixture::new(config, &format!("timeout.{}", kind as u8)).await;
+        let publisher = fixture.broker.publisher().await.unwrap();
+        fixture.publish(&*publisher, "slow").await.unwrap();
+        let mut source = fixture.source().await;
         let health = source.health();
-        let slow = one(&mut source).await;
-        let deadline = Instant::now() + PATIENCE;
-        let (mut quick, mut again) = (0, false);
+        let slow = recv_one(&mut source).await;
+        let deadline = Instant::now() + TIMEOUT;
+        let (mut quick, mut is_redelivered) = (0, false);
         // Wait for the broker to close the channel, and then for the slow message's redelivery.
-        while !slow.is_lost() || !again {
-            assert!(Instant::now() < deadline, "lost: {}, again: {again}", slow.is_lost());
-            setup.publish_until_ok(&*publisher, "quick").await;
-            let delivery = one(&mut source).await;
+        while !slow.is_lost() || !is_redelivered {
+            assert!(Instant::now() < deadline, "lost: {}, redelivered: {is_redelivered}", slow.is_lost());
+            fixture.publish_until_ok(&*publisher, "quick").await;
+            let delivery = recv_one(&mut source).await;
             if text(&delivery) == "slow" {
-                again = true;
+                is_redelivered = true;
                 assert_eq!(delivery.redelivered, Redelivered::Yes);
             }
             quick += usize::from(text(&delivery) == "quick");
@@ -145,41 +145,41 @@ async fn a_consumer_timeout_costs_one_generation_and_no_message() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_memory_alarm_ends_publishes_by_their_deadline_and_leaves_consumers_alone() {
+async fn memory_alarm_times_out_publishes_and_does_not_affect_consumers() {
     let node = node("").await;
     let config = Config::new(&node.amqp_url()).unwrap();
-    let setup = Setup::new(config.clone(), "alarm").await;
-    let before = setup.broker.publisher().await.unwrap();
+    let fixture = Fixture::new(config.clone(), "alarm").await;
+    let before = fixture.broker.publisher().await.unwrap();
     for body in ["1", "2"] {
-        setup.publish(&*before, body).await.unwrap();
+        fixture.publish(&*before, body).await.unwrap();
     }
     // Long enough for the blocked notification to arrive; until then, each publish is sent.
     let short_deadline = long_timeouts(config).with_publish_deadline(Duration::from_secs(5)).unwrap();
     let publisher = aftercommit_rabbitmq::connect(short_deadline).await.unwrap().publisher().await.unwrap();
-    let mut source = setup.source().await;
-    let waiting = many(&mut source, 2).await;
+    let mut source = fixture.source().await;
+    let waiting = recv_many(&mut source, 2).await;
     on(&node, |node| node.ctl(&["set_vm_memory_high_watermark", "0"])).await.unwrap();
-    let mut named = false;
+    let mut mentions_alarm = false;
     for _ in 0..3 {
         // The alarm does not end before the test ends it.
-        let result = timeout(PATIENCE, setup.publish(&*publisher, "3")).await.expect("timed out");
+        let result = timeout(TIMEOUT, fixture.publish(&*publisher, "3")).await.expect("timed out");
         match result.unwrap_err() {
-            PublishError::Unknown { reason, .. } => named |= reason.contains("blocks publishers"),
+            PublishError::Unknown { reason, .. } => mentions_alarm |= reason.contains("blocks publishers"),
             error => panic!("{error:?}"),
         }
     }
-    assert!(named, "no error mentions the alarm");
+    assert!(mentions_alarm, "no error mentions the alarm");
     assert!(source.health().is_up());
     for delivery in waiting {
         ack(delivery).await.unwrap();
     }
     on(&node, |node| node.ctl(&["set_vm_memory_high_watermark", "0.4"])).await.unwrap();
-    setup.publish_until_ok(&*publisher, "4").await;
+    fixture.publish_until_ok(&*publisher, "4").await;
     // An unsent publish is dropped once its caller has timed out, so at most one copy dates from the start of the
     // alarm.
     let mut bodies = Vec::new();
     while bodies.last().is_none_or(|body| body != "4") {
-        let delivery = one(&mut source).await;
+        let delivery = recv_one(&mut source).await;
         bodies.push(text(&delivery));
         ack(delivery).await.unwrap();
     }

@@ -3,16 +3,16 @@ use aftercommit_rabbitmq::QueueType;
 
 use super::{until_down, until_up};
 use crate::management;
-use crate::support::{Queue, ack, assert_no_delivery, config, one, text};
+use crate::support::{Queue, ack, assert_no_delivery, config, recv_one, text};
 
 #[tokio::test]
-async fn a_deleted_queue_is_waited_for_and_consumed_again() {
+async fn consuming_resumes_when_a_deleted_queue_is_recreated() {
     for kind in [QueueType::Quorum, QueueType::Classic] {
         let queue = Queue::with(config().with_queue_type(kind), "recreated", None).await;
         queue.publish(["old"]).await;
         let mut source = queue.source().await;
         let health = source.health();
-        let stale = one(&mut source).await;
+        let stale = recv_one(&mut source).await;
         management::delete_queue(&queue.subscription.source);
         until_down(&health).await;
         assert_no_delivery(&mut source).await;
@@ -21,7 +21,7 @@ async fn a_deleted_queue_is_waited_for_and_consumed_again() {
         queue.broker.declare(&queue.subscription).await.unwrap();
         until_up(&health).await;
         queue.publish(["new"]).await;
-        let fresh = one(&mut source).await;
+        let fresh = recv_one(&mut source).await;
         assert_eq!(text(&fresh), "new");
         let result = ack(stale).await;
         assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");

@@ -8,11 +8,11 @@ use aftercommit_rabbitmq::{Config, Sasl, connect};
 use tokio::task::spawn_blocking;
 use xtask::services::rabbitmq::{Node, NodeOptions};
 
-use crate::support::{ack, one, send, text};
+use crate::support::{ack, recv_one, send, text};
 
-struct Folder(PathBuf);
+struct CertificateDir(PathBuf);
 
-impl Folder {
+impl CertificateDir {
     fn new() -> Self {
         let path = std::env::temp_dir().join(crate::support::unique("tls"));
         std::fs::create_dir(&path).unwrap();
@@ -24,12 +24,12 @@ impl Folder {
     }
 
     fn openssl(&self, arguments: &str) {
-        let done = Command::new("openssl")
+        let output = Command::new("openssl")
             .args(arguments.split(' '))
             .current_dir(&self.0)
             .output()
             .expect("openssl");
-        assert!(done.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&done.stderr));
+        assert!(output.status.success(), "openssl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// A key and a certificate signed by the test CA.
@@ -44,20 +44,20 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for CertificateDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
 
-fn start(folder: &Folder, port: u16, management: u16) -> Node {
-    std::fs::write(folder.file("san.txt"), "subjectAltName=DNS:localhost\n").unwrap();
-    folder.openssl(
+fn start(dir: &CertificateDir, port: u16, management: u16) -> Node {
+    std::fs::write(dir.file("san.txt"), "subjectAltName=DNS:localhost\n").unwrap();
+    dir.openssl(
         "req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.pem -days 2 -subj /CN=test-authority",
     );
-    folder.certificate("server", "localhost");
-    folder.certificate("client", "certified");
-    let [ca, certificate, key] = ["ca.pem", "server.pem", "server.key"].map(|name| folder.file(name));
+    dir.certificate("server", "localhost");
+    dir.certificate("client", "certified");
+    let [ca, certificate, key] = ["ca.pem", "server.pem", "server.key"].map(|name| dir.file(name));
     let config = format!(
         "listeners.ssl.1 = 127.0.0.1:{port}\nssl_options.cacertfile = {ca}\nssl_options.certfile = {certificate}\n\
          ssl_options.keyfile = {key}\nssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = false\n\
@@ -87,30 +87,30 @@ async fn round_trip(config: Config) {
     // Larger than one TLS record.
     let body = "encrypted ".repeat(50_000);
     send(&*broker.publisher().await.unwrap(), to, Message::new(body.clone())).await.unwrap();
-    let delivery = one(&mut broker.source(&subscription).await.unwrap()).await;
+    let delivery = recv_one(&mut broker.source(&subscription).await.unwrap()).await;
     assert_eq!(text(&delivery), body);
     drop(ack(delivery).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_and_clients_are_known_by_their_certificates() {
-    let folder = Folder::new();
+async fn server_and_client_certificates_are_verified() {
+    let dir = CertificateDir::new();
     let [port, management] = [(); 2].map(|()| xtask::ports::reserve().unwrap());
-    let (folder, node) = spawn_blocking({
+    let (dir, node) = spawn_blocking({
         let (port, management) = (port.get(), management.get());
         move || {
-            let node = start(&folder, port, management);
-            (folder, node)
+            let node = start(&dir, port, management);
+            (dir, node)
         }
     })
     .await
     .unwrap();
     let url = format!("amqps://localhost:{}", port.get());
-    let file = |name: &str| Path::new(&folder.file(name)).to_owned();
+    let file = |name: &str| Path::new(&dir.file(name)).to_owned();
     let trusting = || Config::new(&url).unwrap().with_authority(file("ca.pem"));
 
     round_trip(trusting()).await;
-    round_trip(Config::new(&format!("{url}?cacertfile={}", folder.file("ca.pem"))).unwrap()).await;
+    round_trip(Config::new(&format!("{url}?cacertfile={}", dir.file("ca.pem"))).unwrap()).await;
 
     let error = connect(Config::new(&url).unwrap()).await.err().expect("an untrusted CA should be rejected");
     assert!(matches!(error, BrokerError::Unreachable { .. }), "{error:?}");
@@ -138,8 +138,8 @@ async fn servers_and_clients_are_known_by_their_certificates() {
         );
     }
 
-    folder.openssl("pkey -in client.key -aes128 -passout pass:secret -out pkcs8.key");
-    folder.openssl("pkey -in client.key -aes128 -passout pass:secret -traditional -out pkcs1.key");
+    dir.openssl("pkey -in client.key -aes128 -passout pass:secret -out pkcs8.key");
+    dir.openssl("pkey -in client.key -aes128 -passout pass:secret -traditional -out pkcs1.key");
     for (key, fix) in
         [("pkcs8.key", "decrypt"), ("pkcs1.key", "decrypt"), ("server.key", "certificate's key")]
     {

@@ -4,7 +4,7 @@ use aftercommit_core::{HeaderValue, IdPolicy, Redelivered};
 use futures_util::StreamExt;
 
 use crate::raw::{RawMessage, RawPublisher, entry, long, short};
-use crate::support::{Queue, ack, assert_no_delivery, one, text};
+use crate::support::{Queue, ack, assert_no_delivery, recv_one, text};
 
 fn nested(depth: usize) -> Vec<u8> {
     let mut value = entry(b"leaf", b'I', &7_u32.to_be_bytes());
@@ -35,17 +35,17 @@ fn unusual_messages(queue: &str) -> Vec<RawMessage> {
     ]
 }
 
-/// H19: headers that would disconnect or crash a client that does not validate them.
+/// Headers that would disconnect or crash a client that does not validate them.
 #[tokio::test]
-async fn odd_frames_are_delivered_on_one_subscription_and_break_nothing() {
+async fn unusual_frames_are_delivered_without_losing_the_subscription() {
     for queue in [Queue::new("odd").await, Queue::classic("odd").await] {
         let mut source = queue.source().await;
-        let odd = unusual_messages(&queue.subscription.source);
-        let count = odd.len();
+        let unusual = unusual_messages(&queue.subscription.source);
+        let count = unusual.len();
         let name = queue.subscription.source.clone();
         tokio::task::spawn_blocking(move || {
             let mut raw = RawPublisher::connect();
-            for (n, mut message) in odd.into_iter().enumerate() {
+            for (n, mut message) in unusual.into_iter().enumerate() {
                 message.body = n.to_string().into_bytes();
                 raw.publish("", &message).unwrap_or_else(|error| panic!("{n}: {error}"));
             }
@@ -57,7 +57,7 @@ async fn odd_frames_are_delivered_on_one_subscription_and_break_nothing() {
         .unwrap();
         let mut deliveries = Vec::new();
         for _ in 0..=count {
-            let delivery = one(&mut source).await;
+            let delivery = recv_one(&mut source).await;
             assert_eq!(delivery.redelivered, Redelivered::No, "the subscription was lost at {delivery:?}");
             deliveries.push(delivery);
         }
@@ -81,25 +81,25 @@ async fn odd_frames_are_delivered_on_one_subscription_and_break_nothing() {
 }
 
 #[tokio::test]
-async fn a_routing_key_that_is_not_text_is_delivered() {
+async fn message_with_a_non_utf8_routing_key_is_delivered() {
     let mut queue = Queue::new("oddkey").await;
     let exchange = crate::support::unique("odd.exchange");
     queue.subscription = queue.subscription.clone().with_binding(&exchange, "#");
     queue.broker.declare(&queue.subscription).await.unwrap();
     let mut source = queue.source().await;
     tokio::task::spawn_blocking(move || {
-        let odd = RawMessage { routing_key: b"a.\xff".to_vec(), ..RawMessage::default() };
-        RawPublisher::connect().publish(&exchange, &odd).unwrap();
+        let message = RawMessage { routing_key: b"a.\xff".to_vec(), ..RawMessage::default() };
+        RawPublisher::connect().publish(&exchange, &message).unwrap();
     })
     .await
     .unwrap();
-    let delivery = one(&mut source).await;
+    let delivery = recv_one(&mut source).await;
     assert_eq!(delivery.message.origin.routing_key.as_deref(), Some("a.?"));
     ack(delivery).await.unwrap();
 }
 
 #[tokio::test]
-async fn values_that_nobody_can_read_are_refused_by_the_broker() {
+async fn malformed_header_values_are_refused_by_the_broker() {
     let queue = Queue::new("unknown").await;
     let name = queue.subscription.source.clone();
     tokio::task::spawn_blocking(move || {
@@ -113,17 +113,19 @@ async fn values_that_nobody_can_read_are_refused_by_the_broker() {
     .unwrap();
 }
 
-/// The reason for the frame filter. If this fails, lapin has learnt to read such messages.
+/// The reason for the frame filter. If this fails, lapin can now read such messages.
 #[tokio::test]
-async fn lapin_alone_loses_its_connection_over_such_a_message() {
+async fn unfiltered_lapin_disconnects_on_a_non_utf8_message_id() {
     let queue = Queue::new("alone").await;
     let name = queue.subscription.source.clone();
-    let odd = RawMessage {
+    let message = RawMessage {
         message_id: Some(b"\xff".to_vec()),
         routing_key: name.clone().into(),
         ..RawMessage::default()
     };
-    tokio::task::spawn_blocking(move || RawPublisher::connect().publish("", &odd).unwrap()).await.unwrap();
+    tokio::task::spawn_blocking(move || RawPublisher::connect().publish("", &message).unwrap())
+        .await
+        .unwrap();
     let url = xtask::services::rabbitmq::url().unwrap();
     let connection = lapin::Connection::connect(&url, lapin::ConnectionProperties::default()).await.unwrap();
     let channel = connection.create_channel().await.unwrap();

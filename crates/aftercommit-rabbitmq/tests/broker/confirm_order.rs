@@ -9,10 +9,10 @@ use aftercommit_rabbitmq::Config;
 use futures_util::future::join_all;
 
 use crate::raw::{long, short};
-use crate::support::{PATIENCE, long_timeouts, send};
+use crate::support::{TIMEOUT, long_timeouts, send};
 
 const COUNT: u64 = 40;
-const NOWHERE: &str = "nowhere";
+const UNROUTABLE_KEY: &str = "nowhere";
 
 /// A received publish: its confirm tag, and the frames that a return repeats.
 struct Published {
@@ -86,7 +86,7 @@ impl Peer {
             let (_, method) = self.read().unwrap();
             let (_, header) = self.read().unwrap();
             let (_, body) = self.read().unwrap();
-            let returned = method.windows(NOWHERE.len()).any(|part| part == NOWHERE.as_bytes());
+            let returned = method.windows(UNROUTABLE_KEY.len()).any(|part| part == UNROUTABLE_KEY.as_bytes());
             all.push(Published { tag, returned, header, body });
         }
         all
@@ -94,7 +94,7 @@ impl Peer {
 
     fn basic_return(&mut self, published: &Published) {
         let arguments =
-            [&312_u16.to_be_bytes()[..], &short(b"NO_ROUTE"), &short(b""), &short(NOWHERE.as_bytes())];
+            [&312_u16.to_be_bytes()[..], &short(b"NO_ROUTE"), &short(b""), &short(UNROUTABLE_KEY.as_bytes())];
         self.method(1, 60, 50, &arguments.concat());
         self.frame(2, 1, &published.header);
         self.frame(3, 1, &published.body);
@@ -117,25 +117,28 @@ const SCRIPTS: [(&str, Script); 4] = [
         all.iter().filter(|published| published.returned).for_each(|published| peer.basic_return(published));
         all.iter().rev().for_each(|published| peer.ack(published.tag, false));
     }),
-    ("the good ones between a return and its confirm", |peer, all| {
-        let (returned, good): (Vec<_>, Vec<_>) = all.into_iter().partition(|published| published.returned);
-        for pair in returned.iter().zip(&good) {
+    ("other confirms between a return and its confirm", |peer, all| {
+        let (returned, routed): (Vec<_>, Vec<_>) = all.into_iter().partition(|published| published.returned);
+        for pair in returned.iter().zip(&routed) {
             peer.basic_return(pair.0);
             peer.ack(pair.1.tag, false);
             peer.ack(pair.0.tag, false);
         }
-        good.iter().skip(returned.len()).for_each(|published| peer.ack(published.tag, false));
+        routed.iter().skip(returned.len()).for_each(|published| peer.ack(published.tag, false));
     }),
     ("confirmed in halves", |peer, all| {
         for half in all.chunks(usize::try_from(COUNT / 2).unwrap()) {
-            half.iter().rev().filter(|published| published.returned).for_each(|one| peer.basic_return(one));
+            half.iter()
+                .rev()
+                .filter(|published| published.returned)
+                .for_each(|published| peer.basic_return(published));
             peer.ack(half.last().unwrap().tag, true);
         }
     }),
 ];
 
 #[tokio::test]
-async fn each_publish_gets_its_own_answer_whatever_the_order_of_returns_and_confirms() {
+async fn results_match_publishes_in_any_order_of_returns_and_confirms() {
     for (name, script) in SCRIPTS {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("amqp://{}", listener.local_addr().unwrap());
@@ -143,7 +146,7 @@ async fn each_publish_gets_its_own_answer_whatever_the_order_of_returns_and_conf
             // The first connection only verifies access; the second is the publisher's.
             let accept = || {
                 let (stream, _) = listener.accept().unwrap();
-                stream.set_read_timeout(Some(PATIENCE)).unwrap();
+                stream.set_read_timeout(Some(TIMEOUT)).unwrap();
                 Peer::open(stream)
             };
             let mut first = accept();
@@ -157,16 +160,20 @@ async fn each_publish_gets_its_own_answer_whatever_the_order_of_returns_and_conf
         let broker = aftercommit_rabbitmq::connect(long_timeouts(Config::new(&url).unwrap())).await.unwrap();
         let publisher = broker.publisher().await.unwrap();
         let publishes = (0..COUNT).map(|n| {
-            let bad = n % 3 == 1;
-            let to = Destination::new("").with_routing_key(if bad { NOWHERE } else { "somewhere" });
+            let is_unroutable = n % 3 == 1;
+            let to = Destination::new("").with_routing_key(if is_unroutable {
+                UNROUTABLE_KEY
+            } else {
+                "somewhere"
+            });
             let publisher = &publisher;
-            async move { (n, bad, send(&**publisher, to, Message::new("alike")).await) }
+            async move { (n, is_unroutable, send(&**publisher, to, Message::new("alike")).await) }
         });
-        for (n, bad, result) in join_all(publishes).await {
+        for (n, is_unroutable, result) in join_all(publishes).await {
             match result {
-                Ok(_) => assert!(!bad, "{name}: {n} was returned but reported as sent"),
+                Ok(_) => assert!(!is_unroutable, "{name}: {n} was returned but reported as sent"),
                 Err(PublishError::Unroutable { .. }) => {
-                    assert!(bad, "{name}: {n} was routed but reported as unroutable")
+                    assert!(is_unroutable, "{name}: {n} was routed but reported as unroutable")
                 }
                 Err(error) => panic!("{name}: {n}: {error}"),
             }

@@ -11,22 +11,22 @@ use tokio::process::Command;
 use tokio::time::timeout;
 use xtask::services::rocketmq::java_client;
 
-use crate::support::{PATIENCE, body, consume, declared, mqadmin, publish, send, shared};
+use crate::support::{TIMEOUT, body, consume, declared, mqadmin, publish, send, shared_url};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_java_client_reads_our_messages_and_we_read_its() {
-    let url = shared("fifo=true&id=key&tags=from-java");
-    let (broker, ours) = declared(&url).await;
-    broker.declare(&Subscription::new("java", &ours.source).unwrap()).await.unwrap();
+async fn messages_are_exchanged_with_the_java_client_in_both_directions() {
+    let url = shared_url("fifo=true&id=key&tags=from-java");
+    let (broker, subscription) = declared(&url).await;
+    broker.declare(&Subscription::new("java", &subscription.source).unwrap()).await.unwrap();
     for number in 1..=3 {
         let message = Message::new(format!("rust {number}")).with_id(format!("evt-{number}"));
-        let to = Destination::new(&ours.source).with_routing_key("from-rust");
+        let to = Destination::new(&subscription.source).with_routing_key("from-rust");
         publish(&*broker, to, message.with_type("order.created").with_key("order-7")).await.unwrap();
     }
     let endpoint = url.trim_start_matches("rocketmq://").split('?').next().unwrap();
     let mut java = Command::from(java_client(("Interop", include_str!("Interop.java"))).unwrap());
-    java.args([endpoint, &ours.source, &format!("{}--java", ours.source)]).kill_on_drop(true);
-    let output = timeout(PATIENCE, java.output()).await.unwrap().unwrap();
+    java.args([endpoint, &subscription.source, &format!("{}--java", subscription.source)]).kill_on_drop(true);
+    let output = timeout(TIMEOUT, java.output()).await.unwrap().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let printed = String::from_utf8(output.stdout).unwrap();
     let expected = [1, 2, 3].map(|n| {
@@ -37,7 +37,7 @@ async fn the_java_client_reads_our_messages_and_we_read_its() {
         expected
     );
 
-    let mut source = broker.source(&ours).await.unwrap();
+    let mut source = broker.source(&subscription).await.unwrap();
     for number in 1..=3 {
         let message = consume(&mut source).await;
         assert_eq!(body(&message), format!("java {number}"));
@@ -51,8 +51,8 @@ async fn the_java_client_reads_our_messages_and_we_read_its() {
 
 /// `mqadmin` uses the classic client. The body is above the size limit unless a copy is compressed as well.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_the_classic_client_compressed_is_readable_and_can_be_retried() {
-    let (broker, subscription) = declared(&shared("")).await;
+async fn body_compressed_by_the_classic_client_is_readable_and_retriable() {
+    let (broker, subscription) = declared(&shared_url("")).await;
     let text = "order".repeat(2000);
     mqadmin(&format!("sendMessage -t {} -p {text}", subscription.source));
     let mut source = broker.source(&subscription).await.unwrap();
@@ -60,14 +60,14 @@ async fn a_body_that_the_classic_client_compressed_is_readable_and_can_be_retrie
     assert!(body(&message) == text && message.headers.is_empty(), "{:?}", message.headers);
 
     message.body = Some(text.repeat(500).into());
-    let retry = broker.again(&subscription, message, Duration::from_secs(1)).unwrap();
+    let retry = broker.retry_copy(&subscription, message, Duration::from_secs(1)).unwrap();
     publish(&*broker, retry.destination, retry.message).await.unwrap();
     assert!(body(&*consume(&mut source).await) == text.repeat(500));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_body_that_cannot_be_decompressed_is_dead_lettered_and_stops_nothing() {
-    let url = shared("queues=1");
+async fn corrupt_compressed_body_is_dead_lettered_and_consuming_continues() {
+    let url = shared_url("queues=1");
     let (broker, subscription) = declared(&url).await;
     let client = Client::new(Arc::new(Config::new(&url).unwrap())).unwrap();
     let system = proto::SystemProperties {
@@ -82,7 +82,7 @@ async fn a_body_that_cannot_be_decompressed_is_dead_lettered_and_stops_nothing()
 
     let mut source = broker.source(&subscription).await.unwrap();
     assert_eq!(body(&*consume(&mut source).await), "next");
-    let letter = consume(&mut broker.dead_letters(&subscription).await.unwrap()).await;
-    assert_eq!(body(&letter), "not zlib");
-    assert!(envelope::text(&letter.headers, header::ERROR).unwrap().contains("failed to decompress"));
+    let dead_letter = consume(&mut broker.dead_letters(&subscription).await.unwrap()).await;
+    assert_eq!(body(&dead_letter), "not zlib");
+    assert!(envelope::text(&dead_letter.headers, header::ERROR).unwrap().contains("failed to decompress"));
 }
