@@ -12,7 +12,7 @@ use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore};
 use async_trait::async_trait;
 use tokio::time::Instant;
 
-use crate::member::id;
+use crate::test_consumer::id;
 
 /// The consumer's name.
 pub const CONSUMER: &str = "billing";

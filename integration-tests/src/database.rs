@@ -11,14 +11,14 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
 
 use crate::unique_suffix;
-use crate::until::{PATIENCE, until};
+use crate::until::{TIMEOUT, until};
 
 /// The effects table has no unique key, which would hide duplicate effects.
 const EFFECTS: &str = "CREATE TABLE effects (message_id text COLLATE \"C\" NOT NULL, note text, \
     at timestamptz NOT NULL DEFAULT clock_timestamp())";
 
 /// The pools' acquire timeout. A busy server is slow to open connections.
-const WAIT_FOR_CONNECTION: Duration = Duration::from_secs(30);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a [short-wait pool](Database::short_wait_pool) waits for one.
 pub const SHORT_WAIT: Duration = Duration::from_secs(3);
@@ -76,16 +76,16 @@ impl Database {
     /// A pool of this size. Connections are opened when they are needed.
     #[must_use]
     pub fn pool(&self, size: u32) -> PgPool {
-        self.pool_that_waits(size, WAIT_FOR_CONNECTION)
+        self.pool_with_timeout(size, ACQUIRE_TIMEOUT)
     }
 
     /// A pool with a short acquire timeout.
     #[must_use]
     pub fn short_wait_pool(&self, size: u32) -> PgPool {
-        self.pool_that_waits(size, SHORT_WAIT)
+        self.pool_with_timeout(size, SHORT_WAIT)
     }
 
-    fn pool_that_waits(&self, size: u32, wait: Duration) -> PgPool {
+    fn pool_with_timeout(&self, size: u32, wait: Duration) -> PgPool {
         let options = PgPoolOptions::new().max_connections(size).acquire_timeout(wait);
         options.connect_lazy_with(self.server.clone())
     }
@@ -95,7 +95,7 @@ impl Database {
     pub fn options(&self) -> PgInboxOptions {
         let options = PgInboxOptions::default().schema(&*self.schema).expect("a valid name");
         let options =
-            options.lock_timeout(PATIENCE / 2).and_then(|options| options.statement_timeout(PATIENCE));
+            options.lock_timeout(TIMEOUT / 2).and_then(|options| options.statement_timeout(TIMEOUT));
         options.expect("valid timeouts")
     }
 
@@ -107,15 +107,15 @@ impl Database {
 
     /// Connection options for the test's own queries, with a different application name from the consumer's.
     #[must_use]
-    pub fn outside(&self) -> PgConnectOptions {
-        self.server.clone().application_name("outside")
+    pub fn observer(&self) -> PgConnectOptions {
+        self.server.clone().application_name("observer")
     }
 
     /// A connection for the test's own queries.
     pub async fn connect(&self) -> PgConnection {
-        let outside = self.outside();
-        until("an observer connection", PATIENCE, || async {
-            PgConnection::connect_with(&outside).await.map_err(|error| error.to_string())
+        let observer = self.observer();
+        until("an observer connection", TIMEOUT, || async {
+            PgConnection::connect_with(&observer).await.map_err(|error| error.to_string())
         })
         .await
     }
@@ -165,7 +165,7 @@ impl Database {
 
     /// Waits until exactly these messages have one effect and an inbox record each. Panics as soon as one has two
     /// effects.
-    pub async fn has_one_effect_each(&self, ids: &[String], limit: Duration) {
+    pub async fn expect_one_effect_each(&self, ids: &[String], limit: Duration) {
         let wanted: BTreeMap<String, i64> = ids.iter().map(|id| (id.clone(), 1)).collect();
         until("one effect each", limit, || async {
             let found = self.effects().await;
@@ -188,7 +188,7 @@ impl Database {
     }
 
     /// Asserts that no failed attempt was recorded.
-    pub async fn no_attempt_was_spent(&self) {
+    pub async fn assert_no_failed_attempts(&self) {
         let mut conn = self.connect().await;
         let sql = "SELECT message_id, failures, last_error FROM inbox_attempts WHERE failures > 0";
         let rows: Vec<(String, i32, Option<String>)> =
@@ -197,7 +197,7 @@ impl Database {
     }
 
     /// Asserts that no session stays idle in a transaction for more than a second.
-    pub async fn nothing_is_idle_in_a_transaction(&self) {
+    pub async fn assert_no_idle_transaction(&self) {
         /// Each check starts a server process, which gives a merely delayed session time to proceed.
         const CHECKS: usize = 10;
         let sessions = format!(

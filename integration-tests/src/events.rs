@@ -3,7 +3,7 @@
 use aftercommit_outbox::{Event, OutboxStore as _};
 
 use crate::database::Database;
-use crate::until::{PATIENCE, until};
+use crate::until::{TIMEOUT, until};
 
 impl Database {
     /// Commits events.
@@ -15,9 +15,9 @@ impl Database {
     }
 
     /// Waits until exactly `wanted` events match the SQL condition `filter`.
-    pub async fn has_events(&self, wanted: usize, filter: &str) {
+    pub async fn wait_for_events(&self, wanted: usize, filter: &str) {
         let sql = format!("SELECT count(*) FROM outbox_events WHERE {filter}");
-        until(&format!("{wanted} events with {filter}"), PATIENCE, || async {
+        until(&format!("{wanted} events with {filter}"), TIMEOUT, || async {
             let found = self.number(&sql).await;
             if usize::try_from(found) == Ok(wanted) { Ok(()) } else { Err(format!("found {found}")) }
         })

@@ -6,20 +6,20 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 pub mod books;
+pub mod cpu;
 pub mod crash_harness;
 pub mod crash_process;
 pub mod database;
 pub mod events;
 pub mod foreign;
-pub mod member;
 pub mod metrics;
 pub mod node;
 pub mod outage;
-pub mod processor;
 pub mod products;
 pub mod queue;
 pub mod soak;
 pub mod suites;
+pub mod test_consumer;
 pub mod until;
 
 /// Twelve random hexadecimal digits, for the name of a schema, queue or topic on a shared server.

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use xtask::services::{kafka, mysql, postgres, pulsar, rabbitmq, rocketmq};
 
-use crate::until::{PATIENCE, until};
+use crate::until::{TIMEOUT, until};
 
 /// A private server that can be used from async code.
 #[derive(Debug)]
@@ -44,12 +44,12 @@ impl Private<rabbitmq::Node> {
     }
 
     /// Waits until a queue has no ready or unsettled messages.
-    pub async fn empties(&self, queue: &str) {
-        until(&format!("{queue} is empty"), PATIENCE, || self.is_empty(queue)).await;
+    pub async fn wait_until_empty(&self, queue: &str) {
+        until(&format!("{queue} is empty"), TIMEOUT, || self.check_empty(queue)).await;
     }
 
     /// Checks that a queue has no ready or unsettled messages. The error gives their number.
-    pub async fn is_empty(&self, queue: &str) -> Result<(), String> {
+    pub async fn check_empty(&self, queue: &str) -> Result<(), String> {
         match self.depth(queue).await {
             Some(0) => Ok(()),
             found => Err(format!("{found:?} messages remain")),
@@ -74,7 +74,7 @@ pub async fn postgres(extra_config: &str) -> Private<postgres::Node> {
 }
 
 /// The PostgreSQL of this test binary, for tests that do not restart it.
-pub async fn common_postgres() -> &'static postgres::Node {
+pub async fn shared_postgres() -> &'static postgres::Node {
     // Its cleanup process removes it when this process exits or is killed.
     static NODE: OnceLock<postgres::Node> = OnceLock::new();
     blocking(|| {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::products::{self, Product};
-use crate::until::PATIENCE;
+use crate::until::TIMEOUT;
 use consumer::{LANES, PREFETCH, Status};
 use load::Load;
 use process::Process;
@@ -54,53 +54,61 @@ pub async fn run(plan: Plan) {
         load.stop();
     };
     tokio::join!(load.publish(), outage);
-    server.db.has_one_effect_each(&load.ids(), PATIENCE).await;
-    server.db.no_attempt_was_spent().await;
+    server.db.expect_one_effect_each(&load.ids(), TIMEOUT).await;
+    server.db.assert_no_failed_attempts().await;
     consumer.status().await;
     // Checks that the same process ran throughout.
     consumer.stop().await;
 }
 
 async fn run_phases(plan: &Plan, load: &Load, server: &Server, consumer: &mut Process) {
-    consumer.until("messages are applied", |now| now.begun > 0 && now.not_ready.is_empty()).await;
+    consumer.until("messages are applied", |now| now.handler_calls > 0 && now.not_ready.is_empty()).await;
     server.kill().await;
-    let (since, tries, killed) = (Instant::now(), server.tries(), consumer.status().await);
+    let (since, connection_attempts, killed) =
+        (Instant::now(), server.connection_attempts(), consumer.status().await);
     let paused = consumer.until("consumption pauses", Status::is_paused).await;
     for phase in Phase::ALL {
         server.enter(phase).await;
         let end = Instant::now() + plan.downtime / 3;
-        let (published, tried) = (load.published(), server.tries());
+        let (published, tried) = (load.published(), server.connection_attempts());
         let is_seen = || {
-            let is_tried = !phase.is_watched() || server.tries() >= tried + 3;
+            let is_tried = !phase.counts_attempts() || server.connection_attempts() >= tried + 3;
             Instant::now() >= end && load.published() >= published + 50 && is_tried
         };
-        let deadline = Instant::now() + plan.downtime + PATIENCE;
+        let deadline = Instant::now() + plan.downtime + TIMEOUT;
         while !is_seen() {
             assert!(Instant::now() < deadline, "{phase:?}: publishing or reconnecting has stopped");
             let now = consumer.status().await;
             assert!(now.is_paused(), "{phase:?}: the consumer reports the database as available: {now:?}");
             // A lane may have been between its claim and its handler.
-            assert!(now.begun <= killed.begun + LANES, "{phase:?}: handlers ran: {killed:?}, {now:?}");
+            assert!(
+                now.handler_calls <= killed.handler_calls + LANES,
+                "{phase:?}: handlers ran: {killed:?}, {now:?}"
+            );
             // Prefetched deliveries are lost when the broker connection ends, which may happen twice on a busy machine.
             // A consumer that kept releasing them for redelivery would exceed this bound.
-            let gone = now.gone - paused.gone;
+            let finished = now.finished - paused.finished;
             assert!(
-                gone <= 3 * u64::from(PREFETCH),
+                finished <= 3 * u64::from(PREFETCH),
                 "{phase:?}: deliveries are being redelivered in a loop: {paused:?}, {now:?}"
             );
         }
     }
-    let (took, tries, last) = (since.elapsed(), server.tries() - tries, consumer.status().await);
+    let (took, connection_attempts, last) =
+        (since.elapsed(), server.connection_attempts() - connection_attempts, consumer.status().await);
     server.recover().await;
     let used = last.cpu - killed.cpu;
     println!(
-        "outage: {}: {took:.1?}, {} published, {tries} connection attempts, {used:.1?} of CPU time",
+        "outage: {}: {took:.1?}, {} published, {connection_attempts} connection attempts, {used:.1?} of CPU time",
         plan.product.name(),
         load.published()
     );
     // Per lane, ten attempts while the backoff grows and then at most one in 2.5 s, doubled for margin.
     let limit = LANES * (20 + took.as_secs());
-    assert!(tries <= limit, "{tries} connection attempts within {took:?}; the limit is {limit}");
+    assert!(
+        connection_attempts <= limit,
+        "{connection_attempts} connection attempts within {took:?}; the limit is {limit}"
+    );
     assert!(took < LONG || used < took / 10, "{used:?} of CPU time within {took:?}");
     consumer.until("the consumer is ready again", |now| now.not_ready.is_empty()).await;
 }

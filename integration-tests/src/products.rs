@@ -9,7 +9,7 @@ use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{Broker, BrokerError, Destination, Message, Outgoing, Publisher, Subscription};
 use futures_util::StreamExt as _;
 
-use crate::until::PATIENCE;
+use crate::until::TIMEOUT;
 
 /// A broker under test: a shared server, or a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ impl Product {
 
 /// A proxy for the shared RabbitMQ, and the URL through it.
 #[must_use]
-pub fn rabbitmq_by_proxy() -> (Proxy, String) {
+pub fn proxied_rabbitmq() -> (Proxy, String) {
     let url = Product::RabbitMq.url("");
     let port = url.rsplit(':').next().and_then(|rest| rest.split('/').next()).expect("a port");
     let port = port.parse().expect("a port");
@@ -108,15 +108,15 @@ pub async fn connect_with(url: &str, publish_within: Duration) -> Result<Arc<dyn
             // The maximum allowed.
             let busy = Duration::from_secs(60);
             let config = aftercommit_sqlqueue::Config::new(url)?.with_busy_timeout(busy)?;
-            aftercommit_sqlqueue::connect(config.with_publish_deadline(PATIENCE)?).await
+            aftercommit_sqlqueue::connect(config.with_publish_deadline(TIMEOUT)?).await
         }
         Some("kafka") => {
-            let config = aftercommit_kafka::Config::new(url)?.with_request_timeout(PATIENCE)?;
+            let config = aftercommit_kafka::Config::new(url)?.with_request_timeout(TIMEOUT)?;
             aftercommit_kafka::connect(config.with_publish_deadline(publish_within)?).await
         }
         Some("pulsar") => {
-            let config = aftercommit_pulsar::Config::new(url)?.with_connect_timeout(PATIENCE)?;
-            let config = config.with_request_timeout(PATIENCE)?;
+            let config = aftercommit_pulsar::Config::new(url)?.with_connect_timeout(TIMEOUT)?;
+            let config = config.with_request_timeout(TIMEOUT)?;
             aftercommit_pulsar::connect(config.with_publish_deadline(publish_within)?).await
         }
         Some("rocketmq") => {
@@ -124,7 +124,7 @@ pub async fn connect_with(url: &str, publish_within: Duration) -> Result<Arc<dyn
             aftercommit_rocketmq::connect(config.with_publish_deadline(publish_within)?).await
         }
         _ => {
-            let config = aftercommit_rabbitmq::Config::new(url)?.with_connect_timeout(PATIENCE)?;
+            let config = aftercommit_rabbitmq::Config::new(url)?.with_connect_timeout(TIMEOUT)?;
             aftercommit_rabbitmq::connect(config.with_publish_deadline(publish_within)?).await
         }
     }

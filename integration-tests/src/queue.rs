@@ -10,7 +10,7 @@ use lapin::options::QueueDeclareOptions;
 use lapin::types::FieldTable;
 use lapin::{Connection, ConnectionProperties};
 
-use crate::until::{PATIENCE, until};
+use crate::until::{TIMEOUT, until};
 
 /// A declared queue and the consumer it belongs to.
 #[derive(Clone)]
@@ -36,9 +36,9 @@ impl Queue {
 
     /// A queue on another server, for a consumer of this name.
     pub async fn on(url: &str, consumer: &str, queue: &str) -> Self {
-        let config = Config::new(url).and_then(|config| config.with_connect_timeout(PATIENCE));
+        let config = Config::new(url).and_then(|config| config.with_connect_timeout(TIMEOUT));
         // A busy server may confirm late.
-        let config = config.and_then(|config| config.with_publish_deadline(PATIENCE));
+        let config = config.and_then(|config| config.with_publish_deadline(TIMEOUT));
         let broker = aftercommit_rabbitmq::connect(config.expect("a RabbitMQ URL")).await;
         let broker = broker.unwrap_or_else(|error| {
             panic!("{error}\nThe tests need RabbitMQ: start it with `cargo xtask services up rabbitmq`")
@@ -76,8 +76,8 @@ impl Queue {
         results.into_iter().for_each(|result| drop(result.expect("a confirmed publish")));
     }
 
-    async fn has(&self, queue: &str, wanted: RangeInclusive<u32>) {
-        until(&format!("{wanted:?} messages in {queue}"), PATIENCE, || async {
+    async fn wait_for_depth(&self, queue: &str, wanted: RangeInclusive<u32>) {
+        until(&format!("{wanted:?} messages in {queue}"), TIMEOUT, || async {
             match depth(&self.url, queue).await {
                 Ok(found) if wanted.contains(&found) => Ok(()),
                 Ok(found) => Err(format!("found {found}")),
@@ -88,19 +88,19 @@ impl Queue {
     }
 
     /// Waits until no message is ready. Unsettled messages are not counted, so stop the consumers first.
-    pub async fn is_empty(&self) {
-        self.has(&self.subscription.source, 0..=0).await;
+    pub async fn wait_until_empty(&self) {
+        self.wait_for_depth(&self.subscription.source, 0..=0).await;
     }
 
     /// Waits until there are exactly `count` dead letters.
-    pub async fn has_dead_letters(&self, count: u32) {
-        self.has(&self.broker.dead_letter(&self.subscription).routing_key, count..=count).await;
+    pub async fn wait_for_dead_letters(&self, count: u32) {
+        self.wait_for_depth(&self.broker.dead_letter(&self.subscription).routing_key, count..=count).await;
     }
 
     /// Waits for one dead letter, or two copies of it: a process may die between publishing it and acknowledging the
     /// original.
-    pub async fn has_a_dead_letter_or_two(&self) {
-        self.has(&self.broker.dead_letter(&self.subscription).routing_key, 1..=2).await;
+    pub async fn wait_for_one_or_two_dead_letters(&self) {
+        self.wait_for_depth(&self.broker.dead_letter(&self.subscription).routing_key, 1..=2).await;
     }
 }
 

@@ -8,11 +8,12 @@
 
 mod chaos;
 pub mod consumer;
+mod dead_letters;
+mod environment;
 mod fleet;
 mod foreign;
 mod history;
 mod kafka;
-mod letters;
 mod load;
 pub mod operations;
 mod process;
@@ -23,7 +24,6 @@ mod servers;
 pub mod services;
 mod subject;
 mod verdict;
-mod world;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use chaos::Chaos;
+use environment::Environment;
 use fleet::Fleet;
 use load::Load;
 use subject::Subject;
-use world::World;
 
 /// The consumer's name.
 const CONSUMER: &str = "soak";
@@ -105,22 +105,22 @@ impl Plan {
 /// Runs a soak, and panics if a guarantee is violated.
 pub async fn run(plan: Plan) {
     println!("soak: {}, seed {}, faults for {:?}", plan.product.name(), plan.seed, plan.faults);
-    let world = Arc::new(World::start(plan.product.start(&plan)).await);
-    let fleet = Arc::new(Fleet::start(&plan.program, world.roles()));
+    let environment = Arc::new(Environment::start(plan.product.start(&plan)).await);
+    let fleet = Arc::new(Fleet::start(&plan.program, environment.roles()));
     let load = Arc::new(Load::default());
     let (stop, unwatched) = (CancellationToken::new(), CancellationToken::new());
 
-    let mut watching = tokio::spawn(watch(Arc::clone(&world), unwatched.clone()));
-    let publishing = tokio::spawn(load::publish(Arc::clone(&load), Arc::clone(&world), stop.clone()));
-    let (schedule, servers) = (world.subject.schedule(), Arc::clone(&world.servers));
+    let mut watching = tokio::spawn(watch(Arc::clone(&environment), unwatched.clone()));
+    let publishing = tokio::spawn(load::publish(Arc::clone(&load), Arc::clone(&environment), stop.clone()));
+    let (schedule, servers) = (environment.subject.schedule(), Arc::clone(&environment.servers));
     let chaos = Chaos::new(plan.seed, schedule, servers, Arc::clone(&fleet), stop.clone());
     let is_enough = || async {
         if publishing.is_finished() {
             // The publisher has failed; awaiting it below reports why.
             stop.cancel();
         }
-        let applied = world.applied().await;
-        applied.into_iter().for_each(|count| load.note_applied(count));
+        let applied = environment.applied().await;
+        applied.into_iter().for_each(|count| load.record_applied(count));
         let applied = applied.map_or("?".to_owned(), |count| count.to_string());
         println!("soak: published {}, applied {applied}, {chaos}", load.published());
         load.published() >= plan.messages
@@ -132,13 +132,13 @@ pub async fn run(plan: Plan) {
     publishing.await.expect("the publisher task succeeds");
     println!("soak: faults end ({chaos}), {} published; draining", load.published());
     tokio::select! {
-        () = verdict::check(&world, &fleet, &load) => {}
+        () = verdict::check(&environment, &fleet, &load) => {}
         seen = &mut watching => panic!("the watcher ended: {seen:?}"),
     }
     unwatched.cancel();
     watching.await.expect("the watcher finds no violation");
 }
 
-async fn watch(world: Arc<World>, unwatched: CancellationToken) {
-    world.subject.watch(&world.db, unwatched).await;
+async fn watch(environment: Arc<Environment>, unwatched: CancellationToken) {
+    environment.subject.watch(&environment.db, unwatched).await;
 }

@@ -24,7 +24,7 @@ pub fn trials(with_server: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn Broker
     let mysql = FLAVORS
         .into_iter()
         .flat_map(|flavor| on(with_server, MySqlBooks(flavor), database::mysql::outbox::Fixture(flavor)));
-    postgres.into_iter().chain(sqlite).chain(mysql.map(unless_it_ends_the_transaction)).collect()
+    postgres.into_iter().chain(sqlite).chain(mysql.map(skip_if_it_ends_the_transaction)).collect()
 }
 
 fn on<B: Books, O: OutboxStore>(
@@ -45,7 +45,7 @@ where
 }
 
 /// Skips the tests in which a handler's COMMIT or ROLLBACK must have an effect.
-fn unless_it_ends_the_transaction(trial: Trial) -> Trial {
+fn skip_if_it_ends_the_transaction(trial: Trial) -> Trial {
     const TESTS: [&str; 4] = [
         "::a_raw_commit_is_never_confirmed_as_applied",
         "::a_raw_rollback_is_never_confirmed_as_applied",

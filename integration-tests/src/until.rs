@@ -6,7 +6,7 @@ use aftercommit_conformance::poll::Pacer;
 use tokio::time::Instant;
 
 /// How long anything may take before a test fails.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Calls `poll` until it returns `Ok`. After `limit`, panics with the last error.
 pub async fn until<T, F: Future<Output = Result<T, String>>>(

@@ -1,4 +1,4 @@
-//! H28: metric labels come from closed sets. Metrics are independent of the broker, so one broker suffices.
+//! Metric labels come from closed sets. Metrics are independent of the broker, so one broker suffices.
 //!
 //! This is a separate binary because it compares every metric series of the process.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
@@ -11,14 +11,14 @@ use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Ret
 use aftercommit_inbox::{Consumer, Handled, handler_fn, metric};
 use aftercommit_integration_tests::books::SqliteBooks;
 use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
 use sqlx::sqlite::SqliteConnection;
 
 const ENDS: [&str; 3] = ["applied", "rejected", "parked"];
 
 #[tokio::test]
-async fn h28_messages_that_differ_in_everything_add_no_series() {
+async fn distinct_messages_add_no_metric_series() {
     Metrics::install();
     let ledger = SqliteBooks.open("closed_labels").await.unwrap();
     let broker = MemoryBroker::with_settings(Settings { time: Time::Real, ..Settings::default() });
@@ -55,7 +55,7 @@ async fn h28_messages_that_differ_in_everything_add_no_series() {
         let ended = || {
             ENDS.iter().map(|end| Metrics::read().count("labels", metric::MESSAGES, end)).sum::<u64>() == to
         };
-        until_true("all messages have an outcome", PATIENCE, ended).await;
+        until_true("all messages have an outcome", TIMEOUT, ended).await;
         let series = Metrics::read().series();
         assert!(!series.is_empty());
         assert_eq!(*known.get_or_insert_with(|| series.clone()), series);

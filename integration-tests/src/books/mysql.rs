@@ -74,7 +74,7 @@ const DEAD_LETTERS: &str = "SELECT CONVERT(envelope USING utf8mb4), message_key,
     CONVERT(last_error USING utf8mb4), attempts, first_failed_at, last_failed_at \
     FROM inbox_failures WHERE state = 'dead' ORDER BY id";
 
-async fn take(db: &mut MySqlConnection, numbers: impl IntoIterator<Item = u32>) -> sqlx::Result<()> {
+async fn insert_rows(db: &mut MySqlConnection, numbers: impl IntoIterator<Item = u32>) -> sqlx::Result<()> {
     let rows = Vec::from_iter(numbers.into_iter().map(|number| format!("({number})"))).join(", ");
     sqlx::raw_sql(AssertSqlSafe(format!("INSERT INTO taken VALUES {rows}"))).execute(db).await.map(drop)
 }
@@ -104,12 +104,12 @@ impl Ledger<MySqlInbox> for MySqlLedger {
     /// Loses a deadlock. Other errors undo only their statement.
     async fn stumble(&self, db: &mut MySqlConnection) -> Result<(), Failure> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let ours = NEXT.fetch_add(RIVAL_ROWS + 1, Ordering::Relaxed);
+        let own_row = NEXT.fetch_add(RIVAL_ROWS + 1, Ordering::Relaxed);
         let mut connection = self.server.connect().await?;
         let mut rival = connection.begin().await?;
-        take(&mut rival, ours + 1..=ours + RIVAL_ROWS).await?;
-        take(db, [ours]).await?;
-        let (lost, won) = tokio::join!(take(db, [ours + 1]), take(&mut rival, [ours]));
+        insert_rows(&mut rival, own_row + 1..=own_row + RIVAL_ROWS).await?;
+        insert_rows(db, [own_row]).await?;
+        let (lost, won) = tokio::join!(insert_rows(db, [own_row + 1]), insert_rows(&mut rival, [own_row]));
         won?;
         rival.rollback().await?;
         Ok(lost?)

@@ -32,9 +32,9 @@ pub(super) fn subscription(name: &str) -> Subscription {
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Status {
     /// Handlers that were called.
-    pub(super) begun: u64,
+    pub(super) handler_calls: u64,
     /// Deliveries that were settled or lost.
-    pub(super) gone: u64,
+    pub(super) finished: u64,
     /// Messages that were retried or dead-lettered.
     pub(super) failed: u64,
     /// The parts that keep it from being ready.
@@ -50,17 +50,17 @@ impl Status {
     }
 }
 
-/// Consumes until its input closes, and answers each input line with its status as JSON. The arguments are
+/// Consumes until its input closes, and responds to each input line with its status as JSON. The arguments are
 /// `DATABASE-URL SCHEMA BROKER-URL NAME`. `RUST_LOG` sets the log filter, which defaults to errors.
 pub async fn main(args: &[String]) -> ExitCode {
     let [database, schema, url, name] = args else { panic!("expected 4 arguments: {args:?}") };
     let logged = EnvFilter::from_default_env();
     tracing_subscriber::fmt().with_env_filter(logged).with_writer(std::io::stderr).init();
     Metrics::install();
-    let begun = Arc::new(AtomicU64::new(0));
+    let handler_calls = Arc::new(AtomicU64::new(0));
     let lanes = usize::try_from(LANES).expect("a small count");
     let inbox = Database::existing(database, schema).inbox();
-    let consumer = Consumer::new(inbox, handler(Arc::clone(&begun))).lanes(lanes).max_batch(20);
+    let consumer = Consumer::new(inbox, handler(Arc::clone(&handler_calls))).lanes(lanes).max_batch(20);
     let broker = products::connect(url).await.expect("the broker");
     let running = consumer.start(broker, subscription(name)).await.expect("a consumer");
 
@@ -68,7 +68,7 @@ pub async fn main(args: &[String]) -> ExitCode {
     let serving = async {
         let mut lines = BufReader::new(tokio::io::stdin()).lines();
         while let Ok(Some(_)) = lines.next_line().await {
-            let status = status(name, &begun, &health);
+            let status = status(name, &handler_calls, &health);
             println!("{}", serde_json::to_string(&status).expect("valid JSON"));
         }
     };
@@ -81,9 +81,9 @@ pub async fn main(args: &[String]) -> ExitCode {
     }
 }
 
-fn handler(begun: Arc<AtomicU64>) -> impl Handler<PgInbox> {
+fn handler(handler_calls: Arc<AtomicU64>) -> impl Handler<PgInbox> {
     handler_fn(move |db: &mut PgConnection, message: &Message| {
-        begun.fetch_add(1, Ordering::SeqCst);
+        handler_calls.fetch_add(1, Ordering::SeqCst);
         Box::pin(async move {
             effect(db, std::str::from_utf8(message.id.as_deref().unwrap_or_default())?, "").await?;
             Ok(Handled::Applied)
@@ -91,14 +91,14 @@ fn handler(begun: Arc<AtomicU64>) -> impl Handler<PgInbox> {
     })
 }
 
-fn status(name: &str, begun: &AtomicU64, health: &Health) -> Status {
+fn status(name: &str, handler_calls: &AtomicU64, health: &Health) -> Status {
     let metrics = Metrics::read();
     let count = |metric, label| metrics.count(name, metric, label);
     Status {
-        begun: begun.load(Ordering::SeqCst),
-        gone: count(metric::SETTLED, "") + count(metric::LOST, ""),
+        handler_calls: handler_calls.load(Ordering::SeqCst),
+        finished: count(metric::SETTLED, "") + count(metric::LOST, ""),
         failed: count(metric::MESSAGES, "retried") + count(metric::MESSAGES, "parked"),
-        not_ready: health.not_ready().into_iter().map(|complaint| complaint.part.to_owned()).collect(),
+        not_ready: health.not_ready().into_iter().map(|issue| issue.part.to_owned()).collect(),
         alive: health.is_alive(),
         cpu: clock_gettime(ClockId::ProcessCPUTime).try_into().expect("not negative"),
     }

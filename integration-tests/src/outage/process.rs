@@ -9,7 +9,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::consumer::Status;
-use crate::until::PATIENCE;
+use crate::until::TIMEOUT;
 
 /// Each status request costs the consumer CPU time.
 const EVERY: Duration = Duration::from_millis(200);
@@ -38,7 +38,7 @@ impl Process {
     pub(super) async fn status(&mut self) -> Status {
         sleep(EVERY).await;
         self.requests.write_all(b"\n").await.expect("a running consumer");
-        let response = timeout(PATIENCE, self.responses.next_line()).await.expect("a response");
+        let response = timeout(TIMEOUT, self.responses.next_line()).await.expect("a response");
         let response = response.expect("a pipe").expect("a running consumer");
         let status: Status = serde_json::from_str(&response).expect("a status");
         assert!(status.alive, "the consumer is not alive: {status:?}");
@@ -47,13 +47,13 @@ impl Process {
     }
 
     pub(super) async fn until(&mut self, what: &str, is_met: impl Fn(&Status) -> bool) -> Status {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let status = self.status().await;
             if is_met(&status) {
                 return status;
             }
-            assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}: {status:?}");
+            assert!(Instant::now() < end, "{what}: not within {TIMEOUT:?}: {status:?}");
         }
     }
 
@@ -61,7 +61,7 @@ impl Process {
     pub(super) async fn stop(self) {
         let Self { mut child, requests, responses } = self;
         drop(requests);
-        let status = timeout(PATIENCE, child.wait()).await.expect("an exit").expect("a child process");
+        let status = timeout(TIMEOUT, child.wait()).await.expect("an exit").expect("a child process");
         assert!(status.success(), "{status}");
         drop(responses);
     }

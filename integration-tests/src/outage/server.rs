@@ -23,8 +23,8 @@ impl Phase {
     /// The phases in order.
     pub(super) const ALL: [Self; 3] = [Self::Dropped, Self::Refused, Self::Denied];
 
-    /// Whether [`Server::tries`] counts connection attempts in this phase.
-    pub(super) fn is_watched(self) -> bool {
+    /// Whether [`Server::connection_attempts`] counts connection attempts in this phase.
+    pub(super) fn counts_attempts(self) -> bool {
         self != Self::Refused
     }
 }
@@ -50,7 +50,7 @@ impl Server {
     }
 
     /// Connections that the consumer opened, or tried to.
-    pub(super) fn tries(&self) -> u64 {
+    pub(super) fn connection_attempts(&self) -> u64 {
         self.proxy.counts().connections
     }
 
@@ -64,19 +64,19 @@ impl Server {
             Phase::Refused => self.proxy.refuse(),
             Phase::Denied => {
                 self.node.call(|node| node.start_again()).await;
-                self.takes_connections(false).await;
+                self.allow_connections(false).await;
                 self.proxy.accept().expect("the port is still free");
             }
         }
     }
 
     pub(super) async fn recover(&self) {
-        self.takes_connections(true).await;
+        self.allow_connections(true).await;
     }
 
-    async fn takes_connections(&self, yes: bool) {
+    async fn allow_connections(&self, is_allowed: bool) {
         // A session cannot disallow connections to its own database.
         let admin = self.db.with(|server| server.database("postgres"));
-        admin.run(&format!("ALTER DATABASE aftercommit ALLOW_CONNECTIONS {yes}")).await;
+        admin.run(&format!("ALTER DATABASE aftercommit ALLOW_CONNECTIONS {is_allowed}")).await;
     }
 }

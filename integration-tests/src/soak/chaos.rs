@@ -26,7 +26,7 @@ pub(super) enum Fault {
     /// A process is frozen for longer than any lease.
     LongFreeze,
     /// The optional consumer shuts down gracefully, or starts.
-    Guest,
+    JoinOrLeave,
     CutBroker,
     CutPostgres,
     EndBackends,
@@ -54,7 +54,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(3);
 
 /// Terminates all sessions except the soak's own.
 const END_BACKENDS: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-    WHERE backend_type = 'client backend' AND application_name <> 'outside' AND pid <> pg_backend_pid()";
+    WHERE backend_type = 'client backend' AND application_name <> 'observer' AND pid <> pg_backend_pid()";
 
 impl Fault {
     /// All restarts of a server count as one kind.
@@ -62,7 +62,7 @@ impl Fault {
         match self {
             Self::Kill => (0, "kills"),
             Self::Freeze => (1, "freezes"),
-            Self::Guest => (2, "joins and leaves"),
+            Self::JoinOrLeave => (2, "joins and leaves"),
             Self::CutBroker => (3, "cut from the broker"),
             Self::CutPostgres => (4, "cut from PostgreSQL"),
             Self::EndBackends => (5, "ended backends"),
@@ -110,7 +110,7 @@ impl Chaos {
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             every.tick().await;
-            let is_over = is_enough().await && Instant::now() >= end && self.has_done_everything();
+            let is_over = is_enough().await && Instant::now() >= end && self.has_injected_all();
             // A track ends early only by panicking, which the await below reports.
             if is_over || tracks.iter().any(JoinHandle::is_finished) {
                 break;
@@ -123,41 +123,41 @@ impl Chaos {
     }
 
     async fn small(self) {
-        let (deck, pauses) = (self.schedule.small, self.schedule.pauses.clone());
+        let (faults, interval_ms) = (self.schedule.small, self.schedule.small_interval.clone());
         let rng = StdRng::seed_from_u64(self.seed);
-        self.run_track(deck, pauses, rng).await;
+        self.run_track(faults, interval_ms, rng).await;
     }
 
     async fn large(self) {
-        let (deck, calm) = (self.schedule.large, self.schedule.calm.clone());
+        let (faults, interval_ms) = (self.schedule.large, self.schedule.large_interval.clone());
         let rng = StdRng::seed_from_u64(self.seed.wrapping_add(1));
-        self.run_track(deck, calm, rng).await;
+        self.run_track(faults, interval_ms, rng).await;
     }
 
-    /// Injects the faults of `whole` repeatedly, shuffled each time.
-    async fn run_track(self, whole: &[Fault], pause: Range<u64>, mut rng: StdRng) {
-        let mut deck = Vec::new();
-        while self.waits(rng.random_range(pause.clone())).await {
-            if deck.is_empty() {
+    /// Injects the faults repeatedly, shuffled each time.
+    async fn run_track(self, faults: &[Fault], interval_ms: Range<u64>, mut rng: StdRng) {
+        let mut remaining = Vec::new();
+        while self.sleep_unless_stopped(rng.random_range(interval_ms.clone())).await {
+            if remaining.is_empty() {
                 // These are slow or irreversible, so they happen only once.
                 let is_single = |fault: Fault| matches!(fault, Fault::Outage | Fault::Partition);
-                let again = |fault: &&Fault| !is_single(**fault) || !self.was_done(**fault);
-                deck.extend(whole.iter().filter(again));
-                deck.shuffle(&mut rng);
+                let is_due = |fault: &&Fault| !is_single(**fault) || !self.was_injected(**fault);
+                remaining.extend(faults.iter().filter(is_due));
+                remaining.shuffle(&mut rng);
             }
-            let fault = deck.pop().expect("a non-empty deck");
+            let fault = remaining.pop().expect("a non-empty schedule");
             self.apply(fault, &mut rng).await;
             self.done[fault.kind().0].fetch_add(1, Ordering::SeqCst);
             self.fleet.check_running().await;
         }
     }
 
-    fn was_done(&self, fault: Fault) -> bool {
+    fn was_injected(&self, fault: Fault) -> bool {
         self.done[fault.kind().0].load(Ordering::SeqCst) > 0
     }
 
     /// Returns `false` once the soak is stopping.
-    async fn waits(&self, milliseconds: u64) -> bool {
+    async fn sleep_unless_stopped(&self, milliseconds: u64) -> bool {
         self.stop.run_until_cancelled(sleep(Duration::from_millis(milliseconds))).await.is_some()
     }
 
@@ -171,7 +171,7 @@ impl Chaos {
             Fault::Kill => self.fleet.kill(number).await,
             Fault::Freeze => self.fleet.freeze(number, frozen).await,
             Fault::LongFreeze => self.fleet.freeze(number, LONG_FREEZE).await,
-            Fault::Guest => self.fleet.guest().await,
+            Fault::JoinOrLeave => self.fleet.toggle_optional().await,
             Fault::CutBroker => broker.proxies().iter().for_each(|proxy| proxy.cut()),
             Fault::CutPostgres => self.servers.postgres_proxy.cut(),
             Fault::EndBackends => self.end_backends().await,
@@ -227,8 +227,8 @@ impl Chaos {
         kinds.into_iter().map(|(kind, name)| (name, self.done[kind].load(Ordering::SeqCst)))
     }
 
-    /// Whether each kind of fault was there at least once.
-    fn has_done_everything(&self) -> bool {
+    /// Whether each kind of fault has occurred.
+    fn has_injected_all(&self) -> bool {
         self.counts().all(|(_, count)| count > 0)
     }
 }

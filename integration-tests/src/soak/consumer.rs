@@ -22,7 +22,7 @@ pub async fn main(args: &[String]) -> ExitCode {
     let db = Database::existing(database, schema);
     let subscription = Subscription::new(consumer, source).expect("valid names");
     let start = || start(&db, url, &subscription, handler());
-    process::runs(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
+    process::run(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
 }
 
 /// Starts a consumer that is configured to survive the faults.
@@ -51,7 +51,7 @@ fn handler() -> impl Handler<PgInbox> {
         Box::pin(async move {
             let id = std::str::from_utf8(message.id.as_deref().unwrap_or_default())?;
             match body.kind {
-                Kind::Invariant => return Err(Failure::invariant("it must not be")),
+                Kind::Invariant => return Err(Failure::invariant("invariant violated")),
                 Kind::Flaky if failures(db, id).await? < 2 => {
                     return Err(Failure::transient("it fails twice"));
                 }

@@ -11,10 +11,10 @@ use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use crate::processor::used_by;
+use crate::cpu::cpu_time;
 
 /// The timeout of a graceful shutdown, even while servers are down.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Fleet {
     slots: Vec<Mutex<Slot>>,
@@ -70,8 +70,8 @@ impl Fleet {
     }
 
     /// Stops the last process gracefully, or starts it if it is stopped.
-    pub(super) async fn guest(&self) {
-        let mut slot = self.slots.last().expect("a guest").lock().await;
+    pub(super) async fn toggle_optional(&self) {
+        let mut slot = self.slots.last().expect("a process").lock().await;
         if slot.child.is_none() {
             return slot.start_again();
         }
@@ -161,9 +161,9 @@ impl Slot {
     async fn stop(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         let child = self.child.as_mut().expect("a running process");
-        let ended = timeout(PATIENCE, child.wait()).await;
+        let ended = timeout(SHUTDOWN_TIMEOUT, child.wait()).await;
         let Ok(status) = ended else {
-            panic!("{} did not stop within {PATIENCE:?}\n{}", self.name, self.tail())
+            panic!("{} did not stop within {SHUTDOWN_TIMEOUT:?}\n{}", self.name, self.tail())
         };
         status.expect("a child process")
     }
@@ -179,7 +179,7 @@ impl Slot {
     }
 
     fn used(&self) -> Duration {
-        used_by(self.child.as_ref().and_then(Child::id).expect("a running process"))
+        cpu_time(self.child.as_ref().and_then(Child::id).expect("a running process"))
     }
 
     fn tail(&self) -> String {

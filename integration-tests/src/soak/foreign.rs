@@ -15,7 +15,7 @@ use crate::foreign::command;
 pub(super) struct Producer {
     running: Mutex<Option<Running>>,
     /// The flush timeout, which allows for a broker restart.
-    patience: Duration,
+    flush_timeout: Duration,
 }
 
 struct Running {
@@ -29,7 +29,7 @@ impl Producer {
         python: process::Command,
         program: &str,
         args: [&str; 2],
-        patience: Duration,
+        flush_timeout: Duration,
         mut report: impl FnMut(&str) + Send + 'static,
     ) -> Self {
         let mut child = command(python, program, &args).spawn().expect("a Python program");
@@ -40,7 +40,7 @@ impl Producer {
                 report(&line);
             }
         });
-        Self { running: Mutex::new(Some(Running { child, lines, reports })), patience }
+        Self { running: Mutex::new(Some(Running { child, lines, reports })), flush_timeout }
     }
 
     /// Sends `ID <tab> KEY <tab> VALUE` lines.
@@ -54,7 +54,7 @@ impl Producer {
     pub(super) async fn flush(&self) {
         let Running { mut child, lines, reports } = self.running.lock().await.take().expect("flushed once");
         drop(lines);
-        let ended = timeout(self.patience, child.wait()).await.expect("the producer exits");
+        let ended = timeout(self.flush_timeout, child.wait()).await.expect("the producer exits");
         let status = ended.expect("a child");
         assert!(status.success(), "the foreign producer: {status}");
         reports.await.expect("valid reports");

@@ -9,15 +9,15 @@ pub(super) enum Finding {
     /// It was published and has no effect.
     Lost(usize),
     /// It has more than one effect.
-    Doubled(usize),
+    Duplicated(usize),
     /// It has an effect, but was never published or should be a dead letter.
     Unexpected(usize),
     /// Two messages of one ordered sequence were applied out of order.
-    Swapped { line: String, first: usize, then: usize },
+    Reordered { sequence: String, first: usize, then: usize },
     /// A message below the committed offset has no effect.
     Ahead { number: usize, partition: i32, offset: i64, committed: i64 },
     /// A committed offset decreased.
-    WentBack { partition: i32, from: i64, to: i64 },
+    OffsetDecreased { partition: i32, from: i64, to: i64 },
     /// Its position was never reported or never checked.
     Unchecked(usize),
 }
@@ -26,18 +26,18 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Lost(number) => write!(f, "message {number} is lost"),
-            Self::Doubled(number) => write!(f, "message {number} has several effects"),
+            Self::Duplicated(number) => write!(f, "message {number} has several effects"),
             Self::Unexpected(number) => write!(f, "message {number} has an effect and should have none"),
-            Self::Swapped { line, first, then } => {
-                write!(f, "of {line} message {first} has its effect before message {then}")
+            Self::Reordered { sequence, first, then } => {
+                write!(f, "of {sequence} message {first} has its effect before message {then}")
             }
             Self::Ahead { number, partition, offset, committed } => write!(
                 f,
                 "partition {partition} is committed up to {committed}, \
                  message {number} at offset {offset} has no effect"
             ),
-            Self::WentBack { partition, from, to } => {
-                write!(f, "the committed offset of partition {partition} went from {from} back to {to}")
+            Self::OffsetDecreased { partition, from, to } => {
+                write!(f, "the committed offset of partition {partition} decreased from {from} to {to}")
             }
             Self::Unchecked(number) => write!(f, "the position of message {number} is unknown"),
         }
@@ -45,7 +45,7 @@ impl fmt::Display for Finding {
 }
 
 /// The number of findings, and the first few.
-pub(super) fn listed(findings: &[Finding]) -> String {
+pub(super) fn summary(findings: &[Finding]) -> String {
     let first: Vec<_> = findings.iter().take(8).map(ToString::to_string).collect();
     format!("{} findings: {}", findings.len(), first.join("; "))
 }
@@ -58,19 +58,22 @@ pub(super) fn once(wanted: &BTreeSet<usize>, effects: &[usize]) -> Vec<Finding> 
     }
     let lost =
         wanted.iter().filter(|number| !found.contains_key(number)).map(|number| Finding::Lost(*number));
-    let doubled = found.iter().filter(|(_, count)| **count > 1).map(|(number, _)| Finding::Doubled(*number));
+    let duplicated =
+        found.iter().filter(|(_, count)| **count > 1).map(|(number, _)| Finding::Duplicated(*number));
     let extra =
         found.keys().filter(|number| !wanted.contains(number)).map(|number| Finding::Unexpected(*number));
-    lost.chain(doubled).chain(extra).collect()
+    lost.chain(duplicated).chain(extra).collect()
 }
 
 /// Checks that the messages of each sequence are in ascending order.
 pub(super) fn in_order(effects: impl IntoIterator<Item = (usize, String)>) -> Vec<Finding> {
     let mut last: BTreeMap<String, usize> = BTreeMap::new();
     let mut findings = Vec::new();
-    for (number, line) in effects {
-        match last.insert(line.clone(), number) {
-            Some(first) if first >= number => findings.push(Finding::Swapped { line, first, then: number }),
+    for (number, sequence) in effects {
+        match last.insert(sequence.clone(), number) {
+            Some(first) if first >= number => {
+                findings.push(Finding::Reordered { sequence, first, then: number })
+            }
             _ => {}
         }
     }
@@ -94,26 +97,26 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_one_is_found() {
+    fn lost_message_is_detected() {
         assert_eq!(check(&[0, 1, 2, 4, 5]), [Finding::Lost(3)]);
     }
 
     #[test]
-    fn a_doubled_one_is_found() {
-        let again = Finding::Swapped { line: "key 0".to_owned(), first: 4, then: 2 };
-        assert_eq!(check(&[0, 1, 2, 3, 4, 2, 5]), [Finding::Doubled(2), again]);
+    fn duplicate_effect_is_detected() {
+        let reordered = Finding::Reordered { sequence: "key 0".to_owned(), first: 4, then: 2 };
+        assert_eq!(check(&[0, 1, 2, 3, 4, 2, 5]), [Finding::Duplicated(2), reordered]);
     }
 
     #[test]
-    fn a_swapped_one_is_found() {
+    fn reordering_within_a_key_is_detected() {
         assert_eq!(
             check(&[0, 1, 4, 3, 2, 5]),
-            [Finding::Swapped { line: "key 0".to_owned(), first: 4, then: 2 }]
+            [Finding::Reordered { sequence: "key 0".to_owned(), first: 4, then: 2 }]
         );
     }
 
     #[test]
-    fn one_that_nobody_sent_is_found() {
+    fn unpublished_message_is_detected() {
         assert_eq!(check(&[0, 1, 2, 3, 4, 5, 6]), [Finding::Unexpected(6)]);
     }
 }

@@ -9,7 +9,7 @@
 //! **Committed offset.** At all times, every message below it has an effect. It never decreases, and finally reaches
 //! the end.
 
-mod account;
+mod checker;
 mod producer;
 pub(super) mod server;
 mod watch;
@@ -31,10 +31,10 @@ use super::foreign::Producer;
 use super::history::{self, Finding};
 use super::servers::Server;
 use super::subject::{FaultSchedule, Member, Pace, Subject};
-use super::{CONSUMER, letters, load, verdict};
+use super::{CONSUMER, dead_letters, load, verdict};
 use crate::database::Database;
-use crate::until::{PATIENCE, until};
-use account::Account;
+use crate::until::{TIMEOUT, until};
+use checker::OffsetChecker;
 use server::KafkaServer;
 
 const TOPIC: &str = "soak.orders";
@@ -51,9 +51,9 @@ const SMALL: [Fault; 12] = [
     Fault::Kill,
     Fault::Freeze,
     Fault::Freeze,
-    Fault::Guest,
-    Fault::Guest,
-    Fault::Guest,
+    Fault::JoinOrLeave,
+    Fault::JoinOrLeave,
+    Fault::JoinOrLeave,
     Fault::CutBroker,
     Fault::CutPostgres,
     Fault::EndBackends,
@@ -67,7 +67,7 @@ pub(super) struct Kafka {
     broker: Arc<dyn Broker>,
     subscription: Subscription,
     producer: Producer,
-    account: Arc<Mutex<Account>>,
+    checker: Arc<Mutex<OffsetChecker>>,
     seed: u64,
 }
 
@@ -78,19 +78,19 @@ impl Kafka {
         let url = format!("kafka://{bootstrap}?partitions={PARTITIONS}");
         // This client is used before and after the faults, on a busy machine.
         let config = Config::new(&url)
-            .and_then(|config| config.with_request_timeout(PATIENCE))
-            .and_then(|config| config.with_session_timeout(PATIENCE));
+            .and_then(|config| config.with_request_timeout(TIMEOUT))
+            .and_then(|config| config.with_session_timeout(TIMEOUT));
         let broker = aftercommit_kafka::connect(config.expect("a Kafka URL")).await;
         let broker = broker.unwrap_or_else(|error| panic!("{error}"));
         let subscription = Subscription::new(CONSUMER, TOPIC).expect("valid names");
         broker.declare(&subscription).await.expect("new topics");
-        let account = Arc::default();
-        let producer = producer::start(&bootstrap, TOPIC, &account);
-        Self { server, broker, subscription, producer, account, seed }
+        let checker = Arc::default();
+        let producer = producer::start(&bootstrap, TOPIC, &checker);
+        Self { server, broker, subscription, producer, checker, seed }
     }
 
     async fn committed(&self) -> Option<BTreeMap<i32, i64>> {
-        self.server.ask(|operator| operator.committed(GROUP, TOPIC)).await
+        self.server.operate(|operator| operator.committed(GROUP, TOPIC)).await
     }
 }
 
@@ -99,7 +99,13 @@ impl Subject for Kafka {
     fn schedule(&self) -> FaultSchedule {
         let longer = u64::try_from(SESSION.as_millis()).expect("seconds") + 500;
         let frozen = longer..longer + 2500;
-        FaultSchedule { small: &SMALL, large: &LARGE, calm: 4000..9000, frozen, pauses: 100..1200 }
+        FaultSchedule {
+            small: &SMALL,
+            large: &LARGE,
+            large_interval: 4000..9000,
+            frozen,
+            small_interval: 100..1200,
+        }
     }
 
     fn server(&self) -> Arc<dyn Server> {
@@ -144,29 +150,29 @@ impl Subject for Kafka {
         self.server.is_drained(GROUP, TOPIC, PARTITIONS).await
     }
 
-    async fn letters(&self) -> Vec<(String, BTreeSet<String>)> {
+    async fn dead_letters(&self) -> Vec<(String, BTreeSet<String>)> {
         let dead = self.broker.dead_letter(&self.subscription).name;
-        let depth = until("the dead-letter count", PATIENCE, || async {
+        let depth = until("the dead-letter count", TIMEOUT, || async {
             self.server.depth(&dead).await.ok_or_else(|| "no response".to_owned())
         })
         .await;
-        vec![(dead, letters::read(&*self.broker, &self.subscription, depth).await)]
+        vec![(dead, dead_letters::read(&*self.broker, &self.subscription, depth).await)]
     }
 
     async fn findings(&self, db: &Database, published: usize, _: &Path) -> Vec<Finding> {
-        until("the final offset check", PATIENCE, || async {
+        until("the final offset check", TIMEOUT, || async {
             watch::check(self, db, &mut None)
                 .await
                 .ok_or_else(|| "the broker or the database is unavailable".to_owned())
         })
         .await;
-        let mut findings = verdict::in_lines(db, published, |key, _| key.to_owned()).await;
-        let account = self.account.lock().unwrap_or_else(PoisonError::into_inner);
-        findings.extend(account.left(published));
+        let mut findings = verdict::ordering_findings(db, published, |key, _| key.to_owned()).await;
+        let checker = self.checker.lock().unwrap_or_else(PoisonError::into_inner);
+        findings.extend(checker.left(published));
         findings
     }
 }
 
-fn panic_at(findings: &[Finding]) {
-    assert!(findings.is_empty(), "guarantee violated: {}", history::listed(findings));
+fn assert_no_findings(findings: &[Finding]) {
+    assert!(findings.is_empty(), "guarantee violated: {}", history::summary(findings));
 }

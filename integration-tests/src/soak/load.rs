@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::world::World;
+use super::environment::Environment;
 
 /// The time between two batches.
 const EVERY: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ pub(super) enum Kind {
 
 impl Kind {
     /// It becomes a dead letter.
-    pub(super) const fn is_parked(self) -> bool {
+    pub(super) const fn is_dead_lettered(self) -> bool {
         matches!(self, Self::Broken | Self::Invariant)
     }
 }
@@ -102,7 +102,7 @@ impl Load {
         self.published.load(Ordering::SeqCst)
     }
 
-    pub(super) fn note_applied(&self, count: usize) {
+    pub(super) fn record_applied(&self, count: usize) {
         self.applied.store(count, Ordering::SeqCst);
     }
 
@@ -112,14 +112,14 @@ impl Load {
     }
 
     /// The published ids that must have an effect, or that must be dead letters.
-    pub(super) fn ids(&self, parked: bool) -> impl Iterator<Item = String> {
-        (0..self.published()).filter(move |number| kind(*number).is_parked() == parked).map(id)
+    pub(super) fn ids(&self, dead_letters: bool) -> impl Iterator<Item = String> {
+        (0..self.published()).filter(move |number| kind(*number).is_dead_lettered() == dead_letters).map(id)
     }
 }
 
 /// Publishes until stopped, finishing the current batch.
-pub(super) async fn publish(load: Arc<Load>, world: Arc<World>, stop: CancellationToken) {
-    let pace = world.subject.pace();
+pub(super) async fn publish(load: Arc<Load>, environment: Arc<Environment>, stop: CancellationToken) {
+    let pace = environment.subject.pace();
     let mut next = Instant::now();
     while stop.run_until_cancelled(sleep_until(next)).await.is_some() {
         next = Instant::now() + EVERY;
@@ -127,8 +127,8 @@ pub(super) async fn publish(load: Arc<Load>, world: Arc<World>, stop: Cancellati
             continue;
         }
         let batch = load.published()..load.published() + pace.batch;
-        world.subject.publish(batch.clone()).await;
+        environment.subject.publish(batch.clone()).await;
         load.published.store(batch.end, Ordering::SeqCst);
     }
-    world.subject.flush().await;
+    environment.subject.flush().await;
 }

@@ -20,7 +20,7 @@ use aftercommit_core::{ConsumerName, FailureStorage};
 use futures_util::StreamExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::history::listed;
+use super::history::summary;
 use super::{CONSUMER, Product};
 use crate::until::until;
 use backlog::Backlog;
@@ -131,7 +131,7 @@ impl Run {
             began.elapsed() - took
         );
         let reordered = self.backlog.reordered();
-        assert!(reordered.is_empty(), "{}: {}", self.name, listed(&reordered));
+        assert!(reordered.is_empty(), "{}: {}", self.name, summary(&reordered));
     }
 
     async fn outage(&self) {
@@ -223,7 +223,7 @@ impl Run {
             assert!(failed > 0, "{}: no handler failed", self.name);
             println!("soak: {}: {failed} messages were retried from the database", self.name);
         }
-        self.db.no_attempt_was_spent().await;
+        self.db.assert_no_failed_attempts().await;
         until("the inbox is pruned", 4 * instance::RETENTION, || async {
             let records = self.db.number("SELECT count(*) FROM inbox_messages").await;
             (records == 0 || !self.backlog.is_empty())
@@ -233,8 +233,8 @@ impl Run {
         .await;
         self.instances.fleet.stop().await;
         self.backlog.read_effects().await;
-        let findings = [self.backlog.lost_or_doubled(), self.backlog.reordered()].concat();
-        assert!(findings.is_empty(), "{}: {}", self.name, listed(&findings));
+        let findings = [self.backlog.lost_or_duplicated(), self.backlog.reordered()].concat();
+        assert!(findings.is_empty(), "{}: {}", self.name, summary(&findings));
         assert_eq!(self.db.number(STORED).await, 0, "{}: rows remain in the failure table", self.name);
     }
 }

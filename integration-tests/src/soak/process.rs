@@ -10,13 +10,13 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use super::pulsar::arrivals::BEGINS;
+use super::pulsar::arrivals::START_MARKER;
 
 /// Warnings, and Pulsar's deliveries, which its ordering check reads.
 const LOGGED: &str = "warn,aftercommit_pulsar::source::session=trace";
 
 /// Calls `start` until it succeeds or fails permanently, then runs until SIGTERM. `RUST_LOG` overrides the log filter.
-pub(super) async fn runs<R, E, S, D>(
+pub(super) async fn run<R, E, S, D>(
     start: impl Fn() -> S,
     is_retryable: impl Fn(&E) -> bool,
     until: impl FnOnce(R, BoxFuture<'static, ()>) -> D,
@@ -28,7 +28,7 @@ where
 {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(LOGGED));
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).with_writer(std::io::stderr).init();
-    eprintln!("{BEGINS}{}", std::process::id());
+    eprintln!("{START_MARKER}{}", std::process::id());
     // Exit if the soak itself is killed.
     set_parent_process_death_signal(Some(Signal::KILL)).expect("a parent death signal");
     let mut term = signal(SignalKind::terminate()).expect("a SIGTERM handler");

@@ -46,9 +46,9 @@ use super::foreign::Producer;
 use super::history::Finding;
 use super::servers::Server;
 use super::subject::{FaultSchedule, Member, Pace, Subject};
-use super::{CONSUMER, letters, load, verdict};
+use super::{CONSUMER, dead_letters, load, verdict};
 use crate::database::Database;
-use crate::until::{PATIENCE, until};
+use crate::until::{TIMEOUT, until};
 use arrivals::Arrivals;
 use producer::Reported;
 use server::PulsarServer;
@@ -62,9 +62,9 @@ const SMALL: [Fault; 13] = [
     Fault::Kill,
     Fault::Freeze,
     Fault::Freeze,
-    Fault::Guest,
-    Fault::Guest,
-    Fault::Guest,
+    Fault::JoinOrLeave,
+    Fault::JoinOrLeave,
+    Fault::JoinOrLeave,
     Fault::CutBroker,
     Fault::CutPostgres,
     Fault::EndBackends,
@@ -93,7 +93,7 @@ pub(super) struct Pulsar {
 
 /// The sequence in which a message is ordered: its key within its partition. A position ends with the partition and, in
 /// a batch, the batch index.
-fn line(key: &str, position: &str) -> String {
+fn sequence(key: &str, position: &str) -> String {
     format!("{key} in partition {}", position.split(':').nth(2).expect("a Pulsar position"))
 }
 
@@ -118,10 +118,10 @@ impl Pulsar {
 impl Subject for Pulsar {
     fn schedule(&self) -> FaultSchedule {
         let large = if self.is_long { &LARGE[..] } else { &LARGE[..SHORT] };
-        let calm = if self.is_long { 12_000..25_000 } else { 3000..6000 };
+        let large_interval = if self.is_long { 12_000..25_000 } else { 3000..6000 };
         // After a start or a disconnect, a member needs dozens of requests before it consumes.
-        let pauses = if self.is_long { 2000..6000 } else { 200..1200 };
-        FaultSchedule { small: &SMALL, large, calm, frozen: 4000..6500, pauses }
+        let small_interval = if self.is_long { 2000..6000 } else { 200..1200 };
+        FaultSchedule { small: &SMALL, large, large_interval, frozen: 4000..6500, small_interval }
     }
 
     fn server(&self) -> Arc<dyn Server> {
@@ -149,43 +149,43 @@ impl Subject for Pulsar {
     }
 
     async fn is_drained(&self) -> Result<(), String> {
-        let left = self.server.ask(|operator| operator.backlog(TOPIC, CONSUMER)).await;
+        let left = self.server.operate(|operator| operator.backlog(TOPIC, CONSUMER)).await;
         match left.map_err(|error| error.to_string())? {
             Backlog { entries: 0, unacked: 0 } => Ok(()),
             left => Err(format!("{left:?}")),
         }
     }
 
-    async fn letters(&self) -> Vec<(String, BTreeSet<String>)> {
+    async fn dead_letters(&self) -> Vec<(String, BTreeSet<String>)> {
         let dead = self.broker.dead_letter(&self.subscription).name;
-        let depth = until("the number of dead letters", PATIENCE, || async {
+        let depth = until("the number of dead letters", TIMEOUT, || async {
             let topic = dead.clone();
-            let found = self.server.ask(move |operator| operator.backlog(&topic, CONSUMER)).await;
+            let found = self.server.operate(move |operator| operator.backlog(&topic, CONSUMER)).await;
             found.map_err(|error| error.to_string())
         });
         let depth = usize::try_from(depth.await.entries).expect("a small count");
-        vec![(dead, letters::read(&*self.broker, &self.subscription, depth).await)]
+        vec![(dead, dead_letters::read(&*self.broker, &self.subscription, depth).await)]
     }
 
     async fn findings(&self, db: &Database, published: usize, logs: &Path) -> Vec<Finding> {
         // Any message that the members left unacknowledged would remain in the backlog.
-        until("the backlog stays empty after shutdown", PATIENCE, || self.is_drained()).await;
+        until("the backlog stays empty after shutdown", TIMEOUT, || self.is_drained()).await;
         let (mut findings, arrivals) = (Vec::new(), Arrivals::read(logs));
-        for finding in verdict::in_lines(db, published, line).await {
+        for finding in verdict::ordering_findings(db, published, sequence).await {
             if explained_by_delivery_order(db, &arrivals, &finding).await {
                 println!("soak: explained by the broker's delivery order: {finding}");
             } else {
                 findings.push(finding);
             }
         }
-        findings.extend(self.reported.lacks(published).into_iter().map(Finding::Unchecked));
+        findings.extend(self.reported.missing(published).into_iter().map(Finding::Unchecked));
         findings
     }
 }
 
 /// Whether the order of two effects is that in which the broker sent their messages.
 async fn explained_by_delivery_order(db: &Database, arrivals: &Arrivals, finding: &Finding) -> bool {
-    let Finding::Swapped { first, then, .. } = finding else { return false };
+    let Finding::Reordered { first, then, .. } = finding else { return false };
     let (later, earlier) = (db.note(&load::id(*first)).await, db.note(&load::id(*then)).await);
     let (process, later) = later.split_once(' ').expect("a process id and a position");
     let process = process.parse().expect("a process id");

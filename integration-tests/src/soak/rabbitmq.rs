@@ -18,7 +18,7 @@ use xtask::services::postgres::Shutdown;
 use super::chaos::Fault;
 use super::servers::Server;
 use super::subject::{FaultSchedule, Member, Pace, Subject};
-use super::{CONSUMER, letters, load};
+use super::{CONSUMER, dead_letters, load};
 use crate::queue::Queue;
 use server::RabbitMqServer;
 
@@ -80,7 +80,13 @@ impl RabbitMq {
 #[async_trait]
 impl Subject for RabbitMq {
     fn schedule(&self) -> FaultSchedule {
-        FaultSchedule { small: &SMALL, large: &LARGE, calm: 2000..8000, frozen: 200..4000, pauses: 100..1200 }
+        FaultSchedule {
+            small: &SMALL,
+            large: &LARGE,
+            large_interval: 2000..8000,
+            frozen: 200..4000,
+            small_interval: 100..1200,
+        }
     }
 
     fn server(&self) -> Arc<dyn Server> {
@@ -105,18 +111,18 @@ impl Subject for RabbitMq {
 
     async fn is_drained(&self) -> Result<(), String> {
         for queue in QUEUES {
-            self.server.node.is_empty(queue).await.map_err(|found| format!("{queue}: {found}"))?;
+            self.server.node.check_empty(queue).await.map_err(|found| format!("{queue}: {found}"))?;
         }
         Ok(())
     }
 
-    async fn letters(&self) -> Vec<(String, BTreeSet<String>)> {
+    async fn dead_letters(&self) -> Vec<(String, BTreeSet<String>)> {
         let mut all = Vec::new();
         for queue in &self.queues {
             let name = queue.broker.dead_letter(&queue.subscription).routing_key;
             let depth = self.server.node.depth(&name).await.expect("a dead-letter queue");
             let depth = usize::try_from(depth).expect("a small count");
-            all.push((name, letters::read(&*queue.broker, &queue.subscription, depth).await));
+            all.push((name, dead_letters::read(&*queue.broker, &queue.subscription, depth).await));
         }
         all
     }

@@ -27,7 +27,7 @@ const SMALL: [Fault; 9] = [
     Fault::Kill,
     Fault::Freeze,
     Fault::LongFreeze,
-    Fault::Guest,
+    Fault::JoinOrLeave,
     Fault::CutBroker,
     Fault::CutPostgres,
     Fault::EndBackends,
@@ -85,9 +85,9 @@ impl Subject for RocketMq {
         FaultSchedule {
             small: &SMALL,
             large: &LARGE,
-            calm: 8000..16_000,
+            large_interval: 8000..16_000,
             frozen: 200..4000,
-            pauses: 500..2500,
+            small_interval: 500..2500,
         }
     }
 
@@ -123,10 +123,10 @@ impl Subject for RocketMq {
         }
     }
 
-    async fn letters(&self) -> Vec<(String, BTreeSet<String>)> {
-        let letters = DeadLetters::new(Arc::clone(&self.broker), self.subscription.clone());
+    async fn dead_letters(&self) -> Vec<(String, BTreeSet<String>)> {
+        let dead_letters = DeadLetters::new(Arc::clone(&self.broker), self.subscription.clone());
         let (mut taking, mut ids) =
-            (letters.take(&Filter::new()).await.expect("the dead letters"), BTreeSet::new());
+            (dead_letters.take(&Filter::new()).await.expect("the dead letters"), BTreeSet::new());
         while let Some(taken) = taking.next().await.expect("a dead letter") {
             ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));
             taken.discard().await.expect("a confirmed acknowledgement");

@@ -47,7 +47,7 @@ impl Servers {
     }
 
     /// The database through the proxy.
-    pub(super) fn before(&self, db: &Database) -> Database {
+    pub(super) fn proxied(&self, db: &Database) -> Database {
         let port = self.postgres_proxy.addr().port();
         db.with(|server| server.port(port))
     }
@@ -59,7 +59,7 @@ where
     T: for<'r> FromRow<'r, PgRow> + Send + Unpin,
 {
     let query = async {
-        let mut conn = PgConnection::connect_with(&db.outside()).await?;
+        let mut conn = PgConnection::connect_with(&db.observer()).await?;
         sqlx::query_as(AssertSqlSafe(sql.to_owned())).fetch_one(&mut conn).await
     };
     timeout(Duration::from_secs(10), query).await.ok()?.ok()

@@ -13,15 +13,15 @@
 //! A customer's events have a **sequence** and are published in that order. Kafka also delivers them in order; RabbitMQ
 //! spreads them across the queue's consumers.
 
-mod books;
 mod consumers;
+mod environment;
 mod events;
+mod final_state;
 mod kafka;
 pub mod outage;
 mod producer;
 mod rabbitmq;
 mod relay;
-mod shop;
 mod topology;
 mod verdict;
 
@@ -36,7 +36,7 @@ use super::fleet::Fleet;
 use super::subject::FaultSchedule;
 use super::{Plan, Product};
 use crate::database::Database;
-use shop::Shop;
+use environment::Environment;
 
 /// The brokers that the services support.
 pub const PRODUCTS: [Product; 2] = [Product::RabbitMq, Product::Kafka];
@@ -66,28 +66,29 @@ const SHORT: usize = 4;
 
 /// Some freezes are long enough to evict a member from its Kafka group.
 fn schedule(is_long: bool) -> FaultSchedule {
-    let (large, calm) = if is_long { (&LARGE[..], 6000..18_000) } else { (&LARGE[..SHORT], 4000..8000) };
-    FaultSchedule { small: &SMALL, large, calm, frozen: 300..4500, pauses: 100..1200 }
+    let (large, large_interval) =
+        if is_long { (&LARGE[..], 6000..18_000) } else { (&LARGE[..SHORT], 4000..8000) };
+    FaultSchedule { small: &SMALL, large, large_interval, frozen: 300..4500, small_interval: 100..1200 }
 }
 
 /// Runs the soak, and panics if a guarantee is violated.
 pub async fn run(plan: Plan) {
     println!("soak: two services over {}, faults for {:?}", plan.product.name(), plan.faults);
     println!("soak: to repeat these faults, run: {}", replay_cmd(&plan));
-    let shop = Arc::new(Shop::open(&plan).await);
-    let fleet = Arc::new(Fleet::start(&plan.program, shop.roles()));
-    shop.is_busy(&fleet, 1).await;
+    let environment = Arc::new(Environment::open(&plan).await);
+    let fleet = Arc::new(Fleet::start(&plan.program, environment.roles()));
+    environment.wait_for_answers(&fleet, 1).await;
     let (schedule, stop) = (schedule(plan.is_long()), CancellationToken::new());
-    let chaos = Chaos::new(plan.seed, schedule, Arc::clone(&shop.servers), Arc::clone(&fleet), stop);
+    let chaos = Chaos::new(plan.seed, schedule, Arc::clone(&environment.servers), Arc::clone(&fleet), stop);
     let is_enough = || async {
-        let counts = shop.counts().await;
+        let counts = environment.counts().await;
         let seen = counts.map_or_else(|| "PostgreSQL is unavailable".to_owned(), |counts| counts.to_string());
         println!("soak: {seen}; {chaos}");
         counts.is_some_and(|counts| counts.orders >= plan.messages)
     };
     chaos.inject(plan.faults, is_enough).await;
     println!("soak: faults end ({chaos}); draining");
-    verdict::check(&shop, &fleet).await;
+    verdict::check(&environment, &fleet).await;
 }
 
 /// The command that repeats this plan.

@@ -27,11 +27,11 @@ pub(super) struct FaultSchedule {
     pub(super) small: &'static [Fault],
     pub(super) large: &'static [Fault],
     /// Milliseconds from one large fault to the next.
-    pub(super) calm: Range<u64>,
+    pub(super) large_interval: Range<u64>,
     /// Milliseconds that a process is frozen for.
     pub(super) frozen: Range<u64>,
     /// Milliseconds from one small fault to the next.
-    pub(super) pauses: Range<u64>,
+    pub(super) small_interval: Range<u64>,
 }
 
 /// How fast ids are published.
@@ -71,7 +71,7 @@ pub(super) trait Subject: Send + Sync {
     async fn is_drained(&self) -> Result<(), String>;
 
     /// The distinct ids of the dead letters, by queue.
-    async fn letters(&self) -> Vec<(String, BTreeSet<String>)>;
+    async fn dead_letters(&self) -> Vec<(String, BTreeSet<String>)>;
 
     /// Checks the broker-specific guarantees at the end. `logs` is the folder of the members' logs.
     async fn findings(&self, _db: &Database, _published: usize, _logs: &Path) -> Vec<Finding> {

@@ -14,9 +14,9 @@ use aftercommit_core::{Destination, Failure, Message, Outgoing, Publisher, Retry
 use aftercommit_inbox::letters::{DeadLetters, Filter};
 use aftercommit_inbox::{Consumer, Handled, Handler, handler_fn};
 use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::member::{Step, TestHandler};
 use aftercommit_integration_tests::products;
-use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler};
+use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_sql::PgInbox;
 use futures_util::{StreamExt, stream};
 use sqlx::PgConnection;
@@ -66,7 +66,7 @@ async fn rabbitmq_fails_over_to_the_next_host() {
         Subscription::new("billing", SOURCE).unwrap().with_retry(RetryPolicy::new([RETRY_DELAY; 3]).unwrap());
     broker.declare(&subscription).await.unwrap();
     let replicated =
-        || until("three replicas", PATIENCE, || async { block_in_place(|| cluster.is_replicated()) });
+        || until("three replicas", TIMEOUT, || async { block_in_place(|| cluster.is_replicated()) });
     replicated().await;
     let handler = TestHandler::new(|_| Step::Apply);
     let running = handler.consumer(&database).start(Arc::clone(&broker), subscription).await.unwrap();
@@ -80,7 +80,7 @@ async fn rabbitmq_fails_over_to_the_next_host() {
         block_in_place(|| cluster.kill(node));
         publish(&*publisher, &to, start + 500..end, &progress).await;
         database
-            .has_one_effect_each(&(0..end).map(|number| number.to_string()).collect::<Vec<_>>(), PATIENCE)
+            .expect_one_effect_each(&(0..end).map(|number| number.to_string()).collect::<Vec<_>>(), TIMEOUT)
             .await;
         block_in_place(|| cluster.restart(node));
         replicated().await;
@@ -97,7 +97,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     let broker = products::connect(&cluster.url()).await.unwrap();
     broker.declare(&subscription).await.unwrap();
     let replicated =
-        || until("three replicas", PATIENCE, || async { block_in_place(|| cluster.is_replicated()) });
+        || until("three replicas", TIMEOUT, || async { block_in_place(|| cluster.is_replicated()) });
     replicated().await;
 
     let failed = Arc::new(Mutex::new(BTreeSet::new()));
@@ -111,7 +111,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
         async move { progress.watch(health).await }
     });
     let ready = || {
-        until("ready", PATIENCE, || async {
+        until("ready", TIMEOUT, || async {
             if health.is_ready() { Ok(()) } else { Err(format!("{:?}", health.not_ready())) }
         })
     };
@@ -119,7 +119,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     // Returns once some of the messages are in the retry tier.
     let load = async |numbers: Range<usize>| {
         publish(&*publisher, &cluster.destination(), numbers.clone(), &progress).await;
-        until_true("retries", PATIENCE, || failed.lock().unwrap().range(numbers.clone()).count() >= 20).await;
+        until_true("retries", TIMEOUT, || failed.lock().unwrap().range(numbers.clone()).count() >= 20).await;
     };
 
     eprintln!("killing the leader");
@@ -153,7 +153,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     let (poison, healthy): (Vec<_>, Vec<_>) = (0..10_000).partition(|number| is_poison(*number));
     let ids = |numbers: Vec<usize>| numbers.iter().map(usize::to_string).collect::<Vec<_>>();
     // RabbitMQ moves a message out of a tier again three minutes after a failed attempt.
-    database.has_one_effect_each(&ids(healthy), 2 * PATIENCE).await;
+    database.expect_one_effect_each(&ids(healthy), 2 * TIMEOUT).await;
     ready().await;
 
     // A dead letter is stored twice if the broker fails between its publish and the acknowledgement of its original.
@@ -167,7 +167,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
     taking.close().await.unwrap();
     eprintln!("{} dead letters for {} messages", dead.len(), poison.len());
     assert_eq!(BTreeSet::from_iter(dead), ids(poison).into_iter().collect());
-    database.has_one_effect_each(&ids((0..10_000).collect()), PATIENCE).await;
+    database.expect_one_effect_each(&ids((0..10_000).collect()), TIMEOUT).await;
 
     watching.abort();
     assert!(watching.await.unwrap_err().is_cancelled(), "the health check failed");
@@ -209,7 +209,7 @@ async fn publish(publisher: &dyn Publisher, to: &Destination, numbers: Range<usi
     let one = async |number: usize| {
         let message = Message::new("{}").with_id(number.to_string()).with_key(number.to_string());
         let outgoing = Outgoing::new(to.clone(), message);
-        until("a confirm", PATIENCE, || async {
+        until("a confirm", TIMEOUT, || async {
             publisher.publish(outgoing.clone()).await.map_err(|e| e.to_string())
         })
         .await;

@@ -32,12 +32,12 @@ macro_rules! with_both_storages {
 
             #[test]
             fn at_broker() {
-                everywhere(FailureStorage::Broker, AT_BROKER, Fault::$fault, $batch);
+                inject_at_every_point(FailureStorage::Broker, AT_BROKER, Fault::$fault, $batch);
             }
 
             #[test]
             fn in_database() {
-                everywhere(FailureStorage::Database, IN_DATABASE, Fault::$fault, $batch);
+                inject_at_every_point(FailureStorage::Database, IN_DATABASE, Fault::$fault, $batch);
             }
         }
     )*};
@@ -48,26 +48,26 @@ with_both_storages! {
     crash_at_every_point_many_messages_per_transaction: Crash, 20;
     error_at_every_point_one_message_per_transaction: Fail, 1;
     error_at_every_point_many_messages_per_transaction: Fail, 20;
-    lost_answer_at_every_point_one_message_per_transaction: LoseAnswer, 1;
-    lost_answer_at_every_point_many_messages_per_transaction: LoseAnswer, 20;
+    lost_response_at_every_point_one_message_per_transaction: LoseAnswer, 1;
+    lost_response_at_every_point_many_messages_per_transaction: LoseAnswer, 20;
 }
 
 /// Records a clean run, then repeats it with the fault at each of its points.
-fn everywhere(failures: FailureStorage, on_failure: &[Seam], fault: Fault, batch: usize) {
+fn inject_at_every_point(failures: FailureStorage, on_failure: &[Seam], fault: Fault, batch: usize) {
     let clean = Script::record();
-    let world = Fixture::new(failures);
-    assert_eq!(world.run(&clean, batch), RunEnd::Drained, "the clean run");
-    world.check("the clean run");
+    let fixture = Fixture::new(failures);
+    assert_eq!(fixture.run(&clean, batch), RunEnd::Drained, "the clean run");
+    fixture.check("the clean run");
     let points = clean.trace().len();
     let mut reached: BTreeMap<(Seam, Side), usize> = BTreeMap::new();
-    let mut beyond = 0;
+    let mut unreached = 0;
     for number in 0..points {
         // Runs vary slightly, so this one may end before the point.
-        match twice(failures, &Script::record().with(number, fault), fault, batch, |script| {
+        match run_and_restart(failures, &Script::record().with(number, fault), fault, batch, |script| {
             script.trace().get(number).copied()
         }) {
             Some(point) => *reached.entry((point.seam, point.side)).or_default() += 1,
-            None => beyond += 1,
+            None => unreached += 1,
         }
     }
     // Covers the final points of runs that are longer than the recorded one.
@@ -76,30 +76,31 @@ fn everywhere(failures: FailureStorage, on_failure: &[Seam], fault: Fault, batch
     {
         let first = |point: &Point| (point.seam, point.side) == (seam, side);
         let script = Script::record().at(seam, side, 0, fault);
-        let hit = twice(failures, &script, fault, batch, |script| script.trace().into_iter().find(first));
+        let hit =
+            run_and_restart(failures, &script, fault, batch, |script| script.trace().into_iter().find(first));
         assert!(hit.is_some(), "the run never reached {side:?} {seam:?}");
         *reached.entry((seam, side)).or_default() += 1;
     }
     println!(
-        "{fault:?}, batches of {batch}: {points} points, {beyond} not reached; faults by seam: {reached:?}"
+        "{fault:?}, batches of {batch}: {points} points, {unreached} not reached; faults by seam: {reached:?}"
     );
-    assert!(beyond * 10 <= points, "{beyond} of {points} points were not reached");
+    assert!(unreached * 10 <= points, "{unreached} of {points} points were not reached");
 }
 
 /// Runs with the fault, then without. Returns the point of the fault, if it was reached.
-fn twice(
+fn run_and_restart(
     failures: FailureStorage,
     script: &Script,
     fault: Fault,
     batch: usize,
     hit: impl Fn(&Script) -> Option<Point>,
 ) -> Option<Point> {
-    let world = Fixture::new(failures);
-    let end = world.run(script, batch);
+    let fixture = Fixture::new(failures);
+    let end = fixture.run(script, batch);
     let hit = hit(script);
     let context = format!("{fault:?} at {hit:?} ({end:?})");
     assert_eq!(end == RunEnd::Crashed, fault == Fault::Crash && hit.is_some(), "{context}");
-    assert_eq!(world.run(&Script::record(), batch), RunEnd::Drained, "the restart after {context}");
-    world.check(&context);
+    assert_eq!(fixture.run(&Script::record(), batch), RunEnd::Drained, "the restart after {context}");
+    fixture.check(&context);
     hit
 }

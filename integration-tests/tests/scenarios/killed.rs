@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::queue::Queue;
-use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_integration_tests::until::TIMEOUT;
 use tokio::process::Command;
 
 use server::Server;
@@ -17,7 +17,7 @@ const MESSAGES: usize = 20;
 
 /// The state between the kill and the restart. A transaction holds at most two messages, and the kill comes at the
 /// second claim, handler call, commit or settlement.
-struct Found {
+struct StateAfterKill {
     effects: i64,
     left: i64,
 }
@@ -56,7 +56,7 @@ async fn after_the_publish_of_a_dead_letter_before_the_settlement() {
 }
 
 /// Kills a consumer at `seam`, then drains the queue with a second one. Returns the state in between.
-async fn killed(seam: &str) -> Found {
+async fn killed(seam: &str) -> StateAfterKill {
     let name = format!("killed-{seam}");
     let server = Server::get().await;
     let amqp = server.amqp_url();
@@ -65,8 +65,8 @@ async fn killed(seam: &str) -> Found {
     let database = Database::create(&postgres, "killed").await;
     let ids: Vec<String> = (0..MESSAGES).map(|number| format!("evt-{number:02}")).collect();
     // Here every settlement must match an effect, so the poison message is published only for the second run.
-    let is_pure = seam == "after-commit";
-    if !is_pure {
+    let defers_poison = seam == "after-commit";
+    if !defers_poison {
         queue.publish(["bad"]).await;
     }
     queue.publish(&ids).await;
@@ -77,9 +77,9 @@ async fn killed(seam: &str) -> Found {
         command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
     };
     let mut first = start(seam);
-    let status = tokio::time::timeout(PATIENCE, first.wait()).await.expect("a timely exit").unwrap();
+    let status = tokio::time::timeout(TIMEOUT, first.wait()).await.expect("a timely exit").unwrap();
     assert_eq!(status.signal(), Some(9), "expected SIGKILL, got {status}");
-    let left = server.until_back(&name).await;
+    let left = server.until_requeued(&name).await;
     let effects = database.number("SELECT count(*) FROM effects").await;
     assert_eq!(
         effects,
@@ -87,23 +87,23 @@ async fn killed(seam: &str) -> Found {
         "effects and inbox differ"
     );
 
-    if is_pure {
+    if defers_poison {
         queue.publish(["bad"]).await;
     }
     let mut second = start("none");
-    database.has_one_effect_each(&ids, PATIENCE).await;
+    database.expect_one_effect_each(&ids, TIMEOUT).await;
     server.until_settled(&name).await;
     if seam == "after-publish" {
-        queue.has_dead_letters(2).await;
+        queue.wait_for_dead_letters(2).await;
     } else {
         // The dead letter may have been in flight at the kill.
-        queue.has_a_dead_letter_or_two().await;
+        queue.wait_for_one_or_two_dead_letters().await;
     }
     second.kill().await.unwrap();
-    let left_at_end = server.until_back(&name).await;
+    let left_at_end = server.until_requeued(&name).await;
     assert_eq!(left_at_end, 0, "settled messages were redelivered");
-    database.has_one_effect_each(&ids, Duration::ZERO).await;
+    database.expect_one_effect_each(&ids, Duration::ZERO).await;
 
     database.drop_schema().await;
-    Found { effects, left }
+    StateAfterKill { effects, left }
 }

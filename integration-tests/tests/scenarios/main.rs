@@ -5,9 +5,9 @@
 
 mod clusters;
 mod crashes;
-mod foreign_orders;
 mod killed;
 mod postgres_faults;
+mod python_orders;
 mod relay_cases;
 mod soak_kafka;
 mod soak_operations;

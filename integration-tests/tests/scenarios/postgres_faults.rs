@@ -3,14 +3,14 @@
 //!
 //! Needs the shared RabbitMQ (`cargo xtask services up rabbitmq`) and PostgreSQL installed.
 
-mod blamed;
 mod cancelled;
 mod commit;
 mod conflicts;
 mod connections;
 mod duplicates;
+mod fixture;
 mod frozen;
+mod handler_induced;
 mod handlers;
 mod settings;
-mod stage;
-mod stopped;
+mod shutdown;

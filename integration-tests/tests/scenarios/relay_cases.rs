@@ -2,10 +2,10 @@
 //!
 //! Needs PostgreSQL, RabbitMQ and Pulsar (`cargo xtask setup`, `cargo xtask services up`).
 
-mod alarm;
 mod conflicts;
-mod full;
-mod lost;
+mod fixture;
+mod full_queue;
+mod lost_confirm;
+mod memory_alarm;
 mod schema;
-mod stage;
 mod unsendable;

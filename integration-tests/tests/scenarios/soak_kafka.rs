@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_integration_tests::soak::{Plan, Product, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_published_is_applied_once_in_order_and_no_offset_is_committed_ahead_of_it() {
+async fn messages_are_applied_once_in_order_before_their_offsets_commit() {
     let program = env!("CARGO_BIN_EXE_soak").into();
     run(Plan { product: Product::Kafka, faults: Duration::from_secs(15), messages: 4_000, seed: 3, program })
         .await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aftercommit_integration_tests::soak::{Plan, Product, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_published_is_applied_once_in_order_and_nothing_is_left_in_the_backlog() {
+async fn messages_are_applied_once_in_order_and_the_backlog_empties() {
     let program = env!("CARGO_BIN_EXE_soak").into();
     run(Plan {
         product: Product::Pulsar,

@@ -1,6 +1,6 @@
 //! Mutation tests of the inbox suite: when the broker or the store violates a guarantee, the tests for it must fail.
 
-mod lying;
+mod broken_store;
 mod relay;
 #[path = "../../../crates/aftercommit-memory/tests/stage/mod.rs"]
 #[expect(dead_code, reason = "its runtime has virtual time, which databases do not support")]
@@ -12,14 +12,14 @@ use std::time::Duration;
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::inbox;
 use aftercommit_conformance::trial::{self, Outcome, Trial};
-use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_memory::Broken;
 
-use lying::{BrokenBooks, Defect};
+use broken_store::{BrokenBooks, Defect};
 
 /// Uses a shorter timeout if the broker is broken, or the store (`other`), since tests then wait until it expires.
 fn fixture(broken: Option<Broken>, other: bool) -> stage::Fixture {
-    let patience = if broken.is_some() || other { Duration::from_secs(30) } else { PATIENCE };
+    let patience = if broken.is_some() || other { Duration::from_secs(30) } else { TIMEOUT };
     stage::Fixture { broken, patience, ..stage::Fixture::default() }
 }
 
@@ -54,23 +54,23 @@ fn all_fail(broken: Option<Broken>, defect: Option<Defect>, names: &[&str]) {
 }
 
 #[test]
-fn a_claim_that_is_always_ours() {
+fn claim_that_always_succeeds_is_detected() {
     let names = [
         "once::delivered_three_times_applied_once",
         "once::h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next",
         "once::h11_the_same_id_in_batches_of_two_instances",
         "parallel::h04_two_instances_share_one_identity",
     ];
-    all_fail(None, Some(Defect::ClaimIsAlwaysOurs), &names);
+    all_fail(None, Some(Defect::ClaimAlwaysSucceeds), &names);
 }
 
 #[test]
-fn a_claim_that_is_never_ours() {
-    all_fail(None, Some(Defect::ClaimIsNeverOurs), &["once::applied_once_and_confirmed"]);
+fn claim_that_never_succeeds_is_detected() {
+    all_fail(None, Some(Defect::ClaimNeverSucceeds), &["once::applied_once_and_confirmed"]);
 }
 
 #[test]
-fn a_proof_that_always_holds() {
+fn proof_that_always_succeeds_is_detected() {
     let names = [
         "failure::a_swallowed_sql_error_is_never_confirmed_as_applied",
         "failure::a_raw_rollback_is_never_confirmed_as_applied",
@@ -79,78 +79,78 @@ fn a_proof_that_always_holds() {
 }
 
 #[test]
-fn a_commit_that_did_not_happen() {
+fn commit_that_rolls_back_is_detected() {
     all_fail(None, Some(Defect::CommitDidNotHappen), &["once::applied_once_and_confirmed"]);
 }
 
 #[test]
-fn a_commit_that_is_said_to_have_failed() {
+fn commit_reported_as_refused_is_detected() {
     // A successful commit reported as refused counts an attempt for an applied message.
     all_fail(None, Some(Defect::CommitReportsRefused), &["once::applied_once_and_confirmed"]);
 }
 
 #[test]
-fn a_claim_that_is_kept_though_its_handler_did_not_run() {
+fn claim_kept_for_an_unhandled_message_is_detected() {
     all_fail(None, Some(Defect::UnclaimIsNoOp), &["batch::a_slow_batch_commits_in_parts"]);
 }
 
 #[test]
-fn failures_that_are_not_forgotten() {
+fn uncleared_failure_count_is_detected() {
     all_fail(None, Some(Defect::ForgetIsNoOp), &["failure::attempts_used_up_are_parked_with_diagnostics"]);
 }
 
 #[test]
-fn a_broker_that_settles_neighbours() {
+fn cumulative_acknowledgement_is_detected() {
     let names = ["parallel::h23_settling_out_of_order_returns_only_the_open_one"];
     all_fail(Some(Broken::AckTakesAllBefore), None, &names);
 }
 
 #[test]
-fn a_broker_that_confirms_what_nobody_gets() {
+fn confirmed_unroutable_dead_letter_is_detected() {
     let names = ["outage::a_missing_dead_letter_destination_keeps_the_original"];
     all_fail(Some(Broken::UnroutableSaysOk), None, &names);
 }
 
 #[test]
-fn a_broker_that_does_not_wait() {
+fn ignored_redelivery_delay_is_detected() {
     all_fail(Some(Broken::AfterComesAtOnce), None, &["once::a_failure_comes_again_and_is_applied_once"]);
 }
 
 #[test]
-fn starts_that_are_never_forgotten() {
+fn uncleared_start_count_is_detected() {
     all_fail(None, Some(Defect::StartsAreNeverForgotten), &["crash::an_orderly_end_forgets_the_starts"]);
 }
 
 #[test]
-fn starts_that_are_not_counted() {
+fn uncounted_starts_are_detected() {
     let names = ["crash::a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied"];
     all_fail(None, Some(Defect::StartsAreNotCounted), &names);
 }
 
 #[test]
-fn a_broker_that_calls_what_is_new_handed_out_before() {
+fn first_delivery_flagged_as_redelivered_is_detected() {
     all_fail(Some(Broken::FirstSaysAgain), None, &["crash::the_clean_path_counts_no_start"]);
 }
 
 #[test]
-fn a_tier_that_does_not_wait() {
+fn retry_tier_without_delay_is_detected() {
     let names = ["retry::it_comes_again_in_time_and_as_it_was_until_it_is_parked"];
     all_fail(Some(Broken::TierComesAtOnce), None, &names);
 }
 
 #[test]
-fn a_way_back_that_leads_to_everybody() {
+fn retry_routed_to_every_consumer_is_detected() {
     all_fail(Some(Broken::AgainToEverybody), None, &["retry::it_comes_again_to_its_own_consumer_alone"]);
 }
 
 #[test]
-fn a_broker_that_keeps_what_was_moved_to_a_tier() {
+fn ignored_acknowledgement_is_detected() {
     let names = ["retry::what_waits_at_the_broker_takes_no_place_of_the_prefetch"];
     all_fail(Some(Broken::AckForgets), None, &names);
 }
 
 #[test]
-fn a_broker_that_loses_what_waits_for_its_next_attempt() {
+fn loss_of_released_messages_is_detected() {
     let names = [
         "retry::a_class_with_delays_is_tried_again_and_others_are_not",
         "keys::a_blocked_key_is_given_back_at_a_shutdown",
@@ -159,13 +159,13 @@ fn a_broker_that_loses_what_waits_for_its_next_attempt() {
 }
 
 #[test]
-fn letters_that_vanish() {
+fn loss_of_dead_letters_is_detected() {
     let names = ["retry::whoever_wants_to_know_is_told_once_of_each_letter"];
     all_fail(Some(Broken::DeadLettersVanish), None, &names);
 }
 
 #[test]
-fn a_broker_that_loses_keys() {
+fn loss_of_keys_is_detected() {
     let names = [
         "keys::their_order_holds_over_failures",
         "keys::their_order_holds_where_batches_are_halved",
@@ -176,6 +176,6 @@ fn a_broker_that_loses_keys() {
 }
 
 #[test]
-fn a_broker_that_hands_out_the_newest_first() {
+fn reversed_delivery_order_is_detected() {
     all_fail(Some(Broken::OrderReversed), None, &["keys::a_blocked_key_comes_again_with_its_connection"]);
 }

@@ -19,16 +19,16 @@ use xtask::services::{kafka, pulsar, rabbitmq, rocketmq};
 use self::collector::{Collector, attribute};
 
 /// Both the id and the handler's error try to forge a log line.
-const HOSTILE: &str = "order-1\nforged\u{1b}[2J";
+const LOG_INJECTION: &str = "order-1\nforged\u{1b}[2J";
 
-struct Shop {
+struct Fixture {
     store: SqliteInbox,
     broker: Arc<dyn Broker>,
     orders: Subscription,
     _folder: TempDir,
 }
 
-impl Shop {
+impl Fixture {
     async fn open(broker: Arc<dyn Broker>) -> Self {
         let folder = TempDir::new().unwrap();
         let store =
@@ -81,16 +81,16 @@ fn fail_once() -> impl Fn() -> Result<Handled, Failure> {
         if has_failed.swap(true, Ordering::Relaxed) {
             Ok(Handled::Applied)
         } else {
-            Err(Failure::transient(HOSTILE))
+            Err(Failure::transient(LOG_INJECTION))
         }
     }
 }
 
 async fn one_trace_reaches_the_retried_handler(broker: Arc<dyn Broker>, is_leased: bool) {
-    let (collector, shop, work) = (Collector::install(), Shop::open(broker).await, fail_once());
+    let (collector, fixture, work) = (Collector::install(), Fixture::open(broker).await, fail_once());
     // Not every broker accepts control characters in an id.
-    let (system, store) = (shop.broker.product(), shop.store.clone());
-    shop.checkout(if system == "memory" { HOSTILE } else { "order-1" }).await;
+    let (system, store) = (fixture.broker.product(), fixture.store.clone());
+    fixture.checkout(if system == "memory" { LOG_INJECTION } else { "order-1" }).await;
     let consumer = if is_leased {
         Consumer::leased(store, lease_fn(move |_, _| std::future::ready(work())))
     } else {
@@ -99,7 +99,7 @@ async fn one_trace_reaches_the_retried_handler(broker: Arc<dyn Broker>, is_lease
             handler_fn(move |_: &mut SqliteConnection, _| Box::pin(std::future::ready(work()))),
         )
     };
-    shop.run(consumer, 1).await;
+    fixture.run(consumer, 1).await;
 
     let [checkout] = collector.spans("checkout");
     let [publish] = collector.spans_of(SpanKind::Producer);
@@ -152,14 +152,18 @@ async fn in_lease_mode() {
 }
 
 #[tokio::test]
-async fn a_batch_links_to_each_message() {
-    let (collector, shop) = (Collector::install(), Shop::open(memory().await).await);
-    shop.checkout("order-1").await;
-    shop.checkout("order-2").await;
+async fn batch_span_links_to_each_message() {
+    let (collector, fixture) = (Collector::install(), Fixture::open(memory().await).await);
+    fixture.checkout("order-1").await;
+    fixture.checkout("order-2").await;
     let handler = batch_fn(|_: &mut SqliteConnection, all| {
         Box::pin(std::future::ready(Ok(vec![Handled::Applied; all.len()])))
     });
-    shop.run(Consumer::batch(shop.store.clone(), handler).max_batch(2).max_wait(Duration::from_secs(60)), 2)
+    fixture
+        .run(
+            Consumer::batch(fixture.store.clone(), handler).max_batch(2).max_wait(Duration::from_secs(60)),
+            2,
+        )
         .await;
     let ([batch], checkouts) = (collector.spans("process traced"), collector.spans::<2>("checkout"));
     let linked: Vec<_> = batch.links.iter().map(|link| link.span_context.trace_id()).collect();

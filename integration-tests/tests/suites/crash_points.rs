@@ -68,18 +68,18 @@ fn at_every_seam<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> V
         for (seam, side) in seams.flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
             let product = format!("{}_{}", broker.product(), books.product());
             let name = format!("{product}::{fault:?}_{side:?}_{seam:?}_in_batches_of_{batch}").to_lowercase();
-            let run = move |world: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
+            let run = move |fixture: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
                 let script = Script::record().at(seam, side, 0, fault);
-                Box::pin(async move { twice(&world, &script, (seam, side), fault, batch).await })
+                Box::pin(async move { run_and_restart(&fixture, &script, (seam, side), fault, batch).await })
             };
-            trials.push(trial(name, broker, books, failures, held, run));
+            trials.push(trial(name, broker, books, failures, local_delays, run));
         }
     }
     trials
 }
 
 /// Delays short enough to be held in the client.
-fn held() -> Result<RetryPolicy, ConfigError> {
+fn local_delays() -> Result<RetryPolicy, ConfigError> {
     RetryPolicy::new([Duration::from_millis(100); 3])
 }
 
@@ -96,9 +96,9 @@ fn trial<B: Books>(
     let body = move || -> BoxFuture<'static, TestResult> {
         let (broker, books) = (Arc::clone(&broker), Arc::clone(&books));
         Box::pin(async move {
-            let world = Arc::new(Fixture::new(&*broker, &*books, failures, retry()?).await?);
-            let result = run(Arc::clone(&world)).await;
-            world.stage.strike().await?;
+            let fixture = Arc::new(Fixture::new(&*broker, &*books, failures, retry()?).await?);
+            let result = run(Arc::clone(&fixture)).await;
+            fixture.stage.strike().await?;
             result
         })
     };
@@ -107,23 +107,23 @@ fn trial<B: Books>(
 }
 
 /// Runs with the fault, then without.
-async fn twice<B: Books>(
-    world: &Fixture<B>,
+async fn run_and_restart<B: Books>(
+    fixture: &Fixture<B>,
     script: &Script,
     target: (Seam, Side),
     fault: Fault,
     batch: usize,
 ) -> TestResult {
-    let end = world.run(script, batch).await?;
+    let end = fixture.run(script, batch).await?;
     if fault == Fault::Crash && end != RunEnd::Crashed {
         return Err(format!("expected a crash, got {end:?}").into());
     }
     if !script.trace().iter().any(|point| (point.seam, point.side) == target) {
         return Err("the run never reached this point".into());
     }
-    let second = world.run(&Script::record(), batch).await?;
+    let second = fixture.run(&Script::record(), batch).await?;
     if second != RunEnd::Drained {
         return Err(format!("after {end:?} the restart ended with {second:?}").into());
     }
-    world.harness.check().await
+    fixture.harness.check().await
 }

@@ -1,11 +1,11 @@
 //! Failing messages on every broker: process crashes, thousands of mixed failures, and missing destinations.
 
-mod fatal;
+mod classes;
+mod crashing;
+mod fixture;
+mod missing_destination;
 mod mixed;
-mod nowhere;
-mod place;
-mod remove;
-mod table;
+mod operator;
 
 use std::time::Duration;
 
@@ -19,17 +19,22 @@ const DEADLINE: Duration = Duration::from_secs(1800);
 
 pub(crate) fn trials() -> Vec<Trial> {
     let trials = ALL.into_iter().flat_map(|product| {
-        let mut missing_tier = on(product, "without_a_tier_the_original_stays", nowhere::tier);
+        let mut missing_tier =
+            on(product, "missing_retry_tier_keeps_the_original", missing_destination::tier);
         if product == Product::SqlQueue {
             let reason = "failed messages wait in the source".into();
             missing_tier = missing_tier.without(Absent { what: "retry tiers".into(), reason });
         }
         [
-            on(product, "a_message_that_ends_its_process_is_parked_alone", fatal::with_id),
-            on(product, "a_message_that_ends_its_process_is_parked_without_an_id", fatal::without_id),
+            on(product, "crashing_message_is_dead_lettered_alone", crashing::with_id),
+            on(product, "crashing_message_without_an_id_is_dead_lettered_alone", crashing::without_id),
             on(product, "thousands_of_every_kind_are_all_accounted_for", mixed::accounted_for),
-            on(product, "each_class_goes_its_way", table::each_class),
-            on(product, "without_a_place_for_letters_the_original_stays", nowhere::letters),
+            on(product, "each_failure_class_follows_its_retry_policy", classes::each_class),
+            on(
+                product,
+                "missing_dead_letter_destination_keeps_the_original",
+                missing_destination::dead_letters,
+            ),
             missing_tier,
         ]
     });

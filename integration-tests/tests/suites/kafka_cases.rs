@@ -1,20 +1,20 @@
 //! Kafka consumer groups under rebalances, slow handlers, kills, outages, topic changes and other clients' records.
 
-mod between;
 mod close;
+mod copies;
+mod empty_metadata;
 mod fenced;
-mod foreign;
-mod forgotten;
-mod hops;
+mod fixture;
 mod killed;
-mod logs;
 mod members;
-mod place;
+mod offset_fetch;
+mod offset_gaps;
 mod positions;
+mod prefetch;
+mod protocol_proxy;
+mod python_client;
 mod records;
-mod room;
-mod slow;
-mod stuck;
+mod slow_handlers;
 mod threads;
 mod topics;
 
@@ -24,16 +24,16 @@ pub(crate) fn trials() -> Vec<Trial> {
     let trials = [
         close::trials(),
         fenced::trials(),
-        forgotten::trials(),
-        hops::trials(),
+        empty_metadata::trials(),
+        copies::trials(),
         killed::trials(),
-        logs::trials(),
+        offset_gaps::trials(),
         members::trials(),
         positions::trials(),
         records::trials(),
-        room::trials(),
-        slow::trials(),
-        stuck::trials(),
+        prefetch::trials(),
+        slow_handlers::trials(),
+        offset_fetch::trials(),
         topics::trials(),
     ];
     trials.into_iter().flatten().collect()

@@ -9,12 +9,12 @@ mod support;
 mod crash_points;
 mod failures;
 mod fixtures;
-mod foreign_letters;
 mod kafka_cases;
-mod mortal_relays;
+mod manual_replay;
 mod outage;
 mod pulsar_cases;
 mod read_only_users;
+mod relay_crashes;
 mod rocketmq_cases;
 
 use std::process::ExitCode;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::trial::{self, Trial};
 use aftercommit_integration_tests::suites::{self, under};
-use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_rabbitmq::QueueType;
 
 use fixtures::{kafka, memory, pulsar, rabbitmq, rocketmq, sqlqueue};
@@ -31,7 +31,7 @@ use fixtures::{kafka, memory, pulsar, rabbitmq, rocketmq, sqlqueue};
 fn main() -> ExitCode {
     let rabbitmq = |queue_type| -> Arc<dyn BrokerFixture> { Arc::new(rabbitmq::Fixture { queue_type }) };
     let groups = [
-        ("on_memory", inbox_and_relay(memory::Fixture { patience: PATIENCE, ..memory::Fixture::default() })),
+        ("on_memory", inbox_and_relay(memory::Fixture { patience: TIMEOUT, ..memory::Fixture::default() })),
         ("on_sqlqueue", inbox_and_relay(sqlqueue::Fixture)),
         ("on_rabbitmq", suites::trials(&rabbitmq(QueueType::Quorum), &rabbitmq(QueueType::Classic))),
         ("on_kafka", inbox_and_relay(kafka::Fixture::default())),
@@ -39,9 +39,9 @@ fn main() -> ExitCode {
         ("on_rocketmq", inbox_and_relay(rocketmq::Fixture::default())),
         ("crash_points", crash_points::trials()),
         ("failures", failures::trials()),
-        ("foreign_letters", foreign_letters::trials()),
+        ("manual_replay", manual_replay::trials()),
         ("kafka_cases", kafka_cases::trials()),
-        ("mortal_relays", mortal_relays::trials()),
+        ("relay_crashes", relay_crashes::trials()),
         ("outage", outage::trials()),
         ("pulsar_cases", pulsar_cases::trials()),
         ("read_only_users", read_only_users::trials()),

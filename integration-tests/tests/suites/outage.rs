@@ -12,7 +12,7 @@ use crate::support::{TestResult, trial};
 const DEADLINE: Duration = Duration::from_secs(900);
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let name = "consumption_pauses_without_an_attempt_and_goes_on_by_itself";
+    let name = "consumption_pauses_and_resumes_without_spending_an_attempt";
     ALL.map(|product| trial(name, DEADLINE, move || short_outage(product)).under(product.name())).into()
 }
 

@@ -3,8 +3,8 @@
 mod batches;
 mod changes;
 mod failing;
-mod foreign;
-mod place;
+mod fixture;
+mod python_client;
 mod records;
 
 use aftercommit_conformance::trial::Trial;

@@ -16,7 +16,7 @@ use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_integration_tests::books::PostgresBooks;
 use aftercommit_integration_tests::node;
 use aftercommit_integration_tests::products::connect;
-use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use serde_json::json;
@@ -68,7 +68,7 @@ impl Orders {
     }
 
     async fn until_applied(&self, ids: &[&str]) {
-        until("the effects", PATIENCE, || async {
+        until("the effects", TIMEOUT, || async {
             let effects = self.ledger.effects().await.unwrap();
             let found = Vec::from_iter(effects.iter().map(|effect| String::from_utf8_lossy(&effect.id)));
             (found == ids).then_some(()).ok_or(format!("{found:?}"))
@@ -164,7 +164,7 @@ async fn rabbitmq() -> Result<(), BoxError> {
         let consumer =
             Consumer::new(orders.ledger.store().await?, FaultyHandler::new(orders.clone(), script.clone()));
         let running = consumer.start(Arc::clone(&reader), subscription.clone()).await?;
-        node.empties("orders").await;
+        node.wait_until_empty("orders").await;
         assert_eq!(orders.ledger.waiting().await?, 3);
         script.release();
         orders.until_applied(&IDS).await;

@@ -1,4 +1,4 @@
-//! H29: handlers that outlast RocketMQ's invisible time, on the shared server with its default settings.
+//! Handlers that outlast RocketMQ's invisible time, on the shared server with its default settings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use aftercommit_core::dead_letter::header;
 use aftercommit_core::{BoxError, Broker, Destination, Message, RetryPolicy, Subscription, envelope};
 use aftercommit_inbox::Running;
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{self, Step, TestHandler, outcomes, settlements};
 use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::test_consumer::{self, Step, TestHandler, outcomes, settlements};
 use aftercommit_integration_tests::unique_suffix;
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use tokio::sync::Semaphore;
 
 use crate::support::{DEADLINE, TestResult, trial};
@@ -21,9 +21,9 @@ const ID: &str = "evt-1";
 
 pub(crate) fn trials() -> Vec<Trial> {
     vec![
-        trial("h29_a_slow_handler_runs_once_while_its_message_is_renewed", DEADLINE, renewed),
-        trial("h29_a_handler_that_loses_its_message_has_one_effect", DEADLINE, expired),
-        trial("h29_the_id_is_the_same_in_every_retry_and_the_dead_letter", DEADLINE, retried),
+        trial("slow_handler_runs_once_while_its_message_is_renewed", DEADLINE, renewed),
+        trial("handler_that_loses_its_message_has_one_effect", DEADLINE, expired),
+        trial("id_is_the_same_in_every_retry_and_the_dead_letter", DEADLINE, retried),
         trial("only_a_new_consumer_is_refused_without_a_name_server", DEADLINE, without_name_server),
     ]
 }
@@ -41,7 +41,7 @@ impl Setup {
     async fn new(retry: RetryPolicy) -> Result<Self, BoxError> {
         let url = Product::RocketMq.url("");
         let address = url.trim_start_matches("rocketmq://").split('?').next().unwrap_or_default();
-        let name = format!("h29-{}", unique_suffix());
+        let name = format!("renewal-{}", unique_suffix());
         let subscription = Subscription::new(&name, &name)?.with_retry(retry);
         let broker = products::connect(&url).await?;
         broker.declare(&subscription).await?;
@@ -55,7 +55,7 @@ impl Setup {
             proxy: Proxy::start(address.parse()?)?,
             broker,
             subscription,
-            database: member::database().await?,
+            database: test_consumer::database().await?,
         })
     }
 
@@ -68,12 +68,12 @@ impl Setup {
 
     async fn until_settled(&self, result: &str) {
         let name = self.subscription.consumer.as_str();
-        until_true(&format!("a {result} settlement"), PATIENCE, || settlements(name, result) > 0).await;
+        until_true(&format!("a {result} settlement"), TIMEOUT, || settlements(name, result) > 0).await;
     }
 
     async fn has_one_effect(self) {
-        self.database.has_one_effect_each(&[ID.to_owned()], PATIENCE).await;
-        self.database.no_attempt_was_spent().await;
+        self.database.expect_one_effect_each(&[ID.to_owned()], TIMEOUT).await;
+        self.database.assert_no_failed_attempts().await;
         self.database.drop_schema().await;
     }
 }
@@ -84,7 +84,7 @@ async fn renewed() -> TestResult {
     let handler = TestHandler::new(|_| Step::Slow(Duration::from_secs(25)));
     let (first, second) = (setup.start(&handler).await?, setup.start(&handler).await?);
     setup.until_settled("confirmed").await;
-    tokio::try_join!(member::end(first), member::end(second))?;
+    tokio::try_join!(test_consumer::shut_down(first), test_consumer::shut_down(second))?;
     assert_eq!((handler.count(), outcomes(setup.subscription.consumer.as_str(), "duplicate")), (1, 0));
     // An acknowledgement with an outdated handle is confirmed too, but the message returns after the invisible time.
     let mut source = setup.broker.source(&setup.subscription).await?;
@@ -115,7 +115,7 @@ async fn expired() -> TestResult {
     setup.until_settled("lost").await;
     setup.proxy.accept()?;
     setup.until_settled("confirmed").await;
-    member::end(running).await?;
+    test_consumer::shut_down(running).await?;
     assert_eq!((handler.count(), outcomes(setup.subscription.consumer.as_str(), "duplicate")), (1, 1));
     setup.has_one_effect().await;
     Ok(())
@@ -129,7 +129,7 @@ async fn without_name_server() -> TestResult {
     assert!(refusal.contains("accept_start_position"), "{refusal}");
     let first = setup.start(&handler).await?;
     setup.until_settled("confirmed").await;
-    tokio::try_join!(member::end(first), member::end(start().await?))?;
+    tokio::try_join!(test_consumer::shut_down(first), test_consumer::shut_down(start().await?))?;
     setup.has_one_effect().await;
     Ok(())
 }
@@ -140,13 +140,14 @@ async fn retried() -> TestResult {
             .await?;
     let handler = TestHandler::new(|_| Step::Fail);
     let running = setup.start(&handler).await?;
-    until_true("the dead letter", PATIENCE, || outcomes(setup.subscription.consumer.as_str(), "parked") == 1)
+    until_true("the dead letter", TIMEOUT, || outcomes(setup.subscription.consumer.as_str(), "parked") == 1)
         .await;
-    member::end(running).await?;
-    assert_eq!(handler.seen().iter().map(member::id).collect::<Vec<_>>(), [ID; 4]);
-    let letter = setup.broker.dead_letters(&setup.subscription).await?.recv(1).await?.into_vec().remove(0);
-    assert_eq!(member::id(&letter.message), ID);
-    assert_eq!(envelope::text(&letter.message.headers, header::MESSAGE_ID).as_deref(), Some(ID));
+    test_consumer::shut_down(running).await?;
+    assert_eq!(handler.seen().iter().map(test_consumer::id).collect::<Vec<_>>(), [ID; 4]);
+    let dead_letter =
+        setup.broker.dead_letters(&setup.subscription).await?.recv(1).await?.into_vec().remove(0);
+    assert_eq!(test_consumer::id(&dead_letter.message), ID);
+    assert_eq!(envelope::text(&dead_letter.message.headers, header::MESSAGE_ID).as_deref(), Some(ID));
     setup.database.drop_schema().await;
     Ok(())
 }

@@ -18,10 +18,10 @@ pub(crate) async fn run(inbox: PgInbox, url: &str, source: &str) {
         .ids(IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() })
         .lanes(4)
         .max_batch(5)
-        .on_dead_letter(|parked| {
+        .on_dead_letter(|dead_letter| {
             // Flush, because the next message may abort this process.
             let mut out = std::io::stdout().lock();
-            writeln!(out, "dead-lettered {}", parked.class).and_then(|()| out.flush()).unwrap();
+            writeln!(out, "dead-lettered {}", dead_letter.class).and_then(|()| out.flush()).unwrap();
         });
     let running = consumer.start(broker, crash_process::subscription(source)).await.unwrap();
     panic!("the consumer ended: {:?}", running.ended().await);

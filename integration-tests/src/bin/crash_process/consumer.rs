@@ -11,7 +11,7 @@ use aftercommit_core::{Failure, IdPolicy, Message, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_integration_tests::database::effect;
 use aftercommit_integration_tests::products;
-use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_rabbitmq::Config;
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
@@ -36,9 +36,8 @@ pub(crate) async fn run(inbox: PgInbox, url: &str, queue: &str, seam: &str) {
     let (broker, ids) = if url.starts_with("kafka") {
         (products::connect(url).await.unwrap(), IdPolicy::position())
     } else {
-        let config = Config::new(url).and_then(|config| config.with_connect_timeout(PATIENCE));
-        let config =
-            config.and_then(|config| config.with_publish_deadline(PATIENCE)).expect("a RabbitMQ URL");
+        let config = Config::new(url).and_then(|config| config.with_connect_timeout(TIMEOUT));
+        let config = config.and_then(|config| config.with_publish_deadline(TIMEOUT)).expect("a RabbitMQ URL");
         (aftercommit_rabbitmq::connect(config).await.unwrap(), IdPolicy::default())
     };
     let store = FaultyStore::new(inbox, script.clone());

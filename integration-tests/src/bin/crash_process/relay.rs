@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::faults::{Fault, FaultyBroker, FaultyOutbox, Script, Seam, Side};
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_integration_tests::{crash_process, products};
 use aftercommit_sql::PgOutbox;
 use rustix::process::{Signal, getpid, kill_process};
@@ -48,7 +48,7 @@ pub(crate) async fn run(outbox: PgOutbox, url: &str, fault: &[&str]) {
     script.release();
     let writes =
         || script.trace().iter().any(|point| (point.seam, point.side) == (Seam::Complete, Side::After));
-    until_true("the relay records its results", PATIENCE, writes).await;
+    until_true("the relay records its results", TIMEOUT, writes).await;
     running.shut_down();
     running.ended().await.unwrap();
 }

@@ -38,7 +38,7 @@ impl KafkaServer {
     }
 
     /// `None` while the broker is unavailable.
-    pub(crate) async fn ask<T: Send + 'static>(
+    pub(crate) async fn operate<T: Send + 'static>(
         &self,
         what: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
     ) -> Option<T> {
@@ -50,7 +50,7 @@ impl KafkaServer {
     pub(crate) async fn is_drained(&self, group: &str, topic: &str, partitions: usize) -> Result<(), String> {
         let (group, topic) = (group.to_owned(), topic.to_owned());
         let lag = self
-            .ask(move |operator| operator.lag(&group, &topic))
+            .operate(move |operator| operator.lag(&group, &topic))
             .await
             .ok_or("the broker is unavailable")?;
         if lag.len() == partitions && lag.values().all(|lag| lag.offsets() == 0) {
@@ -62,7 +62,7 @@ impl KafkaServer {
     /// The number of messages in a topic; `None` while the broker is unavailable.
     pub(crate) async fn depth(&self, topic: &str) -> Option<usize> {
         let topic = topic.to_owned();
-        let ends = self.ask(move |operator| operator.ends(&topic)).await?;
+        let ends = self.operate(move |operator| operator.ends(&topic)).await?;
         let depth = ends.values().map(|ends| ends.end - ends.first).sum::<i64>();
         Some(usize::try_from(depth).expect("not negative"))
     }

@@ -11,13 +11,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::super::history::Finding;
 use super::super::load;
-use super::account::Due;
-use super::{Kafka, panic_at};
+use super::checker::Due;
+use super::{Kafka, assert_no_findings};
 use crate::database::Database;
 
 const EVERY: Duration = Duration::from_millis(50);
 /// The timeout of a database query.
-const PATIENCE: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Checks until stopped.
 pub(super) async fn watch(kafka: &Kafka, db: &Database, stop: &CancellationToken) {
@@ -37,25 +37,25 @@ pub(super) async fn watch(kafka: &Kafka, db: &Database, stop: &CancellationToken
 /// Returns the number of messages checked; `None` while the broker or the database is unavailable.
 pub(super) async fn check(kafka: &Kafka, db: &Database, conn: &mut Option<PgConnection>) -> Option<usize> {
     let committed = kafka.committed().await?;
-    let (went_back, due) = {
-        let mut account = kafka.account.lock().unwrap_or_else(PoisonError::into_inner);
-        (account.note(&committed), account.due())
+    let (decreases, due) = {
+        let mut checker = kafka.checker.lock().unwrap_or_else(PoisonError::into_inner);
+        (checker.note(&committed), checker.due())
     };
     // After a broker restart, offsets occasionally decrease, for reasons not yet known. No message is lost; the
     // messages in between are redelivered.
     if kafka.server.was_down() {
-        went_back.iter().for_each(|finding| println!("soak: after a broker restart, {finding}"));
+        decreases.iter().for_each(|finding| println!("soak: after a broker restart, {finding}"));
     } else {
-        panic_at(&went_back);
+        assert_no_findings(&decreases);
     }
     // Query immediately, because a missing effect could be applied moments later.
-    let Ok(Ok(applied)) = timeout(PATIENCE, applied(db, conn, &due)).await else {
+    let Ok(Ok(applied)) = timeout(QUERY_TIMEOUT, applied(db, conn, &due)).await else {
         *conn = None;
         return None;
     };
-    let mut account = kafka.account.lock().unwrap_or_else(PoisonError::into_inner);
-    let findings: Vec<Finding> = account.verify(&due, &applied);
-    panic_at(&findings);
+    let mut checker = kafka.checker.lock().unwrap_or_else(PoisonError::into_inner);
+    let findings: Vec<Finding> = checker.verify(&due, &applied);
+    assert_no_findings(&findings);
     Some(due.len())
 }
 
@@ -70,7 +70,7 @@ async fn applied(
     }
     let conn = match conn {
         Some(conn) => conn,
-        None => conn.insert(PgConnection::connect_with(&db.outside()).await?),
+        None => conn.insert(PgConnection::connect_with(&db.observer()).await?),
     };
     let ids: Vec<String> = due.iter().map(|due| load::id(due.number)).collect();
     let sql = "SELECT DISTINCT message_id FROM effects WHERE message_id = ANY ($1)";

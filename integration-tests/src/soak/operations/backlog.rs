@@ -103,7 +103,7 @@ impl Backlog {
         history::in_order(self.effects.iter().map(|&number| (number, self.key(number))))
     }
 
-    pub(super) fn lost_or_doubled(&self) -> Vec<Finding> {
+    pub(super) fn lost_or_duplicated(&self) -> Vec<Finding> {
         let numbers = |(partition, &published)| (partition..).step_by(self.partitions.len()).take(published);
         history::once(&self.published.iter().enumerate().flat_map(numbers).collect(), &self.effects)
     }

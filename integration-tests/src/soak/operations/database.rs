@@ -68,7 +68,7 @@ impl PrivateDatabase {
         let node = node::postgres("").await;
         let schema = Box::new(Database::create(&node.url(), "operations").await);
         schema.run("ALTER TABLE effects ADD COLUMN number bigserial").await;
-        Self::Postgres { node, pool: PgPoolOptions::new().connect_lazy_with(schema.outside()), schema }
+        Self::Postgres { node, pool: PgPoolOptions::new().connect_lazy_with(schema.observer()), schema }
     }
 
     async fn mysql(flavor: Flavor) -> Self {
@@ -149,11 +149,11 @@ impl PrivateDatabase {
     }
 
     /// Asserts that no failed attempt is recorded.
-    pub(super) async fn no_attempt_was_spent(&self) {
+    pub(super) async fn assert_no_failed_attempts(&self) {
         const SPENT: &str = "SELECT CONVERT(concat_ws(': ', message_id, last_error) USING utf8mb4) \
             FROM inbox_attempts WHERE failures > 0";
         match self {
-            Self::Postgres { schema, .. } => schema.no_attempt_was_spent().await,
+            Self::Postgres { schema, .. } => schema.assert_no_failed_attempts().await,
             Self::MySql { pool, .. } => {
                 let spent: Vec<String> = sqlx::query_scalar(SPENT).fetch_all(pool).await.expect("attempts");
                 assert!(spent.is_empty(), "attempts were spent: {spent:?}");

@@ -112,7 +112,7 @@ async fn consume<S: InboxStore<Connection: Statements> + RetentionStore>(
         tokio::spawn(log_health(running.health()));
         Ok(running)
     };
-    process::runs(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
+    process::run(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
 }
 
 async fn log_health(health: Health) {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The line prefix that marks each start of a member in its log.
-pub(crate) const BEGINS: &str = "process ";
+pub(crate) const START_MARKER: &str = "process ";
 
 /// Positions in delivery order, by process and session.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ impl Arrivals {
     fn add(&mut self, log: &str) {
         let mut process = 0;
         for line in log.lines() {
-            if let Some(id) = line.strip_prefix(BEGINS).and_then(|id| id.parse().ok()) {
+            if let Some(id) = line.strip_prefix(START_MARKER).and_then(|id| id.parse().ok()) {
                 process = id;
             } else if line.contains(": message received ") {
                 let (session, position) = (field(line, "line="), field(line, "position="));
@@ -61,12 +61,12 @@ mod tests {
         2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: message received topic=t line=0 position=\"1:1:0\"\n\
         2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: message received topic=t line=0 position=\"1:2:0\"\n\
         process 8\n\
-        2026-01-01T00:00:00Z  WARN somebody: else\n\
+        2026-01-01T00:00:00Z  WARN other: unrelated\n\
         2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: message received topic=t line=0 position=\"1:2:0\"\n\
         2026-01-01T00:00:00Z TRACE aftercommit_pulsar::source::session: message received topic=t line=0 position=\"1:1:0\"\n";
 
     #[test]
-    fn only_what_the_broker_sent_so_is_its_doing() {
+    fn overtaking_is_reported_only_for_the_process_that_saw_it() {
         let mut arrivals = Arrivals::default();
         arrivals.add(LOG);
         assert!(!arrivals.overtook(7, "1:2:0", "1:1:0"));

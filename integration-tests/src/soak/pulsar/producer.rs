@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::super::foreign::Producer;
 use super::super::load;
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The messages that have a receipt.
 #[derive(Clone, Default)]
@@ -15,7 +15,7 @@ pub(super) struct Reported(Arc<Mutex<BTreeSet<usize>>>);
 
 impl Reported {
     /// The published messages without a receipt.
-    pub(super) fn lacks(&self, published: usize) -> Vec<usize> {
+    pub(super) fn missing(&self, published: usize) -> Vec<usize> {
         let reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         (0..published).filter(|number| !reported.contains(number)).collect()
     }
@@ -29,5 +29,5 @@ pub(super) fn start(url: &str, topic: &str, reported: &Reported) -> Producer {
         let number = load::number(line).unwrap_or_else(|| panic!("not a report: {line}"));
         reported.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
     };
-    Producer::start(python, "produce_pulsar.py", [url, topic], PATIENCE, report)
+    Producer::start(python, "produce_pulsar.py", [url, topic], FLUSH_TIMEOUT, report)
 }

@@ -14,7 +14,7 @@ use crate::node::{self, Private};
 use crate::until::until;
 
 /// The timeout of an operation, allowing for broker restarts.
-const PATIENCE: Duration = Duration::from_secs(120);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The broker disconnects a member after one to two seconds of silence, which is shorter than a freeze. The bookie
 /// accepts messages as large as the broker does.
@@ -41,7 +41,7 @@ impl PulsarServer {
         Self { node, proxies, operator }
     }
 
-    pub(super) async fn ask<T: Send + 'static>(
+    pub(super) async fn operate<T: Send + 'static>(
         &self,
         what: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
     ) -> xtask::Result<T> {
@@ -70,7 +70,7 @@ impl Server for PulsarServer {
 
     async fn unload(&self) {
         // This fails harmlessly while the broker is down.
-        let _ = self.ask(|operator| operator.unload(TOPIC)).await;
+        let _ = self.operate(|operator| operator.unload(TOPIC)).await;
     }
 
     async fn add_partition(&self) {
@@ -79,8 +79,8 @@ impl Server for PulsarServer {
             count if count > u64::from(PARTITIONS) => Ok(()),
             _ => operator.add_partitions(TOPIC, PARTITIONS + 1),
         };
-        until("one more partition", PATIENCE, || async {
-            self.ask(add).await.map_err(|error| error.to_string())
+        until("one more partition", OPERATION_TIMEOUT, || async {
+            self.operate(add).await.map_err(|error| error.to_string())
         })
         .await;
     }

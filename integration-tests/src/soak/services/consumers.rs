@@ -27,18 +27,18 @@ pub(super) async fn inventory(db: &Database, url: &str) -> ExitCode {
     let [subscription, _] = subscriptions();
     let start = || async {
         let outbox = inbox(db)?.outbox();
-        start(db, url, &subscription, deciding(outbox)).await
+        start(db, url, &subscription, inventory_handler(outbox)).await
     };
-    process::runs(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
+    process::run(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
 }
 
 pub(super) async fn orders(db: &Database, url: &str) -> ExitCode {
     let [_, subscription] = subscriptions();
-    let start = || start(db, url, &subscription, noting());
-    process::runs(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
+    let start = || start(db, url, &subscription, orders_handler());
+    process::run(start, ConsumerError::is_retryable, |running, end| running.until(end)).await
 }
 
-fn deciding(outbox: PgOutbox) -> impl Handler<PgInbox> {
+fn inventory_handler(outbox: PgOutbox) -> impl Handler<PgInbox> {
     typed(move |db: &mut PgConnection, order: &Order, _: &Message| {
         let outbox = outbox.clone();
         Box::pin(async move {
@@ -58,7 +58,7 @@ fn deciding(outbox: PgOutbox) -> impl Handler<PgInbox> {
     })
 }
 
-fn noting() -> impl Handler<PgInbox> {
+fn orders_handler() -> impl Handler<PgInbox> {
     typed(|db: &mut PgConnection, decision: &Decision, _: &Message| {
         Box::pin(async move {
             let Decision { order, is_reserved } = *decision;

@@ -40,7 +40,7 @@ pub(super) async fn main(db: &Database, number: i64) -> ExitCode {
         let producer = Producer { number, outbox: inbox(&db)?.outbox(), pool: db.short_wait_pool(1) };
         Ok::<_, aftercommit_core::ConfigError>(producer)
     };
-    process::runs(start, |_| false, |producer, end| producer.run(end)).await
+    process::run(start, |_| false, |producer, end| producer.run(end)).await
 }
 
 struct Producer {
@@ -85,9 +85,9 @@ impl Producer {
             }
         }
         let mut tx = self.pool.begin().await?;
-        let is_undone = round % 8 == 5;
-        self.order(&mut tx, if is_undone { ROLLED_BACK } else { 0 }).await?;
-        if is_undone {
+        let rolls_back = round % 8 == 5;
+        self.order(&mut tx, if rolls_back { ROLLED_BACK } else { 0 }).await?;
+        if rolls_back {
             tx.rollback().await?
         } else {
             tx.commit().await?

@@ -47,7 +47,7 @@ impl Topology for RabbitMq {
 
     async fn is_drained(&self) -> Result<(), String> {
         for queue in &self.queues {
-            self.server.node.is_empty(queue).await.map_err(|found| format!("{queue}: {found}"))?;
+            self.server.node.check_empty(queue).await.map_err(|found| format!("{queue}: {found}"))?;
         }
         Ok(())
     }

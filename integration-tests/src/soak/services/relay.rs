@@ -19,7 +19,7 @@ const LEASE: Duration = Duration::from_secs(13);
 const _: () = assert!(LEASE.as_secs() < LONG_FREEZE.as_secs(), "a long freeze must outlast the lease");
 
 pub(super) async fn main(db: &Database, url: &str) -> ExitCode {
-    process::runs(|| start(db, url), RelayError::is_retryable, |running, end| running.until(end)).await
+    process::run(|| start(db, url), RelayError::is_retryable, |running, end| running.until(end)).await
 }
 
 async fn start(db: &Database, url: &str) -> Result<Running, RelayError> {

@@ -29,17 +29,17 @@ impl Progress {
             let (now, delivered) = (Instant::now(), self.delivered.lock().unwrap());
             let has_progressed = std::mem::replace(&mut count, delivered.len()) < count;
             let is_waiting = !self.confirmed.lock().unwrap().is_subset(&delivered);
-            let complaints = health.not_ready();
-            assert!(health.is_alive(), "{complaints:?}");
-            if !complaints.is_empty() || has_progressed || !is_waiting {
+            let issues = health.not_ready();
+            assert!(health.is_alive(), "{issues:?}");
+            if !issues.is_empty() || has_progressed || !is_waiting {
                 ready_was_true = now;
             }
             assert!(now - ready_was_true < NOT_READY_WITHIN, "ready without progress");
-            if complaints.is_empty() {
+            if issues.is_empty() {
                 progress_while_not_ready = None;
             } else if has_progressed {
                 let since = *progress_while_not_ready.get_or_insert(now);
-                assert!(now - since < NOT_READY_WITHIN, "progress while not ready: {complaints:?}");
+                assert!(now - since < NOT_READY_WITHIN, "progress while not ready: {issues:?}");
             }
         }
     }

@@ -10,7 +10,7 @@ use aftercommit_core::{
 };
 use aftercommit_integration_tests::books::SqliteBooks;
 use aftercommit_integration_tests::crash_harness::{CONSUMER, Harness, Queues, RunEnd, SENT};
-use aftercommit_integration_tests::member::id;
+use aftercommit_integration_tests::test_consumer::id;
 use aftercommit_memory::MemoryBroker;
 use aftercommit_sql::SqliteInbox;
 use async_trait::async_trait;

@@ -1,7 +1,7 @@
 //! A private RabbitMQ node, for inspecting what a killed consumer leaves behind.
 
 use aftercommit_integration_tests::node::{self, Private};
-use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_integration_tests::until::{TIMEOUT, until};
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 use xtask::services::rabbitmq::{Depth, Depths, Node};
@@ -30,13 +30,13 @@ impl Server {
 
     async fn depth(&'static self, queue: &str) -> Result<Depth, String> {
         let queue = queue.to_owned();
-        let asked = spawn_blocking(move || self.depths.of(&queue)).await.unwrap();
-        asked.map_err(|error| error.to_string())
+        let depth = spawn_blocking(move || self.depths.of(&queue)).await.unwrap();
+        depth.map_err(|error| error.to_string())
     }
 
     /// Waits until the broker has requeued the dead consumer's deliveries, and returns the queue depth.
-    pub(crate) async fn until_back(&'static self, queue: &str) -> i64 {
-        until("all deliveries are requeued", PATIENCE, || async {
+    pub(crate) async fn until_requeued(&'static self, queue: &str) -> i64 {
+        until("all deliveries are requeued", TIMEOUT, || async {
             match self.depth(queue).await? {
                 Depth { ready, unsettled: 0 } => Ok(i64::try_from(ready).unwrap()),
                 found => Err(format!("{found:?}")),
@@ -47,7 +47,7 @@ impl Server {
 
     /// Waits until the queue has neither ready nor unacknowledged messages.
     pub(crate) async fn until_settled(&'static self, queue: &str) {
-        until("all messages are settled", PATIENCE, || async {
+        until("all messages are settled", TIMEOUT, || async {
             match self.depth(queue).await?.total() {
                 0 => Ok(()),
                 left => Err(format!("{left} remain")),

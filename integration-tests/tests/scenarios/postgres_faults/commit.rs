@@ -6,11 +6,11 @@ use std::time::Duration;
 use aftercommit_conformance::proxy::{Direction, Pattern, Proxy, Trigger};
 use aftercommit_inbox::Running;
 use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_sql::PgInbox;
 use tokio::time::timeout;
 
-use super::stage::{Stage, ids};
+use super::fixture::{Fixture, ids};
 
 /// The end of the query that commits.
 const COMMIT: &[u8] = b"; COMMIT\0";
@@ -26,57 +26,57 @@ fn committed() -> Pattern {
 }
 
 struct Proxied {
-    stage: Stage,
+    fixture: Fixture,
     proxy: Proxy,
     running: Running,
 }
 
 async fn behind_a_proxy(name: &str, statement_timeout: Duration) -> Proxied {
-    let node = node::common_postgres().await;
-    let stage = Stage::on(&node.url(), name).await;
+    let node = node::shared_postgres().await;
+    let fixture = Fixture::on(&node.url(), name).await;
     let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, node.port()))).unwrap();
-    let db = stage.db.with(|server| server.port(proxy.addr().port()));
-    let options = stage.db.options().statement_timeout(statement_timeout).unwrap();
+    let db = fixture.db.with(|server| server.port(proxy.addr().port()));
+    let options = fixture.db.options().statement_timeout(statement_timeout).unwrap();
     let inbox = PgInbox::with_options(db.pool(6), options);
-    let running = stage.start(stage.lanes_only(inbox)).await;
-    Proxied { stage, proxy, running }
+    let running = fixture.start(fixture.lanes_only(inbox)).await;
+    Proxied { fixture, proxy, running }
 }
 
-async fn holds(proxied: Proxied, fault: Trigger) {
-    let Proxied { stage, proxy, running } = proxied;
+async fn assert_applied_once(proxied: Proxied, fault: Trigger) {
+    let Proxied { fixture, proxy, running } = proxied;
     let ids = ids(60);
     for part in ids.chunks(20) {
-        stage.queue.publish(part).await;
+        fixture.queue.publish(part).await;
     }
-    timeout(PATIENCE, fault.fired()).await.expect("the fault fires");
+    timeout(TIMEOUT, fault.fired()).await.expect("the fault fires");
     // The effect is visible before its lane learns the outcome; a shutdown now would release the message undecided.
-    let decided = || stage.outcomes("applied") + stage.outcomes("duplicate") == 60;
-    until_true("all messages have an outcome", PATIENCE, decided).await;
-    stage.finish_clean([running], &ids).await;
-    assert_eq!(stage.faults("unknown"), 1);
-    assert_eq!(stage.outcomes("applied"), 60, "our own commit was counted as a duplicate");
+    let decided = || fixture.outcomes("applied") + fixture.outcomes("duplicate") == 60;
+    until_true("all messages have an outcome", TIMEOUT, decided).await;
+    fixture.finish_clean([running], &ids).await;
+    assert_eq!(fixture.faults("unknown"), 1);
+    assert_eq!(fixture.outcomes("applied"), 60, "the lane's own commit was counted as a duplicate");
     drop(proxy);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_whose_answer_is_cut_off_has_one_effect() {
-    let proxied = behind_a_proxy("answer", PATIENCE).await;
+async fn commit_whose_response_is_cut_off_has_one_effect() {
+    let proxied = behind_a_proxy("answer", TIMEOUT).await;
     let fault = proxied.proxy.cut_before(Direction::ToClient, committed());
-    holds(proxied, fault).await;
+    assert_applied_once(proxied, fault).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_never_arrives_has_one_effect() {
-    let proxied = behind_a_proxy("arrival", PATIENCE).await;
+async fn commit_that_never_arrives_has_one_effect() {
+    let proxied = behind_a_proxy("arrival", TIMEOUT).await;
     let fault = proxied.proxy.cut_before(Direction::ToServer, Pattern::bytes(COMMIT));
-    holds(proxied, fault).await;
+    assert_applied_once(proxied, fault).await;
 }
 
 /// The connection stays open, so the client must time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_whose_answer_never_comes_has_one_effect() {
+async fn commit_whose_response_times_out_has_one_effect() {
     // The client waits slightly longer than the statement timeout.
     let proxied = behind_a_proxy("silence", Duration::from_secs(10)).await;
     let fault = proxied.proxy.swallow_answers_after(Pattern::bytes(COMMIT));
-    holds(proxied, fault).await;
+    assert_applied_once(proxied, fault).await;
 }

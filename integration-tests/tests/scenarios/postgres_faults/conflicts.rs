@@ -10,10 +10,10 @@ use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 use tokio::time::Instant;
 
-use super::stage::{Stage, id, ids, writes_a_row};
+use super::fixture::{Fixture, id, ids, inserting_handler};
 
 /// Even messages lock the first row and then the second, odd ones the other way round.
-fn locks_two_rows() -> impl Handler<PgInbox> {
+fn row_locking_handler() -> impl Handler<PgInbox> {
     handler_fn(|db: &mut PgConnection, message: &Message| {
         Box::pin(async move {
             let even = id(message).ends_with(['0', '2', '4', '6', '8']);
@@ -30,28 +30,28 @@ fn locks_two_rows() -> impl Handler<PgInbox> {
 const HOT: &str =
     "CREATE TABLE hot (id int PRIMARY KEY, n bigint NOT NULL); INSERT INTO hot VALUES (1, 0), (2, 0)";
 
-/// H07: two consumers that lock two hot rows in opposite order.
+/// Two consumers that lock two hot rows in opposite order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deadlocks_between_two_consumers_cost_no_attempt() {
-    let stage = Stage::new("deadlock").await;
-    stage.db.run(HOT).await;
+    let fixture = Fixture::new("deadlock").await;
+    fixture.db.run(HOT).await;
     let mut running = Vec::new();
     for _ in 0..2 {
-        running.push(stage.start(stage.consumer(locks_two_rows()).lanes(2).max_batch(2)).await);
+        running.push(fixture.start(fixture.consumer(row_locking_handler()).lanes(2).max_batch(2)).await);
     }
     let ids = ids(100);
-    stage.queue.publish(&ids).await;
-    stage.finish_clean(running, &ids).await;
-    assert!(stage.faults("conflict") > 0, "no conflict occurred");
-    assert_eq!(stage.db.number("SELECT min(n) + max(n) FROM hot").await, 200);
+    fixture.queue.publish(&ids).await;
+    fixture.finish_clean(running, &ids).await;
+    assert!(fixture.faults("conflict") > 0, "no conflict occurred");
+    assert_eq!(fixture.db.number("SELECT min(n) + max(n) FROM hot").await, 200);
 }
 
 /// Each message reads both rows and writes one, which causes write skew. Only English server messages are covered,
 /// because the locales for `lc_messages` are usually not generated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h07_a_write_skew_on_hot_rows_costs_no_attempt() {
-    let stage = Stage::new("skew").await;
-    stage.db.run(HOT).await;
+async fn write_skew_on_hot_rows_costs_no_attempt() {
+    let fixture = Fixture::new("skew").await;
+    fixture.db.run(HOT).await;
     let handler = || {
         handler_fn(|db: &mut PgConnection, message: &Message| {
             Box::pin(async move {
@@ -64,26 +64,27 @@ async fn h07_a_write_skew_on_hot_rows_costs_no_attempt() {
             })
         })
     };
-    let strict = stage.db.with(|server| server.options([("default_transaction_isolation", "serializable")]));
+    let strict =
+        fixture.db.with(|server| server.options([("default_transaction_isolation", "serializable")]));
     let mut running = Vec::new();
     for _ in 0..2 {
-        let consumer = stage.consumer_on(strict.inbox(), handler()).lanes(2).max_batch(2);
-        running.push(stage.start(consumer).await);
+        let consumer = fixture.consumer_on(strict.inbox(), handler()).lanes(2).max_batch(2);
+        running.push(fixture.start(consumer).await);
     }
     let ids = ids(200);
-    stage.queue.publish(&ids).await;
-    stage.finish_clean(running, &ids).await;
-    assert!(stage.faults("conflict") > 0, "no conflict occurred");
+    fixture.queue.publish(&ids).await;
+    fixture.finish_clean(running, &ids).await;
+    assert!(fixture.faults("conflict") > 0, "no conflict occurred");
     // Serial execution: each transaction saw all earlier writes.
-    let seen = stage.db.number("SELECT count(DISTINCT note) FROM effects").await;
-    assert_eq!((seen, stage.db.number("SELECT sum(n)::bigint FROM hot").await), (200, 200));
+    let seen = fixture.db.number("SELECT count(DISTINCT note) FROM effects").await;
+    assert_eq!((seen, fixture.db.number("SELECT sum(n)::bigint FROM hot").await), (200, 200));
 }
 
 /// A deferred constraint trigger fails COMMIT, first with a serialisation failure and then with a deadlock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h07_a_serialization_failure_raised_by_commit_itself_costs_no_attempt() {
-    let stage = Stage::new("late").await;
-    stage
+async fn serialization_failure_at_commit_costs_no_attempt() {
+    let fixture = Fixture::new("late").await;
+    fixture
         .db
         .run(
             "CREATE SEQUENCE tries; \
@@ -94,36 +95,38 @@ async fn h07_a_serialization_failure_raised_by_commit_itself_costs_no_attempt() 
             FOR EACH ROW EXECUTE FUNCTION refuse()",
         )
         .await;
-    let running = stage.start(stage.consumer(writes_a_row()).lanes(1)).await;
+    let running = fixture.start(fixture.consumer(inserting_handler()).lanes(1)).await;
     let ids = ids(20);
-    stage.queue.publish(&ids).await;
-    stage.finish_clean([running], &ids).await;
-    assert_eq!(stage.faults("conflict"), 2);
-    assert_eq!(stage.faults("unknown"), 0);
+    fixture.queue.publish(&ids).await;
+    fixture.finish_clean([running], &ids).await;
+    assert_eq!(fixture.faults("conflict"), 2);
+    assert_eq!(fixture.faults("unknown"), 0);
 }
 
 /// The same ids reach two instances in opposite order, in batches. The soak does this for minutes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_of_the_same_ids_in_opposite_order_do_not_deadlock() {
-    let stage = Stage::new("opposite").await;
+    let fixture = Fixture::new("opposite").await;
     let url = xtask::services::rabbitmq::url().unwrap();
-    let other = Queue::on(&url, stage.queue.consumer(), &format!("{}.other", stage.queue.consumer())).await;
+    let other =
+        Queue::on(&url, fixture.queue.consumer(), &format!("{}.other", fixture.queue.consumer())).await;
     let start = async |subscription: &Subscription| {
-        let consumer = stage.consumer(writes_a_row()).max_batch(50).max_wait(Duration::from_millis(20));
-        consumer.start(stage.queue.broker.clone(), subscription.clone()).await.unwrap()
+        let consumer =
+            fixture.consumer(inserting_handler()).max_batch(50).max_wait(Duration::from_millis(20));
+        consumer.start(fixture.queue.broker.clone(), subscription.clone()).await.unwrap()
     };
-    let running = [start(&stage.queue.subscription).await, start(&other.subscription).await];
+    let running = [start(&fixture.queue.subscription).await, start(&other.subscription).await];
     let end = Instant::now() + Duration::from_secs(10);
     let mut all = Vec::new();
     while Instant::now() < end {
         let first = all.len();
         all.extend((first..first + 400).map(|n| format!("evt-{n:06}")));
         let forwards = &all[first..];
-        tokio::join!(stage.queue.publish(forwards), other.publish(forwards.iter().rev()));
+        tokio::join!(fixture.queue.publish(forwards), other.publish(forwards.iter().rev()));
     }
-    stage.finish_clean(running, &all).await;
-    other.is_empty().await;
-    assert_eq!(stage.faults("conflict"), 0, "ordered claims must not deadlock");
-    assert_eq!(stage.outcomes("applied") + stage.outcomes("duplicate"), 2 * all.len() as u64);
-    assert_eq!(stage.outcomes("applied"), all.len() as u64);
+    fixture.finish_clean(running, &all).await;
+    other.wait_until_empty().await;
+    assert_eq!(fixture.faults("conflict"), 0, "ordered claims must not deadlock");
+    assert_eq!(fixture.outcomes("applied") + fixture.outcomes("duplicate"), 2 * all.len() as u64);
+    assert_eq!(fixture.outcomes("applied"), all.len() as u64);
 }

@@ -7,7 +7,7 @@ use aftercommit_core::Message;
 use aftercommit_inbox::{Handled, handler_fn};
 use aftercommit_integration_tests::database::{SHORT_WAIT, effect};
 use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgPool, PgPoolOptions, Postgres};
@@ -15,12 +15,12 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::timeout;
 use xtask::services::postgres::Shutdown;
 
-use super::stage::{Stage, id, ids, quickly, writes_a_row};
+use super::fixture::{Fixture, id, ids, inserting_handler, short_retries};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restart_under_load_costs_no_attempt() {
+async fn restart_under_load_costs_no_attempt() {
     let node = node::postgres("").await;
-    let stage = Stage::on(&node.url(), "restart").await;
+    let fixture = Fixture::on(&node.url(), "restart").await;
     // Slow enough to be running when the server stops.
     let handler = handler_fn(|db: &mut PgConnection, message: &Message| {
         Box::pin(async move {
@@ -29,36 +29,36 @@ async fn a_restart_under_load_costs_no_attempt() {
             Ok(Handled::Applied)
         })
     });
-    let running = stage.start(stage.consumer(handler)).await;
+    let running = fixture.start(fixture.consumer(handler)).await;
     let ids = ids(900);
     for (part, how) in ids.chunks(300).zip([Some(Shutdown::Fast), Some(Shutdown::Immediate), None]) {
         let (last, load) = part.split_last().unwrap();
-        let before = stage.db.number("SELECT count(*) FROM effects").await;
-        let publishing = stage.queue.publish(load);
+        let before = fixture.db.number("SELECT count(*) FROM effects").await;
+        let publishing = fixture.queue.publish(load);
         let restarting = async {
-            until_more_than(&stage, before).await;
+            until_more_than(&fixture, before).await;
             node.call(move |node| how.map_or_else(|| node.kill(), |how| node.stop(how))).await;
             // The consumer needs a message to notice the outage.
-            stage.queue.publish([last]).await;
-            stage.database_is(false, &running).await;
+            fixture.queue.publish([last]).await;
+            fixture.wait_for_database_health(false, &running).await;
             assert!(running.health().is_alive(), "an outage must not fail liveness");
             node.call(|node| node.start_again()).await;
-            stage.database_is(true, &running).await;
+            fixture.wait_for_database_health(true, &running).await;
         };
         tokio::join!(publishing, restarting);
     }
-    stage.finish_clean([running], &ids).await;
+    fixture.finish_clean([running], &ids).await;
 }
 
-async fn until_more_than(stage: &Stage, before: i64) {
-    let more = async { while stage.db.number("SELECT count(*) FROM effects").await <= before {} };
-    timeout(PATIENCE, more).await.expect("consumption continues");
+async fn until_more_than(fixture: &Fixture, before: i64) {
+    let more = async { while fixture.db.number("SELECT count(*) FROM effects").await <= before {} };
+    timeout(TIMEOUT, more).await.expect("consumption continues");
 }
 
 /// The backend dies while the handler is between two statements, and right after its last one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backend_killed_in_the_middle_of_a_transaction_costs_no_attempt() {
-    let stage = Stage::new("backend").await;
+async fn backend_killed_during_a_transaction_costs_no_attempt() {
+    let fixture = Fixture::new("backend").await;
     // The backend pid of the waiting handler; reset to 0 for the next one.
     let (inside, mut seen) = watch::channel(0);
     let inside = Arc::new(inside);
@@ -80,39 +80,39 @@ async fn a_backend_killed_in_the_middle_of_a_transaction_costs_no_attempt() {
             Ok(Handled::Applied)
         })
     });
-    let running = stage.start(stage.consumer(handler).lanes(1)).await;
+    let running = fixture.start(fixture.consumer(handler).lanes(1)).await;
     let ids = ids(2);
     for id in &ids {
         reset.send_replace(0);
-        stage.queue.publish([id]).await;
-        let pid = *timeout(PATIENCE, seen.wait_for(|pid| *pid != 0)).await.unwrap().unwrap();
+        fixture.queue.publish([id]).await;
+        let pid = *timeout(TIMEOUT, seen.wait_for(|pid| *pid != 0)).await.unwrap().unwrap();
         let killed =
-            stage.db.number(&format!("SELECT pg_terminate_backend({pid}, 60000)::int::bigint")).await;
+            fixture.db.number(&format!("SELECT pg_terminate_backend({pid}, 60000)::int::bigint")).await;
         assert_eq!(killed, 1);
         resume.notify_one();
-        stage.db.has_one_effect_each(&ids[..=usize::from(id == &ids[1])], PATIENCE).await;
+        fixture.db.expect_one_effect_each(&ids[..=usize::from(id == &ids[1])], TIMEOUT).await;
     }
-    assert!(stage.faults("unavailable") >= 1);
-    stage.finish_clean([running], &ids).await;
+    assert!(fixture.faults("unavailable") >= 1);
+    fixture.finish_clean([running], &ids).await;
 }
 
 /// The lanes' connections die, and other users of the pool take the free slots first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
-    let stage = Stage::new("pool").await;
-    let pool = stage.db.short_wait_pool(4);
-    let running = until("the consumer starts", PATIENCE, || async {
-        let inbox = PgInbox::with_options(pool.clone(), stage.db.options());
-        let subscription = stage.queue.subscription.clone().with_retry(quickly());
-        let starting = stage.lanes_only(inbox).start(stage.queue.broker.clone(), subscription);
+async fn pool_exhausted_by_the_application_is_back_pressure() {
+    let fixture = Fixture::new("pool").await;
+    let pool = fixture.db.short_wait_pool(4);
+    let running = until("the consumer starts", TIMEOUT, || async {
+        let inbox = PgInbox::with_options(pool.clone(), fixture.db.options());
+        let subscription = fixture.queue.subscription.clone().with_retry(short_retries());
+        let starting = fixture.lanes_only(inbox).start(fixture.queue.broker.clone(), subscription);
         starting.await.map_err(|error| error.to_string())
     })
     .await;
-    let schema = stage.db.schema();
+    let schema = fixture.db.schema();
     let lanes = format!("FROM pg_stat_activity WHERE application_name = '{schema}'");
     let are_open = async |wanted: i64, what: &str| {
-        until(what, PATIENCE, || async {
-            let open = stage.db.number(&format!("SELECT count(*) {lanes}")).await;
+        until(what, TIMEOUT, || async {
+            let open = fixture.db.number(&format!("SELECT count(*) {lanes}")).await;
             if open == wanted { Ok(()) } else { Err(format!("{open} are open")) }
         })
         .await;
@@ -123,25 +123,25 @@ async fn h16_a_pool_that_somebody_else_uses_up_is_back_pressure() {
     are_open(4, "the application holds half of the pool").await;
     let oldest = format!("SELECT pid {lanes} ORDER BY backend_start LIMIT 2");
     let ended = format!("SELECT count(pg_terminate_backend(pid, 60000)) FROM ({oldest}) AS lane");
-    assert_eq!(stage.db.number(&ended).await, 2);
+    assert_eq!(fixture.db.number(&ended).await, 2);
     let ids = ids(50);
-    stage.queue.publish(&ids).await;
-    let mut theirs = Vec::new();
+    fixture.queue.publish(&ids).await;
+    let mut held = Vec::new();
     for taking in taking {
-        theirs.push(timeout(PATIENCE, taking).await.unwrap().unwrap());
+        held.push(timeout(TIMEOUT, taking).await.unwrap().unwrap());
     }
-    stage.database_is(false, &running).await;
+    fixture.wait_for_database_health(false, &running).await;
     let (applied, faults) =
-        (stage.db.number("SELECT count(*) FROM effects").await, stage.faults("unavailable"));
+        (fixture.db.number("SELECT count(*) FROM effects").await, fixture.faults("unavailable"));
     // Longer than the acquire timeout, so a consumer that counted it as an attempt would have done so by now.
     tokio::time::sleep(SHORT_WAIT + Duration::from_secs(1)).await;
     assert!(!running.health().is_ready() && running.health().is_alive());
-    assert_eq!(stage.db.number("SELECT count(*) FROM effects").await, applied);
+    assert_eq!(fixture.db.number("SELECT count(*) FROM effects").await, applied);
     assert!(faults >= 1);
-    stage.db.no_attempt_was_spent().await;
-    drop(theirs);
-    stage.finish_clean([running], &ids).await;
-    assert!(timeout(PATIENCE, pool.acquire()).await.unwrap().is_ok(), "the pool must stay open");
+    fixture.db.assert_no_failed_attempts().await;
+    drop(held);
+    fixture.finish_clean([running], &ids).await;
+    assert!(timeout(TIMEOUT, pool.acquire()).await.unwrap().is_ok(), "the pool must stay open");
 }
 
 async fn take(pool: PgPool) -> PoolConnection<Postgres> {
@@ -153,11 +153,11 @@ async fn take(pool: PgPool) -> PoolConnection<Postgres> {
 }
 
 #[tokio::test]
-async fn h16_four_lanes_on_a_pool_of_four_are_refused() {
-    let stage = Stage::new("lanes").await;
-    let inbox = PgInbox::with_options(stage.db.pool(4), stage.db.options());
-    let consumer = stage.consumer_on(inbox, writes_a_row()).lanes(4);
-    let started = consumer.start(stage.queue.broker.clone(), stage.queue.subscription.clone()).await;
+async fn four_lanes_on_a_pool_of_four_are_refused() {
+    let fixture = Fixture::new("lanes").await;
+    let inbox = PgInbox::with_options(fixture.db.pool(4), fixture.db.options());
+    let consumer = fixture.consumer_on(inbox, inserting_handler()).lanes(4);
+    let started = consumer.start(fixture.queue.broker.clone(), fixture.queue.subscription.clone()).await;
     let error = started.unwrap_err();
     assert!(!error.is_retryable());
     let text = error.to_string();
@@ -166,8 +166,8 @@ async fn h16_four_lanes_on_a_pool_of_four_are_refused() {
 
 /// Concurrent handlers never exceed the lanes, and the application can still use the pool.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h16_handlers_in_flight_never_exceed_the_lanes() {
-    let stage = Stage::new("flight").await;
+async fn handlers_in_flight_never_exceed_the_lanes() {
+    let fixture = Fixture::new("flight").await;
     let permits = Arc::new(Semaphore::new(2));
     let handler = handler_fn(move |db: &mut PgConnection, message: &Message| {
         let permits = Arc::clone(&permits);
@@ -181,12 +181,12 @@ async fn h16_handlers_in_flight_never_exceed_the_lanes() {
     });
     let pool = PgPoolOptions::new()
         .max_connections(4)
-        .acquire_timeout(PATIENCE)
-        .connect_with(stage.db.pool(1).connect_options().as_ref().clone())
+        .acquire_timeout(TIMEOUT)
+        .connect_with(fixture.db.pool(1).connect_options().as_ref().clone())
         .await
         .unwrap();
-    let running = stage
-        .start(stage.consumer_on(PgInbox::with_options(pool.clone(), stage.db.options()), handler))
+    let running = fixture
+        .start(fixture.consumer_on(PgInbox::with_options(pool.clone(), fixture.db.options()), handler))
         .await;
     let ids = ids(500);
     let own = async {
@@ -195,6 +195,6 @@ async fn h16_handlers_in_flight_never_exceed_the_lanes() {
             sqlx::query("SELECT 1").execute(&mut *conn).await.unwrap();
         }
     };
-    tokio::join!(stage.queue.publish(&ids), own);
-    stage.finish_clean([running], &ids).await;
+    tokio::join!(fixture.queue.publish(&ids), own);
+    fixture.finish_clean([running], &ids).await;
 }

@@ -7,12 +7,12 @@ use std::time::Duration;
 use aftercommit_core::{Failure, Message, RetryPolicy};
 use aftercommit_inbox::{Handled, Handler, handler_fn};
 use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 use tokio::sync::Notify;
 
-use super::stage::{Stage, id};
+use super::fixture::{Fixture, id};
 
 /// The first call waits for `resume`, then fails if `fails` is set.
 fn slow(fails: bool, calls: &Arc<AtomicU32>, resume: &Arc<Notify>) -> impl Handler<PgInbox> + use<> {
@@ -33,53 +33,53 @@ fn slow(fails: bool, calls: &Arc<AtomicU32>, resume: &Arc<Notify>) -> impl Handl
 }
 
 /// Two instances get a copy each, and the second one's claim waits for the first one's transaction.
-async fn two_copies(name: &str, fails: bool) -> (Stage, u32) {
-    let stage = Stage::new(name).await;
+async fn two_copies(name: &str, fails: bool) -> (Fixture, u32) {
+    let fixture = Fixture::new(name).await;
     let (calls, resume) = (Arc::new(AtomicU32::new(0)), Arc::new(Notify::new()));
     let soon = RetryPolicy::new([Duration::from_secs(1)]).unwrap().with_max_local_delay(Duration::ZERO);
-    let subscription = stage.queue.subscription.clone().with_prefetch(1).unwrap().with_retry(soon);
-    stage.queue.broker.declare(&subscription).await.unwrap();
+    let subscription = fixture.queue.subscription.clone().with_prefetch(1).unwrap().with_retry(soon);
+    fixture.queue.broker.declare(&subscription).await.unwrap();
     let mut running = Vec::new();
     for _ in 0..2 {
-        let consumer = stage.consumer(slow(fails, &calls, &resume)).lanes(1).max_batch(1);
-        running.push(consumer.start(stage.queue.broker.clone(), subscription.clone()).await.unwrap());
+        let consumer = fixture.consumer(slow(fails, &calls, &resume)).lanes(1).max_batch(1);
+        running.push(consumer.start(fixture.queue.broker.clone(), subscription.clone()).await.unwrap());
     }
-    stage.queue.publish(["X"]).await;
-    until_true("the first handler runs", PATIENCE, || calls.load(Ordering::SeqCst) == 1).await;
-    stage.queue.publish(["X"]).await;
+    fixture.queue.publish(["X"]).await;
+    until_true("the first handler runs", TIMEOUT, || calls.load(Ordering::SeqCst) == 1).await;
+    fixture.queue.publish(["X"]).await;
     let waits = format!(
         "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
-        stage.db.schema()
+        fixture.db.schema()
     );
-    until("the second copy waits for the lock", PATIENCE, || async {
-        if stage.db.number(&waits).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
+    until("the second copy waits for the lock", TIMEOUT, || async {
+        if fixture.db.number(&waits).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
     })
     .await;
     resume.notify_one();
-    stage.db.has_one_effect_each(&["X".to_owned()], PATIENCE).await;
-    stage.queue.publish(["X"]).await;
-    let settled = || stage.outcomes("applied") == 1 && stage.outcomes("duplicate") == 2;
-    until_true("one applied, two duplicates", PATIENCE, settled).await;
-    stage.finish(running, &["X".to_owned()]).await;
-    stage.queue.has_dead_letters(0).await;
-    assert_eq!(stage.log_lines("25P02").await, Vec::<String>::new());
+    fixture.db.expect_one_effect_each(&["X".to_owned()], TIMEOUT).await;
+    fixture.queue.publish(["X"]).await;
+    let settled = || fixture.outcomes("applied") == 1 && fixture.outcomes("duplicate") == 2;
+    until_true("one applied, two duplicates", TIMEOUT, settled).await;
+    fixture.finish(running, &["X".to_owned()]).await;
+    fixture.queue.wait_for_dead_letters(0).await;
+    assert_eq!(fixture.log_lines("25P02").await, Vec::<String>::new());
     let calls = calls.load(Ordering::SeqCst);
-    (stage, calls)
+    (fixture, calls)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h05_the_copy_that_waited_for_a_commit_is_a_duplicate() {
-    let (stage, calls) = two_copies("commits", false).await;
+async fn copy_that_waited_for_a_commit_is_a_duplicate() {
+    let (fixture, calls) = two_copies("commits", false).await;
     assert_eq!(calls, 1);
-    stage.db.no_attempt_was_spent().await;
-    assert_eq!(stage.log_lines("ERROR").await, Vec::<String>::new());
+    fixture.db.assert_no_failed_attempts().await;
+    assert_eq!(fixture.log_lines("ERROR").await, Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h05_the_copy_that_waited_for_a_rollback_runs() {
-    let (stage, calls) = two_copies("rolls_back", true).await;
+async fn copy_that_waited_for_a_rollback_is_handled() {
+    let (fixture, calls) = two_copies("rolls_back", true).await;
     assert_eq!(calls, 2, "expected one call for each copy");
     let first =
         "SELECT count(*) FROM inbox_attempts WHERE failures = 1 AND last_error = 'the first one fails'";
-    assert_eq!(stage.db.number(first).await, 1);
+    assert_eq!(fixture.db.number(first).await, 1);
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use aftercommit_core::{Message, Subscription};
 use aftercommit_inbox::{Consumer, Handled, handler_fn};
 use aftercommit_integration_tests::database::{Database, effect};
-use aftercommit_integration_tests::products::rabbitmq_by_proxy;
-use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_integration_tests::products::proxied_rabbitmq;
+use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_rabbitmq::Config;
 use aftercommit_sql::PgInbox;
 use rustix::process::{Pid, Signal, kill_process};
@@ -16,21 +16,21 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use super::stage::{Stage, writes_a_row};
+use super::fixture::{Fixture, inserting_handler};
 
-const NAME: &str = "postgres_faults::frozen::a_frozen_process_does_not_hold_its_claim_for_ever";
+const NAME: &str = "postgres_faults::frozen::frozen_process_loses_its_claim_after_the_idle_timeout";
 const ROLE: &str = "AFTERCOMMIT_TEST_FROZEN";
 
 /// The process is stopped between two statements. Its broker connection ends, so that the successor gets the message and
 /// waits for the claim; the server ends the frozen transaction after its idle timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_process_does_not_hold_its_claim_for_ever() {
+async fn frozen_process_loses_its_claim_after_the_idle_timeout() {
     if let Ok(role) = std::env::var(ROLE) {
-        return be_frozen(&role).await;
+        return run_child(&role).await;
     }
-    let stage = Stage::new("frozen").await;
-    let (proxy, proxied) = rabbitmq_by_proxy();
-    let role = [&stage.db.url(), stage.db.schema(), &proxied].join("\n");
+    let fixture = Fixture::new("frozen").await;
+    let (proxy, proxied) = proxied_rabbitmq();
+    let role = [&fixture.db.url(), fixture.db.schema(), &proxied].join("\n");
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", NAME, "--nocapture"])
         .env(ROLE, role)
@@ -40,31 +40,31 @@ async fn a_frozen_process_does_not_hold_its_claim_for_ever() {
         .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
 
-    stage.queue.publish(["X"]).await;
+    fixture.queue.publish(["X"]).await;
     wait_for(&mut lines, "holding").await;
     signal(&child, Signal::STOP);
-    let successor = stage.start(stage.consumer(writes_a_row())).await;
+    let successor = fixture.start(fixture.consumer(inserting_handler())).await;
     proxy.cut();
     let waits = format!(
         "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
-        stage.db.schema()
+        fixture.db.schema()
     );
-    until("the successor waits", PATIENCE, || async {
-        if stage.db.number(&waits).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
+    until("the successor waits", TIMEOUT, || async {
+        if fixture.db.number(&waits).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
     })
     .await;
     let idle =
         "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction' AND application_name = ";
-    assert_eq!(stage.db.number(&format!("{idle}'{}'", stage.db.schema())).await, 1, "no open session");
+    assert_eq!(fixture.db.number(&format!("{idle}'{}'", fixture.db.schema())).await, 1, "no open session");
     let one = ["X".to_owned()];
-    stage.db.has_one_effect_each(&one, PATIENCE).await;
+    fixture.db.expect_one_effect_each(&one, TIMEOUT).await;
 
     // On resuming it finds its transaction terminated; any redelivery is a duplicate.
     signal(&child, Signal::CONT);
-    wait_for(&mut lines, "failed as it must").await;
+    wait_for(&mut lines, "second write failed").await;
     drop(child);
-    stage.finish([successor], &one).await;
-    stage.queue.has_dead_letters(0).await;
+    fixture.finish([successor], &one).await;
+    fixture.queue.wait_for_dead_letters(0).await;
 }
 
 async fn wait_for(lines: &mut Lines<BufReader<ChildStdout>>, what: &str) {
@@ -76,7 +76,7 @@ async fn wait_for(lines: &mut Lines<BufReader<ChildStdout>>, what: &str) {
         }
         panic!("the child exited before printing: {what}");
     };
-    timeout(PATIENCE, wait_for).await.expect(what);
+    timeout(TIMEOUT, wait_for).await.expect(what);
 }
 
 fn signal(child: &Child, signal: Signal) {
@@ -85,7 +85,7 @@ fn signal(child: &Child, signal: Signal) {
 }
 
 /// The child process: claims, prints `holding`, and writes again after the idle timeout.
-async fn be_frozen(role: &str) {
+async fn run_child(role: &str) {
     let [database, schema, amqp] = role.split('\n').collect::<Vec<_>>()[..] else { panic!("{role}") };
     let database = Database::existing(database, schema);
     let options = database.options().idle_in_transaction_timeout(IDLE).unwrap();
@@ -95,13 +95,16 @@ async fn be_frozen(role: &str) {
             println!("\nholding {:?}", message.id);
             // The clock runs while the process is stopped, so this has elapsed when it resumes.
             tokio::time::sleep(IDLE).await;
-            let again = effect(db, "X", "awake").await;
-            println!("\n{}", if again.is_err() { "failed as it must" } else { "went on" });
-            again?;
+            let second_write = effect(db, "X", "awake").await;
+            println!(
+                "\n{}",
+                if second_write.is_err() { "second write failed" } else { "second write succeeded" }
+            );
+            second_write?;
             Ok(Handled::Applied)
         })
     });
-    let config = Config::new(amqp).unwrap().with_connect_timeout(PATIENCE).unwrap();
+    let config = Config::new(amqp).unwrap().with_connect_timeout(TIMEOUT).unwrap();
     let broker = aftercommit_rabbitmq::connect(config).await.unwrap();
     let consumer = Consumer::new(PgInbox::with_options(database.pool(6), options), handler).deadline(None);
     let subscription = Subscription::new(schema, schema).unwrap();

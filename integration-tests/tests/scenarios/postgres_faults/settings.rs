@@ -3,13 +3,13 @@
 use aftercommit_inbox::{ConsumerError, Fault};
 use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::node;
-use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_integration_tests::until::TIMEOUT;
 
-use super::stage::{Stage, ids, writes_a_row};
+use super::fixture::{Fixture, ids, inserting_handler};
 
-async fn refused(stage: &Stage, db: &Database) -> String {
-    let consumer = stage.consumer_on(db.inbox(), writes_a_row());
-    let started = consumer.start(stage.queue.broker.clone(), stage.queue.subscription.clone()).await;
+async fn refused(fixture: &Fixture, db: &Database) -> String {
+    let consumer = fixture.consumer_on(db.inbox(), inserting_handler());
+    let started = consumer.start(fixture.queue.broker.clone(), fixture.queue.subscription.clone()).await;
     let error = started.expect_err("startup must fail");
     assert!(!error.is_retryable());
     let ConsumerError::Store(error) = error else { panic!("{error}") };
@@ -19,18 +19,18 @@ async fn refused(stage: &Stage, db: &Database) -> String {
 
 #[tokio::test]
 async fn synchronous_commit_off_for_the_role_is_refused() {
-    let stage = Stage::new("role").await;
-    let role = format!("role_{}", stage.db.schema());
-    stage
+    let fixture = Fixture::new("role").await;
+    let role = format!("role_{}", fixture.db.schema());
+    fixture
         .db
         .run(&format!("CREATE ROLE {role} LOGIN SUPERUSER; ALTER ROLE {role} SET synchronous_commit = off"))
         .await;
-    let text = refused(&stage, &stage.db.with(|server| server.username(&role))).await;
+    let text = refused(&fixture, &fixture.db.with(|server| server.username(&role))).await;
     assert!(text.contains("synchronous_commit = off") && text.contains("ALTER ROLE"), "{text}");
 
-    stage.db.run(&format!("ALTER ROLE {role} RESET synchronous_commit")).await;
-    let fixed = stage.db.with(|server| server.username(&role)).inbox();
-    let running = stage.start(stage.consumer_on(fixed, writes_a_row())).await;
+    fixture.db.run(&format!("ALTER ROLE {role} RESET synchronous_commit")).await;
+    let fixed = fixture.db.with(|server| server.username(&role)).inbox();
+    let running = fixture.start(fixture.consumer_on(fixed, inserting_handler())).await;
     running.shut_down();
     running.ended().await.unwrap();
 }
@@ -38,8 +38,8 @@ async fn synchronous_commit_off_for_the_role_is_refused() {
 #[tokio::test]
 async fn fsync_off_and_synchronous_commit_off_of_the_server_are_refused() {
     let node = node::postgres("fsync = off\nfull_page_writes = off\nsynchronous_commit = off").await;
-    let stage = Stage::on(&node.url(), "server").await;
-    let text = refused(&stage, &stage.db).await;
+    let fixture = Fixture::on(&node.url(), "server").await;
+    let text = refused(&fixture, &fixture.db).await;
     for setting in ["fsync = off", "full_page_writes = off", "synchronous_commit = off", "postgresql.conf"] {
         assert!(text.contains(setting), "{setting} is not named: {text}");
     }
@@ -49,21 +49,21 @@ async fn fsync_off_and_synchronous_commit_off_of_the_server_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn synchronous_commit_turned_off_while_running_pauses_and_is_named() {
     let node = node::postgres("").await;
-    let stage = Stage::on(&node.url(), "lowered").await;
-    let running = stage.start(stage.consumer(writes_a_row())).await;
+    let fixture = Fixture::on(&node.url(), "lowered").await;
+    let running = fixture.start(fixture.consumer(inserting_handler())).await;
     let ids = ids(30);
-    stage.queue.publish(&ids[..10]).await;
-    stage.db.has_one_effect_each(&ids[..10], PATIENCE).await;
+    fixture.queue.publish(&ids[..10]).await;
+    fixture.db.expect_one_effect_each(&ids[..10], TIMEOUT).await;
 
-    stage.db.run("ALTER SYSTEM SET synchronous_commit = off").await;
-    stage.db.run("SELECT pg_reload_conf()").await;
-    stage.queue.publish(&ids[10..]).await;
-    stage.database_is(false, &running).await;
-    let complaints = running.health().not_ready();
-    assert!(complaints.iter().any(|it| it.reason.contains("synchronous_commit")), "{complaints:?}");
+    fixture.db.run("ALTER SYSTEM SET synchronous_commit = off").await;
+    fixture.db.run("SELECT pg_reload_conf()").await;
+    fixture.queue.publish(&ids[10..]).await;
+    fixture.wait_for_database_health(false, &running).await;
+    let issues = running.health().not_ready();
+    assert!(issues.iter().any(|it| it.reason.contains("synchronous_commit")), "{issues:?}");
 
-    stage.db.run("ALTER SYSTEM RESET synchronous_commit").await;
-    stage.db.run("SELECT pg_reload_conf()").await;
-    stage.database_is(true, &running).await;
-    stage.finish_clean([running], &ids).await;
+    fixture.db.run("ALTER SYSTEM RESET synchronous_commit").await;
+    fixture.db.run("SELECT pg_reload_conf()").await;
+    fixture.wait_for_database_health(true, &running).await;
+    fixture.finish_clean([running], &ids).await;
 }

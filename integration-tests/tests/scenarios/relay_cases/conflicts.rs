@@ -6,7 +6,7 @@ use aftercommit_integration_tests::queue::Queue;
 use aftercommit_outbox::{Event, OutboxStore as _};
 use futures_util::future::join_all;
 
-use super::stage::{database, end, quick, received};
+use super::fixture::{database, received, tear_down, test_relay};
 
 const WRITERS: i64 = 4;
 const EACH: i64 = 15;
@@ -20,20 +20,20 @@ const HOT: &str = "CREATE TABLE hot (n bigint NOT NULL); INSERT INTO hot VALUES 
 
 /// Four writers take sequence numbers from one hot row while two relays run. The default isolation is serializable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h07_conflicts_lose_nothing_and_cost_no_attempt() {
+async fn conflicts_lose_nothing_and_cost_no_attempt() {
     let db = database("serializable").await;
     db.run(HOT).await;
     let queue = Queue::shared(db.schema()).await;
     let strict = db.with(|server| server.options([("default_transaction_isolation", "serializable")]));
     let mut relays = Vec::new();
     for _ in 0..2 {
-        relays.push(quick(strict.inbox().outbox()).start(Arc::clone(&queue.broker)).await.unwrap());
+        relays.push(test_relay(strict.inbox().outbox()).start(Arc::clone(&queue.broker)).await.unwrap());
     }
     join_all((0..WRITERS).map(|_| write(&strict, &queue))).await;
     let all = WRITERS * EACH;
-    db.has_events(usize::try_from(all).unwrap(), "status = 'published' AND attempts = 0").await;
+    db.wait_for_events(usize::try_from(all).unwrap(), "status = 'published' AND attempts = 0").await;
     assert!(db.number("SELECT last_value FROM tries").await > 2 * all, "no COMMIT was refused");
-    end(relays, &db).await;
+    tear_down(relays, &db).await;
     let ids = received(&queue, |ids| ids.len() >= usize::try_from(all).unwrap()).await;
     assert_eq!(ids, (1..=all).map(|number| number.to_string()).collect::<Vec<_>>());
 }

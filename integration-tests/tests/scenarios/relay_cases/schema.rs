@@ -3,7 +3,7 @@ use aftercommit_integration_tests::products::{self, Product};
 use serde_json::json;
 use xtask::services::pulsar::Operator;
 
-use super::stage::{database, end, event, quick};
+use super::fixture::{database, event, tear_down, test_relay};
 
 async fn operate(act: impl FnOnce(&Operator) -> xtask::Result<()> + Send + 'static) {
     let acting = tokio::task::spawn_blocking(move || act(&xtask::services::pulsar::operator()?));
@@ -15,7 +15,7 @@ async fn operate(act: impl FnOnce(&Operator) -> xtask::Result<()> + Send + 'stat
 /// Events for a topic that enforces a schema are retried with the error recorded, while others are published. Once
 /// enforcement is off, the same relay publishes them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h30_what_a_schema_refuses_waits_until_that_is_changed() {
+async fn event_rejected_by_a_schema_is_retried_until_enforcement_ends() {
     let db = database("schema").await;
     let namespace = format!("public/{}", db.schema());
     let (typed, plain) = (format!("{namespace}/typed"), db.schema().to_owned());
@@ -28,21 +28,21 @@ async fn h30_what_a_schema_refuses_waits_until_that_is_changed() {
     })
     .await;
     let broker = products::connect(&Product::Pulsar.url("")).await.unwrap();
-    let relay = quick(db.inbox().outbox()).attempts(u32::MAX).start(broker).await.unwrap();
+    let relay = test_relay(db.inbox().outbox()).attempts(u32::MAX).start(broker).await.unwrap();
     db.append(&[
         event(&Destination::new(&typed), "typed"),
         event(&Destination::new(&plain), "plain-1"),
         event(&Destination::new(&plain), "plain-2"),
     ])
     .await;
-    db.has_events(2, "status = 'published' AND attempts = 0").await;
-    db.has_events(1, "event_id = 'typed' AND attempts > 1 AND last_error LIKE '%schema%'").await;
+    db.wait_for_events(2, "status = 'published' AND attempts = 0").await;
+    db.wait_for_events(1, "event_id = 'typed' AND attempts > 1 AND last_error LIKE '%schema%'").await;
 
     let name = namespace.clone();
     operate(move |operator| operator.set_on_namespace(&name, "schemaValidationEnforced", &json!(false)))
         .await;
-    db.has_events(3, "status = 'published'").await;
-    end([relay], &db).await;
+    db.wait_for_events(3, "status = 'published'").await;
+    tear_down([relay], &db).await;
     operate(move |operator| {
         operator.delete_namespace(&namespace)?;
         operator.delete_topic(&plain)

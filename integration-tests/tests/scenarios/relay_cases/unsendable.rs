@@ -4,14 +4,14 @@ use aftercommit_core::{Destination, Message};
 use aftercommit_integration_tests::queue::Queue;
 use aftercommit_outbox::Event;
 
-use super::stage::{config, database, end, event, events, quick};
+use super::fixture::{config, database, event, events, tear_down, test_relay};
 
 const LARGEST: usize = 2000;
 
 /// Permanent errors fail an event at once, retryable ones after its attempts. Failed events are not claimed again until
 /// the documented statement requeues them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn h15_what_cannot_leave_fails_alone() {
+async fn unpublishable_events_fail_without_affecting_others() {
     let db = database("unsendable").await;
     let queue = Queue::shared(db.schema()).await;
     let exchange = format!("{}.events", db.schema());
@@ -28,23 +28,23 @@ async fn h15_what_cannot_leave_fails_alone() {
     let config = config(&url).with_max_message_size(LARGEST).unwrap();
     let reported = Arc::new(Mutex::new(Vec::new()));
     let report = Arc::clone(&reported);
-    let relay = quick(db.inbox().outbox())
+    let relay = test_relay(db.inbox().outbox())
         .attempts(3)
         .on_failed(move |failed| report.lock().unwrap().push(failed.event_id.clone()))
         .start(aftercommit_rabbitmq::connect(config).await.unwrap())
         .await
         .unwrap();
-    db.has_events(997, "status = 'published' AND attempts = 0").await;
+    db.wait_for_events(997, "status = 'published' AND attempts = 0").await;
     let failed = "status = 'failed' AND last_error <> '' AND claims < 10";
-    db.has_events(1, &format!("{failed} AND event_id = 'missing' AND attempts = 3")).await;
-    db.has_events(2, &format!("{failed} AND event_id IN ('large', 'long') AND attempts = 1")).await;
+    db.wait_for_events(1, &format!("{failed} AND event_id = 'missing' AND attempts = 3")).await;
+    db.wait_for_events(2, &format!("{failed} AND event_id IN ('large', 'long') AND attempts = 1")).await;
 
     queue.broker.declare(&queue.subscription.clone().with_binding(exchange, "key")).await.unwrap();
-    let again = "UPDATE outbox_events SET status = 'pending', attempts = 0, next_attempt_at = now() WHERE status = 'failed'";
-    db.run(again).await;
-    db.has_events(998, "status = 'published'").await;
-    db.has_events(2, "status = 'failed'").await;
-    end([relay], &db).await;
+    let requeue = "UPDATE outbox_events SET status = 'pending', attempts = 0, next_attempt_at = now() WHERE status = 'failed'";
+    db.run(requeue).await;
+    db.wait_for_events(998, "status = 'published'").await;
+    db.wait_for_events(2, "status = 'failed'").await;
+    tear_down([relay], &db).await;
     let mut reported = reported.lock().unwrap().clone();
     reported.sort();
     assert_eq!(reported, ["large", "large", "long", "long", "missing"]);

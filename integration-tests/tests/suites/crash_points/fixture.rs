@@ -8,8 +8,8 @@ use aftercommit_conformance::faults::{FaultyBroker, Script};
 use aftercommit_conformance::inbox::Books;
 use aftercommit_core::{BoxError, Broker, FailureStorage, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_integration_tests::crash_harness::{BAD, CONSUMER, Harness, POISON, Queues, RunEnd, SENT};
-use aftercommit_integration_tests::member::id;
-use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_integration_tests::test_consumer::id;
+use aftercommit_integration_tests::until::TIMEOUT;
 use async_trait::async_trait;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -111,7 +111,7 @@ impl Queues for StageQueues {
         loop {
             // Once both have arrived, wait only briefly for more.
             let has_both = [BAD, POISON].iter().all(|expected| ids.iter().any(|id| id == expected));
-            let wait = if has_both { self.stage.quiet() } else { PATIENCE };
+            let wait = if has_both { self.stage.quiet() } else { TIMEOUT };
             let Ok(batch) = tokio::time::timeout(wait, source.recv(10)).await else { break };
             ids.extend(batch?.into_iter().map(|delivery| id(&delivery.message)));
         }

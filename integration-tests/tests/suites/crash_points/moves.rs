@@ -11,12 +11,12 @@ use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
 use aftercommit_integration_tests::books::PostgresBooks;
 use aftercommit_integration_tests::crash_harness::{BAD, FLAKY, POISON};
-use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_rabbitmq::QueueType;
 use futures_util::future::BoxFuture;
 
 use super::fixture::Fixture;
-use super::{rows, trial, twice};
+use super::{rows, run_and_restart, trial};
 use crate::fixtures::{memory, rabbitmq, sqlqueue};
 use crate::support::TestResult;
 
@@ -40,21 +40,21 @@ struct Move {
 
 const COPY: &[Seam] = &[Seam::Publish, Seam::Ack];
 const WITH_TIERS: [Move; 2] = [
-    Move { to: "its_tier", id: FLAKY, steps: COPY, before: 0 },
-    Move { to: "the_letters", id: BAD, steps: COPY, before: 2 },
+    Move { to: "retry_tier", id: FLAKY, steps: COPY, before: 0 },
+    Move { to: "dead_letters", id: BAD, steps: COPY, before: 2 },
 ];
 /// For brokers that delay messages in the source itself.
 const WITHOUT: [Move; 2] = [
-    Move { to: "its_tier", id: FLAKY, steps: &[Seam::GiveBack], before: 0 },
-    Move { to: "the_letters", id: BAD, steps: COPY, before: 0 },
+    Move { to: "retry_tier", id: FLAKY, steps: &[Seam::GiveBack], before: 0 },
+    Move { to: "dead_letters", id: BAD, steps: COPY, before: 0 },
 ];
 
 const STORE: &[Seam] = &[Seam::StoreFailure, Seam::Ack];
 const IN_DATABASE: [Move; 4] = [
-    Move { to: "a_retry_row", id: FLAKY, steps: STORE, before: 0 },
-    Move { to: "a_dead_row", id: POISON, steps: STORE, before: 0 },
-    Move { to: "a_dead_row_from_its_row", id: BAD, steps: &[Seam::StoreFailure], before: 2 },
-    Move { to: "the_handler_from_its_row", id: FLAKY, steps: &[Seam::Handle], before: 1 },
+    Move { to: "retry_row", id: FLAKY, steps: STORE, before: 0 },
+    Move { to: "dead_row", id: POISON, steps: STORE, before: 0 },
+    Move { to: "dead_row_from_retry_row", id: BAD, steps: &[Seam::StoreFailure], before: 2 },
+    Move { to: "handler_from_retry_row", id: FLAKY, steps: &[Seam::Handle], before: 1 },
 ];
 
 /// Two retry tiers precede the dead letters.
@@ -78,18 +78,21 @@ pub(crate) fn in_memory<B: Books>(books: &Arc<B>) -> Vec<Trial> {
 }
 
 fn memory() -> Arc<dyn BrokerFixture> {
-    Arc::new(memory::Fixture { patience: PATIENCE, ..memory::Fixture::default() })
+    Arc::new(memory::Fixture { patience: TIMEOUT, ..memory::Fixture::default() })
 }
 
 fn on<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>, moves: [Move; 2]) -> Vec<Trial> {
     let mut trials = rows::trials(name, broker, books);
-    let at_broker = moves.into_iter().map(|way| (FailureStorage::Broker, way));
-    let moves = at_broker.chain(IN_DATABASE.map(|way| (FailureStorage::Database, way)));
-    let steps = moves.flat_map(|(failures, way)| way.steps.iter().map(move |step| (failures, way, *step)));
-    for ((failures, way, step), (side, fault)) in steps.flat_map(|step| FAULTS.map(|fault| (step, fault))) {
-        let name = format!("{name}::to_{}::{fault:?}_{side:?}_{step:?}", way.to);
-        let run = move |world: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
-            Box::pin(async move { way.inject(&world, (step, side), fault).await })
+    let at_broker = moves.into_iter().map(|transfer| (FailureStorage::Broker, transfer));
+    let moves = at_broker.chain(IN_DATABASE.map(|transfer| (FailureStorage::Database, transfer)));
+    let steps = moves
+        .flat_map(|(failures, transfer)| transfer.steps.iter().map(move |step| (failures, transfer, *step)));
+    for ((failures, transfer, step), (side, fault)) in
+        steps.flat_map(|step| FAULTS.map(|fault| (step, fault)))
+    {
+        let name = format!("{name}::to_{}::{fault:?}_{side:?}_{step:?}", transfer.to);
+        let run = move |fixture: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
+            Box::pin(async move { transfer.inject(&fixture, (step, side), fault).await })
         };
         trials.push(trial(name.to_lowercase(), broker, books, failures, tiers, run));
     }
@@ -98,11 +101,11 @@ fn on<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>, mov
 
 impl Move {
     /// Runs with the fault, then without. Also fails if the fault did not hit this move.
-    async fn inject<B: Books>(self, world: &Fixture<B>, target: (Seam, Side), fault: Fault) -> TestResult {
+    async fn inject<B: Books>(self, fixture: &Fixture<B>, target: (Seam, Side), fault: Fault) -> TestResult {
         let earlier: Vec<_> = self.steps.iter().copied().take_while(|step| *step != target.0).collect();
         let script = Script::record().at_step(self.id, (&earlier, target.0, target.1), self.before, fault);
         // Batch size 1, because a failure in a larger batch reruns the other messages.
-        twice(world, &script, target, fault, 1).await?;
+        run_and_restart(fixture, &script, target, fault, 1).await?;
         let path = script.trace_of(self.id);
         let was_at = |target| {
             let times = path.iter().filter(|point| (point.seam, point.side) == target).count();

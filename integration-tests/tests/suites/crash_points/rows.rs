@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 
 use super::fixture::Fixture;
 use super::moves::{FAULTS, tiers};
-use super::{trial, twice};
+use super::{run_and_restart, trial};
 use crate::support::TestResult;
 
 /// Each step with the one that must precede it.
@@ -27,10 +27,10 @@ pub(super) fn trials<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, book
     let points = STEPS.into_iter().flat_map(|step| FAULTS.map(|fault| (step, fault)));
     Vec::from_iter(points.map(|((earlier, step), (side, fault))| {
         let name = format!("{name}::blocked_key::{fault:?}_{side:?}_{step:?}");
-        let run = move |world: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
+        let run = move |fixture: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
             Box::pin(async move {
                 let script = Script::record().after(&[earlier], step, side, fault);
-                twice(&world, &script, (step, side), fault, 1).await?;
+                run_and_restart(&fixture, &script, (step, side), fault, 1).await?;
                 script.has_struck().then_some(()).ok_or_else(|| "no fault was injected".into())
             })
         };

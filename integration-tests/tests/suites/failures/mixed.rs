@@ -6,15 +6,15 @@ use std::time::Duration;
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler, metric};
 use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::member::id;
 use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::products::Product;
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::test_consumer::id;
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
-use super::place::{Setup, all_named, attempts, class};
+use super::fixture::{Setup, attempts, class, messages_with_ids};
 use crate::support::TestResult;
 
 /// 2,000 messages expose miscounts; 10,000 on one broker expose slowness.
@@ -63,14 +63,14 @@ pub(crate) async fn accounted_for(product: Product) -> TestResult {
     let setup = Setup::new(product, "mixed", subscription).await?;
     let consumer = Consumer::new(setup.database.inbox(), TestHandler).max_batch(20);
     let running = consumer.start(setup.broker.clone(), setup.subscription.clone()).await?;
-    setup.publish(all_named(&ids(|_| true))).await;
+    setup.publish(messages_with_ids(&ids(|_| true))).await;
 
     let outcome = |outcome| Metrics::read().count(setup.name(), metric::MESSAGES, outcome);
     let count = || ["applied", "rejected", "parked"].map(&outcome).iter().sum::<u64>();
     // The timeout applies to progress, not to the total time.
     let mut ended = count();
     while ended < messages as u64 {
-        until_true(&format!("more than {ended} have an outcome"), PATIENCE, || count() > ended).await;
+        until_true(&format!("more than {ended} have an outcome"), TIMEOUT, || count() > ended).await;
         ended = count();
     }
     running.shut_down();
@@ -80,18 +80,18 @@ pub(crate) async fn accounted_for(product: Product) -> TestResult {
     assert_eq!(outcome("parked"), dead.len() as u64, "dead letters, after {lost} lost settlements");
 
     let done = ids(|kind| matches!(kind, Kind::Recovers | Kind::Rejected | Kind::Fine));
-    setup.database.has_one_effect_each(&done, Duration::ZERO).await;
+    setup.database.expect_one_effect_each(&done, Duration::ZERO).await;
     let rejected = setup.database.number("SELECT count(*) FROM effects WHERE note = 'rejected'").await;
     assert_eq!(rejected, ids(|kind| kind == Kind::Rejected).len() as i64);
-    let letters = setup.letters(dead.len()).await?;
-    assert_eq!(letters.keys().cloned().collect::<BTreeSet<_>>(), dead.into_iter().collect());
-    for (id, letter) in &letters {
+    let dead_letters = setup.dead_letters(dead.len()).await?;
+    assert_eq!(dead_letters.keys().cloned().collect::<BTreeSet<_>>(), dead.into_iter().collect());
+    for (id, dead_letter) in &dead_letters {
         let (wanted, tries) = match kind(id.parse()?) {
             Kind::Transient => ("transient", 3),
             Kind::Poison => ("poison", 1),
             _ => ("invariant", 1),
         };
-        assert_eq!((class(letter), attempts(letter)), (wanted, tries), "{id}");
+        assert_eq!((class(dead_letter), attempts(dead_letter)), (wanted, tries), "{id}");
     }
     Ok(())
 }
@@ -116,9 +116,9 @@ impl Handler<PgInbox> for TestHandler {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         let id = id(message);
         match kind(id.parse()?) {
-            Kind::Recovers if !has_failed(db, &id).await? => return Err(Failure::transient("it heals")),
+            Kind::Recovers if !has_failed(db, &id).await? => return Err(Failure::transient("it fails once")),
             Kind::Transient => return Err(Failure::transient("it always fails")),
-            Kind::Invariant => return Err(Failure::invariant("it must not be")),
+            Kind::Invariant => return Err(Failure::invariant("invariant violated")),
             Kind::Rejected => {
                 effect(db, &id, "rejected").await?;
                 return Ok(Handled::Rejected);

@@ -5,40 +5,40 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Redelivery, SettleError, Settled, SourceError};
-use aftercommit_integration_tests::member::id;
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::test_consumer::id;
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use futures_util::future::{join, join_all};
 use tokio::time::timeout;
 
-use super::place::{QUIET, Setup, ack, by, ids, take};
+use super::fixture::{QUIET, Setup, ack, ids, proxied_config, take};
 use super::threads;
 use crate::fixtures::kafka::server::{Server, Way};
 use crate::support::TestResult;
 
 trials! { "close":
-    a_restart_sees_nothing_again_that_was_confirmed,
-    what_is_out_is_lost_and_comes_again,
-    with_a_silent_broker,
-    with_a_broker_that_refuses,
-    with_a_broker_frozen_killed_and_stopped,
-    while_partitions_are_being_taken,
+    confirmed_messages_are_not_redelivered,
+    unsettled_deliveries_are_lost_and_redelivered,
+    close_returns_with_an_unresponsive_broker,
+    close_returns_when_connections_are_refused,
+    close_returns_with_a_frozen_killed_or_stopped_broker,
+    close_succeeds_during_a_revocation,
     dropping_a_source_leaves_no_thread,
     dropping_a_source_without_a_broker_leaves_no_thread,
-    before_the_group_was_joined,
+    close_succeeds_before_the_group_is_joined,
 }
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Extra time to query committed offsets and leave the group on a busy machine.
-const MORE: Duration = Duration::from_secs(60);
+const MARGIN: Duration = Duration::from_secs(60);
 
 /// A long session timeout, because an evicted member has nothing to commit.
-const ALIVE: Duration = Duration::from_secs(30);
+const LONG_SESSION: Duration = Duration::from_secs(30);
 
 /// How long the client's threads may take to exit once the broker responds.
 const EXIT_WITHIN: Duration = Duration::from_secs(120);
 
-async fn a_restart_sees_nothing_again_that_was_confirmed() -> TestResult {
+async fn confirmed_messages_are_not_redelivered() -> TestResult {
     let setup = Setup::new(3).await?;
     for partition in 0..3 {
         setup.send(partition, (0..50).map(|number| format!("{partition}-{number}"))).await?;
@@ -63,23 +63,23 @@ async fn a_restart_sees_nothing_again_that_was_confirmed() -> TestResult {
     assert!(confirmed.len() > 30, "only {} were confirmed", confirmed.len());
     source.close().await?;
     let mut source = setup.source(setup.config()).await?;
-    let mut again = BTreeSet::<String>::new();
+    let mut redelivered = BTreeSet::<String>::new();
     loop {
-        let is_all = kept.iter().all(|(kept, _)| again.contains(kept));
-        let wait = if is_all { QUIET } else { PATIENCE };
+        let is_all = kept.iter().all(|(kept, _)| redelivered.contains(kept));
+        let wait = if is_all { QUIET } else { TIMEOUT };
         let Ok(batch) = timeout(wait, source.recv(100)).await else { break };
-        again.extend(batch?.into_iter().map(|delivery| id(&delivery.message)));
+        redelivered.extend(batch?.into_iter().map(|delivery| id(&delivery.message)));
     }
-    let twice: Vec<_> = confirmed.intersection(&again).collect();
+    let twice: Vec<_> = confirmed.intersection(&redelivered).collect();
     assert!(twice.is_empty(), "confirmed but redelivered: {twice:?}");
     for (kept, _) in &kept {
-        assert!(again.contains(kept), "{kept} was unsettled but not redelivered");
+        assert!(redelivered.contains(kept), "{kept} was unsettled but not redelivered");
     }
     source.close().await?;
     Ok(())
 }
 
-async fn what_is_out_is_lost_and_comes_again() -> TestResult {
+async fn unsettled_deliveries_are_lost_and_redelivered() -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..3)).await?;
     let mut source = setup.source(setup.config()).await?;
@@ -93,16 +93,16 @@ async fn what_is_out_is_lost_and_comes_again() -> TestResult {
         assert!(matches!(settled, Err(SettleError::Lost { .. })), "{settled:?}");
     }
     let mut source = setup.source(setup.config()).await?;
-    let again = take(&mut source, 3).await?;
-    assert_eq!(again.iter().map(|delivery| id(&delivery.message)).collect::<Vec<_>>(), ids(0..3));
+    let redelivered = take(&mut source, 3).await?;
+    assert_eq!(redelivered.iter().map(|delivery| id(&delivery.message)).collect::<Vec<_>>(), ids(0..3));
     source.close().await?;
     Ok(())
 }
 
-async fn with_a_silent_broker() -> TestResult {
+async fn close_returns_with_an_unresponsive_broker() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.way()?;
-    closes_despite(&setup, by(&way).with_session_timeout(ALIVE)?, async {
+    closes_despite(&setup, proxied_config(&way).with_session_timeout(LONG_SESSION)?, async {
         way.proxy().blackhole();
         Ok(())
     })
@@ -114,22 +114,22 @@ async fn with_a_silent_broker() -> TestResult {
 }
 
 /// Does not wait for the source's threads, which may live until the broker responds.
-async fn with_a_broker_that_refuses() -> TestResult {
+async fn close_returns_when_connections_are_refused() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.way()?;
-    closes_despite(&setup, by(&way).with_session_timeout(ALIVE)?, async {
+    closes_despite(&setup, proxied_config(&way).with_session_timeout(LONG_SESSION)?, async {
         disconnect(&way);
         Ok(())
     })
     .await
 }
 
-async fn with_a_broker_frozen_killed_and_stopped() -> TestResult {
+async fn close_returns_with_a_frozen_killed_or_stopped_broker() -> TestResult {
     let server = Server::own().await?;
     // One topic per case: threads are counted by topic, and earlier ones may still exist.
     let setup = || Setup::on(Arc::clone(&server), 2, &[]);
     // Stopping a broker is slow.
-    let long_session = |setup: &Setup| setup.config().with_session_timeout(ALIVE * 4);
+    let long_session = |setup: &Setup| setup.config().with_session_timeout(LONG_SESSION * 4);
     let first = setup().await?;
     closes_despite(&first, long_session(&first)?, server.does(|node| node.freeze())).await?;
     server.does(|node| node.thaw()).await?;
@@ -166,7 +166,7 @@ async fn closes_despite(
     };
     // In this order, so that the settlements are recorded before the source closes.
     let (acks, (closed, took)) = join(join_all(taken.into_iter().map(ack)), closing).await;
-    assert!(took < CLOSE_WITHIN + MORE, "close took {took:?}");
+    assert!(took < CLOSE_WITHIN + MARGIN, "close took {took:?}");
     let Err(SourceError::Backend { what, .. }) = closed else {
         panic!("expected a backend error from close: {closed:?}")
     };
@@ -184,7 +184,7 @@ async fn closes_despite(
 }
 
 /// A rebalance waits for an unsettled message for longer than the close timeout.
-async fn while_partitions_are_being_taken() -> TestResult {
+async fn close_succeeds_during_a_revocation() -> TestResult {
     let setup = Setup::new(2).await?;
     setup.send(0, ["0"]).await?;
     setup.send(1, ["1"]).await?;
@@ -193,12 +193,12 @@ async fn while_partitions_are_being_taken() -> TestResult {
     let mut source = setup.source(config).await?;
     let taken = take(&mut source, 2).await?;
     let other = setup.source(setup.shared()).await?;
-    until_true("a partition is revoked", PATIENCE, || taken.iter().any(aftercommit_core::Delivery::is_lost))
+    until_true("a partition is revoked", TIMEOUT, || taken.iter().any(aftercommit_core::Delivery::is_lost))
         .await;
     let begun = Instant::now();
     let closed = source.close().await;
     let took = begun.elapsed();
-    assert!(took < MORE, "close took {took:?}");
+    assert!(took < MARGIN, "close took {took:?}");
     assert!(closed.is_ok(), "close failed with the broker up: {closed:?}");
     drop(taken);
     other.close().await?;
@@ -224,7 +224,7 @@ async fn dropping_a_source_without_a_broker_leaves_no_thread() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.way()?;
     setup.send(0, ids(0..5)).await?;
-    let config = by(&way).with_close_within(CLOSE_WITHIN)?;
+    let config = proxied_config(&way).with_close_within(CLOSE_WITHIN)?;
     let mut source = setup.source(config).await?;
     let taken = take(&mut source, 5).await?;
     way.proxy().blackhole();
@@ -240,16 +240,16 @@ async fn dropping_a_source_without_a_broker_leaves_no_thread() -> TestResult {
     Ok(())
 }
 
-async fn before_the_group_was_joined() -> TestResult {
+async fn close_succeeds_before_the_group_is_joined() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.way()?;
-    let config = by(&way).with_close_within(CLOSE_WITHIN)?;
+    let config = proxied_config(&way).with_close_within(CLOSE_WITHIN)?;
     let source = setup.source(config).await?;
     disconnect(&way);
     let begun = Instant::now();
     let closed = source.close().await;
     let took = begun.elapsed();
-    assert!(took < CLOSE_WITHIN + MORE, "close took {took:?}");
+    assert!(took < CLOSE_WITHIN + MARGIN, "close took {took:?}");
     assert!(closed.is_ok(), "close failed with nothing to commit: {closed:?}");
     threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     Ok(())

@@ -5,19 +5,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use aftercommit_core::{BoxError, Settled, Source, SourceError};
-use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id};
-use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_core::{BoxError, Settled};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, shut_down};
+use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_kafka::{Assignor, Config};
 
-use super::place::{Setup, ack, at, start, start_killable, take};
+use super::fixture::{Setup, ack, config_at, start, start_killable, take};
 use super::threads;
 use crate::support::TestResult;
 
 trials! { "fenced":
-    a_member_comes_back_when_who_took_its_name_is_gone_by_range,
-    a_member_comes_back_when_who_took_its_name_is_gone_cooperatively,
-    a_source_that_was_fenced_can_be_closed,
+    member_rejoins_after_the_fencing_instance_dies_range,
+    member_rejoins_after_the_fencing_instance_dies_cooperative,
+    fenced_source_can_be_closed,
 }
 
 const NAMED: fn(Config) -> Config = |config| config.with_group_instance_id("one");
@@ -26,85 +26,81 @@ const NAMED: fn(Config) -> Config = |config| config.with_group_instance_id("one"
 const RIVAL_SESSION: Duration = Duration::from_secs(6);
 const MEMBER_SESSION: Duration = Duration::from_secs(16);
 
-async fn a_member_comes_back_when_who_took_its_name_is_gone_by_range() -> TestResult {
-    comes_back(Assignor::Range).await
+async fn member_rejoins_after_the_fencing_instance_dies_range() -> TestResult {
+    rejoins(Assignor::Range).await
 }
 
-async fn a_member_comes_back_when_who_took_its_name_is_gone_cooperatively() -> TestResult {
-    comes_back(Assignor::CooperativeSticky).await
+async fn member_rejoins_after_the_fencing_instance_dies_cooperative() -> TestResult {
+    rejoins(Assignor::CooperativeSticky).await
 }
 
-async fn comes_back(assignor: Assignor) -> TestResult {
+async fn rejoins(assignor: Assignor) -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(2).await?), database().await?);
     let (handler, rivals) = (TestHandler::new(|_| Step::Apply), TestHandler::new(|_| Step::Apply));
     let all: Vec<_> = ["before", "meanwhile", "after"].map(str::to_owned).to_vec();
     let config = move |config| NAMED(config).with_assignor(assignor);
-    let base = at(&setup.server.bootstrap()).with_session_timeout(MEMBER_SESSION)?;
+    let base = config_at(&setup.server.bootstrap()).with_session_timeout(MEMBER_SESSION)?;
     let member = start(&setup, config(base), &database, &handler, |consumer| consumer).await?;
     setup.send(0, ["before"]).await?;
-    database.has_one_effect_each(&all[..1], PATIENCE).await;
+    database.expect_one_effect_each(&all[..1], TIMEOUT).await;
     let health = member.health();
     for _ in 0..2 {
         let short = |before: Config| config(before.with_session_timeout(RIVAL_SESSION).expect("a session"));
         let rival = start_killable(&setup, short, &database, &rivals, |consumer| consumer).await?;
-        until("health reports the fencing", PATIENCE, || async {
+        until("health reports the fencing", TIMEOUT, || async {
             let reasons = health.not_ready();
-            let is_reported = reasons.iter().any(|complaint| complaint.reason.contains("group.instance.id"));
+            let is_reported = reasons.iter().any(|issue| issue.reason.contains("group.instance.id"));
             if is_reported { Ok(()) } else { Err(format!("{reasons:?}")) }
         })
         .await;
         rival.kill();
-        until_true("the member is ready again", PATIENCE, || health.is_ready()).await;
+        until_true("the member is ready again", TIMEOUT, || health.is_ready()).await;
     }
     setup.send(0, ["meanwhile"]).await?;
     setup.send(1, ["after"]).await?;
-    database.has_one_effect_each(&all, PATIENCE).await;
+    database.expect_one_effect_each(&all, TIMEOUT).await;
     assert!(handler.calls("meanwhile") == 1 && handler.calls("after") == 1);
     setup.until_no_lag().await;
-    end(member).await?;
+    shut_down(member).await?;
     database.drop_schema().await;
     Ok(())
 }
 
 /// Deliveries in flight at the fencing are lost, and closing waits for neither the instance id nor their holders.
-async fn a_source_that_was_fenced_can_be_closed() -> TestResult {
+async fn fenced_source_can_be_closed() -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ["0"]).await?;
     // The first source would fail if the instance id stayed taken for longer than this.
-    let config = || NAMED(at(&setup.server.bootstrap())).with_session_timeout(Duration::from_secs(40));
+    let config = || NAMED(config_at(&setup.server.bootstrap())).with_session_timeout(Duration::from_secs(40));
     let mut first = setup.source(config()?).await?;
     let of_first = take(&mut first, 1).await?.remove(0);
     let mut second = setup.source(config()?).await?;
     let health = first.health();
     let waits = tokio::time::timeout(Duration::from_millis(1), first.recv(1)).await;
     assert!(waits.is_err(), "{waits:?}");
-    let again = {
+    let redelivered = {
         let receiving = first.recv(1);
         let fenced = async {
-            let again = take(&mut second, 1).await?.remove(0);
-            until_true("the first is fenced", PATIENCE, || {
+            let redelivered = take(&mut second, 1).await?.remove(0);
+            until_true("the first is fenced", TIMEOUT, || {
                 health.reason().is_some_and(|reason| reason.contains("group.instance.id"))
             })
             .await;
-            Ok::<_, BoxError>(again)
+            Ok::<_, BoxError>(redelivered)
         };
         tokio::select! {
             ended = receiving => panic!("recv returned during the fencing check: {ended:?}"),
-            again = fenced => again?,
+            redelivered = fenced => redelivered?,
         }
     };
     let begun = Instant::now();
-    closes(first).await?;
+    first.close().await?;
     assert!(begun.elapsed() < Duration::from_secs(30), "took {:?}", begun.elapsed());
     assert!(ack(of_first).await.is_err(), "ack succeeded on a reassigned partition");
-    assert_eq!(id(&again.message), "0");
-    assert_eq!(ack(again).await?, Settled::Confirmed);
+    assert_eq!(id(&redelivered.message), "0");
+    assert_eq!(ack(redelivered).await?, Settled::Confirmed);
     setup.until_no_lag().await;
-    until_true("the first member's threads exit", PATIENCE, || threads::of(&setup.topic) == 2).await;
+    until_true("the first member's threads exit", TIMEOUT, || threads::of(&setup.topic) == 2).await;
     second.close().await?;
     Ok(())
-}
-
-async fn closes(source: Box<dyn Source>) -> Result<(), SourceError> {
-    source.close().await
 }

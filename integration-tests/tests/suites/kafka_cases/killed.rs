@@ -1,4 +1,4 @@
-//! H23: the process is killed while an earlier message is unsettled and later ones are applied.
+//! The process is killed while an earlier message is unsettled and later ones are applied.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -6,26 +6,26 @@ use std::time::Duration;
 
 use aftercommit_core::BoxError;
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Step, TestHandler, Tune, database, end, outcomes};
-use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
+use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use tokio::sync::Semaphore;
 
-use super::between::{Action, Interceptor, KafkaProxy, Kind};
-use super::foreign;
-use super::place::{Setup, at, ids, start, start_killable};
+use super::fixture::{Setup, config_at, ids, start, start_killable};
+use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};
+use super::python_client;
 use crate::support::TestResult;
 
-trials! { "h23":
-    the_committed_offset_stays_behind_a_slow_message,
-    the_committed_offset_stays_behind_an_unconfirmed_dead_letter,
-    the_committed_offset_stays_behind_an_unconfirmed_copy_for_a_tier,
+trials! { "killed":
+    committed_offset_stays_behind_a_slow_message,
+    committed_offset_stays_behind_an_unconfirmed_dead_letter,
+    committed_offset_stays_behind_an_unconfirmed_retry_copy,
 }
 
 const LANES: Tune = |consumer| consumer.lanes(4).max_batch(1);
 
 /// Waits until all but the sixth message are applied, checking the committed offset throughout.
 async fn others_are_applied(setup: &Setup, database: &Database) -> TestResult {
-    until("all others are applied", PATIENCE, || async {
+    until("all others are applied", TIMEOUT, || async {
         let committed = setup.committed().await.map_err(|error| error.to_string())?;
         assert!(committed.values().all(|committed| *committed <= 5), "committed {committed:?}");
         match database.effects().await.len() {
@@ -35,7 +35,7 @@ async fn others_are_applied(setup: &Setup, database: &Database) -> TestResult {
     })
     .await;
     // Commits advance up to the unsettled message and no further.
-    until("the offset reaches the unsettled message", PATIENCE, || async {
+    until("the offset reaches the unsettled message", TIMEOUT, || async {
         match setup.committed().await.map_err(|error| error.to_string())?.get(&0) {
             Some(5) => Ok(()),
             other => Err(format!("{other:?}")),
@@ -45,8 +45,8 @@ async fn others_are_applied(setup: &Setup, database: &Database) -> TestResult {
     Ok(())
 }
 
-async fn dead(setup: &Setup) -> Result<(), BoxError> {
-    until("the group is empty", PATIENCE, || async {
+async fn wait_for_empty_group(setup: &Setup) -> Result<(), BoxError> {
+    until("the group is empty", TIMEOUT, || async {
         let group = setup.group();
         let group = setup.server.operate(move |operator| operator.group(&group)).await;
         match group.map_err(|error| error.to_string())? {
@@ -59,7 +59,7 @@ async fn dead(setup: &Setup) -> Result<(), BoxError> {
     Ok(())
 }
 
-async fn the_committed_offset_stays_behind_a_slow_message() -> TestResult {
+async fn committed_offset_stays_behind_a_slow_message() -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(1).await?), database().await?);
     let permits = Arc::new(Semaphore::new(0));
     let first =
@@ -68,12 +68,12 @@ async fn the_committed_offset_stays_behind_a_slow_message() -> TestResult {
     let member = start_killable(&setup, |config| config, &database, &first, LANES).await?;
     others_are_applied(&setup, &database).await?;
     member.kill();
-    dead(&setup).await?;
+    wait_for_empty_group(&setup).await?;
     let second = TestHandler::new(|_| Step::Apply);
     let member = start(&setup, setup.config(), &database, &second, LANES).await?;
-    database.has_one_effect_each(&ids(0..20), PATIENCE).await;
+    database.expect_one_effect_each(&ids(0..20), TIMEOUT).await;
     setup.until_no_lag().await;
-    end(member).await?;
+    shut_down(member).await?;
     assert_eq!(second.seen().len(), 1, "only the unsettled message may be handled again");
     assert_eq!(second.calls("m005"), 1);
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 14);
@@ -81,11 +81,11 @@ async fn the_committed_offset_stays_behind_a_slow_message() -> TestResult {
     Ok(())
 }
 
-async fn the_committed_offset_stays_behind_an_unconfirmed_dead_letter() -> TestResult {
+async fn committed_offset_stays_behind_an_unconfirmed_dead_letter() -> TestResult {
     stays_behind_its_copy(Setup::new(1).await?, || Step::Poison).await
 }
 
-async fn the_committed_offset_stays_behind_an_unconfirmed_copy_for_a_tier() -> TestResult {
+async fn committed_offset_stays_behind_an_unconfirmed_retry_copy() -> TestResult {
     let setup = Setup::new(1).await?.with_tiers(&[Duration::from_millis(300)]).await?;
     stays_behind_its_copy(setup, || Step::Fail).await
 }
@@ -113,22 +113,24 @@ async fn stays_behind_its_copy(setup: Setup, fails: fn() -> Step) -> TestResult 
     setup.send(0, ids(0..20)).await?;
     let dropper = Arc::<DropProduce>::default();
     let proxy = KafkaProxy::start(setup.server.door()?, dropper.clone()).await?;
-    let config = at(&proxy.bootstrap()).with_publish_deadline(Duration::from_secs(2))?;
+    let config = config_at(&proxy.bootstrap()).with_publish_deadline(Duration::from_secs(2))?;
     let member = start_killable(&setup, |_| config, &database, &handler, LANES).await?;
-    until_true("a copy is in flight", PATIENCE, || dropper.published.load(Ordering::SeqCst) > 0).await;
+    until_true("a copy is in flight", TIMEOUT, || dropper.published.load(Ordering::SeqCst) > 0).await;
     others_are_applied(&setup, &database).await?;
     dropper.is_dead.store(true, Ordering::SeqCst);
     member.kill();
-    dead(&setup).await?;
+    wait_for_empty_group(&setup).await?;
     let member = start(&setup, setup.config(), &database, &handler, LANES).await?;
     let others: Vec<_> = ids(0..20).into_iter().filter(|id| id != "m005").collect();
-    until_true("it is dead-lettered", PATIENCE, || outcomes(&setup.consumer(), "parked") > 0).await;
+    until_true("it is dead-lettered", TIMEOUT, || outcomes(&setup.consumer(), "parked") > 0).await;
     setup.until_no_lag().await;
-    database.has_one_effect_each(&others, PATIENCE).await;
-    end(member).await?;
+    database.expect_one_effect_each(&others, TIMEOUT).await;
+    shut_down(member).await?;
     assert_eq!(outcomes(&setup.consumer(), "duplicate"), 14);
-    let letters = foreign::run(&setup, vec![foreign::read(&setup.letters())]).await?;
-    let values: Vec<_> = letters[0].iter().map(|letter| letter["value"].as_str().unwrap()).collect();
+    let dead_letters =
+        python_client::run(&setup, vec![python_client::read(&setup.dead_letter_topic())]).await?;
+    let values: Vec<_> =
+        dead_letters[0].iter().map(|dead_letter| dead_letter["value"].as_str().unwrap()).collect();
     assert!(!values.is_empty() && values.iter().all(|value| *value == "m005"), "found {values:?}");
     database.drop_schema().await;
     Ok(())

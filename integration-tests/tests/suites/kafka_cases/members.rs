@@ -4,31 +4,33 @@ use std::time::Duration;
 
 use aftercommit_core::{Settled, SourceError};
 use aftercommit_inbox::ConsumerError;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id, outcomes, settlements};
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::test_consumer::{
+    Step, TestHandler, database, id, outcomes, settlements, shut_down,
+};
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_kafka::{Assignor, Config};
 use tokio::time::timeout;
 
-use super::place::{Setup, ack, start, take};
+use super::fixture::{Setup, ack, start, take};
 use super::threads;
 use crate::support::TestResult;
 
 trials! { "members":
-    come_and_go_while_messages_are_in_work_by_range,
-    come_and_go_while_messages_are_in_work_cooperatively,
-    a_static_member_that_is_started_again_moves_no_partition,
-    the_first_of_two_with_one_instance_id_ends_and_says_why,
+    rebalances_under_load_redeliver_nothing_range,
+    rebalances_under_load_redeliver_nothing_cooperative,
+    restart_of_a_static_member_moves_no_partition,
+    duplicate_instance_id_stops_the_first_member_with_the_reason,
 }
 
-async fn come_and_go_while_messages_are_in_work_by_range() -> TestResult {
-    come_and_go(Assignor::Range).await
+async fn rebalances_under_load_redeliver_nothing_range() -> TestResult {
+    rebalance_under_load(Assignor::Range).await
 }
 
-async fn come_and_go_while_messages_are_in_work_cooperatively() -> TestResult {
-    come_and_go(Assignor::CooperativeSticky).await
+async fn rebalances_under_load_redeliver_nothing_cooperative() -> TestResult {
+    rebalance_under_load(Assignor::CooperativeSticky).await
 }
 
-async fn come_and_go(assignor: Assignor) -> TestResult {
+async fn rebalance_under_load(assignor: Assignor) -> TestResult {
     let (setup, database) = (Setup::new(6).await?, database().await?);
     // Enough work to outlast two rebalances, which members learn of only through heartbeats.
     let handler = TestHandler::new(|_| Step::Slow(Duration::from_millis(50)));
@@ -50,17 +52,17 @@ async fn come_and_go(assignor: Assignor) -> TestResult {
     };
     let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.lanes(4).max_batch(5);
     let first = start(&setup, config(), &database, &handler, tune).await?;
-    until_true("some are handled", PATIENCE, || handler.seen().len() > 20).await;
+    until_true("some are handled", TIMEOUT, || handler.seen().len() > 20).await;
     for _ in 0..2 {
         let second = start(&setup, config(), &database, &handler, tune).await?;
         setup.until_members(2).await;
-        end(second).await?;
+        shut_down(second).await?;
     }
-    database.has_one_effect_each(&all, PATIENCE).await;
+    database.expect_one_effect_each(&all, TIMEOUT).await;
     setup.until_no_lag().await;
-    end(first).await?;
+    shut_down(first).await?;
     // Each drain finished in time, so no message changed owner while in flight.
-    handler.was_called_once_each(&all);
+    handler.assert_called_once_each(&all);
     let (duplicates, lost) =
         (outcomes(&setup.consumer(), "duplicate"), settlements(&setup.consumer(), "lost"));
     assert_eq!((duplicates, lost), (0, 0), "duplicates and lost settlements");
@@ -74,7 +76,7 @@ fn static_id(setup: &Setup, instance: &str) -> Config {
     config.with_drain(Duration::from_millis(200)).unwrap()
 }
 
-async fn a_static_member_that_is_started_again_moves_no_partition() -> TestResult {
+async fn restart_of_a_static_member_moves_no_partition() -> TestResult {
     let setup = Setup::new(2).await?;
     // Long enough for a restart on a busy machine.
     let static_id = |instance| static_id(&setup, instance).with_session_timeout(Duration::from_secs(30));
@@ -87,9 +89,9 @@ async fn a_static_member_that_is_started_again_moves_no_partition() -> TestResul
     let of_two = take(&mut two, 1).await?.remove(0);
     two.close().await?;
     let mut two = setup.source(static_id("two")?).await?;
-    let again = take(&mut two, 1).await?.remove(0);
-    assert_eq!(id(&again.message), id(&of_two.message), "the partition was not restored");
-    assert_eq!(ack(again).await?, Settled::Confirmed);
+    let redelivered = take(&mut two, 1).await?.remove(0);
+    assert_eq!(id(&redelivered.message), id(&of_two.message), "the partition was not restored");
+    assert_eq!(ack(redelivered).await?, Settled::Confirmed);
     assert_eq!(ack(of_one).await?, Settled::Confirmed, "the other member lost its partition");
     setup.until_no_lag().await;
     one.close().await?;
@@ -97,29 +99,29 @@ async fn a_static_member_that_is_started_again_moves_no_partition() -> TestResul
     Ok(())
 }
 
-async fn the_first_of_two_with_one_instance_id_ends_and_says_why() -> TestResult {
+async fn duplicate_instance_id_stops_the_first_member_with_the_reason() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ["before"]).await?;
     let first = start(&setup, static_id(&setup, "one"), &database, &handler, |consumer| consumer).await?;
-    database.has_one_effect_each(&["before".to_owned()], PATIENCE).await;
+    database.expect_one_effect_each(&["before".to_owned()], TIMEOUT).await;
     setup.until_no_lag().await;
     let health = first.health();
-    until_true("the first member is ready", PATIENCE, || health.is_ready()).await;
+    until_true("the first member is ready", TIMEOUT, || health.is_ready()).await;
     let second = start(&setup, static_id(&setup, "one"), &database, &handler, |consumer| consumer).await?;
-    let ended = timeout(PATIENCE, first.ended()).await.expect("the first member stops");
+    let ended = timeout(TIMEOUT, first.ended()).await.expect("the first member stops");
     let Err(ConsumerError::Source(SourceError::Backend { what, .. })) = ended else { panic!("{ended:?}") };
     assert!(what.contains("group.instance.id"), "unexpected error: {what:?}");
     let reasons = health.not_ready();
     assert!(
-        reasons.iter().any(|complaint| complaint.reason.contains("group.instance.id")),
+        reasons.iter().any(|issue| issue.reason.contains("group.instance.id")),
         "health reports {reasons:?}"
     );
-    until_true("the first member's threads exit", PATIENCE, || threads::of(&setup.topic) == 2).await;
+    until_true("the first member's threads exit", TIMEOUT, || threads::of(&setup.topic) == 2).await;
     setup.send(0, ["after"]).await?;
-    database.has_one_effect_each(&["before", "after"].map(str::to_owned), PATIENCE).await;
+    database.expect_one_effect_each(&["before", "after"].map(str::to_owned), TIMEOUT).await;
     setup.until_no_lag().await;
-    end(second).await?;
+    shut_down(second).await?;
     database.drop_schema().await;
     Ok(())
 }

@@ -2,22 +2,22 @@
 
 use aftercommit_core::{IdPolicy, Message};
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, end};
-use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, shut_down};
+use aftercommit_integration_tests::until::{TIMEOUT, until};
 use futures_util::future::try_join_all;
 use tokio::process::Command;
 
-use super::place::{Setup, ids, start};
+use super::fixture::{Setup, ids, start};
 use super::topics::recreate;
 use crate::support::TestResult;
 
 trials! { "positions":
     each_of_2000_records_is_applied_once_despite_a_kill,
-    a_recreated_topic_with_the_same_records_has_other_ids,
+    same_offsets_in_a_recreated_topic_have_new_ids,
 }
 
 async fn until_effects(database: &Database, count: usize) {
-    until(&format!("{count} effects"), PATIENCE, || async {
+    until(&format!("{count} effects"), TIMEOUT, || async {
         let found = database.effects().await.len();
         if found >= count { Ok(()) } else { Err(format!("{found}")) }
     })
@@ -44,16 +44,16 @@ async fn each_of_2000_records_is_applied_once_despite_a_kill() -> TestResult {
 
     let _second = command.spawn()?;
     setup.until_no_lag().await;
-    database.has_one_effect_each(&ids(0..2000), PATIENCE).await;
+    database.expect_one_effect_each(&ids(0..2000), TIMEOUT).await;
     database.drop_schema().await;
     Ok(())
 }
 
-async fn a_recreated_topic_with_the_same_records_has_other_ids() -> TestResult {
+async fn same_offsets_in_a_recreated_topic_have_new_ids() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     for round in 1..=2 {
-        let publisher = super::place::broker(setup.config()).await?.publisher().await?;
+        let publisher = super::fixture::broker(setup.config()).await?.publisher().await?;
         for _ in 0..5 {
             publisher.publish(aftercommit_core::Outgoing::new(setup.to(), Message::new("identical"))).await?;
         }
@@ -61,7 +61,7 @@ async fn a_recreated_topic_with_the_same_records_has_other_ids() -> TestResult {
             start(&setup, setup.config(), &database, &handler, |consumer| consumer.ids(IdPolicy::position()))
                 .await?;
         until_effects(&database, round * 5).await;
-        end(member).await?;
+        shut_down(member).await?;
         recreate(&setup).await?;
     }
     let mut positions: Vec<_> = handler.seen().into_iter().map(|message| message.origin.position).collect();

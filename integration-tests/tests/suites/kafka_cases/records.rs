@@ -1,30 +1,30 @@
-//! H02, H03, H11 and H24: ids and values as other clients write them.
+//! Ids and values as other clients write them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::Message;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id, outcomes};
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::foreign::{self, named, read, record, send};
-use super::place::{Setup, ids, start};
+use super::fixture::{Setup, ids, start};
+use super::python_client::{self, named, read, record, send};
 use crate::fixtures::kafka::server::Server;
 use crate::support::TestResult;
 
 trials! { "records":
-    h02_long_ids_of_a_foreign_client_are_never_merged,
-    h03_a_null_header_is_no_id,
-    h11_the_same_id_at_3_and_77_of_a_batch_of_100,
-    h11_the_same_id_in_two_partitions_at_once,
-    h24_null_and_empty_are_told_apart,
-    h24_a_tombstone_is_parked_and_replayed_as_one,
+    overlong_ids_are_dead_lettered_untruncated,
+    missing_null_or_blank_ids_are_dead_lettered,
+    same_id_twice_in_a_batch_is_applied_once,
+    same_id_in_two_partitions_is_applied_once,
+    null_and_empty_keys_and_values_stay_distinct,
+    tombstone_survives_dead_lettering_and_manual_replay,
 }
 
-async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> TestResult {
+async fn overlong_ids_are_dead_lettered_untruncated() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     let a = "a".repeat(255);
@@ -32,19 +32,19 @@ async fn h02_long_ids_of_a_foreign_client_are_never_merged() -> TestResult {
         [format!("{a}1"), format!("{a}2"), "b".repeat(300), "\u{1f980}".repeat(255), "c".repeat(10_000)];
     let whole = [a, "\u{1f980}".repeat(63)];
     let records = long.iter().chain(&whole).map(|id| named(id, 0, None, Some("v"))).collect::<Vec<_>>();
-    foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    python_client::run(&setup, vec![send(&setup.topic, &records)]).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     setup.until_no_lag().await;
-    database.has_one_effect_each(&whole, PATIENCE).await;
-    end(member).await?;
-    let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
-    let mut found: Vec<_> = letters.iter().map(|letter| header(letter, "messageId")).collect();
+    database.expect_one_effect_each(&whole, TIMEOUT).await;
+    shut_down(member).await?;
+    let dead_letters = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    let mut found: Vec<_> = dead_letters.iter().map(|dead_letter| header(dead_letter, "messageId")).collect();
     found.sort();
     let mut wanted: Vec<_> = long.iter().map(|id| Some(id.clone())).collect();
     wanted.sort();
     assert_eq!(found, wanted, "each id must be dead-lettered once, untruncated");
-    for letter in &letters {
-        let error = header(letter, "aftercommit-last-error").unwrap();
+    for dead_letter in &dead_letters {
+        let error = header(dead_letter, "aftercommit-last-error").unwrap();
         assert!(error.starts_with("message id too long"), "{error:?}");
     }
     database.drop_schema().await;
@@ -58,7 +58,7 @@ fn header(record: &Value, name: &str) -> Option<String> {
     found[1].as_str().map(str::to_owned)
 }
 
-async fn h03_a_null_header_is_no_id() -> TestResult {
+async fn missing_null_or_blank_ids_are_dead_lettered() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     let nameless =
@@ -69,22 +69,22 @@ async fn h03_a_null_header_is_no_id() -> TestResult {
         records.extend([record(0, None, Some("same"), headers), record(0, None, Some("same"), headers)]);
         records.push(named(&format!("m{number:03}"), 0, None, Some("same")));
     }
-    foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    python_client::run(&setup, vec![send(&setup.topic, &records)]).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
     setup.until_no_lag().await;
-    database.has_one_effect_each(&ids(0..4), PATIENCE).await;
-    end(member).await?;
+    database.expect_one_effect_each(&ids(0..4), TIMEOUT).await;
+    shut_down(member).await?;
     assert_eq!(outcomes(&setup.consumer(), "parked"), 8);
-    let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
-    assert_eq!(letters.len(), 8);
-    for letter in &letters {
-        assert!(header(letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
+    let dead_letters = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    assert_eq!(dead_letters.len(), 8);
+    for dead_letter in &dead_letters {
+        assert!(header(dead_letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
     }
     database.drop_schema().await;
     Ok(())
 }
 
-async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> TestResult {
+async fn same_id_twice_in_a_batch_is_applied_once() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     let all = ids(0..100);
@@ -96,12 +96,12 @@ async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> TestResult {
     let member = start(&setup, setup.config(), &database, &handler, tune).await?;
     setup.until_no_lag().await;
     let once: Vec<_> = all.into_iter().filter(|id| id != "m077").collect();
-    database.has_one_effect_each(&once, PATIENCE).await;
-    end(member).await?;
+    database.expect_one_effect_each(&once, TIMEOUT).await;
+    shut_down(member).await?;
     assert_eq!(setup.committed().await?[&0], 100);
     assert_eq!((outcomes(&setup.consumer(), "applied"), outcomes(&setup.consumer(), "duplicate")), (99, 1));
-    handler.was_called_once_each(&once);
-    database.no_attempt_was_spent().await;
+    handler.assert_called_once_each(&once);
+    database.assert_no_failed_attempts().await;
     let first =
         database.number("SELECT count(*) FROM effects WHERE message_id = 'm003' AND note = '0/3'").await;
     assert_eq!(first, 1, "the second copy was applied instead of the first");
@@ -109,7 +109,7 @@ async fn h11_the_same_id_at_3_and_77_of_a_batch_of_100() -> TestResult {
     Ok(())
 }
 
-async fn h11_the_same_id_in_two_partitions_at_once() -> TestResult {
+async fn same_id_in_two_partitions_is_applied_once() -> TestResult {
     let (setup, database) = (Setup::new(2).await?, database().await?);
     let permits = Arc::new(Semaphore::new(0));
     let gate = Arc::clone(&permits);
@@ -125,13 +125,13 @@ async fn h11_the_same_id_in_two_partitions_at_once() -> TestResult {
     let first = start(&setup, config(), &database, &handler, tune).await?;
     let second = start(&setup, config(), &database, &handler, tune).await?;
     setup.until_members(2).await;
-    database.has_one_effect_each(&others, PATIENCE).await;
+    database.expect_one_effect_each(&others, TIMEOUT).await;
     permits.add_permits(2);
     let all: Vec<_> = others.into_iter().chain(["twin".to_owned()]).collect();
-    database.has_one_effect_each(&all, PATIENCE).await;
+    database.expect_one_effect_each(&all, TIMEOUT).await;
     setup.until_no_lag().await;
-    end(first).await?;
-    end(second).await?;
+    shut_down(first).await?;
+    shut_down(second).await?;
     assert_eq!(handler.calls("twin"), 1);
     database.drop_schema().await;
     Ok(())
@@ -142,7 +142,7 @@ fn seen(handler: &TestHandler, of: &str) -> Message {
 }
 
 /// Uses two topics, because a compacted topic rejects records without a key.
-async fn h24_null_and_empty_are_told_apart() -> TestResult {
+async fn null_and_empty_keys_and_values_stay_distinct() -> TestResult {
     let (plain, database) = (Setup::new(1).await?, database().await?);
     let compacted = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let cases = [("null", Some("k"), None), ("empty", Some("k2"), Some("")), ("both", Some(""), Some(""))];
@@ -150,13 +150,13 @@ async fn h24_null_and_empty_are_told_apart() -> TestResult {
     let records = |cases: &[(&str, Option<&str>, Option<&str>)]| {
         cases.iter().map(|(id, key, value)| named(id, 0, *key, *value)).collect::<Vec<_>>()
     };
-    foreign::run(&compacted, vec![send(&compacted.topic, &records(&cases))]).await?;
-    foreign::run(&plain, vec![send(&plain.topic, &records(&keyless))]).await?;
+    python_client::run(&compacted, vec![send(&compacted.topic, &records(&cases))]).await?;
+    python_client::run(&plain, vec![send(&plain.topic, &records(&keyless))]).await?;
     let handler = TestHandler::new(|_| Step::Apply);
     for setup in [&compacted, &plain] {
         let member = start(setup, setup.config(), &database, &handler, |consumer| consumer).await?;
         setup.until_no_lag().await;
-        end(member).await?;
+        shut_down(member).await?;
     }
     for (of, key, value) in cases.into_iter().chain(keyless) {
         let message = seen(&handler, of);
@@ -167,7 +167,7 @@ async fn h24_null_and_empty_are_told_apart() -> TestResult {
     Ok(())
 }
 
-async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> TestResult {
+async fn tombstone_survives_dead_lettering_and_manual_replay() -> TestResult {
     let setup = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let database = database().await?;
     let broken = Arc::new(AtomicBool::new(true));
@@ -179,22 +179,24 @@ async fn h24_a_tombstone_is_parked_and_replayed_as_one() -> TestResult {
             },
         );
     let records = vec![named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some("v"))];
-    foreign::run(&setup, vec![send(&setup.topic, &records)]).await?;
+    python_client::run(&setup, vec![send(&setup.topic, &records)]).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
-    until_true("it is dead-lettered", PATIENCE, || outcomes(&setup.consumer(), "parked") == 1).await;
+    until_true("it is dead-lettered", TIMEOUT, || outcomes(&setup.consumer(), "parked") == 1).await;
     setup.until_no_lag().await;
     assert_eq!(handler.calls("gone"), 3);
-    let letter = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0).remove(0);
-    assert_eq!((&letter["key"], &letter["value"]), (&json!("k"), &Value::Null));
-    assert_eq!(header(&letter, "messageId").as_deref(), Some("gone"));
+    let dead_letter =
+        python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0).remove(0);
+    assert_eq!((&dead_letter["key"], &dead_letter["value"]), (&json!("k"), &Value::Null));
+    assert_eq!(header(&dead_letter, "messageId").as_deref(), Some("gone"));
     // A manual replay: the unchanged dead letter goes to its source topic.
     broken.store(false, Ordering::SeqCst);
-    let again = json!({"key": letter["key"], "value": letter["value"], "headers": letter["headers"]});
-    foreign::run(&setup, vec![send(&setup.topic, &[again])]).await?;
-    database.has_one_effect_each(&["next", "gone"].map(str::to_owned), PATIENCE).await;
+    let replay =
+        json!({"key": dead_letter["key"], "value": dead_letter["value"], "headers": dead_letter["headers"]});
+    python_client::run(&setup, vec![send(&setup.topic, &[replay])]).await?;
+    database.expect_one_effect_each(&["next", "gone"].map(str::to_owned), TIMEOUT).await;
     setup.until_no_lag().await;
-    end(member).await?;
-    let log = foreign::run(&setup, vec![read(&setup.topic)]).await?.remove(0);
+    shut_down(member).await?;
+    let log = python_client::run(&setup, vec![read(&setup.topic)]).await?.remove(0);
     let last = log.last().unwrap();
     assert_eq!((&last["key"], &last["value"]), (&json!("k"), &Value::Null));
     let handled = handler.seen().into_iter().rfind(|message| id(message) == "gone").unwrap();

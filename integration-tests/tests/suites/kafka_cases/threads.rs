@@ -7,12 +7,12 @@ use aftercommit_integration_tests::until::until_true;
 
 /// The number of source threads for a topic.
 pub(crate) fn of(topic: &str) -> usize {
-    let ours = [format!("kafka {topic}"), format!("kafka {topic} commit")];
+    let expected = [format!("kafka {topic}"), format!("kafka {topic} commit")];
     // Linux truncates thread names.
-    let ours = ours.map(|name| name.chars().take(15).collect::<String>());
+    let expected = expected.map(|name| name.chars().take(15).collect::<String>());
     let tasks = fs::read_dir("/proc/self/task").expect("the process's threads");
     let names = tasks.filter_map(|task| fs::read_to_string(task.ok()?.path().join("comm")).ok());
-    names.filter(|name| ours.iter().any(|ours| ours == name.trim_end())).count()
+    names.filter(|name| expected.iter().any(|expected| expected == name.trim_end())).count()
 }
 
 pub(crate) async fn until_gone(topic: &str, within: Duration) {

@@ -4,35 +4,35 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{Broker, BrokerError, Settled};
-use aftercommit_integration_tests::member::{Step, TestHandler, database, end, id};
-use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, shut_down};
+use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_kafka::Config;
 
-use super::foreign;
-use super::place::{SHORT_SESSION, Setup, ack, broker, by, ids, start, take, take_all};
+use super::fixture::{SHORT_SESSION, Setup, ack, broker, ids, proxied_config, start, take, take_all};
+use super::python_client;
 use crate::support::TestResult;
 
 trials! { "topics":
-    made_again_while_nobody_runs_with_fewer_messages,
-    made_again_while_nobody_runs_with_more_messages,
-    made_again_while_a_consumer_runs,
-    made_again_at_once_with_fewer_messages,
-    made_again_at_once_and_longer_than_before,
+    shorter_topic_recreated_between_runs_is_read_from_its_start,
+    longer_topic_recreated_between_runs_is_read_from_its_start,
+    topic_recreated_under_a_consumer_is_read_from_its_start,
+    shorter_topic_recreated_unnoticed_is_read_from_its_start,
+    longer_topic_recreated_unnoticed_is_read_from_the_old_position,
     messages_deleted_below_the_committed_offset_are_not_missed,
     messages_deleted_above_the_committed_offset_are_skipped,
-    a_partition_added_is_read_from_its_beginning,
-    no_broker_at_the_start,
-    a_silent_broker_at_the_start,
-    a_broker_silent_for_longer_than_everything,
-    a_broker_away_for_longer_than_everything,
+    added_partition_is_read_from_its_start,
+    unavailable_broker_at_startup_is_reported_as_unreachable,
+    unresponsive_broker_at_startup_is_reported_as_unreachable,
+    consumer_recovers_from_a_broker_unresponsive_past_its_session,
+    consumer_recovers_from_a_broker_unavailable_past_its_session,
 }
 
-async fn made_again_while_nobody_runs_with_fewer_messages() -> TestResult {
-    made_again_while_nobody_runs(4).await
+async fn shorter_topic_recreated_between_runs_is_read_from_its_start() -> TestResult {
+    recreated_between_runs(4).await
 }
 
-async fn made_again_while_nobody_runs_with_more_messages() -> TestResult {
-    made_again_while_nobody_runs(30).await
+async fn longer_topic_recreated_between_runs_is_read_from_its_start() -> TestResult {
+    recreated_between_runs(30).await
 }
 
 pub(super) async fn recreate(setup: &Setup) -> TestResult {
@@ -43,7 +43,7 @@ pub(super) async fn recreate(setup: &Setup) -> TestResult {
 
 async fn create(setup: &Setup) -> TestResult {
     // The old topic's deletion may still be in progress.
-    until("the topic is recreated", PATIENCE, || async {
+    until("the topic is recreated", TIMEOUT, || async {
         let topic = setup.topic.clone();
         let created = setup.server.operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
         created.map_err(|error| error.to_string())
@@ -53,7 +53,7 @@ async fn create(setup: &Setup) -> TestResult {
 }
 
 /// Deleting a topic also deletes its committed offsets.
-async fn made_again_while_nobody_runs(messages: usize) -> TestResult {
+async fn recreated_between_runs(messages: usize) -> TestResult {
     let setup = Setup::new(1).await?;
     setup.send(0, ids(0..10)).await?;
     let mut source = setup.source(setup.config()).await?;
@@ -63,7 +63,7 @@ async fn made_again_while_nobody_runs(messages: usize) -> TestResult {
     source.close().await?;
     assert_eq!(setup.committed().await?[&0], 10);
     recreate(&setup).await?;
-    until("the broker deletes the offset", PATIENCE, || async {
+    until("the broker deletes the offset", TIMEOUT, || async {
         match setup.committed().await.map_err(|error| error.to_string())?.get(&0) {
             None => Ok(()),
             known => Err(format!("{known:?}")),
@@ -85,61 +85,61 @@ async fn made_again_while_nobody_runs(messages: usize) -> TestResult {
     Ok(())
 }
 
-async fn made_again_while_a_consumer_runs() -> TestResult {
+async fn topic_recreated_under_a_consumer_is_read_from_its_start() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ids(0..10)).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
-    database.has_one_effect_each(&ids(0..10), PATIENCE).await;
+    database.expect_one_effect_each(&ids(0..10), TIMEOUT).await;
     let topic = setup.topic.clone();
     setup.server.operate(move |operator| operator.delete_topic(&topic)).await?;
     let health = member.health();
-    until_true("health reports the missing topic", PATIENCE, || {
-        health.not_ready().iter().any(|complaint| complaint.part == "source")
+    until_true("health reports the missing topic", TIMEOUT, || {
+        health.not_ready().iter().any(|issue| issue.part == "source")
     })
     .await;
     create(&setup).await?;
     // More messages than the old topic had, whose offsets must not be reused.
     setup.send(0, ids(100..130)).await?;
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..130)).collect();
-    database.has_one_effect_each(&all, PATIENCE).await;
+    database.expect_one_effect_each(&all, TIMEOUT).await;
     setup.until_no_lag().await;
-    until_true("health recovers", PATIENCE, || health.is_ready()).await;
-    end(member).await?;
-    handler.was_called_once_each(&all);
+    until_true("health recovers", TIMEOUT, || health.is_ready()).await;
+    shut_down(member).await?;
+    handler.assert_called_once_each(&all);
     database.drop_schema().await;
     Ok(())
 }
 
 /// The topic is recreated before the next metadata refresh, and the consumer's position is beyond its end.
-async fn made_again_at_once_with_fewer_messages() -> TestResult {
+async fn shorter_topic_recreated_unnoticed_is_read_from_its_start() -> TestResult {
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(100..104)).collect();
-    made_again_at_once(4, &all).await
+    recreated_unnoticed(4, &all).await
 }
 
 /// A documented limit: the client cannot tell the new topic from the old one and resumes at its old position. Earlier
 /// records are missed unless it fetched while the new topic was still shorter.
-async fn made_again_at_once_and_longer_than_before() -> TestResult {
+async fn longer_topic_recreated_unnoticed_is_read_from_the_old_position() -> TestResult {
     let all: Vec<_> = ids(0..10).into_iter().chain(ids(110..130)).collect();
-    made_again_at_once(30, &all).await
+    recreated_unnoticed(30, &all).await
 }
 
-async fn made_again_at_once(messages: usize, wanted: &[String]) -> TestResult {
+async fn recreated_unnoticed(messages: usize, wanted: &[String]) -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ids(0..10)).await?;
     let config = setup.config().with_metadata_refresh(Duration::from_secs(600))?;
     let member = start(&setup, config, &database, &handler, |consumer| consumer).await?;
-    database.has_one_effect_each(&ids(0..10), PATIENCE).await;
+    database.expect_one_effect_each(&ids(0..10), TIMEOUT).await;
     setup.until_no_lag().await;
     recreate(&setup).await?;
     // One request, so that the consumer first sees the new topic at its full length.
     let records = ids(100..100 + messages)
         .iter()
-        .map(|id| foreign::named(id, 0, None, Some("new")))
+        .map(|id| python_client::named(id, 0, None, Some("new")))
         .collect::<Vec<_>>();
-    foreign::run(&setup, vec![foreign::send(&setup.topic, &records)]).await?;
-    until("the expected messages are applied", PATIENCE, || async {
+    python_client::run(&setup, vec![python_client::send(&setup.topic, &records)]).await?;
+    until("the expected messages are applied", TIMEOUT, || async {
         let effects = database.effects().await;
         assert!(effects.values().all(|effects| *effects == 1), "{effects:?}");
         match wanted.iter().find(|id| !effects.contains_key(*id)) {
@@ -149,7 +149,7 @@ async fn made_again_at_once(messages: usize, wanted: &[String]) -> TestResult {
     })
     .await;
     setup.until_no_lag().await;
-    end(member).await?;
+    shut_down(member).await?;
     database.drop_schema().await;
     Ok(())
 }
@@ -184,21 +184,22 @@ async fn deleted(before: i64, left: std::ops::Range<usize>) -> TestResult {
     Ok(())
 }
 
-async fn a_partition_added_is_read_from_its_beginning() -> TestResult {
+async fn added_partition_is_read_from_its_start() -> TestResult {
     let (setup, database) = (Setup::new(1).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     setup.send(0, ids(0..5)).await?;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer).await?;
-    database.has_one_effect_each(&ids(0..5), PATIENCE).await;
+    database.expect_one_effect_each(&ids(0..5), TIMEOUT).await;
     let topic = setup.topic.clone();
     setup.server.operate(move |operator| operator.add_partitions(&topic, 2)).await?;
     // Uses another client, because this publisher may not know the new partition yet.
-    let records = ids(5..10).iter().map(|id| foreign::named(id, 1, None, Some("new"))).collect::<Vec<_>>();
-    foreign::run(&setup, vec![foreign::send(&setup.topic, &records)]).await?;
-    database.has_one_effect_each(&ids(0..10), PATIENCE).await;
+    let records =
+        ids(5..10).iter().map(|id| python_client::named(id, 1, None, Some("new"))).collect::<Vec<_>>();
+    python_client::run(&setup, vec![python_client::send(&setup.topic, &records)]).await?;
+    database.expect_one_effect_each(&ids(0..10), TIMEOUT).await;
     setup.until_no_lag().await;
-    end(member).await?;
-    handler.was_called_once_each(&ids(0..10));
+    shut_down(member).await?;
+    handler.assert_called_once_each(&ids(0..10));
     database.drop_schema().await;
     Ok(())
 }
@@ -208,20 +209,20 @@ const BOUND: Duration = Duration::from_secs(60);
 
 /// Retries, because a busy machine may exceed the short request timeout.
 async fn connected(config: &Config) -> Arc<dyn Broker> {
-    until("a connection", PATIENCE, || async {
+    until("a connection", TIMEOUT, || async {
         broker(config.clone()).await.map_err(|error| error.to_string())
     })
     .await
 }
 
-async fn no_broker_at_the_start() -> TestResult {
+async fn unavailable_broker_at_startup_is_reported_as_unreachable() -> TestResult {
     let setup = Setup::new(1).await?;
     let way = setup.server.way()?;
-    let known = connected(&by(&way)).await;
+    let known = connected(&proxied_config(&way)).await;
     way.proxy().refuse();
     way.proxy().cut();
     let begun = Instant::now();
-    let connected = aftercommit_kafka::connect(by(&way)).await;
+    let connected = aftercommit_kafka::connect(proxied_config(&way)).await;
     assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
     let source = known.source(&setup.subscription()).await;
     assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
@@ -229,10 +230,10 @@ async fn no_broker_at_the_start() -> TestResult {
     Ok(())
 }
 
-async fn a_silent_broker_at_the_start() -> TestResult {
+async fn unresponsive_broker_at_startup_is_reported_as_unreachable() -> TestResult {
     let setup = Setup::new(1).await?;
     let way = setup.server.way()?;
-    let config = by(&way).with_request_timeout(Duration::from_secs(2))?;
+    let config = proxied_config(&way).with_request_timeout(Duration::from_secs(2))?;
     let known = connected(&config).await;
     way.proxy().blackhole();
     let begun = Instant::now();
@@ -245,7 +246,7 @@ async fn a_silent_broker_at_the_start() -> TestResult {
     Ok(())
 }
 
-async fn a_broker_silent_for_longer_than_everything() -> TestResult {
+async fn consumer_recovers_from_a_broker_unresponsive_past_its_session() -> TestResult {
     outage(
         |way| way.proxy().blackhole(),
         |way| {
@@ -256,7 +257,7 @@ async fn a_broker_silent_for_longer_than_everything() -> TestResult {
     .await
 }
 
-async fn a_broker_away_for_longer_than_everything() -> TestResult {
+async fn consumer_recovers_from_a_broker_unavailable_past_its_session() -> TestResult {
     outage(
         |way| {
             way.proxy().refuse();
@@ -279,22 +280,23 @@ async fn outage(
     for partition in 0..2 {
         setup.send(partition, ids(partition as usize * 5..partition as usize * 5 + 5)).await?;
     }
-    let config =
-        by(&way).with_session_timeout(SHORT_SESSION)?.with_request_timeout(Duration::from_secs(3))?;
+    let config = proxied_config(&way)
+        .with_session_timeout(SHORT_SESSION)?
+        .with_request_timeout(Duration::from_secs(3))?;
     let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.max_batch(1);
     let member = start(&setup, config, &database, &handler, tune).await?;
     handler.until_called_for("m007").await;
     begin(&way);
     setup.send(0, ids(10..15)).await?;
     tokio::time::sleep(SHORT_SESSION * 7).await;
-    until_true("health reports the outage", PATIENCE, || !member.health().not_ready().is_empty()).await;
+    until_true("health reports the outage", TIMEOUT, || !member.health().not_ready().is_empty()).await;
     recover(&way)?;
-    database.has_one_effect_each(&ids(0..15), PATIENCE).await;
+    database.expect_one_effect_each(&ids(0..15), TIMEOUT).await;
     setup.until_no_lag().await;
     let health = member.health();
-    until_true("health recovers", PATIENCE, || health.is_ready()).await;
-    end(member).await?;
-    handler.was_called_once_each(&ids(0..15));
+    until_true("health recovers", TIMEOUT, || health.is_ready()).await;
+    shut_down(member).await?;
+    handler.assert_called_once_each(&ids(0..15));
     database.drop_schema().await;
     let mut source = setup.source(setup.config()).await?;
     assert!(take_all(&mut source).await?.is_empty(), "unexpected redelivery");

@@ -3,32 +3,32 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_integration_tests::member::{Step, TestHandler, Tune, database, end, outcomes};
-use aftercommit_integration_tests::until::{PATIENCE, until};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, Tune, database, outcomes, shut_down};
+use aftercommit_integration_tests::until::{TIMEOUT, until};
 use tokio::sync::Semaphore;
 
-use super::foreign::{self, message, named, send, send_batches, send_chunks};
-use super::place::{Setup, ids, start, start_killable};
+use super::fixture::{Setup, ids, start, start_killable};
+use super::python_client::{self, message, named, send, send_batches, send_chunks};
 use crate::support::TestResult;
 
 trials! { "batches":
-    a_crash_after_the_first_commit_of_10_loses_none_of_the_others,
-    a_crash_after_the_first_commit_of_100_loses_none_of_the_others,
-    a_crash_after_the_first_commit_of_1000_loses_none_of_the_others,
-    a_chunked_message_is_retried_and_applied_once,
+    crash_after_the_first_commit_of_10_loses_none_of_the_others,
+    crash_after_the_first_commit_of_100_loses_none_of_the_others,
+    crash_after_the_first_commit_of_1000_loses_none_of_the_others,
+    chunked_message_is_retried_and_applied_once,
 }
 
 const ONE_BY_ONE: Tune = |consumer| consumer.lanes(1).max_batch(1);
 
-async fn a_crash_after_the_first_commit_of_10_loses_none_of_the_others() -> TestResult {
+async fn crash_after_the_first_commit_of_10_loses_none_of_the_others() -> TestResult {
     crash(10, "ZLib").await
 }
 
-async fn a_crash_after_the_first_commit_of_100_loses_none_of_the_others() -> TestResult {
+async fn crash_after_the_first_commit_of_100_loses_none_of_the_others() -> TestResult {
     crash(100, "LZ4").await
 }
 
-async fn a_crash_after_the_first_commit_of_1000_loses_none_of_the_others() -> TestResult {
+async fn crash_after_the_first_commit_of_1000_loses_none_of_the_others() -> TestResult {
     crash(1000, "ZSTD").await
 }
 
@@ -36,15 +36,15 @@ async fn crash(size: usize, compression: &str) -> TestResult {
     let (setup, database) = (Arc::new(Setup::new(None).await?), database().await?);
     let all = ids(0..size);
     let messages: Vec<_> = all.iter().map(|id| named(id)).collect();
-    foreign::run(&setup, vec![send_batches(&setup.topic, size, compression, &messages)]).await?;
+    python_client::run(&setup, vec![send_batches(&setup.topic, size, compression, &messages)]).await?;
     setup.until_entries(1).await;
     let gate = Arc::new(Semaphore::new(0));
     let first =
         TestHandler::new(move |id| if id == "m0000" { Step::Apply } else { Step::Wait(Arc::clone(&gate)) });
     let member = start_killable(&setup, |config| config, &database, &first, ONE_BY_ONE).await?;
-    database.has_one_effect_each(&all[..1], PATIENCE).await;
+    database.expect_one_effect_each(&all[..1], TIMEOUT).await;
     // Kill it while it handles the second message.
-    until("the second handler call starts", PATIENCE, || async {
+    until("the second handler call starts", TIMEOUT, || async {
         if first.count() == 2 { Ok(()) } else { Err(format!("{} calls", first.count())) }
     })
     .await;
@@ -53,16 +53,16 @@ async fn crash(size: usize, compression: &str) -> TestResult {
     let second = TestHandler::new(|_| Step::Apply);
     let member = start(&setup, setup.config(), &database, &second, |consumer| consumer).await?;
     // Slow: the others were held by a crashed process, so each now runs in its own transaction.
-    database.has_one_effect_each(&all, PATIENCE * 2).await;
+    database.expect_one_effect_each(&all, TIMEOUT * 2).await;
     setup.until_no_backlog().await;
-    end(member).await?;
+    shut_down(member).await?;
     assert_eq!(second.count(), size - 1, "the committed message must not be handled again");
     assert_eq!(outcomes(setup.consumer(), "duplicate"), 1);
     database.drop_schema().await;
     Ok(())
 }
 
-async fn a_chunked_message_is_retried_and_applied_once() -> TestResult {
+async fn chunked_message_is_retried_and_applied_once() -> TestResult {
     let (setup, database) = (Setup::new(None).await?.with_tier().await?, database().await?);
     let before = ids(0..5).iter().map(|id| named(id)).collect::<Vec<_>>();
     let after = ids(5..10).iter().map(|id| named(id)).collect::<Vec<_>>();
@@ -70,7 +70,7 @@ async fn a_chunked_message_is_retried_and_applied_once() -> TestResult {
     let large = [message(&large, &serde_json::json!({"messageId": "m0010"}))];
     let topic = &setup.topic;
     let steps = vec![send(topic, &before), send_chunks(topic, &large), send(topic, &after)];
-    foreign::run(&setup, steps).await?;
+    python_client::run(&setup, steps).await?;
     setup.until_entries(12).await;
     // Its copy is too large for the retry topic.
     let has_failed = AtomicBool::new(false);
@@ -78,9 +78,9 @@ async fn a_chunked_message_is_retried_and_applied_once() -> TestResult {
         if id == "m0010" && !has_failed.swap(true, Ordering::SeqCst) { Step::Fail } else { Step::Apply }
     });
     let member = start(&setup, setup.config(), &database, &handler, ONE_BY_ONE).await?;
-    database.has_one_effect_each(&ids(0..11), PATIENCE).await;
+    database.expect_one_effect_each(&ids(0..11), TIMEOUT).await;
     setup.until_no_backlog().await;
-    end(member).await?;
+    shut_down(member).await?;
     assert_eq!(handler.count(), 12);
     assert_eq!(outcomes(setup.consumer(), "parked"), 0);
     database.drop_schema().await;

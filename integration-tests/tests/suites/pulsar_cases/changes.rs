@@ -4,49 +4,49 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use aftercommit_integration_tests::database::Database;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, end};
-use aftercommit_integration_tests::until::{PATIENCE, until, until_true};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, shut_down};
+use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_pulsar::{Config, SubscriptionType};
 
-use super::place::{Setup, id_of, start, start_killable};
+use super::fixture::{Setup, id_of, start, start_killable};
 use crate::fixtures::pulsar::server::Server;
 use crate::support::TestResult;
 
 trials! { "changes":
-    a_topic_is_unloaded_under_2000_messages,
-    a_broker_is_killed_under_2000_messages,
-    partitions_are_added_under_2000_messages,
-    an_active_member_dies_under_2000_messages,
+    unloading_the_topic_keeps_one_effect_each_in_order,
+    killing_the_broker_keeps_one_effect_each_in_order,
+    adding_partitions_keeps_one_effect_each,
+    killing_an_active_member_keeps_one_effect_each_in_order,
 }
 
 const KEYS: usize = 20;
 const EACH: usize = 100;
 
-/// Publishes and consumes concurrently, and runs `happens` halfway.
+/// Publishes and consumes concurrently, and runs `disrupt` halfway.
 async fn stream<F: Future<Output = TestResult>>(
     setup: &Setup,
     kind: SubscriptionType,
     database: &Database,
-    happens: impl FnOnce() -> F,
+    disrupt: impl FnOnce() -> F,
 ) -> TestResult {
     let handler = TestHandler::new(|_| Step::Apply);
     let config = || setup.config().with_subscription_type(kind);
     let one = start(setup, config(), database, &handler, |consumer| consumer).await?;
     let two = start(setup, config(), database, &handler, |consumer| consumer).await?;
     let meanwhile = async {
-        until("half of the messages are handled", PATIENCE * 3, || async {
+        until("half of the messages are handled", TIMEOUT * 3, || async {
             let count = handler.count();
             if count >= KEYS * EACH / 2 { Ok(()) } else { Err(format!("{count} handled")) }
         })
         .await;
-        happens().await
+        disrupt().await
     };
     tokio::try_join!(setup.send_by_key(KEYS, EACH), meanwhile)?;
     let all: Vec<_> = (0..KEYS).flat_map(|key| (0..EACH).map(move |number| id_of(key, number))).collect();
-    database.has_one_effect_each(&all, PATIENCE * 3).await;
+    database.expect_one_effect_each(&all, TIMEOUT * 3).await;
     setup.until_no_backlog().await;
-    end(one).await?;
-    end(two).await
+    shut_down(one).await?;
+    shut_down(two).await
 }
 
 /// Asserts that each key's messages were applied in order.
@@ -62,7 +62,7 @@ async fn in_order(database: &Database) {
     }
 }
 
-async fn a_topic_is_unloaded_under_2000_messages() -> TestResult {
+async fn unloading_the_topic_keeps_one_effect_each_in_order() -> TestResult {
     let setup = Setup::new(Some(3)).await?.blocking_keys();
     let unload = || async { setup.operate(|operator, topic| operator.unload(topic)).await };
     let database = database().await?;
@@ -72,7 +72,7 @@ async fn a_topic_is_unloaded_under_2000_messages() -> TestResult {
     Ok(())
 }
 
-async fn a_broker_is_killed_under_2000_messages() -> TestResult {
+async fn killing_the_broker_keeps_one_effect_each_in_order() -> TestResult {
     let server = Server::own().await?;
     let setup = Setup::on(Arc::clone(&server), Some(3)).await?.blocking_keys();
     let kill = || async { server.does(|node| node.kill().and_then(|()| node.start_again())).await };
@@ -84,7 +84,7 @@ async fn a_broker_is_killed_under_2000_messages() -> TestResult {
 }
 
 /// Keys may move to another partition, so order is not checked.
-async fn partitions_are_added_under_2000_messages() -> TestResult {
+async fn adding_partitions_keeps_one_effect_each() -> TestResult {
     let setup = Setup::new(Some(1)).await?;
     let add = || async {
         setup.operate(|operator, topic| operator.add_partitions(topic, 4)).await?;
@@ -104,14 +104,14 @@ async fn partitions_are_added_under_2000_messages() -> TestResult {
 }
 
 /// Each partition has one active consumer, and its successor resumes where it stopped.
-async fn an_active_member_dies_under_2000_messages() -> TestResult {
+async fn killing_an_active_member_keeps_one_effect_each_in_order() -> TestResult {
     let kind = SubscriptionType::Failover;
     let setup = Arc::new(Setup::new(Some(3)).await?.blocking_keys());
     let (database, handler) = (database().await?, TestHandler::new(|_| Step::Apply));
     let change = |config: Config| config.with_subscription_type(kind);
     let killable = start_killable(&setup, change, &database, &handler, |consumer| consumer).await?;
     let die = || async {
-        until_true("the member receives a message", PATIENCE, || handler.count() > 0).await;
+        until_true("the member receives a message", TIMEOUT, || handler.count() > 0).await;
         killable.kill();
         Ok(())
     };

@@ -1,33 +1,33 @@
-//! H26: on every subscription type, a failing message follows our backoff and attempt limit while others proceed.
+//! On every subscription type, a failing message follows the consumer's backoff and attempt limit while others proceed.
 
-use aftercommit_integration_tests::member::{Step, TestHandler, database, end, outcomes};
-use aftercommit_integration_tests::until::{PATIENCE, until_true};
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, outcomes, shut_down};
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_pulsar::SubscriptionType;
 
-use super::foreign::{self, body, property, read};
-use super::place::{BACKOFF, Setup, id_of, start};
+use super::fixture::{BACKOFF, Setup, id_of, start};
+use super::python_client::{self, body, property, read};
 use crate::support::TestResult;
 
-trials! { "h26":
-    a_failing_message_is_given_up_on_shared,
-    a_failing_message_is_given_up_on_key_shared,
-    a_failing_message_is_given_up_on_failover,
-    a_failing_message_is_given_up_on_exclusive,
+trials! { "failing":
+    message_is_retried_and_dead_lettered_on_shared,
+    message_is_retried_and_dead_lettered_on_key_shared,
+    message_is_retried_and_dead_lettered_on_failover,
+    message_is_retried_and_dead_lettered_on_exclusive,
 }
 
-async fn a_failing_message_is_given_up_on_shared() -> TestResult {
+async fn message_is_retried_and_dead_lettered_on_shared() -> TestResult {
     is_dead_lettered(SubscriptionType::Shared).await
 }
 
-async fn a_failing_message_is_given_up_on_key_shared() -> TestResult {
+async fn message_is_retried_and_dead_lettered_on_key_shared() -> TestResult {
     is_dead_lettered(SubscriptionType::KeyShared).await
 }
 
-async fn a_failing_message_is_given_up_on_failover() -> TestResult {
+async fn message_is_retried_and_dead_lettered_on_failover() -> TestResult {
     is_dead_lettered(SubscriptionType::Failover).await
 }
 
-async fn a_failing_message_is_given_up_on_exclusive() -> TestResult {
+async fn message_is_retried_and_dead_lettered_on_exclusive() -> TestResult {
     is_dead_lettered(SubscriptionType::Exclusive).await
 }
 
@@ -38,22 +38,25 @@ async fn is_dead_lettered(kind: SubscriptionType) -> TestResult {
     let handler = TestHandler::new(move |id| if id == fails { Step::Fail } else { Step::Apply });
     setup.send_by_key(5, 20).await?;
     // A long deadline, because a copy whose confirmation times out is published again.
-    let config = setup.config().with_subscription_type(kind).with_publish_deadline(PATIENCE)?;
+    let config = setup.config().with_subscription_type(kind).with_publish_deadline(TIMEOUT)?;
     let member = start(&setup, config, &database, &handler, |consumer| consumer.max_batch(1)).await?;
-    until_true("it is dead-lettered", PATIENCE, || outcomes(setup.consumer(), "parked") == 1).await;
+    until_true("it is dead-lettered", TIMEOUT, || outcomes(setup.consumer(), "parked") == 1).await;
     let others: Vec<_> =
         (0..5).flat_map(|key| (0..20).map(move |number| id_of(key, number))).skip(1).collect();
-    database.has_one_effect_each(&others, PATIENCE).await;
+    database.expect_one_effect_each(&others, TIMEOUT).await;
     setup.until_no_backlog().await;
-    end(member).await?;
+    shut_down(member).await?;
     let calls = handler.call_times(&bad);
     assert_eq!(calls.len(), 3, "attempts differ from the retry policy");
     for pair in calls.windows(2) {
         // Jitter shortens the delay by up to 10%.
         assert!(pair[1] - pair[0] >= BACKOFF * 9 / 10, "retry after {:?}", pair[1] - pair[0]);
     }
-    let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
-    let found: Vec<_> = letters.iter().map(|letter| (body(letter), property(letter, "messageId"))).collect();
+    let dead_letters = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    let found: Vec<_> = dead_letters
+        .iter()
+        .map(|dead_letter| (body(dead_letter), property(dead_letter, "messageId")))
+        .collect();
     assert_eq!(found, [(bad.clone().into_bytes(), Some(&*bad))]);
     database.drop_schema().await;
     Ok(())

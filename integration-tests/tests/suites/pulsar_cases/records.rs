@@ -1,25 +1,25 @@
-//! H03 and H30: ids and bodies as other clients write them.
+//! Ids and bodies as other clients write them.
 
 use aftercommit_core::Message;
 use aftercommit_inbox::{Consumer, Handled, Router, typed};
 use aftercommit_integration_tests::database::effect;
-use aftercommit_integration_tests::member::{Step, TestHandler, database, end, outcomes};
 use aftercommit_integration_tests::metrics::Metrics;
-use aftercommit_integration_tests::until::PATIENCE;
+use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, outcomes, shut_down};
+use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_sql::PgInbox;
 use serde_json::json;
 use sqlx::postgres::PgConnection;
 
-use super::foreign::{self, body, message, named, property, read, send, send_batches};
-use super::place::{Setup, broker, ids, start};
+use super::fixture::{Setup, broker, ids, start};
+use super::python_client::{self, body, message, named, property, read, send, send_batches};
 use crate::support::TestResult;
 
 trials! { "records":
-    h03_missing_and_empty_ids_are_parked_and_collapse_nothing,
-    h30_what_nobody_can_read_is_parked_byte_exactly,
+    missing_or_blank_ids_are_each_dead_lettered,
+    undecodable_messages_are_dead_lettered_byte_for_byte,
 }
 
-async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> TestResult {
+async fn missing_or_blank_ids_are_each_dead_lettered() -> TestResult {
     let (setup, database) = (Setup::new(None).await?, database().await?);
     let handler = TestHandler::new(|_| Step::Apply);
     let nameless = [json!({}), json!({"messageId": ""}), json!({"messageId": "   "})];
@@ -32,18 +32,18 @@ async fn h03_missing_and_empty_ids_are_parked_and_collapse_nothing() -> TestResu
     let topic = &setup.topic;
     // Once unbatched, and once as a single batch.
     let steps = vec![send(topic, &messages), send_batches(topic, messages.len(), "LZ4", &messages)];
-    foreign::run(&setup, steps).await?;
+    python_client::run(&setup, steps).await?;
     setup.until_entries(10).await;
     let member = start(&setup, setup.config(), &database, &handler, |consumer| consumer.max_batch(1)).await?;
     setup.until_no_backlog().await;
-    database.has_one_effect_each(&ids(0..3), PATIENCE).await;
-    end(member).await?;
+    database.expect_one_effect_each(&ids(0..3), TIMEOUT).await;
+    shut_down(member).await?;
     assert_eq!((outcomes(setup.consumer(), "parked"), outcomes(setup.consumer(), "duplicate")), (12, 3));
-    let letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
-    assert_eq!(letters.len(), 12);
-    for letter in &letters {
-        assert_eq!(body(letter), b"same");
-        assert!(property(letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
+    let dead_letters = python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    assert_eq!(dead_letters.len(), 12);
+    for dead_letter in &dead_letters {
+        assert_eq!(body(dead_letter), b"same");
+        assert!(property(dead_letter, "aftercommit-last-error").unwrap().starts_with("no message id; "));
     }
     database.drop_schema().await;
     Ok(())
@@ -67,7 +67,7 @@ fn reading() -> Router<PgInbox> {
     Router::new().on("order.created", 1, write)
 }
 
-async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> TestResult {
+async fn undecodable_messages_are_dead_lettered_byte_for_byte() -> TestResult {
     let (setup, database) = (Setup::new(None).await?, database().await?);
     let (known, version) = ("order.created", "1");
     let bad: [(&[u8], &str, &str, &str); 8] = [
@@ -95,26 +95,27 @@ async fn h30_what_nobody_can_read_is_parked_byte_exactly() -> TestResult {
             .map(|id| message(json!({"orderId": id}).to_string().as_bytes(), &envelope(id, known, version))),
     );
     // One entry with both valid and invalid messages.
-    foreign::run(&setup, vec![send_batches(&setup.topic, messages.len(), "ZSTD", &messages)]).await?;
+    python_client::run(&setup, vec![send_batches(&setup.topic, messages.len(), "ZSTD", &messages)]).await?;
     setup.until_entries(1).await;
     Metrics::install();
     let consumer = Consumer::new(database.inbox(), reading());
     let member = consumer.start(broker(setup.config()).await?, setup.subscription()).await?;
     setup.until_no_backlog().await;
-    database.has_one_effect_each(&ids(0..6), PATIENCE).await;
-    end(member).await?;
+    database.expect_one_effect_each(&ids(0..6), TIMEOUT).await;
+    shut_down(member).await?;
     assert_eq!(
         (outcomes(setup.consumer(), "parked"), outcomes(setup.consumer(), "retried")),
         (8, 0),
         "poison messages must not be retried"
     );
-    let mut letters = foreign::run(&setup, vec![read(&setup.letters())]).await?.remove(0);
-    letters.sort_by_key(|letter| property(letter, "messageId").map(str::to_owned));
-    assert_eq!(letters.len(), bad.len());
-    for (letter, (sent, _, _, reason)) in letters.iter().zip(bad) {
-        assert_eq!(body(letter), sent);
-        assert_eq!(property(letter, "content-encoding"), Some("gzip"));
-        let error = property(letter, "aftercommit-last-error").unwrap();
+    let mut dead_letters =
+        python_client::run(&setup, vec![read(&setup.dead_letter_topic())]).await?.remove(0);
+    dead_letters.sort_by_key(|dead_letter| property(dead_letter, "messageId").map(str::to_owned));
+    assert_eq!(dead_letters.len(), bad.len());
+    for (dead_letter, (sent, _, _, reason)) in dead_letters.iter().zip(bad) {
+        assert_eq!(body(dead_letter), sent);
+        assert_eq!(property(dead_letter, "content-encoding"), Some("gzip"));
+        let error = property(dead_letter, "aftercommit-last-error").unwrap();
         assert!(error.contains(reason), "{error}");
     }
     database.drop_schema().await;

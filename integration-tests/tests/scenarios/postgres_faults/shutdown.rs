@@ -1,0 +1,51 @@
+//! Shutdown while the consumer waits for the database.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use aftercommit_core::{Broker, Destination, Message, Outgoing, Subscription};
+use aftercommit_inbox::Consumer;
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::node;
+use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_memory::MemoryBroker;
+use aftercommit_sql::PgInbox;
+
+use super::fixture::inserting_handler;
+
+/// The first message waits for another session's claim and is released at shutdown. The next message with its key is
+/// unclaimed but must not be applied first.
+#[tokio::test]
+async fn message_released_at_shutdown_is_not_overtaken() {
+    let db = Database::create(&node::shared_postgres().await.url(), "stopped").await;
+    let (broker, subscription) = (MemoryBroker::new(), Subscription::new("stopped", "orders").unwrap());
+    broker.declare(&subscription).await.unwrap();
+    let publisher = broker.publisher().await.unwrap();
+    for id in ["first", "second"] {
+        let message = Message::new("").with_id(id).with_key("key");
+        let to = Destination::new("").with_routing_key("orders");
+        publisher.publish(Outgoing::new(to, message)).await.unwrap();
+    }
+    // Makes both redeliveries, so that each gets its own transaction.
+    let mut source = broker.source(&subscription).await.unwrap();
+    drop(source.recv(2).await.unwrap());
+    source.close().await.unwrap();
+
+    let mut other = db.connect().await;
+    let claim = "BEGIN; INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('stopped', 'first')";
+    sqlx::raw_sql(claim).execute(&mut other).await.unwrap();
+    let options = db.options().lock_timeout(Duration::from_secs(2)).unwrap();
+    let consumer = Consumer::new(PgInbox::with_options(db.pool(3), options), inserting_handler()).lanes(1);
+    let running = consumer.start(std::sync::Arc::new(broker), subscription).await.unwrap();
+    let waiting = format!(
+        "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
+        db.schema()
+    );
+    until("the consumer waits for the claim", TIMEOUT, || async {
+        if db.number(&waiting).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
+    })
+    .await;
+    running.shut_down();
+    running.ended().await.unwrap();
+    assert_eq!(db.effects().await, BTreeMap::new());
+}

@@ -1,0 +1,109 @@
+//! The fixture: a private source and database schema.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Message, Publisher, Subscription};
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::products::{self, Product};
+use aftercommit_integration_tests::test_consumer::id;
+use aftercommit_integration_tests::unique_suffix;
+use aftercommit_integration_tests::until::TIMEOUT;
+use tokio::time::timeout;
+
+use super::DEADLINE;
+
+pub(crate) struct Setup {
+    pub(crate) product: Product,
+    pub(crate) url: String,
+    pub(crate) broker: Arc<dyn Broker>,
+    pub(crate) publisher: Box<dyn Publisher>,
+    pub(crate) subscription: Subscription,
+    pub(crate) to: Destination,
+    pub(crate) database: Database,
+}
+
+impl Setup {
+    /// Declares the subscription that `with` builds from a unique name.
+    pub(crate) async fn new(
+        product: Product,
+        test: &str,
+        with: impl FnOnce(&str) -> Subscription,
+    ) -> Result<Self, BoxError> {
+        let name = format!("{test}-{}", unique_suffix());
+        let url = match product {
+            // These tests count dead letters exactly. If a busy machine let a lease expire, its message could have two.
+            Product::SqlQueue => format!("{}?visibility={}", product.url(&name), DEADLINE.as_secs()),
+            Product::RocketMq => format!("{}&invisible_time=120000", product.url(&name)),
+            Product::RabbitMq | Product::Classic | Product::Kafka | Product::Pulsar => product.url(&name),
+        };
+        let broker = products::connect(&url)
+            .await
+            .map_err(|error| format!("{error}\nStart the broker with `cargo xtask services up`"))?;
+        let subscription = with(&name);
+        broker.declare(&subscription).await?;
+        let publisher = broker.publisher().await?;
+        let to = product.destination(&subscription);
+        let database = Database::create(&xtask::services::postgres::url()?, "failures").await;
+        Ok(Self { product, url, broker, publisher, subscription, to, database })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.subscription.source
+    }
+
+    pub(crate) async fn publish(&self, messages: Vec<Message>) {
+        products::publish(&*self.publisher, &self.to, messages).await;
+    }
+
+    /// Reads exactly `count` dead letters, by id, and waits briefly for unexpected ones.
+    pub(crate) async fn dead_letters(&self, count: usize) -> Result<BTreeMap<String, Message>, BoxError> {
+        let all = self.subscription.clone().with_prefetch(u16::MAX)?;
+        let mut source = self.broker.dead_letters(&all).await?;
+        let mut found = Vec::new();
+        loop {
+            let wait = if found.len() < count { TIMEOUT } else { Duration::from_secs(1) };
+            match timeout(wait, source.recv(usize::MAX)).await {
+                Ok(batch) => found.extend(batch?),
+                Err(_) => break,
+            }
+        }
+        let dead_letters: BTreeMap<_, _> = found
+            .iter()
+            .map(|dead_letter| (id(&dead_letter.message), (*dead_letter.message).clone()))
+            .collect();
+        // Closing without settling leaves them queued.
+        source.close().await?;
+        if found.len() != count || dead_letters.len() != count {
+            return Err(
+                format!("{} dead letters, {} ids, not {count}", found.len(), dead_letters.len()).into()
+            );
+        }
+        Ok(dead_letters)
+    }
+}
+
+pub(crate) fn messages_with_ids(ids: &[String]) -> Vec<Message> {
+    ids.iter().map(|id| message_with_id(id)).collect()
+}
+
+pub(crate) fn message_with_id(id: &str) -> Message {
+    Message::new(id.to_owned()).with_id(id.to_owned())
+}
+
+/// The text of a header.
+pub(crate) fn text_header<'a>(message: &'a Message, name: &str) -> Option<&'a str> {
+    message.headers.get(name).and_then(HeaderValue::as_str)
+}
+
+pub(crate) fn class(message: &Message) -> &str {
+    text_header(message, header::CLASS).unwrap_or("none")
+}
+
+/// An integer on brokers with typed headers, otherwise text.
+pub(crate) fn attempts(message: &Message) -> i64 {
+    let found = message.headers.get(header::ATTEMPTS);
+    found.and_then(|value| value.as_i64().or_else(|| value.as_str()?.parse().ok())).unwrap_or(0)
+}

@@ -1,0 +1,304 @@
+//! The fixture: a private topic and consumer group, with helpers to inspect them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use aftercommit_core::{
+    BoxError, Broker, BrokerError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy,
+    SettleError, Settled, Source, Subscription, chain,
+};
+use aftercommit_inbox::Running;
+use aftercommit_integration_tests::database::Database;
+use aftercommit_integration_tests::test_consumer::{Killable, TestHandler, Tune};
+use aftercommit_integration_tests::until::{TIMEOUT, until};
+use aftercommit_kafka::Config;
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, timeout_at};
+use xtask::services::kafka::{Group, Lag, Operator};
+
+use crate::fixtures::kafka::server::{Server, Way, with_time};
+
+/// Long enough to avoid evictions on a busy machine. Members learn of a rebalance within a quarter of it.
+const SESSION: Duration = Duration::from_secs(10);
+
+/// For a sole member that is never killed.
+const LONG_SESSION: Duration = Duration::from_secs(60);
+
+/// For tests that wait for the session to expire and tolerate an early expiry.
+pub(crate) const SHORT_SESSION: Duration = Duration::from_millis(1500);
+
+/// How long to wait for unexpected messages after the expected ones.
+pub(crate) const QUIET: Duration = Duration::from_secs(2);
+
+pub(crate) struct Setup {
+    pub(crate) server: Arc<Server>,
+    pub(crate) topic: String,
+    pub(crate) retry: RetryPolicy,
+    publisher: Box<dyn Publisher>,
+}
+
+impl Setup {
+    /// On the shared node.
+    pub(crate) async fn new(partitions: i32) -> Result<Self, BoxError> {
+        Self::on(Server::shared().await?, partitions, &[]).await
+    }
+
+    pub(crate) async fn on(
+        server: Arc<Server>,
+        partitions: i32,
+        settings: &'static [(&'static str, &'static str)],
+    ) -> Result<Self, BoxError> {
+        // Short, because thread names are limited to 15 bytes and start with "kafka".
+        static NEXT: AtomicU32 = AtomicU32::new(0);
+        let topic = format!("t{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = topic.clone();
+        // A node that has just started or is starved of CPU may briefly report no brokers.
+        until("a topic", TIMEOUT, || async {
+            let (name, subscription) =
+                (name.clone(), Subscription::new(&*name, &*name).expect("valid names"));
+            let make = move |operator: &Operator| match operator.ends(&name) {
+                Ok(_) => Ok(()),
+                Err(_) => operator.create_topic(&name, partitions, settings),
+            };
+            server.operate(make).await.map_err(|error| error.to_string())?;
+            let observer =
+                broker(with_time(config_at(&server.bootstrap()))).await.map_err(|error| error.to_string())?;
+            // Also creates the dead-letter topic.
+            observer.declare(&subscription).await.map_err(|error| error.to_string())
+        })
+        .await;
+        let observer = broker(with_time(config_at(&server.bootstrap()))).await?;
+        let retry = RetryPolicy::new([Duration::from_millis(100); 2])?;
+        Ok(Self { publisher: observer.publisher().await?, server, topic, retry })
+    }
+
+    /// Retries with these delays, all through retry topics.
+    pub(crate) async fn with_tiers(mut self, delays: &[Duration]) -> Result<Self, BoxError> {
+        self.retry = RetryPolicy::new(delays)?.with_max_local_delay(Duration::ZERO);
+        let subscription = self.subscription().with_retry(self.retry.clone());
+        broker(self.config()).await?.declare(&subscription).await?;
+        Ok(self)
+    }
+
+    /// Named after its topic, so that its metrics are unique to this test.
+    pub(crate) fn consumer(&self) -> String {
+        self.topic.clone()
+    }
+
+    pub(crate) fn subscription(&self) -> Subscription {
+        Subscription::new(&*self.topic, &*self.topic).expect("valid names")
+    }
+
+    pub(crate) fn group(&self) -> String {
+        format!("{0}.{0}", self.topic)
+    }
+
+    pub(crate) fn dead_letter_topic(&self) -> String {
+        format!("{0}.{0}.dead", self.topic)
+    }
+
+    /// The retry topic for this delay, or for immediate redelivery.
+    pub(crate) fn tier(&self, delay: Option<&str>) -> String {
+        let end = delay.map(|delay| format!(".{delay}")).unwrap_or_default();
+        format!("{0}.{0}.retry{end}", self.topic)
+    }
+
+    /// Settings for the group's only member, without a proxy.
+    pub(crate) fn config(&self) -> Config {
+        self.shared().with_session_timeout(LONG_SESSION).expect("a valid session timeout")
+    }
+
+    /// Settings for one of several members.
+    pub(crate) fn shared(&self) -> Config {
+        with_time(config_at(&self.server.bootstrap()))
+    }
+
+    /// Opens a source, retrying because the timeouts in `config` may be short.
+    pub(crate) async fn source(&self, config: Config) -> Result<Box<dyn Source>, BoxError> {
+        let opened = until("a source", TIMEOUT, || async {
+            let opened = async { broker(config.clone()).await?.source(&self.subscription()).await };
+            match opened.await {
+                Err(error) if error.is_retryable() => Err(error.to_string()),
+                opened => Ok(opened),
+            }
+        });
+        Ok(opened.await?)
+    }
+
+    pub(crate) fn to(&self) -> Destination {
+        Destination::new(&self.topic)
+    }
+
+    pub(crate) async fn publish(&self, message: Message) -> Result<(), BoxError> {
+        self.publisher.publish(Outgoing::new(self.to(), message)).await?;
+        Ok(())
+    }
+
+    /// Publishes to a partition, in order, the id as body.
+    pub(crate) async fn send<I: AsRef<str>>(
+        &self,
+        partition: i32,
+        ids: impl IntoIterator<Item = I> + Send,
+    ) -> Result<(), BoxError> {
+        self.send_all(partition, ids, |message| message).await
+    }
+
+    /// Like `send`, with the partition as key, so that the messages are handled in order.
+    pub(crate) async fn send_in_order<I: AsRef<str>>(
+        &self,
+        partition: i32,
+        ids: impl IntoIterator<Item = I> + Send,
+    ) -> Result<(), BoxError> {
+        self.send_all(partition, ids, |message| message.with_key(partition.to_string())).await
+    }
+
+    async fn send_all<I: AsRef<str>>(
+        &self,
+        partition: i32,
+        ids: impl IntoIterator<Item = I> + Send,
+        change: impl Fn(Message) -> Message + Send,
+    ) -> Result<(), BoxError> {
+        let to = Destination::new(&self.topic).with_routing_key(partition.to_string());
+        let mut sends = Vec::new();
+        for id in ids {
+            let id = id.as_ref().to_owned();
+            let message = change(Message::new(id.clone()).with_id(id));
+            sends.push(self.publisher.publish(Outgoing::new(to.clone(), message)));
+        }
+        // Sent in order, with all in flight before the first is acknowledged.
+        try_join_all(sends).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn committed(&self) -> Result<BTreeMap<i32, i64>, BoxError> {
+        let (group, topic) = (self.group(), self.topic.clone());
+        self.server.operate(move |operator| operator.committed(&group, &topic)).await
+    }
+
+    pub(crate) async fn lag(&self) -> Result<BTreeMap<i32, Lag>, BoxError> {
+        let (group, topic) = (self.group(), self.topic.clone());
+        self.server.operate(move |operator| operator.lag(&group, &topic)).await
+    }
+
+    /// Waits until the group is at the end of every partition.
+    pub(crate) async fn until_no_lag(&self) {
+        until("lag 0", TIMEOUT, || async {
+            let lag = self.lag().await.map_err(|error| error.to_string())?;
+            if lag.values().all(|lag| lag.offsets() == 0) { Ok(()) } else { Err(format!("{lag:?}")) }
+        })
+        .await;
+    }
+
+    /// Waits until the group has `count` members, each with partitions.
+    pub(crate) async fn until_members(&self, count: usize) {
+        let each = |group: &Group| {
+            group.members.len() == count && group.members.iter().all(|member| !member.partitions.is_empty())
+        };
+        self.until_group(&format!("{count} members with partitions"), each).await;
+    }
+
+    /// Waits until `count` partitions are assigned in total.
+    pub(crate) async fn until_assigned(&self, count: usize) {
+        let all = |group: &Group| {
+            group.members.iter().map(|member| member.partitions.len()).sum::<usize>() == count
+        };
+        self.until_group(&format!("{count} assigned partitions"), all).await;
+    }
+
+    async fn until_group(&self, what: &str, is_met: impl Fn(&Group) -> bool) {
+        until(what, TIMEOUT, || async {
+            let group = self.group();
+            let group = self.server.operate(move |operator| operator.group(&group)).await;
+            match group.map_err(|error| error.to_string())? {
+                Some(group) if group.state == "Stable" && is_met(&group) => Ok(()),
+                group => Err(format!("{group:?}")),
+            }
+        })
+        .await;
+    }
+}
+
+/// The settings of a member behind a proxy.
+pub(crate) fn proxied_config(way: &Way) -> Config {
+    config_at(&way.bootstrap())
+}
+
+pub(crate) fn config_at(bootstrap: &str) -> Config {
+    Config::new(&format!("kafka://{bootstrap}"))
+        .and_then(|config| config.with_session_timeout(SESSION))
+        .and_then(|config| config.with_metadata_refresh(Duration::from_millis(500)))
+        .and_then(|config| config.with_close_within(Duration::from_secs(5)))
+        .expect("valid settings")
+}
+
+pub(crate) async fn broker(config: Config) -> Result<Arc<dyn Broker>, BrokerError> {
+    aftercommit_kafka::connect(config).await
+}
+
+pub(crate) fn ids(range: std::ops::Range<usize>) -> Vec<String> {
+    range.map(|number| format!("m{number:03}")).collect()
+}
+
+pub(crate) async fn start(
+    setup: &Setup,
+    config: Config,
+    database: &Database,
+    handler: &TestHandler,
+    tune: Tune,
+) -> Result<Running, BoxError> {
+    let subscription = setup.subscription().with_retry(setup.retry.clone());
+    // The timeouts in `config` may be too short for a busy broker, so retry.
+    let started = until("a consumer", TIMEOUT, || async {
+        let consumer = tune(handler.consumer(database).shutdown_timeout(TIMEOUT));
+        let started = async { consumer.start(broker(config.clone()).await?, subscription.clone()).await };
+        match started.await {
+            Err(error) if error.is_retryable() => Err(chain(&error)),
+            started => Ok(started),
+        }
+    });
+    Ok(started.await?)
+}
+
+/// Starts a consumer behind its own proxy.
+pub(crate) async fn start_killable(
+    setup: &Arc<Setup>,
+    change: impl FnOnce(Config) -> Config,
+    database: &Database,
+    handler: &TestHandler,
+    tune: Tune,
+) -> Result<Killable, BoxError> {
+    let way = setup.server.way()?;
+    let config = change(proxied_config(&way));
+    let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
+    let disconnect = move || {
+        way.proxy().refuse();
+        way.proxy().cut();
+    };
+    Killable::start(async move { start(&setup, config, &database, &handler, tune).await }, disconnect).await
+}
+
+/// Receives exactly `count` deliveries.
+pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Result<Vec<Delivery>, BoxError> {
+    let (mut taken, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
+    while taken.len() < count {
+        let batch = timeout_at(deadline, source.recv(count - taken.len())).await;
+        taken.extend(batch.map_err(|_| format!("received {} of {count} messages", taken.len()))??);
+    }
+    Ok(taken)
+}
+
+/// Receives until the source is idle.
+pub(crate) async fn take_all(source: &mut Box<dyn Source>) -> Result<Vec<Delivery>, BoxError> {
+    let mut taken = Vec::new();
+    while let Ok(batch) = tokio::time::timeout(QUIET, source.recv(100)).await {
+        taken.extend(batch?);
+    }
+    Ok(taken)
+}
+
+#[expect(clippy::disallowed_methods, reason = "these tests check the result of settling directly")]
+pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
+    delivery.into_acker().ack().await
+}

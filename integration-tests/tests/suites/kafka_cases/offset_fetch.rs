@@ -1,0 +1,126 @@
+//! The coordinator moves or restarts, or the connection drops, while a member fetches the committed offsets of new
+//! partitions. librdkafka does not retry, and would never read those partitions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use aftercommit_integration_tests::until::{TIMEOUT, until_true};
+use aftercommit_kafka::Assignor;
+
+use super::fixture::{Setup, ack, config_at, ids, take};
+use super::protocol_proxy::{Action, Interceptor, KafkaProxy, Kind};
+use crate::support::TestResult;
+
+trials! { "offset_fetch":
+    refused_offset_fetch_is_retried_range,
+    refused_offset_fetch_is_retried_cooperative,
+    offset_fetch_lost_during_a_rebalance_is_retried_range,
+    offset_fetch_lost_during_a_rebalance_is_retried_cooperative,
+}
+
+async fn refused_offset_fetch_is_retried_range() -> TestResult {
+    refused_fetch(Assignor::Range).await
+}
+
+async fn refused_offset_fetch_is_retried_cooperative() -> TestResult {
+    refused_fetch(Assignor::CooperativeSticky).await
+}
+
+async fn offset_fetch_lost_during_a_rebalance_is_retried_range() -> TestResult {
+    lost_fetch(Assignor::Range).await
+}
+
+async fn offset_fetch_lost_during_a_rebalance_is_retried_cooperative() -> TestResult {
+    lost_fetch(Assignor::CooperativeSticky).await
+}
+
+async fn refused_fetch(assignor: Assignor) -> TestResult {
+    let setup = Setup::new(2).await?;
+    let fault = FetchFault::with(Mode::NotCoordinator);
+    let proxy = KafkaProxy::start(setup.server.door()?, fault.clone()).await?;
+    setup.send(0, ids(0..5)).await?;
+    setup.send(1, ids(5..10)).await?;
+    let mut source = setup.source(config_at(&proxy.bootstrap()).with_assignor(assignor)).await?;
+    for delivery in take(&mut source, 10).await? {
+        ack(delivery).await?;
+    }
+    assert!(fault.requests.load(Ordering::SeqCst) > REFUSED, "the fetch was not retried");
+    setup.until_no_lag().await;
+    source.close().await?;
+    Ok(())
+}
+
+async fn lost_fetch(assignor: Assignor) -> TestResult {
+    let setup = Setup::new(2).await?;
+    let fault = FetchFault::with(Mode::NoResponse);
+    let proxy = KafkaProxy::start(setup.server.door()?, fault.clone()).await?;
+    setup.send(0, ids(0..5)).await?;
+    setup.send(1, ids(5..10)).await?;
+    let mut source = setup.source(config_at(&proxy.bootstrap()).with_assignor(assignor)).await?;
+    until_true("an offset fetch", TIMEOUT, || fault.requests.load(Ordering::SeqCst) > 0).await;
+    let topic = setup.topic.clone();
+    setup.server.operate(move |operator| operator.add_partitions(&topic, 3)).await?;
+    setup.until_assigned(3).await;
+    proxy.cut.cancel();
+    setup.send(2, ids(10..15)).await?;
+    for delivery in take(&mut source, 15).await? {
+        ack(delivery).await?;
+    }
+    setup.until_no_lag().await;
+    source.close().await?;
+    Ok(())
+}
+
+/// Disrupts offset fetch requests.
+struct FetchFault {
+    mode: Mode,
+    requests: AtomicUsize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// The first requests get a forged `NOT_COORDINATOR` response.
+    NotCoordinator,
+    /// All requests are dropped.
+    NoResponse,
+}
+
+const REFUSED: usize = 2;
+
+impl FetchFault {
+    fn with(mode: Mode) -> Arc<Self> {
+        Arc::new(Self { mode, requests: AtomicUsize::new(0) })
+    }
+}
+
+impl Interceptor for FetchFault {
+    fn request(&self, kind: Kind, request: &[u8]) -> Action {
+        if kind.key != Kind::OFFSET_FETCH {
+            return Action::Forward;
+        }
+        let before = self.requests.fetch_add(1, Ordering::SeqCst);
+        match self.mode {
+            Mode::NotCoordinator if before < REFUSED => Action::Respond(not_coordinator(kind, request)),
+            Mode::NotCoordinator => Action::Forward,
+            Mode::NoResponse => Action::Discard,
+        }
+    }
+}
+
+/// A `NOT_COORDINATOR` response to an offset fetch of version 6 or later.
+fn not_coordinator(kind: Kind, request: &[u8]) -> Vec<u8> {
+    let (version, correlation) = (kind.version, &request[4..8]);
+    assert!(version >= 6, "unsupported response version {version}");
+    // No tags, and not throttled.
+    let mut response = [correlation, &[0], &[0; 4]].concat();
+    if version >= 8 {
+        // One group of an empty name.
+        response.extend([2, 1]);
+    }
+    // No topics; not the coordinator; no tags.
+    response.extend([1, 0, 16, 0]);
+    if version >= 8 {
+        response.push(0);
+    }
+    response
+}
