@@ -101,7 +101,8 @@ impl Source for DeadLetterSource {
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {
         self.inner.close().await?;
-        purge::settled(self.snapshot).await;
+        let Snapshot { config, topic, partitions } = self.snapshot;
+        purge::settled(&config, &topic, partitions).await;
         Ok(())
     }
 }

@@ -1,6 +1,5 @@
 #![doc = include_str!("../README.md")]
 
-mod acker;
 mod broker;
 mod client;
 mod config;

@@ -1,10 +1,11 @@
 //! The Kafka source: a group member that replaces its client when that becomes unusable.
 
-pub(crate) mod buffer;
+mod acker;
+mod buffer;
 mod fetch;
 mod group;
 mod health;
-pub(crate) mod partition;
+mod partition;
 mod settings;
 pub(crate) mod topics;
 mod unparker;

@@ -1,6 +1,7 @@
 //! Connection and client settings.
 
 mod consuming;
+mod namespace;
 #[cfg(feature = "oauth")]
 pub(crate) mod oauth;
 mod options;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use aftercommit_core::settings::between;
 use aftercommit_core::{ConfigError, Secret};
 
+pub(crate) use namespace::is_part;
 pub use options::{Compression, SubscriptionType};
 
 /// Settings for a Pulsar connection. Secrets appear neither in `Debug` output nor in errors.

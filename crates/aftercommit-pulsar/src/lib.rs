@@ -1,13 +1,14 @@
 #![doc = include_str!("../README.md")]
 
-mod acker;
 mod broker;
 mod client;
 mod config;
+mod entry_id;
 mod error;
 mod message;
 mod publisher;
 mod source;
+mod topic;
 mod topology;
 
 pub use broker::{Pulsar, connect};

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::client;
 use crate::config::Config;
 use crate::message::{Prepared, Provenance, prepare};
-use crate::topology::Topic;
+use crate::topic::Topic;
 use lane::Lane;
 use outcome::Failure;
 use partition::Partitioner;

@@ -1,11 +1,13 @@
 //! A topic subscription that reconnects automatically.
 
+mod acker;
 mod arrival;
 mod barrier;
 mod buffer;
 mod chunk_recovery;
 mod chunks;
-pub(crate) mod entries;
+mod entries;
+mod flush_schedule;
 mod generation;
 mod health;
 mod nulls;
@@ -13,6 +15,7 @@ mod order;
 mod partitions;
 mod permits;
 mod session;
+mod spec;
 mod standby;
 mod supervisor;
 mod unreadable;
@@ -32,11 +35,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::config::{Config, SubscriptionType};
 use crate::error::PRODUCT;
 use crate::topology::{self, Location};
+use buffer::DeliveryBuffer;
 use health::SourceHealth;
 use partitions::PartitionSupervisors;
-use session::SubscriptionSpec;
-
-pub(crate) use buffer::{DeliveryBuffer, Item};
+use spec::SubscriptionSpec;
 
 /// The default maximum number of unsettled deliveries.
 const PREFETCH: u16 = 200;

@@ -8,18 +8,18 @@ mod findings;
 mod inspect;
 mod settings;
 mod stored;
-mod topic;
 
 use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
 
 use crate::config::Config;
+use crate::topic::{NOT_A_TOPIC, Topic};
 
+pub(crate) use crate::config::is_part;
 pub(crate) use acknowledged::{Acknowledged, acknowledged};
 pub(crate) use check::{check, undrained};
 pub(crate) use declare::declare;
 pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partitions, read_up_to, target};
 pub(crate) use stored::{active_consumer, backlog, cursor, oldest_chunk, payload, positions};
-pub(crate) use topic::{NOT_A_TOPIC, Topic, is_part};
 
 /// The consumer's dead-letter topic.
 pub(crate) fn dead_letter(subscription: &Subscription) -> Destination {

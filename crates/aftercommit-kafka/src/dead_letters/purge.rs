@@ -6,7 +6,6 @@
 use aftercommit_core::BrokerError;
 use tracing::error;
 
-use super::Snapshot;
 use super::inspector::{Inspector, Isolation, Probe};
 use super::progress::Progress;
 use crate::client::link::with_link;
@@ -17,10 +16,9 @@ const RISK: &str = "discarded or replayed dead letters are still stored: they re
     expire (offsets.retention.minutes, 7 days by default) or the group is deleted";
 
 /// Call after the source's last commit. A failure is only logged, because the settlements themselves are committed.
-pub(super) async fn settled(snapshot: Snapshot) {
-    let Snapshot { config, topic, partitions } = snapshot;
-    let name = topic.clone();
-    let purged = with_link(&config, move |link| {
+pub(super) async fn settled(config: &Config, topic: &str, partitions: Vec<Progress>) {
+    let name = topic.to_owned();
+    let purged = with_link(config, move |link| {
         let inspector = Inspector::open(link.config(), &name, Isolation::Committed)?;
         partitions.iter().try_for_each(|progress| partition(link.config(), &inspector, &name, progress))
     });

@@ -267,7 +267,7 @@ impl DeliveryBuffer {
     }
 
     /// Holds a delivery in the client for redelivery.
-    pub(crate) fn give_back(&self, item: Item, when: Redelivery) -> Result<Settled, SettleError> {
+    pub(crate) fn release(&self, item: Item, when: Redelivery) -> Result<Settled, SettleError> {
         let mut state = self.lock();
         // The next owner of a revoked partition fetches the record from the broker.
         if state.of_item(&item).is_none() || item.assignment().is_revoked() {

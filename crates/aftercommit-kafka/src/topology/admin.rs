@@ -5,10 +5,11 @@ mod connection;
 #[cfg(feature = "oauth")]
 mod direct;
 mod library;
+mod requests;
 
 use aftercommit_core::BrokerError;
 use rdkafka::admin::{NewTopic, ResourceSpecifier};
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tracing::debug;
 
@@ -16,16 +17,7 @@ use super::inspect::place;
 use super::settings::Settings;
 use crate::config::Config;
 use crate::error::{Kind, broker_error, kind};
-
-/// The administrative requests that this crate makes. The broker's refusal is [`KafkaError::AdminOp`].
-trait Requests {
-    /// Returns the topics that were not created, with the reasons.
-    fn create_topics(&self, topics: &[NewTopic<'_>]) -> KafkaResult<Vec<(String, Code)>>;
-
-    fn delete_records(&self, topic: &str, partition: i32, below: i64) -> KafkaResult<()>;
-
-    fn describe(&self, of: ResourceSpecifier<'_>) -> KafkaResult<Settings>;
-}
+use requests::Requests;
 
 pub(crate) struct Admin {
     client: Box<dyn Requests>,

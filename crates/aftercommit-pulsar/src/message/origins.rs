@@ -6,7 +6,7 @@ use pulsar::Payload;
 use pulsar::proto::MessageIdData;
 
 use super::incoming;
-use crate::topology::Topic;
+use crate::topic::Topic;
 
 /// The names of one partition.
 #[derive(Debug)]

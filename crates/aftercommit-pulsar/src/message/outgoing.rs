@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::{envelope, native, own};
-use crate::topology::{NOT_A_TOPIC, Topic};
+use crate::topic::{NOT_A_TOPIC, Topic};
 
 /// A message ready to be sent.
 #[derive(Clone, Debug)]

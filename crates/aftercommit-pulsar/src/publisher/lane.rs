@@ -15,7 +15,7 @@ use tracing::{debug, warn};
 use super::outcome::Failure;
 use super::session::{Sent, Session, is_transient};
 use crate::config::Config;
-use crate::topology::Topic;
+use crate::topic::Topic;
 
 /// How many publishes can queue for the lane before callers have to wait.
 const QUEUE_CAPACITY: usize = 64;

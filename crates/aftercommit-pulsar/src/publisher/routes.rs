@@ -11,7 +11,8 @@ use tracing::debug;
 
 use super::outcome::Failure;
 use crate::config::Config;
-use crate::topology::{self, Target, Topic};
+use crate::topic::Topic;
+use crate::topology::{self, Target};
 
 /// The delay between two attempts to look up a topic.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

@@ -13,7 +13,8 @@ use super::outcome::Failure;
 use super::resend_guard::ResendGuard;
 use crate::client;
 use crate::config::{Compression, Config};
-use crate::topology::{self, Topic};
+use crate::topic::Topic;
+use crate::topology;
 
 /// The library's ping interval.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);

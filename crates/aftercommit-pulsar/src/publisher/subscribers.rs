@@ -12,7 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::outcome::Failure;
 use crate::config::Config;
-use crate::topology::{self, Topic};
+use crate::topic::Topic;
+use crate::topology;
 
 /// The required subscriptions, by destination name.
 #[derive(Debug, Default)]

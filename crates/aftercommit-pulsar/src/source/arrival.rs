@@ -6,7 +6,8 @@ use aftercommit_core::Redelivered;
 use pulsar::consumer::Message;
 use tokio::time::Instant;
 
-use super::entries::{EntryId, Member};
+use super::entries::Member;
+use crate::entry_id::EntryId;
 use crate::message::{Origins, clock};
 
 /// A message received from the broker.

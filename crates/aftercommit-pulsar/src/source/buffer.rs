@@ -1,67 +1,22 @@
 //! Buffers deliveries between the sessions and `recv`, and tracks their settlements.
 
+mod item;
 mod state;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::budget::{Budget, Buffered};
-use aftercommit_core::{Delivery, Redelivered, Redelivery, Settled, SourceError};
+use aftercommit_core::budget::Budget;
+use aftercommit_core::{Redelivered, Redelivery, Settled};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use self::state::{GenerationState, State};
 use super::arrival::Arrival;
 use super::generation::Generation;
-use crate::acker::PulsarAcker;
-use crate::source::entries::{EntryId, Member, Settling};
+use crate::source::entries::Settling;
 
-/// A delivery with the state needed to settle it.
-#[derive(Debug)]
-pub(crate) struct Item {
-    message: Buffered,
-    member: Member,
-    generation: Arc<Generation>,
-    /// The order of arrival, over all partitions.
-    sequence: u64,
-    bytes: usize,
-    /// Whether `recv` has returned it before.
-    was_returned: bool,
-    due: Option<Instant>,
-    redelivered: Redelivered,
-}
-
-impl Item {
-    pub(crate) fn generation(&self) -> &Generation {
-        &self.generation
-    }
-
-    fn into_delivery(mut self, buffer: &Arc<DeliveryBuffer>) -> Result<Delivery, SourceError> {
-        let (message, redelivered) = (self.message.load()?, self.redelivered);
-        let generation = Arc::clone(&self.generation);
-        let acker = Box::new(PulsarAcker::new(self, Arc::clone(buffer)));
-        Ok(Delivery::new(message, redelivered, acker).with_partition(&generation.partition))
-    }
-}
-
-/// A fully settled entry that has not been acknowledged to the broker yet.
-#[derive(Debug)]
-pub(super) struct Settlement {
-    pub(super) entry: EntryId,
-    /// How many messages it has.
-    pub(super) size: usize,
-    since: Instant,
-    reply: Option<oneshot::Sender<Settled>>,
-}
-
-impl Settlement {
-    /// Resolves the pending `ack` call, if it is still waiting.
-    pub(super) fn respond(&mut self, settled: Settled) {
-        if let Some(reply) = self.reply.take() {
-            let _ = reply.send(settled);
-        }
-    }
-}
+pub(super) use item::{Item, Settlement};
 
 /// A snapshot of the buffer for one session.
 #[derive(Clone, Copy, Debug)]
@@ -148,18 +103,12 @@ impl DeliveryBuffer {
         self.filled.notify_one();
     }
 
-    /// Waits for deliveries. Cancel safe: nothing is removed before it returns.
-    pub(super) async fn take(self: &Arc<Self>, max: usize) -> Result<Vec<Delivery>, SourceError> {
+    /// Waits for items to deliver. Cancel safe: nothing is removed before it returns.
+    pub(super) async fn take_items(&self, max: usize) -> Vec<Item> {
         loop {
-            let due = {
-                let mut state = self.lock();
-                match state.take(max, self.prefetch, self.budget.half(), Instant::now()) {
-                    Ok(items) => {
-                        drop(state);
-                        return items.into_iter().map(|item| item.into_delivery(self)).collect();
-                    }
-                    Err(due) => due,
-                }
+            let due = match self.lock().take(max, self.prefetch, self.budget.half(), Instant::now()) {
+                Ok(items) => return items,
+                Err(due) => due,
             };
             tokio::select! {
                 () = self.filled.notified() => {}
@@ -209,7 +158,7 @@ impl DeliveryBuffer {
     }
 
     /// Releases a delivery for redelivery from this buffer. Fails if its generation has ended.
-    pub(crate) fn give_back(&self, mut item: Item, when: Redelivery) -> Result<Settled, ()> {
+    pub(crate) fn release(&self, mut item: Item, when: Redelivery) -> Result<Settled, ()> {
         let mut state = self.lock();
         if !state.generations.contains_key(&item.generation.number()) {
             return Err(());

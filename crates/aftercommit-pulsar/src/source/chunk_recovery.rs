@@ -18,12 +18,13 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::arrival::Arrival;
 use super::buffer::DeliveryBuffer;
 use super::chunks::{ChunkKey, Chunks};
-use super::entries::EntryId;
 use super::generation::Generation;
 use super::health::SourceHealth;
-use super::session::{Client, SubscriptionSpec};
+use super::session::Client;
+use super::spec::SubscriptionSpec;
 use crate::client::{self, ReconnectGuard};
 use crate::config::SubscriptionType;
+use crate::entry_id::EntryId;
 use crate::message::{Origins, unreadable};
 use crate::{error, topology};
 

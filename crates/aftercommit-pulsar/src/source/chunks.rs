@@ -8,7 +8,7 @@ use aftercommit_core::budget::{Budget, Stored};
 use pulsar::consumer::Message;
 use pulsar::proto::MessageMetadata;
 
-use super::entries::EntryId;
+use crate::entry_id::EntryId;
 
 /// The maximum number of incomplete messages, and of settled ones whose resent chunks are recognised.
 const MAX_TRACKED: usize = 1000;

@@ -2,20 +2,7 @@
 
 use std::collections::HashMap;
 
-use pulsar::proto::MessageIdData;
-
-/// Identifies an entry within a partition. An entry is one message, one chunk or one producer batch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct EntryId {
-    pub(crate) ledger: u64,
-    pub(crate) entry: u64,
-}
-
-impl EntryId {
-    pub(crate) const fn of(id: &MessageIdData) -> Self {
-        Self { ledger: id.ledger_id, entry: id.entry_id }
-    }
-}
+use crate::entry_id::EntryId;
 
 /// One message of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

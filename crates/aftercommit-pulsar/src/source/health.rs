@@ -3,7 +3,7 @@ use std::sync::{Mutex, PoisonError};
 
 use aftercommit_core::Signal;
 
-use crate::topology::Topic;
+use crate::topic::Topic;
 
 /// Combines the health of all partitions. The signal is up if all are, and otherwise shows the first reason.
 #[derive(Debug)]

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use aftercommit_core::BrokerError;
 
-use super::session::SubscriptionSpec;
-use crate::source::entries::{EntryId, Member};
+use super::spec::SubscriptionSpec;
+use crate::entry_id::EntryId;
+use crate::source::entries::Member;
 use crate::topology;
 
 /// Field numbers of `SingleMessageMetadata`.

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::entries::EntryId;
-use super::session::SubscriptionSpec;
+use super::spec::SubscriptionSpec;
 use crate::config::SubscriptionType;
+use crate::entry_id::EntryId;
 use crate::topology::{self, Acknowledged};
 
 /// Ten times the broker's default `activeConsumerFailoverDelayTimeMillis`.

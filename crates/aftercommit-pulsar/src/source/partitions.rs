@@ -11,11 +11,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::buffer::DeliveryBuffer;
 use super::health::SourceHealth;
-use super::session::{Session, SubscriptionSpec};
+use super::session::Session;
+use super::spec::SubscriptionSpec;
 use super::supervisor::Supervisor;
 use super::watermark::Watermark;
 use super::window::max_permits;
-use crate::topology::{self, Topic};
+use crate::topic::Topic;
+use crate::topology;
 
 pub(super) struct PartitionSupervisors {
     /// The topic as a whole.

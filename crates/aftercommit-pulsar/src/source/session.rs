@@ -13,45 +13,27 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::arrival::{Arrival, member, size};
-use super::barrier::{FlushSchedule, Identity};
 use super::buffer::DeliveryBuffer;
 use super::chunks::Chunks;
+use super::flush_schedule::FlushSchedule;
 use super::generation::Generation;
 use super::nulls::Nulls;
 use super::order::{Gap, Order};
 use super::permits::Permits;
+use super::spec::SubscriptionSpec;
 use super::unreadable::Unreadable;
 use super::watermark::Watermark;
 use super::window::Window;
 use crate::client::{self, ReconnectGuard};
 use crate::config::{Config, SubscriptionType};
+use crate::entry_id::EntryId;
 use crate::error::{self, PRODUCT};
 use crate::message::{Origins, unreadable};
-use crate::source::entries::{EntryId, Member};
-use crate::topology::{self, Topic};
+use crate::source::entries::Member;
+use crate::topology;
 
 /// How long to wait for a consumer to close. After that, the broker notices the dropped connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// What a session subscribes to.
-#[derive(Clone, Debug)]
-pub(crate) struct SubscriptionSpec {
-    pub(super) config: Arc<Config>,
-    /// The topic name that the subscription uses.
-    pub(super) source: Arc<str>,
-    /// The partition, or the whole topic if it is not partitioned.
-    pub(super) topic: Topic,
-    pub(super) subscription: String,
-    pub(super) kind: SubscriptionType,
-    /// Whether the source opens and is ready without this subscription.
-    pub(super) is_optional: bool,
-    /// The consumer name that the broker lists.
-    pub(super) consumer: String,
-    /// How many messages the broker may send ahead.
-    pub(super) permits: u32,
-    /// How many partitions share the prefetch and the memory budget.
-    pub(super) partitions: u32,
-}
 
 /// Why a session ended.
 #[derive(Debug)]
@@ -66,6 +48,13 @@ pub(super) enum End {
 
 pub(super) type Client = Consumer<Vec<u8>, ReconnectGuard>;
 pub(super) type Next = Option<Result<Message<Vec<u8>>, pulsar::Error>>;
+
+/// The broker's view of a consumer. It changes if the library has resubscribed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Identity {
+    pub(super) address: Option<String>,
+    pub(super) connected_since: Option<String>,
+}
 
 pub(super) struct Session {
     spec: SubscriptionSpec,

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::buffer::DeliveryBuffer;
 use super::generation::Generation;
-use super::session::SubscriptionSpec;
+use super::spec::SubscriptionSpec;
 use crate::config::SubscriptionType;
 use crate::topology;
 

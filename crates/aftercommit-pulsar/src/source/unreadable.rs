@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::health::SourceHealth;
-use super::session::SubscriptionSpec;
+use super::spec::SubscriptionSpec;
 use crate::topology;
 
 /// How often the broker is asked whether the entries are gone.

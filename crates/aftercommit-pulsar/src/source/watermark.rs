@@ -2,8 +2,8 @@
 
 use aftercommit_core::Redelivered;
 
+use crate::entry_id::EntryId;
 use crate::message::clock;
-use crate::source::entries::EntryId;
 
 /// The tolerance for the broker's delayed-delivery timer and for clock skew, in milliseconds.
 const CLOCK_TOLERANCE: i64 = 2000;

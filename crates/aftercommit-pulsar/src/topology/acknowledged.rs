@@ -7,9 +7,9 @@ use serde_json::Value;
 
 use super::inspect::cursor_stats;
 use super::stored::{after, internal_stats};
-use super::topic::Topic;
 use crate::config::Config;
-use crate::source::entries::EntryId;
+use crate::entry_id::EntryId;
+use crate::topic::Topic;
 
 /// Sorted ranges of ids that are acknowledged or have no entry.
 #[derive(Debug, Default)]

@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::admin::{Api, ApiResponse, with_api};
 use super::inspect::{is_subscribed, partitions_of, unexpected};
 use super::names;
-use super::topic::{Topic, escaped};
 use crate::config::Config;
+use crate::topic::{Topic, escaped};
 
 /// How often to try creating a subscription that another client is creating concurrently.
 const MAX_ATTEMPTS: u32 = 100;

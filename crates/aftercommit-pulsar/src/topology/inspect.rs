@@ -6,9 +6,9 @@ use serde_json::Value;
 use url::form_urlencoded::byte_serialize;
 
 use super::admin::{Api, ApiResponse, with_api};
-use super::topic::Topic;
 use crate::config::Config;
-use crate::source::entries::EntryId;
+use crate::entry_id::EntryId;
+use crate::topic::Topic;
 
 /// The partition count, 0 for a non-partitioned topic, or `None` if the topic does not exist.
 pub(crate) async fn partitions(config: &Config, topic: &Topic) -> Result<Option<u32>, BrokerError> {

@@ -4,8 +4,8 @@ use aftercommit_core::BrokerError;
 use serde_json::Value;
 
 use super::admin::{Api, ApiResponse};
-use super::topic::Topic;
 use crate::config::SubscriptionType;
+use crate::topic::Topic;
 
 /// A topic's effective settings, whether from the topic, its namespace or the broker. `None` means unlimited, unset or
 /// not visible.

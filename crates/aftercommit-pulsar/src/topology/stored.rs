@@ -8,9 +8,9 @@ use super::Location;
 use super::admin::{ApiResponse, with_api};
 use super::inspect::{both_exist, cursor_stats, missing, read_position, unexpected};
 use super::settings::subscription_place;
-use super::topic::{Topic, escaped};
 use crate::config::Config;
-use crate::source::entries::EntryId;
+use crate::entry_id::EntryId;
+use crate::topic::{Topic, escaped};
 
 /// The positions of a subscription in one partition. Each is the first entry after the range it describes.
 #[derive(Clone, Copy, Debug)]

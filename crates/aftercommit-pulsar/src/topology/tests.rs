@@ -9,7 +9,7 @@ use super::inspect::read_position;
 use super::settings::{Delays, Settings, deletes, evicts, in_use, kept};
 use super::*;
 use crate::config::SubscriptionType;
-use crate::source::entries::EntryId;
+use crate::entry_id::EntryId;
 
 fn config() -> Config {
     Config::new("pulsar://h/sales/eu").unwrap()

@@ -148,7 +148,7 @@ mod tests {
         advance(STALL_TIMEOUT).await;
         assert_eq!(fill(&buffer, 1, &message), 0);
         for item in buffer.take_with(100, |item| item).await.unwrap() {
-            buffer.give_back(item, Redelivery::After(Duration::from_secs(60))).unwrap();
+            buffer.release(item, Redelivery::After(Duration::from_secs(60))).unwrap();
         }
         assert_eq!(fill(&buffer, 2, &message), 50);
     }

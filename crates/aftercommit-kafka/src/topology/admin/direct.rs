@@ -15,8 +15,8 @@ use rdkafka::admin::{NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use super::Requests;
 use super::connection::{Connection, Connector, refusal};
+use super::requests::Requests;
 use crate::topology::settings::Settings;
 
 /// The protocol's resource types.

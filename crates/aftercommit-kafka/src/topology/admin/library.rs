@@ -7,7 +7,7 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
 use tokio::runtime::Handle;
 
-use super::Requests;
+use super::requests::Requests;
 use crate::client::base;
 use crate::client::context::ClientEvents;
 use crate::config::Config;

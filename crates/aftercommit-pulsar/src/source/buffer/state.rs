@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aftercommit_core::Waiting;
 use tokio::time::Instant;
 
-use super::{Item, Settlement};
+use super::item::{Item, Settlement};
 use crate::source::entries::Entries;
 use crate::source::generation::Generation;
 

@@ -1,9 +1,11 @@
 #![expect(clippy::disallowed_methods, reason = "tests settle by hand")]
 
-use aftercommit_core::Message;
+use aftercommit_core::{Delivery, Message};
 use futures_util::FutureExt as _;
 
 use super::*;
+use crate::entry_id::EntryId;
+use crate::source::entries::Member;
 
 fn member(entry: u64, index: u32) -> Member {
     Member { entry: EntryId { ledger: 1, entry }, index }

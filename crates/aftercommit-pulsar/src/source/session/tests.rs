@@ -6,6 +6,7 @@ use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Operator, Start};
 
 use super::*;
+use crate::topic::Topic;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const SUBSCRIPTION: &str = "tester";

@@ -2,7 +2,7 @@ use std::fmt;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::config::Config;
+use crate::config::{Config, is_part};
 
 /// The brokers' storage may use topic names as file names.
 const MAX_NAME_LEN: usize = 255;
@@ -39,7 +39,7 @@ impl Topic {
         (is_part(tenant) && is_part(namespace) && is_local(name)).then_some(topic)
     }
 
-    pub(super) fn non_persistent(self) -> Self {
+    pub(crate) fn non_persistent(self) -> Self {
         Self { is_persistent: false, ..self }
     }
 
@@ -69,13 +69,13 @@ impl Topic {
     }
 
     /// The topic's path in the REST API.
-    pub(super) fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         let [tenant, namespace, name] = [&self.tenant, &self.namespace, &self.name].map(|part| escaped(part));
         format!("{}/{tenant}/{namespace}/{name}", self.domain())
     }
 
     /// The namespace's path in the REST API.
-    pub(super) fn namespace_path(&self) -> String {
+    pub(crate) fn namespace_path(&self) -> String {
         format!("namespaces/{}/{}", escaped(&self.tenant), escaped(&self.namespace))
     }
 
@@ -91,15 +91,6 @@ impl fmt::Display for Topic {
     }
 }
 
-/// Whether this is a valid tenant or namespace name.
-pub(crate) fn is_part(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(is_part_byte)
-}
-
-const fn is_part_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'=' | b':' | b'.' | b'_')
-}
-
 /// Whether this is a valid topic name within a namespace.
 fn is_local(name: &str) -> bool {
     (1..=MAX_NAME_LEN).contains(&name.len())
@@ -107,6 +98,6 @@ fn is_local(name: &str) -> bool {
         && !name.chars().any(|c| c.is_control() || c == '/')
 }
 
-pub(super) fn escaped(name: &str) -> String {
+pub(crate) fn escaped(name: &str) -> String {
     utf8_percent_encode(name, NON_ALPHANUMERIC).to_string()
 }

@@ -2,22 +2,29 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
+use aftercommit_core::{Acker, Delivery, Redelivery, SettleError, Settled, SourceError};
 use async_trait::async_trait;
 
+use super::buffer::{DeliveryBuffer, Item};
 use crate::error::PRODUCT;
-use crate::source::{DeliveryBuffer, Item};
 
 const LOST: &str = "its subscription was lost";
 
-pub(crate) struct PulsarAcker {
+struct PulsarAcker {
     item: Item,
     buffer: Arc<DeliveryBuffer>,
 }
 
-impl PulsarAcker {
-    pub(crate) const fn new(item: Item, buffer: Arc<DeliveryBuffer>) -> Self {
-        Self { item, buffer }
+impl DeliveryBuffer {
+    /// Waits for up to `max` deliveries, each with an acker that settles it in this buffer. Cancel safe.
+    pub(super) async fn take(self: &Arc<Self>, max: usize) -> Result<Vec<Delivery>, SourceError> {
+        let deliver = |mut item: Item| {
+            let (message, redelivered) = item.load()?;
+            let generation = Arc::clone(item.generation());
+            let acker = Box::new(PulsarAcker { item, buffer: Arc::clone(self) });
+            Ok(Delivery::new(message, redelivered, acker).with_partition(&generation.partition))
+        };
+        self.take_items(max).await.into_iter().map(deliver).collect()
     }
 }
 
@@ -41,7 +48,7 @@ impl Acker for PulsarAcker {
                 product: PRODUCT,
                 request: format!("hold a delivery for {delay:?}; the maximum is {longest:?}"),
             }),
-            _ => self.buffer.give_back(self.item, when).map_err(|()| SettleError::lost(LOST)),
+            _ => self.buffer.release(self.item, when).map_err(|()| SettleError::lost(LOST)),
         }
     }
 
