@@ -11,13 +11,13 @@ fn outgoing(message: Message) -> Outgoing {
     Outgoing::new(Destination::new("orders"), message)
 }
 
-const SENT: i64 = 1_700_000_000_001;
+const SENT_AT: i64 = 1_700_000_000_001;
 
 /// Returns the message as a consumer would receive it.
-fn over_the_wire(message: &Message) -> Message {
+fn round_trip(message: &Message) -> Message {
     let prepared = prepare(&outgoing(message.clone())).unwrap();
     let vec = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| bytes.to_vec());
-    let timestamp = Timestamp::CreateTime(SENT);
+    let timestamp = Timestamp::CreateTime(SENT_AT);
     let headers = Some(prepared.headers());
     incoming(&OwnedMessage::new(
         vec(&prepared.body),
@@ -48,12 +48,12 @@ fn value() -> impl Strategy<Value = HeaderValue> {
     leaf.prop_recursive(4, 24, 4, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..4).prop_map(HeaderValue::List),
-            named(inner).prop_map(HeaderValue::Table),
+            header_list(inner).prop_map(HeaderValue::Table),
         ]
     })
 }
 
-fn named(value: impl Strategy<Value = HeaderValue>) -> impl Strategy<Value = Headers> {
+fn header_list(value: impl Strategy<Value = HeaderValue>) -> impl Strategy<Value = Headers> {
     prop::collection::vec(("h-[^\0]{0,3}", value), 0..5).prop_map(|all| all.into_iter().collect())
 }
 
@@ -70,7 +70,7 @@ prop_compose! {
         raw in (bytes(), bytes(), bytes()),
         fields in [text(), text(), text(), text(), text()],
         nanos in prop::option::of(0_i128..4_000_000_000_000_000_000),
-        headers in named(value()),
+        headers in header_list(value()),
         content_type in text(),
     ) -> Message {
         let mut message = Message::default();
@@ -92,33 +92,33 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn a_message_comes_back_as_it_was_sent(message in message()) {
-        let back = over_the_wire(&message);
-        prop_assert_eq!(&back.id, &message.id);
-        prop_assert_eq!(&back.key, &message.key);
-        prop_assert_eq!(&back.body, &message.body);
-        prop_assert_eq!(&back.event_type, &message.event_type);
-        prop_assert_eq!(&back.schema_version, &message.schema_version);
-        prop_assert_eq!(&back.aggregate_id, &message.aggregate_id);
-        prop_assert_eq!(&back.trace_id, &message.trace_id);
-        prop_assert_eq!(&back.correlation_id, &message.correlation_id);
-        prop_assert_eq!(back.occurred_at, message.occurred_at);
+    fn round_trip_preserves_the_message(message in message()) {
+        let decoded = round_trip(&message);
+        prop_assert_eq!(&decoded.id, &message.id);
+        prop_assert_eq!(&decoded.key, &message.key);
+        prop_assert_eq!(&decoded.body, &message.body);
+        prop_assert_eq!(&decoded.event_type, &message.event_type);
+        prop_assert_eq!(&decoded.schema_version, &message.schema_version);
+        prop_assert_eq!(&decoded.aggregate_id, &message.aggregate_id);
+        prop_assert_eq!(&decoded.trace_id, &message.trace_id);
+        prop_assert_eq!(&decoded.correlation_id, &message.correlation_id);
+        prop_assert_eq!(decoded.occurred_at, message.occurred_at);
         for (name, value) in message.native.iter() {
-            prop_assert_eq!(back.native.get(name), Some(value));
+            prop_assert_eq!(decoded.native.get(name), Some(value));
         }
         let names = |headers: &Headers| -> Vec<String> {
             headers.iter().map(|(name, _)| name.to_owned()).filter(|name| name.starts_with("h-")).collect()
         };
-        prop_assert_eq!(names(&back.headers), names(&message.headers), "in order, repeated ones too");
+        prop_assert_eq!(names(&decoded.headers), names(&message.headers), "order and repetitions should be preserved");
 
         // A second hop adds nothing and changes nothing.
-        let again = over_the_wire(&back);
-        prop_assert_eq!(&again.headers, &back.headers);
-        prop_assert_eq!(&again.native, &back.native);
+        let republished = round_trip(&decoded);
+        prop_assert_eq!(&republished.headers, &decoded.headers);
+        prop_assert_eq!(&republished.native, &decoded.native);
     }
 
     #[test]
-    fn no_bytes_make_it_panic(
+    fn arbitrary_record_is_read_byte_for_byte(
         key in bytes(),
         body in bytes(),
         headers in prop::collection::vec(
@@ -140,19 +140,19 @@ proptest! {
             let expected = bytes.clone().map_or(HeaderValue::Null, HeaderValue::Text);
             prop_assert_eq!(value, &expected);
         }
-        let again = prepare(&outgoing(message)).unwrap();
-        prop_assert_eq!(&again.body, &body);
+        let republished = prepare(&outgoing(message)).unwrap();
+        prop_assert_eq!(&republished.body, &body);
     }
 }
 
-fn sent(value: HeaderValue) -> HeaderValue {
+fn round_trip_value(value: HeaderValue) -> HeaderValue {
     let mut message = Message::new("");
     message.headers.append("h", value);
-    over_the_wire(&message).headers.get("h").unwrap().clone()
+    round_trip(&message).headers.get("h").unwrap().clone()
 }
 
 #[test]
-fn values_travel_as_readable_text() {
+fn header_values_are_encoded_as_readable_text() {
     let bytes = |bytes: &'static [u8]| HeaderValue::Bytes(Bytes::from_static(bytes));
     let table = HeaderValue::Table(
         [
@@ -179,11 +179,11 @@ fn values_travel_as_readable_text() {
         (HeaderValue::List(vec![]), "[]"),
         (table, r#"{"a":[1,null,{"base64":"/w=="}],"a":"x\"\n","d":"19.99","n":"NaN"}"#),
     ] {
-        assert_eq!(sent(value), HeaderValue::text(text));
+        assert_eq!(round_trip_value(value), HeaderValue::text(text));
     }
-    assert_eq!(sent(HeaderValue::Null), HeaderValue::Null);
-    assert_eq!(sent(bytes(b"\x00\xff")), HeaderValue::Text(Bytes::from_static(b"\x00\xff")));
-    assert_eq!(sent(HeaderValue::text("")), HeaderValue::text(""));
+    assert_eq!(round_trip_value(HeaderValue::Null), HeaderValue::Null);
+    assert_eq!(round_trip_value(bytes(b"\x00\xff")), HeaderValue::Text(Bytes::from_static(b"\x00\xff")));
+    assert_eq!(round_trip_value(HeaderValue::text("")), HeaderValue::text(""));
 }
 
 fn received(headers: &[(&str, Option<&str>)]) -> Message {
@@ -194,75 +194,75 @@ fn received(headers: &[(&str, Option<&str>)]) -> Message {
 }
 
 #[test]
-fn h03_an_id_that_is_null_or_absent_is_none_and_an_empty_one_is_empty() {
+fn null_or_absent_id_is_none_and_empty_id_is_empty() {
     assert_eq!(received(&[]).id, None);
     assert_eq!(received(&[("messageId", None)]).id, None);
     assert_eq!(received(&[("messageId", Some(""))]).id, Some(Bytes::new()));
     assert_eq!(received(&[("messageId", Some("   "))]).id, Some(Bytes::from_static(b"   ")));
     let null = received(&[("messageId", None)]);
-    assert_eq!(over_the_wire(&null).headers, null.headers, "a copy has no id either");
+    assert_eq!(round_trip(&null).headers, null.headers, "a copy should not gain an id");
 }
 
 #[test]
-fn h24_null_and_empty_are_told_apart() {
+fn null_and_empty_keys_and_bodies_stay_distinct() {
     for (key, body) in
         [(None, None), (None, Some("")), (Some(""), None), (Some(""), Some("")), (Some("k"), None)]
     {
         let mut message = Message::default();
         (message.key, message.body) = (key.map(Bytes::from), body.map(Bytes::from));
-        let back = over_the_wire(&message);
-        assert_eq!((back.key, back.body), (message.key, message.body));
+        let decoded = round_trip(&message);
+        assert_eq!((decoded.key, decoded.body), (message.key, message.body));
     }
 }
 
 #[test]
-fn the_last_of_a_repeated_header_counts_and_all_are_kept() {
+fn repeated_headers_are_kept_and_the_last_sets_the_field() {
     let message = received(&[("eventType", Some("a")), ("x", Some("1")), ("eventType", Some("b"))]);
     assert_eq!(message.event_type.as_deref(), Some("b"));
-    assert_eq!(over_the_wire(&message).headers, message.headers);
+    assert_eq!(round_trip(&message).headers, message.headers);
 }
 
 #[test]
-fn the_record_says_where_it_was() {
+fn origin_has_the_topic_partition_and_offset() {
     let message = received(&[]);
     assert_eq!(message.origin.destination, "t");
     assert_eq!(
         (message.origin.routing_key.as_deref(), message.origin.position.as_deref()),
         (None, Some("1/2"))
     );
-    assert_eq!(message.occurred_at, None, "when it was written is not when it happened");
+    assert_eq!(message.occurred_at, None, "the record's timestamp is not the event's time");
 }
 
 #[test]
-fn traces_and_content_types_of_others_are_read() {
+fn traceparent_and_content_type_headers_are_read() {
     let trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
     let message =
         received(&[("traceparent", Some(trace)), ("content-type", Some("application/cloudevents+json"))]);
     assert_eq!(message.trace_id.as_deref(), Some("0af7651916cd43dd8448eb211c80319c"));
     let content_type = message.native.get("content_type").and_then(HeaderValue::as_str);
     assert_eq!(content_type, Some("application/cloudevents+json"));
-    assert_eq!(over_the_wire(&message).headers, message.headers);
+    assert_eq!(round_trip(&message).headers, message.headers);
 }
 
 #[test]
-fn a_time_in_another_form_is_said_in_ours() {
+fn timestamp_typed_occurred_at_header_is_rewritten() {
     let mut message = Message::new("");
     message.headers.append("occurredAt", HeaderValue::Timestamp(86_400));
     message.occurred_at = Some(OffsetDateTime::from_unix_timestamp(86_400).unwrap());
-    let back = over_the_wire(&message);
-    assert_eq!(back.occurred_at, message.occurred_at);
-    assert_eq!(back.headers.len(), 1);
+    let decoded = round_trip(&message);
+    assert_eq!(decoded.occurred_at, message.occurred_at);
+    assert_eq!(decoded.headers.len(), 1);
 }
 
 #[test]
-fn an_old_timestamp_is_shown_and_not_sent() {
+fn received_timestamp_is_exposed_but_not_republished() {
     let message = received(&[]);
     assert_eq!(message.native.get("timestamp"), Some(&HeaderValue::I64(5)));
-    assert_eq!(over_the_wire(&message).native.get("timestamp"), Some(&HeaderValue::I64(SENT)));
+    assert_eq!(round_trip(&message).native.get("timestamp"), Some(&HeaderValue::I64(SENT_AT)));
 }
 
 #[test]
-fn what_has_no_form_in_kafka_is_refused() {
+fn invalid_destinations_and_headers_are_rejected() {
     let to = |name: &str, key: &str| {
         prepare(&Outgoing::new(Destination::new(name).with_routing_key(key), Message::new("")))
     };
@@ -291,9 +291,9 @@ fn what_has_no_form_in_kafka_is_refused() {
 }
 
 /// Headers whose second name is not UTF-8, on which rdkafka panics.
-struct Strange;
+struct NonUtf8Headers;
 
-impl rdkafka::message::Headers for Strange {
+impl rdkafka::message::Headers for NonUtf8Headers {
     fn count(&self) -> usize {
         3
     }
@@ -305,9 +305,9 @@ impl rdkafka::message::Headers for Strange {
 }
 
 #[test]
-fn a_header_with_a_name_that_is_not_text_stops_nothing() {
+fn non_utf8_header_name_is_replaced() {
     let mut fields = Vec::new();
-    super::incoming::write_headers(&mut fields, &Strange);
+    super::incoming::write_headers(&mut fields, &NonUtf8Headers);
     let headers = super::incoming::read_headers(fields.into());
     let expected =
         [("h", HeaderValue::text("x")), ("\u{fffd}", HeaderValue::Null), ("h", HeaderValue::text("x"))];

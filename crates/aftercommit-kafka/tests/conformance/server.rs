@@ -53,19 +53,19 @@ impl Server {
     /// Runs an operation with the operator.
     pub(crate) async fn operate<T: Send + 'static>(
         self: &Arc<Self>,
-        act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
+        operation: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
     ) -> Result<T, BoxError> {
         let server = Arc::clone(self);
-        Ok(spawn_blocking(move || act(&server.operator)).await??)
+        Ok(spawn_blocking(move || operation(&server.operator)).await??)
     }
 
     /// Runs an operation on the node itself.
     pub(crate) async fn does(
         self: &Arc<Self>,
-        act: impl FnOnce(&Node) -> xtask::Result<()> + Send + 'static,
+        operation: impl FnOnce(&Node) -> xtask::Result<()> + Send + 'static,
     ) -> Result<(), BoxError> {
         let server = Arc::clone(self);
-        Ok(spawn_blocking(move || act(&server.node)).await??)
+        Ok(spawn_blocking(move || operation(&server.node)).await??)
     }
 
     /// A route to the node through a private proxy.

@@ -16,14 +16,13 @@ use super::server::{Server, Way};
 const DEADLINE: Duration = Duration::from_secs(40);
 /// The deadline for publishes that get no response.
 const SHORT_DEADLINE: Duration = Duration::from_secs(10);
-/// The request timeout.
-const REQUEST: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Long enough that a busy machine does not expire a member and cause redeliveries, and that an unacknowledged publish
 /// times out first, even if a quarter of it has passed since the last heartbeat.
-const SESSION: Duration = Duration::from_secs(16);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(16);
 /// How often the client checks whether its session has expired.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-const LARGEST: usize = 2 << 20;
+const MAX_MESSAGE_SIZE: usize = 2 << 20;
 
 pub(crate) struct Fixture {
     pub(crate) session: Duration,
@@ -31,7 +30,7 @@ pub(crate) struct Fixture {
 
 impl Default for Fixture {
     fn default() -> Self {
-        Self { session: SESSION }
+        Self { session: SESSION_TIMEOUT }
     }
 }
 
@@ -41,20 +40,20 @@ impl BrokerFixture for Fixture {
         "kafka"
     }
 
-    async fn stage(&self, _trial: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let server = Server::shared().await?;
-        let way = server.way()?;
+        let route = server.way()?;
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
-        let config = Config::new(&format!("kafka://{}", way.bootstrap()))?
+        let config = Config::new(&format!("kafka://{}", route.bootstrap()))?
             .with_partitions(3)?
             .with_session_timeout(self.session)?
             .with_metadata_refresh(Duration::from_millis(500))?
             .with_publish_deadline(deadline)?
-            .with_request_timeout(REQUEST)?
-            .with_max_message_size(LARGEST)?;
+            .with_request_timeout(REQUEST_TIMEOUT)?
+            .with_max_message_size(MAX_MESSAGE_SIZE)?;
         let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        Ok(Arc::new(KafkaStage { server, way, config, name, deadline, session: self.session }))
+        Ok(Arc::new(KafkaStage { server, route, config, name, deadline, session: self.session }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -68,7 +67,7 @@ impl BrokerFixture for Fixture {
 
 struct KafkaStage {
     server: Arc<Server>,
-    way: Way,
+    route: Way,
     config: Config,
     name: String,
     deadline: Duration,
@@ -131,20 +130,15 @@ impl Stage for KafkaStage {
             expected.headers.set("messageId", HeaderValue::Text(id.clone()));
         }
         for (name, field) in [
-            ("eventType", &sent.event_type),
-            ("schemaVersion", &sent.schema_version),
-            ("aggregateId", &sent.aggregate_id),
-            ("traceId", &sent.trace_id),
-            ("correlationId", &sent.correlation_id),
-            ("occurredAt", &sent.occurred_at.map(|at| at.format(&Rfc3339).unwrap())),
-            (
-                "content-type",
-                &sent.native.get("content_type").and_then(HeaderValue::as_str).map(str::to_owned),
-            ),
+            ("eventType", sent.event_type.as_deref()),
+            ("schemaVersion", sent.schema_version.as_deref()),
+            ("aggregateId", sent.aggregate_id.as_deref()),
+            ("traceId", sent.trace_id.as_deref()),
+            ("correlationId", sent.correlation_id.as_deref()),
+            ("occurredAt", sent.occurred_at.map(|at| at.format(&Rfc3339).unwrap()).as_deref()),
+            ("content-type", sent.native.get("content_type").and_then(HeaderValue::as_str)),
         ] {
-            if let Some(text) = field {
-                expected.headers.set(name, text.as_str());
-            }
+            field.into_iter().for_each(|text| expected.headers.set(name, text));
         }
         expected
     }
@@ -156,11 +150,11 @@ impl Stage for KafkaStage {
     }
 
     fn too_large(&self) -> usize {
-        LARGEST + 1
+        MAX_MESSAGE_SIZE + 1
     }
 
     async fn cut(&self) -> Result<(), BoxError> {
-        self.way.proxy().cut();
+        self.route.proxy().cut();
         Ok(())
     }
 
@@ -173,13 +167,13 @@ impl Stage for KafkaStage {
     }
 
     async fn take_down(&self) -> Result<(), BoxError> {
-        self.way.proxy().refuse();
-        self.way.proxy().cut();
+        self.route.proxy().refuse();
+        self.route.proxy().cut();
         Ok(())
     }
 
     async fn bring_up(&self) -> Result<(), BoxError> {
-        Ok(self.way.proxy().accept()?)
+        Ok(self.route.proxy().accept()?)
     }
 
     async fn restart(&self) -> Result<(), BoxError> {
@@ -187,12 +181,12 @@ impl Stage for KafkaStage {
     }
 
     async fn stall(&self) -> Result<(), BoxError> {
-        self.way.proxy().blackhole();
+        self.route.proxy().blackhole();
         Ok(())
     }
 
     async fn go_on(&self) -> Result<(), BoxError> {
-        self.way.proxy().end_blackhole();
+        self.route.proxy().end_blackhole();
         Ok(())
     }
 

@@ -29,11 +29,11 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     if rest.contains('#') {
         return Err(invalid("it contains a #, which must be written as %23 in a value"));
     }
-    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-    if place.contains('@') {
+    let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+    if address.contains('@') {
         return Err(invalid(format!("it must have neither user nor password, only a token; {FORM}")));
     }
-    let (hosts, path) = place.split_once('/').unwrap_or((place, ""));
+    let (hosts, path) = address.split_once('/').unwrap_or((address, ""));
     let hosts = if hosts.is_empty() { "localhost" } else { hosts };
     let port = if tls { 6651 } else { 6650 };
     let hosts = settings::hosts(hosts, port).map_err(|reason| invalid(format!("{reason}; {FORM}")))?;

@@ -48,7 +48,7 @@ fn received(metadata: MessageMetadata, data: &[u8]) -> Message {
     incoming("orders", &ID, Payload { metadata, data: data.to_vec() })
 }
 
-fn over_the_wire(message: &Message) -> Message {
+fn round_trip(message: &Message) -> Message {
     let sent = prepared(message).message;
     received(metadata(&sent), &sent.payload)
 }
@@ -130,35 +130,36 @@ fn sorted(headers: &Headers) -> Vec<(String, HeaderValue)> {
 
 proptest! {
     #[test]
-    fn a_message_comes_back_as_it_was_sent(message in message()) {
-        let back = over_the_wire(&message);
-        prop_assert_eq!(&back.id, &message.id);
-        prop_assert_eq!(&back.key, &message.key);
-        prop_assert_eq!(&back.body, &message.body);
-        prop_assert_eq!(&back.event_type, &message.event_type);
-        prop_assert_eq!(&back.schema_version, &message.schema_version);
-        prop_assert_eq!(&back.aggregate_id, &message.aggregate_id);
-        prop_assert_eq!(&back.trace_id, &message.trace_id);
-        prop_assert_eq!(&back.correlation_id, &message.correlation_id);
-        prop_assert_eq!(back.occurred_at, message.occurred_at);
-        prop_assert_eq!(back.occurred_at.map(OffsetDateTime::offset), message.occurred_at.map(OffsetDateTime::offset));
+    fn round_trip_preserves_the_message(message in message()) {
+        let decoded = round_trip(&message);
+        prop_assert_eq!(&decoded.id, &message.id);
+        prop_assert_eq!(&decoded.key, &message.key);
+        prop_assert_eq!(&decoded.body, &message.body);
+        prop_assert_eq!(&decoded.event_type, &message.event_type);
+        prop_assert_eq!(&decoded.schema_version, &message.schema_version);
+        prop_assert_eq!(&decoded.aggregate_id, &message.aggregate_id);
+        prop_assert_eq!(&decoded.trace_id, &message.trace_id);
+        prop_assert_eq!(&decoded.correlation_id, &message.correlation_id);
+        prop_assert_eq!(decoded.occurred_at, message.occurred_at);
+        let offset = |message: &Message| message.occurred_at.map(OffsetDateTime::offset);
+        prop_assert_eq!(offset(&decoded), offset(&message));
         for (name, value) in message.native.iter() {
-            prop_assert_eq!(back.native.get(name), Some(value));
+            prop_assert_eq!(decoded.native.get(name), Some(value));
         }
         let names = |headers: &Headers| -> Vec<String> {
             sorted(headers).into_iter().map(|(name, _)| name).filter(|name| name.starts_with("h-")).collect()
         };
-        prop_assert_eq!(names(&back.headers), names(&message.headers));
+        prop_assert_eq!(names(&decoded.headers), names(&message.headers));
 
         // A second hop adds nothing and changes nothing.
-        let again = over_the_wire(&back);
-        prop_assert_eq!(sorted(&again.headers), sorted(&back.headers));
-        prop_assert_eq!(&again.native, &back.native);
-        prop_assert_eq!(&again.key, &back.key);
+        let republished = round_trip(&decoded);
+        prop_assert_eq!(sorted(&republished.headers), sorted(&decoded.headers));
+        prop_assert_eq!(&republished.native, &decoded.native);
+        prop_assert_eq!(&republished.key, &decoded.key);
     }
 
     #[test]
-    fn no_message_makes_it_panic(
+    fn arbitrary_received_message_can_be_republished(
         keys in (prop::option::of(".{0,8}"), bytes(), any::<bool>(), any::<bool>()),
         numbers in any::<[u64; 3]>(),
         properties in prop::collection::vec(
@@ -178,19 +179,21 @@ proptest! {
             properties: properties.into_iter().map(|(key, value)| KeyValue { key, value }).collect(),
             ..MessageMetadata::default()
         };
-        let came = incoming("t", &MessageIdData { batch_index, ..ID }, Payload { metadata, data: body });
-        let again = over_the_wire(&came);
-        prop_assert_eq!((&again.body, &again.key, &again.id), (&came.body, &came.key, &came.id));
-        prop_assert_eq!((again.occurred_at, again.native.get("event_time")), (came.occurred_at, came.native.get("event_time")));
+        let original = incoming("t", &MessageIdData { batch_index, ..ID }, Payload { metadata, data: body });
+        let republished = round_trip(&original);
+        prop_assert_eq!((&republished.body, &republished.key), (&original.body, &original.key));
+        prop_assert_eq!(&republished.id, &original.id);
+        prop_assert_eq!(republished.occurred_at, original.occurred_at);
+        prop_assert_eq!(republished.native.get("event_time"), original.native.get("event_time"));
     }
 }
 
 #[test]
-fn values_travel_as_readable_text() {
+fn header_values_are_encoded_as_readable_text() {
     let sent = |value: HeaderValue| {
         let mut message = Message::new("");
         message.headers.append("h", value);
-        over_the_wire(&message).headers.get("h").unwrap().clone()
+        round_trip(&message).headers.get("h").unwrap().clone()
     };
     for (value, text) in [
         (HeaderValue::Null, ""),
@@ -205,22 +208,22 @@ fn values_travel_as_readable_text() {
 }
 
 #[test]
-fn h03_an_id_that_is_absent_is_none_and_an_empty_one_is_empty() {
+fn absent_id_is_none_and_empty_id_is_empty() {
     assert_eq!(with_properties(&[]).id, None);
     assert_eq!(with_properties(&[("messageId", "")]).id, Some(Bytes::new()));
     assert_eq!(with_properties(&[("messageId", "   ")]).id, Some(Bytes::from_static(b"   ")));
 }
 
 #[test]
-fn h24_null_and_empty_are_told_apart() {
+fn null_and_empty_keys_and_bodies_stay_distinct() {
     let null = MessageMetadata { null_value: Some(true), ..MessageMetadata::default() };
-    assert_eq!(received(null, b"").body, None, "as other clients say it");
+    assert_eq!(received(null, b"").body, None, "other clients mark a null body with null_value");
     for (key, body) in [(None, None), (None, Some("")), (Some(""), None), (Some(""), Some(""))] {
         let mut message = Message::default();
         (message.key, message.body) = (key.map(Bytes::from), body.map(Bytes::from));
-        let back = over_the_wire(&message);
-        assert_eq!((back.key, back.body), (message.key, message.body));
-        assert!(back.headers.is_empty(), "internal properties are hidden");
+        let decoded = round_trip(&message);
+        assert_eq!((decoded.key, decoded.body), (message.key, message.body));
+        assert!(decoded.headers.is_empty(), "internal properties are hidden");
     }
     let no_key = MessageMetadata {
         partition_key: Some(String::new()),
@@ -231,40 +234,40 @@ fn h24_null_and_empty_are_told_apart() {
 }
 
 #[test]
-fn keys_travel_as_other_clients_write_them() {
+fn key_encoding_matches_other_clients() {
     let sent = |key: &'static [u8]| {
         let sent = prepared(&Message::new("").with_key(key)).message;
         (sent.partition_key.unwrap(), sent.partition_key_b64_encoded.unwrap_or(false))
     };
     assert_eq!(sent("schlüssel".as_bytes()), ("schlüssel".to_owned(), false));
     assert_eq!(sent(b"\x00\xff"), ("AP8=".to_owned(), true));
-    let bytes_of_text = MessageMetadata {
+    let base64_key = MessageMetadata {
         partition_key: Some("a2V5".to_owned()),
         partition_key_b64_encoded: Some(true),
         ..MessageMetadata::default()
     };
-    let came = received(bytes_of_text.clone(), b"");
-    assert_eq!(came.key.as_deref(), Some(&b"key"[..]));
-    let copy = metadata(&prepared(&came).message);
-    assert_eq!(copy.partition_key, bytes_of_text.partition_key, "a copy is where its original is");
+    let original = received(base64_key.clone(), b"");
+    assert_eq!(original.key.as_deref(), Some(&b"key"[..]));
+    let copy = metadata(&prepared(&original).message);
+    assert_eq!(copy.partition_key, base64_key.partition_key, "a copy should hash to the same partition");
     assert!(copy.partition_key_b64_encoded());
     let ordering = MessageMetadata { ordering_key: Some(b"o".to_vec()), ..MessageMetadata::default() };
-    let came = received(ordering, b"");
-    assert_eq!(came.key.as_deref(), Some(&b"o"[..]), "the key that keeps order");
-    let copy = prepared(&came).message;
+    let original = received(ordering, b"");
+    assert_eq!(original.key.as_deref(), Some(&b"o"[..]), "the ordering key should be the fallback");
+    let copy = prepared(&original).message;
     assert_eq!((copy.partition_key, copy.ordering_key), (None, Some(b"o".to_vec())));
 }
 
 #[test]
-fn of_a_repeated_property_the_last_counts_and_alone_is_sent_on() {
+fn repeated_property_uses_and_republishes_the_last_value() {
     let message = with_properties(&[("eventType", "a"), ("x", "1"), ("eventType", "b")]);
     assert_eq!((message.event_type.as_deref(), message.headers.len()), (Some("b"), 3));
-    let again = over_the_wire(&message);
-    assert_eq!((again.event_type.as_deref(), again.headers.len()), (Some("b"), 2));
+    let republished = round_trip(&message);
+    assert_eq!((republished.event_type.as_deref(), republished.headers.len()), (Some("b"), 2));
 }
 
 #[test]
-fn the_message_says_where_it_was() {
+fn origin_has_the_topic_and_position() {
     let origin = with_properties(&[]).origin;
     assert_eq!((origin.destination.as_str(), origin.position.as_deref()), ("orders", Some("7:42:3")));
     let id = MessageIdData { partition: None, batch_index: Some(2), ..ID };
@@ -273,7 +276,7 @@ fn the_message_says_where_it_was() {
 }
 
 #[test]
-fn what_commanded_the_broker_is_shown_and_not_sent() {
+fn broker_commands_are_exposed_but_not_republished() {
     let metadata = MessageMetadata {
         deliver_at_time: Some(5),
         replicate_to: vec!["eu".into(), "us".into()],
@@ -288,17 +291,17 @@ fn what_commanded_the_broker_is_shown_and_not_sent() {
 }
 
 #[test]
-fn a_time_of_delivery_is_sent_where_the_producer_wishes_it() {
+fn explicit_deliver_at_time_is_validated_and_sent() {
     let mut message = Message::new("");
     message.native.set("deliver_at_time", HeaderValue::I64(5));
     assert_eq!(prepared(&message).message.deliver_at_time, Some(5));
     message.native.set("deliver_at_time", HeaderValue::text("tomorrow"));
-    let to = Outgoing::new(Destination::new("orders"), message);
-    assert!(prepare(&to, &config()).unwrap_err().to_string().contains("deliver_at_time"));
+    let outgoing = Outgoing::new(Destination::new("orders"), message);
+    assert!(prepare(&outgoing, &config()).unwrap_err().to_string().contains("deliver_at_time"));
 }
 
 #[test]
-fn an_event_time_is_when_it_happened() {
+fn event_time_maps_to_occurred_at() {
     let at =
         |event_time| received(MessageMetadata { event_time, ..MessageMetadata::default() }, b"").occurred_at;
     assert_eq!(at(Some(86_400_000)), Some(OffsetDateTime::from_unix_timestamp(86_400).unwrap()));
@@ -320,12 +323,12 @@ fn encrypted_messages_and_invalid_or_compressed_chunks_are_unreadable() {
     assert_eq!(unreadable(&valid), None);
     assert!(unreadable(&MessageMetadata { chunk_id: Some(3), ..valid.clone() }).is_some());
     assert!(unreadable(&MessageMetadata { compression: Some(1), ..valid }).is_some());
-    let whole = MessageMetadata { num_chunks_from_msg: Some(1), ..MessageMetadata::default() };
-    assert_eq!(unreadable(&whole), None);
+    let unchunked = MessageMetadata { num_chunks_from_msg: Some(1), ..MessageMetadata::default() };
+    assert_eq!(unreadable(&unchunked), None);
 }
 
 #[test]
-fn what_has_no_form_in_pulsar_is_refused() {
+fn invalid_destinations_and_headers_are_rejected() {
     let to = |name: &str, key: &str| {
         prepare(&Outgoing::new(Destination::new(name).with_routing_key(key), Message::new("")), &config())
     };
@@ -349,7 +352,7 @@ fn what_has_no_form_in_pulsar_is_refused() {
 }
 
 #[test]
-fn its_size_is_not_less_than_on_the_wire() {
+fn size_estimate_is_at_least_the_wire_size() {
     let mut message = Message::new(vec![0; 1000]).with_key("k".repeat(100)).with_id("i".repeat(255));
     message.headers.append("x".repeat(200), "y".repeat(300));
     let len = prepared(&message).len();

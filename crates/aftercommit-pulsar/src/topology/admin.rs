@@ -38,10 +38,10 @@ pub(super) enum ApiResponse {
 /// Runs requests on a blocking thread. If the future is dropped, they still run to completion.
 pub(super) async fn with_api<T: Send + 'static>(
     config: &Config,
-    act: impl FnOnce(&Api) -> Result<T, BrokerError> + Send + 'static,
+    requests: impl FnOnce(&Api) -> Result<T, BrokerError> + Send + 'static,
 ) -> Result<T, BrokerError> {
     let (config, token) = (config.clone(), config.bearer_token().await?);
-    let result = spawn_blocking(move || act(&Api::new(&config, token)?)).await;
+    let result = spawn_blocking(move || requests(&Api::new(&config, token)?)).await;
     // The closure panicked, or the runtime is shutting down.
     result.unwrap_or_else(|error| Err(backend(Box::new(error))))
 }
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_says_what_may_not_be_done_where_the_api_does() {
+    fn refusal_includes_the_api_reason_if_present() {
         let missing =
             r#"{"reason":"Unauthorized to do [CREATE_TOPIC] on [sales/eu]\n\tat com.example.Stack"}"#;
         let text = refusal(StatusCode::UNAUTHORIZED, missing);

@@ -15,20 +15,20 @@ use aftercommit_pulsar::SubscriptionType;
 const BY_TYPE: [&str; 3] = ["delivery::", "settle::", "connection::"];
 
 fn main() -> ExitCode {
-    let mut trials = of(SubscriptionType::Shared);
+    let mut trials = suite(SubscriptionType::Shared);
     for (name, kind) in [
         ("key_shared", SubscriptionType::KeyShared),
         ("failover", SubscriptionType::Failover),
         ("exclusive", SubscriptionType::Exclusive),
     ] {
-        let matters =
+        let depends_on_type =
             |trial: &Trial| !trial.is_alone() && BY_TYPE.iter().any(|part| trial.name().starts_with(part));
-        trials.extend(of(kind).into_iter().filter(matters).map(|trial| trial.under(name)));
+        trials.extend(suite(kind).into_iter().filter(depends_on_type).map(|trial| trial.under(name)));
     }
     trial::main(trials, trial::runtime)
 }
 
-fn of(subscription_type: SubscriptionType) -> Vec<Trial> {
+fn suite(subscription_type: SubscriptionType) -> Vec<Trial> {
     let fixture: Arc<dyn BrokerFixture> = Arc::new(stage::Fixture { subscription_type });
     broker::trials(&fixture)
 }

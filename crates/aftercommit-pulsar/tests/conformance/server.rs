@@ -16,7 +16,7 @@ use xtask::services::pulsar::{Node, NodeOptions, Operator, Proxied};
 const LISTENERS: usize = 24;
 
 /// How long a broker may take to start and warm up.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The default timeout for broker requests.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,19 +58,19 @@ impl Server {
     /// Runs an administrative operation.
     pub(crate) async fn operate<T: Send + 'static>(
         self: &Arc<Self>,
-        act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
+        operation: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
     ) -> Result<T, BoxError> {
         let server = Arc::clone(self);
-        Ok(spawn_blocking(move || act(&server.operator)).await??)
+        Ok(spawn_blocking(move || operation(&server.operator)).await??)
     }
 
     /// Runs an operation on the node's process.
     pub(crate) async fn does(
         self: &Arc<Self>,
-        act: impl FnOnce(&Node) -> xtask::Result<()> + Send + 'static,
+        operation: impl FnOnce(&Node) -> xtask::Result<()> + Send + 'static,
     ) -> Result<(), BoxError> {
         let server = Arc::clone(self);
-        Ok(spawn_blocking(move || act(&server.node)).await??)
+        Ok(spawn_blocking(move || operation(&server.node)).await??)
     }
 
     /// A route to the node through private proxies.
@@ -103,14 +103,14 @@ pub(crate) fn with_time(config: Config) -> Config {
 pub(crate) fn started(options: NodeOptions<'_>) -> Result<Node, String> {
     let node = Node::start(options)
         .map_err(|error| format!("no private Pulsar node: {error}; `cargo xtask setup` installs it"))?;
-    warm(&node).map_err(|error| format!("failed to warm up the private Pulsar node: {error}"))?;
+    warm_up(&node).map_err(|error| format!("failed to warm up the private Pulsar node: {error}"))?;
     Ok(node)
 }
 
 /// A new broker's first topic, producer and consumer are slow, on a busy machine slower than any test's deadline.
-fn warm(node: &Node) -> Result<(), BoxError> {
-    let config = Config::new(&node.url())?.with_connect_timeout(PATIENCE)?;
-    let mut config = config.with_publish_deadline(PATIENCE)?.with_request_timeout(PATIENCE)?;
+fn warm_up(node: &Node) -> Result<(), BoxError> {
+    let config = Config::new(&node.url())?.with_connect_timeout(STARTUP_TIMEOUT)?;
+    let mut config = config.with_publish_deadline(STARTUP_TIMEOUT)?.with_request_timeout(STARTUP_TIMEOUT)?;
     if let Some(token) = node.token("operator") {
         config = config.with_token(&token);
     }
@@ -118,13 +118,13 @@ fn warm(node: &Node) -> Result<(), BoxError> {
         let broker = connect(config).await?;
         let subscription = Subscription::new("warm", "warm")?;
         broker.declare(&subscription).await?;
-        let warm = Outgoing::new(Destination::new("warm"), Message::new("warm"));
-        broker.publisher().await?.publish(warm).await?;
+        let message = Outgoing::new(Destination::new("warm"), Message::new("warm"));
+        broker.publisher().await?.publish(message).await?;
         drop(broker.source(&subscription).await?.recv(1).await?);
         Ok::<_, BoxError>(())
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, round_trip).await? })
+    runtime.block_on(async { tokio::time::timeout(STARTUP_TIMEOUT, round_trip).await? })
 }
 
 /// A node's listener and its REST API, each behind a proxy.

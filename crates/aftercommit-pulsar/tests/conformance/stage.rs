@@ -24,7 +24,7 @@ use super::server::{Server, Way};
 const DEADLINE: Duration = Duration::from_secs(60);
 /// For tests whose publishes get no receipt and wait for the whole deadline.
 const SHORT_DEADLINE: Duration = Duration::from_secs(15);
-const LARGEST: usize = 2 << 20;
+const MAX_MESSAGE_SIZE: usize = 2 << 20;
 const PARTITIONS: u64 = 3;
 
 #[derive(Default)]
@@ -38,12 +38,12 @@ impl BrokerFixture for Fixture {
         "pulsar"
     }
 
-    async fn stage(&self, _trial: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let server = Server::shared().await?;
-        let way = server.way()?;
+        let route = server.way()?;
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
-        let config = way
+        let config = route
             .config()
             .with_partitions(PARTITIONS.try_into()?)?
             .with_subscription_type(self.subscription_type)
@@ -52,7 +52,7 @@ impl BrokerFixture for Fixture {
             .with_publish_deadline(deadline)?
             // Longer, so that a publish times out before the source notices and reconnects.
             .with_request_timeout(deadline + Duration::from_secs(10))?
-            .with_max_message_size(LARGEST)?;
+            .with_max_message_size(MAX_MESSAGE_SIZE)?;
         let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let quiet = match self.subscription_type {
             // The broker waits a second before it gives a new active consumer messages that the old one may still be
@@ -63,13 +63,13 @@ impl BrokerFixture for Fixture {
         };
         Ok(Arc::new(PulsarStage {
             server,
-            way,
+            route,
             config,
             name,
             deadline,
             quiet,
             subscriptions: Mutex::default(),
-            down: AtomicBool::default(),
+            is_down: AtomicBool::default(),
         }))
     }
 
@@ -91,13 +91,13 @@ impl BrokerFixture for Fixture {
 
 struct PulsarStage {
     server: Arc<Server>,
-    way: Way,
+    route: Way,
     config: Config,
     name: String,
     deadline: Duration,
     quiet: Duration,
     subscriptions: Mutex<Vec<Subscription>>,
-    down: AtomicBool,
+    is_down: AtomicBool,
 }
 
 impl PulsarStage {
@@ -108,7 +108,7 @@ impl PulsarStage {
     /// The consumers of this stage's subscriptions, with their connection times.
     async fn members(&self) -> Result<HashSet<(String, String)>, BoxError> {
         let known = self.subscriptions.lock().unwrap().clone();
-        let look = move |operator: &Operator| {
+        let list = move |operator: &Operator| {
             let mut members = HashSet::new();
             for (subscription, partition) in known.iter().flat_map(|it| (0..PARTITIONS).map(move |n| (it, n)))
             {
@@ -120,7 +120,7 @@ impl PulsarStage {
             }
             Ok(members)
         };
-        self.server.operate(look).await
+        self.server.operate(list).await
     }
 }
 
@@ -129,7 +129,7 @@ fn needs_header(at: &OffsetDateTime) -> bool {
     !at.nanosecond().is_multiple_of(1_000_000) || !at.offset().is_utc()
 }
 
-fn in_utf8(value: HeaderValue) -> HeaderValue {
+fn to_utf8(value: HeaderValue) -> HeaderValue {
     match value {
         HeaderValue::Null => HeaderValue::text(""),
         HeaderValue::Text(bytes) if std::str::from_utf8(&bytes).is_err() => {
@@ -189,27 +189,25 @@ impl Stage for PulsarStage {
         let mut expected = sent.clone();
         let mut headers = Headers::new();
         for (name, value) in std::mem::take(&mut expected.headers) {
-            headers.set(name, in_utf8(as_text(value)));
+            headers.set(name, to_utf8(as_text(value)));
         }
         expected.headers = headers;
         if let Some(id) = &sent.id {
             expected.headers.set("messageId", HeaderValue::Text(id.clone()));
         }
         for (name, field) in [
-            ("eventType", &sent.event_type),
-            ("schemaVersion", &sent.schema_version),
-            ("aggregateId", &sent.aggregate_id),
-            ("traceId", &sent.trace_id),
-            ("correlationId", &sent.correlation_id),
-            ("occurredAt", &sent.occurred_at.filter(needs_header).map(|at| at.format(&Rfc3339).unwrap())),
+            ("eventType", sent.event_type.as_deref()),
+            ("schemaVersion", sent.schema_version.as_deref()),
+            ("aggregateId", sent.aggregate_id.as_deref()),
+            ("traceId", sent.trace_id.as_deref()),
+            ("correlationId", sent.correlation_id.as_deref()),
             (
-                "content-type",
-                &sent.native.get("content_type").and_then(HeaderValue::as_str).map(str::to_owned),
+                "occurredAt",
+                sent.occurred_at.filter(needs_header).map(|at| at.format(&Rfc3339).unwrap()).as_deref(),
             ),
+            ("content-type", sent.native.get("content_type").and_then(HeaderValue::as_str)),
         ] {
-            if let Some(text) = field {
-                expected.headers.set(name, text.as_str());
-            }
+            field.into_iter().for_each(|text| expected.headers.set(name, text));
         }
         expected
     }
@@ -220,7 +218,7 @@ impl Stage for PulsarStage {
     }
 
     fn too_large(&self) -> usize {
-        LARGEST + 1
+        MAX_MESSAGE_SIZE + 1
     }
 
     /// The broker measures backlogs only periodically, and accepts publishes until then.
@@ -228,12 +226,12 @@ impl Stage for PulsarStage {
         let topic = self.topic("full");
         let name = topic.clone();
         let quota = json!({"limitSize": 10, "policy": "producer_exception"});
-        let make = move |operator: &Operator| {
+        let create = move |operator: &Operator| {
             operator.create_topic(&name, None)?;
-            operator.create_subscription(&name, "keeper", Start::Earliest)?;
+            operator.create_subscription(&name, "backlog", Start::Earliest)?;
             operator.set_on_topic(&name, "backlogQuota", &quota)
         };
-        self.server.operate(make).await?;
+        self.server.operate(create).await?;
         let (publisher, to) = (self.connect().await?.publisher().await?, Destination::new(topic));
         let full = async {
             let filling = || publisher.publish(Outgoing::new(to.clone(), Message::new("filling")));
@@ -246,7 +244,7 @@ impl Stage for PulsarStage {
     }
 
     async fn cut(&self) -> Result<(), BoxError> {
-        self.way.proxies().iter().for_each(Proxy::cut);
+        self.route.proxies().iter().for_each(Proxy::cut);
         Ok(())
     }
 
@@ -254,8 +252,8 @@ impl Stage for PulsarStage {
     /// work on deliveries that they have lost. Consumers that died while the network was down never resubscribe,
     /// although the broker may still list them.
     async fn lose(&self) -> Result<(), BoxError> {
-        let down = self.down.load(Ordering::Relaxed);
-        let before = if down { HashSet::new() } else { self.members().await? };
+        let is_down = self.is_down.load(Ordering::Relaxed);
+        let before = if is_down { HashSet::new() } else { self.members().await? };
         self.take_down().await?;
         self.bring_up().await?;
         let names: HashSet<_> = before.iter().map(|(name, _)| name).collect();
@@ -264,8 +262,8 @@ impl Stage for PulsarStage {
             let mut pacer = Pacer::start();
             loop {
                 now = self.members().await?;
-                let anew = now.iter().filter(|member| !before.contains(*member));
-                if anew.filter(|(name, _)| names.contains(name)).count() == names.len() {
+                let reconnected = now.iter().filter(|member| !before.contains(*member));
+                if reconnected.filter(|(name, _)| names.contains(name)).count() == names.len() {
                     return Ok(());
                 }
                 pacer.pause().await;
@@ -276,8 +274,8 @@ impl Stage for PulsarStage {
     }
 
     async fn take_down(&self) -> Result<(), BoxError> {
-        self.down.store(true, Ordering::Relaxed);
-        for proxy in self.way.proxies() {
+        self.is_down.store(true, Ordering::Relaxed);
+        for proxy in self.route.proxies() {
             proxy.refuse();
             proxy.cut();
         }
@@ -285,10 +283,10 @@ impl Stage for PulsarStage {
     }
 
     async fn bring_up(&self) -> Result<(), BoxError> {
-        for proxy in self.way.proxies() {
+        for proxy in self.route.proxies() {
             proxy.accept()?;
         }
-        self.down.store(false, Ordering::Relaxed);
+        self.is_down.store(false, Ordering::Relaxed);
         Ok(())
     }
 
@@ -297,12 +295,12 @@ impl Stage for PulsarStage {
     }
 
     async fn stall(&self) -> Result<(), BoxError> {
-        self.way.proxies().iter().for_each(Proxy::blackhole);
+        self.route.proxies().iter().for_each(Proxy::blackhole);
         Ok(())
     }
 
     async fn go_on(&self) -> Result<(), BoxError> {
-        self.way.proxies().iter().for_each(Proxy::end_blackhole);
+        self.route.proxies().iter().for_each(Proxy::end_blackhole);
         Ok(())
     }
 

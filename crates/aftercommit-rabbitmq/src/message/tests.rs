@@ -35,7 +35,7 @@ fn value() -> impl Strategy<Value = HeaderValue> {
     })
 }
 
-/// Unique names in the order of the wire, which is lapin's: sorted.
+/// Unique names, sorted as lapin sorts them on the wire.
 fn table(value: impl Strategy<Value = HeaderValue>) -> impl Strategy<Value = Headers> {
     prop::collection::btree_map("h-.{0,8}", value, 0..4).prop_map(|map| map.into_iter().collect())
 }
@@ -80,7 +80,7 @@ prop_compose! {
     }
 }
 
-fn over_the_wire(message: &Message) -> (Message, Prepared) {
+fn round_trip(message: &Message) -> (Message, Prepared) {
     let outgoing = Outgoing::new(Destination::new("ex").with_routing_key("rk"), message.clone());
     let prepared = prepare(&outgoing, "nonce").unwrap();
     let (exchange, key) = (prepared.exchange.clone(), prepared.routing_key.clone());
@@ -96,31 +96,32 @@ fn by_name(headers: &Headers) -> BTreeMap<String, String> {
 
 proptest! {
     #[test]
-    fn a_message_comes_back_as_it_was_sent(message in message()) {
-        let (back, prepared) = over_the_wire(&message);
-        prop_assert_eq!(&back.id, &message.id);
-        prop_assert_eq!(&back.event_type, &message.event_type);
-        prop_assert_eq!(&back.schema_version, &message.schema_version);
-        prop_assert_eq!(&back.aggregate_id, &message.aggregate_id);
-        prop_assert_eq!(&back.trace_id, &message.trace_id);
-        prop_assert_eq!(&back.correlation_id, &message.correlation_id);
-        prop_assert_eq!(&back.body, &message.body);
+    fn round_trip_preserves_the_message(message in message()) {
+        let (decoded, prepared) = round_trip(&message);
+        prop_assert_eq!(&decoded.id, &message.id);
+        prop_assert_eq!(&decoded.event_type, &message.event_type);
+        prop_assert_eq!(&decoded.schema_version, &message.schema_version);
+        prop_assert_eq!(&decoded.aggregate_id, &message.aggregate_id);
+        prop_assert_eq!(&decoded.trace_id, &message.trace_id);
+        prop_assert_eq!(&decoded.correlation_id, &message.correlation_id);
+        prop_assert_eq!(&decoded.body, &message.body);
         if message.occurred_at.is_some() {
-            prop_assert_eq!(back.occurred_at, message.occurred_at);
+            prop_assert_eq!(decoded.occurred_at, message.occurred_at);
         }
         let key = message.key.clone().or_else(|| message.aggregate_id.clone().map(Bytes::from));
-        prop_assert_eq!(&back.key, &key);
+        prop_assert_eq!(&decoded.key, &key);
         let sent = by_name(&message.headers);
-        let kept: BTreeMap<_, _> = by_name(&back.headers).into_iter().filter(|(name, _)| sent.contains_key(name)).collect();
+        let kept: BTreeMap<_, _> =
+            by_name(&decoded.headers).into_iter().filter(|(name, _)| sent.contains_key(name)).collect();
         prop_assert_eq!(kept, sent);
-        prop_assert!(!back.headers.iter().any(|(name, _)| name.starts_with("aftercommit-")));
+        prop_assert!(!decoded.headers.iter().any(|(name, _)| name.starts_with("aftercommit-")));
         for (name, value) in message.native.iter() {
-            prop_assert_eq!(back.native.get(name), Some(value));
+            prop_assert_eq!(decoded.native.get(name), Some(value));
         }
         // A second hop adds nothing.
-        let (again, _) = over_the_wire(&back);
-        prop_assert_eq!(by_name(&again.headers), by_name(&back.headers));
-        prop_assert_eq!(by_name(&again.native), by_name(&back.native));
+        let (republished, _) = round_trip(&decoded);
+        prop_assert_eq!(by_name(&republished.headers), by_name(&decoded.headers));
+        prop_assert_eq!(by_name(&republished.native), by_name(&decoded.native));
 
         let written = gen_properties(&prepared.properties)(Vec::new().into()).unwrap().into_inner().1;
         prop_assert_eq!(prepared.header_len as u64, 12 + written);
@@ -128,7 +129,7 @@ proptest! {
 }
 
 #[test]
-fn schema_versions_read_alike_in_every_form_and_keep_it() {
+fn schema_version_is_read_from_text_or_integers_and_keeps_its_type() {
     for value in [
         HeaderValue::text("2"),
         HeaderValue::Bytes("2".into()),
@@ -142,53 +143,53 @@ fn schema_versions_read_alike_in_every_form_and_keep_it() {
     ] {
         let mut message = Message::new("");
         message.headers.append("schemaVersion", value.clone());
-        let (back, _) = over_the_wire(&message);
-        assert_eq!(back.schema_version.as_deref(), Some("2"), "{value:?}");
-        assert_eq!(back.headers.get("schemaVersion"), Some(&value));
-        assert_eq!(over_the_wire(&back).0.headers.get("schemaVersion"), Some(&value));
+        let (decoded, _) = round_trip(&message);
+        assert_eq!(decoded.schema_version.as_deref(), Some("2"), "{value:?}");
+        assert_eq!(decoded.headers.get("schemaVersion"), Some(&value));
+        assert_eq!(round_trip(&decoded).0.headers.get("schemaVersion"), Some(&value));
     }
     for value in
         [HeaderValue::F64(2.0), HeaderValue::Null, HeaderValue::List(vec![]), HeaderValue::Bool(true)]
     {
         let mut message = Message::new("");
         message.headers.append("schemaVersion", value.clone());
-        let (back, _) = over_the_wire(&message);
-        assert_eq!(back.schema_version, None, "a number is never guessed");
-        assert_eq!(back.headers.get("schemaVersion"), Some(&value));
+        let (decoded, _) = round_trip(&message);
+        assert_eq!(decoded.schema_version, None, "other types should not be converted");
+        assert_eq!(decoded.headers.get("schemaVersion"), Some(&value));
     }
 }
 
 #[test]
-fn the_trace_is_found_in_a_traceparent_too() {
+fn trace_id_falls_back_to_traceparent() {
     let mut message = Message::new("");
     message.headers.append("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01");
-    let (back, _) = over_the_wire(&message);
-    assert_eq!(back.trace_id.as_deref(), Some("0af7651916cd43dd8448eb211c80319c"));
-    assert_eq!(over_the_wire(&back).0.headers, back.headers, "no second header for the same trace");
+    let (decoded, _) = round_trip(&message);
+    assert_eq!(decoded.trace_id.as_deref(), Some("0af7651916cd43dd8448eb211c80319c"));
+    assert_eq!(round_trip(&decoded).0.headers, decoded.headers, "no second header for the same trace");
     message.headers.append("traceId", "trace-1");
-    assert_eq!(over_the_wire(&message).0.trace_id.as_deref(), Some("trace-1"));
-    let mut broken = Message::new("");
-    broken.headers.append("traceparent", "00-0af7-b7ad6b7169203331-01");
-    assert_eq!(over_the_wire(&broken).0.trace_id, None);
+    assert_eq!(round_trip(&message).0.trace_id.as_deref(), Some("trace-1"));
+    let mut malformed = Message::new("");
+    malformed.headers.append("traceparent", "00-0af7-b7ad6b7169203331-01");
+    assert_eq!(round_trip(&malformed).0.trace_id, None);
 }
 
 #[test]
-fn the_time_is_the_header_or_else_the_timestamp() {
+fn occurred_at_falls_back_to_the_timestamp_property() {
     let mut message = Message::new("");
     message.native.append("timestamp", HeaderValue::Timestamp(86_400));
-    let (back, _) = over_the_wire(&message);
-    assert_eq!(back.occurred_at.map(OffsetDateTime::unix_timestamp), Some(86_400));
-    assert!(over_the_wire(&back).0.headers.get("occurredAt").is_none(), "the property already has it");
+    let (decoded, _) = round_trip(&message);
+    assert_eq!(decoded.occurred_at.map(OffsetDateTime::unix_timestamp), Some(86_400));
+    assert!(round_trip(&decoded).0.headers.get("occurredAt").is_none(), "the property already has it");
     message.headers.append("occurredAt", "1970-01-01T00:00:07Z");
-    assert_eq!(over_the_wire(&message).0.occurred_at.map(OffsetDateTime::unix_timestamp), Some(7));
-    let mut far = Message::new("");
-    far.native.append("timestamp", HeaderValue::Timestamp(u64::MAX));
-    assert_eq!(over_the_wire(&far).0.occurred_at, None, "no panic, and nothing invented");
+    assert_eq!(round_trip(&message).0.occurred_at.map(OffsetDateTime::unix_timestamp), Some(7));
+    let mut out_of_range = Message::new("");
+    out_of_range.native.append("timestamp", HeaderValue::Timestamp(u64::MAX));
+    assert_eq!(round_trip(&out_of_range).0.occurred_at, None, "an out-of-range timestamp should be ignored");
 }
 
-/// H19: the broker would trust a republished `x-death` from any client.
+/// The broker would trust a republished `x-death` from any client.
 #[test]
-fn what_commands_a_broker_comes_in_as_commands_and_is_never_sent() {
+fn broker_commands_are_exposed_but_never_published() {
     let names = [
         "x-death",
         "x-first-death-queue",
@@ -212,9 +213,9 @@ fn what_commands_a_broker_comes_in_as_commands_and_is_never_sent() {
         assert!(message.commands.get(name).is_some(), "{name}");
         assert!(message.headers.get(name).is_none(), "{name}");
     }
-    let (back, prepared) = over_the_wire(&message);
-    assert!(back.commands.is_empty());
-    assert_eq!(back.headers.get("foreign"), Some(&HeaderValue::I64(7)));
+    let (decoded, prepared) = round_trip(&message);
+    assert!(decoded.commands.is_empty());
+    assert_eq!(decoded.headers.get("foreign"), Some(&HeaderValue::I64(7)));
     assert!(prepared.properties.expiration().is_none() && prepared.properties.user_id().is_none());
 
     for name in names {
@@ -226,34 +227,34 @@ fn what_commands_a_broker_comes_in_as_commands_and_is_never_sent() {
 }
 
 #[test]
-fn what_goes_out_is_persistent_whatever_it_was() {
+fn published_messages_are_always_persistent() {
     let mut message = Message::new("");
     message.native.append("delivery_mode", HeaderValue::U8(1));
-    assert_eq!(over_the_wire(&message).1.properties.delivery_mode(), &Some(2));
+    assert_eq!(round_trip(&message).1.properties.delivery_mode(), &Some(2));
 }
 
 #[test]
-fn an_id_that_is_not_text_travels_beside_its_place() {
+fn non_utf8_id_round_trips_without_the_message_id_property() {
     let message = Message::new("").with_id(&b"\xff\xfe"[..]);
-    let (back, prepared) = over_the_wire(&message);
+    let (decoded, prepared) = round_trip(&message);
     assert_eq!(prepared.properties.message_id(), &None);
-    assert_eq!(back.id.as_deref(), Some(&b"\xff\xfe"[..]));
+    assert_eq!(decoded.id.as_deref(), Some(&b"\xff\xfe"[..]));
 }
 
 #[test]
-fn properties_of_another_product_are_left_out() {
+fn native_properties_of_the_wrong_type_are_omitted() {
     let mut message = Message::new("");
     message.native.append("timestamp", HeaderValue::I64(1));
     message.native.append("priority", HeaderValue::I64(1_000));
     message.native.append("content_type", HeaderValue::Bytes(Bytes::from_static(b"\xff")));
-    let (_, prepared) = over_the_wire(&message);
+    let (_, prepared) = round_trip(&message);
     assert_eq!(prepared.properties.timestamp(), &None);
     assert_eq!(prepared.properties.priority(), &None);
     assert_eq!(prepared.properties.content_type(), &None);
 }
 
 #[test]
-fn headers_nested_deeper_than_we_take_in_are_refused() {
+fn headers_beyond_the_nesting_limit_are_rejected() {
     for (depth, sendable) in [(62, true), (63, true), (64, false), (500, false)] {
         for table in [false, true] {
             let mut value = HeaderValue::Null;

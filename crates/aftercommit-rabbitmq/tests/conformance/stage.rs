@@ -1,3 +1,4 @@
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -14,14 +15,14 @@ use time::format_description::well_known::Rfc3339;
 use tokio::task::spawn_blocking;
 use xtask::services::rabbitmq::Operator;
 
-use super::server::{Server, through};
+use super::server::Server;
 
 const KEY: &str = "key";
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// For tests whose publishes are never confirmed and wait for the whole deadline.
 const SHORT_DEADLINE: Duration = Duration::from_secs(10);
-const LARGEST: usize = 4 << 20;
+const MAX_MESSAGE_SIZE: usize = 4 << 20;
 
 pub(crate) struct Fixture {
     pub(crate) queue_type: QueueType,
@@ -33,28 +34,23 @@ impl BrokerFixture for Fixture {
         "rabbitmq"
     }
 
-    async fn stage(&self, _trial: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let server = Server::get().await?;
-        let proxy = Proxy::start(server.address())?;
+        let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, server.node.amqp_port())))?;
+        let mut url = url::Url::parse(&server.node.amqp_url())?;
+        url.set_port(Some(proxy.addr().port())).unwrap();
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
-        let config = Config::new(&through(&server.amqp_url(), proxy.addr().port()))?
-            .with_management(&server.management_url())?
+        let config = Config::new(url.as_str())?
+            .with_management(&server.node.management_url())?
             .with_queue_type(self.queue_type)
             // Two missed heartbeats close a connection, so an unconfirmed publish times out first.
             .with_heartbeat(deadline)?
             .with_connect_timeout(deadline * 2)?
             .with_publish_deadline(deadline)?
-            .with_max_message_size(LARGEST)?;
+            .with_max_message_size(MAX_MESSAGE_SIZE)?;
         let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        Ok(Arc::new(RabbitStage {
-            server,
-            proxy: Arc::new(proxy),
-            config,
-            name,
-            deadline,
-            queue_type: self.queue_type,
-        }))
+        Ok(Arc::new(RabbitStage { server, proxy, config, name, deadline, queue_type: self.queue_type }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -64,7 +60,7 @@ impl BrokerFixture for Fixture {
 
 struct RabbitStage {
     server: &'static Server,
-    proxy: Arc<Proxy>,
+    proxy: Proxy,
     config: Config,
     name: String,
     deadline: Duration,
@@ -73,15 +69,15 @@ struct RabbitStage {
 
 impl RabbitStage {
     /// An administrative connection that bypasses the proxy.
-    async fn operator(&self) -> Result<(Connection, Channel), BoxError> {
-        let url = self.server.amqp_url();
+    async fn admin_channel(&self) -> Result<(Connection, Channel), BoxError> {
+        let url = self.server.node.amqp_url();
         let connection = Connection::connect(&url, ConnectionProperties::default()).await?;
         let channel = connection.create_channel().await?;
         Ok((connection, channel))
     }
 
     async fn set_policy(&self, queue: String, key: &'static str, value: u32) -> Result<(), BoxError> {
-        let operator = Operator::at(&self.server.management_url());
+        let operator = Operator::at(&self.server.node.management_url());
         let applying = spawn_blocking(move || {
             operator.set_policy(&queue, &serde_json::json!({ key: value }))?;
             operator.await_policy(&queue, key)
@@ -111,7 +107,7 @@ impl Stage for RabbitStage {
 
     async fn depth(&self, subscription: &Subscription) -> Result<Depth, BoxError> {
         let (server, queue) = (self.server, subscription.source.clone());
-        let depth = spawn_blocking(move || server.depths().of(&queue)).await??;
+        let depth = spawn_blocking(move || server.depths.of(&queue)).await??;
         Ok(Depth { ready: depth.ready, unsettled: depth.unsettled })
     }
 
@@ -160,12 +156,12 @@ impl Stage for RabbitStage {
     }
 
     fn too_large(&self) -> usize {
-        LARGEST + 1
+        MAX_MESSAGE_SIZE + 1
     }
 
     async fn unroutable(&self) -> Result<Destination, BoxError> {
-        let (_connection, channel) = self.operator().await?;
-        let name = format!("{}.nowhere", self.name);
+        let (_connection, channel) = self.admin_channel().await?;
+        let name = format!("{}.unbound", self.name);
         let options = ExchangeDeclareOptions::default();
         let declared = channel.exchange_declare(
             name.as_str().into(),
@@ -178,7 +174,7 @@ impl Stage for RabbitStage {
     }
 
     async fn full(&self) -> Result<Destination, BoxError> {
-        let (_connection, channel) = self.operator().await?;
+        let (_connection, channel) = self.admin_channel().await?;
         let name = format!("{}.full", self.name);
         let mut arguments = FieldTable::default();
         arguments.insert("x-max-length".into(), AMQPValue::LongInt(1));
@@ -188,10 +184,7 @@ impl Stage for RabbitStage {
         channel.confirm_select(lapin::options::ConfirmSelectOptions::default()).await?;
         let (options, properties) =
             (lapin::options::BasicPublishOptions::default(), BasicProperties::default());
-        channel
-            .basic_publish("".into(), name.as_str().into(), options, b"fills it", properties)
-            .await?
-            .await?;
+        channel.basic_publish("".into(), name.as_str().into(), options, b"filler", properties).await?.await?;
         Ok(Destination::new("").with_routing_key(name))
     }
 
@@ -211,8 +204,8 @@ impl Stage for RabbitStage {
     }
 
     async fn restart(&self) -> Result<(), BoxError> {
-        self.server.on(|node| node.stop().and_then(|()| node.start_again())).await??;
-        Ok(())
+        let node = &self.server.node;
+        Ok(spawn_blocking(move || node.stop().and_then(|()| node.start_again())).await??)
     }
 
     async fn stall(&self) -> Result<(), BoxError> {
@@ -226,7 +219,7 @@ impl Stage for RabbitStage {
     }
 
     async fn remove(&self, part: Part, subscription: &Subscription) -> Result<(), BoxError> {
-        let (_connection, channel) = self.operator().await?;
+        let (_connection, channel) = self.admin_channel().await?;
         let source = subscription.source.as_str();
         match part {
             Part::Source => {
@@ -247,7 +240,7 @@ impl Stage for RabbitStage {
     }
 
     async fn occupy(&self, subscription: &Subscription) -> Result<(), BoxError> {
-        let (_connection, channel) = self.operator().await?;
+        let (_connection, channel) = self.admin_channel().await?;
         let mut arguments = FieldTable::default();
         arguments.insert("x-max-length".into(), AMQPValue::LongInt(1000));
         let options = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };

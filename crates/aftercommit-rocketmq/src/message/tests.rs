@@ -53,7 +53,7 @@ proptest! {
 }
 
 #[test]
-fn a_message_of_the_wrong_type_is_refused_with_the_fix() {
+fn wrong_message_type_is_rejected_with_the_fix() {
     let plain = Message::new("x");
     for (kind, message, expected) in [
         (message_type::FIFO, &plain, "is FIFO, but the message is NORMAL; give the message a key"),
@@ -67,7 +67,7 @@ fn a_message_of_the_wrong_type_is_refused_with_the_fix() {
 }
 
 #[test]
-fn a_copy_of_a_foreign_fifo_message_keeps_its_keys_and_gains_no_header() {
+fn copy_of_a_foreign_fifo_message_keeps_its_keys_and_gains_no_header() {
     let (keys, message_group) =
         (vec!["order-7".to_owned(), "paid".to_owned()], Some("customer-1".to_owned()));
     let mut wire = foreign(b"x", proto::SystemProperties { keys, message_group, ..Default::default() });
@@ -111,7 +111,7 @@ fn decompression_is_bounded() {
 }
 
 #[test]
-fn a_body_that_does_not_match_its_checksum_is_corrupt() {
+fn checksum_mismatch_marks_the_message_corrupt() {
     let checksum = "900150983CD24FB0D6963F7D28E17F72".to_owned();
     let body_digest = Some(proto::Digest { r#type: proto::DIGEST_TYPE_MD5, checksum });
     let system = proto::SystemProperties { body_digest, ..Default::default() };
@@ -119,20 +119,20 @@ fn a_body_that_does_not_match_its_checksum_is_corrupt() {
 }
 
 #[test]
-fn a_delay_is_never_short_and_never_above_the_limit() {
+fn delay_is_never_early_and_is_capped() {
     let delay = |after| {
         let before = now_millis();
         let message = delayed(Message::new("x"), after);
         let at = message.native.get(native::DELIVERY_TIMESTAMP).unwrap().as_i64().unwrap();
         (at - now_millis(), at - before)
     };
-    let (least, most) = delay(Duration::from_secs(100));
-    assert!(least <= 111_000 && most >= 101_000, "{least}..{most}");
+    let (min, max) = delay(Duration::from_secs(100));
+    assert!(min <= 111_000 && max >= 101_000, "{min}..{max}");
     assert!(delay(Duration::MAX).0 <= millis(MAX_DELAY));
 }
 
 #[test]
-fn each_retry_has_its_own_rocketmq_id_and_is_received_with_the_original_ids() {
+fn retry_has_a_new_broker_id_but_exposes_the_original_ids() {
     let original = receive(foreign(b"x", proto::SystemProperties::default())).message;
     let [first, second] = [(); 2].map(|()| {
         let wire = send(message_type::DELAY, &delayed(original.clone(), Duration::ZERO)).unwrap();

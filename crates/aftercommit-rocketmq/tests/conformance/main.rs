@@ -16,16 +16,16 @@ const FIFO: [&str; 4] =
     ["order_holds", "graceful_shutdowns", "keys_are_byte_exact", "the_envelope_comes_back"];
 
 fn main() -> ExitCode {
-    let fifo = of(Fixture { is_fifo: true, ..Fixture::default() });
+    let fifo = suite(Fixture { is_fifo: true, ..Fixture::default() });
     let fifo = fifo.filter(|trial| FIFO.iter().any(|name| trial.name().contains(name)));
-    let cluster = of(Fixture { is_cluster_mode: true, ..Fixture::default() });
-    let trials = of(Fixture::default())
+    let cluster = suite(Fixture { is_cluster_mode: true, ..Fixture::default() });
+    let trials = suite(Fixture::default())
         .chain(fifo.map(|trial| trial.under("fifo")))
         .chain(cluster.map(|trial| trial.under("cluster_mode")));
     trial::main(trials.collect(), trial::runtime)
 }
 
-fn of(fixture: Fixture) -> impl Iterator<Item = Trial> {
+fn suite(fixture: Fixture) -> impl Iterator<Item = Trial> {
     let fixture: Arc<dyn BrokerFixture> = Arc::new(fixture);
     broker::trials(&fixture).into_iter()
 }

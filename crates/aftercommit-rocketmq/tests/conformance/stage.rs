@@ -1,4 +1,4 @@
-//! The fixture: topics of a test's own, reached through a TCP proxy.
+//! The fixture: each test's topics, reached through a TCP proxy.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl BrokerFixture for Fixture {
         "rocketmq"
     }
 
-    async fn stage(&self, _trial: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let node = shared(self.is_cluster_mode).await?;
         let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, node.port())))?;
@@ -124,9 +124,9 @@ impl Stage for RocketMqStage {
             return Ok(Depth { ready: depth.ready, unsettled: depth.unsettled });
         }
         call(self.node, move |node| {
-            let [one, two] = [source, retry].map(|it| node.operator().depth(&it.topic, &it.group));
-            let (one, two) = (one?, two?);
-            Ok(Depth { ready: one.ready + two.ready, unsettled: one.unsettled + two.unsettled })
+            let [source, retry] = [source, retry].map(|it| node.operator().depth(&it.topic, &it.group));
+            let (source, retry) = (source?, retry?);
+            Ok(Depth { ready: source.ready + retry.ready, unsettled: source.unsettled + retry.unsettled })
         })
         .await
     }

@@ -1,4 +1,6 @@
 //! Reads a broker's feature levels, which need no authentication. Kafka's protocol has no request for the version.
+//!
+//! The response is parsed by hand, because `kafka-protocol` is large and otherwise needed only for OAuth.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -106,13 +108,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn levels_are_found_behind_the_versions_of_requests() {
+    fn feature_levels_are_parsed_from_an_api_versions_response() {
         let mut response = b"\0\0\0\0\0\0\x02\0\x12\0\0\0\x04\0\0\0\0\0\x02".to_vec();
         response.extend(b"\0\x17\x02\x11metadata.version\0\x07\0\x1e\0");
         response.extend(b"\x02\x17\x02\x11metadata.version\0\x1d\0\x07\0");
         assert_eq!(Cursor(&response).features(), Some((30, 29)));
         for length in 0..response.len() {
-            assert_eq!(Cursor(&response[..length]).features(), None, "cut off at {length}");
+            assert_eq!(Cursor(&response[..length]).features(), None, "truncated at {length}");
         }
         response[5] = 35;
         assert_eq!(Cursor(&response).features(), None, "unsupported request version");

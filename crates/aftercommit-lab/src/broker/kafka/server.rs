@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_comes_from_the_url() {
+    fn hosts_are_read_from_the_url() {
         for (url, address) in [
             ("kafka://127.0.0.1:25492", "127.0.0.1:25492"),
             ("kafka://u:secret@one,two:9093/?sasl=plain", "one:9092,two:9093"),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_and_certificates_are_those_of_the_url() {
+    fn credentials_and_certificates_are_read_from_the_url() {
         let url = "kafkas://u%2Fv:a%40b@one?sasl=scram-sha-512&cacertfile=/a%20b.pem&sasl=scram-sha-256";
         let server = Server::of_url(url).unwrap();
         let config = server.config();

@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_comes_from_the_url() {
+    fn admin_url_and_namespace_are_read_from_the_url() {
         for (url, admin, path) in [
             (
                 "pulsar://127.0.0.1:25494?admin=http://127.0.0.1:25495",
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_used_and_not_shown() {
+    fn token_is_decoded_and_omitted_from_cli_arguments() {
         let server = Server::of_url("pulsar://h?token=se%25cret&partitions=3").unwrap();
         assert_eq!(server.token.as_deref(), Some("se%cret"));
         assert!(server.is_partitioned());
