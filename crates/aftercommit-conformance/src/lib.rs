@@ -31,6 +31,8 @@
 
 #[cfg(feature = "suites")]
 pub mod broker;
+#[cfg(feature = "suites")]
+mod case;
 pub mod faults;
 #[cfg(feature = "suites")]
 pub mod inbox;

@@ -16,27 +16,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_outbox::OutboxStore;
-use futures_util::future::BoxFuture;
 use tokio::runtime::Runtime;
 
-use crate::trial::{self, Absent, Trial};
+use crate::trial::{self, Trial};
 
 /// The timeout for one whole test.
 const DEADLINE: Duration = Duration::from_secs(300);
 
 /// Returns every test of the suite, bound to `fixture`.
 pub fn trials<S: OutboxStore>(fixture: &Arc<dyn OutboxFixture<S>>) -> Vec<Trial> {
-    let one_writer = fixture.one_writer();
-    let bound = trials::all::<S>().map(|case| {
-        let trial = bind(&case, Arc::clone(fixture));
-        match one_writer.filter(|_| case.parallel) {
-            Some(reason) => {
-                trial.without(Absent { what: "parallel transactions".into(), reason: reason.to_owned() })
-            }
-            None => trial,
-        }
-    });
-    bound.collect()
+    let absent = fixture.one_writer().map(|reason| (context::Ability::ParallelTransactions, reason));
+    let bind = |case: context::Case<S>| {
+        case.bind(fixture, DEADLINE, absent.as_slice(), |fixture, case| async move {
+            let stage = fixture.stage(case.name).await?;
+            let result = match context::TestContext::open(Arc::clone(&stage)).await {
+                Ok(ctx) => (case.run)(ctx).await,
+                Err(error) => Err(error),
+            };
+            stage.strike().await?;
+            result
+        })
+    };
+    trials::all().map(bind).collect()
 }
 
 /// Runs the suite as a test binary, each test on its own runtime.
@@ -45,21 +46,4 @@ pub fn main<S: OutboxStore>(
     runtime: fn() -> std::io::Result<Runtime>,
 ) -> ExitCode {
     trial::main(trials(fixture), runtime)
-}
-
-fn bind<S: OutboxStore>(case: &trials::Case<S>, fixture: Arc<dyn OutboxFixture<S>>) -> Trial {
-    let (name, run) = (case.name, case.run);
-    let body = move || -> BoxFuture<'static, _> {
-        let fixture = Arc::clone(&fixture);
-        Box::pin(async move {
-            let stage = fixture.stage(name).await?;
-            let result = match context::TestContext::open(Arc::clone(&stage)).await {
-                Ok(ctx) => run(ctx).await,
-                Err(error) => Err(error),
-            };
-            stage.strike().await?;
-            result
-        })
-    };
-    Trial::new(name, DEADLINE, Arc::new(body))
 }

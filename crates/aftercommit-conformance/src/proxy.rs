@@ -19,6 +19,7 @@
 
 mod connection;
 mod counts;
+mod direction;
 mod engine;
 mod listener;
 mod pattern;
@@ -38,21 +39,13 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 
 pub use self::counts::Counts;
+pub use self::direction::Direction;
 pub use self::pattern::Pattern;
 pub use self::trigger::Trigger;
 
-use self::engine::{Command, Request};
+use self::engine::{Command, Request, ended};
 use self::shared::Shared;
 use self::trigger::{Armed, Condition, Reaction};
-
-/// The direction of traffic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
-    /// From the client to the server.
-    ToServer,
-    /// From the server to the client.
-    ToClient,
-}
 
 /// A running proxy for one server. Dropping it resets its connections and frees its port.
 #[derive(Debug)]
@@ -196,8 +189,4 @@ impl Drop for Proxy {
             let _ = thread.join();
         }
     }
-}
-
-fn ended() -> io::Error {
-    io::Error::other("the proxy's thread has ended")
 }

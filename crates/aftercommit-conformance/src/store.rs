@@ -22,26 +22,22 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use aftercommit_inbox::InboxStore;
-use futures_util::future::BoxFuture;
 use tokio::runtime::Runtime;
 
-use crate::trial::{self, Absent, Trial};
+use crate::trial::{self, Trial};
 
 /// Returns every test of the suite, bound to `fixture`.
 pub fn trials<S: InboxStore>(fixture: &Arc<dyn StoreFixture<S>>) -> Vec<Trial> {
     let absent = fixture.absent();
-    trials::all::<S>()
-        .map(|case| {
-            let lacks = absent.iter().find(|(ability, _)| case.needs.contains(ability));
-            let trial = bind(&case, Arc::clone(fixture));
-            match lacks {
-                Some((ability, reason)) => {
-                    trial.without(Absent { what: format!("{ability:?}"), reason: (*reason).to_owned() })
-                }
-                None => trial,
-            }
+    let bind = |case: context::Case<S>| {
+        case.bind(fixture, fixture.deadline(), &absent, |fixture, case| async move {
+            let stage = fixture.stage(case.name).await?;
+            let result = (case.run)(Arc::clone(&stage)).await;
+            stage.strike().await?;
+            result
         })
-        .collect()
+    };
+    trials::all().map(bind).collect()
 }
 
 /// Runs the suite as a test binary, each test on its own runtime.
@@ -50,19 +46,4 @@ pub fn main<S: InboxStore>(
     runtime: fn() -> std::io::Result<Runtime>,
 ) -> ExitCode {
     trial::main(trials(fixture), runtime)
-}
-
-fn bind<S: InboxStore>(case: &trials::Case<S>, fixture: Arc<dyn StoreFixture<S>>) -> Trial {
-    let (name, run) = (case.name, case.run);
-    let deadline = fixture.deadline();
-    let body = move || -> BoxFuture<'static, _> {
-        let fixture = Arc::clone(&fixture);
-        Box::pin(async move {
-            let stage = fixture.stage(name).await?;
-            let result = run(Arc::clone(&stage)).await;
-            stage.strike().await?;
-            result
-        })
-    };
-    Trial::new(name, deadline, Arc::new(body))
 }

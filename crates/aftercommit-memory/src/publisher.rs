@@ -9,18 +9,8 @@ use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
 
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
-use crate::server::state::State;
+use crate::server::state::{Outcome, State};
 use crate::server::{Server, yield_once};
-
-/// The outcome of one publish.
-#[derive(Clone, Debug)]
-pub(crate) enum Outcome {
-    Stored(Position),
-    NoRoute,
-    Refused(&'static str),
-    TooLarge(String),
-    Unknown(&'static str),
-}
 
 pub(crate) struct MemoryPublisher {
     server: Arc<Server>,

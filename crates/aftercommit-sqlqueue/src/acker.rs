@@ -1,6 +1,7 @@
 //! Settling one delivery with the token of its claim.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit_core::budget::Charge;
 use aftercommit_core::{Acker, Redelivery, SettleError, Settled};
@@ -10,7 +11,10 @@ use crate::client::File;
 use crate::client::clock::millis;
 use crate::client::table::{Ack, GiveBack};
 use crate::error::PRODUCT;
-use crate::source::{Held, LONGEST_DELAY, Leases};
+use crate::leases::{Held, Leases};
+
+/// The maximum redelivery delay.
+pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 const LOST: &str = "the lease has expired";
 const CLOSED: &str = "the source was closed";

@@ -1,6 +1,7 @@
 //! This process's access to a queue file: one connection for writes and one for reads.
 
 pub(crate) mod clock;
+mod commit;
 mod open;
 mod slot;
 pub(crate) mod table;
@@ -20,7 +21,6 @@ use crate::error::FileError;
 use slot::ConnectionSlot;
 
 pub(crate) use open::has_tables;
-pub(crate) use write::Write;
 
 /// Shared by all brokers in this process that use the same file. SQLite has one write lock per file, so writes queue
 /// here and share transactions.
@@ -78,10 +78,10 @@ impl File {
         query: impl for<'c> FnOnce(&'c mut SqliteConnection) -> BoxFuture<'c, Result<T, sqlx::Error>> + Send,
     ) -> Result<T, FileError> {
         let mut slot = self.reader.lock().await;
-        let mut conn = slot.take(self).await?;
+        let mut conn = slot.take(&self.path, self.busy).await?;
         match query(&mut conn).await {
             Ok(found) => {
-                slot.put_back(self, conn)?;
+                slot.put_back(&self.path, conn)?;
                 Ok(found)
             }
             Err(error) => {

@@ -20,19 +20,6 @@ pub struct Config {
 }
 
 impl Config {
-    /// Parses a URL of the form `sqlqueue:path/to/queue.db` or `sqlqueue:///absolute/path/queue.db`.
-    ///
-    /// `sqlite:` is accepted in place of `sqlqueue:`. In the path, percent-encode `%` as `%25` and `?` as `%3f`.
-    ///
-    /// Query keys: `visibility` (seconds), `poll`, `busy_timeout`, `publish_deadline` (milliseconds), `max_message_size`
-    /// (bytes). Any other key is an error.
-    ///
-    /// # Errors
-    /// [`ConfigError`] if the URL is invalid.
-    pub fn new(url: &str) -> Result<Self, ConfigError> {
-        url::parse(url)
-    }
-
     /// Creates the default settings for a file.
     ///
     /// # Errors

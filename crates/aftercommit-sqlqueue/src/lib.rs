@@ -5,6 +5,7 @@ mod broker;
 mod client;
 mod config;
 mod error;
+mod leases;
 mod message;
 mod publisher;
 mod source;

@@ -3,7 +3,6 @@
 mod backoff;
 mod fetch;
 mod health;
-mod leases;
 mod renewer;
 
 use std::collections::VecDeque;
@@ -18,23 +17,19 @@ use aftercommit_core::{
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
 
-use crate::acker::QueueAcker;
+use crate::acker::{LONGEST_DELAY, QueueAcker};
 use crate::client::File;
 use crate::client::table::{Claimed, Release};
 use crate::config::Config;
 use crate::error::PRODUCT;
+use crate::leases::{Held, Leases};
 use backoff::PollBackoff;
 use fetch::{Fetch, Fetched};
 use health::SourceHealth;
 use renewer::LeaseRenewer;
 
-pub(crate) use leases::{Held, Leases};
-
 /// The default limit on unsettled deliveries.
 const PREFETCH: u16 = 200;
-
-/// The maximum redelivery delay.
-pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The maximum poll interval while the file or queue is unavailable.
 const MAX_ERROR_BACKOFF: Duration = Duration::from_secs(1);

@@ -2,7 +2,19 @@
 
 use aftercommit_core::{Binding, Destination, Finding, Subscription};
 
-use crate::client::table::Inspection;
+/// The binding key that matches every routing key.
+pub(crate) const EVERY_KEY: &str = "#";
+
+/// Which parts of a subscription's topology exist.
+#[derive(Clone, Debug)]
+pub(crate) struct Inspection {
+    pub(crate) source: bool,
+    pub(crate) dead_letters: bool,
+    /// Bindings without a route to this queue.
+    pub(crate) unbound: Vec<Binding>,
+    /// Whether the file has tables that are not ours.
+    pub(crate) shared: bool,
+}
 
 /// A consumer's dead-letter queue. Each consumer has its own, because consumers of one queue fail on different
 /// messages.

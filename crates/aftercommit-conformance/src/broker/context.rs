@@ -11,10 +11,13 @@ use aftercommit_core::{
     Settlement, Signal, Source, Subscription,
 };
 
+use super::fixture::Ability;
 use super::stage::{Depth, Stage};
 use crate::poll::Pacer;
 use crate::support::within;
 pub(crate) use crate::support::{TestResult, ack, ensure, pause, until};
+
+pub(crate) type Case = crate::case::Case<Arc<dyn Stage>, Ability>;
 
 /// How soon a source that cannot make progress must report itself unhealthy.
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);

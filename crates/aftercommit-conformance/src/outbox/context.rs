@@ -10,6 +10,21 @@ use aftercommit_outbox::{ClaimRequest, Claimed, Event, Orders, OutboxStore, Toke
 use super::stage::OutboxStage;
 pub(crate) use crate::support::{TestResult, ensure};
 
+pub(crate) type Case<S> = crate::case::Case<TestContext<S>, Ability>;
+
+/// An optional feature of a database.
+#[derive(PartialEq)]
+pub(crate) enum Ability {
+    ParallelTransactions,
+}
+
+/// The name that a skipped test reports.
+impl std::fmt::Debug for Ability {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("parallel transactions")
+    }
+}
+
 /// The lease duration of every claim.
 pub(crate) const LEASE: Duration = Duration::from_secs(300);
 

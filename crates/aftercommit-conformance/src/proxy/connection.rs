@@ -4,8 +4,8 @@ use std::sync::Arc;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use super::Direction;
 use super::counts::Open;
+use super::direction::Direction;
 use super::pump::{End, Faults, Pump};
 use super::shared::Shared;
 use super::socket::Socket;

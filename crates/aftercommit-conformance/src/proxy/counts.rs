@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::Direction;
+use super::direction::Direction;
 
 /// A proxy's traffic counters since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

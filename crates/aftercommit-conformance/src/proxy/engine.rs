@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 
 use super::connection;
 use super::counts::Open;
-use super::ended;
 use super::listener::Listener;
 use super::shared::Shared;
 use super::socket::Socket;
@@ -126,4 +125,8 @@ impl Engine {
         let client = Socket::new(client);
         self.connections.spawn(connection::serve(client, self.upstream, Arc::clone(&self.shared), open));
     }
+}
+
+pub(super) fn ended() -> io::Error {
+    io::Error::other("the proxy's thread has ended")
 }

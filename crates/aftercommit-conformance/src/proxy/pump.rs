@@ -8,7 +8,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{Instant, sleep_until};
 
-use super::Direction;
+use super::direction::Direction;
 use super::shared::Shared;
 use super::trigger::{Armed, Hit, Reaction, Tracks};
 

@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-use super::{Direction, Pattern};
+use super::direction::Direction;
+use super::pattern::Pattern;
 
 /// A fault that fires once when its condition is met. Dropping the handle leaves it armed.
 #[derive(Clone, Debug)]

@@ -8,9 +8,13 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, ConsumerName, MessageId};
 use aftercommit_inbox::{Fault, InboxStore, Session, StoreError};
 
+use super::fixture::Ability;
 use super::stage::{Act, StoreStage};
 use crate::support::within;
 pub(crate) use crate::support::{TestResult, ensure};
+
+pub(crate) type Stage<S> = Arc<dyn StoreStage<S>>;
+pub(crate) type Case<S> = crate::case::Case<Stage<S>, Ability>;
 
 pub(crate) const CONSUMER: &str = "billing";
 

@@ -12,6 +12,16 @@ use crate::server::event::{Event, Position};
 use crate::server::queue::Queue;
 use crate::server::subscriber::Subscriber;
 
+/// The outcome of one publish.
+#[derive(Clone, Debug)]
+pub(crate) enum Outcome {
+    Stored(Position),
+    NoRoute,
+    Refused(&'static str),
+    TooLarge(String),
+    Unknown(&'static str),
+}
+
 /// A route from an exchange into a queue. `#` as key matches every routing key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Route {
@@ -41,7 +51,7 @@ pub(crate) struct State {
     pub(crate) stalled: bool,
     pub(crate) confirms_to_lose: usize,
     /// Used only by [`Broken::AnswersSwapped`].
-    pub(crate) pending_outcomes: Vec<crate::publisher::Outcome>,
+    pub(crate) pending_outcomes: Vec<Outcome>,
     pub(crate) events: Vec<Event>,
     last: u64,
 }

@@ -1,10 +1,11 @@
 //! Holds a connection between uses.
 
 use std::path::Path;
+use std::time::Duration;
 
 use sqlx::sqlite::SqliteConnection;
 
-use super::{File, open};
+use super::open;
 use crate::error::{FileError, FileFault};
 
 /// An idle connection, if any, and the identity of the file that it has open.
@@ -20,28 +21,28 @@ pub(super) struct ConnectionSlot {
 impl ConnectionSlot {
     /// Takes the connection, reopening it if there is none or the path now names a different file. Writes to a moved or
     /// deleted file would succeed and be lost.
-    pub(super) async fn take(&mut self, file: &File) -> Result<SqliteConnection, FileError> {
-        let gone = || FileError::new(&file.path, FileFault::Gone);
-        let current = identity(&file.path);
+    pub(super) async fn take(&mut self, path: &Path, busy: Duration) -> Result<SqliteConnection, FileError> {
+        let gone = || FileError::new(path, FileFault::Gone);
+        let current = identity(path);
         match self.conn.take() {
             Some(conn) if current.is_some() && current == self.identity => return Ok(conn),
             Some(conn) => open::close(conn).await,
             None => {}
         }
         let current = current.ok_or_else(gone)?;
-        let conn = open::existing(&file.path, file.busy).await?;
+        let conn = open::existing(path, busy).await?;
         self.identity = Some(current);
         Ok(conn)
     }
 
     /// Returns the connection. Fails if the file was replaced meanwhile, because the operation may have used the old
     /// one.
-    pub(super) fn put_back(&mut self, file: &File, conn: SqliteConnection) -> Result<(), FileError> {
+    pub(super) fn put_back(&mut self, path: &Path, conn: SqliteConnection) -> Result<(), FileError> {
         self.conn = Some(conn);
-        if identity(&file.path) == self.identity {
+        if identity(path) == self.identity {
             return Ok(());
         }
-        Err(FileError::new(&file.path, FileFault::Gone))
+        Err(FileError::new(path, FileFault::Gone))
     }
 }
 

@@ -11,20 +11,14 @@ mod migrate;
 mod publish;
 mod settle;
 
-pub(crate) use claim::{Claim, Claimed, Lease, Renew, ResetClock};
+pub(crate) use claim::{Claim, Claimed, Lease, Renew, ResetClock, Token};
 pub(crate) use declare::Declare;
-pub(crate) use inspect::{Inspection, QueueStatus, depth, inspect, position, starts_in_future, status};
+pub(crate) use inspect::{QueueStatus, depth, inspect, position, starts_in_future, status};
 pub(crate) use migrate::{VERSION, migrate, version};
 pub(crate) use publish::{Publish, Routed};
 pub(crate) use settle::{Ack, GiveBack, Release, WriteProbe};
 
 pub use inspect::Depth;
-
-/// Identifies one claim, and proves ownership of its leases.
-pub(crate) type Token = [u8; 16];
-
-/// The binding key that matches every routing key.
-pub(crate) const EVERY_KEY: &str = "#";
 
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ use futures_util::future::{join, join_all};
 use sqlx::AssertSqlSafe;
 use sqlx::sqlite::SqliteConnection;
 
+use super::write::Write;
 use super::*;
 use crate::SqlQueue;
 use crate::error::{FileFault, publish_error};

@@ -10,7 +10,22 @@ use super::Config;
 
 const WHAT: &str = "the queue URL";
 
-pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
+impl Config {
+    /// Parses a URL of the form `sqlqueue:path/to/queue.db` or `sqlqueue:///absolute/path/queue.db`.
+    ///
+    /// `sqlite:` is accepted in place of `sqlqueue:`. In the path, percent-encode `%` as `%25` and `?` as `%3f`.
+    ///
+    /// Query keys: `visibility` (seconds), `poll`, `busy_timeout`, `publish_deadline` (milliseconds), `max_message_size`
+    /// (bytes). Any other key is an error.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if the URL is invalid.
+    pub fn new(url: &str) -> Result<Self, ConfigError> {
+        parse(url)
+    }
+}
+
+fn parse(text: &str) -> Result<Config, ConfigError> {
     let rest = text.strip_prefix("sqlqueue:").or_else(|| text.strip_prefix("sqlite:"));
     let rest = rest.ok_or_else(|| invalid("it must start with sqlqueue: or sqlite:"))?;
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));

@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use super::fetch::Fetch;
 use super::health::SourceHealth;
-use super::leases::Leases;
 use crate::client::clock::{JumpDetector, millis};
 use crate::client::table::{Renew, ResetClock, WriteProbe, starts_in_future};
 use crate::error::FileError;
+use crate::leases::Leases;
 
 /// The maximum interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

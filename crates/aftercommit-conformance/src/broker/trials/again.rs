@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxError, Message, RetryPolicy, Source, Subscription};
 
-use super::cases;
 use super::message::{every_type, same};
 use super::settle::due;
-use crate::broker::context::{TestContext, TestResult, ack, ensure};
+use crate::broker::context::{Case, TestContext, TestResult, ack, ensure};
+use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
+use crate::case::cases;
 
 cases! { "again":
     at_once_it_comes_to_its_consumer_alone [Copies],

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxError, Message, Outgoing, Redelivery, SettleError, Settled, Settlement};
 
-use super::cases;
-use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers, pause};
+use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers, pause};
+use crate::broker::fixture::Ability;
 use crate::broker::stage::{Part, Stage};
+use crate::case::cases;
 
 cases! { "connection":
     cuts_in_a_stream_lose_nothing [Cut],

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{Backlog, Diagnostics, FailureClass, Message, Outgoing, Redelivery};
 
-use super::cases;
 use super::message::{every_type, same};
-use crate::broker::context::{TestContext, TestResult, ack, body, ensure};
+use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure};
+use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
+use crate::case::cases;
 
 cases! { "dead_letter":
     a_parked_message_is_read_back_exactly,

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Delay, Message, Order, Redelivery};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::cases;
-use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers};
+use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
+use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
+use crate::case::cases;
 
 cases! { "delivery":
     every_message_arrives_once,

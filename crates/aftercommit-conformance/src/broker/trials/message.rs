@@ -7,9 +7,10 @@ use aftercommit_core::{BoxError, HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
 use time::OffsetDateTime;
 
-use super::cases;
-use crate::broker::context::{TestContext, TestResult, ack, ensure};
+use crate::broker::context::{Case, TestContext, TestResult, ack, ensure};
+use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
+use crate::case::cases;
 
 cases! { "message":
     bodies_are_byte_exact,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Destination, Message, Outgoing, PublishError, Receipt};
 use futures_util::future::{join, join_all};
 
-use super::cases;
-use crate::broker::context::{TestContext, TestResult, ensure, numbers, pause};
+use crate::broker::context::{Case, TestContext, TestResult, ensure, numbers, pause};
+use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
+use crate::case::cases;
 
 cases! { "publish":
     ok_means_kept,

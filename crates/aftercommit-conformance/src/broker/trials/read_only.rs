@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Message, Outgoing, RetryPolicy, Severity};
 
-use super::cases;
 use super::settle::due;
-use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers};
+use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
+use crate::case::cases;
 
 cases! { "read_only":
     only_the_source_is_created_and_required,

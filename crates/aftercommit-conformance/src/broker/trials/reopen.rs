@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use aftercommit_core::{BoxError, Message, Order, Outgoing};
 
-use super::cases;
-use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers};
+use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
+use crate::case::cases;
 
 cases! { "reopen":
     graceful_shutdowns_lose_repeat_and_reorder_nothing,

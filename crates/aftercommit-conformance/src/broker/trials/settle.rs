@@ -8,9 +8,10 @@ use aftercommit_core::{
     BoxError, Delivery, Hint, Message, Redelivered, Redelivery, SettleError, Settled, Source,
 };
 
-use super::cases;
-use crate::broker::context::{TestContext, TestResult, ack, body, ensure, numbers};
+use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
+use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
+use crate::case::cases;
 
 cases! { "settle":
     acking_touches_no_neighbour,

@@ -7,9 +7,10 @@ use aftercommit_core::{
     BoxError, BrokerError, Diagnostics, FailureClass, Finding, Message, Progress, RetryPolicy, Severity,
 };
 
-use super::cases;
-use crate::broker::context::{TestContext, TestResult, ensure};
+use crate::broker::context::{Case, TestContext, TestResult, ensure};
+use crate::broker::fixture::Ability;
 use crate::broker::stage::{Part, Stage};
+use crate::case::cases;
 use crate::poll::Pacer;
 
 cases! { "topology":

@@ -5,10 +5,10 @@ use std::time::Duration;
 use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
 use aftercommit_outbox::{OutboxStore, Verdict};
 
-use super::cases;
-use crate::outbox::context::{Held, LEASE, TestContext, TestResult, ensure, event, of};
+use crate::case::cases;
+use crate::outbox::context::{Case, Held, LEASE, TestContext, TestResult, ensure, event, of};
 
-cases! { "admin":
+cases! { <S: OutboxStore> "admin":
     what_is_stuck_is_seen_with_its_reason,
     only_what_stands_still_is_retried_or_discarded,
 }

@@ -4,10 +4,10 @@ use aftercommit_core::{Destination, Fault, HeaderValue, Headers, Message};
 use aftercommit_outbox::{Event, OutboxStore};
 use time::OffsetDateTime;
 
-use super::cases;
-use crate::outbox::context::{TestContext, TestResult, ensure, event, of};
+use crate::case::cases;
+use crate::outbox::context::{Case, TestContext, TestResult, ensure, event, of};
 
-cases! { "append":
+cases! { <S: OutboxStore> "append":
     an_event_is_there_with_its_transaction,
     outside_a_transaction_it_is_refused,
     h12_every_part_comes_out_as_it_went_in,

@@ -7,13 +7,13 @@ use aftercommit_outbox::{
     ClaimRequest, Destinations, Event, Orders, OutboxStore, Place, Token, Unsent, Verdict,
 };
 
-use super::cases;
-use crate::outbox::context::{LEASE, TestContext, TestResult, ensure, event, of};
+use crate::case::cases;
+use crate::outbox::context::{Ability, Case, LEASE, TestContext, TestResult, ensure, event, of};
 
-cases! { "claim":
+cases! { <S: OutboxStore> "claim":
     each_event_has_one_holder,
     claims_at_the_same_time_share_nothing,
-    h13_what_commits_later_is_claimed & parallel,
+    h13_what_commits_later_is_claimed [ParallelTransactions],
     h08_a_lease_ends_by_the_databases_clock,
     a_lease_can_be_renewed,
     h08_what_is_written_within_a_second_is_due_at_once_and_in_order,

@@ -2,10 +2,12 @@
 
 use aftercommit_outbox::{Order, Orders, OutboxStore, Unsent, Verdict};
 
-use super::cases;
-use crate::outbox::context::{LEASE, TestContext, TestResult, at, ensure, event, of, unsequenced};
+use crate::case::cases;
+use crate::outbox::context::{
+    Ability, Case, LEASE, TestContext, TestResult, at, ensure, event, of, unsequenced,
+};
 
-cases! { "order":
+cases! { <S: OutboxStore> "order":
     h14_an_aggregate_has_one_holder_who_has_its_first_events,
     h14_a_stuck_event_holds_up_its_own_aggregate_alone,
     h14_a_run_ends_before_what_is_not_due,
@@ -14,7 +16,7 @@ cases! { "order":
     destinations_do_not_wait_for_each_other,
     unsequenced_events_of_an_aggregate_have_one_holder,
     a_refused_unsequenced_event_blocks_nothing,
-    unsequenced_events_follow_insertion_order_not_transaction_start & parallel,
+    unsequenced_events_follow_insertion_order_not_transaction_start [ParallelTransactions],
     a_claim_spans_aggregates_that_were_written_one_after_another,
     a_claim_passes_many_blocked_events,
 }

@@ -6,10 +6,10 @@ use aftercommit_core::{Destination, Message};
 use aftercommit_outbox::{Backlog, Event, OutboxStore, Verdict};
 use time::OffsetDateTime;
 
-use super::cases;
-use crate::outbox::context::{LEASE, TestContext, TestResult, ensure, event};
+use crate::case::cases;
+use crate::outbox::context::{Case, LEASE, TestContext, TestResult, ensure, event};
 
-cases! { "settle":
+cases! { <S: OutboxStore> "settle":
     h15_a_refusal_counts_and_silence_does_not,
     silence_keeps_the_place,
     h15_what_has_failed_stays,

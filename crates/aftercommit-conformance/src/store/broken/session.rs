@@ -6,7 +6,7 @@ use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::Broken;
+use super::defect::Broken;
 
 /// A session of a [`BrokenStore`](super::BrokenStore).
 #[derive(Debug)]

@@ -3,25 +3,32 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use aftercommit_core::envelope::header;
-use aftercommit_core::{BoxError, ConsumerName, Failure, HeaderValue, Message};
+use aftercommit_core::{BoxError, Broker, ConsumerName, Failure, HeaderValue, Message};
 use aftercommit_inbox::{Fault, Handled, Handler, InboxStore, SequenceStore, Sequenced, Session, sequenced};
 use async_trait::async_trait;
 
 use crate::store::context::{self, CONSUMER, ids};
 pub(super) use crate::store::context::{TestResult, ensure};
+use crate::store::fixture::Ability;
 use crate::store::stage::{Act, StoreStage};
+
+pub(super) type Case<S> = crate::case::Case<TestContext<S>, Ability>;
 
 /// One store over fresh tables.
 pub(super) struct TestContext<S: SequenceStore> {
     pub(super) stage: Arc<dyn StoreStage<S>>,
     pub(super) store: S,
     pub(super) consumer: ConsumerName,
+    pub(super) new_broker: fn() -> Arc<dyn Broker>,
 }
 
 impl<S: SequenceStore> TestContext<S> {
-    pub(super) async fn open(stage: Arc<dyn StoreStage<S>>) -> Result<Self, BoxError> {
+    pub(super) async fn open(
+        stage: Arc<dyn StoreStage<S>>,
+        new_broker: fn() -> Arc<dyn Broker>,
+    ) -> Result<Self, BoxError> {
         let context::TestContext { stage, store, consumer } = context::TestContext::open(stage).await?;
-        Ok(Self { stage, store, consumer })
+        Ok(Self { stage, store, consumer, new_broker })
     }
 
     /// A `sequenced` handler for the default consumer.

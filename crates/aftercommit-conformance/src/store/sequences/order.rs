@@ -1,14 +1,12 @@
 //! Events that are next in sequence, ahead of it or behind it.
 
-use std::sync::Arc;
-
-use aftercommit_core::{Broker, Message};
+use aftercommit_core::Message;
 use aftercommit_inbox::{Handled, SequenceStore};
 
-use super::cases;
-use super::context::{Expected, TestContext, TestResult, ensure, event, in_text};
+use super::context::{Case, Expected, TestContext, TestResult, ensure, event, in_text};
+use crate::case::cases;
 
-cases! { "sequence":
+cases! { <S: SequenceStore> "sequence":
     an_event_is_applied_when_it_is_the_next,
     what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen,
     a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chosen,
@@ -18,10 +16,7 @@ cases! { "sequence":
 const APPLIED: Expected = Expected::Handled(Handled::Applied);
 const DUPLICATE: Expected = Expected::Handled(Handled::Duplicate);
 
-async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(
-    ctx: TestContext<S>,
-    _: Arc<dyn Broker>,
-) -> TestResult {
+async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(ctx: TestContext<S>) -> TestResult {
     let handler = ctx.guarded().await?;
     let mut failing = event("f", "K", 2);
     failing.body = Some("fail".into());
@@ -51,7 +46,6 @@ async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(
 
 async fn what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen<S: SequenceStore>(
     ctx: TestContext<S>,
-    _: Arc<dyn Broker>,
 ) -> TestResult {
     let handler = ctx.guarded().await?.reject_ahead().reject_unnumbered();
     let nameless = "poison: the event has no aggregate id or no sequence number";
@@ -74,7 +68,6 @@ async fn what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen<S: Seque
 
 async fn a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chosen<S: SequenceStore>(
     ctx: TestContext<S>,
-    _: Arc<dyn Broker>,
 ) -> TestResult {
     let handler = ctx.guarded().await?;
     ctx.expect(&handler, &event("a", "K", 1), APPLIED).await?;
@@ -98,10 +91,7 @@ async fn a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chose
     Ok(())
 }
 
-async fn of_one_event_at_the_same_time_one_is_applied<S: SequenceStore>(
-    ctx: TestContext<S>,
-    _: Arc<dyn Broker>,
-) -> TestResult {
+async fn of_one_event_at_the_same_time_one_is_applied<S: SequenceStore>(ctx: TestContext<S>) -> TestResult {
     let handler = ctx.guarded().await?;
     for sequence in 1..=10 {
         let events = ["a", "b", "c", "d"].map(|copy| event(&format!("{copy}{sequence}"), "K", sequence));

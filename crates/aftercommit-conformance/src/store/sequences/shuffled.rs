@@ -7,11 +7,11 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, Broker, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, SequenceStore, sequenced};
 
-use super::cases;
-use super::context::{Calls, TestContext, TestResult, Writer, ensure, event, in_text};
+use super::context::{Calls, Case, TestContext, TestResult, Writer, ensure, event, in_text};
+use crate::case::cases;
 use crate::store::context::CONSUMER;
 
-cases! { "sequence":
+cases! { <S: SequenceStore> "sequence":
     h14_shuffled_and_repeated_events_are_applied_once_in_their_order,
 }
 
@@ -21,8 +21,8 @@ const EVENTS: i64 = 5;
 /// Runs the real consumer, whose batches mix several aggregates.
 async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: SequenceStore>(
     ctx: TestContext<S>,
-    broker: Arc<dyn Broker>,
 ) -> TestResult {
+    let broker = (ctx.new_broker)();
     let seed = RandomState::new().hash_one(0);
     // Enough retries for any order: each round applies at least one event.
     let often = RetryPolicy::new(vec![Duration::from_millis(50); 1000])?;

@@ -5,11 +5,13 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, ConsumerName};
 use aftercommit_inbox::{InboxStore, Session};
 
-use super::{Stage, cases};
-use crate::store::context::{CONSUMER, Handled, Ids, TestContext, TestResult, ensure, ids, numbers};
+use crate::case::cases;
+use crate::store::context::{
+    CONSUMER, Case, Handled, Ids, Stage, TestContext, TestResult, ensure, ids, numbers,
+};
 use crate::store::stage::Act;
 
-cases! { "claim":
+cases! { <S: InboxStore> "claim":
     the_second_claim_is_a_duplicate,
     each_id_gets_its_own_answer,
     h01_keys_compare_byte_by_byte,

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::{Stage, cases};
-use crate::store::context::{Ids, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::case::cases;
+use crate::store::context::{Case, Ids, Stage, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::fixture::Ability;
 use crate::store::stage::{Act, Lost};
 
-cases! { "commit":
+cases! { <S: InboxStore> "commit":
     a_refusal_is_said_and_leaves_nothing [DeferredConstraints],
     a_lost_request_is_unknown_and_claimed_again [LostAnswers],
     a_lost_answer_is_unknown_and_a_duplicate [LostAnswers],

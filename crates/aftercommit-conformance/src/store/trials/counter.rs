@@ -3,11 +3,11 @@
 use aftercommit_core::{BoxError, ConsumerName};
 use aftercommit_inbox::{InboxStore, Session};
 
-use super::{Stage, cases};
-use crate::store::context::{CONSUMER, TestContext, TestResult, ensure, id, ids};
+use crate::case::cases;
+use crate::store::context::{CONSUMER, Case, Stage, TestContext, TestResult, ensure, id, ids};
 use crate::store::stage::Attempts;
 
-cases! { "counter":
+cases! { <S: InboxStore> "counter":
     failures_are_counted_with_their_times,
     failures_survive_the_rollback_before_them,
     counting_in_parallel_is_exact,

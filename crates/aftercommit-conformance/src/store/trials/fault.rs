@@ -6,11 +6,12 @@ use std::fmt;
 use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::{Stage, cases};
-use crate::store::context::{Ids, TestContext, TestResult, ensure, fault, ids};
+use crate::case::cases;
+use crate::store::context::{Case, Ids, Stage, TestContext, TestResult, ensure, fault, ids};
+use crate::store::fixture::Ability;
 use crate::store::stage::Act;
 
-cases! { "fault":
+cases! { <S: InboxStore> "fault":
     what_is_behind_an_error_counts,
     other_errors_are_the_handlers_own,
     h07_texts_mislead_nobody,

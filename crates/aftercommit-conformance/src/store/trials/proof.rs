@@ -2,13 +2,14 @@
 
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::{Stage, cases};
+use crate::case::cases;
 use crate::store::context::{
-    CONSUMER, Ids, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
+    CONSUMER, Case, Ids, Stage, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
 };
+use crate::store::fixture::Ability;
 use crate::store::stage::Act;
 
-cases! { "proof":
+cases! { <S: InboxStore> "proof":
     what_is_held_is_proved,
     no_claims_are_proved_too,
     a_swallowed_error_is_found [FailedTransactions],

@@ -3,11 +3,11 @@
 use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::{Stage, cases};
-use crate::store::context::{Ids, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::case::cases;
+use crate::store::context::{Case, Ids, Stage, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::stage::Act;
 
-cases! { "session":
+cases! { <S: InboxStore> "session":
     dropped_at_any_step_it_leaves_nothing,
     h06_dropped_futures_leave_nothing,
     an_empty_pool_is_unavailable,

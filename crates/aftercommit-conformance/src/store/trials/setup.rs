@@ -3,10 +3,10 @@
 use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore};
 
-use super::{Stage, cases};
-use crate::store::context::{TestContext, TestResult, ensure, expect_fault, ids};
+use crate::case::cases;
+use crate::store::context::{Case, Stage, TestContext, TestResult, ensure, expect_fault, ids};
 
-cases! { "setup":
+cases! { <S: InboxStore> "setup":
     a_migrated_store_passes_its_check,
     missing_tables_are_refused,
     many_may_migrate_at_once,

@@ -2,11 +2,11 @@
 
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::{Stage, cases};
-use crate::store::context::{TestContext, TestResult, ensure, expect_fault, ids};
+use crate::case::cases;
+use crate::store::context::{Case, Stage, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::stage::Act;
 
-cases! { "transaction":
+cases! { <S: InboxStore> "transaction":
     a_commit_keeps_claim_and_effect,
     a_rollback_leaves_nothing,
     what_was_released_stays,

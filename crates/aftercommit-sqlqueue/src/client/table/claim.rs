@@ -7,10 +7,12 @@ use async_trait::async_trait;
 use sqlx::Row as _;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
-use super::Token;
-use crate::client::Write;
 use crate::client::clock;
+use crate::client::write::Write;
 use crate::message::decode;
+
+/// Identifies one claim, and proves ownership of its leases.
+pub(crate) type Token = [u8; 16];
 
 /// Leases the oldest messages that are ready.
 pub(crate) struct Claim {

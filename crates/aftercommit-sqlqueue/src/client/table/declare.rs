@@ -2,7 +2,7 @@ use aftercommit_core::Binding;
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
-use crate::client::Write;
+use crate::client::write::Write;
 
 /// Creates the missing queues, exchanges and routes.
 pub(crate) struct Declare {

@@ -1,13 +1,12 @@
 //! Read-only queries.
 
+use aftercommit_core::Subscription;
 use aftercommit_core::progress::Position;
-use aftercommit_core::{Binding, Subscription};
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteConnection;
 
-use super::EVERY_KEY;
 use crate::client::clock;
-use crate::topology::dead_letter_queue;
+use crate::topology::{EVERY_KEY, Inspection, dead_letter_queue};
 
 /// The message counts of a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,17 +82,6 @@ pub(crate) async fn position(
 ) -> Result<Option<Position>, sqlx::Error> {
     let range: Option<(u64, u64)> = sqlx::query_as(POSITION).bind(queue).fetch_optional(conn).await?;
     Ok(range.map(|(next, end)| Position::new(queue, next, end)))
-}
-
-/// Which parts of a subscription's topology exist.
-#[derive(Clone, Debug)]
-pub(crate) struct Inspection {
-    pub(crate) source: bool,
-    pub(crate) dead_letters: bool,
-    /// Bindings without a route to this queue.
-    pub(crate) unbound: Vec<Binding>,
-    /// Whether the file has tables that are not ours.
-    pub(crate) shared: bool,
 }
 
 const QUEUE: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_queues WHERE name = ?1)";

@@ -1,10 +1,10 @@
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
-use super::EVERY_KEY;
-use crate::client::Write;
 use crate::client::clock;
+use crate::client::write::Write;
 use crate::message::Envelope;
+use crate::topology::EVERY_KEY;
 
 /// Inserts a message into every queue that its destination routes to.
 pub(crate) struct Publish {

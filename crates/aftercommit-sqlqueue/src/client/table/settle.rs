@@ -3,9 +3,9 @@
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
-use super::Lease;
-use crate::client::Write;
+use super::claim::Lease;
 use crate::client::clock;
+use crate::client::write::Write;
 
 /// Deletes a message. Returns whether the lease was still ours.
 pub(crate) struct Ack(pub(crate) Lease);

@@ -46,7 +46,7 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    pub(super) fn new(prefetch: usize, visibility: Duration, renews_abandoned: bool) -> Self {
+    pub(crate) fn new(prefetch: usize, visibility: Duration, renews_abandoned: bool) -> Self {
         let (in_flight, free_slots) = (Mutex::default(), Notify::new());
         Self { prefetch, visibility, renews_abandoned, in_flight, free_slots, closed: AtomicBool::new(false) }
     }
@@ -56,21 +56,21 @@ impl Leases {
     }
 
     /// How many more messages may be claimed.
-    pub(super) fn free_slots(&self) -> usize {
+    pub(crate) fn free_slots(&self) -> usize {
         self.prefetch.saturating_sub(self.lock().len())
     }
 
-    pub(super) async fn wait_for_slot(&self) {
+    pub(crate) async fn wait_for_slot(&self) {
         self.free_slots.notified().await;
     }
 
     /// Ends a [`wait_for_slot`](Self::wait_for_slot), because the memory budget has room again.
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.free_slots.notify_one();
     }
 
     /// Adds claimed messages. An earlier lease on the same message is marked as lost.
-    pub(super) fn put(&self, claims: Vec<(Lease, Claimed)>) -> Vec<(Held, Claimed)> {
+    pub(crate) fn put(&self, claims: Vec<(Lease, Claimed)>) -> Vec<(Held, Claimed)> {
         let mut in_flight = self.lock();
         let put = claims.into_iter().map(|(lease, claimed)| {
             let lost = Arc::new(AtomicBool::new(false));
@@ -83,19 +83,19 @@ impl Leases {
         put.collect()
     }
 
-    pub(super) fn to_renew(&self) -> Vec<Lease> {
+    pub(crate) fn to_renew(&self) -> Vec<Lease> {
         let in_flight = self.lock();
         let active = in_flight.iter().filter(|(_, entry)| entry.ends.is_none());
         active.map(|(&position, entry)| Lease { position, token: entry.token }).collect()
     }
 
     /// All unsettled leases, including abandoned ones.
-    pub(super) fn all(&self) -> Vec<Lease> {
+    pub(crate) fn all(&self) -> Vec<Lease> {
         self.lock().iter().map(|(&position, entry)| Lease { position, token: entry.token }).collect()
     }
 
     /// Removes these leases and marks them as lost.
-    pub(super) fn lose(&self, lost: &[Lease]) {
+    pub(crate) fn lose(&self, lost: &[Lease]) {
         for lease in lost {
             self.remove_with(*lease, |entry| entry.lost.store(true, Ordering::Relaxed));
         }
@@ -124,7 +124,7 @@ impl Leases {
     }
 
     /// Frees the slots of abandoned leases that have expired.
-    pub(super) fn expire_abandoned(&self) {
+    pub(crate) fn expire_abandoned(&self) {
         let now = Instant::now();
         let mut in_flight = self.lock();
         let before = in_flight.len();
@@ -134,7 +134,7 @@ impl Leases {
         }
     }
 
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
     }
 
