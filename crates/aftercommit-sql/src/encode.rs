@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_is_rounded_up_to_the_millisecond_and_limited_to_the_tables_range() {
+    fn time_is_rounded_up_to_milliseconds_and_limited_to_the_column_range() {
         let encode =
             |since| encode_not_before(&[], SystemTime::UNIX_EPOCH + since).map_err(|error| error.fault());
         assert_eq!(encode(Duration::ZERO).unwrap(), "1970-01-01T00:00:00.000Z");

@@ -2,8 +2,6 @@
 //!
 //! The SQL still has the tables' placeholders. Without values it may hold several statements, whose rows are concatenated.
 
-use std::fmt::Display;
-
 use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,7 +10,7 @@ use sqlx::{Encode, Type};
 use time::OffsetDateTime;
 
 use crate::names::{Name, Tables};
-pub(crate) use crate::syntax::Dialect;
+pub(crate) use crate::syntax::{Dialect, list, or_null};
 
 pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
 
@@ -191,14 +189,4 @@ impl Row {
     pub(crate) fn bytes(&self, index: usize) -> Option<Bytes> {
         if let Value::Bytes(value) = self.0.get(index)? { value.clone() } else { None }
     }
-}
-
-/// Joins SQL expressions with commas. An empty list becomes NULL, which `IN` accepts and never matches.
-pub(crate) fn list(expressions: impl IntoIterator<Item = impl Display>) -> String {
-    let all = Vec::from_iter(expressions.into_iter().map(|expression| expression.to_string()));
-    if all.is_empty() { "NULL".to_owned() } else { all.join(", ") }
-}
-
-pub(crate) fn or_null(expression: Option<impl Display>) -> String {
-    list(expression)
 }

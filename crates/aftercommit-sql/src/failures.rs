@@ -6,6 +6,7 @@
 
 pub(crate) mod admin;
 mod envelope;
+mod keys;
 mod leasing;
 mod selection;
 pub(crate) mod storing;
@@ -14,15 +15,12 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::failures::{
-    FailureStore, KeyId, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
+    FailureStore, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
 };
 use async_trait::async_trait;
 
-use crate::executor::{Database, Dialect, Durability, Row, list};
-
-/// The last applied number of the aggregate of key row `k`.
-const LAST_APPLIED: &str = "coalesce((SELECT s.last_applied FROM {sequences} AS s \
-    WHERE s.consumer_name = k.consumer_name AND s.aggregate_id = k.aggregate_id), 0)";
+use self::keys::{LAST_APPLIED, has_key, in_scope, key_ids};
+use crate::executor::{Database, Dialect, Durability};
 
 /// The failure tables of a store.
 pub(crate) struct FailureTables(pub(crate) Box<dyn Database>);
@@ -94,69 +92,6 @@ impl FailureStore for FailureTables {
         }
         Ok(totals)
     }
-}
-
-fn in_scope(dialect: &Dialect, scope: &Scope) -> String {
-    format!(
-        "consumer_name = {} AND source = {}",
-        (dialect.text)(scope.consumer.as_str()),
-        (dialect.text)(&scope.source)
-    )
-}
-
-fn has_key<'a>(keys: impl IntoIterator<Item = &'a KeyId>) -> String {
-    format!("key_id IN ({})", list(keys.into_iter().map(|key| format!("'{key}'"))))
-}
-
-/// Deletes those of the key rows that match the condition and have no waiting row.
-fn delete_empty_keys<'a>(
-    dialect: &Dialect,
-    keys: impl IntoIterator<Item = &'a KeyId>,
-    condition: &str,
-) -> String {
-    let delete =
-        dialect.delete("{failure_keys}", "PRIMARY", "key_id", keys.into_iter().map(|key| format!("'{key}'")));
-    format!(
-        "{delete} AND {condition} AND ({}) IS NULL",
-        first_waiting(dialect, "id", "{failure_keys}.key_id", IN_ORDER, 1)
-    )
-}
-
-/// An order of a key's waiting rows, and the index that MySQL has for it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Order {
-    columns: &'static str,
-    index: &'static str,
-}
-
-const IN_ORDER: Order = Order { columns: "sequence, id", index: "waiting_in_order" };
-const BY_DUE: Order = Order { columns: "due_at, id", index: "waiting_by_due" };
-
-/// A query for the first waiting rows of a key.
-fn first_waiting(dialect: &Dialect, columns: &str, key: &str, order: Order, limit: usize) -> String {
-    let (index, order) = (dialect.using(order.index), order.columns);
-    // To read in the order of the index, MySQL needs its first column in ORDER BY, and MariaDB needs it left out.
-    let rows = if dialect.is_mysql {
-        format!("waiting_key = {key} ORDER BY /*!80000 waiting_key, */")
-    } else {
-        format!("key_id = {key} AND state <> 'dead' ORDER BY")
-    };
-    format!("SELECT {columns} FROM {{failures}} {index} WHERE {rows} {order} LIMIT {limit}")
-}
-
-/// The id of a key's oldest dead letter. With an equality and an order by id alone, a planner could scan the primary key.
-fn first_dead(dialect: &Dialect, key: &str) -> String {
-    let rows = if dialect.is_mysql {
-        format!("dead_key = {key} ORDER BY /*!80000 dead_key, */")
-    } else {
-        format!("key_id BETWEEN {key} AND {key} AND state = 'dead' ORDER BY key_id,")
-    };
-    format!("(SELECT id FROM {{failures}} {} WHERE {rows} id LIMIT 1)", dialect.using("dead_in_order"))
-}
-
-/// Reads the first column.
-fn key_ids(rows: &[Row]) -> Vec<KeyId> {
-    rows.iter().filter_map(|row| KeyId::parse(row.text(0)?)).collect()
 }
 
 fn duration(micros: i64) -> Duration {

@@ -87,6 +87,8 @@ mod scheduler;
 pub mod sea_orm;
 #[cfg(feature = "_database")]
 mod sequences;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+mod server;
 #[cfg(feature = "_database")]
 mod session;
 #[cfg(feature = "_database")]

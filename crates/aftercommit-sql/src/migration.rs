@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_schema_is_refused() {
+    fn newer_schema_is_refused() {
         assert_eq!(missing(TWO, 3).unwrap_err().fault(), Fault::Schema);
         assert_eq!(current(TWO, 3).unwrap_err().fault(), Fault::Schema);
         assert_eq!(current(TWO, 1).unwrap_err().fault(), Fault::Schema);

@@ -20,6 +20,7 @@
 
 mod driver;
 mod nesting;
+mod stack;
 
 use std::error::Error;
 use std::ops::DerefMut;
@@ -33,7 +34,7 @@ use sea_orm::{
 };
 
 pub use self::driver::Driver;
-use self::nesting::{Savepoint, Shared};
+use self::stack::{Savepoint, Shared};
 use crate::outbox_sql::{self, Backend};
 
 /// Runs SeaORM's queries and entities on an sqlx connection, inside its transaction.

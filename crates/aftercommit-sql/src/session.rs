@@ -126,20 +126,20 @@ pub(crate) fn claim_results(ids: &[&MessageId], mut inserted: Vec<String>) -> Ve
 mod tests {
     use super::*;
 
-    fn ask(ids: &[&str], inserted: &[&str]) -> Vec<bool> {
+    fn results(ids: &[&str], inserted: &[&str]) -> Vec<bool> {
         let ids: Vec<_> = ids.iter().map(|id| MessageId::new(*id).unwrap()).collect();
         claim_results(&ids.iter().collect::<Vec<_>>(), inserted.iter().map(|&id| id.to_owned()).collect())
     }
 
     #[test]
     fn each_id_gets_its_own_result() {
-        assert_eq!(ask(&["A", "a", "b", "c"], &["c", "A"]), [true, false, false, true]);
-        assert_eq!(ask(&["a"], &[]), [false]);
-        assert_eq!(ask(&[], &[]), [false; 0]);
+        assert_eq!(results(&["A", "a", "b", "c"], &["c", "A"]), [true, false, false, true]);
+        assert_eq!(results(&["a"], &[]), [false]);
+        assert_eq!(results(&[], &[]), [false; 0]);
     }
 
     #[test]
-    fn an_id_given_twice_is_claimed_once() {
-        assert_eq!(ask(&["a", "a", "b"], &["a", "b"]), [true, false, true]);
+    fn repeated_id_is_claimed_once() {
+        assert_eq!(results(&["a", "a", "b"], &["a", "b"]), [true, false, true]);
     }
 }

@@ -1,7 +1,8 @@
 //! The SQL in which the databases differ.
 
+use std::fmt::Display;
+
 use crate::clock::Clock;
-use crate::executor::list;
 
 pub(crate) struct Dialect {
     pub(crate) clock: Clock,
@@ -93,4 +94,14 @@ impl Dialect {
     pub(crate) const fn char_length(&self) -> &'static str {
         if self.is_mysql { "char_length" } else { "length" }
     }
+}
+
+/// Joins SQL expressions with commas. An empty list becomes NULL, which `IN` accepts and never matches.
+pub(crate) fn list(expressions: impl IntoIterator<Item = impl Display>) -> String {
+    let all = Vec::from_iter(expressions.into_iter().map(|expression| expression.to_string()));
+    if all.is_empty() { "NULL".to_owned() } else { all.join(", ") }
+}
+
+pub(crate) fn or_null(expression: Option<impl Display>) -> String {
+    list(expression)
 }

@@ -4,6 +4,8 @@
 mod mysql;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+pub(crate) mod server;
 #[cfg(feature = "sqlite")]
 mod sqlite;
 
@@ -17,22 +19,3 @@ pub(crate) use postgres::PgUrl;
 pub use postgres::postgres_server;
 #[cfg(feature = "sqlite")]
 pub use sqlite::sqlite_file;
-
-/// A relay with one lane needs this many connections.
-#[cfg(any(feature = "postgres", feature = "mysql"))]
-pub(crate) const MIN_POOL_SIZE: u32 = 5;
-
-/// Fails if a part of the password may have been parsed as something else.
-#[cfg(any(feature = "postgres", feature = "mysql"))]
-fn check_password_encoding(url: &sqlx_core::Url) -> Result<(), &'static str> {
-    // The rest of a password with an unencoded `/` or `?`.
-    let after_host =
-        [url.path(), url.query().unwrap_or_default(), url.fragment().unwrap_or_default()].concat();
-    if url.username().is_empty() && url.password().is_none() && after_host.contains('@') {
-        return Err("it has an @ after the host");
-    }
-    if url.fragment().is_some() {
-        return Err("it contains a #");
-    }
-    Ok(())
-}

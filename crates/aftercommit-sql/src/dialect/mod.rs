@@ -1,5 +1,6 @@
 //! One module per database. Files with the same job have the same name.
 
+mod forwarding;
 #[cfg(feature = "mysql")]
 pub(crate) mod mysql;
 #[cfg(feature = "postgres")]

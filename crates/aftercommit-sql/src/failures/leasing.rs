@@ -1,23 +1,19 @@
 //! The SQL of `FailureStore::lease`.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
 
 use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
 
-use super::selection::{self, Candidate, Head, Rule};
-use super::{
-    BY_DUE, IN_ORDER, LAST_APPLIED, delete_empty_keys, envelope, first_dead, first_waiting, has_key,
-    in_scope, key_ids, storing,
+use super::keys::{
+    BY_DUE, IN_ORDER, LAST_APPLIED, blocking_dead_letter, first_waiting, has_key, in_scope, key_ids,
+    reschedule,
 };
+use super::selection::{self, Candidate, Head, Rule};
+use super::{envelope, storing};
 use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
 
 const CALL: &str = "leasing stored messages";
-
-/// How often a key behind a dead letter is inspected, in case that was deleted with SQL or no longer blocks. A replay or discard
-/// makes the key due at once.
-const DEAD_RECHECK: Duration = Duration::from_secs(300);
 
 /// Partitions take turns among at least this many of the longest-due keys.
 const MIN_DUE_KEYS: usize = 64;
@@ -83,41 +79,6 @@ fn acquire(dialect: &Dialect, request: &LeaseRequest, keys: &str) -> String {
     format!(
         "UPDATE {{failure_keys}} {} SET owner = {owner}, due_at = {expiry} WHERE {keys}",
         dialect.using("PRIMARY")
-    )
-}
-
-/// The id of the dead letter that blocks key row `k`, if any.
-fn blocking_dead_letter(dialect: &Dialect, scope: &Scope) -> String {
-    if scope.dead_letters_block { first_dead(dialect, "k.key_id") } else { "NULL".to_owned() }
-}
-
-/// Releases the locked keys that match the condition: deletes those without rows, and makes the others due when their next row is.
-pub(super) fn reschedule(
-    dialect: &Dialect,
-    scope: &Scope,
-    is_serial: bool,
-    keys: &[KeyId],
-    condition: &str,
-) -> String {
-    let first = |column, order| first_waiting(dialect, column, "k.key_id", order, 1);
-    let (now, recheck, dead) =
-        (dialect.clock.now, dialect.clock.after(DEAD_RECHECK), blocking_dead_letter(dialect, scope));
-    let [due_at, id] = ["due_at", "id"].map(|column| {
-        let [in_order, by_due] = [IN_ORDER, BY_DUE].map(|order| first(column, order));
-        format!(
-            "CASE WHEN {} AND k.aggregate_id IS NULL THEN ({in_order}) ELSE ({by_due}) END",
-            scope.blocks_keys
-        )
-    });
-    // A key whose next row is overdue waits behind the other due keys, unless rows keep their order across keys.
-    let due_at = if is_serial { due_at } else { format!("CASE WHEN {due_at} > {now} THEN {due_at} END") };
-    let sequence = first("sequence", IN_ORDER);
-    let (delete, by_key, keys) =
-        (delete_empty_keys(dialect, keys, condition), dialect.using("PRIMARY"), has_key(keys));
-    format!(
-        "{delete}; UPDATE {{failure_keys}} AS k {by_key} SET owner = NULL, first_id = coalesce({id}, 0), next_sequence = nullif(({sequence}), 0), \
-         due_at = CASE WHEN k.aggregate_id IS NOT NULL AND ({sequence}) - 1 <= {LAST_APPLIED} THEN {now} \
-         WHEN {dead} < {id} THEN {recheck} ELSE coalesce({due_at}, {now}) END WHERE {keys} AND {condition}"
     )
 }
 

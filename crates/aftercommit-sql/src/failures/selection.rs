@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_rows_are_chosen_within_the_limits() {
+    fn oldest_rows_are_chosen_within_the_limits() {
         let candidates = [candidate(Rule::Due, &[2, 9].map(due)), candidate(Rule::Due, &[1, 3, 4].map(due))];
         let chosen = |rows, bytes, is_serial| {
             let mut limits = Limits::default();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_keeps_its_turn_beside_an_older_backlog() {
+    fn retry_keeps_its_turn_beside_an_older_backlog() {
         let candidates = [candidate(Rule::Due, &[due(9)]), candidate(Rule::Due, &[due(1), due(2)])];
         for (rows, bytes, expected) in [(2, 100, vec![1, 9]), (3, 10, vec![9])] {
             let mut limits = Limits::default();

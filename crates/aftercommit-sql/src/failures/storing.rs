@@ -8,7 +8,8 @@ use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, cause};
 use time::format_description::well_known::Rfc3339;
 
-use super::{IN_ORDER, envelope, first_dead, first_waiting, key_ids, leasing};
+use super::envelope;
+use super::keys::{IN_ORDER, first_dead, first_waiting, key_ids, reschedule};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
 /// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
@@ -236,7 +237,7 @@ pub(super) async fn enqueue(
     write_waiting(db, CALL, scope, &Vec::from_iter(records)).await?;
     // The keys become due in the order of their rows.
     let keys = Vec::from_iter(keys.into_keys());
-    db.write(CALL, &leasing::reschedule(db.dialect(), scope, true, &keys, "owner IS NULL"), &[]).await?;
+    db.write(CALL, &reschedule(db.dialect(), scope, true, &keys, "owner IS NULL"), &[]).await?;
     db.commit(CALL, Durability::Full).await
 }
 

@@ -79,7 +79,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn a_claim_resumes_after_the_previous_one() {
+    fn claim_resumes_after_the_previous_one() {
         let hint = ScanHint::default();
         assert_eq!(hint.start(), None, "no claim yet");
         hint.record_full_scan(Some(7), HOUR);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cheap_full_scan_runs_on_every_other_claim_and_keeps_the_cursor() {
+    fn cheap_full_scan_runs_on_every_other_claim_and_keeps_the_cursor() {
         let hint = ScanHint::default();
         for cursor in 7..9 {
             hint.record_full_scan(Some(if cursor == 7 { 7 } else { 1 }), HOUR);

@@ -1,7 +1,7 @@
 //! SeaORM's nested transactions, as savepoints.
 
 use std::fmt::{Debug, Display};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use aftercommit_core::BoxFuture;
 use async_trait::async_trait;
@@ -9,66 +9,9 @@ use sea_orm::{
     AccessMode, DbErr, IsolationLevel, TransactionError, TransactionOptions, TransactionSession,
     TransactionTrait,
 };
-use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
 
+use super::stack::Savepoint;
 use super::{Driver, SeaOrmConnection, SeaOrmSavepoint, exec_error};
-
-/// Identifies a savepoint. Its depth would not, because a later one can have the same.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Savepoint(u64);
-
-/// What a connection shares with its savepoints.
-pub(super) struct Shared<'c, C: Driver> {
-    connection: Mutex<&'c mut C>,
-    stack: std::sync::Mutex<Stack>,
-}
-
-#[derive(Default)]
-struct Stack {
-    /// The open savepoints, outermost first, and whether each was dropped. Its rollback waits for the next use of the connection.
-    open: Vec<(Savepoint, bool)>,
-    created: u64,
-}
-
-impl Stack {
-    fn index_of(&self, savepoint: Option<Savepoint>) -> Option<usize> {
-        self.open.iter().position(|(open, _)| Some(*open) == savepoint)
-    }
-
-    fn roll_back_dropped(&mut self, connection: &mut impl Driver) {
-        if let Some(first) = self.open.iter().position(|(_, is_dropped)| *is_dropped) {
-            self.open.drain(first..).for_each(|_| connection.queue_rollback());
-        }
-    }
-}
-
-impl<'c, C: Driver> Shared<'c, C> {
-    pub(super) fn new(connection: &'c mut C) -> Self {
-        Self { connection: Mutex::new(connection), stack: std::sync::Mutex::default() }
-    }
-
-    /// Fails if the savepoint has ended, because its statements would become part of another transaction.
-    pub(super) async fn lock(&self, savepoint: Option<Savepoint>) -> Result<MappedMutexGuard<'_, C>, DbErr> {
-        let mut connection = MutexGuard::map(self.connection.lock().await, |connection| &mut **connection);
-        let mut stack = self.stack();
-        stack.roll_back_dropped(&mut *connection);
-        if savepoint.is_some() && stack.index_of(savepoint).is_none() {
-            return Err(DbErr::Custom("the nested transaction was rolled back with its parent".to_owned()));
-        }
-        Ok(connection)
-    }
-
-    fn stack(&self) -> std::sync::MutexGuard<'_, Stack> {
-        self.stack.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<C: Driver> Drop for Shared<'_, C> {
-    fn drop(&mut self) {
-        let stack = self.stack.get_mut().unwrap_or_else(PoisonError::into_inner);
-        stack.roll_back_dropped(&mut **self.connection.get_mut());
-    }
-}
 
 impl<C: Driver, const IS_SAVEPOINT: bool> Drop for SeaOrmConnection<'_, C, IS_SAVEPOINT> {
     fn drop(&mut self) {

@@ -11,7 +11,7 @@ use aftercommit_core::settings::{ENCODING_ADVICE, unknown_key};
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx_core::Url;
 
-use super::{MIN_POOL_SIZE, check_password_encoding};
+use super::server::{MIN_POOL_SIZE, check_password_encoding};
 
 /// The keys that are passed to sqlx as they are.
 const DRIVER: [&str; 7] = [
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_url_is_refused_without_its_secrets() {
+    fn invalid_url_is_refused_without_its_secrets() {
         for (url, reason) in [
             ("mysql://app:secret@db/shop?ssl-mod=REQUIRED", "unknown query key \"ssl-mod\""),
             ("mysql://app@db/shop?ssl-mode=secret", "invalid value for query key \"ssl-mode\""),

@@ -1,12 +1,12 @@
 //! PostgreSQL URLs, as libpq, hosting providers and Prisma write them.
 
 mod keys;
+mod parsed;
 mod tls;
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use aftercommit_core::ConfigError;
 use aftercommit_core::settings::{ENCODING_ADVICE, decoded, url_per_host};
@@ -14,21 +14,9 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 
 use self::keys::Query;
-
-/// What a URL asks for.
-#[derive(Default)]
-pub(crate) struct PgUrl {
-    /// At least one, in the order in which they are tried.
-    pub(crate) servers: Vec<PgConnectOptions>,
-    /// `target_session_attrs` asks for a server that accepts writes.
-    pub(crate) needs_primary: bool,
-    pub(crate) schema: Option<String>,
-    /// The server is a transaction pooler that may not support named statements.
-    pub(crate) is_pooled: bool,
-    pub(crate) connect_timeout: Option<Duration>,
-    pub(crate) pool_timeout: Option<Duration>,
-    pub(crate) pool_size: Option<u32>,
-}
+pub(crate) use self::parsed::PgUrl;
+use self::parsed::invalid;
+use super::server::check_password_encoding;
 
 /// Parses a `postgres://user:password@host:port/database` URL, with the query keys of sqlx, libpq and Prisma.
 ///
@@ -75,7 +63,7 @@ fn one_host(text: &str) -> Result<Url, ConfigError> {
     if !matches!(url.scheme(), "postgres" | "postgresql") || url.cannot_be_a_base() {
         return Err(invalid("it must look like postgres://user:password@host:port/database"));
     }
-    super::check_password_encoding(&url).map_err(unencoded)?;
+    check_password_encoding(&url).map_err(unencoded)?;
     Ok(url)
 }
 
@@ -109,10 +97,6 @@ fn warn_once(warning: &str) {
 
 fn unencoded(reason: &str) -> ConfigError {
     invalid(format!("{reason}; {ENCODING_ADVICE}"))
-}
-
-fn invalid(reason: impl Into<String>) -> ConfigError {
-    ConfigError::Invalid { what: "the PostgreSQL URL", reason: reason.into() }
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_a_file() {
+    fn url_path_is_decoded_to_a_file_path() {
         for (url, path) in [
             ("sqlite:inventory.db", "inventory.db"),
             ("sqlite:a/b c.db", "a/b c.db"),

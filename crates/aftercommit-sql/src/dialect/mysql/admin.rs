@@ -9,8 +9,8 @@ use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::executor::{DIALECT, text};
-use super::store::MySqlInbox;
+use super::inbox::MySqlInbox;
+use super::syntax::{DIALECT, text};
 use crate::audit::AuditTable;
 use crate::executor::{Database as _, Row, Value};
 use crate::failures::admin::{AdminDatabase, Syntax};

@@ -3,38 +3,27 @@
 use aftercommit_core::{BoxFuture, Finding, Severity};
 use aftercommit_inbox::{Fault, StoreError};
 
+use super::inbox::MySqlInbox;
 use super::migrate;
 use super::settings::{self, Settings};
-use super::store::MySqlInbox;
 use crate::executor::{Database as _, READ_WRITE};
 use crate::names::backquoted;
+use crate::server::Feature;
 
-/// Selects the tables to check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Feature {
-    Inbox,
-    Outbox,
-    Leases,
-    Retention,
-    Failures,
-}
-
-impl Feature {
-    /// The placeholders of the tables that it needs, with their privileges.
-    const fn privileges(self) -> &'static [(&'static str, &'static [&'static str])] {
-        match self {
-            Self::Inbox => &[("{messages}", READ_WRITE), ("{attempts}", READ_WRITE)],
-            Self::Outbox => &[("{events}", READ_WRITE)],
-            Self::Leases => &[("{leases}", READ_WRITE)],
-            Self::Failures => {
-                &[("{failures}", READ_WRITE), ("{failure_keys}", READ_WRITE), ("{sequences}", &["SELECT"])]
-            }
-            Self::Retention => &[
-                ("{retention}", &["SELECT", "INSERT", "UPDATE"]),
-                ("{leases}", &["SELECT", "DELETE"]),
-                ("{archive}", &["SELECT", "INSERT", "UPDATE"]),
-            ],
+/// The placeholders of the tables that a feature needs, with their privileges.
+const fn privileges(feature: Feature) -> &'static [(&'static str, &'static [&'static str])] {
+    match feature {
+        Feature::Inbox => &[("{messages}", READ_WRITE), ("{attempts}", READ_WRITE)],
+        Feature::Outbox => &[("{events}", READ_WRITE)],
+        Feature::Leases => &[("{leases}", READ_WRITE)],
+        Feature::Failures => {
+            &[("{failures}", READ_WRITE), ("{failure_keys}", READ_WRITE), ("{sequences}", &["SELECT"])]
         }
+        Feature::Retention => &[
+            ("{retention}", &["SELECT", "INSERT", "UPDATE"]),
+            ("{leases}", &["SELECT", "DELETE"]),
+            ("{archive}", &["SELECT", "INSERT", "UPDATE"]),
+        ],
     }
 }
 
@@ -43,7 +32,7 @@ pub(super) fn run(inbox: &MySqlInbox, feature: Feature) -> BoxFuture<'_, Result<
         let settings = read_settings(inbox).await?;
         settings.can_write()?;
         migrate::check_version(inbox).await?;
-        for (table, privileges) in feature.privileges() {
+        for (table, privileges) in privileges(feature) {
             require(inbox, table, privileges).await?;
         }
         let findings = settings.unsafe_settings().chain(non_transactional(inbox).await?);

@@ -1,89 +1,27 @@
 //! Transactions of the store's own statements, and [`Executor`] for MySQL.
 
-use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::{Fault, InboxStore as _, StoreError};
 use async_trait::async_trait;
-use sqlx::mysql::{MySql, MySqlArguments, MySqlConnection, MySqlRow};
+use sqlx::AssertSqlSafe;
+use sqlx::mysql::{MySql, MySqlArguments, MySqlRow};
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Column as _, Row as _, TypeInfo as _, ValueRef as _};
-use time::OffsetDateTime;
 
-use super::check::{self, Feature};
+use super::check;
+use super::driver::decode;
+use super::inbox::MySqlInbox;
 use super::session::MySqlSession;
-use super::store::MySqlInbox;
+use super::syntax::{DIALECT, NO_OP, text};
 use super::{fault, packet};
-use crate::clock::Clock;
-use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind, list};
+use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
+use crate::server::Feature;
 use crate::session::Phase;
 use crate::timeout::with_timeout;
-
-pub(super) const DIALECT: Dialect = Dialect {
-    clock: Clock::MYSQL,
-    text,
-    any_of: None,
-    for_update: "FOR UPDATE",
-    for_update_skip_locked: "FOR UPDATE SKIP LOCKED",
-    is_mysql: true,
-};
-
-pub(super) const NOW: &str = Clock::MYSQL.now;
-
-/// Stands where there may be no statement, because MySQL refuses an empty one.
-pub(super) const NO_OP: &str = "DO 0";
 
 /// The purpose of the lock that [`Database::writer`] releases.
 pub(super) const WRITER_LOCK: &str = "scheduler";
 
 /// How often a transaction that is one query runs again after a deadlock.
 const DEADLOCK_RETRIES: usize = 3;
-
-/// A literal with the same bytes in every `sql_mode` and character set.
-pub(super) fn text(text: &str) -> String {
-    format!("x'{}'", hex::encode(text))
-}
-
-/// The condition on the key of the inbox, the attempts and the leases.
-pub(super) fn of_messages(consumer: &ConsumerName, ids: &[&MessageId]) -> String {
-    let ids = list(ids.iter().map(|id| text(id.as_str())));
-    format!("consumer_name = {} AND message_id IN ({ids})", text(consumer.as_str()))
-}
-
-/// Deletes these messages' rows from one of those tables. Further conditions may follow, each after AND.
-pub(super) fn delete_messages<'a>(
-    table: &str,
-    consumer: &ConsumerName,
-    ids: impl IntoIterator<Item = &'a str>,
-) -> String {
-    let delete = DIALECT.delete(table, "PRIMARY", "message_id", ids.into_iter().map(text));
-    format!("{delete} AND consumer_name = {}", text(consumer.as_str()))
-}
-
-/// Runs statements without parameters in one round trip, and concatenates their rows.
-pub(super) async fn fetch(conn: &mut MySqlConnection, sql: String) -> Result<Vec<MySqlRow>, sqlx::Error> {
-    sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(conn).await
-}
-
-/// Times become microseconds since 1970. Every other type but integers is returned as it was sent.
-pub(super) fn decode(rows: Vec<MySqlRow>) -> Result<Vec<Row>, sqlx::Error> {
-    let column = |row: &MySqlRow, index: usize| {
-        let name = row.column(index).type_info().name();
-        Ok(if row.try_get_raw(index)?.is_null() {
-            Value::Int(None)
-        } else if name.contains("INT") || name == "BOOLEAN" {
-            Value::Int(Some(row.try_get_unchecked(index)?))
-        } else if name == "DATETIME" {
-            let nanos = row.try_get_unchecked::<OffsetDateTime, _>(index)?.unix_timestamp_nanos();
-            Value::Int((nanos / 1000).try_into().ok())
-        } else if name == "DOUBLE" {
-            Value::text(row.try_get_unchecked::<f64, _>(index)?.to_string())
-        } else {
-            Value::Bytes(Some(row.try_get_unchecked::<Vec<u8>, _>(index)?.into()))
-        })
-    };
-    rows.into_iter()
-        .map(|row| (0..row.len()).map(|index| column(&row, index)).collect::<Result<_, _>>().map(Row))
-        .collect()
-}
 
 /// Replaces each `$n` with `?`, and returns the values in that order. Text is sent as bytes, which the server does not convert.
 fn positional(sql: &str, values: &[Value]) -> (String, Vec<Value>) {

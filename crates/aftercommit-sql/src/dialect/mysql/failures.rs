@@ -1,37 +1,19 @@
 //! `FailureSession` for MySQL.
 
-use aftercommit_inbox::failures::{FailureSession, KeyId, Record, Scope, Transition};
 use aftercommit_inbox::{Fault, StoreError};
-use async_trait::async_trait;
 
-use super::executor::{NO_OP, decode};
+use super::driver::decode;
 use super::fault;
 use super::session::MySqlSession;
-use crate::failures::storing;
+use super::syntax::NO_OP;
+use crate::dialect::forwarding::impl_failure_session;
 use crate::session::Phase;
 
-#[async_trait]
-impl FailureSession for MySqlSession {
-    async fn store(
-        &mut self,
-        scope: &Scope,
-        record: &Record,
-        row: Option<i64>,
-        transition: &Transition,
-    ) -> Result<(), StoreError> {
-        storing::store(self, scope, record, row, transition).await
-    }
+impl_failure_session!(MySqlSession);
 
-    async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError> {
-        storing::blocked(self, scope, keys).await
-    }
-
-    async fn append(&mut self, scope: &Scope, records: &[Record]) -> Result<bool, StoreError> {
-        storing::append(self, scope, records).await
-    }
-
+impl MySqlSession {
     /// It reads each row by its id alone. At the handler's isolation level, any other access may lock gaps.
-    async fn remove(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
+    async fn remove_rows(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
         const CALL: &str = "removing handled messages from the failure table";
         self.current(&[Phase::Open], CALL)?;
         let remove = |id| {

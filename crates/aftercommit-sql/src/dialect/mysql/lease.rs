@@ -7,13 +7,15 @@ use aftercommit_inbox::{InboxStore as _, LeaseStore, StoreError};
 use async_trait::async_trait;
 use sqlx::mysql::MySqlConnection;
 
-use super::check::{self, Feature};
-use super::executor::{DIALECT, NOW, decode, fetch, of_messages, text};
+use super::check;
+use super::driver::{decode, fetch};
 use super::fault;
+use super::inbox::MySqlInbox;
 use super::session::MySqlSession;
-use super::store::MySqlInbox;
+use super::syntax::{DIALECT, NOW, of_messages, text};
 use crate::executor::{Row, list};
 use crate::lease::{Status, acquisitions, find, status};
+use crate::server::Feature;
 
 /// The condition that selects a lease, and the one that also requires its token.
 fn conditions(key: &LeaseKey) -> (String, String) {

@@ -10,9 +10,9 @@ use aftercommit_inbox::{Fault, StoreError};
 use sqlx::Connection as _;
 use sqlx::mysql::MySqlConnection;
 
-use super::executor::{decode, fetch};
+use super::driver::{decode, fetch};
 use super::fault;
-use super::store::{MySqlInbox, Shared};
+use super::inbox::{MySqlInbox, Shared};
 use crate::executor::{Database as _, Row};
 use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
 use crate::names::{Name, Tables, backquoted};

@@ -5,9 +5,11 @@
 mod admin;
 mod check;
 mod counters;
+mod driver;
 mod executor;
 mod failures;
 mod fault;
+mod inbox;
 mod lease;
 mod migrate;
 mod options;
@@ -19,9 +21,11 @@ mod session;
 mod settings;
 mod statements;
 mod store;
+mod syntax;
 mod transaction;
+mod xa;
 
+pub use inbox::MySqlInbox;
 pub use options::{MySqlInboxOptions, MySqlOutboxOptions};
 pub use outbox::MySqlOutbox;
 pub use session::MySqlSession;
-pub use store::MySqlInbox;

@@ -4,7 +4,7 @@ use aftercommit_core::ConfigError;
 
 use crate::names::Name;
 use crate::timeout::checked;
-use crate::url::MIN_POOL_SIZE;
+use crate::url::server::MIN_POOL_SIZE;
 
 /// Options for a [`MySqlInbox`](crate::MySqlInbox).
 ///

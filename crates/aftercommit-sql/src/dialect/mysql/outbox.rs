@@ -18,10 +18,11 @@ use sqlx::Row as _;
 use sqlx::mysql::{MySqlConnection, MySqlPool, MySqlRow};
 use time::OffsetDateTime;
 
-use super::check::{self, Feature};
-use super::executor::{DIALECT, NO_OP, NOW, WRITER_LOCK, text};
+use super::check;
+use super::executor::WRITER_LOCK;
+use super::inbox::MySqlInbox;
 use super::options::MySqlOutboxOptions;
-use super::store::MySqlInbox;
+use super::syntax::{DIALECT, NO_OP, NOW, text};
 use crate::executor::{Database as _, Durability, Executor as _, list, or_null};
 use crate::outbox_admin::row_limit;
 use crate::outbox_claim::{self, Cursor, ScanHint};
@@ -29,6 +30,7 @@ use crate::outbox_row::EventRow;
 use crate::outbox_sql::{Backend, OutboxSql};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
+use crate::server::Feature;
 
 /// Unpublished and due, with no lease or an expired one.
 const DUE: &str = "outcome IS NULL AND next_attempt_at <= utc_timestamp(6) AND (locked_until IS NULL OR locked_until <= utc_timestamp(6))";

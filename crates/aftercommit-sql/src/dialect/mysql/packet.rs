@@ -3,7 +3,7 @@
 use aftercommit_core::{Fault, StoreError};
 use sqlx::mysql::MySqlConnection;
 
-use super::executor::{decode, fetch};
+use super::driver::{decode, fetch};
 use super::fault;
 
 /// Smaller statements are not worth the round trip that reads the limit.

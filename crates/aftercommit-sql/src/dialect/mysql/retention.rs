@@ -8,11 +8,12 @@ use aftercommit_inbox::{InboxStore as _, RetentionStore, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::check::{self, Feature};
-use super::executor::{DIALECT, NOW, delete_messages, text};
-use super::store::MySqlInbox;
+use super::check;
+use super::inbox::MySqlInbox;
+use super::syntax::{DIALECT, NOW, delete_messages, text};
 use crate::executor::{Database as _, Durability, Executor as _, Row, list};
 use crate::retention;
+use crate::server::Feature;
 
 /// The number of rows that one batch reads, and so the maximum that it deletes.
 const WINDOW: usize = 1000;

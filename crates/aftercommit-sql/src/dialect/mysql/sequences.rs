@@ -9,9 +9,10 @@ use aftercommit_inbox::{Advance, Fault, SequenceStore, StoreError};
 use async_trait::async_trait;
 use sqlx::mysql::MySqlConnection;
 
-use super::executor::{NOW, decode, fetch, text};
+use super::driver::{decode, fetch};
 use super::fault;
-use super::store::MySqlInbox;
+use super::inbox::MySqlInbox;
+use super::syntax::{NOW, text};
 use crate::executor::{Database as _, Durability, Row};
 use crate::sequences;
 

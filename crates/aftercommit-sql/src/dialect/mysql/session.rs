@@ -10,10 +10,12 @@ use sqlx::mysql::{MySql, MySqlConnection, MySqlRow, MySqlTransactionManager};
 use sqlx::pool::PoolConnection;
 use sqlx_core::transaction::TransactionManager as _;
 
-use super::executor::{fetch, of_messages};
-use super::store::Shared;
-use super::transaction::Transaction;
-use super::{counters, fault};
+use super::driver::fetch;
+use super::fault;
+use super::inbox::Shared;
+use super::syntax::of_messages;
+use super::xa::Transaction;
+use crate::server::session_expiry;
 use crate::session::{NestingChecks, Phase, claim_results, roll_back_to_savepoint};
 use crate::timeout::with_timeout;
 
@@ -38,9 +40,7 @@ pub struct MySqlSession {
 
 impl MySqlSession {
     pub(super) fn new(conn: PoolConnection<MySql>, shared: Arc<Shared>) -> Self {
-        // sqlx does not expose a connection's age, so the session lasts only a small part of the lifetime.
-        let lifetime = shared.pool.options().get_max_lifetime();
-        let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime / 10));
+        let expires_at = session_expiry(&shared.pool);
         Self {
             conn: Some(conn),
             shared,
@@ -209,15 +209,15 @@ impl Session for MySqlSession {
         id: &MessageId,
         error: &str,
     ) -> Result<Failures, StoreError> {
-        counters::record_failure(self, consumer, id, error).await
+        self.count_failure(consumer, id, error).await
     }
 
     async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
-        counters::record_start(self, consumer, id).await
+        self.count_start(consumer, id).await
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, &[id]).await
+        self.clear_starts(consumer, &[id]).await
     }
 
     async fn record_first_starts(
@@ -225,7 +225,7 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        counters::record_first_starts(self, consumer, ids).await
+        self.count_first_starts(consumer, ids).await
     }
 
     async fn forget_starts_of(
@@ -233,7 +233,7 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        counters::forget_starts(self, consumer, ids).await
+        self.clear_starts(consumer, ids).await
     }
 
     async fn record_dead_letter(
@@ -241,11 +241,11 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         id: &MessageId,
     ) -> Result<(), StoreError> {
-        counters::record_dead_letter(self, consumer, id).await
+        self.clear_counters(consumer, id).await
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        counters::forget(self, consumer, &[id]).await
+        self.delete_counters(consumer, &[id]).await
     }
 
     async fn forget_attempts_of(
@@ -253,7 +253,7 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        counters::forget(self, consumer, ids).await
+        self.delete_counters(consumer, ids).await
     }
 
     fn expires_at(&self) -> Option<Instant> {

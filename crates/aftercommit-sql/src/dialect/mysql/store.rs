@@ -1,12 +1,11 @@
+//! Opening and migrating an inbox, and its `InboxStore`.
+
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, ConsumerName, Finding};
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::mysql::{MySql, MySqlConnectOptions, MySqlConnection, MySqlPool, MySqlPoolOptions};
@@ -14,73 +13,25 @@ use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
 use time::OffsetDateTime;
 
-use super::check::{self, Feature};
-use super::executor::text;
+use super::check;
+use super::inbox::{MySqlInbox, Shared};
 use super::options::MySqlInboxOptions;
 use super::outbox::MySqlOutbox;
 use super::session::MySqlSession;
 use super::statements::{ROLLBACK, Statements};
+use super::syntax::text;
 use super::{fault, migrate};
-use crate::control::ControlTables;
+use crate::dialect::forwarding::optional_stores;
 use crate::executor::Database as _;
-use crate::failures::FailureTables;
-use crate::failures::admin::{Admin, AdminDatabase as _};
+use crate::failures::admin::AdminDatabase as _;
 use crate::fault::classify_chain;
 use crate::names::{Name, Tables, backquoted};
-use crate::progress::ProgressTables;
+use crate::server::{self, Feature};
 use crate::timeout::with_timeout;
 use crate::url::MySqlUrl;
 
 /// The default timeout for connecting and for acquiring a connection.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A transactional inbox in MySQL or MariaDB. Cheap to clone.
-///
-/// A handler runs in a one-phase XA transaction, in which the server refuses COMMIT, ROLLBACK and every statement that commits
-/// implicitly. A failed statement undoes only itself, unless the server rolls the transaction back, as it does after a deadlock. Then
-/// nothing commits, even if the handler ignores the error.
-///
-/// ```no_run
-/// use aftercommit_sql::MySqlInbox;
-///
-/// # async fn example() -> Result<(), aftercommit_core::BoxError> {
-/// let inbox = MySqlInbox::connect("mysql://app@localhost/shop").await?;
-/// inbox.migrate().await?;
-/// let outbox = inbox.outbox(); // for handlers that publish events
-/// # Ok(()) }
-/// ```
-#[derive(Clone)]
-#[non_exhaustive]
-pub struct MySqlInbox(pub(super) Arc<Shared>);
-
-pub(super) struct Shared {
-    pub(super) pool: MySqlPool,
-    pub(super) options: MySqlInboxOptions,
-    /// `None` if each connection selects its database after connecting.
-    pub(super) schema: Option<String>,
-    pub(super) tables: Tables,
-    pub(super) sql: Statements,
-    /// Whether `inbox_aggregates` was found inaccessible.
-    pub(super) lacks_aggregates: AtomicBool,
-}
-
-impl Shared {
-    /// An expression for the name of the tables' database, in a transaction of the store.
-    pub(super) fn schema_sql(&self) -> String {
-        // With a binary string, MariaDB would open the tables of every database to search the information schema.
-        let literal = |name: &String| format!("'{}'", name.replace('\\', r"\\").replace('\'', "''"));
-        self.schema.as_ref().map_or_else(|| "database()".to_owned(), literal)
-    }
-
-    /// An expression for the name of a lock on these tables. It may have at most 64 characters.
-    pub(super) fn lock_name(&self, purpose: &str) -> String {
-        format!(
-            "sha2(concat('aftercommit {purpose} {} ', {}), 256)",
-            self.options.prefix.as_str(),
-            self.schema_sql()
-        )
-    }
-}
 
 impl MySqlInbox {
     /// Creates an inbox on an existing pool, which needs at least one connection per lane plus two.
@@ -261,8 +212,7 @@ impl InboxStore for MySqlInbox {
     }
 
     fn max_sessions(&self) -> usize {
-        let connections = usize::try_from(self.0.pool.options().get_max_connections()).unwrap_or(usize::MAX);
-        connections.saturating_sub(2).max(1)
+        server::max_sessions(&self.0.pool)
     }
 
     async fn check(&self) -> Result<(), StoreError> {
@@ -277,21 +227,7 @@ impl InboxStore for MySqlInbox {
         classify_chain(error, fault::of_handler)
     }
 
-    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
-        Some(Arc::new(FailureTables(Box::new(self.clone()))))
-    }
-
-    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
-        Some(Arc::new(Admin(Box::new(self.clone()))))
-    }
-
-    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
-        Some(Arc::new(ControlTables(Box::new(self.clone()))))
-    }
-
-    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
-        Some(Arc::new(ProgressTables(Box::new(self.clone()))))
-    }
+    optional_stores!();
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
         let sql =
@@ -301,12 +237,5 @@ impl InboxStore for MySqlInbox {
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
         self.newest_pruned_record(consumer).await
-    }
-}
-
-impl std::fmt::Debug for MySqlInbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Omits the pool, whose connect options contain the password.
-        f.debug_struct("MySqlInbox").field("options", &self.0.options).finish_non_exhaustive()
     }
 }

@@ -15,10 +15,11 @@ use sqlx::mysql::MySqlTransactionManager;
 use sqlx::{AssertSqlSafe, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
-use super::executor::{NO_OP, decode, of_messages, text};
+use super::driver::decode;
 use super::fault;
 use super::session::MySqlSession;
-use crate::executor::list;
+use super::syntax::NO_OP;
+use super::xa::Transaction;
 use crate::session::{IN_TRANSACTION, NestingChecks as _, Phase, claim_results};
 use crate::timeout::with_timeout;
 
@@ -26,51 +27,6 @@ const PROOF: &str = "the proof";
 
 const CLAIM_MISSING: &str =
     "the transaction does not hold exactly what it claimed; a handler must not write to the inbox tables";
-
-#[derive(Clone, Copy)]
-pub(super) struct Transaction {
-    token: i64,
-    /// How many claims were inserted and not unclaimed.
-    held: usize,
-    /// Whether an id had a record already.
-    has_duplicate: bool,
-}
-
-impl Transaction {
-    fn new() -> Self {
-        Self { token: rand::random_range(1..=i64::MAX), held: 0, has_duplicate: false }
-    }
-
-    /// No two transactions share an id, because a replica may apply them concurrently.
-    fn xa(self, verb: &str) -> String {
-        format!("XA {verb} 'aftercommit-{:x}'", self.token)
-    }
-
-    /// Rows are inserted in the order of the ids, which are sorted, so claims do not deadlock. A duplicate sets the last insert id of the
-    /// response. `INSERT IGNORE` would also skip a row for other reasons, and its message would be lost.
-    fn claim(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
-        let consumer = text(consumer.as_str());
-        format!(
-            "INSERT INTO {{messages}} (consumer_name, message_id, claim_token) VALUES {} \
-             ON DUPLICATE KEY UPDATE claim_token = claim_token + 0 * last_insert_id(1)",
-            list(ids.iter().map(|id| format!("({consumer}, {}, {})", text(id.as_str()), self.token)))
-        )
-    }
-
-    fn holds(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
-        format!("{} AND claim_token = {}", of_messages(consumer, ids), self.token)
-    }
-
-    /// Fails with [`OUT_OF_RANGE`](fault::OUT_OF_RANGE) if a claim is missing or commits are not durable, so that a COMMIT in the
-    /// same query does not run.
-    fn proof(self, consumer: &ConsumerName, ids: &[&MessageId], is_durable: &str) -> String {
-        format!(
-            "SELECT ~0 + (count(*) <> {} OR {is_durable} = 0) INTO @aftercommit FROM {{messages}} WHERE {} LIMIT 1",
-            ids.len(),
-            self.holds(consumer, ids)
-        )
-    }
-}
 
 /// The response to a query of several statements.
 struct Response {

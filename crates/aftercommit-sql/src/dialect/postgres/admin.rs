@@ -9,7 +9,7 @@ use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::store::PgInbox;
+use super::inbox::PgInbox;
 use crate::audit::AuditTable;
 use crate::clock::Clock;
 use crate::failures::admin::{AdminDatabase, Syntax};

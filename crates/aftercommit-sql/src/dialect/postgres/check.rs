@@ -6,8 +6,11 @@ use sqlx::postgres::{PgConnection, PgRow};
 use sqlx::{Connection, Row};
 
 use super::options::PgInboxOptions;
-use super::{fault, migrate, outbox};
+use super::outbox::index;
+use super::{fault, migrate};
+use crate::executor::READ_WRITE;
 use crate::names::Tables;
+use crate::server::Feature;
 
 const MIN_VERSION: i32 = 130_000;
 
@@ -21,38 +24,29 @@ const SETTINGS: &str = "SELECT current_setting('server_version_num')::int AS ver
     current_setting('synchronous_commit') AS synchronous_commit, \
     current_setting('synchronous_standby_names') <> '' AS has_standbys";
 
-/// Selects the tables to check.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Feature {
-    Inbox,
-    Outbox,
-    Leases,
-    Retention,
-    Failures,
-}
-
-impl Feature {
-    /// The required privileges, as parallel lists of tables and privileges.
-    fn privileges(self, tables: &Tables) -> (Vec<&str>, Vec<&'static str>) {
-        const ALL: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
-        let privileges: &[(&str, &[&'static str])] = match self {
-            Self::Inbox => &[(&tables.messages, &["SELECT", "INSERT", "DELETE"]), (&tables.attempts, ALL)],
-            Self::Outbox => &[(&tables.events, ALL)],
-            Self::Leases => &[(&tables.leases, ALL)],
-            Self::Failures => {
-                &[(&tables.failures, ALL), (&tables.failure_keys, ALL), (&tables.sequences, &["SELECT"])]
-            }
-            Self::Retention => &[
-                (&tables.retention, &["SELECT", "INSERT", "UPDATE"]),
-                (&tables.leases, &["SELECT", "DELETE"]),
-                (&tables.archive, &["INSERT"]),
-            ],
-        };
-        privileges
-            .iter()
-            .flat_map(|(table, privileges)| privileges.iter().map(|privilege| (*table, *privilege)))
-            .unzip()
-    }
+/// The required privileges, as parallel lists of tables and privileges.
+fn privileges(feature: Feature, tables: &Tables) -> (Vec<&str>, Vec<&'static str>) {
+    let privileges: &[(&str, &[&'static str])] = match feature {
+        Feature::Inbox => {
+            &[(&tables.messages, &["SELECT", "INSERT", "DELETE"]), (&tables.attempts, READ_WRITE)]
+        }
+        Feature::Outbox => &[(&tables.events, READ_WRITE)],
+        Feature::Leases => &[(&tables.leases, READ_WRITE)],
+        Feature::Failures => &[
+            (&tables.failures, READ_WRITE),
+            (&tables.failure_keys, READ_WRITE),
+            (&tables.sequences, &["SELECT"]),
+        ],
+        Feature::Retention => &[
+            (&tables.retention, &["SELECT", "INSERT", "UPDATE"]),
+            (&tables.leases, &["SELECT", "DELETE"]),
+            (&tables.archive, &["INSERT"]),
+        ],
+    };
+    privileges
+        .iter()
+        .flat_map(|(table, privileges)| privileges.iter().map(|privilege| (*table, *privilege)))
+        .unzip()
 }
 
 /// Runs in one transaction, so that a pooler keeps all checks on one server connection.
@@ -68,7 +62,7 @@ pub(super) async fn run(
     let row = sqlx::query(SETTINGS).persistent(false).fetch_one(&mut *conn).await.map_err(failed)?;
     let settings = Settings::read(&row).map_err(failed)?;
     settings.can_write()?;
-    let (names, privileges) = feature.privileges(tables);
+    let (names, privileges) = privileges(feature, tables);
     migrate::check(&mut conn, tables, &names).await?;
     if let Some(missing_privilege) =
         missing_privilege(&mut conn, &names, &privileges).await.map_err(failed)?
@@ -76,7 +70,7 @@ pub(super) async fn run(
         return Err(StoreError::new(Fault::Schema, missing_privilege));
     }
     if matches!(feature, Feature::Outbox) {
-        outbox::index::check(&mut conn, tables).await.map_err(failed)?;
+        index::check(&mut conn, tables).await.map_err(failed)?;
     }
     let unlogged = unlogged(&mut conn, &names).await.map_err(failed)?;
     conn.rollback().await.map_err(failed)?;
@@ -85,7 +79,7 @@ pub(super) async fn run(
         return Ok(());
     }
     let findings: Vec<_> =
-        findings.iter().map(|it| format!("{}: {}; {}", it.place, it.what, it.mend)).collect();
+        findings.iter().map(|it| format!("{}: {}; {}", it.place, it.what, it.fix())).collect();
     let what = format!("commits are not durable: {}", findings.join("; "));
     if options.allow_unsafe_commit {
         tracing::warn!("{what}");

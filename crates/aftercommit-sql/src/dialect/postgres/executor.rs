@@ -4,24 +4,14 @@ use aftercommit_inbox::{InboxStore as _, StoreError};
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 
-use super::check::Feature;
 use super::driver::with_timeout;
 use super::fault;
-use super::prepared::Literal;
+use super::inbox::PgInbox;
 use super::session::PgSession;
-use super::store::PgInbox;
-use crate::clock::Clock;
+use super::syntax::DIALECT;
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
+use crate::server::Feature;
 use crate::session::Phase;
-
-pub(super) const DIALECT: Dialect = Dialect {
-    clock: Clock::POSTGRES,
-    text: |text| Literal::text(text).into_sql(),
-    any_of: Some(|query| format!("= ANY (ARRAY({query}))")),
-    for_update: "FOR UPDATE",
-    for_update_skip_locked: "FOR UPDATE SKIP LOCKED",
-    is_mysql: false,
-};
 
 /// These tables grow from nothing to very many rows of one key faster than their statistics follow, and the statements have indexes
 /// in the order that they need. A discouraged plan node raises the estimated cost, which would turn JIT compilation on.

@@ -6,9 +6,10 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, FromRow};
 
 use super::options::PgInboxOptions;
+use super::outbox::statements::Statements as OutboxStatements;
 use super::protocol::Protocol;
+use super::sequence_sql;
 use super::statements::Statements;
-use super::{outbox, sequences};
 use crate::clock::Clock;
 use crate::lease;
 use crate::names::Tables;
@@ -32,9 +33,9 @@ pub(super) struct Installation {
     pub(super) schema: String,
     pub(super) tables: Tables,
     pub(super) sql: Statements,
-    pub(super) sequences: sequences::Statements,
+    pub(super) sequences: sequence_sql::Statements,
     pub(super) leases: lease::Statements,
-    pub(super) outbox: outbox::Statements,
+    pub(super) outbox: OutboxStatements,
     /// Set by the first session, which asks the server what it supports.
     pub(super) protocol: OnceLock<Arc<Protocol>>,
 }
@@ -45,9 +46,9 @@ impl Installation {
         Arc::new(Self {
             schema: schema.to_owned(),
             sql: Statements::new(options, &tables),
-            sequences: sequences::Statements::new(&tables),
+            sequences: sequence_sql::Statements::new(&tables),
             leases: lease::Statements::new(&Clock::POSTGRES, "$1"),
-            outbox: outbox::Statements::new(options, &tables),
+            outbox: OutboxStatements::new(options, &tables),
             protocol: OnceLock::new(),
             tables,
         })
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_read_as_postgresql_reads_it() {
+    fn search_path_is_parsed_as_postgresql_parses_it() {
         for (path, first) in
             [("Shop, b", "shop"), (r#""$user", "Shop-A""#, "Shop-A"), (r#""""#, "public"), ("", "public")]
         {

@@ -11,13 +11,13 @@ use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgConnection, PgRow};
 
-use super::check::Feature;
+use super::inbox::PgInbox;
 use super::installation::Installation;
 use super::prepared::{Literal, inline};
 use super::session::PgSession;
-use super::store::PgInbox;
 use super::{fault, standalone};
 use crate::lease::{acquisitions, not_held};
+use crate::server::Feature;
 
 fn literals(key: &LeaseKey) -> [Literal; 3] {
     [key.consumer.as_str(), key.id.as_str(), &key.token].map(Literal::text)

@@ -4,8 +4,9 @@ use aftercommit_inbox::{Fault, StoreError};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Row};
 
+use super::fault;
 use super::installation::{INDEPENDENT, Installation};
-use super::{fault, outbox};
+use super::outbox::index;
 use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
 use crate::names::{Tables, quoted};
 
@@ -54,7 +55,7 @@ pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Resul
         apply(&mut transaction, &target.tables, step).await.map_err(failed)?;
     }
     add_tables(&mut transaction, target).await.map_err(failed)?;
-    outbox::index::add(&mut transaction, &target.tables).await.map_err(failed)?;
+    index::add(&mut transaction, &target.tables).await.map_err(failed)?;
     transaction.commit().await.map_err(failed)?;
     for step in steps {
         tracing::info!(version = step.version, name = step.name, "migrated the inbox and outbox tables");

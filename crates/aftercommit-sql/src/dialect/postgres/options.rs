@@ -4,7 +4,7 @@ use aftercommit_core::ConfigError;
 
 use crate::names::Name;
 use crate::timeout::checked;
-use crate::url::MIN_POOL_SIZE;
+use crate::url::server::MIN_POOL_SIZE;
 
 /// Options for a [`PgInbox`](crate::PgInbox).
 ///
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_limit_at_all_is_refused() {
+    fn zero_and_unbounded_timeouts_are_refused() {
         let options = PgInboxOptions::default;
         options().statement_timeout(Duration::from_micros(999)).unwrap_err();
         options().lock_timeout(Duration::ZERO).unwrap_err();

@@ -3,10 +3,11 @@
 mod admin;
 mod append;
 mod claim;
+mod claim_sql;
 pub(super) mod index;
 mod prune_hint;
 mod row;
-mod statements;
+pub(super) mod statements;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -20,16 +21,15 @@ use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
 use time::OffsetDateTime;
 
-use super::check::Feature;
+use super::inbox::PgInbox;
 use super::options::PgOutboxOptions;
-use super::store::PgInbox;
 use super::{fault, standalone};
 use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
+use crate::server::Feature;
 use append::Producer;
 use prune_hint::PruneHint;
-pub(super) use statements::Statements;
 
 /// A transactional outbox in PostgreSQL. Cheap to clone.
 ///

@@ -85,7 +85,7 @@ mod tests {
     use crate::names::Name;
 
     #[test]
-    fn an_argument_cannot_end_its_quotes() {
+    fn argument_cannot_escape_its_quotes() {
         assert_eq!(Literal::text("order-1.a_B:2").0, "'order-1.a_B:2'");
         for (text, hex) in [("a'", "6127"), ("\\", "5c"), ("é", "c3a9"), ("$2", "2432"), ("\n", "0a")] {
             assert_eq!(Literal::text(text).0, format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_is_executed_by_name_or_sent_in_full() {
+    fn statement_is_executed_by_name_or_sent_in_full() {
         let statement = Prepared::new("p", "SELECT $1, $2 FROM {messages}".to_owned());
         let arguments = ["a", "b"].map(Literal::text);
         assert_eq!(statement.execute(&arguments), "EXECUTE p('a', 'b')");

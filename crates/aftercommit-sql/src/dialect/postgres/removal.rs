@@ -1,8 +1,8 @@
 //! The query that deletes handled messages from the failure table, in their handler's transaction.
 
-use super::executor::DIALECT;
 use super::prepared::{Literal, Prepared};
 use super::proof::MARKER;
+use super::syntax::DIALECT;
 use crate::failures::storing;
 use crate::names::Tables;
 

@@ -12,11 +12,11 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, FromRow};
 use time::OffsetDateTime;
 
-use super::check::Feature;
+use super::inbox::PgInbox;
 use super::standalone;
-use super::store::PgInbox;
 use crate::clock::Clock;
 use crate::retention::{self, PRUNED_THROUGH};
+use crate::server::Feature;
 
 /// The maximum number of records that one transaction deletes.
 const BATCH: i64 = 1000;

@@ -1,5 +1,6 @@
 mod commit;
 mod failures;
+mod lookup;
 mod replication;
 mod role;
 
@@ -17,16 +18,17 @@ use sqlx::{AssertSqlSafe, Connection as _, SqlStr};
 use sqlx_core::transaction::TransactionManager;
 
 use super::driver::{self, roll_back, with_timeout};
+use super::fault;
+use super::inbox::Shared;
 use super::installation::Installation;
-use super::prepared::{Literal, inline};
+use super::prepared::Literal;
 use super::proof::{self, Claims};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::removal::Preparation;
-use super::store::Shared;
 use super::time_settings::TimeSettings;
-use super::{fault, standalone};
 use crate::counters::{self, Counters as _, Update};
 use crate::names::shared_sql;
+use crate::server::session_expiry;
 use crate::session::{IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to_savepoint};
 
 /// A [`Session`] on one PostgreSQL connection.
@@ -67,9 +69,7 @@ impl PgSession {
         time_settings: TimeSettings,
         role: String,
     ) -> Self {
-        // sqlx does not expose a connection's age, so the session lasts only a small part of the lifetime.
-        let lifetime = shared.pool.options().get_max_lifetime();
-        let expires_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime / 10));
+        let expires_at = session_expiry(&shared.pool);
         Self {
             conn: Some(conn),
             shared,
@@ -367,16 +367,7 @@ impl Session for PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        const CALL: &str = "looking up inbox records";
-        const SQL: &str =
-            "SELECT message_id FROM {messages} WHERE consumer_name = $1 AND message_id = ANY ($2)";
-        let arguments = [Literal::text(consumer.as_str()), Literal::array(&texts(ids))];
-        let sql = inline(SQL, &self.installed.tables, &arguments);
-        let found: Vec<(String,)> = standalone::decode(CALL, &standalone::script(self, CALL, &sql).await?)?;
-        if !found.is_empty() {
-            self.confirm_duplicate("").await?;
-        }
-        Ok(claim_results(ids, found.into_iter().map(|(id,)| id).collect()))
+        self.look_up(consumer, ids).await
     }
 
     async fn record_failure(

@@ -1,10 +1,9 @@
+//! Opening and migrating an inbox, and its `InboxStore`.
+
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Finding};
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -12,8 +11,8 @@ use sqlx::postgres::{PgConnection, PgPool, Postgres};
 use sqlx::{AssertSqlSafe, Connection};
 use time::OffsetDateTime;
 
-use super::check::Feature;
 use super::driver::with_timeout;
+use super::inbox::{PgInbox, Shared};
 use super::installation::{Installation, Location, locate};
 use super::options::PgInboxOptions;
 use super::outbox::PgOutbox;
@@ -23,38 +22,10 @@ use super::servers::{self, Servers, address};
 use super::session::PgSession;
 use super::time_settings::{TimeSettings, TimeSettingsCache};
 use super::{check, fault, migrate, pooler};
-use crate::control::ControlTables;
-use crate::failures::FailureTables;
-use crate::failures::admin::Admin;
+use crate::dialect::forwarding::optional_stores;
 use crate::fault::classify_chain;
-use crate::progress::ProgressTables;
+use crate::server::{self, Feature};
 use crate::url::PgUrl;
-
-/// A transactional inbox in PostgreSQL. Cheap to clone.
-///
-/// ```no_run
-/// use aftercommit_sql::{PgInbox, PgInboxOptions};
-///
-/// # async fn example() -> Result<(), aftercommit_core::BoxError> {
-/// let options = PgInboxOptions::default().schema("billing")?;
-/// let inbox = PgInbox::connect_with("postgres://app@localhost/shop", options).await?;
-/// inbox.migrate().await?;
-/// let outbox = inbox.outbox(); // for handlers that publish events
-/// # Ok(()) }
-/// ```
-#[derive(Clone)]
-pub struct PgInbox(Arc<Shared>);
-
-pub(super) struct Shared {
-    pub(super) pool: PgPool,
-    pub(super) options: PgInboxOptions,
-    /// `None` for a pool that the application opened.
-    servers: Option<Servers>,
-    /// `None` unless the options ask for the server's settings.
-    time_settings: Option<TimeSettingsCache>,
-    /// Set from the options, or when the tables are first found.
-    installation: OnceLock<Arc<Installation>>,
-}
 
 impl PgInbox {
     /// Creates an inbox on an existing pool, which needs at least one connection per lane plus two.
@@ -333,8 +304,7 @@ impl InboxStore for PgInbox {
     }
 
     fn max_sessions(&self) -> usize {
-        let connections = usize::try_from(self.0.pool.options().get_max_connections()).unwrap_or(usize::MAX);
-        connections.saturating_sub(2).max(1)
+        server::max_sessions(&self.0.pool)
     }
 
     async fn check(&self) -> Result<(), StoreError> {
@@ -368,21 +338,7 @@ impl InboxStore for PgInbox {
         classify_chain(error, fault::of_handler)
     }
 
-    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
-        Some(Arc::new(FailureTables(Box::new(self.clone()))))
-    }
-
-    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
-        Some(Arc::new(Admin(Box::new(self.clone()))))
-    }
-
-    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
-        Some(Arc::new(ControlTables(Box::new(self.clone()))))
-    }
-
-    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
-        Some(Arc::new(ProgressTables(Box::new(self.clone()))))
-    }
+    optional_stores!();
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
         // The order makes the planner use the primary key instead of scanning other consumers' records.
@@ -401,12 +357,5 @@ impl InboxStore for PgInbox {
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
         self.newest_pruned(consumer).await
-    }
-}
-
-impl std::fmt::Debug for PgInbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Omits the pool, whose connect options contain the password.
-        f.debug_struct("PgInbox").field("options", &self.0.options).finish_non_exhaustive()
     }
 }

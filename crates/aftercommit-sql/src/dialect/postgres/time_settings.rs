@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_cannot_end_its_quotes() {
+    fn value_cannot_escape_its_quotes() {
         assert_eq!(quoted("German, DMY"), "E'German, DMY'");
         assert_eq!(quoted(r"<a\'b>-2"), r"E'<a\\''b>-2'");
     }

@@ -9,7 +9,7 @@ use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::store::SqliteInbox;
+use super::inbox::SqliteInbox;
 use crate::audit::AuditTable;
 use crate::clock::Clock;
 use crate::failures::admin::{AdminDatabase, Syntax};

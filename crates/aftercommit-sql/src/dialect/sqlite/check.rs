@@ -7,10 +7,11 @@ use aftercommit_inbox::{Fault, StoreError};
 use sqlx::AssertSqlSafe;
 use sqlx::sqlite::SqliteConnection;
 
+use super::file::database_path;
+use super::inbox::Shared;
 use super::options::SqliteInboxOptions;
-use super::store::Shared;
 use super::write_lock::WriteLock;
-use super::{fault, migrate, store};
+use super::{fault, migrate};
 
 /// `PRAGMA synchronous`.
 const FULL: i64 = 2;
@@ -46,7 +47,7 @@ pub(super) async fn version(conn: &mut SqliteConnection) -> Result<String, sqlx:
 }
 
 async fn unsafe_setting(conn: &mut SqliteConnection) -> Result<Option<String>, sqlx::Error> {
-    if store::file(conn).await?.is_none() {
+    if database_path(conn).await?.is_none() {
         return Ok(Some("the database is in memory; use a file".to_owned()));
     }
     let journal: String = sqlx::query_scalar("PRAGMA journal_mode").fetch_one(&mut *conn).await?;

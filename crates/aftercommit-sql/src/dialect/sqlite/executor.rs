@@ -5,8 +5,8 @@ use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::fault;
+use super::inbox::SqliteInbox;
 use super::session::SqliteSession;
-use super::store::SqliteInbox;
 use crate::clock::Clock;
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
 use crate::session::Phase;

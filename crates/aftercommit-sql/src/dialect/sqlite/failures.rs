@@ -1,35 +1,17 @@
 //! `FailureSession` for SQLite.
 
-use aftercommit_inbox::failures::{FailureSession, KeyId, Record, Scope, Transition};
 use aftercommit_inbox::{Session as _, StoreError};
-use async_trait::async_trait;
 
 use super::session::SqliteSession;
+use crate::dialect::forwarding::impl_failure_session;
 use crate::executor::Executor as _;
 use crate::failures::storing;
 use crate::session::Phase;
 
-#[async_trait]
-impl FailureSession for SqliteSession {
-    async fn store(
-        &mut self,
-        scope: &Scope,
-        record: &Record,
-        row: Option<i64>,
-        transition: &Transition,
-    ) -> Result<(), StoreError> {
-        storing::store(self, scope, record, row, transition).await
-    }
+impl_failure_session!(SqliteSession);
 
-    async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError> {
-        storing::blocked(self, scope, keys).await
-    }
-
-    async fn append(&mut self, scope: &Scope, records: &[Record]) -> Result<bool, StoreError> {
-        storing::append(self, scope, records).await
-    }
-
-    async fn remove(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
+impl SqliteSession {
+    async fn remove_rows(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
         const CALL: &str = "removing handled messages from the failure table";
         self.phase.expect(&[Phase::Open], CALL)?;
         self.between_handlers().await?;

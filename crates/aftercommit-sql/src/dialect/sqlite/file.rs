@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use aftercommit_inbox::{Fault, StoreError};
+use sqlx::Row as _;
+use sqlx::sqlite::SqliteConnection;
 
 use super::write_lock::{WriteLock, write_lock};
 
@@ -43,6 +45,14 @@ impl DatabaseFile {
     pub(super) fn expect_unchanged(&self, call: &'static str) -> Result<(), StoreError> {
         if self.is_unchanged() { Ok(()) } else { Err(self.changed_error(Fault::Unavailable, call)) }
     }
+}
+
+/// Returns the database's path, or `None` if it is in memory.
+pub(super) async fn database_path(conn: &mut SqliteConnection) -> Result<Option<PathBuf>, sqlx::Error> {
+    let row =
+        sqlx::query("SELECT file FROM pragma_database_list WHERE name = 'main'").fetch_one(conn).await?;
+    let file: Option<String> = row.try_get(0)?;
+    Ok(file.filter(|file| !file.is_empty()).map(PathBuf::from))
 }
 
 /// Device and inode.

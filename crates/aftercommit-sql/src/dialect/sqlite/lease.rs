@@ -7,9 +7,10 @@ use aftercommit_inbox::{InboxStore as _, LeaseStore, StoreError};
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
+use super::inbox::SqliteInbox;
 use super::session::SqliteSession;
 use super::standalone;
-use super::store::{SqliteInbox, SqliteQuery};
+use super::store::SqliteQuery;
 use crate::lease::{acquisitions, not_held};
 
 impl SqliteInbox {

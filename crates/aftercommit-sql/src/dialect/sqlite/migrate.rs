@@ -8,7 +8,7 @@ use sqlx::{AssertSqlSafe, Connection};
 
 use super::fault;
 use super::options::SqliteInboxOptions;
-use super::sequences::ADVANCE;
+use super::sequence_sql::ADVANCE;
 use super::statements::{self, BEGIN};
 use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
 

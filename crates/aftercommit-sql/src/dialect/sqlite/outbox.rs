@@ -3,6 +3,7 @@
 mod admin;
 mod append;
 mod claim;
+mod claim_sql;
 mod row;
 mod statements;
 
@@ -18,8 +19,8 @@ use serde_json::{Value, json};
 use sqlx::query::Query;
 use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, SqliteRow};
 
+use super::inbox::SqliteInbox;
 use super::options::SqliteOutboxOptions;
-use super::store::SqliteInbox;
 use super::{fault, standalone};
 use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::row::UnsentUpdate;

@@ -9,8 +9,9 @@ use aftercommit_inbox::{InboxStore as _, RetentionStore, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
+use super::inbox::SqliteInbox;
 use super::standalone;
-use super::store::{SqliteInbox, SqliteQuery};
+use super::store::SqliteQuery;
 use crate::clock::Clock;
 use crate::retention::{self, PRUNED_THROUGH};
 

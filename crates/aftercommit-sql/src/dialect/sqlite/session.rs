@@ -14,8 +14,8 @@ use tokio::sync::OwnedMutexGuard;
 use super::fault;
 use super::file::DatabaseFile;
 use super::hooks::Hooks;
+use super::inbox::Shared;
 use super::statements::BEGIN;
-use super::store::Shared;
 use crate::counters::{self, Counters as _, Update};
 use crate::session::{
     IN_SAVEPOINT, IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to, roll_back_to_savepoint,

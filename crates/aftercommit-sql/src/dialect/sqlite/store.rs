@@ -1,12 +1,11 @@
+//! Opening and migrating an inbox, and its `InboxStore`.
+
 use std::error::Error;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::sqlite::version_finding;
 use aftercommit_core::{BoxFuture, ConsumerName, Finding};
-use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
-use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -14,67 +13,28 @@ use sqlx::query::Query;
 use sqlx::sqlite::{
     Sqlite, SqliteArguments, SqliteConnectOptions, SqliteConnection, SqlitePool, SqlitePoolOptions, SqliteRow,
 };
-use sqlx::{AssertSqlSafe, FromRow, Row};
+use sqlx::{AssertSqlSafe, FromRow};
 use time::OffsetDateTime;
 
-use super::file::DatabaseFile;
+use super::file::{DatabaseFile, database_path};
 use super::hooks::Hooks;
+use super::inbox::{Shared, SqliteInbox};
 use super::options::SqliteInboxOptions;
 use super::outbox::SqliteOutbox;
 use super::session::SqliteSession;
 use super::statements::Statements;
-use super::{check, fault, migrate, sequences};
+use super::{check, fault, migrate, sequence_sql};
 use crate::clock::Clock;
-use crate::control::ControlTables;
-use crate::failures::FailureTables;
-use crate::failures::admin::Admin;
+use crate::dialect::forwarding::optional_stores;
 use crate::fault::classify_chain;
 use crate::lease;
 use crate::migration::missing_table;
 use crate::names::Tables;
-use crate::progress::ProgressTables;
 
 /// Each consumer keeps one connection, and a writer keeps one while it waits for the write lock.
 const POOL_SIZE: u32 = 10;
 
 pub(super) type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
-
-/// A transactional inbox in an SQLite file. Cheap to clone.
-///
-/// All stores that one process opens on a file share a write lock, so their transactions run one at a time.
-///
-/// ```no_run
-/// use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
-///
-/// # async fn example() -> Result<(), aftercommit_core::BoxError> {
-/// let inbox = SqliteInbox::open("shop.db", SqliteInboxOptions::default()).await?;
-/// inbox.migrate().await?;
-/// let outbox = inbox.outbox(); // for handlers that publish events
-/// # Ok(()) }
-/// ```
-#[derive(Clone)]
-pub struct SqliteInbox(Arc<Shared>);
-
-pub(super) struct Shared {
-    pool: SqlitePool,
-    pub(super) options: SqliteInboxOptions,
-    pub(super) sql: Statements,
-    sequences: sequences::Statements,
-    leases: lease::Statements,
-    pub(super) tables: Tables,
-    db_file: OnceLock<Arc<DatabaseFile>>,
-}
-
-impl Shared {
-    /// The pool's file, for error messages.
-    pub(super) fn file(&self) -> PathBuf {
-        self.pool.connect_options().get_filename().to_owned()
-    }
-
-    fn unavailable(&self, call: &'static str, source: sqlx::Error) -> StoreError {
-        fault::error(&self.file(), Fault::Unavailable, call, source)
-    }
-}
 
 impl SqliteInbox {
     /// Opens or creates a database file, in WAL mode and synced at every commit.
@@ -133,7 +93,7 @@ impl SqliteInbox {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(pool: SqlitePool, options: SqliteInboxOptions) -> Self {
-        let (sql, sequences) = (Statements::new(&options), sequences::Statements::new(&options));
+        let (sql, sequences) = (Statements::new(&options), sequence_sql::Statements::new(&options));
         let (leases, tables) = (lease::Statements::new(&Clock::SQLITE, "(0, $1, $2, $3)"), options.tables());
         Self(Arc::new(Shared { pool, options, sql, sequences, leases, tables, db_file: OnceLock::new() }))
     }
@@ -253,7 +213,7 @@ impl SqliteInbox {
         &self.0.options
     }
 
-    pub(super) fn sequences(&self) -> &sequences::Statements {
+    pub(super) fn sequences(&self) -> &sequence_sql::Statements {
         &self.0.sequences
     }
 
@@ -275,18 +235,11 @@ impl SqliteInbox {
         if let Some(known) = self.0.db_file.get() {
             return Ok(Arc::clone(known));
         }
-        let file =
-            file(conn).await.map_err(|source| self.0.unavailable("reading the database's path", source))?;
+        let file = database_path(conn)
+            .await
+            .map_err(|source| self.0.unavailable("reading the database's path", source))?;
         Ok(Arc::clone(self.0.db_file.get_or_init(|| Arc::new(DatabaseFile::new(file)))))
     }
-}
-
-/// Returns the database's path, or `None` if it is in memory.
-pub(super) async fn file(conn: &mut SqliteConnection) -> Result<Option<PathBuf>, sqlx::Error> {
-    let row =
-        sqlx::query("SELECT file FROM pragma_database_list WHERE name = 'main'").fetch_one(conn).await?;
-    let file: Option<String> = row.try_get(0)?;
-    Ok(file.filter(|file| !file.is_empty()).map(PathBuf::from))
 }
 
 #[async_trait]
@@ -321,21 +274,7 @@ impl InboxStore for SqliteInbox {
         classify_chain(error, fault::of_handler)
     }
 
-    fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {
-        Some(Arc::new(FailureTables(Box::new(self.clone()))))
-    }
-
-    fn failure_admin(&self) -> Option<Arc<dyn FailureAdmin>> {
-        Some(Arc::new(Admin(Box::new(self.clone()))))
-    }
-
-    fn consumer_control(&self) -> Option<Arc<dyn ConsumerControl>> {
-        Some(Arc::new(ControlTables(Box::new(self.clone()))))
-    }
-
-    fn progress_store(&self) -> Option<Arc<dyn ProgressStore>> {
-        Some(Arc::new(ProgressTables(Box::new(self.clone()))))
-    }
+    optional_stores!();
 
     async fn is_empty_for(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
         let sql = self
@@ -345,18 +284,10 @@ impl InboxStore for SqliteInbox {
             .sql("SELECT NOT EXISTS (SELECT 1 FROM {messages} WHERE consumer_name = ?1)");
         let found =
             sqlx::query_scalar(sql).bind(consumer.as_str()).fetch_one(&mut *self.acquire().await?).await;
-        found.map_err(|source| {
-            fault::error(&self.0.file(), fault::of_own(&source), "reading the inbox", source)
-        })
+        found.map_err(|source| self.error("reading the inbox", source))
     }
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
         self.newest_pruned(consumer).await
-    }
-}
-
-impl std::fmt::Debug for SqliteInbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SqliteInbox").field("options", &self.0.options).finish_non_exhaustive()
     }
 }

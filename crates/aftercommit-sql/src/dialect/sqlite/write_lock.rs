@@ -33,9 +33,9 @@ mod tests {
 
     #[test]
     fn all_paths_of_a_file_share_one_lock() {
-        let here = write_lock(Path::new("Cargo.toml"));
-        let there = write_lock(Path::new("./src/../Cargo.toml"));
-        assert!(Arc::ptr_eq(&here, &there));
-        assert!(!Arc::ptr_eq(&here, &write_lock(Path::new("src/lib.rs"))));
+        let direct = write_lock(Path::new("Cargo.toml"));
+        let indirect = write_lock(Path::new("./src/../Cargo.toml"));
+        assert!(Arc::ptr_eq(&direct, &indirect));
+        assert!(!Arc::ptr_eq(&direct, &write_lock(Path::new("src/lib.rs"))));
     }
 }

@@ -7,10 +7,11 @@ use aftercommit_inbox::failures::admin::{HistoryItem, Span};
 use aftercommit_inbox::failures::{KeyId, Record, Scope, State, cause};
 use aftercommit_inbox::letters::Letter;
 
-use super::{AdminDatabase, conditions, rows};
+use super::database::AdminDatabase;
+use super::{conditions, rows};
 use crate::executor::{Dialect, Durability, Executor, Row, Value, list, or_null};
+use crate::failures::keys::{delete_empty_keys, key_ids};
 use crate::failures::storing::Columns;
-use crate::failures::{delete_empty_keys, key_ids};
 
 /// The migration starts the ids above this. Imports subtract it, so that they precede the other rows and no id is reused.
 const IMPORT_OFFSET: i64 = 1_000_000_000_000;

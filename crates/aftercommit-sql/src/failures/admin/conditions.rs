@@ -3,7 +3,7 @@
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::{Query, Span};
 
-use super::AdminDatabase;
+use super::database::AdminDatabase;
 use crate::executor::Dialect;
 
 /// The time by which lists are sorted, as the indexes have it.

@@ -11,7 +11,8 @@ use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::{Cursor, Query};
 use aftercommit_inbox::failures::{State, may_contain};
 
-use super::{Admin, AdminDatabase, conditions};
+use super::conditions;
+use super::database::{Admin, AdminDatabase};
 use crate::executor::{Row, list};
 
 /// The columns of a group's name, which tabs separate. The migration has the same expressions.

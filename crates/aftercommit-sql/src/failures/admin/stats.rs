@@ -3,8 +3,9 @@
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::{Backlog, Cause, Matches, Query, Span, Stats};
 
+use super::conditions;
+use super::database::Admin;
 use super::rows::text;
-use super::{Admin, conditions};
 use crate::executor::{Row, list};
 
 pub(super) async fn matches(admin: &Admin, query: &Query) -> Result<Matches, StoreError> {

@@ -9,10 +9,10 @@ use aftercommit_core::settings::unknown_key;
 use sqlx::postgres::PgConnectOptions;
 use sqlx_core::Url;
 
+use super::parsed::{PgUrl, invalid};
 use super::tls::Tls;
-use super::{PgUrl, invalid};
 use crate::names::Name;
-use crate::url::MIN_POOL_SIZE;
+use crate::url::server::MIN_POOL_SIZE;
 
 /// The keys that sqlx supports, besides `options[NAME]`.
 pub(super) const DRIVER: [&str; 18] = [

@@ -1,7 +1,9 @@
+use std::time::Duration;
+
 use super::*;
 
 #[test]
-fn every_key_of_the_driver_is_known_and_no_other() {
+fn driver_keys_are_accepted_and_unknown_keys_are_rejected() {
     let values = "sslmode=require&ssl-mode=disable&sslrootcert=a&ssl-root-cert=a&ssl-ca=a&sslcert=a&ssl-cert=a\
             &sslkey=a&ssl-key=a&statement-cache-capacity=1&host=h&hostaddr=127.0.0.1&port=1&dbname=d&user=u&password=p\
             &application_name=a&options=-c%20a%3Db&options[search_path]=x";
@@ -22,7 +24,7 @@ fn every_key_of_the_driver_is_known_and_no_other() {
 
 /// Goes through sqlx, so that a change in its keys shows up here.
 #[test]
-fn a_value_that_is_not_understood_names_its_key() {
+fn invalid_value_error_names_its_key() {
     for key in [
         "sslmode",
         "statement-cache-capacity",
@@ -38,7 +40,7 @@ fn a_value_that_is_not_understood_names_its_key() {
 }
 
 #[test]
-fn a_password_that_is_not_encoded_is_explained_and_not_shown() {
+fn unencoded_password_error_explains_the_fix_and_omits_the_password() {
     for password in ["sec/ret", "1/sec@ret", "sec?ret", "1?ret", "sec#ret", "1#ret", "sec/r@t", "%ff"] {
         let text = postgres_server(&format!("postgres://u:{password}@h/d")).unwrap_err().to_string();
         assert!(text.contains("%2F") && text.contains("%40"), "{password}: {text}");
@@ -81,7 +83,7 @@ fn hosts_are_read_as_libpq_reads_them() {
 }
 
 #[test]
-fn a_demand_for_tls_is_never_weakened() {
+fn tls_requirement_is_never_weakened() {
     for (query, mode, warning) in [
         ("sslmode=require&channel_binding=require", "VerifyFull", Some("channel binding")),
         ("sslmode=verify-full&channel_binding=require", "VerifyFull", None),

@@ -3,7 +3,7 @@
 use aftercommit_core::ConfigError;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 
-use super::invalid;
+use super::parsed::invalid;
 
 #[derive(Default)]
 pub(super) struct Tls {

@@ -2,17 +2,16 @@
 
 use aftercommit_core::{Fault, Message, StoreError};
 use aftercommit_inbox::InboxStore as _;
-use aftercommit_outbox::OutboxAdmin;
-use aftercommit_outbox::admin::{Batch, Entry, Filter, Group};
-use async_trait::async_trait;
+use aftercommit_outbox::admin::{Batch, Entry, Group};
 use sqlx::QueryBuilder;
 use sqlx::mysql::{MySql, MySqlRow};
 
-use super::super::executor::{self, NOW, text};
 use super::super::fault;
+use super::super::syntax::{self, NOW, text};
 use super::MySqlOutbox;
+use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Durability, Executor as _, list};
-use crate::outbox_admin::{Action, Dialect, Statement, group, row_limit};
+use crate::outbox_admin::{Action, Dialect, Statement, group};
 use crate::outbox_row::{EventRow as _, claimed, entry};
 
 const DIALECT: Dialect = Dialect {
@@ -33,6 +32,8 @@ fn decode<T>(call: &'static str, rows: &[MySqlRow], read: Read<T>) -> Result<Vec
         .map_err(|source| fault::with_fault(Fault::Schema, call, source))
 }
 
+impl_outbox_admin!(MySqlOutbox, entry, with_message, counts);
+
 impl MySqlOutbox {
     fn statement(&self) -> Statement<'_, MySql> {
         Statement::new(&self.inbox.0.tables, &DIALECT)
@@ -41,9 +42,10 @@ impl MySqlOutbox {
     async fn fetch<T>(
         &self,
         call: &'static str,
-        mut query: QueryBuilder<MySql>,
+        compose: impl FnOnce(Statement<'_, MySql>) -> QueryBuilder<MySql> + Send,
         read: Read<T>,
     ) -> Result<Vec<T>, StoreError> {
+        let mut query = compose(self.statement());
         let mut session = self.inbox.open().await?;
         let rows = session.write_query(call, query.build()).await?;
         session.commit(call, Durability::Unsynced).await?;
@@ -63,7 +65,7 @@ impl MySqlOutbox {
             .statement()
             .entries(&format!("event_id IN ({})", list(&ids)), action == Action::Retry && !batch.dry_run);
         if action == Action::Discard && !batch.dry_run {
-            sql = format!("{sql}; {}", executor::DIALECT.delete("{events}", "by_id", "event_id", ids));
+            sql = format!("{sql}; {}", syntax::DIALECT.delete("{events}", "by_id", "event_id", ids));
         }
         let mut changed = decode(call, &session.write_and_commit(call, &sql).await?, entry)?;
         changed.sort_unstable_by_key(|entry| entry.position);
@@ -71,36 +73,10 @@ impl MySqlOutbox {
     }
 }
 
-#[async_trait]
-impl OutboxAdmin for MySqlOutbox {
-    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        self.fetch("listing events", self.statement().list(filter, row_limit(limit)), entry).await
-    }
+fn with_message(row: &MySqlRow) -> Result<(Entry, Message), sqlx::Error> {
+    Ok((entry(row)?, claimed(row)?.1.outgoing().message))
+}
 
-    async fn list_scheduled(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        self.fetch(
-            "listing scheduled events",
-            self.statement().list_scheduled(filter, row_limit(limit)),
-            entry,
-        )
-        .await
-    }
-
-    async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
-        let with_message = |row: &MySqlRow| Ok((entry(row)?, claimed(row)?.1.outgoing().message));
-        Ok(self.fetch("reading an event", self.statement().show(id), with_message).await?.pop())
-    }
-
-    async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("retrying events", Action::Retry, batch).await
-    }
-
-    async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("discarding events", Action::Discard, batch).await
-    }
-
-    async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
-        let read = |row: &MySqlRow| group(row, row.text("destination")?.unwrap_or_default());
-        self.fetch("counting events", self.statement().stats(filter), read).await
-    }
+fn counts(row: &MySqlRow) -> Result<Group, sqlx::Error> {
+    group(row, row.text("destination")?.unwrap_or_default())
 }

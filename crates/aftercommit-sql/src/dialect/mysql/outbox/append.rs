@@ -10,7 +10,8 @@ use aftercommit_outbox::{Cancellation, Event};
 use sqlx::mysql::MySqlConnection;
 use sqlx::{AssertSqlSafe, Connection as _};
 
-use super::super::executor::{NO_OP, decode, fetch, text};
+use super::super::driver::{decode, fetch};
+use super::super::syntax::{NO_OP, text};
 use super::super::{fault, packet};
 use super::MySqlOutbox;
 use crate::executor::{Row, list};

@@ -13,9 +13,9 @@ use async_trait::async_trait;
 use sqlx::mysql::MySqlRow;
 use time::OffsetDateTime;
 
-use super::super::executor::{DIALECT, NO_OP, NOW, text};
 use super::super::fault;
 use super::super::session::MySqlSession;
+use super::super::syntax::{DIALECT, NO_OP, NOW, text};
 use super::{DUE, MySqlOutbox};
 use crate::executor::{Executor as _, Row, list};
 use crate::outbox_claim::{Cursor, Found, ScanHint, Window, WindowStore};

@@ -1,15 +1,14 @@
 //! `OutboxAdmin` for PostgreSQL.
 
 use aftercommit_core::{Destination, Fault, Message, StoreError};
-use aftercommit_outbox::OutboxAdmin;
-use aftercommit_outbox::admin::{Batch, Entry, Filter, Group, Status};
-use async_trait::async_trait;
+use aftercommit_outbox::admin::{Batch, Entry, Group, Status};
 use sqlx::postgres::{PgRow, Postgres};
 use sqlx::{QueryBuilder, Row};
 
 use super::super::fault;
 use super::{PgOutbox, row};
-use crate::outbox_admin::{Action, Dialect, Statement, group, row_limit};
+use crate::dialect::forwarding::impl_outbox_admin;
+use crate::outbox_admin::{Action, Dialect, Statement, group};
 
 /// `ARRAY` evaluates the subquery once, up front, so that no more rows are locked than its limit.
 const IN_SUBQUERY: (&str, &str) = ("= ANY (ARRAY(", "))");
@@ -22,6 +21,8 @@ const DIALECT: Dialect = Dialect {
     text: "text",
     lock: " FOR UPDATE SKIP LOCKED",
 };
+
+impl_outbox_admin!(PgOutbox, entry, with_message, counts);
 
 impl PgOutbox {
     /// Runs the statement that `compose` builds, and decodes each row.
@@ -51,38 +52,12 @@ impl PgOutbox {
     }
 }
 
-#[async_trait]
-impl OutboxAdmin for PgOutbox {
-    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        self.fetch("listing events", |statement| statement.list(filter, row_limit(limit)), entry).await
-    }
+fn with_message(row: &PgRow) -> Result<(Entry, Message), sqlx::Error> {
+    Ok((entry(row)?, row::read(row)?.outgoing().message))
+}
 
-    async fn list_scheduled(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        self.fetch(
-            "listing scheduled events",
-            |statement| statement.list_scheduled(filter, row_limit(limit)),
-            entry,
-        )
-        .await
-    }
-
-    async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
-        let with_message = |row: &PgRow| Ok((entry(row)?, row::read(row)?.outgoing().message));
-        Ok(self.fetch("reading an event", |statement| statement.show(id), with_message).await?.pop())
-    }
-
-    async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("retrying events", Action::Retry, batch).await
-    }
-
-    async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("discarding events", Action::Discard, batch).await
-    }
-
-    async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
-        let read = |row: &PgRow| group(row, row.try_get(0)?);
-        self.fetch("counting events", |statement| statement.stats(filter), read).await
-    }
+fn counts(row: &PgRow) -> Result<Group, sqlx::Error> {
+    group(row, row.try_get(0)?)
 }
 
 fn entry(row: &PgRow) -> Result<Entry, sqlx::Error> {

@@ -12,8 +12,8 @@ use sqlx_core::transaction::TransactionManager;
 use time::OffsetDateTime;
 
 use super::super::fault;
+use super::super::inbox::PgInbox;
 use super::super::installation::Installation;
-use super::super::store::PgInbox;
 use crate::encode::{encode_headers, encode_not_before};
 use crate::row::not_in_transaction;
 use crate::scheduler::{missed, require_unused};

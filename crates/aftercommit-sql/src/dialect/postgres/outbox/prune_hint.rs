@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prune_resumes_and_periodically_restarts() {
+    fn prune_resumes_and_periodically_restarts() {
         let (hint, started, time) = (PruneHint::default(), Instant::now(), OffsetDateTime::UNIX_EPOCH);
         assert_eq!(hint.since(started), None);
         hint.record(None);

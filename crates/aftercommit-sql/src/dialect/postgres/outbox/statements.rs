@@ -5,7 +5,7 @@ use sqlx::SqlStr;
 use super::super::options::PgInboxOptions;
 use super::super::prepared::Literal;
 use super::super::statements::{begin_durable, begin_unsynced};
-use super::claim;
+use super::claim_sql;
 use crate::names::{Tables, shared_sql};
 
 pub(in super::super) struct Statements {
@@ -97,7 +97,7 @@ impl Statements {
                 "(SELECT pg_try_advisory_xact_lock(hashtextextended({}, 0)))",
                 Literal::text(&format!("aftercommit {}", tables.scheduled)).into_sql()
             ),
-            claim: sql(&claim::template()),
+            claim: sql(&claim_sql::template()),
             renew: sql(RENEW),
             complete: sql(COMPLETE),
             put_back: sql(PUT_BACK),

@@ -1,38 +1,19 @@
 //! `FailureSession` for PostgreSQL.
 
-use aftercommit_inbox::failures::{FailureSession, KeyId, Record, Scope, Transition};
 use aftercommit_inbox::{Fault, StoreError};
-use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, Row as _};
 
 use super::PgSession;
+use crate::dialect::forwarding::impl_failure_session;
 use crate::dialect::postgres::driver::with_timeout;
 use crate::dialect::postgres::proof;
 use crate::dialect::postgres::removal::Preparation;
-use crate::failures::storing;
 use crate::session::{NestingChecks as _, Phase};
 
-#[async_trait]
-impl FailureSession for PgSession {
-    async fn store(
-        &mut self,
-        scope: &Scope,
-        record: &Record,
-        row: Option<i64>,
-        transition: &Transition,
-    ) -> Result<(), StoreError> {
-        storing::store(self, scope, record, row, transition).await
-    }
+impl_failure_session!(PgSession);
 
-    async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError> {
-        storing::blocked(self, scope, keys).await
-    }
-
-    async fn append(&mut self, scope: &Scope, records: &[Record]) -> Result<bool, StoreError> {
-        storing::append(self, scope, records).await
-    }
-
-    async fn remove(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
+impl PgSession {
+    async fn remove_rows(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError> {
         const CALL: &str = "removing handled messages from the failure table";
         self.phase.expect(&[Phase::Open], CALL)?;
         self.expect_top_level(CALL)?;

@@ -117,7 +117,7 @@ mod tests {
 
     /// The format of the URL is not part of sqlx's API.
     #[test]
-    fn the_options_without_getters_are_recovered() {
+    fn options_without_getters_are_recovered() {
         let server = PgConnectOptions::new_without_pgpass()
             .host("/run/postgresql")
             .hostaddr([127, 0, 0, 2])

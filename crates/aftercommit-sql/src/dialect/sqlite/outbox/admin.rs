@@ -1,14 +1,13 @@
 //! `OutboxAdmin` for SQLite.
 
 use aftercommit_core::{Message, StoreError};
-use aftercommit_outbox::OutboxAdmin;
-use aftercommit_outbox::admin::{Batch, Entry, Filter, Group};
-use async_trait::async_trait;
+use aftercommit_outbox::admin::{Batch, Entry, Group};
 use sqlx::QueryBuilder;
 use sqlx::sqlite::{Sqlite, SqliteRow};
 
 use super::SqliteOutbox;
-use crate::outbox_admin::{Action, Dialect, Statement, group, row_limit};
+use crate::dialect::forwarding::impl_outbox_admin;
+use crate::outbox_admin::{Action, Dialect, Statement, group};
 use crate::outbox_row::{EventRow as _, claimed, entry};
 
 const DIALECT: Dialect = Dialect {
@@ -19,6 +18,8 @@ const DIALECT: Dialect = Dialect {
     text: "text",
     lock: "",
 };
+
+impl_outbox_admin!(SqliteOutbox, entry, with_message, counts);
 
 impl SqliteOutbox {
     /// Runs a read-only statement without taking the write lock.
@@ -55,36 +56,10 @@ impl SqliteOutbox {
     }
 }
 
-#[async_trait]
-impl OutboxAdmin for SqliteOutbox {
-    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        self.fetch("listing events", |statement| statement.list(filter, row_limit(limit)), entry).await
-    }
+fn with_message(row: &SqliteRow) -> Result<(Entry, Message), sqlx::Error> {
+    Ok((entry(row)?, claimed(row)?.1.outgoing().message))
+}
 
-    async fn list_scheduled(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        self.fetch(
-            "listing scheduled events",
-            |statement| statement.list_scheduled(filter, row_limit(limit)),
-            entry,
-        )
-        .await
-    }
-
-    async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
-        let with_message = |row: &SqliteRow| Ok((entry(row)?, claimed(row)?.1.outgoing().message));
-        Ok(self.fetch("reading an event", |statement| statement.show(id), with_message).await?.pop())
-    }
-
-    async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("retrying events", Action::Retry, batch).await
-    }
-
-    async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-        self.change("discarding events", Action::Discard, batch).await
-    }
-
-    async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
-        let read = |row: &SqliteRow| group(row, row.text("destination")?.unwrap_or_default());
-        self.fetch("counting events", |statement| statement.stats(filter), read).await
-    }
+fn counts(row: &SqliteRow) -> Result<Group, sqlx::Error> {
+    group(row, row.text("destination")?.unwrap_or_default())
 }

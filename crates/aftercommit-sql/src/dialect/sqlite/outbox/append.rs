@@ -9,7 +9,8 @@ use sqlx::AssertSqlSafe;
 use sqlx::sqlite::{SqliteConnection, SqliteTransactionManager};
 use sqlx_core::transaction::TransactionManager;
 
-use super::super::{fault, store};
+use super::super::fault;
+use super::super::file::database_path;
 use super::statements::Statements;
 use crate::outbox_sql::Statement;
 use crate::row::not_in_transaction;
@@ -93,6 +94,6 @@ async fn find(
 }
 
 async fn error(db: &mut SqliteConnection, call: &'static str, source: sqlx::Error) -> StoreError {
-    let file = store::file(db).await.ok().flatten().unwrap_or_else(PathBuf::new);
+    let file = database_path(db).await.ok().flatten().unwrap_or_else(PathBuf::new);
     fault::error(&file, fault::of_own(&source), call, source)
 }

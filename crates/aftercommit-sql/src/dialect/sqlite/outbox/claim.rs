@@ -12,54 +12,7 @@ use sqlx::{Row as _, SqlStr};
 
 use super::super::standalone;
 use super::{SqliteOutbox, row};
-use crate::outbox_claim::{BEFORE_ALL, Cursor, Found, ScanHint, Window, WindowStore};
-
-pub(super) const CLAIM: &str = include_str!("claim.sql");
-
-/// The last event of a full window. It has the parameters of [`CLAIM`].
-pub(super) const WINDOW_END: &str =
-    "SELECT next_attempt_at, position FROM ({window} LIMIT 1 OFFSET ?14 - 1) WHERE ?15 IS NOT NULL";
-
-/// The placeholders of both statements, each before those that it contains.
-const PARTS: [(&str, &str); 10] = [
-    (
-        "{next}",
-        "CASE WHEN q.by_sequence THEN (SELECT position FROM {sequenced} AND {queue} AND sequence > q.key ORDER BY sequence LIMIT 1) \
-         ELSE (SELECT position FROM {unsequenced} AND {queue} AND position > q.key \
-         AND (claims > 0 OR next_attempt_at <= strftime('%Y-%m-%dT%H:%M:%fZ', 'now')) ORDER BY position LIMIT 1) END",
-    ),
-    // Two ranges, so that the index is entered at the cursor even if many events have its due time.
-    (
-        "{window}",
-        "{due_events} AND next_attempt_at = ?12 AND position > ?13 \
-         UNION ALL {due_events} AND next_attempt_at > max(coalesce(?12, ''), {since}) ORDER BY next_attempt_at, position",
-    ),
-    (
-        "{due_events}",
-        "SELECT next_attempt_at, position, aggregate_id, destination, sequence, attempts FROM {events} WHERE {due} AND {filters}",
-    ),
-    ("{queue}", "aggregate_id = q.aggregate_id AND destination = q.destination"),
-    (
-        "{sequenced}",
-        "{events} INDEXED BY \"{prefix}outbox_events_unsent\" WHERE published_at IS NULL AND sequence IS NOT NULL",
-    ),
-    (
-        "{unsequenced}",
-        "{events} WHERE outcome IS NULL AND +sequence IS NULL AND aggregate_id IS NOT NULL AND attempts = 0",
-    ),
-    ("{first}", "ORDER BY aggregate_id, destination LIMIT 1"),
-    (
-        "{filters}",
-        "?7 = ((destination, routing_key) IN (SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?8)) \
-         OR destination IN (SELECT value FROM json_each(?9))) AND (?11 IS NULL OR ?11 = (attempts > 0))",
-    ),
-    ("{since}", "coalesce(strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '-' || ?6 || ' seconds'), '')"),
-    ("{before_all}", BEFORE_ALL),
-];
-
-pub(super) fn template(statement: &str) -> String {
-    PARTS.iter().fold(statement.to_owned(), |sql, (name, part)| sql.replace(name, part))
-}
+use crate::outbox_claim::{Cursor, Found, ScanHint, Window, WindowStore};
 
 #[async_trait]
 impl WindowStore for SqliteOutbox {

@@ -3,7 +3,7 @@
 use sqlx::SqlStr;
 
 use super::super::options::SqliteInboxOptions;
-use super::claim;
+use super::claim_sql;
 use crate::outbox_sql::{Backend, OutboxSql};
 
 pub(super) struct Statements {
@@ -63,8 +63,8 @@ impl Statements {
         Self {
             producer: OutboxSql::new(Backend::Sqlite, None, options.prefix.clone()),
             find: sql("SELECT event_id FROM {events} WHERE event_id = ?1"),
-            claim: sql(&claim::template(claim::CLAIM)),
-            window_end: sql(&claim::template(claim::WINDOW_END)),
+            claim: sql(&claim_sql::template(claim_sql::CLAIM)),
+            window_end: sql(&claim_sql::template(claim_sql::WINDOW_END)),
             renew: sql(RENEW),
             complete: sql(COMPLETE),
             put_back: sql(PUT_BACK),

@@ -1,0 +1,43 @@
+//! The inbox's handle, and the state that its clones and sessions share.
+
+use std::sync::{Arc, OnceLock};
+
+use sqlx::postgres::PgPool;
+
+use super::installation::Installation;
+use super::options::PgInboxOptions;
+use super::servers::Servers;
+use super::time_settings::TimeSettingsCache;
+
+/// A transactional inbox in PostgreSQL. Cheap to clone.
+///
+/// ```no_run
+/// use aftercommit_sql::{PgInbox, PgInboxOptions};
+///
+/// # async fn example() -> Result<(), aftercommit_core::BoxError> {
+/// let options = PgInboxOptions::default().schema("billing")?;
+/// let inbox = PgInbox::connect_with("postgres://app@localhost/shop", options).await?;
+/// inbox.migrate().await?;
+/// let outbox = inbox.outbox(); // for handlers that publish events
+/// # Ok(()) }
+/// ```
+#[derive(Clone)]
+pub struct PgInbox(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    pub(super) pool: PgPool,
+    pub(super) options: PgInboxOptions,
+    /// `None` for a pool that the application opened.
+    pub(super) servers: Option<Servers>,
+    /// `None` unless the options ask for the server's settings.
+    pub(super) time_settings: Option<TimeSettingsCache>,
+    /// Set from the options, or when the tables are first found.
+    pub(super) installation: OnceLock<Arc<Installation>>,
+}
+
+impl std::fmt::Debug for PgInbox {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        // Omits the pool, whose connect options contain the password.
+        f.debug_struct("PgInbox").field("options", &self.0.options).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,119 @@
+//! The SQL that selects, reschedules and deletes key rows, and finds the first rows of a key.
+
+use std::time::Duration;
+
+use aftercommit_inbox::failures::{KeyId, Scope};
+
+use crate::executor::{Dialect, Row, list};
+
+/// The last applied number of the aggregate of key row `k`.
+pub(super) const LAST_APPLIED: &str = "coalesce((SELECT s.last_applied FROM {sequences} AS s \
+    WHERE s.consumer_name = k.consumer_name AND s.aggregate_id = k.aggregate_id), 0)";
+
+/// How often a key behind a dead letter is inspected, in case that was deleted with SQL or no longer blocks. A replay or discard
+/// makes the key due at once.
+const DEAD_RECHECK: Duration = Duration::from_secs(300);
+
+pub(super) fn in_scope(dialect: &Dialect, scope: &Scope) -> String {
+    format!(
+        "consumer_name = {} AND source = {}",
+        (dialect.text)(scope.consumer.as_str()),
+        (dialect.text)(&scope.source)
+    )
+}
+
+pub(super) fn has_key<'a>(keys: impl IntoIterator<Item = &'a KeyId>) -> String {
+    format!("key_id IN ({})", list(keys.into_iter().map(|key| format!("'{key}'"))))
+}
+
+/// Deletes those of the key rows that match the condition and have no waiting row.
+pub(super) fn delete_empty_keys<'a>(
+    dialect: &Dialect,
+    keys: impl IntoIterator<Item = &'a KeyId>,
+    condition: &str,
+) -> String {
+    let delete =
+        dialect.delete("{failure_keys}", "PRIMARY", "key_id", keys.into_iter().map(|key| format!("'{key}'")));
+    format!(
+        "{delete} AND {condition} AND ({}) IS NULL",
+        first_waiting(dialect, "id", "{failure_keys}.key_id", IN_ORDER, 1)
+    )
+}
+
+/// An order of a key's waiting rows, and the index that MySQL has for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Order {
+    pub(super) columns: &'static str,
+    index: &'static str,
+}
+
+pub(super) const IN_ORDER: Order = Order { columns: "sequence, id", index: "waiting_in_order" };
+pub(super) const BY_DUE: Order = Order { columns: "due_at, id", index: "waiting_by_due" };
+
+/// A query for the first waiting rows of a key.
+pub(super) fn first_waiting(
+    dialect: &Dialect,
+    columns: &str,
+    key: &str,
+    order: Order,
+    limit: usize,
+) -> String {
+    let (index, order) = (dialect.using(order.index), order.columns);
+    // To read in the order of the index, MySQL needs its first column in ORDER BY, and MariaDB needs it left out.
+    let rows = if dialect.is_mysql {
+        format!("waiting_key = {key} ORDER BY /*!80000 waiting_key, */")
+    } else {
+        format!("key_id = {key} AND state <> 'dead' ORDER BY")
+    };
+    format!("SELECT {columns} FROM {{failures}} {index} WHERE {rows} {order} LIMIT {limit}")
+}
+
+/// The id of a key's oldest dead letter. With an equality and an order by id alone, a planner could scan the primary key.
+pub(super) fn first_dead(dialect: &Dialect, key: &str) -> String {
+    let rows = if dialect.is_mysql {
+        format!("dead_key = {key} ORDER BY /*!80000 dead_key, */")
+    } else {
+        format!("key_id BETWEEN {key} AND {key} AND state = 'dead' ORDER BY key_id,")
+    };
+    format!("(SELECT id FROM {{failures}} {} WHERE {rows} id LIMIT 1)", dialect.using("dead_in_order"))
+}
+
+/// Reads the first column.
+pub(super) fn key_ids(rows: &[Row]) -> Vec<KeyId> {
+    rows.iter().filter_map(|row| KeyId::parse(row.text(0)?)).collect()
+}
+
+/// The id of the dead letter that blocks key row `k`, if any.
+pub(super) fn blocking_dead_letter(dialect: &Dialect, scope: &Scope) -> String {
+    if scope.dead_letters_block { first_dead(dialect, "k.key_id") } else { "NULL".to_owned() }
+}
+
+/// Releases the locked keys that match the condition: deletes those without rows, and makes the others due when their next row is.
+pub(super) fn reschedule(
+    dialect: &Dialect,
+    scope: &Scope,
+    is_serial: bool,
+    keys: &[KeyId],
+    condition: &str,
+) -> String {
+    let first = |column, order| first_waiting(dialect, column, "k.key_id", order, 1);
+    let (now, recheck, dead) =
+        (dialect.clock.now, dialect.clock.after(DEAD_RECHECK), blocking_dead_letter(dialect, scope));
+    let [due_at, id] = ["due_at", "id"].map(|column| {
+        let [in_order, by_due] = [IN_ORDER, BY_DUE].map(|order| first(column, order));
+        format!(
+            "CASE WHEN {} AND k.aggregate_id IS NULL THEN ({in_order}) ELSE ({by_due}) END",
+            scope.blocks_keys
+        )
+    });
+    // A key whose next row is overdue waits behind the other due keys, unless rows keep their order across keys.
+    let due_at = if is_serial { due_at } else { format!("CASE WHEN {due_at} > {now} THEN {due_at} END") };
+    let sequence = first("sequence", IN_ORDER);
+    let (delete, by_key, keys) =
+        (delete_empty_keys(dialect, keys, condition), dialect.using("PRIMARY"), has_key(keys));
+    format!(
+        "{delete}; UPDATE {{failure_keys}} AS k {by_key} SET owner = NULL, first_id = coalesce({id}, 0), next_sequence = nullif(({sequence}), 0), \
+         due_at = CASE WHEN k.aggregate_id IS NOT NULL AND ({sequence}) - 1 <= {LAST_APPLIED} THEN {now} \
+         WHEN {dead} < {id} THEN {recheck} ELSE coalesce({due_at}, {now}) END WHERE {keys} AND {condition}"
+    )
+}

@@ -1,0 +1,65 @@
+//! A connection and its stack of open savepoints.
+
+use std::sync::PoisonError;
+
+use sea_orm::DbErr;
+use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard};
+
+use super::driver::Driver;
+
+/// Identifies a savepoint. Its depth would not, because a later one can have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Savepoint(pub(super) u64);
+
+/// What a connection shares with its savepoints.
+pub(super) struct Shared<'c, C: Driver> {
+    connection: Mutex<&'c mut C>,
+    stack: std::sync::Mutex<Stack>,
+}
+
+#[derive(Default)]
+pub(super) struct Stack {
+    /// The open savepoints, outermost first, and whether each was dropped. Its rollback waits for the next use of the connection.
+    pub(super) open: Vec<(Savepoint, bool)>,
+    pub(super) created: u64,
+}
+
+impl Stack {
+    pub(super) fn index_of(&self, savepoint: Option<Savepoint>) -> Option<usize> {
+        self.open.iter().position(|(open, _)| Some(*open) == savepoint)
+    }
+
+    fn roll_back_dropped(&mut self, connection: &mut impl Driver) {
+        if let Some(first) = self.open.iter().position(|(_, is_dropped)| *is_dropped) {
+            self.open.drain(first..).for_each(|_| connection.queue_rollback());
+        }
+    }
+}
+
+impl<'c, C: Driver> Shared<'c, C> {
+    pub(super) fn new(connection: &'c mut C) -> Self {
+        Self { connection: Mutex::new(connection), stack: std::sync::Mutex::default() }
+    }
+
+    /// Fails if the savepoint has ended, because its statements would become part of another transaction.
+    pub(super) async fn lock(&self, savepoint: Option<Savepoint>) -> Result<MappedMutexGuard<'_, C>, DbErr> {
+        let mut connection = MutexGuard::map(self.connection.lock().await, |connection| &mut **connection);
+        let mut stack = self.stack();
+        stack.roll_back_dropped(&mut *connection);
+        if savepoint.is_some() && stack.index_of(savepoint).is_none() {
+            return Err(DbErr::Custom("the nested transaction was rolled back with its parent".to_owned()));
+        }
+        Ok(connection)
+    }
+
+    pub(super) fn stack(&self) -> std::sync::MutexGuard<'_, Stack> {
+        self.stack.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<C: Driver> Drop for Shared<'_, C> {
+    fn drop(&mut self) {
+        let stack = self.stack.get_mut().unwrap_or_else(PoisonError::into_inner);
+        stack.roll_back_dropped(&mut **self.connection.get_mut());
+    }
+}
