@@ -21,7 +21,7 @@ pub(crate) struct TestConsumer {
 
 impl TestConsumer {
     /// Checks that the consumer counted `outcome` exactly `count` times.
-    pub(crate) fn counted(&self, outcome: Outcome, count: u64) -> TestResult {
+    pub(crate) fn expect_count(&self, outcome: Outcome, count: u64) -> TestResult {
         let found = self.metrics.outcome(outcome);
         ensure!(found == count, "expected {count} {outcome} messages, got {found}");
         Ok(())
@@ -29,15 +29,15 @@ impl TestConsumer {
 
     /// Checks the count of `outcome` against [`Stage::left`]: a broker that stores only an offset may also redeliver
     /// the `settled` messages.
-    pub(crate) fn counted_again(
+    pub(crate) fn expect_count_with_redeliveries(
         &self,
         stage: &dyn Stage,
         outcome: Outcome,
-        open: u64,
+        unsettled: u64,
         settled: u64,
     ) -> TestResult {
-        let (found, right) = (self.metrics.outcome(outcome), stage.left(open, settled));
-        ensure!(right.contains(&found), "expected {right:?} {outcome} messages, got {found}");
+        let (found, expected) = (self.metrics.outcome(outcome), stage.left(unsettled, settled));
+        ensure!(expected.contains(&found), "expected {expected:?} {outcome} messages, got {found}");
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ use aftercommit_inbox::{Consumer, Handler, InboxStore};
 
 use super::books::{Effect, Ledger};
 pub(crate) use super::consumer::{ConsumerSetup, TestConsumer, short_retries};
-use super::probe::{Call, Many, Probe, Single, Step};
+use super::probe::{Batch, Call, Probe, Single, Step};
 use super::recorder::TestRecorder;
 use crate::broker::{Depth, Stage};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
@@ -103,7 +103,7 @@ impl<S: InboxStore> TestContext<S> {
 
     /// A consumer with a batch handler.
     pub(crate) async fn batch_consumer(&self, probe: &Arc<Probe<S>>) -> Result<ConsumerSetup<S>, BoxError> {
-        let handler = Many(Arc::clone(probe));
+        let handler = Batch(Arc::clone(probe));
         Ok(ConsumerSetup::new(self.ledger.store().await?, &Script::record(), |store| {
             Consumer::batch(store, handler)
         }))
@@ -210,7 +210,7 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     /// Checks that the effects of [`send_keyed`](Self::send_keyed) are in order, with none repeated.
-    pub(crate) async fn in_key_order(&self, keys: usize) -> TestResult {
+    pub(crate) async fn expect_key_order(&self, keys: usize) -> TestResult {
         let mut last = vec![None; keys];
         for effect in self.ledger.effects().await? {
             let number: usize = String::from_utf8(effect.id)?.trim_start_matches("evt-").parse()?;
@@ -240,7 +240,7 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     /// Waits until the source's depth is within [`Stage::left`], and returns it.
-    pub(crate) async fn until_left(&self, open: usize, settled: usize) -> Result<u64, BoxError> {
+    pub(crate) async fn until_remaining(&self, open: usize, settled: usize) -> Result<u64, BoxError> {
         self.until_within(self.stage.left(open.try_into()?, settled.try_into()?)).await
     }
 
@@ -284,11 +284,14 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     /// Checks that exactly these ids have one effect each for the default consumer.
-    pub(crate) async fn each_once<I: AsRef<str>>(&self, ids: impl IntoIterator<Item = I>) -> TestResult {
-        self.each_once_of(CONSUMER, ids).await
+    pub(crate) async fn expect_each_once<I: AsRef<str>>(
+        &self,
+        ids: impl IntoIterator<Item = I>,
+    ) -> TestResult {
+        self.expect_each_once_of(CONSUMER, ids).await
     }
 
-    pub(crate) async fn each_once_of<I: AsRef<str>>(
+    pub(crate) async fn expect_each_once_of<I: AsRef<str>>(
         &self,
         consumer: &str,
         ids: impl IntoIterator<Item = I>,
@@ -334,8 +337,8 @@ impl<S: InboxStore> TestContext<S> {
         Ok(())
     }
 
-    pub(crate) async fn expect_no_letters(&self) -> TestResult {
-        self.letters(0).await.map(drop)
+    pub(crate) async fn expect_no_dead_letters(&self) -> TestResult {
+        self.dead_letters(0).await.map(drop)
     }
 }
 

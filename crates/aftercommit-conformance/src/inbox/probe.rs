@@ -22,7 +22,7 @@ pub(crate) enum Step {
     Reject,
     /// Fails transiently.
     Fail,
-    /// Fails transiently, and names its delay.
+    /// Fails transiently, with this retry delay.
     RetryAfter(Duration),
     /// Fails with a poison error.
     Poison,
@@ -67,17 +67,17 @@ pub(crate) struct Probe<S: InboxStore> {
     clock: Clock,
     ledger: Arc<dyn Ledger<S>>,
     plan: Plan,
-    seen: Mutex<Seen>,
-    busy: AtomicUsize,
+    recorded: Mutex<Recorded>,
+    active: AtomicUsize,
 }
 
 #[derive(Default)]
-struct Seen {
+struct Recorded {
     calls: Vec<Call>,
     /// The message of each call.
     messages: Vec<Message>,
-    times: HashMap<String, usize>,
-    read: HashSet<String>,
+    call_count: HashMap<String, usize>,
+    decoded: HashSet<String>,
     written: HashSet<String>,
     max_concurrent: usize,
     batches: Vec<usize>,
@@ -91,66 +91,73 @@ impl<S: InboxStore> Probe<S> {
         plan: impl Fn(&Call) -> Step + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (consumer, plan) = (consumer.to_owned(), Box::new(plan));
-        Arc::new(Self { consumer, clock, ledger, plan, seen: Mutex::default(), busy: AtomicUsize::new(0) })
+        Arc::new(Self {
+            consumer,
+            clock,
+            ledger,
+            plan,
+            recorded: Mutex::default(),
+            active: AtomicUsize::new(0),
+        })
     }
 
     pub(crate) fn calls(&self) -> Vec<Call> {
-        self.seen().calls.clone()
+        self.recorded().calls.clone()
     }
 
     pub(crate) fn calls_of(&self, id: &str) -> usize {
-        self.seen().times.get(id).copied().unwrap_or_default()
+        self.recorded().call_count.get(id).copied().unwrap_or_default()
     }
 
     /// The calls for an id, each with the delivered message.
-    pub(crate) fn given(&self, id: &str) -> Vec<(Call, Message)> {
-        let seen = self.seen();
-        let calls = seen.calls.iter().cloned().zip(seen.messages.iter().cloned());
+    pub(crate) fn calls_with_messages(&self, id: &str) -> Vec<(Call, Message)> {
+        let recorded = self.recorded();
+        let calls = recorded.calls.iter().cloned().zip(recorded.messages.iter().cloned());
         calls.filter(|(call, _)| call.id == id).collect()
     }
 
     /// Whether a message was decoded, even if it was not handled.
-    pub(crate) fn has_read(&self, id: &str) -> bool {
-        self.seen().read.contains(id)
+    pub(crate) fn has_decoded(&self, id: &str) -> bool {
+        self.recorded().decoded.contains(id)
     }
 
     /// Whether a call has written its effect, committed or not.
     pub(crate) fn has_written(&self, id: &str) -> bool {
-        self.seen().written.contains(id)
+        self.recorded().written.contains(id)
     }
 
     /// The peak number of concurrent calls.
     pub(crate) fn max_concurrent(&self) -> usize {
-        self.seen().max_concurrent
+        self.recorded().max_concurrent
     }
 
     /// The sizes of the batches, for a batch handler.
     pub(crate) fn batches(&self) -> Vec<usize> {
-        self.seen().batches.clone()
+        self.recorded().batches.clone()
     }
 
-    fn seen(&self) -> std::sync::MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn recorded(&self) -> std::sync::MutexGuard<'_, Recorded> {
+        self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn enter(&self, message: &Message) -> (Call, ActiveCall<'_>) {
         let id = name_of(message);
         let at = (self.clock)();
-        let busy = self.busy.fetch_add(1, Ordering::SeqCst) + 1;
-        let mut seen = self.seen();
-        let times = seen.times.entry(id.clone()).or_default();
-        *times += 1;
-        let nth = *times;
+        let active = self.active.fetch_add(1, Ordering::SeqCst) + 1;
+        let mut recorded = self.recorded();
+        let call_count = recorded.call_count.entry(id.clone()).or_default();
+        *call_count += 1;
+        let nth = *call_count;
         let key = message.key.as_deref().map(|key| String::from_utf8_lossy(key).into_owned());
         let call = Call { id, nth, at, key };
-        seen.calls.push(call.clone());
-        seen.messages.push(message.clone());
-        seen.max_concurrent = seen.max_concurrent.max(busy);
-        (call, ActiveCall(&self.busy))
+        recorded.calls.push(call.clone());
+        recorded.messages.push(message.clone());
+        recorded.max_concurrent = recorded.max_concurrent.max(active);
+        (call, ActiveCall(&self.active))
     }
 
     async fn work(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
-        let (call, _busy) = self.enter(message);
+        let (call, _active) = self.enter(message);
         let step = (self.plan)(&call);
         let effect = Effect {
             consumer: self.consumer.clone(),
@@ -163,7 +170,7 @@ impl<S: InboxStore> Probe<S> {
             return Ok(Handled::Applied);
         }
         self.ledger.record(db, &effect).await?;
-        self.seen().written.insert(call.id.clone());
+        self.recorded().written.insert(call.id.clone());
         match step {
             Step::Apply | Step::Swallow => Ok(Handled::Applied),
             Step::Reject => Ok(Handled::Rejected),
@@ -226,7 +233,7 @@ pub(crate) struct Single<S: InboxStore>(pub(crate) Arc<Probe<S>>);
 #[async_trait]
 impl<S: InboxStore> Handler<FaultyStore<S>> for Single<S> {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.0.seen().read.insert(name_of(message));
+        self.0.recorded().decoded.insert(name_of(message));
         match message.body.as_deref() {
             Some(b"poison") => Err(Failure::poison("broken\0 body")),
             _ => Ok(()),
@@ -239,12 +246,12 @@ impl<S: InboxStore> Handler<FaultyStore<S>> for Single<S> {
 }
 
 /// The probe as a [`BatchHandler`].
-pub(crate) struct Many<S: InboxStore>(pub(crate) Arc<Probe<S>>);
+pub(crate) struct Batch<S: InboxStore>(pub(crate) Arc<Probe<S>>);
 
 #[async_trait]
-impl<S: InboxStore> BatchHandler<FaultyStore<S>> for Many<S> {
+impl<S: InboxStore> BatchHandler<FaultyStore<S>> for Batch<S> {
     async fn handle(&self, db: &mut S::Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
-        self.0.seen().batches.push(messages.len());
+        self.0.recorded().batches.push(messages.len());
         let mut handled = Vec::with_capacity(messages.len());
         for message in messages {
             handled.push(self.0.work(db, message).await?);

@@ -64,17 +64,19 @@ impl<S: InboxStore> TestContext<S> {
     ) -> Result<Vec<String>, BoxError> {
         let mut ids = Vec::new();
         if subscription.has_failures_at_broker() {
-            let letters = DeadLetters::new(Arc::clone(&self.broker), subscription.clone());
-            let mut taking = letters.idle_timeout(self.stage.patience()).take(&Filter::new()).await?;
+            let dead_letters = DeadLetters::new(Arc::clone(&self.broker), subscription.clone());
+            let mut scan = dead_letters.idle_timeout(self.stage.patience()).take(&Filter::new()).await?;
             for _ in 0..count {
-                let taken = taking.next().await?.ok_or("a dead letter is missing")?;
+                let taken = scan.next().await?.ok_or("a dead letter is missing")?;
                 ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));
                 taken.replay().await?;
             }
-            taking.close().await?;
+            scan.close().await?;
         } else {
-            let id = |letter: &Message| letter.headers.get(header::MESSAGE_ID)?.as_str().map(str::to_owned);
-            ids.extend(self.letters_of(subscription, count).await?.iter().filter_map(id));
+            let id = |dead_letter: &Message| {
+                dead_letter.headers.get(header::MESSAGE_ID)?.as_str().map(str::to_owned)
+            };
+            ids.extend(self.dead_letters_of(subscription, count).await?.iter().filter_map(id));
             let all = Query::new(Filter::new()).consumer(subscription.consumer.as_str());
             StoredFailures::new(&self.ledger.store().await?)?
                 .run(&all, &Bulk::replay(), |_, _, _| {})
@@ -84,27 +86,27 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     /// Returns the default consumer's dead letters and checks that there are exactly `count`.
-    pub(crate) async fn letters(&self, count: usize) -> Result<Vec<Message>, BoxError> {
-        self.letters_of(&self.subscription, count).await
+    pub(crate) async fn dead_letters(&self, count: usize) -> Result<Vec<Message>, BoxError> {
+        self.dead_letters_of(&self.subscription, count).await
     }
 
-    pub(crate) async fn letters_of(
+    pub(crate) async fn dead_letters_of(
         &self,
         subscription: &Subscription,
         count: usize,
     ) -> Result<Vec<Message>, BoxError> {
         if !subscription.has_failures_at_broker() {
-            let letters = self.ledger.dead_letters().await?;
-            let names = Vec::from_iter(letters.iter().map(name_of));
-            ensure!(letters.len() == count, "expected {count} dead letters, got {names:?}");
-            return Ok(letters);
+            let dead_letters = self.ledger.dead_letters().await?;
+            let names = Vec::from_iter(dead_letters.iter().map(name_of));
+            ensure!(dead_letters.len() == count, "expected {count} dead letters, got {names:?}");
+            return Ok(dead_letters);
         }
         let mut source = self.broker.dead_letters(subscription).await?;
-        let mut letters = Vec::new();
-        while letters.len() < count {
-            let what = format!("dead letter {} of {count}", letters.len() + 1);
+        let mut dead_letters = Vec::new();
+        while dead_letters.len() < count {
+            let what = format!("dead letter {} of {count}", dead_letters.len() + 1);
             for delivery in self.within(&what, source.recv(count)).await?? {
-                letters.push((*delivery.message).clone());
+                dead_letters.push((*delivery.message).clone());
                 ack(delivery).await?;
             }
         }
@@ -114,14 +116,14 @@ impl<S: InboxStore> TestContext<S> {
             return Err(format!("more than {count} dead letters: {names:?}").into());
         }
         source.close().await?;
-        Ok(letters)
+        Ok(dead_letters)
     }
 
     /// Whether the attempts header equals `attempts`, in the storage's representation of numbers.
-    pub(crate) fn attempts(&self, letter: &Message, attempts: i64) -> bool {
+    pub(crate) fn has_attempts(&self, dead_letter: &Message, attempts: i64) -> bool {
         let mut sent = Message::default();
         sent.headers.set(header::ATTEMPTS, attempts);
         let expected = if self.stores_failures() { sent } else { self.stage.expected(&sent) };
-        expected.headers.get(header::ATTEMPTS) == letter.headers.get(header::ATTEMPTS)
+        expected.headers.get(header::ATTEMPTS) == dead_letter.headers.get(header::ATTEMPTS)
     }
 }

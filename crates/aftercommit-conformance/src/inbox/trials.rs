@@ -4,10 +4,10 @@ mod batch;
 mod breaker;
 mod converters;
 mod crash;
-mod existing;
 mod failure;
 mod foreign;
 mod ids;
+mod interop;
 mod keys;
 mod lease;
 mod once;
@@ -31,7 +31,7 @@ pub(super) fn all<S: InboxStore>() -> Vec<Case<TestContext<S>>> {
     let topics = [
         once::cases(),
         ids::cases(),
-        existing::cases(),
+        interop::cases(),
         failure::cases(),
         batch::cases(),
         foreign::cases(),

@@ -104,13 +104,13 @@ impl<S: OutboxStore> TestContext<S> {
         self.until_all("every event to be published", |row| row.status == "published").await
     }
 
-    /// Consumes the queue, and returns its ids in order. Waits for at least `least`, then until no more arrive.
-    pub(crate) async fn received(&self, least: usize) -> Result<Vec<String>, BoxError> {
-        // With a large prefetch, a source that promises no order may have several requests in flight.
+    /// Consumes the queue, and returns its ids in order. Waits for at least `min`, then until no more arrive.
+    pub(crate) async fn received(&self, min: usize) -> Result<Vec<String>, BoxError> {
+        // With a large prefetch, a source that guarantees no order may have several requests in flight.
         let mut source = self.broker.source(&self.subscription.clone().with_prefetch(20)?).await?;
         let mut ids = Vec::new();
         loop {
-            let batch = if ids.len() < least {
+            let batch = if ids.len() < min {
                 self.within("an event in the queue", source.recv(20)).await??
             } else if let Ok(more) = tokio::time::timeout(self.stage.quiet(), source.recv(20)).await {
                 more?

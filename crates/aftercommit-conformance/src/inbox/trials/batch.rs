@@ -13,19 +13,19 @@ use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, t
 use crate::inbox::probe::{Step, name_of};
 
 cases! { "batch" where InboxStore:
-    a_handler_that_ends_the_transaction_harms_no_other_message,
-    a_batch_handler_that_ends_the_transaction_harms_no_other_message,
-    a_slow_batch_commits_in_parts,
-    a_shutdown_commits_finished_work_and_starts_no_handler,
+    handler_ending_the_transaction_affects_no_other_message,
+    batch_handler_ending_the_transaction_affects_no_other_message,
+    slow_batch_commits_in_parts,
+    shutdown_commits_finished_work_and_starts_no_handler,
 }
 
-async fn a_handler_that_ends_the_transaction_harms_no_other_message<S: InboxStore>(
+async fn handler_ending_the_transaction_affects_no_other_message<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     ends_the_transaction(ctx, false).await
 }
 
-async fn a_batch_handler_that_ends_the_transaction_harms_no_other_message<S: InboxStore>(
+async fn batch_handler_ending_the_transaction_affects_no_other_message<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     ends_the_transaction(ctx, true).await
@@ -45,12 +45,12 @@ async fn ends_the_transaction<S: InboxStore>(ctx: TestContext<S>, batch_handler:
     let consumer = ctx.start_with(setup.in_one_batch(ALL), RetryPolicy::new([])?).await?;
     ctx.send_ids(0..ALL).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 12)?;
+    consumer.expect_count(Outcome::Applied, 12)?;
     ctx.stop(consumer).await?;
     let recorded = ctx.ledger.handled().await?;
     let mut applied = ids(0..ALL);
-    for letter in ctx.letters(ALL - 12).await? {
-        let (name, error) = (name_of(&letter), text(&letter, header::ERROR));
+    for dead_letter in ctx.dead_letters(ALL - 12).await? {
+        let (name, error) = (name_of(&dead_letter), text(&dead_letter, header::ERROR));
         let cause = match step(&name) {
             Step::Raw(_) => "a handler ended the transaction",
             Step::Fail => "503",
@@ -62,10 +62,10 @@ async fn ends_the_transaction<S: InboxStore>(ctx: TestContext<S>, batch_handler:
             && recorded.iter().any(|(_, id)| *id == name);
         applied.retain(|id| committed || *id != name);
     }
-    ctx.each_once(applied).await
+    ctx.expect_each_once(applied).await
 }
 
-async fn a_slow_batch_commits_in_parts<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn slow_batch_commits_in_parts<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let wait = Step::Wait(Arc::clone(&permits));
     let probe =
@@ -82,10 +82,10 @@ async fn a_slow_batch_commits_in_parts<S: InboxStore>(ctx: TestContext<S>) -> Te
     permits.add_permits(2);
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..3)).await
+    ctx.expect_each_once(ids(0..3)).await
 }
 
-async fn a_shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
+async fn shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let permits = Arc::new(Semaphore::new(2));
@@ -99,10 +99,10 @@ async fn a_shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
     ctx.stop(consumer).await?;
     let calls = probe.calls();
     ensure!(calls.len() == 3, "{} handlers started after the shutdown began", calls.len() - 3);
-    ctx.each_once(calls.into_iter().map(|call| call.id)).await?;
+    ctx.expect_each_once(calls.into_iter().map(|call| call.id)).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
     ctx.stop(second).await?;
     ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
-    ctx.each_once(ids(0..10)).await
+    ctx.expect_each_once(ids(0..10)).await
 }

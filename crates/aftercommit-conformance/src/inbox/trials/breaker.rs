@@ -14,8 +14,8 @@ use crate::inbox::probe::Step;
 
 cases! { "breaker" where InboxStore:
     outage_dead_letters_nothing,
-    ten_thousand_outlast_an_outage_on_three_instances [SharedSource],
-    ten_thousand_outlast_an_outage_in_order [Order],
+    ten_thousand_messages_survive_an_outage_on_three_instances [SharedSource],
+    ten_thousand_messages_survive_an_outage_in_order [Order],
     bad_messages_beyond_the_prefetch_do_not_block_good_ones,
     bad_messages_of_blocked_keys_do_not_block_good_ones,
 }
@@ -26,7 +26,9 @@ async fn outage_dead_letters_nothing<S: InboxStore>(ctx: TestContext<S>) -> Test
     outage(&ctx, RetryPolicy::new([Duration::from_millis(100)])?, 90, 1).await
 }
 
-async fn ten_thousand_outlast_an_outage_on_three_instances<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn ten_thousand_messages_survive_an_outage_on_three_instances<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     outage(
         &ctx,
         RetryPolicy::new([1, 2].map(Duration::from_secs))?.with_max_local_delay(Duration::ZERO),
@@ -36,9 +38,9 @@ async fn ten_thousand_outlast_an_outage_on_three_instances<S: InboxStore>(ctx: T
     .await
 }
 
-async fn ten_thousand_outlast_an_outage_in_order<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn ten_thousand_messages_survive_an_outage_in_order<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     outage(&ctx, short_retries().blocking_keys(), 10_000, 1).await?;
-    ctx.in_key_order(KEYS).await
+    ctx.expect_key_order(KEYS).await
 }
 
 /// Every call fails for ten times the sum of the retry delays.
@@ -119,7 +121,7 @@ async fn bad_messages_beyond_the_prefetch_do_not_block_good_ones<S: InboxStore>(
     ctx.within("the dead letters", traffic).await??;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(BAD..end)).await
+    ctx.expect_each_once(ids(BAD..end)).await
 }
 
 async fn bad_messages_of_blocked_keys_do_not_block_good_ones<S: InboxStore>(
@@ -133,5 +135,5 @@ async fn bad_messages_of_blocked_keys_do_not_block_good_ones<S: InboxStore>(
     ctx.send_keyed(8..24, 8).await?;
     ctx.until_effects(16).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(8..24)).await
+    ctx.expect_each_once(ids(8..24)).await
 }

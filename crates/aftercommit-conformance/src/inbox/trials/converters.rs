@@ -16,7 +16,7 @@ use crate::inbox::probe::Step;
 cases! { "converters" where InboxStore:
     derived_keys_keep_their_order_across_retries [Order],
     dead_letters_are_replayed_in_the_order_of_their_derived_key,
-    outage_of_a_converter_pauses_without_spending_attempts,
+    converter_outage_pauses_without_spending_attempts,
     handler_gets_the_conversion_and_the_dead_letter_keeps_the_original,
     message_with_a_former_id_stays_a_duplicate,
 }
@@ -63,7 +63,7 @@ async fn derived_keys_keep_their_order_across_retries<S: InboxStore>(ctx: TestCo
     ctx.until_effects(30).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.in_key_order(KEYS).await?;
+    ctx.expect_key_order(KEYS).await?;
     let changed = probe.calls().into_iter().find(|call| call.key.as_deref() != Some("key-0"));
     ensure!(changed.is_none(), "the handler did not get the message's own key: {changed:?}");
     let committed = committed.load(Ordering::SeqCst);
@@ -95,12 +95,10 @@ async fn dead_letters_are_replayed_in_the_order_of_their_derived_key<S: InboxSto
     ctx.stop(consumer).await?;
     let changed = probe.calls().into_iter().find(|call| call.key.as_ref() != Some(&call.id));
     ensure!(changed.is_none(), "the handler did not get the message's own key: {changed:?}");
-    ctx.in_key_order(1).await
+    ctx.expect_key_order(1).await
 }
 
-async fn outage_of_a_converter_pauses_without_spending_attempts<S: InboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn converter_outage_pauses_without_spending_attempts<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let (converter, probe) = (UpperCase::default(), ctx.probe(|_| Step::Apply));
     converter.is_unavailable.store(true, Ordering::SeqCst);
     ctx.send_ids(0..5).await?;
@@ -118,8 +116,8 @@ async fn outage_of_a_converter_pauses_without_spending_attempts<S: InboxStore>(
         }
         ctx.stop(consumer).await?;
     }
-    ctx.each_once(ids(0..5)).await?;
-    ctx.expect_no_letters().await
+    ctx.expect_each_once(ids(0..5)).await?;
+    ctx.expect_no_dead_letters().await
 }
 
 async fn handler_gets_the_conversion_and_the_dead_letter_keeps_the_original<S: InboxStore>(
@@ -136,9 +134,12 @@ async fn handler_gets_the_conversion_and_the_dead_letter_keeps_the_original<S: I
     ctx.stop(consumer).await?;
     ensure!(ctx.ledger.effects().await?[0].note == "VALID", "the handler got the original body");
     ensure!(probe.calls_of("invalid") == 0, "the handler got a message that the converter refused");
-    for letter in ctx.letters(2).await? {
-        let (name, error) = (text(&letter, header::MESSAGE_ID), text(&letter, header::ERROR));
-        ensure!(letter.body.as_deref() == Some(name.as_bytes()), "the dead letter of {name:?} was converted");
+    for dead_letter in ctx.dead_letters(2).await? {
+        let (name, error) = (text(&dead_letter, header::MESSAGE_ID), text(&dead_letter, header::ERROR));
+        ensure!(
+            dead_letter.body.as_deref() == Some(name.as_bytes()),
+            "the dead letter of {name:?} was converted"
+        );
         ensure!(error.contains("no upper case") == (name == "invalid"), "{name}: {error}");
     }
     Ok(())
@@ -160,5 +161,5 @@ async fn message_with_a_former_id_stays_a_duplicate<S: InboxStore>(ctx: TestCont
     ctx.until_empty().await?;
     ensure!(new.metrics.outcome(Outcome::Duplicate) > 0, "the former id was not found");
     ctx.stop(new).await?;
-    ctx.each_once(ids(0..2)).await
+    ctx.expect_each_once(ids(0..2)).await
 }

@@ -14,27 +14,27 @@ use crate::inbox::probe::Step;
 use crate::poll::Pacer;
 
 cases! { "crash" where InboxStore:
-    a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied,
-    an_orderly_end_forgets_the_starts,
-    the_clean_path_counts_no_start,
-    one_crash_isolates_no_message,
-    a_handler_that_outlasts_a_shutdown_is_no_crash & parallel,
+    crash_limit_dead_letters_only_the_crashing_message,
+    ordinary_failures_do_not_count_towards_the_crash_limit,
+    first_deliveries_record_no_start,
+    single_crash_isolates_no_message,
+    handler_running_at_shutdown_does_not_count_as_a_crash & parallel,
 }
 
 /// Receives `count` messages and closes without settling them.
 async fn deliver_once<S: InboxStore>(ctx: &TestContext<S>, count: usize) -> TestResult {
     let mut source = ctx.broker.source(&ctx.subscription).await?;
-    let mut out = Vec::new();
-    while out.len() < count {
-        out.extend(ctx.within("the published messages", source.recv(count)).await??);
+    let mut deliveries = Vec::new();
+    while deliveries.len() < count {
+        deliveries.extend(ctx.within("the published messages", source.recv(count)).await??);
     }
-    drop(out);
+    drop(deliveries);
     ctx.within("the source to close", source.close()).await??;
     Ok(())
 }
 
 /// The message must not even be decoded, because decoding may be what crashes.
-async fn a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied<S: InboxStore>(
+async fn crash_limit_dead_letters_only_the_crashing_message<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     if ctx.stage.hint() == Hint::Never {
@@ -54,18 +54,23 @@ async fn a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied
     let policy = short_retries().with_crash_limit(STARTS)?;
     let consumer = ctx.start_with(ctx.consumer(&probe).await?, policy).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 7)?;
-    consumer.counted(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::Applied, 7)?;
+    consumer.expect_count(Outcome::Parked, 1)?;
     ctx.stop(consumer).await?;
-    ensure!(probe.calls_of(&bad) == 0 && !probe.has_read(&bad), "the message was decoded or handled again");
-    let letter = ctx.letters(1).await?.remove(0);
-    ensure!(letter.id.as_deref() == Some(bad.as_bytes()), "dead-lettered {:?}", letter.id);
-    ensure!(text(&letter, header::CLASS) == "crash", "{letter:?}");
-    ctx.each_once(ids(0..8).into_iter().filter(|known| *known != bad)).await
+    ensure!(
+        probe.calls_of(&bad) == 0 && !probe.has_decoded(&bad),
+        "the message was decoded or handled again"
+    );
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
+    ensure!(dead_letter.id.as_deref() == Some(bad.as_bytes()), "dead-lettered {:?}", dead_letter.id);
+    ensure!(text(&dead_letter, header::CLASS) == "crash", "{dead_letter:?}");
+    ctx.expect_each_once(ids(0..8).into_iter().filter(|known| *known != bad)).await
 }
 
 /// Only unfinished starts count, so ordinary failures leave none behind.
-async fn an_orderly_end_forgets_the_starts<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn ordinary_failures_do_not_count_towards_the_crash_limit<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     ctx.send_ids(0..3).await?;
     deliver_once(&ctx, 3).await?;
     let probe = ctx.probe(|call| if call.id == id(1) && call.nth <= 4 { Step::Fail } else { Step::Apply });
@@ -73,16 +78,16 @@ async fn an_orderly_end_forgets_the_starts<S: InboxStore>(ctx: TestContext<S>) -
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_with(setup, policy).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Retried, 4)?;
+    consumer.expect_count(Outcome::Retried, 4)?;
     let counted = consumer.starts.counted();
-    let knows = ctx.stage.hint() != Hint::Never;
-    ensure!((counted > 0) == knows, "{counted} starts were counted");
+    let marks_redeliveries = ctx.stage.hint() != Hint::Never;
+    ensure!((counted > 0) == marks_redeliveries, "{counted} starts were counted");
     ctx.stop(consumer).await?;
-    ctx.expect_no_letters().await?;
-    ctx.each_once(ids(0..3)).await
+    ctx.expect_no_dead_letters().await?;
+    ctx.expect_each_once(ids(0..3)).await
 }
 
-async fn the_clean_path_counts_no_start<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn first_deliveries_record_no_start<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send_ids(0..100).await?;
@@ -90,10 +95,10 @@ async fn the_clean_path_counts_no_start<S: InboxStore>(ctx: TestContext<S>) -> T
     let counted = consumer.starts.counted();
     ensure!(counted == 0, "{counted} starts were recorded for first deliveries");
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..100)).await
+    ctx.expect_each_once(ids(0..100)).await
 }
 
-async fn one_crash_isolates_no_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn single_crash_isolates_no_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.send_ids(0..8).await?;
     deliver_once(&ctx, 8).await?;
     let probe = ctx.probe(|_| Step::Apply);
@@ -104,11 +109,13 @@ async fn one_crash_isolates_no_message<S: InboxStore>(ctx: TestContext<S>) -> Te
     let mut session = ctx.ledger.store().await?.open().await?;
     let first = session.record_first_starts(&ctx.subscription.consumer, &[&MessageId::new(id(0))?]).await?;
     ensure!(first == [true], "a start is still on record");
-    ctx.each_once(ids(0..8)).await
+    ctx.expect_each_once(ids(0..8)).await
 }
 
 /// The process may exit at any time during shutdown, so the start must be cleared while the handler runs.
-async fn a_handler_that_outlasts_a_shutdown_is_no_crash<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn handler_running_at_shutdown_does_not_count_as_a_crash<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     ctx.send_ids(0..1).await?;
     deliver_once(&ctx, 1).await?;
     let permits = Arc::new(Semaphore::new(0));
@@ -118,15 +125,15 @@ async fn a_handler_that_outlasts_a_shutdown_is_no_crash<S: InboxStore>(ctx: Test
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     consumer.running.shut_down();
     let (mut session, name) = (ctx.ledger.store().await?.open().await?, MessageId::new(id(0))?);
-    let forgotten = async {
+    let cleared = async {
         let mut pacer = Pacer::start();
         while session.record_first_starts(&ctx.subscription.consumer, &[&name]).await? != [true] {
             pacer.pause().await;
         }
         TestResult::Ok(())
     };
-    ctx.within("the start to be cleared", forgotten).await??;
+    ctx.within("the start to be cleared", cleared).await??;
     permits.add_permits(1);
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..1)).await
+    ctx.expect_each_once(ids(0..1)).await
 }

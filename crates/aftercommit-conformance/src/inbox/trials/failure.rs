@@ -17,28 +17,30 @@ use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, 
 use crate::inbox::probe::{Single, Step};
 
 cases! { "failure" where InboxStore:
-    attempts_used_up_are_parked_with_diagnostics,
-    the_original_outlives_the_answer_about_its_letter,
-    a_letter_without_an_answer_is_sent_again,
-    poison_is_parked_at_once,
-    an_unknown_type_or_version_is_parked_at_once,
-    an_invariant_is_parked_at_once,
-    a_panic_is_a_failed_attempt,
-    a_handler_beyond_its_deadline_is_a_failed_attempt,
-    a_swallowed_sql_error_is_never_confirmed_as_applied,
-    a_raw_commit_is_never_confirmed_as_applied,
-    a_raw_rollback_is_never_confirmed_as_applied,
-    one_failure_of_fifty_costs_one_message,
-    one_swallowed_error_of_fifty_costs_one_message,
-    one_panic_of_fifty_costs_one_message,
-    a_batch_handler_is_halved_down_to_the_bad_message,
-    a_parked_id_that_comes_again_is_handled_anew,
-    infrastructure_costs_no_attempt,
-    h26_an_always_failing_message_is_bounded_by_its_delays,
-    messages_that_wait_hold_up_no_other_or_it_says_so,
+    exhausted_message_is_dead_lettered_with_diagnostics,
+    original_stays_unsettled_until_its_dead_letter_is_confirmed,
+    unconfirmed_dead_letter_is_resent,
+    poison_message_is_dead_lettered_immediately,
+    unknown_type_or_version_is_dead_lettered_as_poison,
+    invariant_failure_is_dead_lettered_immediately,
+    handler_panic_is_a_failed_attempt,
+    handler_timeout_is_a_failed_attempt,
+    swallowed_sql_error_is_never_acknowledged_as_applied,
+    raw_commit_is_never_acknowledged_as_applied,
+    raw_rollback_is_never_acknowledged_as_applied,
+    failure_in_a_batch_dead_letters_only_that_message,
+    swallowed_error_in_a_batch_dead_letters_only_that_message,
+    panic_in_a_batch_dead_letters_only_that_message,
+    failing_batch_is_bisected_down_to_the_bad_message,
+    dead_lettered_id_is_handled_when_republished,
+    infrastructure_failure_spends_no_attempt,
+    persistent_failure_is_retried_no_faster_than_its_delays,
+    delayed_retries_block_no_other_message_or_fail_readiness,
 }
 
-async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn exhausted_message_is_dead_lettered_with_diagnostics<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let probe = ctx.probe(|_| Step::Fail);
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
     let mut sent = message(&id(1)).with_type("order.created").with_key("order-1");
@@ -47,20 +49,20 @@ async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(ctx: TestCo
     let before = OffsetDateTime::now_utc() - Duration::from_secs(5);
     ctx.send(sent.clone()).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Parked, 1)?;
-    consumer.counted(Outcome::Retried, 2)?;
-    consumer.counted(Outcome::Applied, 0)?;
+    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::Retried, 2)?;
+    consumer.expect_count(Outcome::Applied, 0)?;
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of(&id(1)) == 3, "{} calls", probe.calls_of(&id(1)));
-    let letter = ctx.letters(1).await?.remove(0);
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
     let expected = ctx.stage.expected(&sent);
     ensure!(
-        letter.id == expected.id && letter.body == expected.body && letter.key == expected.key,
-        "{letter:?}"
+        dead_letter.id == expected.id && dead_letter.body == expected.body && dead_letter.key == expected.key,
+        "{dead_letter:?}"
     );
     let foreign = expected.headers.get("foreign");
     ensure!(
-        foreign.is_some() && letter.headers.get("foreign") == foreign,
+        foreign.is_some() && dead_letter.headers.get("foreign") == foreign,
         "a producer's header was removed or changed"
     );
     for (name, value) in [
@@ -70,22 +72,24 @@ async fn attempts_used_up_are_parked_with_diagnostics<S: InboxStore>(ctx: TestCo
         (header::AGGREGATE_ID, "order-1"),
         (header::CLASS, "transient"),
     ] {
-        let found = text(&letter, name);
+        let found = text(&dead_letter, name);
         ensure!(found == value, "{name} is {found:?}");
     }
-    ensure!(ctx.attempts(&letter, 3), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
-    ensure!(!text(&letter, header::DESTINATION).is_empty(), "no original destination");
-    let first = OffsetDateTime::parse(&text(&letter, header::FIRST_FAILED_AT), &Rfc3339)?;
-    let last = OffsetDateTime::parse(&text(&letter, header::LAST_FAILED_AT), &Rfc3339)?;
+    ensure!(ctx.has_attempts(&dead_letter, 3), "{:?} attempts", dead_letter.headers.get(header::ATTEMPTS));
+    ensure!(!text(&dead_letter, header::DESTINATION).is_empty(), "no original destination");
+    let first = OffsetDateTime::parse(&text(&dead_letter, header::FIRST_FAILED_AT), &Rfc3339)?;
+    let last = OffsetDateTime::parse(&text(&dead_letter, header::LAST_FAILED_AT), &Rfc3339)?;
     let after = OffsetDateTime::now_utc() + Duration::from_secs(5);
     ensure!(before < first && first < last && last < after, "failed from {first} to {last}");
-    ctx.each_once(ids(0..0)).await?;
+    ctx.expect_each_once(ids(0..0)).await?;
     let failures = ctx.ledger.failures().await?;
     ensure!(failures == 0, "{failures} failures remain after dead-lettering");
     Ok(())
 }
 
-async fn the_original_outlives_the_answer_about_its_letter<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn original_stays_unsettled_until_its_dead_letter_is_confirmed<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let probe = ctx.probe(|_| Step::Invariant);
     let script = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
     let consumer = ctx.start_scripted(ctx.scripted_consumer(&probe, &script).await?, &script).await?;
@@ -97,42 +101,52 @@ async fn the_original_outlives_the_answer_about_its_letter<S: InboxStore>(ctx: T
     script.release();
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.letters(1).await.map(drop)
+    ctx.dead_letters(1).await.map(drop)
 }
 
 /// The dead letter is stored but unconfirmed. A second copy is acceptable; losing the original is not.
-async fn a_letter_without_an_answer_is_sent_again<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn unconfirmed_dead_letter_is_resent<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Invariant);
     let script = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::LoseAnswer);
     let consumer = ctx.start_scripted(ctx.scripted_consumer(&probe, &script).await?, &script).await?;
     ctx.send(message(&id(1))).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    for letter in ctx.letters(ctx.copies_if_repeated()).await? {
-        ensure!(letter.id.as_deref() == Some(id(1).as_bytes()), "the copies have different ids");
+    for dead_letter in ctx.dead_letters(ctx.copies_if_repeated()).await? {
+        ensure!(dead_letter.id.as_deref() == Some(id(1).as_bytes()), "the copies have different ids");
     }
     Ok(())
 }
 
-async fn poison_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn poison_message_is_dead_lettered_immediately<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     ctx.send_ids(0..3).await?;
     ctx.send(Message::new("poison").with_id("bad")).await?;
     ctx.send_ids(3..6).await?;
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Retried, 0)?;
+    consumer.expect_count(Outcome::Retried, 0)?;
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of("bad") == 0, "the handler ran for a message that failed to decode");
-    let letter = ctx.letters(1).await?.remove(0);
-    ensure!(text(&letter, header::CLASS) == "poison", "the class is {}", text(&letter, header::CLASS));
-    ensure!(text(&letter, header::ERROR) == "broken\\u{0} body", "{}", text(&letter, header::ERROR));
-    ensure!(ctx.attempts(&letter, 1), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
-    ensure!(letter.body.as_deref() == Some(b"poison"), "the body is {:?}", letter.body);
-    ctx.each_once(ids(0..6)).await
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
+    ensure!(
+        text(&dead_letter, header::CLASS) == "poison",
+        "the class is {}",
+        text(&dead_letter, header::CLASS)
+    );
+    ensure!(
+        text(&dead_letter, header::ERROR) == "broken\\u{0} body",
+        "{}",
+        text(&dead_letter, header::ERROR)
+    );
+    ensure!(ctx.has_attempts(&dead_letter, 1), "{:?} attempts", dead_letter.headers.get(header::ATTEMPTS));
+    ensure!(dead_letter.body.as_deref() == Some(b"poison"), "the body is {:?}", dead_letter.body);
+    ctx.expect_each_once(ids(0..6)).await
 }
 
-async fn an_unknown_type_or_version_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn unknown_type_or_version_is_dead_lettered_as_poison<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let router = Router::new().on("order.created", 1, Single(std::sync::Arc::clone(&probe)));
     let consumer = ctx.start(ctx.consumer_of(router, &Script::record()).await?).await?;
@@ -150,40 +164,44 @@ async fn an_unknown_type_or_version_is_parked_at_once<S: InboxStore>(ctx: TestCo
     }
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    for letter in ctx.letters(4).await? {
-        ensure!(text(&letter, header::CLASS) == "poison", "{letter:?}");
-        let error = text(&letter, header::ERROR);
+    for dead_letter in ctx.dead_letters(4).await? {
+        ensure!(text(&dead_letter, header::CLASS) == "poison", "{dead_letter:?}");
+        let error = text(&dead_letter, header::ERROR);
         ensure!(error.contains("handler for") || error.contains("has no"), "the reason is {error:?}");
     }
-    ctx.each_once(["good"]).await
+    ctx.expect_each_once(["good"]).await
 }
 
-async fn an_invariant_is_parked_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn invariant_failure_is_dead_lettered_immediately<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.id == id(3) { Step::Invariant } else { Step::Apply });
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send_ids(0..6).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Retried, 0)?;
+    consumer.expect_count(Outcome::Retried, 0)?;
     ctx.stop(consumer).await?;
-    let letter = ctx.letters(1).await?.remove(0);
-    ensure!(text(&letter, header::CLASS) == "invariant", "{letter:?}");
-    ensure!(text(&letter, header::ERROR) == "no such order", "{letter:?}");
-    ctx.each_once(ids(0..6).into_iter().filter(|known| *known != id(3))).await
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
+    ensure!(text(&dead_letter, header::CLASS) == "invariant", "{dead_letter:?}");
+    ensure!(text(&dead_letter, header::ERROR) == "no such order", "{dead_letter:?}");
+    ctx.expect_each_once(ids(0..6).into_iter().filter(|known| *known != id(3))).await
 }
 
-async fn a_panic_is_a_failed_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn handler_panic_is_a_failed_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     fails_once(ctx, Step::Panic, None).await
 }
 
-async fn a_handler_beyond_its_deadline_is_a_failed_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn handler_timeout_is_a_failed_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     // Long enough for most other calls on a slow machine.
     fails_once(ctx, Step::Hang, Some(Duration::from_secs(2))).await
 }
 
 /// One message fails its first call, without batching. On a slow machine any call can time out, so a test with a
 /// timeout allows many retries.
-async fn fails_once<S: InboxStore>(ctx: TestContext<S>, how: Step, deadline: Option<Duration>) -> TestResult {
-    let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
+async fn fails_once<S: InboxStore>(
+    ctx: TestContext<S>,
+    failure: Step,
+    deadline: Option<Duration>,
+) -> TestResult {
+    let step = move |bad: bool| if bad { failure.clone() } else { Step::Apply };
     let probe = ctx.probe(move |call| step(call.id == id(2) && call.nth == 1));
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).deadline(deadline));
     let consumer = match deadline {
@@ -192,100 +210,102 @@ async fn fails_once<S: InboxStore>(ctx: TestContext<S>, how: Step, deadline: Opt
     };
     ctx.send_ids(0..6).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 6)?;
+    consumer.expect_count(Outcome::Applied, 6)?;
     let (calls, retried) = (probe.calls().len(), consumer.metrics.outcome(Outcome::Retried));
     ensure!(probe.calls_of(&id(2)) > 1 && retried > 0, "{calls} calls, {retried} retries");
     ensure!(deadline.is_some() || (calls, retried) == (7, 1), "{calls} calls, {retried} of them failed");
     ensure!(consumer.health.is_alive(), "{:?}", consumer.health.not_alive());
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..6)).await?;
-    ctx.expect_no_letters().await
+    ctx.expect_each_once(ids(0..6)).await?;
+    ctx.expect_no_dead_letters().await
 }
 
-async fn a_swallowed_sql_error_is_never_confirmed_as_applied<S: InboxStore>(
+async fn swallowed_sql_error_is_never_acknowledged_as_applied<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     never_applied(ctx, Step::Swallow, 0).await
 }
 
 /// The handler's COMMIT may have stored its claim and effect. The message is still dead-lettered.
-async fn a_raw_commit_is_never_confirmed_as_applied<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn raw_commit_is_never_acknowledged_as_applied<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     never_applied(ctx, Step::Raw("COMMIT"), 1).await
 }
 
-async fn a_raw_rollback_is_never_confirmed_as_applied<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn raw_rollback_is_never_acknowledged_as_applied<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     never_applied(ctx, Step::Raw("ROLLBACK"), 0).await
 }
 
-async fn never_applied<S: InboxStore>(ctx: TestContext<S>, how: Step, max_effects: usize) -> TestResult {
-    let swallows = matches!(how, Step::Swallow);
-    let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
+async fn never_applied<S: InboxStore>(ctx: TestContext<S>, failure: Step, max_effects: usize) -> TestResult {
+    let swallows = matches!(failure, Step::Swallow);
+    let step = move |bad: bool| if bad { failure.clone() } else { Step::Apply };
     let probe = ctx.probe(move |call| step(call.id == "bad"));
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
     ctx.send_ids(0..3).await?;
     ctx.send(message("bad")).await?;
     ctx.send_ids(3..6).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 6)?;
+    consumer.expect_count(Outcome::Applied, 6)?;
     ctx.stop(consumer).await?;
     let effects = ctx.ledger.effects().await?;
     let bad = effects.iter().filter(|effect| effect.id == b"bad").count();
     ensure!(bad <= max_effects, "{bad} effects of a handler that broke its transaction");
-    let error = text(&ctx.letters(1).await?[0], header::ERROR);
+    let error = text(&ctx.dead_letters(1).await?[0], header::ERROR);
     // A failed statement aborts the transaction on some databases and ends it on others.
     let ignored = swallows && error.contains("a handler ignored a failed statement");
     ensure!(ignored || error.contains("a handler ended the transaction"), "it failed with {error:?}");
     let ids = ids(0..6).into_iter().chain((0..bad).map(|_| "bad".to_owned()));
-    ctx.each_once(ids).await
+    ctx.expect_each_once(ids).await
 }
 
-async fn one_failure_of_fifty_costs_one_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    one_of_fifty(ctx, Step::Fail).await
+async fn failure_in_a_batch_dead_letters_only_that_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    one_message_of_a_batch_fails(ctx, Step::Fail).await
 }
 
-async fn one_swallowed_error_of_fifty_costs_one_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    one_of_fifty(ctx, Step::Swallow).await
+async fn swallowed_error_in_a_batch_dead_letters_only_that_message<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    one_message_of_a_batch_fails(ctx, Step::Swallow).await
 }
 
-async fn one_panic_of_fifty_costs_one_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    one_of_fifty(ctx, Step::Panic).await
+async fn panic_in_a_batch_dead_letters_only_that_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    one_message_of_a_batch_fails(ctx, Step::Panic).await
 }
 
-async fn one_of_fifty<S: InboxStore>(ctx: TestContext<S>, how: Step) -> TestResult {
-    let step = move |bad: bool| if bad { how.clone() } else { Step::Apply };
+async fn one_message_of_a_batch_fails<S: InboxStore>(ctx: TestContext<S>, failure: Step) -> TestResult {
+    let step = move |bad: bool| if bad { failure.clone() } else { Step::Apply };
     let probe = ctx.probe(move |call| step(call.id == id(23)));
     ctx.send_ids(0..50).await?;
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1))).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 49)?;
-    consumer.counted(Outcome::Retried, 2)?;
-    consumer.counted(Outcome::Parked, 1)?;
-    consumer.counted(Outcome::Duplicate, 0)?;
+    consumer.expect_count(Outcome::Applied, 49)?;
+    consumer.expect_count(Outcome::Retried, 2)?;
+    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::Duplicate, 0)?;
     ctx.stop(consumer).await?;
-    let letter = ctx.letters(1).await?.remove(0);
-    ensure!(letter.id.as_deref() == Some(id(23).as_bytes()), "dead-lettered {:?}", letter.id);
-    ensure!(ctx.attempts(&letter, 3), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
-    ctx.each_once(ids(0..50).into_iter().filter(|known| *known != id(23))).await
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
+    ensure!(dead_letter.id.as_deref() == Some(id(23).as_bytes()), "dead-lettered {:?}", dead_letter.id);
+    ensure!(ctx.has_attempts(&dead_letter, 3), "{:?} attempts", dead_letter.headers.get(header::ATTEMPTS));
+    ctx.expect_each_once(ids(0..50).into_iter().filter(|known| *known != id(23))).await
 }
 
-async fn a_batch_handler_is_halved_down_to_the_bad_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn failing_batch_is_bisected_down_to_the_bad_message<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.id == id(7) { Step::Invariant } else { Step::Apply });
     ctx.send_ids(0..16).await?;
     let setup = ctx.batch_consumer(&probe).await?.set(|consumer| consumer.lanes(1));
     let consumer = ctx.start(setup).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 15)?;
-    consumer.counted(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::Applied, 15)?;
+    consumer.expect_count(Outcome::Parked, 1)?;
     ctx.stop(consumer).await?;
     let batches = probe.batches();
     ensure!(batches.iter().any(|size| *size > 1), "no batch had more than one message: {batches:?}");
     ensure!(batches.contains(&1), "the bad message was never isolated: {batches:?}");
-    ctx.letters(1).await?;
-    ctx.each_once(ids(0..16).into_iter().filter(|known| *known != id(7))).await
+    ctx.dead_letters(1).await?;
+    ctx.expect_each_once(ids(0..16).into_iter().filter(|known| *known != id(7))).await
 }
 
 /// A dead-lettered message has no inbox record, and its attempt count restarts.
-async fn a_parked_id_that_comes_again_is_handled_anew<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn dead_lettered_id_is_handled_when_republished<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Invariant } else { Step::Apply });
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1))).await?;
     ctx.send(message(&id(1))).await?;
@@ -294,15 +314,15 @@ async fn a_parked_id_that_comes_again_is_handled_anew<S: InboxStore>(ctx: TestCo
         ctx.send(message(&id(1))).await?;
         ctx.until_empty().await?;
     }
-    consumer.counted(Outcome::Parked, 1)?;
-    consumer.counted(Outcome::Applied, 1)?;
-    consumer.counted(Outcome::Duplicate, 1)?;
+    consumer.expect_count(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Duplicate, 1)?;
     ctx.stop(consumer).await?;
-    ctx.letters(1).await?;
-    ctx.each_once(ids(1..2)).await
+    ctx.dead_letters(1).await?;
+    ctx.expect_each_once(ids(1..2)).await
 }
 
-async fn infrastructure_costs_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn infrastructure_failure_spends_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     // Fails more often than the attempt limit allows, and until health has reported it.
     let unavailable = Arc::new(AtomicBool::new(true));
     let is_down = Arc::clone(&unavailable);
@@ -315,16 +335,16 @@ async fn infrastructure_costs_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> 
     ctx.until_not_ready(&consumer, "handler").await?;
     unavailable.store(false, Ordering::SeqCst);
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 1)?;
-    consumer.counted(Outcome::Retried, 0)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Retried, 0)?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
     let failures = ctx.ledger.failures().await?;
     ensure!(failures == 0, "{failures} attempts were consumed");
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
-async fn h26_an_always_failing_message_is_bounded_by_its_delays<S: InboxStore>(
+async fn persistent_failure_is_retried_no_faster_than_its_delays<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let probe = ctx.probe(|call| if call.id == "bad" { Step::Fail } else { Step::Apply });
@@ -348,21 +368,20 @@ async fn h26_an_always_failing_message_is_bounded_by_its_delays<S: InboxStore>(
         let waited = pair[1].saturating_sub(pair[0]);
         ensure!(waited >= delay.mul_f64(0.9), "retried after {waited:?}");
     }
-    ctx.each_once(ids(0..60)).await
+    ctx.expect_each_once(ids(0..60)).await
 }
 
 /// Retries held in the client fill the prefetch window, so the consumer stalls and reports why it is not ready. If the
 /// broker or the database delays them, other messages are handled in the meantime.
-async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn delayed_retries_block_no_other_message_or_fail_readiness<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     const PREFETCH: u8 = 6;
     let failing = Arc::new(AtomicBool::new(true));
     let fails = Arc::clone(&failing);
-    let probe =
-        ctx.probe(
-            move |call| {
-                if call.id != "well" && fails.load(Ordering::SeqCst) { Step::Fail } else { Step::Apply }
-            },
-        );
+    let probe = ctx.probe(move |call| {
+        if call.id != "healthy" && fails.load(Ordering::SeqCst) { Step::Fail } else { Step::Apply }
+    });
     // All must fail before the first retry is due.
     let delay = ctx.delay() * 2;
     let policy = RetryPolicy::new([delay; 1000])?.with_max_local_delay(delay);
@@ -375,7 +394,7 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
     ctx.send_ids(0..PREFETCH.into()).await?;
     let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(PREFETCH);
     ctx.within("all messages to fail", until(have_failed)).await?;
-    ctx.send(message("well")).await?;
+    ctx.send(message("healthy")).await?;
     if held {
         ctx.until_not_ready(&consumer, "prefetch").await?;
         ensure!(consumer.health.is_alive(), "a full prefetch window must not fail liveness");
@@ -390,5 +409,5 @@ async fn messages_that_wait_hold_up_no_other_or_it_says_so<S: InboxStore>(ctx: T
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..PREFETCH.into()).into_iter().chain(["well".to_owned()])).await
+    ctx.expect_each_once(ids(0..PREFETCH.into()).into_iter().chain(["healthy".to_owned()])).await
 }

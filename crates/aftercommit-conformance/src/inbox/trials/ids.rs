@@ -12,20 +12,20 @@ use crate::inbox::context::{TOPIC, TestContext, TestResult, ensure, id, ids, mes
 use crate::inbox::probe::Step;
 
 cases! { "ids" where InboxStore:
-    h01_ids_that_differ_by_case_or_accent_are_different,
-    h01_consumers_that_differ_by_case_are_different [Copies],
-    h02_too_long_is_a_dead_letter_and_never_cut,
-    h03_without_an_id_each_is_a_dead_letter,
-    h03_made_up_ids_run_all,
-    h12_nul_in_an_id_harms_nobody_else,
-    h12_nul_in_body_header_and_error_is_kept_or_shown,
-    a_field_of_the_json_body,
-    source_and_id_of_a_cloud_event,
-    several_fields_together,
-    a_function_extracts_the_id_and_its_panic_is_a_dead_letter,
+    ids_differing_by_case_accent_or_spaces_are_distinct,
+    consumer_names_are_case_sensitive [Copies],
+    overlong_id_is_dead_lettered_and_never_truncated,
+    messages_without_an_id_are_dead_lettered,
+    messages_with_generated_ids_are_all_applied,
+    binary_ids_are_deduplicated_in_hexadecimal,
+    nul_is_kept_in_body_and_header_and_escaped_in_the_error,
+    json_field_is_the_id,
+    cloud_event_source_and_id_form_the_id,
+    several_fields_form_the_id,
+    function_extracts_the_id_and_its_panic_dead_letters,
 }
 
-const ODD: [&str; 8] = [
+const SIMILAR_IDS: [&str; 8] = [
     "evt-4qD329Bz",
     "evt-4qd329bz",
     "caf\u{e9}-1",
@@ -36,27 +36,27 @@ const ODD: [&str; 8] = [
     "\u{1f980}'; DROP TABLE effects; --",
 ];
 
-async fn h01_ids_that_differ_by_case_or_accent_are_different<S: InboxStore>(
+async fn ids_differing_by_case_accent_or_spaces_are_distinct<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     let spaced = ["evt 1", "evt 1 ", " evt 1"];
-    for id in ODD.iter().chain(&spaced).chain(&ODD) {
+    for id in SIMILAR_IDS.iter().chain(&spaced).chain(&SIMILAR_IDS) {
         ctx.send(message(id)).await?;
     }
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 11)?;
-    consumer.counted(Outcome::Duplicate, 8)?;
+    consumer.expect_count(Outcome::Applied, 11)?;
+    consumer.expect_count(Outcome::Duplicate, 8)?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ODD.into_iter().chain(spaced)).await?;
+    ctx.expect_each_once(SIMILAR_IDS.into_iter().chain(spaced)).await?;
     let handled: BTreeSet<_> = ctx.ledger.handled().await?.into_iter().map(|(_, id)| id).collect();
-    let sent: BTreeSet<_> = ODD.into_iter().chain(spaced).map(str::to_owned).collect();
+    let sent: BTreeSet<_> = SIMILAR_IDS.into_iter().chain(spaced).map(str::to_owned).collect();
     ensure!(handled == sent, "the inbox holds {handled:?}");
     Ok(())
 }
 
-async fn h01_consumers_that_differ_by_case_are_different<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn consumer_names_are_case_sensitive<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut consumers = Vec::new();
     let names = ["billing", "Billing"];
     for name in names {
@@ -71,12 +71,12 @@ async fn h01_consumers_that_differ_by_case_are_different<S: InboxStore>(ctx: Tes
         ctx.stop(consumer).await?;
     }
     for name in names {
-        ctx.each_once_of(name, ids(0..5)).await?;
+        ctx.expect_each_once_of(name, ids(0..5)).await?;
     }
     Ok(())
 }
 
-async fn h02_too_long_is_a_dead_letter_and_never_cut<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn overlong_id_is_dead_lettered_and_never_truncated<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     let (longest, emoji) = ("a".repeat(255), "\u{1f980}".repeat(63));
@@ -94,14 +94,18 @@ async fn h02_too_long_is_a_dead_letter_and_never_cut<S: InboxStore>(ctx: TestCon
     }
     ctx.send(message(&id(1))).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Parked, too_long)?;
+    consumer.expect_count(Outcome::Parked, too_long)?;
     ctx.stop(consumer).await?;
-    for letter in ctx.letters(usize::try_from(too_long)?).await? {
-        let error = text(&letter, header::ERROR);
+    for dead_letter in ctx.dead_letters(usize::try_from(too_long)?).await? {
+        let error = text(&dead_letter, header::ERROR);
         ensure!(error.starts_with("message id too long: "), "the reason is {error:?}");
-        ensure!(ctx.attempts(&letter, 1), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
+        ensure!(
+            ctx.has_attempts(&dead_letter, 1),
+            "{:?} attempts",
+            dead_letter.headers.get(header::ATTEMPTS)
+        );
     }
-    ctx.each_once([longest, emoji, id(1)]).await
+    ctx.expect_each_once([longest, emoji, id(1)]).await
 }
 
 /// Sent in pairs with equal bodies, because distinct messages can look identical.
@@ -117,38 +121,38 @@ async fn send_without_ids<S: InboxStore>(ctx: &TestContext<S>) -> TestResult {
     Ok(())
 }
 
-async fn h03_without_an_id_each_is_a_dead_letter<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn messages_without_an_id_are_dead_lettered<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     send_without_ids(&ctx).await?;
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Parked, 6)?;
-    consumer.counted(Outcome::Duplicate, 0)?;
+    consumer.expect_count(Outcome::Parked, 6)?;
+    consumer.expect_count(Outcome::Duplicate, 0)?;
     ctx.stop(consumer).await?;
-    for letter in ctx.letters(6).await? {
-        let error = text(&letter, header::ERROR);
+    for dead_letter in ctx.dead_letters(6).await? {
+        let error = text(&dead_letter, header::ERROR);
         ensure!(error.starts_with("no message id; "), "the reason is {error:?}");
         for choice in ["IdPolicy::json", "IdSource::CloudEvents", "IdPolicy::from_fn", "IdPolicy::position"] {
             ensure!(error.contains(choice), "the reason does not offer {choice}: {error:?}");
         }
     }
-    ctx.each_once(ids(0..6)).await
+    ctx.expect_each_once(ids(0..6)).await
 }
 
-async fn h03_made_up_ids_run_all<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn messages_with_generated_ids_are_all_applied<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     send_without_ids(&ctx).await?;
     let policy = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.ids(policy))).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 12)?;
+    consumer.expect_count(Outcome::Applied, 12)?;
     ctx.stop(consumer).await?;
     let effects = ctx.ledger.effects().await?;
     ensure!(effects.len() == 12, "{} effects of 12 messages", effects.len());
-    ctx.expect_no_letters().await
+    ctx.expect_no_dead_letters().await
 }
 
-async fn h12_nul_in_an_id_harms_nobody_else<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn binary_ids_are_deduplicated_in_hexadecimal<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let mut expected = BTreeSet::from_iter(ids(0..6));
     ctx.send_ids(0..3).await?;
@@ -162,41 +166,47 @@ async fn h12_nul_in_an_id_harms_nobody_else<S: InboxStore>(ctx: TestContext<S>) 
     ctx.send_ids(3..6).await?;
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, expected.len().try_into()?)?;
+    consumer.expect_count(Outcome::Applied, expected.len().try_into()?)?;
     ctx.stop(consumer).await?;
     let handled: BTreeSet<_> = ctx.ledger.handled().await?.into_iter().map(|(_, id)| id).collect();
     ensure!(handled == expected, "the inbox holds {handled:?}");
-    ctx.expect_no_letters().await
+    ctx.expect_no_dead_letters().await
 }
 
-async fn h12_nul_in_body_header_and_error_is_kept_or_shown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn nul_is_kept_in_body_and_header_and_escaped_in_the_error<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     // The probe's error text contains a NUL.
     let probe = ctx.probe(|_| Step::Fail);
     let body: &[u8] = b"{\"text\":\"a\\u0000b\"}\0\xff";
-    let mut odd = Message::new(body).with_id(id(1));
-    odd.headers.append("raw", HeaderValue::Text((&b"a\0b"[..]).into()));
+    let mut with_nul = Message::new(body).with_id(id(1));
+    with_nul.headers.append("raw", HeaderValue::Text((&b"a\0b"[..]).into()));
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
-    ctx.send(odd.clone()).await?;
+    ctx.send(with_nul.clone()).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    let letter = ctx.letters(1).await?.remove(0);
-    ensure!(letter.body == odd.body, "the body is {:?}", letter.body);
-    ensure!(letter.headers.get("raw") == odd.headers.get("raw"), "the header is {:?}", letter.headers);
-    let error = text(&letter, header::ERROR);
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
+    ensure!(dead_letter.body == with_nul.body, "the body is {:?}", dead_letter.body);
+    ensure!(
+        dead_letter.headers.get("raw") == with_nul.headers.get("raw"),
+        "the header is {:?}",
+        dead_letter.headers
+    );
+    let error = text(&dead_letter, header::ERROR);
     ensure!(error == "downstream\\u{0} said 503", "the error is {error:?}");
     Ok(())
 }
 
-async fn a_field_of_the_json_body<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn json_field_is_the_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let bodies =
         [r#"{"order":{"id":"o-1"},"n":1}"#, r#"{"n":2,"order":{"id":"o-1"}}"#, r#"{"order":{"id":7}}"#];
     let sent = bodies.map(Message::new).into_iter().collect();
     let reasons = ["cannot read the message id: the body is not JSON", "no message id"];
     let broken = ["{", r#"{"order":{}}"#].map(Message::new).into_iter().collect();
-    by_policy(&ctx, IdPolicy::json("/order/id"), sent, (2, 1), broken, &reasons).await
+    expect_outcomes(&ctx, IdPolicy::json("/order/id"), sent, (2, 1), broken, &reasons).await
 }
 
-async fn source_and_id_of_a_cloud_event<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn cloud_event_source_and_id_form_the_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let event = |source: &str, id: &str| {
         let mut message = Message::new(format!("{source} {id}"));
         message.headers.append("cloudEvents:source", source);
@@ -206,10 +216,10 @@ async fn source_and_id_of_a_cloud_event<S: InboxStore>(ctx: TestContext<S>) -> T
     let sent = vec![event("/shop", "1"), event("/shop", "1"), event("/store", "1"), event("/shop:1", "1")];
     let broken = vec![event("", "1"), Message::new("no event").with_id("native")];
     let policy = IdPolicy { source: IdSource::CloudEvents, ..IdPolicy::default() };
-    by_policy(&ctx, policy, sent, (3, 1), broken, &["no message id"]).await
+    expect_outcomes(&ctx, policy, sent, (3, 1), broken, &["no message id"]).await
 }
 
-async fn several_fields_together<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn several_fields_form_the_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let event = |order: &str, action: &str| {
         let mut message = Message::new(format!("{order} {action}"));
         message.headers.append("order", order);
@@ -223,10 +233,10 @@ async fn several_fields_together<S: InboxStore>(ctx: TestContext<S>) -> TestResu
     half.headers.append("order", "1");
     let fields = ["order", "action"].map(|name| Field::Header(name.into())).to_vec();
     let policy = IdPolicy { source: IdSource::Fields(fields), ..IdPolicy::default() };
-    by_policy(&ctx, policy, sent, (4, 1), vec![half], &["no message id"]).await
+    expect_outcomes(&ctx, policy, sent, (4, 1), vec![half], &["no message id"]).await
 }
 
-async fn a_function_extracts_the_id_and_its_panic_is_a_dead_letter<S: InboxStore>(
+async fn function_extracts_the_id_and_its_panic_dead_letters<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let policy = IdPolicy::from_fn(|message| match message.body.as_deref()? {
@@ -235,12 +245,19 @@ async fn a_function_extracts_the_id_and_its_panic_is_a_dead_letter<S: InboxStore
     });
     let sent = ["1,pay", "1,pay again", "2,pay"].map(Message::new).to_vec();
     let broken = ["panic", ",pay"].map(Message::new).to_vec();
-    by_policy(&ctx, policy, sent, (2, 1), broken, &["the id function panicked: no comma", "no message id"])
-        .await
+    expect_outcomes(
+        &ctx,
+        policy,
+        sent,
+        (2, 1),
+        broken,
+        &["the id function panicked: no comma", "no message id"],
+    )
+    .await
 }
 
 /// Publishes valid and broken messages and checks their outcomes.
-async fn by_policy<S: InboxStore>(
+async fn expect_outcomes<S: InboxStore>(
     ctx: &TestContext<S>,
     policy: IdPolicy,
     sent: Vec<Message>,
@@ -250,19 +267,19 @@ async fn by_policy<S: InboxStore>(
 ) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.ids(policy))).await?;
-    let parked = broken.len();
+    let dead_letter_count = broken.len();
     for message in sent.into_iter().chain(broken) {
         ctx.send(message).await?;
     }
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, applied)?;
-    consumer.counted(Outcome::Duplicate, duplicates)?;
+    consumer.expect_count(Outcome::Applied, applied)?;
+    consumer.expect_count(Outcome::Duplicate, duplicates)?;
     ctx.stop(consumer).await?;
     let effects = ctx.ledger.effects().await?.len();
     ensure!(u64::try_from(effects)? == applied, "{effects} effects");
     let without_advice =
-        |letter: &Message| text(letter, header::ERROR).split("; ").take(1).collect::<String>();
-    let found: BTreeSet<_> = ctx.letters(parked).await?.iter().map(without_advice).collect();
+        |dead_letter: &Message| text(dead_letter, header::ERROR).split("; ").take(1).collect::<String>();
+    let found: BTreeSet<_> = ctx.dead_letters(dead_letter_count).await?.iter().map(without_advice).collect();
     let expected: BTreeSet<_> = reasons.iter().map(|&reason| reason.to_owned()).collect();
     ensure!(found == expected, "the reasons are {found:?}");
     Ok(())

@@ -16,12 +16,12 @@ use crate::inbox::context::{
 use crate::inbox::probe::{Call, Probe, Step};
 
 cases! { "keys" where InboxStore:
-    their_order_holds_over_failures [Order],
-    their_order_holds_where_batches_are_halved [Order],
-    a_blocked_key_holds_up_no_other_or_it_says_so,
-    a_blocked_key_goes_on_when_its_message_is_parked,
-    a_blocked_key_comes_again_with_its_connection [Order, Cut],
-    a_blocked_key_is_given_back_at_a_shutdown,
+    key_order_is_kept_across_retries [Order],
+    key_order_is_kept_when_batches_are_bisected [Order],
+    blocked_key_delays_no_other_key_or_fails_readiness,
+    blocked_key_resumes_when_its_dead_letter_is_confirmed,
+    blocked_key_keeps_its_order_after_a_connection_loss [Order, Cut],
+    shutdown_releases_the_messages_of_a_blocked_key,
 }
 
 /// Far longer than a test.
@@ -36,16 +36,16 @@ fn keyed(number: usize) -> Message {
     message(&id(number)).with_key("blocked")
 }
 
-async fn their_order_holds_over_failures<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn key_order_is_kept_across_retries<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if fails(call) { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?;
-    order_holds(ctx, setup, &probe).await
+    expect_order_kept(ctx, setup, &probe).await
 }
 
-async fn their_order_holds_where_batches_are_halved<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn key_order_is_kept_when_batches_are_bisected<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if fails(call) { Step::Fail } else { Step::Apply });
     let setup = ctx.batch_consumer(&probe).await?;
-    order_holds(ctx, setup, &probe).await
+    expect_order_kept(ctx, setup, &probe).await
 }
 
 /// Splitting a batch repeats calls. Eight failures ensure that each message also fails once on its own.
@@ -53,7 +53,7 @@ fn fails(call: &Call) -> bool {
     call.id.ends_with('3') && call.nth <= 8
 }
 
-async fn order_holds<S: InboxStore>(
+async fn expect_order_kept<S: InboxStore>(
     ctx: TestContext<S>,
     setup: ConsumerSetup<S>,
     probe: &Probe<S>,
@@ -71,9 +71,9 @@ async fn order_holds<S: InboxStore>(
     let retried = consumer.metrics.outcome(Outcome::Retried);
     ensure!(retried >= 14, "expected at least 14 retries, got {retried}");
     ctx.stop(consumer).await?;
-    nothing_begins_behind_a_failed_one(&probe.calls())?;
-    ctx.each_once(ids(0..140)).await?;
-    ctx.expect_no_letters().await?;
+    expect_no_call_behind_a_failure(&probe.calls())?;
+    ctx.expect_each_once(ids(0..140)).await?;
+    ctx.expect_no_dead_letters().await?;
     let mut last: HashMap<usize, usize> = HashMap::new();
     for effect in ctx.ledger.effects().await? {
         let number: usize = String::from_utf8_lossy(&effect.id).trim_start_matches("evt-").parse()?;
@@ -84,7 +84,7 @@ async fn order_holds<S: InboxStore>(
 }
 
 /// Checks that no later message of a key starts between a message's failure and its success.
-fn nothing_begins_behind_a_failed_one(calls: &[Call]) -> TestResult {
+fn expect_no_call_behind_a_failure(calls: &[Call]) -> TestResult {
     let mut failed: HashMap<&str, &str> = HashMap::new();
     for call in calls {
         let Some(key) = call.key.as_deref() else { continue };
@@ -123,7 +123,9 @@ async fn with_first_failing<S: InboxStore>(
     Ok((consumer, failing, probe))
 }
 
-async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn blocked_key_delays_no_other_key_or_fails_readiness<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     const PREFETCH: u16 = 6;
     let (consumer, failing, probe) = with_first_failing(&ctx, Duration::from_secs(1), PREFETCH).await?;
     ctx.send(keyed(1)).await?;
@@ -132,7 +134,7 @@ async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestC
         ctx.send(if number % 2 == 0 { other } else { other.with_key(id(number)) }).await?;
     }
     ctx.until_effects(30).await?;
-    ctx.each_once(ids(10..40)).await?;
+    ctx.expect_each_once(ids(10..40)).await?;
     let blocked = if ctx.stores_failures() { 10 } else { PREFETCH };
     for number in 2..blocked.into() {
         ctx.send(keyed(number)).await?;
@@ -144,17 +146,19 @@ async fn a_blocked_key_holds_up_no_other_or_it_says_so<S: InboxStore>(ctx: TestC
         ctx.until_not_ready(&consumer, "prefetch").await?;
     }
     ensure!(consumer.health.is_alive(), "a full prefetch window must not fail liveness");
-    let behind = probe.calls().into_iter().find(|call| (id(1)..id(10)).contains(&call.id));
-    ensure!(behind.is_none(), "a blocked message started: {behind:?}");
+    let overtaking = probe.calls().into_iter().find(|call| (id(1)..id(10)).contains(&call.id));
+    ensure!(overtaking.is_none(), "a blocked message started: {overtaking:?}");
     failing.store(false, Ordering::SeqCst);
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..blocked.into()).into_iter().chain(ids(10..40))).await
+    ctx.expect_each_once(ids(0..blocked.into()).into_iter().chain(ids(10..40))).await
 }
 
 /// The key stays blocked until the dead letter is confirmed, because the original could still be redelivered.
-async fn a_blocked_key_goes_on_when_its_message_is_parked<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn blocked_key_resumes_when_its_dead_letter_is_confirmed<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let probe = ctx.probe(|call| if call.id == id(0) { Step::Invariant } else { Step::Apply });
     let script = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
@@ -173,12 +177,14 @@ async fn a_blocked_key_goes_on_when_its_message_is_parked<S: InboxStore>(ctx: Te
     script.release();
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.letters(1).await?;
-    ctx.each_once(ids(1..3)).await
+    ctx.dead_letters(1).await?;
+    ctx.expect_each_once(ids(1..3)).await
 }
 
 /// Losing the connection invalidates held deliveries. The attempt still counts, but only a stored delay lasts.
-async fn a_blocked_key_comes_again_with_its_connection<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn blocked_key_keeps_its_order_after_a_connection_loss<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let (consumer, failing, probe) = with_first_failing(&ctx, LONG, 20).await?;
     for number in 1..6 {
         ctx.send(keyed(number)).await?;
@@ -191,10 +197,10 @@ async fn a_blocked_key_comes_again_with_its_connection<S: InboxStore>(ctx: TestC
     let applied: Vec<_> = ctx.ledger.effects().await?.into_iter().map(|effect| effect.id).collect();
     let order: Vec<_> = ids(0..6).into_iter().map(String::into_bytes).collect();
     ensure!(applied == order, "{applied:?}");
-    ctx.expect_no_letters().await
+    ctx.expect_no_dead_letters().await
 }
 
-async fn a_blocked_key_is_given_back_at_a_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn shutdown_releases_the_messages_of_a_blocked_key<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let (consumer, failing, probe) = with_first_failing(&ctx, LONG, 20).await?;
     for number in 1..6 {
         ctx.send(keyed(number)).await?;
@@ -207,7 +213,7 @@ async fn a_blocked_key_is_given_back_at_a_shutdown<S: InboxStore>(ctx: TestConte
     end_stored_delay(&ctx, &probe).await?;
     ctx.until_empty().await?;
     ctx.stop(second).await?;
-    ctx.each_once(ids(0..6)).await
+    ctx.expect_each_once(ids(0..6)).await
 }
 
 /// Checks that a key in the failure table is still blocked with its six messages, and makes its retry due.

@@ -17,17 +17,17 @@ use crate::inbox::lease_probe::{Calls, FullStore, HOUR, acquire, entry, key, suc
 use crate::inbox::probe::Step;
 
 cases! { "lease" where FullStore:
-    delivered_three_times_applied_once,
-    two_failures_make_three_calls_with_one_idempotency_key,
+    message_delivered_three_times_is_applied_once,
+    retries_share_one_idempotency_key,
     handlers_hold_no_connection,
-    the_heartbeat_extends_the_lease,
-    a_shutdown_completes_a_running_handler,
-    a_lost_connection_completes_a_running_handler [Cut],
-    a_database_outage_does_not_repeat_the_effect,
-    an_infrastructure_failure_spends_no_attempt,
-    a_dead_letter_leaves_no_row_and_no_live_lease,
-    an_abandoned_call_delays_the_next_attempt,
-    changing_the_mode_keeps_the_history,
+    heartbeat_extends_the_lease,
+    shutdown_completes_a_running_handler,
+    running_handler_completes_after_a_connection_loss [Cut],
+    database_outage_does_not_repeat_the_effect,
+    infrastructure_failure_spends_no_attempt,
+    dead_letter_leaves_no_inbox_record_or_live_lease,
+    timed_out_call_keeps_its_lease_and_delays_the_retry,
+    inbox_records_are_shared_with_transactional_mode,
     failing_completion_does_not_repeat_the_call,
     handlers_that_block_every_thread_keep_their_leases_and_attempt_limits,
     infrastructure_failure_keeps_key_order [Order],
@@ -45,27 +45,25 @@ pub(super) fn gated()
     (open, effect)
 }
 
-async fn delivered_three_times_applied_once<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn message_delivered_three_times_is_applied_once<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let (setup, calls) = ctx.leased(succeed).await?;
     let consumer = ctx.start(setup).await?;
     for _ in 0..3 {
         ctx.send(message(&id(1))).await?;
         ctx.until_empty().await?;
     }
-    consumer.counted(Outcome::Applied, 1)?;
-    consumer.counted(Outcome::Duplicate, 2)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Duplicate, 2)?;
     ctx.stop(consumer).await?;
     let calls = calls.all();
     ensure!(
         matches!(&calls[..], [only] if only.idempotency_key() == id(1) && !only.may_have_run()),
         "{calls:?}"
     );
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
-async fn two_failures_make_three_calls_with_one_idempotency_key<S: FullStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn retries_share_one_idempotency_key<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let flaky =
         async |lease: Lease| if lease.attempt() < 3 { Err(Failure::transient("503")) } else { Ok(()) };
     let (setup, calls) = ctx.leased(flaky).await?;
@@ -73,12 +71,12 @@ async fn two_failures_make_three_calls_with_one_idempotency_key<S: FullStore>(
     ctx.send(message(&id(1))).await?;
     ctx.until_effects(1).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Retried, 2)?;
+    consumer.expect_count(Outcome::Retried, 2)?;
     ensure!(consumer.metrics.count(metric::TAKEOVERS, "") == 0, "a retry counted as a takeover");
     ctx.stop(consumer).await?;
     let calls = calls.all();
     let seen: Vec<_> = calls.iter().map(|lease| (lease.idempotency_key(), lease.may_have_run())).collect();
-    ensure!(seen == [false, true, true].map(|again| ("evt-0001", again)), "{seen:?}");
+    ensure!(seen == [false, true, true].map(|may_have_run| ("evt-0001", may_have_run)), "{seen:?}");
     ensure!(calls.iter().map(Lease::token).collect::<HashSet<_>>().len() == 3, "a token was reused");
     ensure!(ctx.completed_attempts().await? == ["3"], "another attempt was committed");
     Ok(())
@@ -105,10 +103,10 @@ async fn handlers_hold_no_connection<S: FullStore>(ctx: TestContext<S>) -> TestR
     open.send(true)?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..HANDLERS)).await
+    ctx.expect_each_once(ids(0..HANDLERS)).await
 }
 
-async fn the_heartbeat_extends_the_lease<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn heartbeat_extends_the_lease<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     const LEASE: Duration = Duration::from_millis(900);
     let (store, (open, effect)) = (ctx.ledger.store().await?, gated());
     let (setup, calls) = ctx.leased(effect).await?;
@@ -124,10 +122,10 @@ async fn the_heartbeat_extends_the_lease<S: FullStore>(ctx: TestContext<S>) -> T
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
     ensure!(calls.all().len() == 1, "{:?}", calls.all());
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
-async fn a_shutdown_completes_a_running_handler<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn shutdown_completes_a_running_handler<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let (open, effect) = gated();
     let (setup, calls) = ctx.leased(effect).await?;
     let consumer = ctx.start(setup.set(|consumer| consumer.lanes(1))).await?;
@@ -138,12 +136,12 @@ async fn a_shutdown_completes_a_running_handler<S: FullStore>(ctx: TestContext<S
     consumer.running.shut_down();
     open.send(true)?;
     ctx.stop(consumer).await?;
-    ctx.until_left(2, 1).await?;
+    ctx.until_remaining(2, 1).await?;
     ensure!(calls.all().len() == 1, "a handler was started during the shutdown");
-    ctx.each_once(calls.all().iter().map(Lease::idempotency_key)).await
+    ctx.expect_each_once(calls.all().iter().map(Lease::idempotency_key)).await
 }
 
-async fn a_lost_connection_completes_a_running_handler<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn running_handler_completes_after_a_connection_loss<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let (open, effect) = gated();
     let (setup, calls) = ctx.leased(effect).await?;
     let consumer = ctx.start(setup).await?;
@@ -156,11 +154,11 @@ async fn a_lost_connection_completes_a_running_handler<S: FullStore>(ctx: TestCo
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
     ensure!(calls.attempts() == [1, 1], "{:?}", calls.all());
-    ctx.each_once(ids(1..3)).await
+    ctx.expect_each_once(ids(1..3)).await
 }
 
 /// The completion hits an outage, then a skipped commit, then a commit whose response is lost.
-async fn a_database_outage_does_not_repeat_the_effect<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn database_outage_does_not_repeat_the_effect<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let script = Script::record().at(Seam::Commit, Side::Before, 0, Fault::Fail);
     let script = script.at(Seam::Commit, Side::Before, 1, Fault::LoseAnswer);
     let (open, effect) = gated();
@@ -173,13 +171,13 @@ async fn a_database_outage_does_not_repeat_the_effect<S: FullStore>(ctx: TestCon
     ctx.until_not_ready(&consumer, "database").await?;
     consumer.outage.end();
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
     ctx.stop(consumer).await?;
     ensure!(calls.attempts() == [1] && ctx.ledger.failures().await? == 0, "{:?}", calls.all());
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
-async fn an_infrastructure_failure_spends_no_attempt<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn infrastructure_failure_spends_no_attempt<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let effect = async |lease: Lease| {
         if lease.may_have_run() { Ok(()) } else { Err(Failure::infrastructure("no cache")) }
     };
@@ -189,10 +187,10 @@ async fn an_infrastructure_failure_spends_no_attempt<S: FullStore>(ctx: TestCont
     ensure!(consumer.metrics.count(metric::PAUSES, "") == 1, "consumption did not pause");
     ctx.stop(consumer).await?;
     ensure!(ctx.ledger.failures().await? == 0, "an attempt was consumed");
-    ctx.expect_no_letters().await
+    ctx.expect_no_dead_letters().await
 }
 
-async fn a_dead_letter_leaves_no_row_and_no_live_lease<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn dead_letter_leaves_no_inbox_record_or_live_lease<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let effect = async |lease: Lease| match lease.idempotency_key() {
         "in-handler" => Err(Failure::transient("503")),
         _ => Ok(()),
@@ -203,17 +201,19 @@ async fn a_dead_letter_leaves_no_row_and_no_live_lease<S: FullStore>(ctx: TestCo
     ctx.send(Message::new("refused").with_id("in-completion")).await?;
     ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == 2)).await?;
     ctx.stop(consumer).await?;
-    ctx.letters(2).await?;
+    ctx.dead_letters(2).await?;
     ensure!(calls.all().len() == 4 && ctx.ledger.handled().await?.is_empty(), "{:?}", calls.all());
     let store = ctx.ledger.store().await?;
     for (id, attempt) in [("in-handler", 4), ("in-completion", 2)] {
         let replay = acquire(&store, &key(id)?).await?;
         ensure!(replay == Acquisition::Granted { attempt, taken_from: None }, "{id}: {replay:?}");
     }
-    ctx.each_once(ids(0..0)).await
+    ctx.expect_each_once(ids(0..0)).await
 }
 
-async fn an_abandoned_call_delays_the_next_attempt<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn timed_out_call_keeps_its_lease_and_delays_the_retry<S: FullStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let (setup, calls) = ctx.leased(|_| std::future::pending()).await?;
     let consumer =
         ctx.start(setup.set(|consumer| consumer.deadline(Some(Duration::from_millis(100))))).await?;
@@ -227,7 +227,7 @@ async fn an_abandoned_call_delays_the_next_attempt<S: FullStore>(ctx: TestContex
     Ok(())
 }
 
-async fn changing_the_mode_keeps_the_history<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn inbox_records_are_shared_with_transactional_mode<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let (leased, calls) = ctx.leased(succeed).await?;
     let setups = [ctx.consumer(&probe).await?, leased, ctx.consumer(&probe).await?];
@@ -238,7 +238,7 @@ async fn changing_the_mode_keeps_the_history<S: FullStore>(ctx: TestContext<S>) 
         ctx.stop(consumer).await?;
     }
     ensure!(probe.calls().len() == 2 && calls.all().len() == 1, "{:?} and {:?}", probe.calls(), calls.all());
-    ctx.each_once(ids(0..3)).await
+    ctx.expect_each_once(ids(0..3)).await
 }
 
 async fn failing_completion_does_not_repeat_the_call<S: FullStore>(ctx: TestContext<S>) -> TestResult {
@@ -248,7 +248,7 @@ async fn failing_completion_does_not_repeat_the_call<S: FullStore>(ctx: TestCont
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
     ensure!(calls.attempts() == [1], "{:?}", calls.all());
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
 async fn handlers_that_block_every_thread_keep_their_leases_and_attempt_limits<S: FullStore>(
@@ -278,14 +278,14 @@ async fn handlers_that_block_every_thread_keep_their_leases_and_attempt_limits<S
     renewed?;
     ctx.within("the dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == handlers as u64))
         .await?;
-    // A database that was too slow for a renewal costs no attempt.
+    // A lease that is lost because the database was slow spends no attempt.
     let uncounted = usize::try_from(consumer.metrics.count(metric::LEASES_LOST, ""))?;
     ensure!(calls.all().len() == 3 * handlers + uncounted, "{:?}", calls.all());
     ctx.stop(consumer).await?;
-    attempts_count_calls(&calls)
+    expect_consecutive_attempts(&calls)
 }
 
-fn attempts_count_calls(calls: &Calls) -> TestResult {
+fn expect_consecutive_attempts(calls: &Calls) -> TestResult {
     let mut counts = std::collections::HashMap::new();
     for lease in calls.all() {
         let count =
@@ -297,7 +297,7 @@ fn attempts_count_calls(calls: &Calls) -> TestResult {
 
 async fn infrastructure_failure_keeps_key_order<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     service_outage(&ctx, || Failure::infrastructure("503"), "handler").await?;
-    ctx.in_key_order(5).await
+    ctx.expect_key_order(5).await
 }
 
 async fn open_breaker_leases_only_its_probes<S: FullStore>(ctx: TestContext<S>) -> TestResult {
@@ -326,6 +326,6 @@ async fn service_outage<S: FullStore>(
     ctx.until_effects(10).await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    attempts_count_calls(&calls)?;
-    ctx.each_once(ids(0..10)).await
+    expect_consecutive_attempts(&calls)?;
+    ctx.expect_each_once(ids(0..10)).await
 }

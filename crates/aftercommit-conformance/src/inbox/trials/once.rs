@@ -12,46 +12,46 @@ use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message};
 use crate::inbox::probe::Step;
 
 cases! { "once" where InboxStore:
-    applied_once_and_confirmed,
-    delivered_three_times_applied_once,
-    h11_the_same_id_twice_in_one_batch,
-    h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next,
-    h11_the_same_id_in_two_lanes_at_once & parallel,
-    h11_the_same_id_in_batches_of_two_instances [SharedSource],
-    a_rejection_is_committed_and_confirmed,
-    h27_what_is_applied_is_never_parked,
-    a_failure_comes_again_and_is_applied_once,
+    message_is_applied_once_and_acknowledged,
+    message_delivered_three_times_is_applied_once,
+    duplicate_within_a_batch_is_skipped,
+    duplicate_in_the_next_batch_is_skipped,
+    concurrent_duplicate_is_skipped_without_blocking_a_lane & parallel,
+    duplicate_across_two_instances_is_skipped [SharedSource],
+    rejection_is_committed_and_acknowledged,
+    applied_id_is_never_dead_lettered,
+    failed_message_is_retried_after_its_delay_and_applied_once,
 }
 
-async fn applied_once_and_confirmed<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn message_is_applied_once_and_acknowledged<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send_ids(0..25).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 25)?;
+    consumer.expect_count(Outcome::Applied, 25)?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..25)).await?;
+    ctx.expect_each_once(ids(0..25)).await?;
     let handled = ctx.ledger.handled().await?;
     ensure!(handled.len() == 25, "{} rows in the inbox for 25 messages", handled.len());
-    ctx.expect_no_letters().await
+    ctx.expect_no_dead_letters().await
 }
 
-async fn delivered_three_times_applied_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn message_delivered_three_times_is_applied_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     for _ in 0..3 {
         ctx.send(message(&id(1))).await?;
         ctx.until_empty().await?;
     }
-    consumer.counted(Outcome::Applied, 1)?;
-    consumer.counted(Outcome::Duplicate, 2)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Duplicate, 2)?;
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of(&id(1)) == 1, "the handler was called {} times", probe.calls_of(&id(1)));
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
 /// The first copy is applied.
-async fn h11_the_same_id_twice_in_one_batch<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn duplicate_within_a_batch_is_skipped<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     for number in 0..20 {
         ctx.send(message(&id(number))).await?;
@@ -63,10 +63,10 @@ async fn h11_the_same_id_twice_in_one_batch<S: InboxStore>(ctx: TestContext<S>) 
     }
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1))).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 21)?;
-    consumer.counted(Outcome::Duplicate, 1)?;
+    consumer.expect_count(Outcome::Applied, 21)?;
+    consumer.expect_count(Outcome::Duplicate, 1)?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await?;
+    ctx.expect_each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await?;
     let effects = ctx.ledger.effects().await?;
     ensure!(effects.iter().any(|effect| effect.note == "twin at 3"), "the second copy was applied");
     Ok(())
@@ -76,9 +76,7 @@ fn twin(body: &'static str) -> Message {
     Message::new(body).with_id("twin")
 }
 
-async fn h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next<S: InboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn duplicate_in_the_next_batch_is_skipped<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     // A shared key keeps the messages in order on a partitioned source.
     let first = (0..9).map(|number| message(&id(number))).chain([twin("last of the first")]);
@@ -88,19 +86,21 @@ async fn h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next<S: Inbo
     }
     let consumer = ctx.start(ctx.batch_consumer(&probe).await?.in_one_batch(10)).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 19)?;
-    consumer.counted(Outcome::Duplicate, 1)?;
+    consumer.expect_count(Outcome::Applied, 19)?;
+    consumer.expect_count(Outcome::Duplicate, 1)?;
     ctx.stop(consumer).await?;
     let batches = probe.batches();
     ensure!(batches == [10, 9], "unexpected batch sizes {batches:?}");
-    ctx.each_once(ids(0..18).into_iter().chain(["twin".to_owned()])).await?;
+    ctx.expect_each_once(ids(0..18).into_iter().chain(["twin".to_owned()])).await?;
     let effects = ctx.ledger.effects().await?;
     ensure!(effects.iter().any(|effect| effect.note == "last of the first"), "the second copy was applied");
     Ok(())
 }
 
 /// The second copy must not block its lane by waiting in the database for the first.
-async fn h11_the_same_id_in_two_lanes_at_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn concurrent_duplicate_is_skipped_without_blocking_a_lane<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let first = Arc::clone(&permits);
     let probe =
@@ -113,15 +113,15 @@ async fn h11_the_same_id_in_two_lanes_at_once<S: InboxStore>(ctx: TestContext<S>
     ctx.until_effects(10).await?;
     permits.add_permits(2);
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 11)?;
-    consumer.counted(Outcome::Duplicate, 1)?;
+    consumer.expect_count(Outcome::Applied, 11)?;
+    consumer.expect_count(Outcome::Duplicate, 1)?;
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of("twin") == 1, "the copies were handled {} times", probe.calls_of("twin"));
-    ctx.each_once(ids(0..10).into_iter().chain(["twin".to_owned()])).await
+    ctx.expect_each_once(ids(0..10).into_iter().chain(["twin".to_owned()])).await
 }
 
 /// Models the same id on two partitions of a topic.
-async fn h11_the_same_id_in_batches_of_two_instances<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn duplicate_across_two_instances_is_skipped<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(5)));
     for number in 0..20 {
         ctx.send(message(&id(number))).await?;
@@ -144,37 +144,39 @@ async fn h11_the_same_id_in_batches_of_two_instances<S: InboxStore>(ctx: TestCon
         ctx.stop(consumer).await?;
     }
     ensure!(ctx.ledger.failures().await? == 0, "a duplicate consumed an attempt");
-    ctx.each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await
+    ctx.expect_each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await
 }
 
-async fn a_rejection_is_committed_and_confirmed<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn rejection_is_committed_and_acknowledged<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Reject);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send_ids(0..3).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Rejected, 3)?;
+    consumer.expect_count(Outcome::Rejected, 3)?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..3)).await?;
-    ctx.expect_no_letters().await
+    ctx.expect_each_once(ids(0..3)).await?;
+    ctx.expect_no_dead_letters().await
 }
 
 /// A dead letter with an applied id could be replayed after the inbox record is pruned.
-async fn h27_what_is_applied_is_never_parked<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn applied_id_is_never_dead_lettered<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Apply } else { Step::Invariant });
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
-    for body in ["well", "poison", "well"] {
+    for body in ["healthy", "poison", "healthy"] {
         ctx.send(Message::new(body).with_id(id(1))).await?;
         ctx.until_empty().await?;
     }
-    consumer.counted(Outcome::Applied, 1)?;
-    consumer.counted(Outcome::Duplicate, 2)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Duplicate, 2)?;
     ctx.stop(consumer).await?;
-    ctx.expect_no_letters().await?;
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_no_dead_letters().await?;
+    ctx.expect_each_once(ids(1..2)).await
 }
 
 /// Delays scale with the stage's, because on a fast clock a slow commit could be mistaken for a delay.
-async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn failed_message_is_retried_after_its_delay_and_applied_once<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let delays = [ctx.delay() / 10, ctx.delay() / 5];
     let policy = RetryPolicy::new(delays)?.with_max_local_delay(delays[1]);
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
@@ -184,8 +186,8 @@ async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(ctx: TestConte
     // A broker's depth can miss a message at the moment of its first delivery.
     ctx.until_effects(1).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 1)?;
-    consumer.counted(Outcome::Retried, 2)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Retried, 2)?;
     ctx.stop(consumer).await?;
     let calls = probe.calls();
     ensure!(calls.len() == 3, "{} calls", calls.len());
@@ -193,6 +195,6 @@ async fn a_failure_comes_again_and_is_applied_once<S: InboxStore>(ctx: TestConte
         let waited = pair[1].at.saturating_sub(pair[0].at);
         ensure!(waited >= delay.mul_f64(0.9), "retried after {waited:?}, expected {delay:?}");
     }
-    ctx.each_once(ids(1..2)).await?;
-    ctx.expect_no_letters().await
+    ctx.expect_each_once(ids(1..2)).await?;
+    ctx.expect_no_dead_letters().await
 }

@@ -16,24 +16,26 @@ use crate::inbox::context::{TestConsumer, TestContext, TestResult, ensure, id, i
 use crate::inbox::probe::{Single, Step};
 
 cases! { "outage" where InboxStore:
-    connections_cut_in_the_middle_of_a_stream [Cut],
-    h18_a_stale_acker_sends_nothing_and_the_message_comes_again [Cut],
-    h18_the_quick_ones_go_on_beside_a_slow_one [Cut] & parallel,
-    what_is_lost_between_two_rounds_is_neither_judged_nor_retried [Cut],
-    the_broker_goes_away_and_comes_back [Outage],
-    h26_a_database_away_pauses_and_cycles_nothing,
-    a_database_away_in_the_middle_of_a_stream,
-    a_lost_answer_to_commit_costs_nothing,
-    a_commit_that_was_not_made_runs_again,
-    a_lost_claim_or_proof_runs_again,
-    a_lost_settlement_makes_a_duplicate [Cut],
-    a_missing_dead_letter_destination_keeps_the_original [RemovedDeadLetter],
-    h16_a_publish_without_an_answer_ends_and_is_made_again [Stall],
+    connection_cuts_during_transactions_lose_and_repeat_nothing [Cut],
+    stale_ack_is_dropped_and_the_redelivery_is_a_duplicate [Cut],
+    redeliveries_of_a_slow_message_block_no_lane [Cut] & parallel,
+    failure_of_a_lost_delivery_is_ignored [Cut],
+    consumer_recovers_from_a_broker_outage [Outage],
+    database_outage_pauses_consumption_without_redeliveries,
+    database_outages_during_a_stream_lose_and_repeat_nothing,
+    lost_commit_response_does_not_rerun_the_handler,
+    failed_commit_reruns_the_handler,
+    failed_begin_claim_or_proof_spends_no_attempt,
+    lost_ack_causes_a_duplicate_that_is_skipped [Cut],
+    missing_dead_letter_destination_keeps_the_original [RemovedDeadLetter],
+    stalled_dead_letter_publish_is_reported_and_retried [Stall],
 }
 
 /// Each cut happens while a handler has written its effect and waits inside its transaction. Whether that delivery is lost depends
 /// on the broker: Kafka's assignments and RocketMQ's receipt handles outlive a connection.
-async fn connections_cut_in_the_middle_of_a_stream<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn connection_cuts_during_transactions_lose_and_repeat_nothing<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let gates = HashMap::from([25, 65, 105, 145].map(|number| (id(number), Arc::new(Semaphore::new(0)))));
     let handler_gates = gates.clone();
     let probe = ctx.probe(move |call| match handler_gates.get(&call.id) {
@@ -52,14 +54,14 @@ async fn connections_cut_in_the_middle_of_a_stream<S: InboxStore>(ctx: TestConte
         gate.add_permits(100);
     }
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 150)?;
-    consumer.counted(Outcome::Retried, 0)?;
+    consumer.expect_count(Outcome::Applied, 150)?;
+    consumer.expect_count(Outcome::Retried, 0)?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..150)).await?;
-    ctx.expect_no_letters().await
+    ctx.expect_each_once(ids(0..150)).await?;
+    ctx.expect_no_dead_letters().await
 }
 
-async fn h18_a_stale_acker_sends_nothing_and_the_message_comes_again<S: InboxStore>(
+async fn stale_ack_is_dropped_and_the_redelivery_is_a_duplicate<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
@@ -74,12 +76,12 @@ async fn h18_a_stale_acker_sends_nothing_and_the_message_comes_again<S: InboxSto
     ctx.until_ready(&consumer).await?;
     permits.add_permits(1);
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 1)?;
-    consumer.counted(Outcome::Duplicate, 1)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Duplicate, 1)?;
     let lost = consumer.metrics.count(metric::SETTLED, "result=lost;");
     ensure!(lost == 1, "{lost} settlements were lost, not 1");
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
 /// Waits for `count` redeliveries, if the broker flags them. Until then the consumer may not have noticed the loss.
@@ -91,12 +93,12 @@ async fn until_redelivered<S: InboxStore>(
     if ctx.stage.hint() != Hint::Always {
         return Ok(());
     }
-    let again = || consumer.metrics.count(metric::REDELIVERED, "") >= count;
-    ctx.within(&format!("{count} redeliveries"), until(again)).await
+    let is_redelivered = || consumer.metrics.count(metric::REDELIVERED, "") >= count;
+    ctx.within(&format!("{count} redeliveries"), until(is_redelivered)).await
 }
 
 /// There is only one other lane, which a redelivery would block if it waited for the slow message's claim.
-async fn h18_the_quick_ones_go_on_beside_a_slow_one<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn redeliveries_of_a_slow_message_block_no_lane<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let slow = Arc::clone(&permits);
     let probe =
@@ -119,17 +121,15 @@ async fn h18_the_quick_ones_go_on_beside_a_slow_one<S: InboxStore>(ctx: TestCont
     ctx.stop(consumer).await?;
     let calls = probe.calls().iter().filter(|call| call.id == "slow").count();
     ensure!(calls == 1, "the slow message was handled {calls} times");
-    ctx.each_once(ids(0..30).into_iter().chain(["slow".to_owned()])).await
+    ctx.expect_each_once(ids(0..30).into_iter().chain(["slow".to_owned()])).await
 }
 
 /// A batch fails after its deliveries were lost. The failure is ignored, because the broker redelivers them.
-async fn what_is_lost_between_two_rounds_is_neither_judged_nor_retried<S: InboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn failure_of_a_lost_delivery_is_ignored<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
-    let waits = Arc::clone(&permits);
+    let gate = Arc::clone(&permits);
     let probe = ctx.probe(move |call| match (call.id == id(0), call.nth) {
-        (true, 1) => Step::WaitInvariant(Arc::clone(&waits)),
+        (true, 1) => Step::WaitInvariant(Arc::clone(&gate)),
         _ => Step::Apply,
     });
     let consumer = ctx.start(ctx.consumer(&probe).await?.in_one_batch(2)).await?;
@@ -140,16 +140,16 @@ async fn what_is_lost_between_two_rounds_is_neither_judged_nor_retried<S: InboxS
     ctx.until_ready(&consumer).await?;
     permits.add_permits(1);
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 2)?;
-    consumer.counted(Outcome::Retried, 0)?;
+    consumer.expect_count(Outcome::Applied, 2)?;
+    consumer.expect_count(Outcome::Retried, 0)?;
     let lost = consumer.metrics.count(metric::LOST, "");
     ensure!(lost == 2, "{lost} deliveries were counted as lost, not 2");
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..2)).await?;
-    ctx.expect_no_letters().await
+    ctx.expect_each_once(ids(0..2)).await?;
+    ctx.expect_no_dead_letters().await
 }
 
-async fn the_broker_goes_away_and_comes_back<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn consumer_recovers_from_a_broker_outage<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send_ids(0..20).await?;
@@ -162,12 +162,14 @@ async fn the_broker_goes_away_and_comes_back<S: InboxStore>(ctx: TestContext<S>)
         ctx.send_with_retry(message(&id(number))).await?;
     }
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Retried, 0)?;
+    consumer.expect_count(Outcome::Retried, 0)?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..40)).await
+    ctx.expect_each_once(ids(0..40)).await
 }
 
-async fn h26_a_database_away_pauses_and_cycles_nothing<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn database_outage_pauses_consumption_without_redeliveries<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(5));
     let subscription = ctx.subscription.clone().with_prefetch(10)?;
@@ -190,8 +192,8 @@ async fn h26_a_database_away_pauses_and_cycles_nothing<S: InboxStore>(ctx: TestC
     consumer.outage.end();
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
-    consumer.counted(Outcome::Applied, sent)?;
-    consumer.counted(Outcome::Retried, 0)?;
+    consumer.expect_count(Outcome::Applied, sent)?;
+    consumer.expect_count(Outcome::Retried, 0)?;
     let redelivered = consumer.metrics.count(metric::REDELIVERED, "");
     let duplicates = consumer.metrics.outcome(Outcome::Duplicate);
     ensure!(
@@ -201,10 +203,12 @@ async fn h26_a_database_away_pauses_and_cycles_nothing<S: InboxStore>(ctx: TestC
     ensure!(consumer.metrics.count(metric::PAUSES, "") > 0, "no pause was counted");
     ctx.stop(consumer).await?;
     ensure!(ctx.ledger.failures().await? == 0, "attempts were consumed");
-    ctx.each_once(ids(0..usize::try_from(sent)?)).await
+    ctx.expect_each_once(ids(0..usize::try_from(sent)?)).await
 }
 
-async fn a_database_away_in_the_middle_of_a_stream<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn database_outages_during_a_stream_lose_and_repeat_nothing<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let probe = ctx.probe(|call| match call.id == "bad" {
         true => Step::Fail,
         false => Step::Slow(Duration::from_millis(1)),
@@ -223,28 +227,28 @@ async fn a_database_away_in_the_middle_of_a_stream<S: InboxStore>(ctx: TestConte
         }
     }
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Parked, 1)?;
+    consumer.expect_count(Outcome::Parked, 1)?;
     ctx.stop(consumer).await?;
-    let letter = ctx.letters(1).await?.remove(0);
-    ensure!(letter.id.as_deref() == Some(b"bad"), "dead-lettered {:?}", letter.id);
-    ctx.each_once(ids(0..120)).await
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
+    ensure!(dead_letter.id.as_deref() == Some(b"bad"), "dead-lettered {:?}", dead_letter.id);
+    ctx.expect_each_once(ids(0..120)).await
 }
 
-async fn a_lost_answer_to_commit_costs_nothing<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn lost_commit_response_does_not_rerun_the_handler<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let script = Script::record().at(Seam::Commit, Side::After, 0, Fault::LoseAnswer);
     let calls = with_fault(ctx, script).await?;
     ensure!(calls == 1, "the handler ran {calls} times although its transaction was committed");
     Ok(())
 }
 
-async fn a_commit_that_was_not_made_runs_again<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn failed_commit_reruns_the_handler<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let script = Script::record().at(Seam::Commit, Side::Before, 0, Fault::Fail);
     let calls = with_fault(ctx, script).await?;
     ensure!(calls == 2, "the handler ran {calls} times");
     Ok(())
 }
 
-async fn a_lost_claim_or_proof_runs_again<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn failed_begin_claim_or_proof_spends_no_attempt<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let script = Script::record()
         .at(Seam::Begin, Side::Before, 0, Fault::Fail)
         .at(Seam::Begin, Side::After, 1, Fault::LoseAnswer)
@@ -263,16 +267,16 @@ async fn with_fault<S: InboxStore>(
     let consumer = ctx.start(ctx.consumer_of(Single(Arc::clone(&probe)), &script).await?).await?;
     ctx.send(message(&id(1))).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 1)?;
-    consumer.counted(Outcome::Retried, 0)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    consumer.expect_count(Outcome::Retried, 0)?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
     ensure!(ctx.ledger.failures().await? == 0, "an attempt was consumed");
-    ctx.each_once(ids(1..2)).await?;
+    ctx.expect_each_once(ids(1..2)).await?;
     Ok(probe.calls_of(&id(1)))
 }
 
-async fn a_lost_settlement_makes_a_duplicate<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn lost_ack_causes_a_duplicate_that_is_skipped<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let script = Script::record().at(Seam::Ack, Side::Before, 0, Fault::Fail);
     let consumer = ctx.start_scripted(ctx.consumer(&probe).await?, &script).await?;
@@ -280,17 +284,17 @@ async fn a_lost_settlement_makes_a_duplicate<S: InboxStore>(ctx: TestContext<S>)
     ctx.until_effects(1).await?;
     ctx.send(message(&id(2))).await?;
     ctx.until_effects(2).await?;
-    ctx.until_left(1, 1).await?;
+    ctx.until_remaining(1, 1).await?;
     ctx.stage.lose().await?;
     ctx.until_empty().await?;
-    consumer.counted_again(&*ctx.stage, Outcome::Duplicate, 1, 1)?;
+    consumer.expect_count_with_redeliveries(&*ctx.stage, Outcome::Duplicate, 1, 1)?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(1..3)).await
+    ctx.expect_each_once(ids(1..3)).await
 }
 
 /// Other messages proceed, health reports the problem, and the message is dead-lettered after the repair. With failures in the
 /// database, the destination never existed and needs no repair.
-async fn a_missing_dead_letter_destination_keeps_the_original<S: InboxStore>(
+async fn missing_dead_letter_destination_keeps_the_original<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
@@ -305,19 +309,19 @@ async fn a_missing_dead_letter_destination_keeps_the_original<S: InboxStore>(
     ctx.until_effects(20).await?;
     if needs_destination {
         ctx.until_not_ready(&consumer, "dead letters").await?;
-        ctx.until_left(1, 20).await?;
+        ctx.until_remaining(1, 20).await?;
         ctx.broker.declare(&ctx.subscription).await?;
     }
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
-    ctx.each_once(ids(0..20)).await?;
+    ctx.expect_each_once(ids(0..20)).await?;
     let failed = consumer.metrics.count(metric::NOT_PARKED, "");
     ensure!((failed > 0) == needs_destination, "{failed} dead-letter failures were counted");
     ctx.stop(consumer).await?;
-    ctx.letters(1).await.map(drop)
+    ctx.dead_letters(1).await.map(drop)
 }
 
-async fn h16_a_publish_without_an_answer_ends_and_is_made_again<S: InboxStore>(
+async fn stalled_dead_letter_publish_is_reported_and_retried<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
@@ -349,5 +353,5 @@ async fn h16_a_publish_without_an_answer_ends_and_is_made_again<S: InboxStore>(
     }
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..20)).await
+    ctx.expect_each_once(ids(0..20)).await
 }

@@ -1,4 +1,4 @@
-//! The rate limit, and delays that failures name. Only lower bounds are checked, which a slow machine cannot break.
+//! The rate limit, and delays set with `Failure::retry_after`. Only lower bounds are checked, which a slow machine cannot break.
 
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,9 @@ use crate::inbox::probe::Step;
 cases! { "pacing" where InboxStore:
     rate_limit_covers_all_lanes,
     shutdown_does_not_wait_for_the_rate_limit,
-    named_delay_outlasts_the_longest_tier,
-    named_delay_blocks_its_key [Order],
-    named_delay_replaces_a_longer_one_and_spends_attempts,
+    retry_after_can_exceed_the_longest_tier,
+    retry_after_blocks_its_key [Order],
+    retry_after_replaces_a_longer_delay_and_spends_attempts,
 }
 
 async fn rate_limit_covers_all_lanes<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -25,7 +25,7 @@ async fn rate_limit_covers_all_lanes<S: InboxStore>(ctx: TestContext<S>) -> Test
     ctx.until_effects(31).await?;
     ensure!(began.elapsed() >= Duration::from_millis(1500), "31 messages took {:?}", began.elapsed());
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..31)).await
+    ctx.expect_each_once(ids(0..31)).await
 }
 
 async fn shutdown_does_not_wait_for_the_rate_limit<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -37,20 +37,20 @@ async fn shutdown_does_not_wait_for_the_rate_limit<S: InboxStore>(ctx: TestConte
     ctx.until_effects(1).await?;
     ctx.stop(consumer).await?;
     ensure!(probe.calls().len() == 1, "{:?}", probe.calls());
-    ctx.until_left(2, 1).await.map(drop)
+    ctx.until_remaining(2, 1).await.map(drop)
 }
 
-async fn named_delay_outlasts_the_longest_tier<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn retry_after_can_exceed_the_longest_tier<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let retry = RetryPolicy::new([Duration::from_secs(1)])?.with_max_local_delay(Duration::ZERO);
-    named_delay(&ctx, retry).await
+    waits_for_retry_after(&ctx, retry).await
 }
 
-async fn named_delay_blocks_its_key<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
-    named_delay(&ctx, short_retries().blocking_keys()).await?;
-    ctx.in_key_order(1).await
+async fn retry_after_blocks_its_key<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+    waits_for_retry_after(&ctx, short_retries().blocking_keys()).await?;
+    ctx.expect_key_order(1).await
 }
 
-async fn named_delay<S: InboxStore>(ctx: &TestContext<S>, retry: RetryPolicy) -> TestResult {
+async fn waits_for_retry_after<S: InboxStore>(ctx: &TestContext<S>, retry: RetryPolicy) -> TestResult {
     const DELAY: Duration = Duration::from_millis(2500);
     ctx.broker.declare(&ctx.subscription.clone().with_retry(retry.clone())).await?;
     let probe = ctx
@@ -67,10 +67,10 @@ async fn named_delay<S: InboxStore>(ctx: &TestContext<S>, retry: RetryPolicy) ->
         probe.calls()
     );
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..2)).await
+    ctx.expect_each_once(ids(0..2)).await
 }
 
-async fn named_delay_replaces_a_longer_one_and_spends_attempts<S: InboxStore>(
+async fn retry_after_replaces_a_longer_delay_and_spends_attempts<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let retry = RetryPolicy::new([Duration::from_hours(2); 2])?;

@@ -15,18 +15,18 @@ use crate::inbox::probe::Step;
 use crate::poll::Pacer;
 
 cases! { "parallel" where InboxStore:
-    h04_two_instances_share_one_identity [SharedSource],
-    h04_two_consumers_of_one_event_each_apply_it_once [Copies],
-    h05_a_claim_waits_for_the_one_before_it [SharedSource],
-    h05_a_waiting_claim_runs_when_the_one_before_it_failed [SharedSource],
-    the_same_ids_in_opposite_orders_do_not_deadlock [SharedSource],
+    instances_of_one_consumer_share_an_inbox [SharedSource],
+    two_consumers_each_apply_an_event_once [Copies],
+    concurrent_claim_is_a_duplicate_if_the_first_commits [SharedSource],
+    concurrent_claim_succeeds_if_the_first_rolls_back [SharedSource],
+    claims_in_opposite_orders_do_not_deadlock [SharedSource],
     messages_of_a_key_keep_their_order [Order],
-    h16_handlers_never_exceed_the_lanes & parallel,
-    h23_a_slow_message_holds_up_no_other & parallel,
-    h23_settling_out_of_order_returns_only_the_open_one [Cut],
+    lanes_and_prefetch_bound_the_work_in_flight & parallel,
+    slow_message_blocks_no_other & parallel,
+    out_of_order_acks_leave_the_unsettled_message_for_redelivery [Cut],
 }
 
-async fn h04_two_instances_share_one_identity<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn instances_of_one_consumer_share_an_inbox<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let one = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(5))).await?;
     let other = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(5))).await?;
@@ -40,10 +40,10 @@ async fn h04_two_instances_share_one_identity<S: InboxStore>(ctx: TestContext<S>
     ensure!((applied, duplicates) == (100, 100), "{applied} applied, {duplicates} duplicates");
     ctx.stop(one).await?;
     ctx.stop(other).await?;
-    ctx.each_once(ids(0..100)).await
+    ctx.expect_each_once(ids(0..100)).await
 }
 
-async fn h04_two_consumers_of_one_event_each_apply_it_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn two_consumers_each_apply_an_event_once<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let names = ["billing", "mailer"];
     let mut consumers = Vec::new();
     for name in names {
@@ -62,11 +62,11 @@ async fn h04_two_consumers_of_one_event_each_apply_it_once<S: InboxStore>(ctx: T
         ctx.within("one applied message and one duplicate", until(known)).await?;
     }
     for consumer in consumers {
-        consumer.counted(Outcome::Applied, 1)?;
+        consumer.expect_count(Outcome::Applied, 1)?;
         ctx.stop(consumer).await?;
     }
     for name in names {
-        ctx.each_once_of(name, ids(1..2)).await?;
+        ctx.expect_each_once_of(name, ids(1..2)).await?;
     }
     Ok(())
 }
@@ -85,7 +85,9 @@ async fn pair<S: InboxStore>(
     consumers.try_into().map_err(|_| "expected two consumers".into())
 }
 
-async fn h05_a_claim_waits_for_the_one_before_it<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn concurrent_claim_is_a_duplicate_if_the_first_commits<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(300)));
     let [one, other] = pair(&ctx, &probe).await?;
     ctx.send(message(&id(1))).await?;
@@ -100,12 +102,10 @@ async fn h05_a_claim_waits_for_the_one_before_it<S: InboxStore>(ctx: TestContext
     ctx.stop(one).await?;
     ctx.stop(other).await?;
     ensure!(ctx.ledger.failures().await? == 0, "a duplicate consumed an attempt");
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
-async fn h05_a_waiting_claim_runs_when_the_one_before_it_failed<S: InboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn concurrent_claim_succeeds_if_the_first_rolls_back<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let time = Duration::from_millis(300);
     let probe = ctx.probe(move |call| if call.nth == 1 { Step::SlowFail(time) } else { Step::Apply });
     let [one, other] = pair(&ctx, &probe).await?;
@@ -118,20 +118,20 @@ async fn h05_a_waiting_claim_runs_when_the_one_before_it_failed<S: InboxStore>(
     ensure!((applied, duplicates, retried) == (1, 1, 1), "{applied}, {duplicates}, {retried}");
     ctx.stop(one).await?;
     ctx.stop(other).await?;
-    ctx.each_once(ids(1..2)).await?;
-    ctx.expect_no_letters().await
+    ctx.expect_each_once(ids(1..2)).await?;
+    ctx.expect_no_dead_letters().await
 }
 
-async fn the_same_ids_in_opposite_orders_do_not_deadlock<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn claims_in_opposite_orders_do_not_deadlock<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     const ROUNDS: usize = 8;
     let probe = ctx.probe(|_| Step::Apply);
     let one = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(20))).await?;
     let other = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(20))).await?;
     for round in 0..ROUNDS {
         let range = round * 20..round * 20 + 20;
-        let there = range.clone().chain(range.clone());
-        let back = range.clone().rev().chain(range.rev());
-        for number in there.chain(back) {
+        let ascending = range.clone().chain(range.clone());
+        let descending = range.clone().rev().chain(range.rev());
+        for number in ascending.chain(descending) {
             ctx.send(message(&id(number))).await?;
         }
     }
@@ -144,7 +144,7 @@ async fn the_same_ids_in_opposite_orders_do_not_deadlock<S: InboxStore>(ctx: Tes
     ensure!(applied == 20 * u64::try_from(ROUNDS)?, "{applied} applied");
     ctx.stop(one).await?;
     ctx.stop(other).await?;
-    ctx.each_once(ids(0..20 * ROUNDS)).await
+    ctx.expect_each_once(ids(0..20 * ROUNDS)).await
 }
 
 async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -167,10 +167,10 @@ async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) 
     }
     let keys = if ctx.stage.expected(&message("k").with_key("k")).key.is_some() { KEYS } else { 0 };
     ensure!(last.len() == keys, "{} keys arrived", last.len());
-    ctx.each_once(ids(0..210)).await
+    ctx.expect_each_once(ids(0..210)).await
 }
 
-async fn h16_handlers_never_exceed_the_lanes<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn lanes_and_prefetch_bound_the_work_in_flight<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(5)));
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(3).max_batch(4));
     let max = 24 + ctx.stage.ahead(24);
@@ -190,10 +190,10 @@ async fn h16_handlers_never_exceed_the_lanes<S: InboxStore>(ctx: TestContext<S>)
     ensure!(probe.max_concurrent() <= 3, "{} handlers at once on 3 lanes", probe.max_concurrent());
     ensure!(probe.max_concurrent() > 1, "the lanes never ran concurrently");
     ensure!(max_unsettled <= max, "{max_unsettled} unsettled deliveries with a prefetch of 24");
-    ctx.each_once(ids(0..count)).await
+    ctx.expect_each_once(ids(0..count)).await
 }
 
-async fn h23_a_slow_message_holds_up_no_other<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn slow_message_blocks_no_other<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let slow = Arc::clone(&permits);
     let probe =
@@ -202,18 +202,18 @@ async fn h23_a_slow_message_holds_up_no_other<S: InboxStore>(ctx: TestContext<S>
     let consumer = ctx.start(setup).await?;
     ctx.send_ids(0..30).await?;
     ctx.until_effects(29).await?;
-    ctx.until_left(1, 29).await?;
+    ctx.until_remaining(1, 29).await?;
     // An effect is visible before its lane counts it, and an offset may not reflect the last messages.
     ctx.within("29 applied messages", until(|| consumer.metrics.outcome(Outcome::Applied) >= 29)).await?;
-    consumer.counted(Outcome::Applied, 29)?;
+    consumer.expect_count(Outcome::Applied, 29)?;
     permits.add_permits(1);
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..30)).await
+    ctx.expect_each_once(ids(0..30)).await
 }
 
 /// One ack is blocked while those before and after it succeed.
-async fn h23_settling_out_of_order_returns_only_the_open_one<S: InboxStore>(
+async fn out_of_order_acks_leave_the_unsettled_message_for_redelivery<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
@@ -222,12 +222,12 @@ async fn h23_settling_out_of_order_returns_only_the_open_one<S: InboxStore>(
     ctx.send_ids(0..20).await?;
     ctx.within("the blocked ack", script.delayed()).await?;
     ctx.until_effects(20).await?;
-    ctx.until_left(1, 19).await?;
+    ctx.until_remaining(1, 19).await?;
     ctx.stage.lose().await?;
     script.release();
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Applied, 20)?;
-    consumer.counted_again(&*ctx.stage, Outcome::Duplicate, 1, 19)?;
+    consumer.expect_count(Outcome::Applied, 20)?;
+    consumer.expect_count_with_redeliveries(&*ctx.stage, Outcome::Duplicate, 1, 19)?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..20)).await
+    ctx.expect_each_once(ids(0..20)).await
 }

@@ -14,7 +14,7 @@ use crate::inbox::probe::Step;
 cases! { "pause" where FullStore:
     paused_instance_holds_no_delivery,
     repeated_pauses_keep_key_order [Order],
-    operators_pause_survives_a_restart,
+    operator_pause_survives_a_restart,
     handler_that_outlasts_the_timeout_completes_once,
     resume_waits_for_the_database,
 }
@@ -37,7 +37,7 @@ async fn paused_instance_holds_no_delivery<S: FullStore>(ctx: TestContext<S>) ->
     ensure!(probe.calls().len() == 1, "a paused instance handled {:?}", probe.calls());
     ctx.stop(other).await?;
     ctx.stop(paused).await?;
-    ctx.each_once(ids(0..20)).await
+    ctx.expect_each_once(ids(0..20)).await
 }
 
 async fn repeated_pauses_keep_key_order<S: FullStore>(ctx: TestContext<S>) -> TestResult {
@@ -55,11 +55,11 @@ async fn repeated_pauses_keep_key_order<S: FullStore>(ctx: TestContext<S>) -> Te
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
     ensure!(ctx.ledger.failures().await? == 0, "a pause spent an attempt");
-    ctx.in_key_order(3).await?;
-    ctx.each_once(ids(0..120)).await
+    ctx.expect_key_order(3).await?;
+    ctx.expect_each_once(ids(0..120)).await
 }
 
-async fn operators_pause_survives_a_restart<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn operator_pause_survives_a_restart<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let control = ctx.ledger.store().await?.consumer_control().ok_or("the store has no consumer_control")?;
     let (probe, name) = (ctx.probe(|_| Step::Apply), &ctx.subscription.consumer);
     let until_listed = async |state| {
@@ -81,7 +81,7 @@ async fn operators_pause_survives_a_restart<S: FullStore>(ctx: TestContext<S>) -
     until_listed(InstanceState::Running).await?;
     ctx.stop(second).await?;
     ctx.poll("no instance", || async { Ok(control.instances(None).await?.is_empty()) }).await?;
-    ctx.each_once(ids(0..3)).await
+    ctx.expect_each_once(ids(0..3)).await
 }
 
 async fn handler_that_outlasts_the_timeout_completes_once<S: FullStore>(ctx: TestContext<S>) -> TestResult {
@@ -99,7 +99,7 @@ async fn handler_that_outlasts_the_timeout_completes_once<S: FullStore>(ctx: Tes
     open.send(true)?;
     ctx.within("the pause", until(|| consumer.health.is_paused())).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..1)).await
+    ctx.expect_each_once(ids(0..1)).await
 }
 
 async fn resume_waits_for_the_database<S: FullStore>(ctx: TestContext<S>) -> TestResult {

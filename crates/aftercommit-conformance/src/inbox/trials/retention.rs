@@ -17,12 +17,12 @@ use crate::inbox::lease_probe::{FullStore, entry, succeed};
 use crate::inbox::probe::Step;
 
 cases! { "retention" where FullStore:
-    a_pruned_message_is_applied_again,
-    a_record_outlives_downtime_and_a_backlog,
+    pruned_message_is_applied_again,
+    inbox_record_is_kept_through_downtime_and_a_backlog,
     stopped_source_prevents_pruning_until_it_is_forgotten,
     consumer_that_is_never_idle_prunes,
-    h27_a_replay_after_a_prune_is_refused,
-    h27_a_retention_within_the_retry_delays_is_refused,
+    replay_of_a_pruned_message_is_refused,
+    retention_shorter_than_the_retry_delays_is_refused,
 }
 
 /// Just above the retry delays of the tests.
@@ -32,7 +32,7 @@ async fn summary<S: FullStore>(store: &S) -> Result<Summary, BoxError> {
     Ok(store.stats(None).await?.pop().ok_or("the inbox has no consumer")?)
 }
 
-async fn a_pruned_message_is_applied_again<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn pruned_message_is_applied_again<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let (setup, calls) = ctx.leased(succeed).await?;
     let consumer = ctx.start(setup.set(|consumer| consumer.retention(Retention::new(AGE).archive()))).await?;
     ctx.send(message(&id(1))).await?;
@@ -47,7 +47,9 @@ async fn a_pruned_message_is_applied_again<S: FullStore>(ctx: TestContext<S>) ->
 }
 
 /// A handled message is still queued behind a backlog after its record has expired.
-async fn a_record_outlives_downtime_and_a_backlog<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn inbox_record_is_kept_through_downtime_and_a_backlog<S: FullStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let (gate, store) = (Arc::clone(&permits), ctx.ledger.store().await?);
     let effect = move |_| {
@@ -75,7 +77,7 @@ async fn a_record_outlives_downtime_and_a_backlog<S: FullStore>(ctx: TestContext
     ctx.until_empty().await?;
     ctx.poll("all records to be pruned", || async { Ok(summary(&store).await?.done == 0) }).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(0..6).into_iter().chain(["old".to_owned()])).await
+    ctx.expect_each_once(ids(0..6).into_iter().chain(["old".to_owned()])).await
 }
 
 async fn stopped_source_prevents_pruning_until_it_is_forgotten<S: FullStore>(
@@ -126,44 +128,45 @@ async fn consumer_that_is_never_idle_prunes<S: FullStore>(ctx: TestContext<S>) -
 }
 
 /// `pruned` is dead-lettered, then handled from a second copy, then pruned. `failed` is dead-lettered after that.
-async fn h27_a_replay_after_a_prune_is_refused<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn replay_of_a_pruned_message_is_refused<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let store = ctx.ledger.store().await?;
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Invariant } else { Step::Apply });
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     let metrics = &consumer.metrics;
-    let parked =
+    let until_dead_lettered =
         |count| ctx.within("a dead letter", until(move || metrics.outcome(Outcome::Parked) == count));
     ctx.send(message("pruned")).await?;
-    parked(1).await?;
+    until_dead_lettered(1).await?;
     ctx.send(message("pruned")).await?;
     ctx.until_effects(1).await?;
     ctx.until_empty().await?;
     let prune = Prune::new(ctx.subscription.consumer.clone(), summary(&store).await?.now + AGE);
     prune.run(&store, &CancellationToken::new(), |_| {}).await?;
     ctx.send(message("failed")).await?;
-    parked(2).await?;
+    until_dead_lettered(2).await?;
 
     if ctx.stores_failures() {
         ctx.replay(&ctx.subscription, 2).await?;
-        let kept = ctx.letters(1).await?.remove(0);
+        let kept = ctx.dead_letters(1).await?.remove(0);
         ensure!(kept.id.as_deref() == Some(b"pruned"), "kept {:?}", kept.id);
     } else {
-        let letters = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone());
-        let mut taking = letters.inbox(store).idle_timeout(ctx.stage.patience()).take(&Filter::new()).await?;
+        let dead_letters = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone());
+        let mut scan =
+            dead_letters.inbox(store).idle_timeout(ctx.stage.patience()).take(&Filter::new()).await?;
         for _ in 0..2 {
-            let letter = taking.next().await?.ok_or("a dead letter is missing")?;
-            let was_pruned = letter.message.id.as_deref() == Some(b"pruned");
-            let replayed = letter.replay().await?;
+            let dead_letter = scan.next().await?.ok_or("a dead letter is missing")?;
+            let was_pruned = dead_letter.message.id.as_deref() == Some(b"pruned");
+            let replayed = dead_letter.replay().await?;
             ensure!((replayed == Replayed::Kept(Objection::Forgotten)) == was_pruned, "{replayed:?}");
         }
-        taking.close().await?;
+        scan.close().await?;
     }
     ctx.until_effects(2).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(["pruned", "failed"]).await
+    ctx.expect_each_once(["pruned", "failed"]).await
 }
 
-async fn h27_a_retention_within_the_retry_delays_is_refused<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn retention_shorter_than_the_retry_delays_is_refused<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let subscription = ctx.subscription.clone().with_retry(RetryPolicy::default());
     let consumer = ctx.leased(succeed).await?.0.consumer.retention(Duration::from_mins(35));
     let started = consumer.start(Arc::clone(&ctx.broker), subscription).await;

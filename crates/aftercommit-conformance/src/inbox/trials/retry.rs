@@ -17,13 +17,13 @@ use crate::inbox::context::{TOPIC, TestContext, TestResult, ensure, id, ids, mes
 use crate::inbox::probe::{Call, Step};
 
 cases! { "retry" where InboxStore:
-    it_comes_again_in_time_and_as_it_was_until_it_is_parked,
-    a_replayed_message_is_as_it_was_first_delivered,
-    the_attempt_limit_holds_without_an_id,
-    what_waits_at_the_broker_takes_no_place_of_the_prefetch,
-    it_comes_again_to_its_own_consumer_alone [Copies],
-    a_class_with_delays_is_tried_again_and_others_are_not,
-    whoever_wants_to_know_is_told_once_of_each_letter,
+    message_is_retried_unchanged_after_each_delay_then_dead_lettered,
+    replayed_message_equals_its_first_delivery,
+    attempt_limit_applies_to_messages_without_an_id,
+    retries_delayed_by_the_broker_use_no_prefetch_slot,
+    retry_reaches_only_its_own_consumer [Copies],
+    only_failure_classes_with_delays_are_retried,
+    on_dead_letter_runs_once_per_confirmed_dead_letter,
     former_tiers_are_drained_after_a_policy_change,
 }
 
@@ -42,10 +42,12 @@ pub(super) async fn with_tiers<S: InboxStore>(
 pub(super) fn has_tiers<S: InboxStore>(ctx: &TestContext<S>, subscription: &Subscription) -> bool {
     let tiers = subscription.retry.tiers();
     !ctx.stores_failures()
-        && tiers.into_iter().all(|tier| ctx.broker.again(subscription, Message::default(), tier).is_some())
+        && tiers
+            .into_iter()
+            .all(|tier| ctx.broker.retry_copy(subscription, Message::default(), tier).is_some())
 }
 
-async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
+async fn message_is_retried_unchanged_after_each_delay_then_dead_lettered<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let short = ctx.delay() / 4;
@@ -60,50 +62,53 @@ async fn it_comes_again_in_time_and_as_it_was_until_it_is_parked<S: InboxStore>(
     ctx.send(sent.clone()).await?;
     ctx.send_ids(0..5).await?;
     ctx.within("the dead letter", until(|| consumer.metrics.outcome(Outcome::Parked) == 1)).await?;
-    consumer.counted(Outcome::Retried, 3)?;
+    consumer.expect_count(Outcome::Retried, 3)?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
 
-    let given = probe.given("bad");
-    ensure!(given.len() == 4, "it was tried {} times", given.len());
-    for (pair, delay) in given.windows(2).zip(delays) {
+    let calls = probe.calls_with_messages("bad");
+    ensure!(calls.len() == 4, "the handler ran {} times", calls.len());
+    for (pair, delay) in calls.windows(2).zip(delays) {
         let waited = pair[1].0.at.saturating_sub(pair[0].0.at);
         // Jitter shortens a delay by up to a tenth.
         ensure!(waited >= delay.mul_f64(0.9), "retried after {waited:?}, expected {delay:?}");
     }
     let expected = ctx.stage.expected(&sent);
-    for (call, received) in &given {
+    for (call, received) in &calls {
         expect_unchanged(&expected, received).map_err(|error| format!("attempt {}: {error}", call.nth))?;
         ensure!(
-            received.origin == given[0].1.origin,
+            received.origin == calls[0].1.origin,
             "attempt {}: the origin is {:?}",
             call.nth,
             received.origin
         );
         let failed = i64::try_from(call.nth)? - 1;
-        let says = received.headers.get(header::ATTEMPTS);
+        let attempts = received.headers.get(header::ATTEMPTS);
         match has_tiers(&ctx, &subscription) && failed > 0 {
-            true => ensure!(ctx.attempts(received, failed), "{says:?} attempts in the header, not {failed}"),
-            false => ensure!(says.is_none(), "unexpected attempts header {says:?} without a tier"),
+            true => ensure!(
+                ctx.has_attempts(received, failed),
+                "{attempts:?} attempts in the header, not {failed}"
+            ),
+            false => ensure!(attempts.is_none(), "unexpected attempts header {attempts:?} without a tier"),
         }
     }
-    let letter = ctx.letters(1).await?.remove(0);
-    expect_unchanged(&expected, &letter)?;
-    ensure!(ctx.attempts(&letter, 4), "{:?} attempts", letter.headers.get(header::ATTEMPTS));
-    ensure!(text(&letter, header::CLASS) == "transient", "{letter:?}");
-    let origin = &given[0].1.origin;
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
+    expect_unchanged(&expected, &dead_letter)?;
+    ensure!(ctx.has_attempts(&dead_letter, 4), "{:?} attempts", dead_letter.headers.get(header::ATTEMPTS));
+    ensure!(text(&dead_letter, header::CLASS) == "transient", "{dead_letter:?}");
+    let origin = &calls[0].1.origin;
     for (name, first) in [
         (header::DESTINATION, Some(&origin.destination)),
         (header::ROUTING_KEY, origin.routing_key.as_ref()),
         (header::POSITION, origin.position.as_ref()),
     ] {
-        let reported = text(&letter, name);
+        let reported = text(&dead_letter, name);
         ensure!(reported == first.map_or("", String::as_str), "{name}: expected {first:?}, got {reported:?}");
     }
-    ctx.each_once(ids(0..5)).await
+    ctx.expect_each_once(ids(0..5)).await
 }
 
-async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn replayed_message_equals_its_first_delivery<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let subscription = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
@@ -119,9 +124,9 @@ async fn a_replayed_message_is_as_it_was_first_delivered<S: InboxStore>(ctx: Tes
     ctx.until_effects(1).await?;
     ctx.stop(consumer).await?;
 
-    let given = probe.given("bad");
-    let [(_, first), _, (_, replayed)] = &given[..] else {
-        return Err(format!("{} calls", given.len()).into());
+    let calls = probe.calls_with_messages("bad");
+    let [(_, first), _, (_, replayed)] = &calls[..] else {
+        return Err(format!("{} calls", calls.len()).into());
     };
     expect_unchanged(first, replayed)?;
     // Pulsar's properties have no order.
@@ -147,32 +152,32 @@ fn expect_unchanged(expected: &Message, received: &Message) -> TestResult {
     Ok(())
 }
 
-async fn what_waits_at_the_broker_takes_no_place_of_the_prefetch<S: InboxStore>(
+async fn retries_delayed_by_the_broker_use_no_prefetch_slot<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     const PREFETCH: u16 = 4;
     // Long enough that no retry is due during the test, even on a fast clock.
     let subscription = with_tiers(&ctx, &[ctx.delay() * 100]).await?.with_prefetch(PREFETCH)?;
     let delay = ctx.broker.source(&subscription).await?.capabilities().delay;
-    let takes_none =
+    let uses_no_slot =
         ctx.stores_failures() || has_tiers(&ctx, &subscription) || matches!(delay, Delay::Native { .. });
-    let waiting = if takes_none { 3 * PREFETCH } else { PREFETCH - 1 };
-    let probe = ctx.probe(|call| if call.id == "well" { Step::Apply } else { Step::Fail });
+    let waiting = if uses_no_slot { 3 * PREFETCH } else { PREFETCH - 1 };
+    let probe = ctx.probe(|call| if call.id == "healthy" { Step::Apply } else { Step::Fail });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
     ctx.send_ids(0..waiting.into()).await?;
     let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(waiting);
     ctx.within("all messages to fail", until(have_failed)).await?;
-    ctx.send(message("well")).await?;
+    ctx.send(message("healthy")).await?;
     ctx.until_effects(1).await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
     let calls = probe.calls().len();
     ensure!(calls == usize::from(waiting) + 1, "{calls} calls for {waiting} delayed messages and one other");
-    ctx.each_once(["well"]).await
+    ctx.expect_each_once(["healthy"]).await
 }
 
-async fn it_comes_again_to_its_own_consumer_alone<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn retry_reaches_only_its_own_consumer<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let own = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
     let other = ctx.subscription_of("mailer", TOPIC)?;
     ctx.broker.declare(&other).await?;
@@ -186,66 +191,71 @@ async fn it_comes_again_to_its_own_consumer_alone<S: InboxStore>(ctx: TestContex
     let both = || [&consumer, &mailer].iter().all(|consumer| consumer.metrics.outcome(Outcome::Applied) > 0);
     ctx.within("both consumers to apply the message", until(both)).await?;
     tokio::time::sleep(ctx.stage.quiet()).await;
-    consumer.counted(Outcome::Retried, 1)?;
-    consumer.counted(Outcome::Applied, 1)?;
-    mailer.counted(Outcome::Applied, 1)?;
-    mailer.counted(Outcome::Duplicate, 0)?;
+    consumer.expect_count(Outcome::Retried, 1)?;
+    consumer.expect_count(Outcome::Applied, 1)?;
+    mailer.expect_count(Outcome::Applied, 1)?;
+    mailer.expect_count(Outcome::Duplicate, 0)?;
     ctx.stop(consumer).await?;
     ctx.stop(mailer).await?;
-    ctx.each_once(ids(1..2)).await?;
-    ctx.each_once_of("mailer", ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await?;
+    ctx.expect_each_once_of("mailer", ids(1..2)).await
 }
 
-async fn a_class_with_delays_is_tried_again_and_others_are_not<S: InboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn only_failure_classes_with_delays_are_retried<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let delays = [Duration::from_millis(200); 2];
     let policy = RetryPolicy::new([])?.with_class(FailureClass::Poison, delays)?;
     let step = |call: &Call| match (&*call.id, call.nth) {
         ("late", 1) | ("never", _) => Step::Poison,
         ("gone", _) => Step::Invariant,
-        ("away", _) => Step::Fail,
+        ("unavailable", _) => Step::Fail,
         _ => Step::Apply,
     };
     let probe = ctx.probe(step);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
     let consumer = ctx.start_with(setup, policy).await?;
-    for id in ["late", "never", "gone", "away", "well"] {
+    for id in ["late", "never", "gone", "unavailable", "healthy"] {
         ctx.send(message(id)).await?;
     }
     // Fails to decode on every attempt.
     ctx.send(Message::new("poison").with_id("broken")).await?;
     ctx.until_empty().await?;
-    consumer.counted(Outcome::Retried, 5)?;
+    consumer.expect_count(Outcome::Retried, 5)?;
     ctx.stop(consumer).await?;
-    let calls = ["late", "never", "gone", "away", "broken"].map(|id| probe.calls_of(id));
-    ensure!(calls == [2, 3, 1, 1, 0], "late, never, gone, away, broken: {calls:?} calls");
-    for letter in ctx.letters(4).await? {
-        let id = String::from_utf8_lossy(letter.id.as_deref().unwrap_or_default()).into_owned();
+    let calls = ["late", "never", "gone", "unavailable", "broken"].map(|id| probe.calls_of(id));
+    ensure!(calls == [2, 3, 1, 1, 0], "late, never, gone, unavailable, broken: {calls:?} calls");
+    for dead_letter in ctx.dead_letters(4).await? {
+        let id = String::from_utf8_lossy(dead_letter.id.as_deref().unwrap_or_default()).into_owned();
         let (class, attempts) = match &*id {
             "never" | "broken" => ("poison", 3),
             "gone" => ("invariant", 1),
             _ => ("transient", 1),
         };
-        ensure!(text(&letter, header::CLASS) == class, "{id}: {letter:?}");
-        ensure!(ctx.attempts(&letter, attempts), "{id}: {:?}", letter.headers.get(header::ATTEMPTS));
+        ensure!(text(&dead_letter, header::CLASS) == class, "{id}: {dead_letter:?}");
+        ensure!(
+            ctx.has_attempts(&dead_letter, attempts),
+            "{id}: {:?}",
+            dead_letter.headers.get(header::ATTEMPTS)
+        );
     }
-    ctx.each_once(["late", "well"]).await
+    ctx.expect_each_once(["late", "healthy"]).await
 }
 
-async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn on_dead_letter_runs_once_per_confirmed_dead_letter<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let notified = Arc::new(Mutex::new(Vec::<Parked>::new()));
-    let notes = Arc::clone(&notified);
+    let callback_log = Arc::clone(&notified);
     let names = || -> Vec<String> {
         let notified = notified.lock().unwrap_or_else(PoisonError::into_inner);
-        notified.iter().filter_map(|parked| parked.message_id.clone()).collect()
+        notified.iter().filter_map(|dead_letter| dead_letter.message_id.clone()).collect()
     };
     let probe = ctx.probe(|call| if call.id == id(9) { Step::Apply } else { Step::Invariant });
-    let notify =
-        move |parked: &Parked| notes.lock().unwrap_or_else(PoisonError::into_inner).push(parked.clone());
+    let notify = move |dead_letter: &Parked| {
+        callback_log.lock().unwrap_or_else(PoisonError::into_inner).push(dead_letter.clone())
+    };
     // The first confirm is delayed and the second is lost, so that dead letter is stored again.
-    let late = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
-    let script = late.at(ctx.dead_letter_seam(), Side::After, 1, Fault::LoseAnswer);
+    let delayed = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
+    let script = delayed.at(ctx.dead_letter_seam(), Side::After, 1, Fault::LoseAnswer);
     let setup = ctx.scripted_consumer(&probe, &script).await?.set(|consumer| consumer.on_dead_letter(notify));
     let consumer = ctx.start_scripted(setup, &script).await?;
     ctx.send(message(&id(0))).await?;
@@ -259,24 +269,26 @@ async fn whoever_wants_to_know_is_told_once_of_each_letter<S: InboxStore>(ctx: T
     }
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.letters(2 + ctx.copies_if_repeated()).await?;
+    ctx.dead_letters(2 + ctx.copies_if_repeated()).await?;
     let mut names = names();
     names.sort();
     ensure!(names == ids(0..3), "on_dead_letter ran for {names:?}");
-    let place = if ctx.stores_failures() {
+    let destination = if ctx.stores_failures() {
         Destination::new("inbox_failures")
     } else {
         ctx.broker.dead_letter(&ctx.subscription)
     };
-    for parked in &*notified.lock().unwrap_or_else(PoisonError::into_inner) {
-        let right = parked.class == FailureClass::Invariant && parked.attempts == 1 && parked.place == place;
-        ensure!(right, "{parked:?}");
+    for dead_letter in &*notified.lock().unwrap_or_else(PoisonError::into_inner) {
+        let is_expected = dead_letter.class == FailureClass::Invariant
+            && dead_letter.attempts == 1
+            && dead_letter.place == destination;
+        ensure!(is_expected, "{dead_letter:?}");
     }
-    ctx.each_once(ids(9..10)).await
+    ctx.expect_each_once(ids(9..10)).await
 }
 
 /// Two identical messages get three attempts each.
-async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn attempt_limit_applies_to_messages_without_an_id<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let subscription = with_tiers(&ctx, &[Duration::from_millis(200); 2]).await?;
     let probe = ctx.probe(|_| Step::Fail);
     let policy = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
@@ -289,7 +301,7 @@ async fn the_attempt_limit_holds_without_an_id<S: InboxStore>(ctx: TestContext<S
     ctx.within("two dead letters", until(ended)).await?;
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of("bad") == 6, "{} attempts", probe.calls_of("bad"));
-    ctx.letters(2).await.map(drop)
+    ctx.dead_letters(2).await.map(drop)
 }
 
 /// Neither new policy has the tier in which the messages wait. With `blocking_keys` there is no tier at all.
@@ -318,6 +330,6 @@ async fn former_tiers_are_drained_after_a_policy_change<S: InboxStore>(ctx: Test
         ctx.until_empty().await?;
         ctx.stop(consumer).await?;
     }
-    ctx.expect_no_letters().await?;
-    ctx.each_once(ids(0..6)).await
+    ctx.expect_no_dead_letters().await?;
+    ctx.expect_each_once(ids(0..6)).await
 }

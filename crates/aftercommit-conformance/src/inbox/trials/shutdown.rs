@@ -13,18 +13,18 @@ use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, u
 use crate::inbox::probe::Step;
 
 cases! { "shutdown" where InboxStore:
-    in_the_middle_of_a_stream_nothing_is_lost,
-    what_is_open_is_finished,
-    while_the_database_is_away_it_ends_in_time,
-    while_a_failing_message_waits_it_ends_in_time,
-    a_broker_that_does_not_answer_does_not_hold_it_up,
-    dropping_it_is_a_shutdown,
-    running_until_something_is_a_shutdown,
-    health_tells_the_truth,
-    a_second_start_goes_on_where_the_first_ended,
+    shutdown_during_a_stream_loses_nothing,
+    running_handler_is_committed_and_acknowledged,
+    database_outage_does_not_delay_the_shutdown,
+    pending_retry_does_not_delay_the_shutdown,
+    unresponsive_broker_causes_a_shutdown_timeout,
+    dropping_the_consumer_shuts_it_down,
+    run_shuts_down_when_its_future_is_ready,
+    health_reports_a_stuck_lane_an_outage_and_the_shutdown,
+    restarted_consumer_skips_handled_messages,
 }
 
-async fn in_the_middle_of_a_stream_nothing_is_lost<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn shutdown_during_a_stream_loses_nothing<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     // Half of the messages wait for the shutdown; otherwise a slow poll could let all of them finish.
     let (begun, permits) = (AtomicUsize::new(0), Arc::new(Semaphore::new(0)));
     let rest = Arc::clone(&permits);
@@ -41,29 +41,29 @@ async fn in_the_middle_of_a_stream_nothing_is_lost<S: InboxStore>(ctx: TestConte
     let effects = ctx.ledger.effects().await?.len();
     ensure!(effects < 200, "all messages were applied before the shutdown");
     // Applied messages are acknowledged and the rest are released.
-    let open = 200 - effects;
-    let left = ctx.until_left(open, effects).await?;
+    let unapplied = 200 - effects;
+    let remaining = ctx.until_remaining(unapplied, effects).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
-    second.counted(Outcome::Duplicate, left - u64::try_from(open)?)?;
+    second.expect_count(Outcome::Duplicate, remaining - u64::try_from(unapplied)?)?;
     ctx.stop(second).await?;
     ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
-    ctx.each_once(ids(0..200)).await?;
-    ctx.expect_no_letters().await
+    ctx.expect_each_once(ids(0..200)).await?;
+    ctx.expect_no_dead_letters().await
 }
 
-async fn what_is_open_is_finished<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn running_handler_is_committed_and_acknowledged<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(700)));
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send(message(&id(1))).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     ctx.stop(consumer).await?;
-    ctx.each_once(ids(1..2)).await?;
+    ctx.expect_each_once(ids(1..2)).await?;
     ctx.until_empty().await
 }
 
 /// Exceeding the shutdown timeout would make `stop` fail.
-async fn while_the_database_is_away_it_ends_in_time<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn database_outage_does_not_delay_the_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     consumer.outage.begin();
@@ -75,10 +75,10 @@ async fn while_the_database_is_away_it_ends_in_time<S: InboxStore>(ctx: TestCont
     ctx.until_empty().await?;
     ctx.stop(second).await?;
     ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
-    ctx.each_once(ids(0..10)).await
+    ctx.expect_each_once(ids(0..10)).await
 }
 
-async fn while_a_failing_message_waits_it_ends_in_time<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn pending_retry_does_not_delay_the_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
     // Far longer than the shutdown timeout, even on a fast clock.
     let long = Duration::from_secs(600);
@@ -89,11 +89,11 @@ async fn while_a_failing_message_waits_it_ends_in_time<S: InboxStore>(ctx: TestC
     ctx.within("the first failure", until(|| consumer.metrics.outcome(Outcome::Retried) == 1)).await?;
     ctx.stop(consumer).await?;
     ctx.until_total(1).await?;
-    ctx.each_once(ids(0..0)).await
+    ctx.expect_each_once(ids(0..0)).await
 }
 
 /// The broker responds to neither the release nor the close.
-async fn a_broker_that_does_not_answer_does_not_hold_it_up<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn unresponsive_broker_causes_a_shutdown_timeout<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(50)));
     let script = Script::record().at(Seam::GiveBack, Side::Before, 0, Fault::Delay).at(
         Seam::Close,
@@ -115,7 +115,7 @@ async fn a_broker_that_does_not_answer_does_not_hold_it_up<S: InboxStore>(ctx: T
     }
 }
 
-async fn dropping_it_is_a_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn dropping_the_consumer_shuts_it_down<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(2)));
     ctx.send_ids(0..100).await?;
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(5))).await?;
@@ -124,14 +124,14 @@ async fn dropping_it_is_a_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestRe
     drop(consumer);
     ctx.within("the consumer to stop", until(|| !health.is_alive())).await?;
     let effects = ctx.ledger.effects().await?.len();
-    ctx.until_left(100 - effects, effects).await?;
+    ctx.until_remaining(100 - effects, effects).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
     ctx.stop(second).await?;
-    ctx.each_once(ids(0..100)).await
+    ctx.expect_each_once(ids(0..100)).await
 }
 
-async fn running_until_something_is_a_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn run_shuts_down_when_its_future_is_ready<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let setup = ctx.consumer(&probe).await?;
     ctx.send_ids(0..10).await?;
@@ -148,10 +148,12 @@ async fn running_until_something_is_a_shutdown<S: InboxStore>(ctx: TestContext<S
     let (ran, watched) = ctx.within("run to return", futures_util::future::join(run, watch)).await?;
     watched?;
     ran?;
-    ctx.each_once(ids(0..10)).await
+    ctx.expect_each_once(ids(0..10)).await
 }
 
-async fn health_tells_the_truth<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn health_reports_a_stuck_lane_an_outage_and_the_shutdown<S: InboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
     let slow = Arc::clone(&permits);
     let probe = ctx.probe(move |_| Step::Wait(Arc::clone(&slow)));
@@ -184,16 +186,16 @@ async fn health_tells_the_truth<S: InboxStore>(ctx: TestContext<S>) -> TestResul
     Ok(())
 }
 
-async fn a_second_start_goes_on_where_the_first_ended<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn restarted_consumer_skips_handled_messages<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     for round in 0..4 {
         let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
         ctx.send_ids(round * 10..round * 10 + 10).await?;
         ctx.send_ids(0..round * 10).await?;
         ctx.until_empty().await?;
-        consumer.counted(Outcome::Applied, 10)?;
-        consumer.counted(Outcome::Duplicate, u64::try_from(round * 10)?)?;
+        consumer.expect_count(Outcome::Applied, 10)?;
+        consumer.expect_count(Outcome::Duplicate, u64::try_from(round * 10)?)?;
         ctx.stop(consumer).await?;
     }
-    ctx.each_once(ids(0..40)).await
+    ctx.expect_each_once(ids(0..40)).await
 }

@@ -12,7 +12,7 @@ use crate::inbox::probe::{Probe, Step};
 
 cases! { "switch" where InboxStore:
     retries_and_replays_at_the_broker_are_drained,
-    a_rolling_deploy_loses_nothing [SharedSource],
+    rolling_deploy_loses_nothing [SharedSource],
 }
 
 /// Declares and starts the deployment from before the switch.
@@ -50,20 +50,20 @@ async fn retries_and_replays_at_the_broker_are_drained<S: InboxStore>(ctx: TestC
     ctx.replay(&at_broker, 1).await?;
     ctx.until_effects(all.len()).await?;
     ctx.until_empty().await?;
-    new.counted(Outcome::Retried, 6)?;
+    new.expect_count(Outcome::Retried, 6)?;
     ctx.stop(new).await?;
     for id in &all {
-        let first = before.given(id).remove(0).1.origin;
+        let first = before.calls_with_messages(id).remove(0).1.origin;
         ensure!(
-            after.given(id).iter().all(|(_, message)| message.origin == first),
+            after.calls_with_messages(id).iter().all(|(_, message)| message.origin == first),
             "the origin of {id} changed"
         );
     }
-    ctx.expect_no_letters().await?;
-    ctx.each_once(all).await
+    ctx.expect_no_dead_letters().await?;
+    ctx.expect_each_once(all).await
 }
 
-async fn a_rolling_deploy_loses_nothing<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn rolling_deploy_loses_nothing<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let before = ctx.probe(|_| Step::Fail);
     let (old, at_broker) = start_old(&ctx, &before).await?;
     ctx.send_ids(0..5).await?;
@@ -76,7 +76,7 @@ async fn a_rolling_deploy_loses_nothing<S: InboxStore>(ctx: TestContext<S>) -> T
     ctx.until_effects(30).await?;
     ctx.until_empty().await?;
     ctx.stop(new).await?;
-    ctx.expect_no_letters().await?;
-    ctx.letters_of(&at_broker, 0).await?;
-    ctx.each_once(ids(0..30)).await
+    ctx.expect_no_dead_letters().await?;
+    ctx.dead_letters_of(&at_broker, 0).await?;
+    ctx.expect_each_once(ids(0..30)).await
 }

@@ -11,15 +11,15 @@ use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, u
 use crate::inbox::lease_probe::{FullStore, acquire, entry, expire, key, succeed};
 
 cases! { "takeover" where FullStore:
-    a_live_lease_is_waited_for_and_then_taken_over,
-    a_key_waits_behind_its_message_in_flight [Order],
+    lease_is_taken_over_only_after_it_expires,
+    key_waits_behind_its_message_in_flight [Order],
     six_copies_on_two_instances_make_one_call [SharedSource],
-    a_stale_holder_that_succeeds_changes_nothing,
-    a_stale_holder_that_fails_changes_nothing,
+    stale_holder_that_succeeds_changes_nothing,
+    stale_holder_that_fails_changes_nothing,
 }
 
 /// The policy dead-letters at the first failure and the second start, so waiting must count as neither.
-async fn a_live_lease_is_waited_for_and_then_taken_over<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn lease_is_taken_over_only_after_it_expires<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     const CHECKS: u32 = 3;
     let (store, crashed) = (ctx.ledger.store().await?, key(&id(1))?);
     acquire(&store, &crashed).await?;
@@ -47,10 +47,10 @@ async fn a_live_lease_is_waited_for_and_then_taken_over<S: FullStore>(ctx: TestC
     ensure!(calls.attempts() == [2] && calls.all()[0].may_have_run(), "{:?}", calls.all());
     let done = entry(&store, &id(1)).await?;
     ensure!((done.leases, done.taken_from.as_ref()) == (Some(2), Some(&crashed.token)), "{done:?}");
-    ctx.expect_no_letters().await
+    ctx.expect_no_dead_letters().await
 }
 
-async fn a_key_waits_behind_its_message_in_flight<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn key_waits_behind_its_message_in_flight<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     let (store, crashed) = (ctx.ledger.store().await?, key(&id(0))?);
     acquire(&store, &crashed).await?;
     let (setup, calls) = ctx.leased(succeed).await?;
@@ -95,26 +95,26 @@ async fn six_copies_on_two_instances_make_one_call<S: FullStore>(ctx: TestContex
         attempts.extend(calls.attempts());
     }
     ensure!(attempts == [1], "the handler was called for the attempts {attempts:?}");
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_each_once(ids(1..2)).await
 }
 
-async fn a_stale_holder_that_succeeds_changes_nothing<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn stale_holder_that_succeeds_changes_nothing<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     stale_holder(ctx, "succeeds").await
 }
 
-async fn a_stale_holder_that_fails_changes_nothing<S: FullStore>(ctx: TestContext<S>) -> TestResult {
+async fn stale_holder_that_fails_changes_nothing<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     stale_holder(ctx, "fails").await
 }
 
 async fn stale_holder<S: FullStore>(ctx: TestContext<S>, body: &'static str) -> TestResult {
-    let (stolen, is_stolen) = tokio::sync::watch::channel(false);
+    let (taken_over, is_taken_over) = tokio::sync::watch::channel(false);
     let effect = move |lease: Lease| {
-        let mut is_stolen = is_stolen.clone();
+        let mut is_taken_over = is_taken_over.clone();
         async move {
-            if *is_stolen.borrow() {
+            if *is_taken_over.borrow() {
                 return Ok(());
             }
-            is_stolen.wait_for(|is_stolen| *is_stolen).await.map(drop)?;
+            is_taken_over.wait_for(|is_taken_over| *is_taken_over).await.map(drop)?;
             lease.lost().await;
             if body == "fails" { Err(Failure::poison("rejected")) } else { Ok(()) }
         }
@@ -133,7 +133,7 @@ async fn stale_holder<S: FullStore>(ctx: TestContext<S>, body: &'static str) -> 
         Ok(matches!(acquire(&store, &successor).await?, Acquisition::Granted { .. }))
     };
     ctx.poll("the takeover", take_over).await?;
-    stolen.send(true)?;
+    taken_over.send(true)?;
     ctx.within("the lost lease", until(|| consumer.metrics.count(metric::LEASES_LOST, "") == 1)).await?;
     ctx.until_total(1).await?;
     let after = entry(&store, &id(1)).await?;
@@ -144,6 +144,6 @@ async fn stale_holder<S: FullStore>(ctx: TestContext<S>, body: &'static str) -> 
     ctx.until_effects(1).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ctx.expect_no_letters().await?;
-    ctx.each_once(ids(1..2)).await
+    ctx.expect_no_dead_letters().await?;
+    ctx.expect_each_once(ids(1..2)).await
 }

@@ -10,9 +10,9 @@ use crate::inbox::case::cases;
 use crate::relay::context::{LEASE, TestContext, TestRelay, TestResult, ensure, fast_relay};
 
 cases! { "crash" where OutboxStore:
-    killed_at_any_step_another_relay_finishes,
-    a_relay_that_stood_still_past_its_lease_changes_nothing,
-    a_shutdown_finishes_what_is_on_its_way,
+    successor_publishes_everything_after_a_crash_at_any_step,
+    relay_frozen_past_its_lease_changes_nothing,
+    shutdown_completes_the_events_in_flight,
 }
 
 /// The crash points: both sides of the claim, the publish and the completion.
@@ -35,14 +35,16 @@ async fn scripted<S: OutboxStore>(
     ctx.start_on(fast_relay(store).lanes(1), broker).await
 }
 
-async fn killed_at_any_step_another_relay_finishes<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn successor_publishes_everything_after_a_crash_at_any_step<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     const EACH: usize = 5;
     for (step, (seam, side)) in STEPS.into_iter().enumerate() {
         ctx.write_ids(step * EACH..(step + 1) * EACH).await?;
         let script = Script::record().at(seam, side, 0, Fault::Crash);
-        let dead = scripted(&ctx, &script).await?;
+        let crashed_relay = scripted(&ctx, &script).await?;
         ctx.within("the relay to crash", script.crashed()).await?;
-        drop(dead);
+        drop(crashed_relay);
         ctx.database.pass(LEASE + Duration::from_secs(1)).await?;
         let successor = ctx.start(ctx.relay().await?).await?;
         ctx.until_published().await?;
@@ -51,9 +53,7 @@ async fn killed_at_any_step_another_relay_finishes<S: OutboxStore>(ctx: TestCont
     ctx.expect_received(0..STEPS.len() * EACH).await.map(drop)
 }
 
-async fn a_relay_that_stood_still_past_its_lease_changes_nothing<S: OutboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn relay_frozen_past_its_lease_changes_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write_ids(0..5).await?;
     // Block further claims, or the relay would reclaim its own events after the lease expires.
     let script =
@@ -69,8 +69,8 @@ async fn a_relay_that_stood_still_past_its_lease_changes_nothing<S: OutboxStore>
     let before = ctx.database.rows().await?;
     script.release();
     // Some events of the claim may have been completed before the freeze.
-    let sees = || stale.metrics.count(metric::TAKEN_OVER, "") >= 1;
-    ctx.within("the relay to notice the takeover", crate::support::until(sees)).await?;
+    let has_noticed = || stale.metrics.count(metric::TAKEN_OVER, "") >= 1;
+    ctx.within("the relay to notice the takeover", crate::support::until(has_noticed)).await?;
     ctx.stop(stale).await?;
     ensure!(ctx.database.rows().await? == before, "the stale relay changed the table");
     held.release();
@@ -79,7 +79,7 @@ async fn a_relay_that_stood_still_past_its_lease_changes_nothing<S: OutboxStore>
     ctx.expect_received(0..5).await.map(drop)
 }
 
-async fn a_shutdown_finishes_what_is_on_its_way<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn shutdown_completes_the_events_in_flight<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write_ids(0..100).await?;
     let script = Script::record().at(Seam::Publish, Side::After, 0, Fault::Delay);
     let relay = scripted(&ctx, &script).await?;

@@ -13,19 +13,19 @@ use crate::inbox::case::cases;
 use crate::inbox::id;
 use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
 
-cases! { "leaving" where OutboxStore:
-    what_is_published_is_in_the_queue,
-    h13_whatever_commits_leaves_however_late & parallel,
-    h14_two_relays_keep_each_aggregates_order,
-    by_partition_an_aggregates_events_leave_at_once_and_in_order,
+cases! { "order" where OutboxStore:
+    published_events_reach_the_queue_once,
+    events_are_published_in_any_commit_order & parallel,
+    two_relays_keep_the_order_of_each_aggregate,
+    partition_order_keeps_each_aggregate_in_sequence,
     two_relays_publish_unsequenced_events_in_insertion_order,
-    h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order,
+    aggregate_order_survives_a_freeze_a_refusal_and_a_crash,
 }
 
 /// A lease that cannot expire during the test, even on a busy machine.
 const HOUR: Duration = Duration::from_secs(3600);
 
-async fn what_is_published_is_in_the_queue<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn published_events_reach_the_queue_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write_ids(0..50).await?;
     let relay = ctx.start(ctx.relay().await?).await?;
     ctx.until_published().await?;
@@ -39,7 +39,7 @@ async fn what_is_published_is_in_the_queue<S: OutboxStore>(ctx: TestContext<S>) 
 }
 
 /// Fifty writers hold transactions open for different times, some roll back, and the relay is replaced meanwhile.
-async fn h13_whatever_commits_leaves_however_late<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn events_are_published_in_any_commit_order<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let first = ctx.start(ctx.relay().await?).await?;
     let store = ctx.database.store().await?;
     let writers = (0..50_usize).map(|number| {
@@ -96,7 +96,7 @@ pub(super) fn expect_order(received: &[String], aggregates: &[&str], last: i64) 
     Ok(())
 }
 
-async fn h14_two_relays_keep_each_aggregates_order<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn two_relays_keep_the_order_of_each_aggregate<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let aggregates = ["K", "L", "M"];
     write(&ctx, &aggregates, 1..=8).await?;
     // Small batches: with large ones, claims that ignore the order could still be published in order by chance.
@@ -131,9 +131,7 @@ async fn two_relays_publish_unsequenced_events_in_insertion_order<S: OutboxStore
     expect_order(&ctx.received(150).await?, &aggregates, 50)
 }
 
-async fn by_partition_an_aggregates_events_leave_at_once_and_in_order<S: OutboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn partition_order_keeps_each_aggregate_in_sequence<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     write(&ctx, &["K", "L"], 1..=60).await?;
     let relay = ctx.relay().await?.batch(120).order(Orders::all(Order::Partition));
     let relay = ctx.start(relay).await?;
@@ -145,7 +143,7 @@ async fn by_partition_an_aggregates_events_leave_at_once_and_in_order<S: OutboxS
 }
 
 /// The first relay freezes holding K-1 while another runs, has K-3 refused, and crashes at K-6 with its lease live.
-async fn h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order<S: OutboxStore>(
+async fn aggregate_order_survives_a_freeze_a_refusal_and_a_crash<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     write(&ctx, &["K"], 1..=10).await?;

@@ -14,21 +14,21 @@ use crate::relay::context::{TestContext, TestResult, ensure, event, fast_relay};
 use crate::support::until;
 
 /// The publish timeout.
-const DEADLINE: Duration = Duration::from_secs(3);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Longer than any stage's patience.
+/// Longer than any test waits for an expected event.
 const NEVER: Duration = Duration::from_secs(600);
 
 cases! { "outage" where OutboxStore:
-    h15_an_outage_costs_no_attempt [Outage],
-    a_silent_destination_holds_up_no_other,
-    events_without_an_answer_hold_up_no_others_of_their_destination,
-    h17_a_lost_answer_is_sent_again_under_the_same_id,
-    a_database_that_fails_for_a_while_loses_nothing,
-    events_are_held_for_as_long_as_an_answer_is_waited_for,
+    broker_outage_spends_no_attempt [Outage],
+    stalled_destination_blocks_no_other,
+    unconfirmed_events_block_only_their_own_aggregate,
+    lost_confirmation_causes_a_resend_with_the_same_id,
+    transient_database_errors_lose_and_repeat_nothing,
+    lease_is_renewed_while_a_confirmation_is_pending,
 }
 
-async fn h15_an_outage_costs_no_attempt<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn broker_outage_spends_no_attempt<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let relay = ctx.start(ctx.relay().await?).await?;
     ctx.stage.take_down().await?;
     ctx.write_ids(0..30).await?;
@@ -45,23 +45,23 @@ async fn h15_an_outage_costs_no_attempt<S: OutboxStore>(ctx: TestContext<S>) -> 
 }
 
 /// Models a queue without a majority of its replicas: every publish to it times out.
-async fn a_silent_destination_holds_up_no_other<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.broker.declare(&ctx.stage.subscription("billing", "silent")?).await?;
-    let silent: Vec<_> = (0..30).map(|number| format!("silent-{number}")).collect();
-    let to = ctx.stage.destination("silent");
-    let events: Result<Vec<_>, _> = silent.iter().map(|id| event(&to, id)).collect();
+async fn stalled_destination_blocks_no_other<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.broker.declare(&ctx.stage.subscription("billing", "stalled")?).await?;
+    let stalled: Vec<_> = (0..30).map(|number| format!("stalled-{number}")).collect();
+    let to = ctx.stage.destination("stalled");
+    let events: Result<Vec<_>, _> = stalled.iter().map(|id| event(&to, id)).collect();
     ctx.write(&events?).await?;
     ctx.write_ids(0..30).await?;
-    let calls = silent.iter().flat_map(|id| (0..100).map(move |nth| (id, nth)));
+    let calls = stalled.iter().flat_map(|id| (0..100).map(move |nth| (id, nth)));
     let script = calls.fold(Script::record(), |script, (id, nth)| {
         script.at_message(id, Seam::Publish, Side::Before, nth, Fault::Delay)
     });
     let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
-    let relay = ctx.start_on(ctx.relay().await?.publish_within(DEADLINE), broker).await?;
-    let others_alone = |row: &Row| row.id.starts_with("silent") != (row.status == "published");
-    ctx.until_all("only the other events to be published", others_alone).await?;
+    let relay = ctx.start_on(ctx.relay().await?.publish_within(PUBLISH_TIMEOUT), broker).await?;
+    let only_others_published = |row: &Row| row.id.starts_with("stalled") != (row.status == "published");
+    ctx.until_all("only the other events to be published", only_others_published).await?;
     ctx.write_ids(30..40).await?;
-    ctx.until_all("later events to be published", others_alone).await?;
+    ctx.until_all("later events to be published", only_others_published).await?;
     script.release();
     ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
         .await?;
@@ -70,7 +70,7 @@ async fn a_silent_destination_holds_up_no_other<S: OutboxStore>(ctx: TestContext
 }
 
 /// Models a topic with one leaderless partition. Only later events of a stuck event's aggregate wait for it.
-async fn events_without_an_answer_hold_up_no_others_of_their_destination<S: OutboxStore>(
+async fn unconfirmed_events_block_only_their_own_aggregate<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     write(&ctx, &["K"], 1..=5).await?;
@@ -95,7 +95,7 @@ async fn events_without_an_answer_hold_up_no_others_of_their_destination<S: Outb
     expect_order(&of_k, &["K"], 5)
 }
 
-async fn h17_a_lost_answer_is_sent_again_under_the_same_id<S: OutboxStore>(
+async fn lost_confirmation_causes_a_resend_with_the_same_id<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     ctx.write_ids(0..10).await?;
@@ -114,7 +114,9 @@ async fn h17_a_lost_answer_is_sent_again_under_the_same_id<S: OutboxStore>(
     Ok(())
 }
 
-async fn a_database_that_fails_for_a_while_loses_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn transient_database_errors_lose_and_repeat_nothing<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     ctx.write_ids(0..10).await?;
     let script = Script::record()
         .at(Seam::Claim, Side::Before, 0, Fault::Fail)
@@ -130,9 +132,7 @@ async fn a_database_that_fails_for_a_while_loses_nothing<S: OutboxStore>(ctx: Te
     Ok(())
 }
 
-async fn events_are_held_for_as_long_as_an_answer_is_waited_for<S: OutboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn lease_is_renewed_while_a_confirmation_is_pending<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     // The shortest allowed lease. It is renewed after a third of its duration.
     let (deadline, lease) = (Duration::from_secs(8), Duration::from_secs(18));
     ctx.write_ids(0..1).await?;

@@ -12,13 +12,13 @@ use crate::inbox::case::cases;
 use crate::relay::context::{TestContext, TestResult, ensure, event};
 
 cases! { "refusal" where OutboxStore:
-    h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves [RemovedRoute],
-    while_a_consumer_cannot_be_reached_nothing_is_sent [RemovedRoute],
-    h15_a_missing_destination_harms_no_other [Missing],
-    h15_what_is_too_large_fails_at_once [SizeLimit],
+    unroutable_events_are_published_once_the_route_is_restored [RemovedRoute],
+    missing_required_route_stops_publishing [RemovedRoute],
+    missing_destination_fails_only_its_own_event [Missing],
+    oversized_event_fails_without_a_retry [SizeLimit],
 }
 
-async fn h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves<S: OutboxStore>(
+async fn unroutable_events_are_published_once_the_route_is_restored<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     ctx.stage.remove(Part::Route, &ctx.subscription).await?;
@@ -34,9 +34,7 @@ async fn h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves
 }
 
 /// A second consumer is bound too, so the broker would confirm the publishes.
-async fn while_a_consumer_cannot_be_reached_nothing_is_sent<S: OutboxStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
+async fn missing_required_route_stops_publishing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let other = ctx.stage.subscription("billing", "orders-too")?;
     let other = ctx
         .subscription
@@ -58,20 +56,20 @@ async fn while_a_consumer_cannot_be_reached_nothing_is_sent<S: OutboxStore>(
     ctx.expect_received(0..10).await.map(drop)
 }
 
-async fn h15_a_missing_destination_harms_no_other<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event(&ctx.stage.missing(), "astray")?]).await?;
+async fn missing_destination_fails_only_its_own_event<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[event(&ctx.stage.missing(), "misrouted")?]).await?;
     ctx.write_ids(0..30).await?;
     let relay = ctx.start(ctx.relay().await?.attempts(3)).await?;
-    let ends = |row: &crate::outbox::Row| match &*row.id {
-        "astray" => row.status == "failed" && row.attempts == 3 && row.last_error.is_some(),
+    let is_final = |row: &crate::outbox::Row| match &*row.id {
+        "misrouted" => row.status == "failed" && row.attempts == 3 && row.last_error.is_some(),
         _ => row.status == "published" && row.attempts == 0,
     };
-    ctx.until_all("one event to fail and the rest to be published", ends).await?;
+    ctx.until_all("one event to fail and the rest to be published", is_final).await?;
     ctx.stop(relay).await?;
     ctx.expect_received(0..30).await.map(drop)
 }
 
-async fn h15_what_is_too_large_fails_at_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn oversized_event_fails_without_a_retry<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let large = Message::new(vec![b'x'; ctx.stage.too_large()]).with_id("large");
     ctx.write(&[Event::new(ctx.to.clone(), large)?]).await?;
     ctx.write_ids(0..5).await?;
@@ -82,9 +80,9 @@ async fn h15_what_is_too_large_fails_at_once<S: OutboxStore>(ctx: TestContext<S>
         count.fetch_add(1, Ordering::SeqCst);
     });
     let relay = ctx.start(relay).await?;
-    let ends =
+    let is_final =
         |row: &crate::outbox::Row| row.status == if row.id == "large" { "failed" } else { "published" };
-    ctx.until_all("one event to fail and the rest to be published", ends).await?;
+    ctx.until_all("one event to fail and the rest to be published", is_final).await?;
     ctx.stop(relay).await?;
     let notified = notified.load(Ordering::SeqCst);
     ensure!(notified == 1, "on_failed ran {notified} times for one event");

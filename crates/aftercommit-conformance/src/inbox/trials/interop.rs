@@ -15,17 +15,17 @@ use crate::inbox::context::{
 };
 use crate::inbox::probe::{Single, Step};
 
-cases! { "existing" where InboxStore:
-    a_position_id_survives_retry_and_replay,
+cases! { "interop" where InboxStore:
+    position_id_survives_retry_and_replay,
     cloud_events_are_routed_by_type_in_both_modes,
-    a_body_above_the_limit_is_dead_lettered_undecoded,
+    oversized_body_is_dead_lettered_without_decoding,
     messages_larger_than_the_memory_budget_are_retried_and_applied,
     several_subscriptions_share_health_and_shutdown,
 }
 
-async fn a_position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let subscription = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
-    // The probe names a message by its id. If a copy had another one, it would fail anew and never be applied.
+    // The probe names a message by its id. If a copy had another one, it would fail again and never be applied.
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(IdPolicy::position()));
     let consumer = match ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await {
@@ -49,9 +49,12 @@ async fn a_position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext
     ensure!(listed.len() == 2 && probe.calls().len() == 6, "the calls were {:?}", probe.calls());
     for id in &listed {
         let resolved = |message: &Message| message.resolved_id().is_some_and(|found| found.as_str() == id);
-        ensure!(probe.given(id).iter().all(|(_, message)| resolved(message)), "the handler did not see {id}");
+        ensure!(
+            probe.calls_with_messages(id).iter().all(|(_, message)| resolved(message)),
+            "the handler did not see {id}"
+        );
     }
-    ctx.each_once(listed).await
+    ctx.expect_each_once(listed).await
 }
 
 async fn cloud_events_are_routed_by_type_in_both_modes<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -80,7 +83,7 @@ async fn cloud_events_are_routed_by_type_in_both_modes<S: InboxStore>(ctx: TestC
     ctx.stop(consumer).await?;
     for (probe, id) in [(created, "/shop:1"), (paid, "/shop:2")] {
         let times: Vec<_> = probe
-            .given(id)
+            .calls_with_messages(id)
             .iter()
             .map(|(_, message)| message.occurred_at.map(|at| at.unix_timestamp()))
             .collect();
@@ -89,7 +92,7 @@ async fn cloud_events_are_routed_by_type_in_both_modes<S: InboxStore>(ctx: TestC
     Ok(())
 }
 
-async fn a_body_above_the_limit_is_dead_lettered_undecoded<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn oversized_body_is_dead_lettered_without_decoding<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?.set(|consumer| consumer.max_body_size(100))).await?;
     for (id, size) in [("above", 101), ("at", 100)] {
@@ -97,11 +100,14 @@ async fn a_body_above_the_limit_is_dead_lettered_undecoded<S: InboxStore>(ctx: T
     }
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    let letter = ctx.letters(1).await?.remove(0);
-    let error = text(&letter, header::ERROR);
+    let dead_letter = ctx.dead_letters(1).await?.remove(0);
+    let error = text(&dead_letter, header::ERROR);
     ensure!(error.contains("101 bytes") && error.contains("max_body_size"), "the reason is {error:?}");
-    ensure!(ctx.attempts(&letter, 1) && !probe.has_read("above"), "it was decoded or retried");
-    ctx.each_once(["at"]).await
+    ensure!(
+        ctx.has_attempts(&dead_letter, 1) && !probe.has_decoded("above"),
+        "the message was decoded or retried"
+    );
+    ctx.expect_each_once(["at"]).await
 }
 
 async fn messages_larger_than_the_memory_budget_are_retried_and_applied<S: InboxStore>(
@@ -119,11 +125,11 @@ async fn messages_larger_than_the_memory_budget_are_retried_and_applied<S: Inbox
     for number in 0..6 {
         let is_intact = |message: &Message| message.body.as_deref() == Some(&body(number));
         ensure!(
-            probe.given(&id(number)).iter().all(|(_, message)| is_intact(message)),
+            probe.calls_with_messages(&id(number)).iter().all(|(_, message)| is_intact(message)),
             "body {number} has changed"
         );
     }
-    ctx.each_once(ids(0..6)).await
+    ctx.expect_each_once(ids(0..6)).await
 }
 
 async fn several_subscriptions_share_health_and_shutdown<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
@@ -153,5 +159,5 @@ async fn several_subscriptions_share_health_and_shutdown<S: InboxStore>(ctx: Tes
     ctx.within("the shutdown", running.until(async {})).await??;
     let stopped = health.not_alive();
     ensure!(stopped.len() == 2 && stopped[1].reason.contains(&refunds.source), "the health is {stopped:?}");
-    ctx.each_once(ids(0..6)).await
+    ctx.expect_each_once(ids(0..6)).await
 }
