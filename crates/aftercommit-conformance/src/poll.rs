@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_pause_follows_the_last_query_within_bounds() {
+    async fn interval_scales_with_the_last_query_within_bounds() {
         let mut pacer = Pacer::start();
         for (query, pause) in [(10, 90), (1000, 250), (0, 5)] {
             tokio::time::advance(Duration::from_millis(query)).await;

@@ -16,19 +16,19 @@ macro_rules! ensure {
 }
 pub(crate) use ensure;
 
-/// Awaits `future`, failing after `patience`. `what` completes "waiting for".
+/// Awaits `future`, failing after `timeout`. `what` completes "waiting for".
 pub(crate) async fn within<T>(
-    patience: Duration,
+    timeout: Duration,
     what: &str,
     future: impl Future<Output = T>,
 ) -> Result<T, BoxError> {
-    let result = tokio::time::timeout(patience, future).await;
-    result.map_err(|_| format!("timed out after {patience:?} waiting for {what}").into())
+    let result = tokio::time::timeout(timeout, future).await;
+    result.map_err(|_| format!("timed out after {timeout:?} waiting for {what}").into())
 }
 
 /// Polls until the condition holds. The caller sets the timeout.
-pub(crate) async fn until(holds: impl Fn() -> bool) {
-    while !holds() {
+pub(crate) async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
         pause().await;
     }
 }

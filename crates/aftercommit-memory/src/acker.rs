@@ -162,8 +162,8 @@ impl State {
         let held = matches!(self.settings.delay, Delay::Held { .. });
         let Some(queue) = self.queues.get_mut(&handle.queue) else { return };
         let Some(entry) = queue.entries.get_mut(&position) else { return };
-        entry.given_back += 1;
-        let discard = discard || (limited && entry.given_back > 20);
+        entry.releases += 1;
+        let discard = discard || (limited && entry.releases > 20);
         let id = entry.message.id.clone();
         match (when, self.subscribers.get_mut(&handle.subscriber)) {
             _ if discard => {

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 
 use crate::client::File;
 use crate::client::clock::millis;
-use crate::client::table::{Ack, GiveBack};
+use crate::client::table::{Ack, Release};
 use crate::error::PRODUCT;
 use crate::leases::{Held, Leases};
 
@@ -40,10 +40,10 @@ impl QueueAcker {
         if self.held.is_lost() { Err(SettleError::lost(LOST)) } else { Ok(()) }
     }
 
-    /// The table decides ownership: an expired lease that no other source has claimed is still ours.
-    fn settled(&self, ours: bool) -> Result<Settled, SettleError> {
+    /// The table decides ownership: an expired lease that no other source has claimed is still held.
+    fn settled(&self, is_held: bool) -> Result<Settled, SettleError> {
         self.leases.remove(self.held.lease());
-        if ours { Ok(Settled::Confirmed) } else { Err(SettleError::lost(LOST)) }
+        if is_held { Ok(Settled::Confirmed) } else { Err(SettleError::lost(LOST)) }
     }
 }
 
@@ -51,8 +51,8 @@ impl QueueAcker {
 impl Acker for QueueAcker {
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         self.is_ours()?;
-        let ours = self.file.write(Ack(self.held.lease())).await?;
-        self.settled(ours)
+        let is_held = self.file.write(Ack(self.held.lease())).await?;
+        self.settled(is_held)
     }
 
     async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
@@ -68,8 +68,8 @@ impl Acker for QueueAcker {
             Redelivery::After(delay) => Some(millis(delay) + 1),
         };
         self.is_ours()?;
-        let ours = self.file.write(GiveBack { lease: self.held.lease(), after }).await?;
-        self.settled(ours)
+        let is_held = self.file.write(Release { lease: self.held.lease(), after }).await?;
+        self.settled(is_held)
     }
 
     fn is_lost(&self) -> bool {

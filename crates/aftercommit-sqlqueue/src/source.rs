@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 
 use crate::acker::{LONGEST_DELAY, QueueAcker};
 use crate::client::File;
-use crate::client::table::{Claimed, Release};
+use crate::client::table::{Claimed, ReleaseAll};
 use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::leases::{Held, Leases};
@@ -182,7 +182,7 @@ impl Source for QueueSource {
         if unsettled.is_empty() {
             return Ok(());
         }
-        self.file.write(Release(unsettled)).await.map_err(|error| SourceError::Backend {
+        self.file.write(ReleaseAll(unsettled)).await.map_err(|error| SourceError::Backend {
             what: "failed to release unsettled messages; they are redelivered when their leases expire"
                 .to_owned(),
             source: Some(Box::new(error)),

@@ -12,7 +12,7 @@ pub(crate) struct Inspection {
     pub(crate) dead_letters: bool,
     /// Bindings without a route to this queue.
     pub(crate) unbound: Vec<Binding>,
-    /// Whether the file has tables that are not ours.
+    /// Whether the file has tables other than the queue's.
     pub(crate) shared: bool,
 }
 

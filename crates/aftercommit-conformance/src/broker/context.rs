@@ -156,7 +156,7 @@ impl TestContext {
     }
 
     /// Waits until the source's depth is within [`Stage::left`].
-    pub(crate) async fn until_left(&self, open: u64, settled: u64) -> TestResult {
+    pub(crate) async fn until_remaining(&self, open: u64, settled: u64) -> TestResult {
         self.until_within(self.stage.left(open, settled)).await
     }
 
@@ -199,7 +199,7 @@ impl TestContext {
     ) -> TestResult {
         let mut source = self.source().await?;
         let mut received = BTreeSet::new();
-        while !open.iter().all(|wanted| received.contains(*wanted)) {
+        while !open.iter().all(|expected_body| received.contains(*expected_body)) {
             let batch = self.within("the unsettled messages", source.recv(1)).await??;
             received.extend(batch.into_iter().map(|delivery| body(&delivery)));
         }
@@ -208,17 +208,22 @@ impl TestContext {
         }
         self.close(source).await?;
         for body in received.iter().filter(|body| !open.contains(&body.as_str())) {
-            let answer = acked.get(body);
-            let may = self.stage.settlement() == Settlement::UpTo && answer == Some(&Settled::Staged);
-            ensure!(may, "{body} was redelivered although its ack returned {answer:?}");
+            let result = acked.get(body);
+            let is_allowed = self.stage.settlement() == Settlement::UpTo && result == Some(&Settled::Staged);
+            ensure!(is_allowed, "{body} was redelivered although its ack returned {result:?}");
         }
         Ok(())
     }
 
     /// Closes the source and waits until its depth is within [`Stage::left`].
-    pub(crate) async fn close_left(&self, source: Box<dyn Source>, open: u64, settled: u64) -> TestResult {
+    pub(crate) async fn close_with_remaining(
+        &self,
+        source: Box<dyn Source>,
+        open: u64,
+        settled: u64,
+    ) -> TestResult {
         self.close(source).await?;
-        self.until_left(open, settled).await
+        self.until_remaining(open, settled).await
     }
 
     /// Closes the source and waits until its depth is `total`.

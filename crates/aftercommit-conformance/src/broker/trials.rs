@@ -1,6 +1,5 @@
 //! The broker tests, by topic.
 
-mod again;
 mod connection;
 mod dead_letter;
 mod delivery;
@@ -8,6 +7,7 @@ mod message;
 mod publish;
 mod read_only;
 mod reopen;
+mod retry_copy;
 mod settle;
 mod topology;
 
@@ -23,7 +23,7 @@ pub(super) fn all() -> impl Iterator<Item = Case> {
         message::cases(),
         topology::cases(),
         dead_letter::cases(),
-        again::cases(),
+        retry_copy::cases(),
         read_only::cases(),
     ]
     .into_iter()

@@ -6,22 +6,22 @@ use aftercommit_core::Message;
 use super::*;
 
 /// A call that records that it ran.
-async fn call(script: &Script, made: &Cell<bool>) -> Result<u8, Injected> {
+async fn call(script: &Script, was_called: &Cell<bool>) -> Result<u8, Injected> {
     let body = async {
-        made.set(true);
+        was_called.set(true);
         Ok(7)
     };
     script.across(Seam::Commit, body, |injected| injected).await
 }
 
 async fn outcome(number: usize, fault: Fault) -> (Option<Result<u8, Injected>>, bool) {
-    let (script, made) = (Script::record().with(number, fault), Cell::new(false));
-    let answer = tokio::time::timeout(Duration::from_secs(1), call(&script, &made)).await.ok();
-    (answer, made.get())
+    let (script, was_called) = (Script::record().with(number, fault), Cell::new(false));
+    let result = tokio::time::timeout(Duration::from_secs(1), call(&script, &was_called)).await.ok();
+    (result, was_called.get())
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_fault_does_what_it_says() {
+async fn each_fault_has_its_documented_effect() {
     use Fault::{Crash, Delay, Fail, LoseAnswer};
     use Injected::{AnswerLost, NotMade};
     assert_eq!(outcome(9, Crash).await, (Some(Ok(7)), true), "no such point");
@@ -36,63 +36,63 @@ async fn each_fault_does_what_it_says() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_process_makes_no_more_calls() {
-    let (script, made) = (Script::record().with(1, Fault::Crash), Cell::new(false));
+async fn crash_blocks_all_later_calls() {
+    let (script, was_called) = (Script::record().with(1, Fault::Crash), Cell::new(false));
     let crashed = tokio::select! {
-        answer = call(&script, &made) => panic!("a crashed call returned {answer:?}"),
+        result = call(&script, &was_called) => panic!("a crashed call returned {result:?}"),
         point = script.crashed() => point,
     };
     assert_eq!(crashed, Point { number: 1, seam: Seam::Commit, side: Side::After });
-    made.set(false);
-    let later = tokio::time::timeout(Duration::from_secs(1), call(&script, &made)).await;
-    assert!(later.is_err() && !made.get());
+    was_called.set(false);
+    let later = tokio::time::timeout(Duration::from_secs(1), call(&script, &was_called)).await;
+    assert!(later.is_err() && !was_called.get());
     assert_eq!(script.trace().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delay_ends_when_it_is_released() {
-    let (script, made) = (Script::record().with(0, Fault::Delay), Cell::new(false));
+async fn delay_ends_on_release() {
+    let (script, was_called) = (Script::record().with(0, Fault::Delay), Cell::new(false));
     let releasing = async {
         script.delayed().await;
         script.release();
     };
-    let (answer, ()) = tokio::join!(call(&script, &made), releasing);
-    assert_eq!(answer, Ok(7));
+    let (result, ()) = tokio::join!(call(&script, &was_called), releasing);
+    assert_eq!(result, Ok(7));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_nth_point_of_a_seam_has_its_fault() {
+async fn fault_fires_at_the_nth_point_of_a_seam() {
     let script = Script::record().at(Seam::Commit, Side::After, 1, Fault::LoseAnswer);
-    let made = Cell::new(false);
-    assert_eq!(call(&script, &made).await, Ok(7));
+    let was_called = Cell::new(false);
+    assert_eq!(call(&script, &was_called).await, Ok(7));
     assert!(!script.has_struck());
-    assert_eq!(call(&script, &made).await, Err(Injected::AnswerLost));
+    assert_eq!(call(&script, &was_called).await, Err(Injected::AnswerLost));
     assert!(script.has_struck());
-    assert_eq!(call(&script, &made).await, Ok(7));
+    assert_eq!(call(&script, &was_called).await, Ok(7));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_nth_point_about_a_message_has_its_fault() {
+async fn fault_fires_at_the_nth_point_of_a_message() {
     let script = Script::record().at_message("b", Seam::Commit, Side::Before, 1, Fault::Fail);
     let about = |id: &str| script.about(&Message::default().with_id(id.to_owned()));
-    let made = Cell::new(false);
+    let was_called = Cell::new(false);
     for id in ["a", "b", "a", "a"] {
-        assert_eq!(call(&about(id), &made).await, Ok(7));
+        assert_eq!(call(&about(id), &was_called).await, Ok(7));
     }
-    assert_eq!(call(&script, &made).await, Ok(7));
-    assert_eq!(call(&about("b"), &made).await, Err(Injected::NotMade));
+    assert_eq!(call(&script, &was_called).await, Ok(7));
+    assert_eq!(call(&about("b"), &was_called).await, Err(Injected::NotMade));
     let trace: Vec<_> = script.trace_of("b").iter().map(|point| (point.number, point.side)).collect();
     assert_eq!(trace, [(2, Side::Before), (3, Side::After), (10, Side::Before)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_step_is_struck_after_the_earlier_ones() {
+async fn step_fault_fires_once_after_the_preceding_steps() {
     let step: (&[Seam], _, _) = (&[Seam::Publish], Seam::Commit, Side::Before);
     let script = Script::record().at_step("a", step, 0, Fault::Fail);
-    let (about, made) = (script.about(&Message::default().with_id("a")), Cell::new(false));
-    assert_eq!(call(&about, &made).await, Ok(7), "it was not published yet");
+    let (about, was_called) = (script.about(&Message::default().with_id("a")), Cell::new(false));
+    assert_eq!(call(&about, &was_called).await, Ok(7), "it was not published yet");
     let publish = about.across(Seam::Publish, async { Ok(()) }, |injected| injected);
     assert_eq!(publish.await, Ok(()));
-    assert_eq!(call(&about, &made).await, Err(Injected::NotMade));
-    assert_eq!(call(&about, &made).await, Ok(7), "once");
+    assert_eq!(call(&about, &was_called).await, Err(Injected::NotMade));
+    assert_eq!(call(&about, &was_called).await, Ok(7), "once");
 }

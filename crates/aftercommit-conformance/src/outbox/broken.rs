@@ -128,22 +128,22 @@ impl Broken {
     }
 
     /// Distorts a claim request. `other` is storage for replacement orders.
-    fn distort_request<'a>(self, wanted: &ClaimRequest<'a>, other: &'a mut Orders) -> ClaimRequest<'a> {
-        let mut wanted = *wanted;
+    fn distort_request<'a>(self, request: &ClaimRequest<'a>, other: &'a mut Orders) -> ClaimRequest<'a> {
+        let mut request = *request;
         match self {
-            Self::ClaimsFew => wanted.most = wanted.most.min(1000),
-            Self::ClaimsAnySize => wanted.bytes = usize::MAX,
-            Self::ClaimsOld => wanted.newer_than = None,
-            Self::ClaimsRefused => wanted.refused = None,
-            Self::ClaimsAnywhere => wanted.destinations = Destinations::Except(&[]),
+            Self::ClaimsFew => request.most = request.most.min(1000),
+            Self::ClaimsAnySize => request.bytes = usize::MAX,
+            Self::ClaimsOld => request.newer_than = None,
+            Self::ClaimsRefused => request.refused = None,
+            Self::ClaimsAnywhere => request.destinations = Destinations::Except(&[]),
             Self::ForgetsOrder => {
                 *other = Orders::all(Order::None);
-                wanted.orders = other;
+                request.orders = other;
             }
-            Self::OrdersAll => wanted.orders = other,
+            Self::OrdersAll => request.orders = other,
             _ => {}
         }
-        wanted
+        request
     }
 
     /// Distorts the result of a claim.
@@ -190,7 +190,7 @@ pub struct BrokenOutbox<S: OutboxStore> {
     inner: S,
     broken: Broken,
     stage: Arc<dyn OutboxStage<S>>,
-    known: Arc<Mutex<SharedState>>,
+    shared: Arc<Mutex<SharedState>>,
     /// Serialises claims that use the cursor. Concurrent ones would lose events nondeterministically.
     reading: tokio::sync::Mutex<()>,
 }
@@ -205,12 +205,12 @@ struct SharedState {
 }
 
 impl<S: OutboxStore> BrokenOutbox<S> {
-    fn known(&self) -> MutexGuard<'_, SharedState> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn shared(&self) -> MutexGuard<'_, SharedState> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn holder(&self, id: &str, token: &Token) -> Token {
-        self.known().holders.get(id).unwrap_or(token).clone()
+        self.shared().holders.get(id).unwrap_or(token).clone()
     }
 
     async fn ids(&self) -> Result<Vec<String>, BoxError> {
@@ -219,21 +219,21 @@ impl<S: OutboxStore> BrokenOutbox<S> {
 
     /// Inserts the events that were rolled back.
     async fn restore_rolled_back(&self) -> Result<(), BoxError> {
-        let there = self.ids().await?;
-        let mut gone = std::mem::take(&mut self.known().appended);
-        gone.retain(|event| !there.iter().any(|id| id == event.id().as_str()));
+        let stored = self.ids().await?;
+        let mut rolled_back = std::mem::take(&mut self.shared().appended);
+        rolled_back.retain(|event| !stored.iter().any(|id| id == event.id().as_str()));
         let mut writer = self.stage.writer(true).await?;
-        self.inner.append(writer.connection(), &gone).await?;
+        self.inner.append(writer.connection(), &rolled_back).await?;
         writer.end(true).await
     }
 
     async fn skip_late(&self, events: &mut Vec<Claimed>) -> Result<(), BoxError> {
         let ids = self.ids().await?;
-        let place = |id: &str| ids.iter().position(|known| known == id);
-        let last = self.known().last.as_deref().and_then(place);
-        events.retain(|event| place(&event.id) > last);
+        let position = |id: &str| ids.iter().position(|stored| stored == id);
+        let last = self.shared().last.as_deref().and_then(position);
+        events.retain(|event| position(&event.id) > last);
         if let Some(event) = events.last() {
-            self.known().last = Some(event.id.clone());
+            self.shared().last = Some(event.id.clone());
         }
         Ok(())
     }
@@ -256,34 +256,34 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
     }
 
     async fn append(&self, db: &mut S::Connection, events: &[Event]) -> Result<(), StoreError> {
-        let answer = self.inner.append(db, events).await;
+        let result = self.inner.append(db, events).await;
         match self.broken {
             Broken::SwallowsRefusals => return Ok(()),
-            Broken::OutlivesRollbacks if answer.is_ok() => self.known().appended.extend_from_slice(events),
+            Broken::OutlivesRollbacks if result.is_ok() => self.shared().appended.extend_from_slice(events),
             _ => {}
         }
-        answer
+        result
     }
 
     async fn claim(
         &self,
         token: &Token,
         lease: Duration,
-        wanted: &ClaimRequest<'_>,
+        request: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         match self.broken {
             Broken::OutlivesRollbacks => self.restore_rolled_back().await.map_err(stage_error)?,
             Broken::ClaimsHeld => self.stage.pass(2 * lease).await.map_err(stage_error)?,
             _ => {}
         }
-        let _alone = match self.broken {
+        let _guard = match self.broken {
             Broken::PassesOverLatecomers => Some(self.reading.lock().await),
             _ => None,
         };
         let mut other = Orders::default();
-        let wanted = self.broken.distort_request(wanted, &mut other);
-        let mut events = self.inner.claim(token, self.broken.lease(lease), &wanted).await?;
-        self.known().holders.extend(events.iter().map(|event| (event.id.clone(), token.clone())));
+        let request = self.broken.distort_request(request, &mut other);
+        let mut events = self.inner.claim(token, self.broken.lease(lease), &request).await?;
+        self.shared().holders.extend(events.iter().map(|event| (event.id.clone(), token.clone())));
         if self.broken == Broken::PassesOverLatecomers {
             self.skip_late(&mut events).await.map_err(stage_error)?;
         }

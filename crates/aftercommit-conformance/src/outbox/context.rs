@@ -50,46 +50,46 @@ impl<S: OutboxStore> TestContext<S> {
     }
 
     /// Claims events in strict order, under a new token.
-    pub(crate) async fn claim(&self, most: usize) -> Result<Held, BoxError> {
-        self.claim_by(&Orders::default(), most).await
+    pub(crate) async fn claim(&self, limit: usize) -> Result<Claim, BoxError> {
+        self.claim_by(&Orders::default(), limit).await
     }
 
-    pub(crate) async fn claim_by(&self, orders: &Orders, most: usize) -> Result<Held, BoxError> {
-        self.claim_what(&ClaimRequest::new(most, orders)).await
+    pub(crate) async fn claim_by(&self, orders: &Orders, limit: usize) -> Result<Claim, BoxError> {
+        self.claim_with(&ClaimRequest::new(limit, orders)).await
     }
 
-    pub(crate) async fn claim_what(&self, wanted: &ClaimRequest<'_>) -> Result<Held, BoxError> {
+    pub(crate) async fn claim_with(&self, request: &ClaimRequest<'_>) -> Result<Claim, BoxError> {
         let token = Token::new("trial", self.claims.fetch_add(1, Ordering::Relaxed));
-        let events = self.store.claim(&token, LEASE, wanted).await?;
-        Ok(Held { token, events })
+        let events = self.store.claim(&token, LEASE, request).await?;
+        Ok(Claim { token, events })
     }
 
     /// Marks a whole claim as published. Returns how many events it still held.
-    pub(crate) async fn complete(&self, held: &Held) -> Result<usize, BoxError> {
+    pub(crate) async fn complete(&self, held: &Claim) -> Result<usize, BoxError> {
         Ok(self.store.complete(&held.token, &held.ids()).await?)
     }
 
     /// Marks `ids` as published and checks that the claim still held them.
-    pub(crate) async fn complete_some(&self, held: &Held, ids: &[&str]) -> TestResult {
+    pub(crate) async fn complete_some(&self, held: &Claim, ids: &[&str]) -> TestResult {
         let completed = self.store.complete(&held.token, ids).await?;
         ensure!(completed == ids.len(), "only {completed} of {ids:?} were completed");
         Ok(())
     }
 
     /// Puts a whole claim back. Returns how many events it still held.
-    pub(crate) async fn put_back(&self, held: &Held, verdict: Verdict) -> Result<usize, BoxError> {
+    pub(crate) async fn put_back(&self, held: &Claim, verdict: Verdict) -> Result<usize, BoxError> {
         let unsent = |id: &&str| Unsent { id: (*id).to_owned(), verdict, error: Some("no\0 way".into()) };
         Ok(self.store.put_back(&held.token, &held.ids().iter().map(unsent).collect::<Vec<_>>()).await?)
     }
 }
 
 /// The result of one claim.
-pub(crate) struct Held {
+pub(crate) struct Claim {
     pub(crate) token: Token,
     pub(crate) events: Vec<Claimed>,
 }
 
-impl Held {
+impl Claim {
     pub(crate) fn ids(&self) -> Vec<&str> {
         self.events.iter().map(|event| event.id.as_str()).collect()
     }
@@ -107,8 +107,8 @@ pub(crate) fn event(id: &str) -> Result<Event, BoxError> {
 }
 
 /// An event whose id is its aggregate followed by its sequence number.
-pub(crate) fn of(aggregate: &str, sequence: i64) -> Result<Event, BoxError> {
-    at("orders", aggregate, sequence)
+pub(crate) fn sequenced(aggregate: &str, sequence: i64) -> Result<Event, BoxError> {
+    sequenced_to("orders", aggregate, sequence)
 }
 
 /// An event of an aggregate without a sequence. Its id is the aggregate followed by `number`.
@@ -118,7 +118,7 @@ pub(crate) fn unsequenced(aggregate: &str, number: usize) -> Result<Event, BoxEr
     Ok(Event::new(Destination::new("orders"), message)?)
 }
 
-pub(crate) fn at(destination: &str, aggregate: &str, sequence: i64) -> Result<Event, BoxError> {
+pub(crate) fn sequenced_to(destination: &str, aggregate: &str, sequence: i64) -> Result<Event, BoxError> {
     let mut message = Message::new("{}").with_id(format!("{aggregate}{sequence}"));
     message.aggregate_id = Some(aggregate.to_owned());
     Ok(Event::new(Destination::new(destination), message)?.with_sequence(sequence)?)

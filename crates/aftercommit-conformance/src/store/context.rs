@@ -40,7 +40,7 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     /// A session inside a transaction.
-    pub(crate) async fn begun(&self) -> Result<S::Session, BoxError> {
+    pub(crate) async fn begin(&self) -> Result<S::Session, BoxError> {
         let mut session = self.store.open().await?;
         session.begin().await?;
         Ok(session)
@@ -48,9 +48,9 @@ impl<S: InboxStore> TestContext<S> {
 
     /// A session inside a transaction that claimed these ids, all of which must be new.
     pub(crate) async fn claimed(&self, ids: &Ids) -> Result<S::Session, BoxError> {
-        let mut session = self.begun().await?;
-        let answers = session.claim(&self.consumer, &ids.refs()).await?;
-        ensure!(answers.iter().all(|ours| *ours), "claiming new ids returned {answers:?}");
+        let mut session = self.begin().await?;
+        let results = session.claim(&self.consumer, &ids.refs()).await?;
+        ensure!(results.iter().all(|is_new| *is_new), "claiming new ids returned {results:?}");
         Ok(session)
     }
 
@@ -79,9 +79,9 @@ impl<S: InboxStore> TestContext<S> {
 
     async fn try_handle(&self, session: &mut S::Session, ids: &Ids) -> Result<usize, BoxError> {
         session.begin().await?;
-        let answers = session.claim(&self.consumer, &ids.refs()).await?;
+        let results = session.claim(&self.consumer, &ids.refs()).await?;
         let new =
-            Ids(ids.0.iter().zip(answers).filter(|(_, ours)| *ours).map(|(id, _)| id.clone()).collect());
+            Ids(ids.0.iter().zip(results).filter(|(_, is_new)| *is_new).map(|(id, _)| id.clone()).collect());
         for id in &new.0 {
             self.act(session, Act::Effect(id.as_str())).await?;
         }

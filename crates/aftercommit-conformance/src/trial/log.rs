@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tracing_subscriber::EnvFilter;
 
 /// The maximum number of lines that a failure shows.
-const KEPT: usize = 300;
+const MAX_LINES: usize = 300;
 
-const LOGGED: &str = "warn,aftercommit=info,sqlx=error";
+const FILTER: &str = "warn,aftercommit=info,sqlx=error";
 
 /// The most recent log lines of all tests. Clones share them.
 #[derive(Clone, Default)]
@@ -31,8 +31,8 @@ impl Log {
             let to_stderr = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
             to_stderr.with_writer(io::stderr).try_init()
         } else {
-            let (to_here, writer) = (tracing_subscriber::fmt().with_ansi(false), log.clone());
-            to_here.with_env_filter(EnvFilter::new(LOGGED)).with_writer(move || writer.clone()).try_init()
+            let (to_buffer, writer) = (tracing_subscriber::fmt().with_ansi(false), log.clone());
+            to_buffer.with_env_filter(EnvFilter::new(FILTER)).with_writer(move || writer.clone()).try_init()
         };
         log
     }
@@ -59,7 +59,7 @@ impl io::Write for Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut lines = self.lines();
         lines.count += 1;
-        if lines.last.len() == KEPT {
+        if lines.last.len() == MAX_LINES {
             lines.last.pop_front();
         }
         lines.last.push_back(String::from_utf8_lossy(line).into_owned());
@@ -78,15 +78,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_keeps_the_last_lines() {
+    fn log_keeps_the_most_recent_lines() {
         let mut log = Log::default();
         writeln(&mut log, 0..2);
-        let begun = log.count();
+        let start = log.count();
         writeln(&mut log, 2..4);
-        assert_eq!(log.since(begun), "2\n3\n");
-        writeln(&mut log, 4..KEPT + 4);
-        assert_eq!(log.since(begun).lines().count(), KEPT);
-        assert!(log.since(begun).ends_with(&format!("{}\n", KEPT + 3)));
+        assert_eq!(log.since(start), "2\n3\n");
+        writeln(&mut log, 4..MAX_LINES + 4);
+        assert_eq!(log.since(start).lines().count(), MAX_LINES);
+        assert!(log.since(start).ends_with(&format!("{}\n", MAX_LINES + 3)));
     }
 
     fn writeln(log: &mut Log, numbers: std::ops::Range<usize>) {

@@ -50,7 +50,7 @@ pub(crate) struct Entry {
     /// Whether it was delivered before.
     pub(crate) again: bool,
     /// How often it was released. Used only by `Broken::GiveBackSpendsLimit`.
-    pub(crate) given_back: u32,
+    pub(crate) releases: u32,
 }
 
 /// Marks a queue as a retry tier: its messages move to `to` after a delay.
@@ -90,7 +90,7 @@ impl Queue {
     }
 
     pub(crate) fn push(&mut self, position: Position, message: Message, now: Duration) {
-        self.entries.insert(position, Entry { message, again: false, given_back: 0 });
+        self.entries.insert(position, Entry { message, again: false, releases: 0 });
         match &self.tier {
             Some(tier) => self.waiting.insert((now + tier.after, position)),
             None => self.ready.insert(position),

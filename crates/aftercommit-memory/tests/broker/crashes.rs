@@ -12,7 +12,7 @@ use aftercommit_core::{
 use aftercommit_memory::{Event, MemoryBroker};
 
 const MESSAGES: usize = 4;
-const BAD: &str = "2";
+const POISON_ID: &str = "2";
 
 type Applied = Arc<Mutex<BTreeSet<String>>>;
 
@@ -43,11 +43,11 @@ async fn consume(broker: &dyn Broker, server: &MemoryBroker, applied: &Applied) 
     while server.depth("orders").unwrap().total() > 0 {
         for delivery in source.recv(1).await.ok()? {
             let id = id(&delivery);
-            if id == BAD {
+            if id == POISON_ID {
                 let consumer = subscription().consumer;
-                let letter = Diagnostics::new(consumer, FailureClass::Poison, "bad")
+                let dead_letter = Diagnostics::new(consumer, FailureClass::Poison, "bad")
                     .park(&delivery.message, broker.dead_letter(&subscription()));
-                publisher.publish(letter).await.ok()?;
+                publisher.publish(dead_letter).await.ok()?;
             } else {
                 applied.lock().unwrap().insert(id);
             }
@@ -66,8 +66,8 @@ fn assert_nothing_lost(server: &MemoryBroker, applied: &Applied) {
     let expected: BTreeSet<_> = ["0", "1", "3"].map(str::to_owned).into();
     assert_eq!(*applied.lock().unwrap(), expected);
     assert_eq!(server.depth("orders").unwrap().total(), 0);
-    let parked = server.depth("orders.billing.dead").unwrap().total();
-    assert!((1..=2).contains(&parked), "{parked} copies of one dead letter");
+    let copies = server.depth("orders.billing.dead").unwrap().total();
+    assert!((1..=2).contains(&copies), "{copies} copies of one dead letter");
 }
 
 /// Runs a consumer with a fault, then a new one that finishes the work.
@@ -94,7 +94,7 @@ async fn trace() -> Vec<aftercommit_conformance::faults::Point> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clean_run_is_recorded() {
+async fn fault_free_run_records_every_call() {
     let seams: Vec<_> = trace().await.iter().map(|point| (point.seam, point.side)).collect();
     let call = |seam| [(seam, Side::Before), (seam, Side::After)];
     let good = [call(Seam::Recv), call(Seam::Ack)].concat();
@@ -104,7 +104,7 @@ async fn a_clean_run_is_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fault_at_every_point_loses_nothing() {
+async fn fault_at_any_point_loses_no_message() {
     for point in trace().await {
         for fault in [Fault::Crash, Fault::Fail, Fault::LoseAnswer] {
             run_with(point.number, fault).await;
@@ -113,21 +113,23 @@ async fn a_fault_at_every_point_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dead_letter_is_confirmed_before_its_original_is_settled() {
+async fn dead_letter_is_confirmed_before_its_original_is_settled() {
     let (server, applied) = (server().await, Applied::default());
     consume(&server.connect(), &server, &applied).await.unwrap();
     let events = server.events();
-    let at = |wanted: &dyn Fn(&Event) -> bool| events.iter().position(wanted).unwrap();
+    let at = |is_match: &dyn Fn(&Event) -> bool| events.iter().position(is_match).unwrap();
     let published =
         at(&|event| matches!(event, Event::Published { queues, .. } if queues == &["orders.billing.dead"]));
-    let Event::Published { position: letter, .. } = events[published] else { panic!("expected Published") };
-    let confirmed = at(&|event| matches!(event, Event::Confirmed { position } if *position == letter));
-    let settled = at(&|event| matches!(event, Event::Settled { id: Some(id), .. } if id == BAD));
+    let Event::Published { position: dead_letter, .. } = events[published] else {
+        panic!("expected Published")
+    };
+    let confirmed = at(&|event| matches!(event, Event::Confirmed { position } if *position == dead_letter));
+    let settled = at(&|event| matches!(event, Event::Settled { id: Some(id), .. } if id == POISON_ID));
     assert!(published < confirmed && confirmed < settled, "{events:#?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_answers_leave_the_message() {
+async fn publish_with_a_lost_confirmation_is_still_stored() {
     let server = server().await;
     server.lose_answers(1);
     let publisher = server.publisher().await.unwrap();
@@ -139,7 +141,7 @@ async fn lost_answers_leave_the_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abandoned_process_can_do_nothing_more() {
+async fn abandoned_connection_cannot_receive_ack_or_publish() {
     let server = server().await;
     let process = server.connect();
     let publisher = process.publisher().await.unwrap();

@@ -30,23 +30,23 @@ async fn assert_redelivered_when_due(delay: Delay) {
         delivery.release(Redelivery::After(WAIT)).await.unwrap();
     }
     let start = Instant::now();
-    let again = timeout(WAIT * 2, source.recv(1)).await.unwrap().unwrap();
-    assert_eq!(again.len(), 1);
+    let redelivered = timeout(WAIT * 2, source.recv(1)).await.unwrap().unwrap();
+    assert_eq!(redelivered.len(), 1);
     assert!((WAIT..WAIT + Duration::from_secs(1)).contains(&start.elapsed()), "{:?}", start.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_the_client_holds_comes_again_when_it_is_due() {
+async fn client_side_delay_redelivers_when_due() {
     assert_redelivered_when_due(Settings::default().delay).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_waits_in_the_queue_comes_again_when_it_is_due() {
+async fn native_delay_redelivers_when_due() {
     assert_redelivered_when_due(Delay::Native { longest: Duration::from_secs(600) }).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_publish_without_an_answer_ends_at_its_deadline() {
+async fn stalled_publish_ends_at_its_deadline() {
     let (broker, _, publisher) = broker(Settings::default()).await;
     broker.stall();
     let start = Instant::now();

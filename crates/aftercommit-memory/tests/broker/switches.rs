@@ -27,7 +27,8 @@ fn failures(fixture: stage::Fixture) -> BTreeMap<String, String> {
         match stage::runtime().unwrap().block_on(trial.run()) {
             Outcome::Passed => {}
             Outcome::Failed(reason) => drop(failures.insert(trial.name().to_owned(), reason)),
-            Outcome::Absent(absent) => panic!("memory lacks {}", absent.what),
+            // A skip at run time detects nothing. The fixture itself declares no ability absent.
+            Outcome::Absent(absent) => assert!(trial.absent().is_none(), "memory lacks {}", absent.what),
         }
     }
     failures
@@ -70,32 +71,32 @@ fn run_all() -> BTreeMap<String, BTreeMap<String, String>> {
 }
 
 #[test]
-fn each_switch_turns_exactly_its_trials_red() {
+fn each_switch_fails_exactly_its_listed_tests() {
     let all: Names = trials(stage::Fixture::default()).iter().map(|trial| trial.name().to_owned()).collect();
     let table = table(&all);
     let found = run_all();
-    let mut wrong = String::new();
+    let mut mismatches = String::new();
     for (switch, failures) in &found {
         let failures: Names = failures.keys().cloned().collect();
         let expected = table.get(switch).cloned().unwrap_or_default();
         assert!(!failures.is_empty() || !expected.is_empty(), "no test detects {switch}");
         if failures != expected {
-            let more: Vec<_> = failures.difference(&expected).collect();
-            let less: Vec<_> = expected.difference(&failures).collect();
-            wrong.push_str(&format!("{switch}:\n  failed, but not in the table: {more:?}\n"));
-            wrong.push_str(&format!("  in the table, but passed: {less:?}\n"));
+            let unexpected: Vec<_> = failures.difference(&expected).collect();
+            let missing: Vec<_> = expected.difference(&failures).collect();
+            mismatches.push_str(&format!("{switch}:\n  failed, but not in the table: {unexpected:?}\n"));
+            mismatches.push_str(&format!("  in the table, but passed: {missing:?}\n"));
         }
     }
-    let gone: Vec<_> = table.keys().filter(|switch| !found.contains_key(*switch)).collect();
-    assert!(gone.is_empty(), "the table lists unknown switches: {gone:?}");
-    assert!(wrong.is_empty(), "{wrong}");
+    let unknown: Vec<_> = table.keys().filter(|switch| !found.contains_key(*switch)).collect();
+    assert!(unknown.is_empty(), "the table lists unknown switches: {unknown:?}");
+    assert!(mismatches.is_empty(), "{mismatches}");
     let seen: Names = found.values().flat_map(|failures| failures.keys().cloned()).collect();
-    let never: Vec<_> = all.difference(&seen).collect();
-    assert!(never.is_empty(), "no switch makes these tests fail: {never:?}");
+    let never_failed: Vec<_> = all.difference(&seen).collect();
+    assert!(never_failed.is_empty(), "no switch makes these tests fail: {never_failed:?}");
 }
 
 #[test]
-fn a_native_delay_passes_too() {
+fn suite_passes_with_native_delays() {
     let native = Delay::Native { longest: std::time::Duration::from_secs(3600) };
     let settings = Settings { delay: native, ..Settings::default() };
     let failures = failures(stage::Fixture { settings, ..stage::Fixture::default() });
@@ -103,7 +104,7 @@ fn a_native_delay_passes_too() {
 }
 
 #[test]
-fn the_fault_decorators_change_nothing_by_themselves() {
+fn suite_passes_through_idle_fault_decorators() {
     let failures = failures(stage::Fixture { decorated: true, ..stage::Fixture::default() });
     assert!(failures.is_empty(), "{failures:#?}");
 }

@@ -42,7 +42,7 @@ impl BrokerFixture for Fixture {
     async fn stage(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         let broker = MemoryBroker::with_settings(self.settings);
         let server = match self.broken {
-            Some(guarantee) => broker.with_broken(guarantee),
+            Some(defect) => broker.with_broken(defect),
             None => broker,
         };
         Ok(Arc::new(MemoryStage { server, fixture: *self }))
@@ -115,8 +115,8 @@ impl Stage for MemoryStage {
     }
 
     async fn unroutable(&self) -> Result<Destination, BoxError> {
-        self.server.make_exchange("nowhere");
-        Ok(Destination::new("nowhere").with_routing_key("key"))
+        self.server.make_exchange("unroutable");
+        Ok(Destination::new("unroutable").with_routing_key("key"))
     }
 
     async fn full(&self) -> Result<Destination, BoxError> {

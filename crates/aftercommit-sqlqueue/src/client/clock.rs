@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_is_suspicious_at_first_of_jumps_back_and_once_a_minute() {
+    fn detector_fires_initially_on_backward_jumps_and_once_a_minute() {
         let mut detector = JumpDetector::new();
         let mut observe = |clock, seconds| detector.observe(clock, Duration::from_secs(seconds));
         assert!(observe(1_000_000, 0), "at first");

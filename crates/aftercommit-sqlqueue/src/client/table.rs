@@ -16,7 +16,7 @@ pub(crate) use declare::Declare;
 pub(crate) use inspect::{QueueStatus, depth, inspect, position, starts_in_future, status};
 pub(crate) use migrate::{VERSION, migrate, version};
 pub(crate) use publish::{Publish, Routed};
-pub(crate) use settle::{Ack, GiveBack, Release, WriteProbe};
+pub(crate) use settle::{Ack, Release, ReleaseAll, WriteProbe};
 
 pub use inspect::Depth;
 

@@ -11,32 +11,32 @@ use crate::SqlQueue;
 use crate::error::{FileFault, publish_error};
 
 /// Simulates a full disk with a page limit, which lasts until the connection closes.
-struct TooMuch;
+struct OversizedWrite;
 
 #[async_trait]
-impl Write for TooMuch {
+impl Write for OversizedWrite {
     type Answer = ();
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {
         let pages: i64 = sqlx::query_scalar("PRAGMA page_count").fetch_one(&mut *conn).await?;
-        let most = AssertSqlSafe(format!("PRAGMA max_page_count = {}", pages + 5));
-        sqlx::raw_sql(most).execute(&mut *conn).await?;
+        let limit = AssertSqlSafe(format!("PRAGMA max_page_count = {}", pages + 5));
+        sqlx::raw_sql(limit).execute(&mut *conn).await?;
         sqlx::raw_sql("CREATE TABLE large AS SELECT zeroblob(1000000) AS blob").execute(conn).await.map(drop)
     }
 }
 
 /// The other writes in the same transaction still succeed.
 #[tokio::test]
-async fn a_full_disk_is_said_and_costs_the_one_that_finds_no_room() {
+async fn full_disk_fails_only_the_write_that_does_not_fit() {
     let folder = tempfile::tempdir().unwrap();
     let queue = SqlQueue::connect(Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
     queue.declare(&Subscription::new("billing", "orders").unwrap()).await.unwrap();
     let publisher = queue.publisher().await.unwrap();
     let to = Destination::new("").with_routing_key("orders");
     let publishes = (0..9).map(|_| publisher.publish(Outgoing::new(to.clone(), Message::new("x"))));
-    let (full, answers) = join(queue.file().write(TooMuch), join_all(publishes)).await;
-    for answer in answers {
-        answer.unwrap();
+    let (full, results) = join(queue.file().write(OversizedWrite), join_all(publishes)).await;
+    for result in results {
+        result.unwrap();
     }
     assert_eq!(queue.depth("orders").await.unwrap().total(), 9);
     let full = full.unwrap_err();

@@ -20,7 +20,7 @@ fn paths_are_relative_absolute_or_encoded() {
 }
 
 #[test]
-fn every_key_is_understood() {
+fn every_query_key_is_parsed() {
     let url = "sqlqueue:q.db?visibility=7&poll=8&busy_timeout=9&publish_deadline=10&max_message_size=11";
     let config = Config::new(url).unwrap();
     assert_eq!(config.visibility, Duration::from_secs(7));
@@ -31,7 +31,7 @@ fn every_key_is_understood() {
 }
 
 #[test]
-fn what_cannot_work_is_named() {
+fn invalid_settings_errors_name_the_problem() {
     assert!(refused("postgres://host/db").contains("sqlqueue:"));
     assert!(refused("sqlqueue:").contains("must not be empty"));
     assert!(refused("sqlqueue://host/path").contains("sqlqueue:///absolute/path"));

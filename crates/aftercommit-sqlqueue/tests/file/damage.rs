@@ -9,38 +9,38 @@ use aftercommit_sqlqueue::{Config, SqlQueue};
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
 
-use crate::support::{World, ack, body, take, until, until_up};
+use crate::support::{Fixture, ack, body, take, until, until_up};
 
 const MESSAGES: usize = 50;
 
 /// With this many messages in the main file and an empty WAL.
-async fn filled() -> World {
-    let world = World::new().await;
+async fn filled() -> Fixture {
+    let fixture = Fixture::new().await;
     for number in 0..MESSAGES {
-        world.publish(Message::new(format!("{number:0>500}"))).await.unwrap();
+        fixture.publish(Message::new(format!("{number:0>500}"))).await.unwrap();
     }
-    world.tamper("PRAGMA wal_checkpoint(TRUNCATE)").await;
-    world
+    fixture.execute("PRAGMA wal_checkpoint(TRUNCATE)").await;
+    fixture
 }
 
 /// Replaces the file with these bytes, as restoring a backup does.
-fn replace(world: &World, bytes: &[u8]) {
-    let copy = world.folder.path().join("copy");
+fn replace(fixture: &Fixture, bytes: &[u8]) {
+    let copy = fixture.folder.path().join("copy");
     fs::write(&copy, bytes).unwrap();
     for log in ["queue.db-wal", "queue.db-shm"] {
-        drop(fs::remove_file(world.folder.path().join(log)));
+        drop(fs::remove_file(fixture.folder.path().join(log)));
     }
-    fs::rename(copy, world.path()).unwrap();
+    fs::rename(copy, fixture.path()).unwrap();
 }
 
-async fn damaged_and_restored(damage: impl FnOnce(&mut Vec<u8>)) {
-    let world = filled().await;
-    let mut source = world.source().await;
+async fn assert_reported_until_restored(damage: impl FnOnce(&mut Vec<u8>)) {
+    let fixture = filled().await;
+    let mut source = fixture.source().await;
     let health = source.health();
-    let whole = fs::read(world.path()).unwrap();
-    let mut bytes = whole.clone();
+    let backup = fs::read(fixture.path()).unwrap();
+    let mut bytes = backup.clone();
     damage(&mut bytes);
-    replace(&world, &bytes);
+    replace(&fixture, &bytes);
     let assert_reported = |text: &str| {
         assert!(text.contains("queue.db") && text.contains("damaged") && text.contains("restore"), "{text}");
     };
@@ -49,80 +49,80 @@ async fn damaged_and_restored(damage: impl FnOnce(&mut Vec<u8>)) {
         () = until("the source is down", || !health.is_up()) => {}
     }
     assert_reported(&health.reason().unwrap());
-    let error = world.publish(Message::new("new")).await.unwrap_err();
+    let error = fixture.publish(Message::new("new")).await.unwrap_err();
     assert!(matches!(error, PublishError::Unknown { .. }), "{error:?}");
     assert_reported(&error.to_string());
-    replace(&world, &whole);
+    replace(&fixture, &backup);
     for number in 0..MESSAGES {
         let delivery = take(&mut source).await;
         assert_eq!(body(&delivery), format!("{number:0>500}").as_bytes());
         ack(delivery).await.unwrap();
     }
     until_up(&health).await;
-    world.send(&["next"]).await;
+    fixture.send(&["next"]).await;
 }
 
 #[tokio::test]
-async fn a_garbage_header() {
-    damaged_and_restored(|bytes| bytes[..100].fill(0xa5)).await;
+async fn corrupt_header_is_reported_until_restored() {
+    assert_reported_until_restored(|bytes| bytes[..100].fill(0xa5)).await;
 }
 
 #[tokio::test]
-async fn a_file_that_was_cut_off() {
-    damaged_and_restored(|bytes| bytes.truncate(bytes.len() / 3)).await;
+async fn truncated_file_is_reported_until_restored() {
+    assert_reported_until_restored(|bytes| bytes.truncate(bytes.len() / 3)).await;
 }
 
 /// All pages but the first, which holds the schema.
 #[tokio::test]
-async fn overwritten_pages() {
-    damaged_and_restored(|bytes| bytes[4096..].fill(0xa5)).await;
+async fn overwritten_pages_are_reported_until_restored() {
+    assert_reported_until_restored(|bytes| bytes[4096..].fill(0xa5)).await;
 }
 
 #[tokio::test]
 async fn foreign_tables_are_refused_and_left_alone() {
-    for foreign in [
+    for schema in [
         "CREATE TABLE aftercommit_queue_versions (name TEXT)",
         "CREATE TABLE aftercommit_queue_messages (id INTEGER PRIMARY KEY, body TEXT)",
     ] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("queue.db");
-        let mut theirs =
+        let mut external =
             SqliteConnectOptions::new().filename(&path).create_if_missing(true).connect().await.unwrap();
-        sqlx::raw_sql(foreign).execute(&mut theirs).await.unwrap();
+        sqlx::raw_sql(schema).execute(&mut external).await.unwrap();
         let error = SqlQueue::connect(Config::at(&path).unwrap()).await.unwrap_err();
         assert!(matches!(error, BrokerError::Topology { .. }) && !error.is_retryable(), "{error:?}");
         let text = error.to_string();
         assert!(text.contains("queue.db") && text.contains("file of its own"), "{text}");
         let tables: Vec<String> =
-            sqlx::query_scalar("SELECT sql FROM sqlite_schema").fetch_all(&mut theirs).await.unwrap();
-        assert_eq!(tables, [foreign]);
+            sqlx::query_scalar("SELECT sql FROM sqlite_schema").fetch_all(&mut external).await.unwrap();
+        assert_eq!(tables, [schema]);
     }
 }
 
 #[tokio::test]
-async fn tables_that_vanish_are_said_and_come_back() {
-    let world = World::new().await;
-    world.send(&["1"]).await;
-    let mut source = world.source().await;
+async fn missing_table_is_reported_until_restored() {
+    let fixture = Fixture::new().await;
+    fixture.send(&["1"]).await;
+    let mut source = fixture.source().await;
     let health = source.health();
-    world.tamper("ALTER TABLE aftercommit_queue_contents RENAME TO gone").await;
+    fixture.execute("ALTER TABLE aftercommit_queue_contents RENAME TO gone").await;
     tokio::select! {
         batch = source.recv(1) => panic!("unexpected delivery: {batch:?}"),
         () = until("the source is down", || !health.is_up()) => {}
     }
     let reason = health.reason().unwrap();
     assert!(reason.contains("queue.db") && reason.contains("tables"), "{reason}");
-    let error = world.publish(Message::new("2")).await.unwrap_err();
+    let error = fixture.publish(Message::new("2")).await.unwrap_err();
     assert!(matches!(error, PublishError::Unknown { .. }), "{error:?}");
-    world.tamper("ALTER TABLE gone RENAME TO aftercommit_queue_contents").await;
+    fixture.execute("ALTER TABLE gone RENAME TO aftercommit_queue_contents").await;
     assert_eq!(body(&take(&mut source).await), b"1");
-    assert_eq!(world.total().await, 1);
+    assert_eq!(fixture.total().await, 1);
 }
 
 #[tokio::test]
-async fn a_file_that_is_locked_for_too_long_cannot_be_opened() {
-    let world = World::new().await;
-    let path = world.folder.path().join("new.db");
+async fn connect_fails_while_the_file_stays_locked() {
+    let fixture = Fixture::new().await;
+    let path = fixture.folder.path().join("new.db");
     let mut holder =
         SqliteConnectOptions::new().filename(&path).create_if_missing(true).connect().await.unwrap();
     sqlx::raw_sql("BEGIN EXCLUSIVE").execute(&mut holder).await.unwrap();

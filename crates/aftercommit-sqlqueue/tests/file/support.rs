@@ -13,18 +13,18 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long anything may take before a test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const VISIBILITY: Duration = Duration::from_millis(900);
 
 /// A file of its own with one declared queue.
-pub(crate) struct World {
+pub(crate) struct Fixture {
     pub(crate) folder: TempDir,
     pub(crate) queue: SqlQueue,
     pub(crate) publisher: Arc<dyn Publisher>,
     pub(crate) subscription: Subscription,
 }
 
-impl World {
+impl Fixture {
     pub(crate) async fn new() -> Self {
         Self::with(|config| config).await
     }
@@ -44,13 +44,16 @@ impl World {
     }
 
     /// A separate connection, like another process's.
-    pub(crate) async fn foreign(&self) -> SqliteConnection {
+    pub(crate) async fn external_connection(&self) -> SqliteConnection {
         SqliteConnectOptions::new().filename(self.path()).connect().await.unwrap()
     }
 
     /// Runs a statement as another process does.
-    pub(crate) async fn tamper(&self, sql: &str) {
-        sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut self.foreign().await).await.unwrap();
+    pub(crate) async fn execute(&self, sql: &str) {
+        sqlx::raw_sql(AssertSqlSafe(sql.to_owned()))
+            .execute(&mut self.external_connection().await)
+            .await
+            .unwrap();
     }
 
     pub(crate) async fn publish(&self, message: Message) -> Result<Receipt, PublishError> {
@@ -71,7 +74,7 @@ impl World {
     /// The lease expiry of the only message, in milliseconds.
     pub(crate) async fn lease(&self) -> i64 {
         let lease = sqlx::query_scalar("SELECT visible_at FROM aftercommit_queue_messages");
-        lease.fetch_one(&mut self.foreign().await).await.unwrap()
+        lease.fetch_one(&mut self.external_connection().await).await.unwrap()
     }
 
     pub(crate) async fn total(&self) -> u64 {
@@ -80,7 +83,7 @@ impl World {
 }
 
 pub(crate) async fn take(source: &mut Box<dyn Source>) -> Delivery {
-    let batch = timeout(PATIENCE, source.recv(1)).await.expect("no delivery").unwrap();
+    let batch = timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap();
     batch.into_iter().next().unwrap()
 }
 
@@ -95,30 +98,30 @@ pub(crate) fn body(delivery: &Delivery) -> &[u8] {
 
 /// Waits until a source is up, or fails with its last health reason.
 pub(crate) async fn until_up(health: &aftercommit_core::Signal) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while let Some(reason) = health.reason() {
-        assert!(Instant::now() < end, "still down after {PATIENCE:?}: {reason}");
+        assert!(Instant::now() < end, "still down after {TIMEOUT:?}: {reason}");
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
+        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} waiting until {what}");
         sleep(Duration::from_millis(10)).await;
     }
 }
 
 /// Waits until the queue has this depth.
-pub(crate) async fn until_depth(world: &World, condition: impl Fn(Depth) -> bool) {
-    let end = Instant::now() + PATIENCE;
+pub(crate) async fn until_depth(fixture: &Fixture, condition: impl Fn(Depth) -> bool) {
+    let end = Instant::now() + TIMEOUT;
     loop {
-        let depth = world.queue.depth("orders").await.unwrap();
+        let depth = fixture.queue.depth("orders").await.unwrap();
         if condition(depth) {
             return;
         }
-        assert!(Instant::now() < end, "timed out after {PATIENCE:?} at {depth:?}");
+        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} at {depth:?}");
         sleep(Duration::from_millis(10)).await;
     }
 }

@@ -8,12 +8,12 @@ use aftercommit_core::{Broker as _, Destination, Message, Outgoing, PublishError
 use aftercommit_sqlqueue::SqlQueue;
 use tokio::process::Command;
 
-use crate::Done;
+use crate::TestResult;
+use crate::fixture::{config, subscription};
 use crate::roles::ROLE;
-use crate::world::{config, subscription};
 
 /// Runs a role on a file system of its own, with its folder as the argument.
-async fn on_a_disk_of_its_own(role: &str, size: &str, then: &str) -> Done {
+async fn run_on_private_disk(role: &str, size: &str, then: &str) -> TestResult {
     let folder = tempfile::tempdir()?;
     let script = format!("mount -t tmpfs -o size={size} tmpfs \"$1\" && {then} exec \"$0\" \"$1\"");
     let mut command = Command::new("unshare");
@@ -28,13 +28,13 @@ async fn on_a_disk_of_its_own(role: &str, size: &str, then: &str) -> Done {
     Err(format!("{}; if namespaces are forbidden here, run it as root: {text}", ended.status).into())
 }
 
-pub(crate) async fn full() -> Done {
-    on_a_disk_of_its_own("on-a-full-disk", "16m", "").await
+pub(crate) async fn full() -> TestResult {
+    run_on_private_disk("on-a-full-disk", "16m", "").await
 }
 
-pub(crate) async fn read_only() -> Done {
+pub(crate) async fn read_only() -> TestResult {
     let then = "touch \"$1/there.db\" && mount -o remount,ro \"$1\" &&";
-    on_a_disk_of_its_own("on-a-read-only-disk", "1m", then).await
+    run_on_private_disk("on-a-read-only-disk", "1m", then).await
 }
 
 pub(crate) async fn on_a_full_disk(folder: &Path) {

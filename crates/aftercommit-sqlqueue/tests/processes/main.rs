@@ -3,9 +3,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod disks;
+mod fixture;
 mod roles;
 mod shared;
-mod world;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use libtest_mimic::Trial;
 
 const DEADLINE: Duration = Duration::from_secs(600);
 
-type Done = Result<(), BoxError>;
+type TestResult = Result<(), BoxError>;
 
 fn main() -> ExitCode {
     if let Some(role) = std::env::var_os(roles::ROLE) {
@@ -25,21 +25,23 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let trials = [
-        trial("killed_in_the_middle_of_deliveries", || Box::pin(shared::killed())),
-        trial("killed_anywhere_producers_and_consumers", || Box::pin(shared::killed_anywhere())),
-        trial("frozen_past_its_lease_between_commit_and_ack", || Box::pin(shared::frozen())),
-        trial("frozen_past_its_lease_an_acker_is_lost", || Box::pin(shared::lost())),
-        trial("h09_5000_messages_through_two_processes_beside_prune_and_a_foreign_lock", || {
-            Box::pin(shared::h09())
+        trial("consumer_killed_with_deliveries_in_flight_applies_each_once", || Box::pin(shared::killed())),
+        trial("killed_producers_and_consumers_lose_no_confirmed_message", || {
+            Box::pin(shared::killed_anywhere())
         }),
-        trial("many_processes_make_one_file_at_once", || Box::pin(shared::made_at_once())),
-        trial("a_full_disk_is_said_and_what_was_answered_is_there", || Box::pin(disks::full())),
-        trial("a_read_only_disk_is_said", || Box::pin(disks::read_only())),
+        trial("consumer_frozen_between_commit_and_ack_applies_once", || Box::pin(shared::frozen())),
+        trial("acker_frozen_past_its_lease_is_lost", || Box::pin(shared::lost())),
+        trial("two_consumers_apply_5000_messages_once_under_lock_contention", || {
+            Box::pin(shared::lock_contention())
+        }),
+        trial("concurrent_processes_create_one_file", || Box::pin(shared::concurrent_creation())),
+        trial("full_disk_is_reported_and_confirmed_messages_are_kept", || Box::pin(disks::full())),
+        trial("read_only_disk_is_reported", || Box::pin(disks::read_only())),
     ];
     libtest_mimic::run(&libtest_mimic::Arguments::from_args(), trials.into()).exit_code()
 }
 
-fn trial(name: &str, body: fn() -> LocalBoxFuture<'static, Done>) -> Trial {
+fn trial(name: &str, body: fn() -> LocalBoxFuture<'static, TestResult>) -> Trial {
     let run = move || {
         let ended = trial::runtime()?.block_on(async { tokio::time::timeout(DEADLINE, body()).await });
         ended.map_err(|_| format!("timed out after {DEADLINE:?}"))?.map_err(|error| error.to_string().into())

@@ -18,7 +18,7 @@ use sqlx::ConnectOptions as _;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 
 use crate::disks;
-use crate::world::{BUSY, config, subscription};
+use crate::fixture::{BUSY_TIMEOUT, config, subscription};
 
 /// The variable that names the role.
 pub(crate) const ROLE: &str = "AFTERCOMMIT_SQLQUEUE_ROLE";
@@ -40,7 +40,7 @@ pub(crate) fn run_role(role: &str, arguments: &[String]) {
                     () = report_on_prompt("calls", &calls) => {}
                 }
             }
-            ("hesitant", [file, inbox]) => {
+            ("delayed-ack", [file, inbox]) => {
                 let script = Script::record().at(Seam::Ack, Side::Before, 0, Fault::Delay);
                 worker(file.clone(), inbox.clone(), script, EffectHandler::default()).await;
             }
@@ -48,7 +48,7 @@ pub(crate) fn run_role(role: &str, arguments: &[String]) {
             ("pruner", [_, inbox]) => pruner(inbox).await,
             ("locker", [_, inbox]) => locker(inbox).await,
             ("holder", [file, _]) => holder(file.clone()).await,
-            ("maker", [file]) => maker(file.clone()).await,
+            ("creator", [file]) => creator(file.clone()).await,
             ("on-a-full-disk", [folder]) => disks::on_a_full_disk(folder).await,
             ("on-a-read-only-disk", [folder]) => disks::on_a_read_only_disk(folder).await,
             other => panic!("no such role: {other:?}"),
@@ -109,10 +109,10 @@ async fn report_on_prompt(what: &str, number: &AtomicUsize) {
 /// Continuously prunes, clears attempts and inspects the inbox, as an operator's tools would.
 async fn pruner(inbox: &Path) {
     const OLD: &str = "DELETE FROM inbox_messages WHERE processed_at < '2000-01-01'";
-    let options = SqliteInboxOptions::default().busy_timeout(BUSY);
+    let options = SqliteInboxOptions::default().busy_timeout(BUSY_TIMEOUT);
     let mut session = SqliteInbox::open(inbox, options).await.unwrap().open().await.unwrap();
-    let patient = SqliteConnectOptions::new().filename(inbox).busy_timeout(BUSY);
-    let mut conn = patient.connect().await.unwrap();
+    let conn_options = SqliteConnectOptions::new().filename(inbox).busy_timeout(BUSY_TIMEOUT);
+    let mut conn = conn_options.connect().await.unwrap();
     let (consumer, id) = (ConsumerName::new("billing").unwrap(), MessageId::new("nobody").unwrap());
     let rounds = AtomicUsize::new(0);
     let pruning = async {
@@ -133,7 +133,7 @@ async fn pruner(inbox: &Path) {
 
 /// Holds the inbox's write lock for three seconds.
 async fn locker(inbox: &Path) {
-    let conn = SqliteConnectOptions::new().filename(inbox).busy_timeout(BUSY);
+    let conn = SqliteConnectOptions::new().filename(inbox).busy_timeout(BUSY_TIMEOUT);
     let mut conn = conn.connect().await.unwrap();
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut conn).await.unwrap();
     println!("locked");
@@ -176,11 +176,11 @@ async fn holder(file: PathBuf) {
     println!("lost");
 }
 
-async fn maker(file: PathBuf) {
+async fn creator(file: PathBuf) {
     wait_for_prompt().await;
     let queue = SqlQueue::connect(config(&file)).await.unwrap();
     queue.declare(&subscription()).await.unwrap();
-    println!("made");
+    println!("created");
 }
 
 /// Waits for a line on standard input.

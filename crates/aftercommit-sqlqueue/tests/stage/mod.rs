@@ -2,7 +2,7 @@
 //!
 //! Connection faults map to their equivalents for a file:
 //! - **cut**: all leases are ended externally, as for a frozen process. Holders are not notified.
-//! - **take down**: the file's directory is moved away, like an unmounted disk.
+//! - **take down**: the file's directory is renamed, like an unmounted disk.
 //! - **stall**: another process holds the write lock.
 
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use tokio::sync::Mutex;
 
 const KEY: &str = "key";
-const LARGEST: usize = 4 << 20;
+const MAX_MESSAGE_SIZE: usize = 4 << 20;
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The deadline for publishes that get no response.
@@ -65,13 +65,13 @@ impl QueueStage {
         self.folder.path().join("disk")
     }
 
-    fn away(&self) -> PathBuf {
-        self.folder.path().join("away")
+    fn unmounted(&self) -> PathBuf {
+        self.folder.path().join("unmounted")
     }
 
-    /// An operator's connection, which also finds the file while it is moved away.
+    /// An operator's connection, which also finds the file during an outage.
     async fn operator(&self) -> Result<SqliteConnection, BoxError> {
-        let folder = if self.away().exists() { self.away() } else { self.disk() };
+        let folder = if self.unmounted().exists() { self.unmounted() } else { self.disk() };
         let file = SqliteConnectOptions::new().filename(folder.join("queue.db"));
         Ok(file.busy_timeout(Duration::from_secs(10)).connect().await?)
     }
@@ -91,7 +91,7 @@ impl Stage for QueueStage {
         let config = Config::at(self.disk().join("queue.db"))?
             .with_visibility(Duration::from_secs(10))?
             .with_publish_deadline(self.deadline)?
-            .with_max_message_size(LARGEST)?;
+            .with_max_message_size(MAX_MESSAGE_SIZE)?;
         Ok(aftercommit_sqlqueue::connect(config).await?)
     }
 
@@ -123,13 +123,13 @@ impl Stage for QueueStage {
     }
 
     fn too_large(&self) -> usize {
-        LARGEST + 1
+        MAX_MESSAGE_SIZE + 1
     }
 
     async fn unroutable(&self) -> Result<Destination, BoxError> {
-        let sql = "INSERT INTO aftercommit_queue_exchanges (name) VALUES ('nowhere')";
+        let sql = "INSERT INTO aftercommit_queue_exchanges (name) VALUES ('unroutable')";
         sqlx::raw_sql(sql).execute(&mut self.operator().await?).await?;
-        Ok(Destination::new("nowhere").with_routing_key(KEY))
+        Ok(Destination::new("unroutable").with_routing_key(KEY))
     }
 
     async fn cut(&self) -> Result<(), BoxError> {
@@ -147,11 +147,11 @@ impl Stage for QueueStage {
     }
 
     async fn take_down(&self) -> Result<(), BoxError> {
-        Ok(std::fs::rename(self.disk(), self.away())?)
+        Ok(std::fs::rename(self.disk(), self.unmounted())?)
     }
 
     async fn bring_up(&self) -> Result<(), BoxError> {
-        Ok(std::fs::rename(self.away(), self.disk())?)
+        Ok(std::fs::rename(self.unmounted(), self.disk())?)
     }
 
     async fn stall(&self) -> Result<(), BoxError> {

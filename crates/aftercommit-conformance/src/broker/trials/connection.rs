@@ -15,18 +15,18 @@ use crate::broker::stage::{Part, Stage};
 use crate::case::cases;
 
 cases! { "connection":
-    cuts_in_a_stream_lose_nothing [Cut],
-    a_restart_in_a_stream_loses_nothing [Restart],
-    a_waiting_recv_goes_on_after_a_cut [Cut],
-    health_tells_the_truth [Outage],
-    what_cannot_be_reached_says_so [Outage],
-    a_source_made_again_is_read_again [RemovedSource],
-    a_dropped_recv_takes_nothing,
-    what_is_out_at_close_comes_again,
-    what_is_held_at_close_comes_again,
-    closing_flushes_what_is_staged,
-    closing_beside_ackers_hangs_nothing,
-    a_dead_process_loses_nothing,
+    connection_cuts_under_load_lose_no_message [Cut],
+    broker_restart_under_load_loses_no_message [Restart],
+    pending_recv_resumes_after_a_connection_cut [Cut],
+    health_reflects_outage_recovery_and_close [Outage],
+    unavailable_broker_returns_retryable_errors [Outage],
+    source_resumes_after_its_queue_is_recreated [RemovedSource],
+    cancelled_recv_loses_no_message,
+    close_redelivers_unsettled_messages,
+    close_redelivers_delayed_messages,
+    close_flushes_staged_acks,
+    close_concurrent_with_acks_settles_or_redelivers_each_message,
+    consumer_crash_redelivers_unsettled_messages,
 }
 
 const STREAM: u32 = 200;
@@ -37,11 +37,11 @@ enum Disruption {
     Restart,
 }
 
-async fn cuts_in_a_stream_lose_nothing(stage: Arc<dyn Stage>) -> TestResult {
+async fn connection_cuts_under_load_lose_no_message(stage: Arc<dyn Stage>) -> TestResult {
     stream(TestContext::open(stage).await?, Disruption::Cut, &[25, 90, 170]).await
 }
 
-async fn a_restart_in_a_stream_loses_nothing(stage: Arc<dyn Stage>) -> TestResult {
+async fn broker_restart_under_load_loses_no_message(stage: Arc<dyn Stage>) -> TestResult {
     stream(TestContext::open(stage).await?, Disruption::Restart, &[100]).await
 }
 
@@ -111,7 +111,7 @@ async fn send_until_ok(ctx: &TestContext, number: u32) -> TestResult {
     ctx.within("a confirmed publish", sending).await?
 }
 
-async fn a_waiting_recv_goes_on_after_a_cut(stage: Arc<dyn Stage>) -> TestResult {
+async fn pending_recv_resumes_after_a_connection_cut(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     let waiting = async { Ok(ctx.within("a message after a cut", source.recv(1)).await??) };
@@ -128,7 +128,7 @@ async fn a_waiting_recv_goes_on_after_a_cut(stage: Arc<dyn Stage>) -> TestResult
     ctx.close_with(source, 0).await
 }
 
-async fn health_tells_the_truth(stage: Arc<dyn Stage>) -> TestResult {
+async fn health_reflects_outage_recovery_and_close(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     let health = source.health();
@@ -149,7 +149,7 @@ async fn health_tells_the_truth(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn a_source_made_again_is_read_again(stage: Arc<dyn Stage>) -> TestResult {
+async fn source_resumes_after_its_queue_is_recreated(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..1).await?;
@@ -158,10 +158,10 @@ async fn a_source_made_again_is_read_again(stage: Arc<dyn Stage>) -> TestResult 
     ctx.until_down(&source.health()).await?;
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_up(&source.health()).await?;
-    let answer = ack(stale).await;
+    let result = ack(stale).await;
     ensure!(
-        matches!(answer, Err(SettleError::Lost { .. })),
-        "an ack for the deleted queue returned {answer:?}"
+        matches!(result, Err(SettleError::Lost { .. })),
+        "an ack for the deleted queue returned {result:?}"
     );
     send_until_ok(&ctx, 1).await?;
     let received = ctx.take_one(&mut source).await?;
@@ -171,7 +171,7 @@ async fn a_source_made_again_is_read_again(stage: Arc<dyn Stage>) -> TestResult 
 }
 
 /// Opening a source or checking the topology during an outage returns a retryable error.
-async fn what_cannot_be_reached_says_so(stage: Arc<dyn Stage>) -> TestResult {
+async fn unavailable_broker_returns_retryable_errors(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.take_down().await?;
     let opened = ctx.within("an error", ctx.broker.source(&ctx.subscription)).await?;
@@ -191,42 +191,42 @@ async fn what_cannot_be_reached_says_so(stage: Arc<dyn Stage>) -> TestResult {
 
 /// Cancels `recv` after one to three polls or a few microseconds. Nothing is settled and the connection stays open, so
 /// a message that a cancelled call had taken would never arrive.
-async fn a_dropped_recv_takes_nothing(stage: Arc<dyn Stage>) -> TestResult {
+async fn cancelled_recv_loses_no_message(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::with_prefetch(stage, 40).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..30).await?;
-    let mut out = Vec::new();
+    let mut unsettled = Vec::new();
     for round in 0..60_u64 {
         let received = match round % 4 {
             0 => {
                 let wait = Duration::from_micros(round * 7919 % 3000);
                 tokio::time::timeout(wait, source.recv(1)).await.ok()
             }
-            polls => polled(source.recv(1), polls, ctx.stage.quiet()).await,
+            polls => poll_at_most(source.recv(1), polls, ctx.stage.quiet()).await,
         };
         if let Some(batch) = received {
-            out.extend(batch?);
+            unsettled.extend(batch?);
         }
-        if out.len() >= 25 {
+        if unsettled.len() >= 25 {
             break;
         }
         tokio::task::yield_now().await;
     }
-    let rest = 30_usize.saturating_sub(out.len());
-    out.extend(ctx.take(&mut source, rest).await?);
+    let rest = 30_usize.saturating_sub(unsettled.len());
+    unsettled.extend(ctx.take(&mut source, rest).await?);
     ctx.expect_no_delivery(&mut source).await?;
     let bodies: BTreeSet<_> =
-        out.iter().map(|delivery| body(delivery).parse::<u32>()).collect::<Result<_, _>>()?;
+        unsettled.iter().map(|delivery| body(delivery).parse::<u32>()).collect::<Result<_, _>>()?;
     ensure!(
-        out.len() == 30 && bodies.into_iter().eq(0..30),
+        unsettled.len() == 30 && bodies.into_iter().eq(0..30),
         "expected 30 distinct messages, got {}",
-        out.len()
+        unsettled.len()
     );
     Ok(())
 }
 
 /// Returns the future's output if it completes within `polls` polls.
-async fn polled<F: Future + Send>(future: F, polls: u64, timeout: Duration) -> Option<F::Output> {
+async fn poll_at_most<F: Future + Send>(future: F, polls: u64, timeout: Duration) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut left = polls;
     let bounded = poll_fn(|context| {
@@ -239,21 +239,21 @@ async fn polled<F: Future + Send>(future: F, polls: u64, timeout: Duration) -> O
     tokio::time::timeout(timeout, bounded).await.ok().flatten()
 }
 
-async fn what_is_out_at_close_comes_again(stage: Arc<dyn Stage>) -> TestResult {
+async fn close_redelivers_unsettled_messages(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..5).await?;
     let mut source = ctx.source().await?;
-    let out = ctx.take(&mut source, 5).await?;
+    let unsettled = ctx.take(&mut source, 5).await?;
     ctx.close_with(source, 5).await?;
     let mut source = ctx.source().await?;
     let mut bodies = ctx.consume(&mut source, 5).await?;
     bodies.sort();
     ensure!(bodies == numbers(0..5), "expected 5 redeliveries, got {bodies:?}");
-    drop(out);
+    drop(unsettled);
     ctx.close_with(source, 0).await
 }
 
-async fn what_is_held_at_close_comes_again(stage: Arc<dyn Stage>) -> TestResult {
+async fn close_redelivers_delayed_messages(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let delay = ctx.stage.delay();
     ctx.send_numbers(0..3).await?;
@@ -271,7 +271,7 @@ async fn what_is_held_at_close_comes_again(stage: Arc<dyn Stage>) -> TestResult 
 }
 
 /// Sends more acks than a broker processes at once, so that a close could overtake some.
-async fn closing_flushes_what_is_staged(stage: Arc<dyn Stage>) -> TestResult {
+async fn close_flushes_staged_acks(stage: Arc<dyn Stage>) -> TestResult {
     const MANY: u16 = 200;
     let ctx = TestContext::with_prefetch(stage, MANY).await?;
     let sent = (0..MANY).map(|number| ctx.send(Message::new(number.to_string())));
@@ -283,13 +283,13 @@ async fn closing_flushes_what_is_staged(stage: Arc<dyn Stage>) -> TestResult {
 }
 
 /// Every call returns, and each message is either settled or redelivered.
-async fn closing_beside_ackers_hangs_nothing(stage: Arc<dyn Stage>) -> TestResult {
+async fn close_concurrent_with_acks_settles_or_redelivers_each_message(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..20).await?;
     let mut source = ctx.source().await?;
-    let mut out = ctx.take(&mut source, 20).await?;
-    let kept = out.split_off(18);
-    let acking = out.into_iter().enumerate().map(|(at, delivery)| async move {
+    let mut unsettled = ctx.take(&mut source, 20).await?;
+    let kept = unsettled.split_off(18);
+    let acking = unsettled.into_iter().enumerate().map(|(at, delivery)| async move {
         for _ in 0..at {
             tokio::task::yield_now().await;
         }
@@ -300,7 +300,7 @@ async fn closing_beside_ackers_hangs_nothing(stage: Arc<dyn Stage>) -> TestResul
         tokio::task::yield_now().await;
         source.close().await
     };
-    let (answers, closed) = ctx
+    let (results, closed) = ctx
         .within(
             "the close and the acks",
             futures_util::future::join(futures_util::future::join_all(acking), closing),
@@ -308,15 +308,15 @@ async fn closing_beside_ackers_hangs_nothing(stage: Arc<dyn Stage>) -> TestResul
         .await?;
     closed?;
     drop(kept);
-    let again = ctx.drain(ctx.source().await?).await?;
-    for (body, answer) in answers {
-        match answer {
+    let redelivered = ctx.drain(ctx.source().await?).await?;
+    for (body, result) in results {
+        match result {
             Ok(Settled::Staged) if ctx.stage.settlement() == Settlement::UpTo => {}
             Ok(settled) => {
-                ensure!(!again.contains(&body), "{body} was redelivered after {settled:?} and a close");
+                ensure!(!redelivered.contains(&body), "{body} was redelivered after {settled:?} and a close");
             }
             Err(SettleError::Lost { .. }) => {
-                ensure!(again.contains(&body), "{body} was lost and not redelivered");
+                ensure!(redelivered.contains(&body), "{body} was lost and not redelivered");
             }
             Err(SettleError::Backend(_)) => {}
             Err(error) => return Err(error.into()),
@@ -327,18 +327,18 @@ async fn closing_beside_ackers_hangs_nothing(stage: Arc<dyn Stage>) -> TestResul
 
 /// Drops the source and its connection without closing, like a killed process. The ackers outlive them and must have no
 /// effect.
-async fn a_dead_process_loses_nothing(stage: Arc<dyn Stage>) -> TestResult {
+async fn consumer_crash_redelivers_unsettled_messages(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..4).await?;
     let other = ctx.stage.connect().await?;
-    let mut dying = other.source(&ctx.subscription).await?;
-    let out = ctx.take(&mut dying, 4).await?;
-    drop(dying);
+    let mut crashed = other.source(&ctx.subscription).await?;
+    let unsettled = ctx.take(&mut crashed, 4).await?;
+    drop(crashed);
     drop(other);
     let mut source = ctx.source().await?;
     let mut bodies = ctx.consume(&mut source, 4).await?;
     bodies.sort();
     ensure!(bodies == numbers(0..4), "expected 4 redeliveries, got {bodies:?}");
-    drop(out);
+    drop(unsettled);
     ctx.close_with(source, 0).await
 }

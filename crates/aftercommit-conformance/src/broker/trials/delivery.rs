@@ -10,15 +10,16 @@ use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, n
 use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
 use crate::case::cases;
+use crate::trial::skip;
 
 cases! { "delivery":
     every_message_arrives_once,
     order_holds [Order],
     concurrent_publishes_of_one_task_keep_their_order [Order],
-    at_most_what_was_asked_for,
-    a_batch_is_not_waited_for,
-    prefetch_bounds_what_is_out,
-    the_memory_budget_bounds_what_is_out,
+    recv_returns_at_most_the_requested_count,
+    recv_does_not_wait_for_a_full_batch,
+    prefetch_limits_unsettled_deliveries,
+    memory_budget_limits_unsettled_deliveries,
     two_processes_share_a_source [SharedSource],
     two_consumers_each_get_a_copy [Copies],
 }
@@ -45,15 +46,15 @@ async fn every_message_arrives_once(stage: Arc<dyn Stage>) -> TestResult {
 }
 
 async fn order_holds(stage: Arc<dyn Stage>) -> TestResult {
-    arrive_in_order(stage, 100, 1).await
+    expect_order(stage, 100, 1).await
 }
 
 /// More are in flight than a publisher queues, and than tokio lets a task start before it yields.
 async fn concurrent_publishes_of_one_task_keep_their_order(stage: Arc<dyn Stage>) -> TestResult {
-    arrive_in_order(stage, 1500, 300).await
+    expect_order(stage, 1500, 300).await
 }
 
-async fn arrive_in_order(stage: Arc<dyn Stage>, count: usize, in_flight: usize) -> TestResult {
+async fn expect_order(stage: Arc<dyn Stage>, count: usize, in_flight: usize) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     let order = source.capabilities().order;
@@ -63,21 +64,21 @@ async fn arrive_in_order(stage: Arc<dyn Stage>, count: usize, in_flight: usize) 
         ctx.send(Message::new(number.to_string()).with_key(key))
     };
     stream::iter(0..count).map(send).buffered(in_flight).try_collect::<Vec<_>>().await?;
-    let mut got: Vec<(Option<bytes::Bytes>, u32)> = Vec::new();
-    while got.len() < count {
+    let mut received: Vec<(Option<bytes::Bytes>, u32)> = Vec::new();
+    while received.len() < count {
         for delivery in ctx.within("more messages", source.recv(7)).await?? {
-            got.push((delivery.message.key.clone(), body(&delivery).parse()?));
+            received.push((delivery.message.key.clone(), body(&delivery).parse()?));
             ack(delivery).await?;
         }
     }
-    for (at, (key, number)) in got.iter().enumerate() {
-        let overtaken = got[..at].iter().find(|(other, earlier)| other == key && earlier > number);
+    for (at, (key, number)) in received.iter().enumerate() {
+        let overtaken = received[..at].iter().find(|(other, earlier)| other == key && earlier > number);
         ensure!(overtaken.is_none(), "{number} arrived after {overtaken:?}");
     }
     Ok(())
 }
 
-async fn at_most_what_was_asked_for(stage: Arc<dyn Stage>) -> TestResult {
+async fn recv_returns_at_most_the_requested_count(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..10).await?;
@@ -94,7 +95,7 @@ async fn at_most_what_was_asked_for(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn a_batch_is_not_waited_for(stage: Arc<dyn Stage>) -> TestResult {
+async fn recv_does_not_wait_for_a_full_batch(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..1).await?;
@@ -105,7 +106,7 @@ async fn a_batch_is_not_waited_for(stage: Arc<dyn Stage>) -> TestResult {
 
 /// Unsettled deliveries never exceed the prefetch, as counted by both the client and the broker. Each settlement makes
 /// room for one more.
-async fn prefetch_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResult {
+async fn prefetch_limits_unsettled_deliveries(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::with_prefetch(stage, 4).await?;
     let ahead = ctx.stage.ahead(4);
     let sent = 12 + 2 * ahead;
@@ -116,26 +117,26 @@ async fn prefetch_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResult {
         "the reported prefetch is {}",
         source.capabilities().prefetch
     );
-    let mut out = ctx.take(&mut source, 4).await?;
+    let mut unsettled = ctx.take(&mut source, 4).await?;
     ctx.expect_no_delivery(&mut source).await?;
-    let unsettled = ctx.depth().await?.unsettled;
+    let at_broker = ctx.depth().await?.unsettled;
     ensure!(
-        unsettled <= 4 + ahead,
-        "the broker counts {unsettled} unsettled messages, expected at most {}",
+        at_broker <= 4 + ahead,
+        "the broker counts {at_broker} unsettled messages, expected at most {}",
         4 + ahead
     );
-    if let Some(delivery) = out.pop() {
+    if let Some(delivery) = unsettled.pop() {
         ack(delivery).await?;
     }
-    out.extend(ctx.take(&mut source, 1).await?);
+    unsettled.extend(ctx.take(&mut source, 1).await?);
     ctx.expect_no_delivery(&mut source).await?;
-    if let (Delay::Held { longest }, Some(delivery)) = (source.capabilities().delay, out.pop())
+    if let (Delay::Held { longest }, Some(delivery)) = (source.capabilities().delay, unsettled.pop())
         && !longest.is_zero()
     {
         delivery.release(Redelivery::After(longest)).await?;
         ctx.expect_no_delivery(&mut source).await?;
     }
-    ctx.close_left(source, sent - 1, 1).await
+    ctx.close_with_remaining(source, sent - 1, 1).await
 }
 
 /// Both receive messages and no message goes to both. The distribution is up to the broker.
@@ -143,28 +144,28 @@ async fn two_processes_share_a_source(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::with_prefetch(stage, 5).await?;
     let other = ctx.stage.connect().await?;
     let mut sources = [ctx.source().await?, other.source(&ctx.subscription).await?];
-    let mut got = [0, 0];
+    let mut counts = [0, 0];
     let mut bodies = BTreeSet::new();
     let sharing = async {
         let mut sent = 0;
-        while got.contains(&0) || bodies.len() < sent as usize {
+        while counts.contains(&0) || bodies.len() < sent as usize {
             if bodies.len() == sent as usize {
                 ctx.send_numbers(sent..sent + 20).await?;
                 sent += 20;
             }
             // Hold both deliveries at once, so that one given to both sources is detected.
-            let mut out = Vec::new();
+            let mut unsettled = Vec::new();
             for (at, source) in sources.iter_mut().enumerate() {
                 if let Ok(batch) = tokio::time::timeout(ctx.stage.quiet() / 10, source.recv(1)).await {
-                    out.extend(batch?.into_iter().map(|delivery| (at, delivery)));
+                    unsettled.extend(batch?.into_iter().map(|delivery| (at, delivery)));
                 }
             }
-            for (at, delivery) in out {
+            for (at, delivery) in unsettled {
                 let body = body(&delivery);
                 // An ack can fail while the sources rebalance; the message is then redelivered.
                 if ack(delivery).await.is_ok() {
                     ensure!(bodies.insert(body.clone()), "{body} was redelivered after its ack");
-                    got[at] += 1;
+                    counts[at] += 1;
                 }
             }
         }
@@ -192,8 +193,8 @@ async fn two_consumers_each_get_a_copy(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-/// A source that reports no budget is bounded by its prefetch alone.
-async fn the_memory_budget_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResult {
+/// A source that reports no budget must still deliver every message.
+async fn memory_budget_limits_unsettled_deliveries(stage: Arc<dyn Stage>) -> TestResult {
     let mut ctx = TestContext::open(stage).await?;
     // Half of it is for deliveries, and is used up by the third.
     ctx.subscription.memory_budget = Some(500_000);
@@ -202,7 +203,8 @@ async fn the_memory_budget_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResu
         ctx.send(Message::new(body.clone())).await?;
     }
     let mut source = ctx.source().await?;
-    let at_once = if source.capabilities().memory_budget.is_some() { 3 } else { sent.len() };
+    let has_budget = source.capabilities().memory_budget.is_some();
+    let at_once = if has_budget { 3 } else { sent.len() };
     let mut received = BTreeSet::new();
     for round in 0..sent.len() / at_once {
         let deliveries = ctx.take(&mut source, at_once).await?;
@@ -215,5 +217,6 @@ async fn the_memory_budget_bounds_what_is_out(stage: Arc<dyn Stage>) -> TestResu
         }
     }
     ensure!(received == sent, "{} distinct bodies arrived, or some have changed", received.len());
-    ctx.close_with(source, 0).await
+    ctx.close_with(source, 0).await?;
+    if has_budget { Ok(()) } else { Err(skip("memory budget", "the source is limited only by its prefetch")) }
 }

@@ -14,15 +14,15 @@ use crate::case::cases;
 
 cases! { "message":
     bodies_are_byte_exact,
-    an_absent_body_stays_absent [AbsentBody],
+    absent_body_stays_absent [AbsentBody],
     headers_keep_their_types,
     repeated_headers_keep_their_order [RepeatedHeaders],
-    the_envelope_comes_back,
+    envelope_survives_a_round_trip,
     keys_are_byte_exact,
-    nothing_is_invented,
-    native_properties_come_back [NativeProperties],
+    bare_message_gains_no_fields,
+    native_properties_survive_a_round_trip [NativeProperties],
     commands_are_not_sent,
-    the_origin_is_true,
+    origin_matches_the_publish_destination,
 }
 
 /// Publishes a message and returns it as delivered.
@@ -40,10 +40,10 @@ async fn round_trip(ctx: &TestContext, message: Message) -> Result<Arc<Message>,
 async fn expect_round_trip(ctx: &TestContext, message: Message) -> TestResult {
     let expected = ctx.stage.expected(&message);
     let received = round_trip(ctx, message).await?;
-    same(&expected, &received)
+    expect_equal(&expected, &received)
 }
 
-pub(super) fn same(expected: &Message, received: &Message) -> TestResult {
+pub(super) fn expect_equal(expected: &Message, received: &Message) -> TestResult {
     macro_rules! compare {
         ($($field:ident),+) => {$(
             ensure!(
@@ -63,25 +63,26 @@ pub(super) fn same(expected: &Message, received: &Message) -> TestResult {
         let received = received.native.get(name);
         ensure!(received == Some(value), "native {name}: expected {value:?}, got {received:?}");
     }
-    let (expected, received) = (in_order(&expected.headers), in_order(&foreign(&received.headers)));
+    let (expected, received) =
+        (sorted_by_name(&expected.headers), sorted_by_name(&without_own_headers(&received.headers)));
     ensure!(received == expected, "headers: expected {expected:?}, got {received:?}");
     Ok(())
 }
 
 /// Removes aftercommit's own headers, such as a publisher's nonce.
-fn foreign(headers: &Headers) -> Headers {
+fn without_own_headers(headers: &Headers) -> Headers {
     let mut headers = headers.clone();
     headers.retain(|name, _| !name.starts_with(HEADER_PREFIX));
     headers
 }
 
 /// Sorts by name, because some clients reorder different names. Values of one name keep their order.
-fn in_order(headers: &Headers) -> Vec<(String, HeaderValue)> {
+fn sorted_by_name(headers: &Headers) -> Vec<(String, HeaderValue)> {
     let mut all: Vec<_> = headers
         .iter()
         .map(|(name, value)| match value {
             HeaderValue::Table(table) => {
-                (name.to_owned(), HeaderValue::Table(in_order(table).into_iter().collect()))
+                (name.to_owned(), HeaderValue::Table(sorted_by_name(table).into_iter().collect()))
             }
             value => (name.to_owned(), value.clone()),
         })
@@ -100,7 +101,7 @@ async fn bodies_are_byte_exact(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn an_absent_body_stays_absent(stage: Arc<dyn Stage>) -> TestResult {
+async fn absent_body_stays_absent(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("").with_id("tombstone");
     message.body = None;
@@ -157,7 +158,7 @@ async fn repeated_headers_keep_their_order(stage: Arc<dyn Stage>) -> TestResult 
     expect_round_trip(&ctx, message).await
 }
 
-async fn the_envelope_comes_back(stage: Arc<dyn Stage>) -> TestResult {
+async fn envelope_survives_a_round_trip(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut message =
         Message::new("all fields").with_id(" Evt-4qD329Bz é ").with_type("order.created").with_key("k");
@@ -177,12 +178,12 @@ async fn keys_are_byte_exact(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn nothing_is_invented(stage: Arc<dyn Stage>) -> TestResult {
+async fn bare_message_gains_no_fields(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     expect_round_trip(&ctx, Message::new("bare")).await
 }
 
-async fn native_properties_come_back(stage: Arc<dyn Stage>) -> TestResult {
+async fn native_properties_survive_a_round_trip(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut message = Message::new("native");
     message.native = ctx.stage.native();
@@ -198,12 +199,12 @@ async fn commands_are_not_sent(stage: Arc<dyn Stage>) -> TestResult {
     message.origin = Origin { destination: "forged".into(), ..Origin::default() };
     let received = round_trip(&ctx, message).await?;
     ensure!(received.commands.is_empty(), "commands were sent: {:?}", received.commands);
-    let headers = foreign(&received.headers);
+    let headers = without_own_headers(&received.headers);
     ensure!(headers.is_empty(), "commands were sent as headers: {headers:?}");
     Ok(())
 }
 
-async fn the_origin_is_true(stage: Arc<dyn Stage>) -> TestResult {
+async fn origin_matches_the_publish_destination(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let origin = round_trip(&ctx, Message::new("from where")).await?.origin.clone();
     ensure!(origin.destination == ctx.to.name, "published to {}, but the origin is {origin:?}", ctx.to);

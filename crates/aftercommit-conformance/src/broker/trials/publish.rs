@@ -11,32 +11,32 @@ use crate::broker::stage::Stage;
 use crate::case::cases;
 
 cases! { "publish":
-    ok_means_kept,
-    one_publish_is_one_copy,
-    h17_unroutable_is_named [Unroutable],
-    a_missing_destination_refuses_for_now [Missing],
-    a_full_destination_refuses_for_now [Full],
-    too_large_is_named [SizeLimit],
-    h17_each_publish_gets_its_own_answer [Unroutable],
-    a_bad_publish_harms_no_other [Missing],
-    a_publish_ends_by_its_deadline [Stall],
-    a_lost_answer_is_unknown_and_not_sent_again [Stall, Cut],
-    publishing_goes_on_after_a_cut [Cut],
-    what_is_confirmed_survives_a_restart [Restart],
+    confirmed_message_is_stored,
+    each_publish_stores_one_copy,
+    unroutable_message_returns_unroutable [Unroutable],
+    missing_destination_returns_a_retryable_refusal [Missing],
+    full_destination_returns_a_retryable_refusal [Full],
+    oversized_message_returns_too_large [SizeLimit],
+    concurrent_publishes_each_get_their_own_result [Unroutable],
+    refusal_does_not_spread_to_concurrent_publishes [Missing],
+    stalled_publish_returns_unknown_at_its_deadline [Stall],
+    lost_confirmation_returns_unknown_without_resending [Stall, Cut],
+    publisher_recovers_after_a_connection_cut [Cut],
+    confirmed_messages_survive_a_broker_restart [Restart],
 }
 
-type Answer = Result<Receipt, PublishError>;
+type PublishResult = Result<Receipt, PublishError>;
 
 async fn publish(
     ctx: &TestContext,
     to: &Destination,
     body: impl Into<bytes::Bytes>,
-) -> Result<Answer, BoxError> {
+) -> Result<PublishResult, BoxError> {
     let sent = ctx.publisher.publish(Outgoing::new(to.clone(), Message::new(body)));
     ctx.within("a publish result", sent).await
 }
 
-async fn ok_means_kept(stage: Arc<dyn Stage>) -> TestResult {
+async fn confirmed_message_is_stored(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     for sent in 1..=5 {
         let receipt = ctx.send(Message::new("kept")).await?;
@@ -52,86 +52,86 @@ async fn ok_means_kept(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn one_publish_is_one_copy(stage: Arc<dyn Stage>) -> TestResult {
+async fn each_publish_stores_one_copy(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..50).await?;
     ctx.until_total(50).await
 }
 
-async fn h17_unroutable_is_named(stage: Arc<dyn Stage>) -> TestResult {
+async fn unroutable_message_returns_unroutable(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
-    let nowhere = ctx.stage.unroutable().await?;
-    let answer = publish(&ctx, &nowhere, "lost").await?;
+    let unroutable = ctx.stage.unroutable().await?;
+    let result = publish(&ctx, &unroutable, "lost").await?;
     ensure!(
-        matches!(&answer, Err(PublishError::Unroutable { destination }) if *destination == nowhere),
-        "expected Unroutable, got {answer:?}"
+        matches!(&result, Err(PublishError::Unroutable { destination }) if *destination == unroutable),
+        "expected Unroutable, got {result:?}"
     );
     ctx.send(Message::new("next")).await?;
     Ok(())
 }
 
 async fn expect_retryable_refusal(ctx: &TestContext, to: &Destination) -> TestResult {
-    let answer = publish(ctx, to, "refused").await?;
+    let result = publish(ctx, to, "refused").await?;
     ensure!(
-        matches!(&answer, Err(PublishError::Refused { later: true, destination, .. }) if destination == to),
-        "expected a retryable refusal, got {answer:?}"
+        matches!(&result, Err(PublishError::Refused { later: true, destination, .. }) if destination == to),
+        "expected a retryable refusal, got {result:?}"
     );
     ctx.send(Message::new("next")).await?;
     ctx.until_total(1).await
 }
 
-async fn a_missing_destination_refuses_for_now(stage: Arc<dyn Stage>) -> TestResult {
+async fn missing_destination_returns_a_retryable_refusal(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     expect_retryable_refusal(&ctx, &ctx.stage.missing()).await
 }
 
-async fn a_full_destination_refuses_for_now(stage: Arc<dyn Stage>) -> TestResult {
+async fn full_destination_returns_a_retryable_refusal(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let full = ctx.stage.full().await?;
     expect_retryable_refusal(&ctx, &full).await
 }
 
-async fn too_large_is_named(stage: Arc<dyn Stage>) -> TestResult {
+async fn oversized_message_returns_too_large(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
-    let answer = publish(&ctx, &ctx.to, vec![0; ctx.stage.too_large()]).await?;
-    ensure!(matches!(answer, Err(PublishError::TooLarge { .. })), "expected TooLarge, got {answer:?}");
+    let result = publish(&ctx, &ctx.to, vec![0; ctx.stage.too_large()]).await?;
+    ensure!(matches!(result, Err(PublishError::TooLarge { .. })), "expected TooLarge, got {result:?}");
     ctx.send(Message::new("next")).await?;
     ctx.until_total(1).await
 }
 
 /// Publishes 100 identical messages without ids concurrently, so results cannot be matched by content.
-async fn h17_each_publish_gets_its_own_answer(stage: Arc<dyn Stage>) -> TestResult {
+async fn concurrent_publishes_each_get_their_own_result(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
-    let nowhere = ctx.stage.unroutable().await?;
+    let unroutable = ctx.stage.unroutable().await?;
     let destinations: Vec<_> =
-        (0..100).map(|number| if number % 3 == 1 { &nowhere } else { &ctx.to }).collect();
-    let answers = join_all(destinations.iter().map(|to| publish(&ctx, to, "alike"))).await;
-    for (to, answer) in destinations.into_iter().zip(answers) {
-        let answer = answer?;
-        let right = match &answer {
+        (0..100).map(|number| if number % 3 == 1 { &unroutable } else { &ctx.to }).collect();
+    let results = join_all(destinations.iter().map(|to| publish(&ctx, to, "alike"))).await;
+    for (to, result) in destinations.into_iter().zip(results) {
+        let result = result?;
+        let is_correct = match &result {
             Ok(receipt) => *to == ctx.to && receipt.destination == *to,
-            Err(PublishError::Unroutable { destination }) => *to == nowhere && destination == to,
+            Err(PublishError::Unroutable { destination }) => *to == unroutable && destination == to,
             Err(_) => false,
         };
-        ensure!(right, "the publish to {to} returned {answer:?}");
+        ensure!(is_correct, "the publish to {to} returned {result:?}");
     }
     ctx.until_total(67).await
 }
 
 /// If one bad message closes the channel, the others may end as unknown but never as refused. Every confirmed message
 /// is stored.
-async fn a_bad_publish_harms_no_other(stage: Arc<dyn Stage>) -> TestResult {
+async fn refusal_does_not_spread_to_concurrent_publishes(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let missing = ctx.stage.missing();
     let to = |number: u32| if number == 7 { &missing } else { &ctx.to };
-    let answers = join_all((0..20).map(|number| publish(&ctx, to(number), number.to_string()))).await;
-    let (mut kept, mut open) = (0, 0);
-    for (number, answer) in (0..20).zip(answers) {
-        match answer? {
-            Ok(_) if number != 7 => kept += 1,
+    let results = join_all((0..20).map(|number| publish(&ctx, to(number), number.to_string()))).await;
+    let (mut confirmed, mut unknown) = (0, 0);
+    for (number, result) in (0..20).zip(results) {
+        match result? {
+            Ok(_) if number != 7 => confirmed += 1,
             Err(PublishError::Refused { .. }) if number == 7 => {}
-            Err(PublishError::Unknown { .. }) if number != 7 => open += 1,
-            answer => return Err(format!("publish {number} (only 7 is bad) returned {answer:?}").into()),
+            Err(PublishError::Unknown { .. }) if number != 7 => unknown += 1,
+            result => return Err(format!("publish {number} (only 7 is bad) returned {result:?}").into()),
         }
     }
     let next = async {
@@ -145,12 +145,12 @@ async fn a_bad_publish_harms_no_other(stage: Arc<dyn Stage>) -> TestResult {
     };
     ctx.within("the publisher to recover", next).await??;
     let total = ctx.depth().await?.total();
-    ensure!(total > kept, "{kept} + 1 messages confirmed, {total} stored");
-    ensure!(open > 0 || total == kept + 1, "{kept} + 1 messages confirmed, {total} stored");
+    ensure!(total > confirmed, "{confirmed} + 1 messages confirmed, {total} stored");
+    ensure!(unknown > 0 || total == confirmed + 1, "{confirmed} + 1 messages confirmed, {total} stored");
     Ok(())
 }
 
-async fn a_publish_ends_by_its_deadline(stage: Arc<dyn Stage>) -> TestResult {
+async fn stalled_publish_returns_unknown_at_its_deadline(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.stall().await?;
     let waiting = publish(&ctx, &ctx.to, "unanswered");
@@ -158,14 +158,14 @@ async fn a_publish_ends_by_its_deadline(stage: Arc<dyn Stage>) -> TestResult {
         pause().await;
         ctx.stage.pass(ctx.stage.publish_deadline()).await;
     };
-    let (answer, ()) = join(waiting, passing).await;
+    let (result, ()) = join(waiting, passing).await;
     ctx.stage.go_on().await?;
-    let answer = answer?;
-    ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "expected Unknown, got {answer:?}");
+    let result = result?;
+    ensure!(matches!(result, Err(PublishError::Unknown { .. })), "expected Unknown, got {result:?}");
     expect_recovery(&ctx, 1).await
 }
 
-async fn a_lost_answer_is_unknown_and_not_sent_again(stage: Arc<dyn Stage>) -> TestResult {
+async fn lost_confirmation_returns_unknown_without_resending(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.stall().await?;
     let waiting = publish(&ctx, &ctx.to, "unanswered");
@@ -173,11 +173,11 @@ async fn a_lost_answer_is_unknown_and_not_sent_again(stage: Arc<dyn Stage>) -> T
         pause().await;
         ctx.stage.cut().await
     };
-    let (answer, cut) = join(waiting, cutting).await;
+    let (result, cut) = join(waiting, cutting).await;
     cut?;
     ctx.stage.go_on().await?;
-    let answer = answer?;
-    ensure!(matches!(answer, Err(PublishError::Unknown { .. })), "expected Unknown, got {answer:?}");
+    let result = result?;
+    ensure!(matches!(result, Err(PublishError::Unknown { .. })), "expected Unknown, got {result:?}");
     expect_recovery(&ctx, 1).await
 }
 
@@ -204,18 +204,18 @@ async fn expect_recovery(ctx: &TestContext, unanswered: u64) -> TestResult {
     Ok(())
 }
 
-async fn publishing_goes_on_after_a_cut(stage: Arc<dyn Stage>) -> TestResult {
+async fn publisher_recovers_after_a_connection_cut(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send(Message::new("before")).await?;
     ctx.stage.cut().await?;
     expect_recovery(&ctx, 1).await
 }
 
-async fn what_is_confirmed_survives_a_restart(stage: Arc<dyn Stage>) -> TestResult {
+async fn confirmed_messages_survive_a_broker_restart(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..20).await?;
     ctx.stage.restart().await?;
-    let mut source = ctx.within("a source after the restart", reopened(&ctx)).await?;
+    let mut source = ctx.within("a source after the restart", reopen_source(&ctx)).await?;
     let mut bodies = ctx.consume(&mut source, 20).await?;
     let mut expected = numbers(0..20);
     expected.sort();
@@ -224,7 +224,7 @@ async fn what_is_confirmed_survives_a_restart(stage: Arc<dyn Stage>) -> TestResu
     ctx.close_with(source, 0).await
 }
 
-async fn reopened(ctx: &TestContext) -> Box<dyn aftercommit_core::Source> {
+async fn reopen_source(ctx: &TestContext) -> Box<dyn aftercommit_core::Source> {
     loop {
         if let Ok(source) = ctx.source().await {
             return source;

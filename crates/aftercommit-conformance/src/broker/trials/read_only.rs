@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Message, Outgoing, RetryPolicy, Severity};
 
-use super::settle::due;
+use super::settle::receive_when_due;
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::stage::Stage;
 use crate::case::cases;
@@ -47,7 +47,7 @@ async fn only_the_source_is_created_and_required(stage: Arc<dyn Stage>) -> TestR
         matches!(error, Some(BrokerError::Topology { .. })),
         "expected no dead-letter destination, got {error:?}"
     );
-    if let Some(retry) = broker.again(&at_broker, Message::new("retry"), delay) {
+    if let Some(retry) = broker.retry_copy(&at_broker, Message::new("retry"), delay) {
         let result = ctx.within("a publish result", ctx.publisher.publish(retry)).await?;
         ensure!(result.is_err(), "a retry tier was created");
     }
@@ -72,7 +72,9 @@ async fn existing_tiers_are_drained(stage: Arc<dyn Stage>) -> TestResult {
     let mut copies = |when: &str| -> Vec<Outgoing> {
         let copy = |(kind, after)| {
             let body = format!("{kind} {when}");
-            ctx.broker.again(&old, Message::new(body.clone()), after).inspect(|_| expected.extend([body]))
+            ctx.broker
+                .retry_copy(&old, Message::new(body.clone()), after)
+                .inspect(|_| expected.extend([body]))
         };
         [("retry", delay), ("replay", Duration::ZERO)].into_iter().filter_map(copy).collect()
     };
@@ -84,7 +86,7 @@ async fn existing_tiers_are_drained(stage: Arc<dyn Stage>) -> TestResult {
     let mut source = ctx.source().await?;
     publish(&ctx, during).await?;
     while !expected.is_empty() {
-        let delivery = due(&ctx, &mut source, delay).await?;
+        let delivery = receive_when_due(&ctx, &mut source, delay).await?;
         ensure!(expected.remove(&body(&delivery)), "received {}, expected {expected:?}", body(&delivery));
         ack(delivery).await?;
     }

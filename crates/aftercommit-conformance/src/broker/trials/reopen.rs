@@ -61,9 +61,9 @@ async fn crashes_lose_and_reorder_nothing(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = limited(stage).await?;
     publish(&ctx).await?;
     for _ in 0..STARTS {
-        let mut dying = ctx.stage.connect().await?.source(&ctx.subscription).await?;
-        drop(ctx.take(&mut dying, PREFETCH.into()).await?);
-        drop(dying);
+        let mut crashed = ctx.stage.connect().await?.source(&ctx.subscription).await?;
+        drop(ctx.take(&mut crashed, PREFETCH.into()).await?);
+        drop(crashed);
         ctx.until_released().await?;
     }
     finish(&ctx, Vec::new()).await
@@ -73,12 +73,13 @@ async fn reading_dead_letters_destroys_none(stage: Arc<dyn Stage>) -> TestResult
     let ctx = limited(stage).await?;
     let expected = numbers(0..3);
     for number in &expected {
-        let letter = Outgoing::new(ctx.broker.dead_letter(&ctx.subscription), Message::new(number.clone()));
-        ctx.within("a confirmed dead letter", ctx.publisher.publish(letter)).await??;
+        let dead_letter =
+            Outgoing::new(ctx.broker.dead_letter(&ctx.subscription), Message::new(number.clone()));
+        ctx.within("a confirmed dead letter", ctx.publisher.publish(dead_letter)).await??;
     }
     for read in 1..=STARTS {
-        let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
-        let deliveries = ctx.take(&mut letters, expected.len()).await?;
+        let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+        let deliveries = ctx.take(&mut dead_letters, expected.len()).await?;
         let mut bodies: Vec<_> = deliveries.iter().map(body).collect();
         bodies.sort();
         ensure!(bodies == expected, "read {read} found {bodies:?}");
@@ -86,10 +87,10 @@ async fn reading_dead_letters_destroys_none(stage: Arc<dyn Stage>) -> TestResult
             for delivery in deliveries {
                 ack(delivery).await?;
             }
-            ctx.expect_no_delivery(&mut letters).await?;
+            ctx.expect_no_delivery(&mut dead_letters).await?;
         }
-        ctx.close(letters).await?;
+        ctx.close(dead_letters).await?;
     }
-    let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
-    ctx.expect_no_delivery(&mut letters).await
+    let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+    ctx.expect_no_delivery(&mut dead_letters).await
 }

@@ -12,23 +12,24 @@ use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, n
 use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
 use crate::case::cases;
+use crate::trial::skip;
 
 cases! { "settle":
-    acking_touches_no_neighbour,
-    giving_back_touches_no_neighbour,
-    dropping_settles_nothing,
-    given_back_comes_at_once,
-    giving_back_often_costs_nothing,
-    given_back_for_later_comes_when_due,
-    too_long_a_delay_is_refused,
-    the_redelivered_hint_is_true,
-    what_is_settled_never_comes_again [Cut],
-    an_acker_is_lost_with_what_it_came_over [Cut],
-    an_acker_is_lost_after_a_close,
+    acknowledging_affects_only_that_delivery,
+    releasing_affects_only_that_delivery,
+    dropping_a_delivery_does_not_settle_it,
+    released_message_is_redelivered_immediately,
+    releases_do_not_count_towards_a_delivery_limit,
+    delayed_release_is_redelivered_when_due,
+    delay_above_the_maximum_is_refused,
+    redelivered_flag_matches_the_reported_hint,
+    acknowledged_messages_are_not_redelivered_after_a_cut [Cut],
+    acker_is_lost_after_connection_loss [Cut],
+    acker_is_lost_after_close,
 }
 
 /// The bodies that a new source delivers, left unsettled.
-async fn left(ctx: &TestContext, count: usize) -> Result<BTreeSet<String>, BoxError> {
+async fn remaining_bodies(ctx: &TestContext, count: usize) -> Result<BTreeSet<String>, BoxError> {
     let mut source = ctx.source().await?;
     let taken = ctx.take(&mut source, count).await?;
     let bodies = taken.iter().map(body).collect();
@@ -37,58 +38,58 @@ async fn left(ctx: &TestContext, count: usize) -> Result<BTreeSet<String>, BoxEr
     Ok(bodies)
 }
 
-fn pick(out: &mut Vec<Delivery>, wanted: &str) -> Result<Delivery, BoxError> {
-    let at = out.iter().position(|delivery| body(delivery) == wanted);
-    Ok(out.swap_remove(at.ok_or_else(|| format!("message {wanted} was not delivered"))?))
+fn pick(unsettled: &mut Vec<Delivery>, expected_body: &str) -> Result<Delivery, BoxError> {
+    let at = unsettled.iter().position(|delivery| body(delivery) == expected_body);
+    Ok(unsettled.swap_remove(at.ok_or_else(|| format!("message {expected_body} was not delivered"))?))
 }
 
-async fn acking_touches_no_neighbour(stage: Arc<dyn Stage>) -> TestResult {
+async fn acknowledging_affects_only_that_delivery(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..6).await?;
     let mut source = ctx.source().await?;
-    let mut out = ctx.take(&mut source, 6).await?;
+    let mut unsettled = ctx.take(&mut source, 6).await?;
     let mut acked = BTreeMap::new();
-    for wanted in ["4", "1", "5"] {
-        acked.insert(wanted.to_owned(), ack(pick(&mut out, wanted)?).await?);
+    for expected_body in ["4", "1", "5"] {
+        acked.insert(expected_body.to_owned(), ack(pick(&mut unsettled, expected_body)?).await?);
     }
-    ctx.close_left(source, 3, 3).await?;
+    ctx.close_with_remaining(source, 3, 3).await?;
     ctx.expect_redelivery(&["0", "2", "3"], &acked).await
 }
 
-async fn giving_back_touches_no_neighbour(stage: Arc<dyn Stage>) -> TestResult {
+async fn releasing_affects_only_that_delivery(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..6).await?;
     let mut source = ctx.source().await?;
-    let mut out = ctx.take(&mut source, 6).await?;
-    pick(&mut out, "3")?.give_back(Redelivery::Now).await?;
-    let again = ctx.take_one(&mut source).await?;
-    ensure!(body(&again) == "3", "released message 3, but received {}", body(&again));
+    let mut unsettled = ctx.take(&mut source, 6).await?;
+    pick(&mut unsettled, "3")?.release(Redelivery::Now).await?;
+    let redelivered = ctx.take_one(&mut source).await?;
+    ensure!(body(&redelivered) == "3", "released message 3, but received {}", body(&redelivered));
     ctx.expect_no_delivery(&mut source).await?;
-    for delivery in out.into_iter().chain([again]) {
+    for delivery in unsettled.into_iter().chain([redelivered]) {
         ensure!(!delivery.is_lost(), "releasing one delivery invalidated another");
         ack(delivery).await?;
     }
     ctx.close_with(source, 0).await
 }
 
-async fn dropping_settles_nothing(stage: Arc<dyn Stage>) -> TestResult {
+async fn dropping_a_delivery_does_not_settle_it(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..3).await?;
     let mut source = ctx.source().await?;
     drop(ctx.take(&mut source, 3).await?);
     ctx.expect_no_delivery(&mut source).await?;
     ctx.close_with(source, 3).await?;
-    let left = left(&ctx, 3).await?;
-    ensure!(left.into_iter().eq(numbers(0..3)), "a dropped delivery was not redelivered");
+    let bodies = remaining_bodies(&ctx, 3).await?;
+    ensure!(bodies.into_iter().eq(numbers(0..3)), "a dropped delivery was not redelivered");
     Ok(())
 }
 
-async fn given_back_comes_at_once(stage: Arc<dyn Stage>) -> TestResult {
+async fn released_message_is_redelivered_immediately(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send(Message::new("once more").with_id("id")).await?;
     let mut source = ctx.source().await?;
     for _ in 0..3 {
-        ctx.take_one(&mut source).await?.give_back(Redelivery::Now).await?;
+        ctx.take_one(&mut source).await?.release(Redelivery::Now).await?;
     }
     let delivery = ctx.take_one(&mut source).await?;
     ensure!(body(&delivery) == "once more", "unexpected message {}", body(&delivery));
@@ -99,21 +100,21 @@ async fn given_back_comes_at_once(stage: Arc<dyn Stage>) -> TestResult {
 }
 
 /// If a release counted against the broker's delivery limit, the broker would drop or dead-letter the message.
-async fn giving_back_often_costs_nothing(stage: Arc<dyn Stage>) -> TestResult {
+async fn releases_do_not_count_towards_a_delivery_limit(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..1).await?;
     let mut source = ctx.source().await?;
     for _ in 0..50 {
-        ctx.take_one(&mut source).await?.give_back(Redelivery::Now).await?;
+        ctx.take_one(&mut source).await?.release(Redelivery::Now).await?;
     }
     let delivery = ctx.take_one(&mut source).await?;
     ack(delivery).await?;
     ctx.close_with(source, 0).await?;
-    let mut letters = ctx.broker.dead_letters(&ctx.subscription).await?;
-    ctx.expect_no_delivery(&mut letters).await
+    let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
+    ctx.expect_no_delivery(&mut dead_letters).await
 }
 
-async fn given_back_for_later_comes_when_due(stage: Arc<dyn Stage>) -> TestResult {
+async fn delayed_release_is_redelivered_when_due(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let delay = ctx.stage.delay();
     let mut source = ctx.source().await?;
@@ -138,16 +139,16 @@ async fn given_back_for_later_comes_when_due(stage: Arc<dyn Stage>) -> TestResul
         ack(ctx.take_one(&mut source).await?).await?;
         delivery = received;
     };
-    let again = due(&ctx, &mut source, delay).await?;
+    let redelivered = receive_when_due(&ctx, &mut source, delay).await?;
     let waited = ctx.stage.now().saturating_sub(start);
     ensure!(waited >= delay, "redelivered after {waited:?}, before the delay of {delay:?}");
-    ensure!(body(&again) == "0", "unexpected message {}", body(&again));
-    ack(again).await?;
+    ensure!(body(&redelivered) == "0", "unexpected message {}", body(&redelivered));
+    ack(redelivered).await?;
     ctx.close_with(source, 0).await
 }
 
 /// Advances the clock in small steps until a message arrives.
-pub(super) async fn due(
+pub(super) async fn receive_when_due(
     ctx: &TestContext,
     source: &mut Box<dyn Source>,
     delay: Duration,
@@ -163,59 +164,66 @@ pub(super) async fn due(
     Err(format!("no redelivery after a delay of {delay:?}").into())
 }
 
-async fn too_long_a_delay_is_refused(stage: Arc<dyn Stage>) -> TestResult {
+async fn delay_above_the_maximum_is_refused(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..1).await?;
     let mut source = ctx.source().await?;
     let Some(too_long) = source.capabilities().delay.longest().checked_add(Duration::from_secs(1)) else {
-        return Ok(());
+        return Err(skip("maximum delay", "the broker accepts any delay"));
     };
-    let answer = ctx.take_one(&mut source).await?.give_back(Redelivery::After(too_long)).await;
+    let result = ctx.take_one(&mut source).await?.release(Redelivery::After(too_long)).await;
     ensure!(
-        matches!(answer, Err(SettleError::Unsupported { .. })),
-        "expected Unsupported for a delay of {too_long:?}, got {answer:?}"
+        matches!(result, Err(SettleError::Unsupported { .. })),
+        "expected Unsupported for a delay of {too_long:?}, got {result:?}"
     );
     ctx.close_with(source, 1).await
 }
 
-async fn the_redelivered_hint_is_true(stage: Arc<dyn Stage>) -> TestResult {
+async fn redelivered_flag_matches_the_reported_hint(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..2).await?;
     let mut source = ctx.source().await?;
     let hint = source.capabilities().hint;
     ensure!(hint == ctx.stage.hint(), "Stage::hint differs from the source's capabilities");
     let first = if hint == Hint::Never { Redelivered::Unknown } else { Redelivered::No };
-    let again = |reported: Redelivered| match hint {
+    let is_valid_redelivery = |reported: Redelivered| match hint {
         Hint::Always => reported == Redelivered::Yes,
         Hint::FirstTime => reported != Redelivered::No,
         _ => reported == Redelivered::Unknown,
     };
-    let mut out = ctx.take(&mut source, 2).await?;
-    for delivery in &out {
+    let mut unsettled = ctx.take(&mut source, 2).await?;
+    for delivery in &unsettled {
         ensure!(delivery.redelivered == first, "{:?} on the first delivery", delivery.redelivered);
     }
-    if let Some(delivery) = out.pop() {
+    if let Some(delivery) = unsettled.pop() {
         delivery.release(Redelivery::Now).await?;
     }
-    let given_back = ctx.take_one(&mut source).await?;
-    let reported = given_back.redelivered;
-    ensure!(again(reported), "{reported:?} on a released message");
+    let released = ctx.take_one(&mut source).await?;
+    let reported = released.redelivered;
+    ensure!(is_valid_redelivery(reported), "{reported:?} on a released message");
     ctx.close(source).await?;
     let mut source = ctx.source().await?;
     for delivery in ctx.take(&mut source, 2).await? {
-        ensure!(again(delivery.redelivered), "{:?} after the source was closed", delivery.redelivered);
+        ensure!(
+            is_valid_redelivery(delivery.redelivered),
+            "{:?} after the source was closed",
+            delivery.redelivered
+        );
     }
     Ok(())
 }
 
 /// A settlement that the broker has recorded survives a connection loss.
-async fn what_is_settled_never_comes_again(stage: Arc<dyn Stage>) -> TestResult {
+async fn acknowledged_messages_are_not_redelivered_after_a_cut(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..10).await?;
     let mut source = ctx.source().await?;
     let strongest = source.capabilities().settled;
-    let remembers = source.capabilities().settlement;
-    ensure!(remembers == ctx.stage.settlement(), "Stage::settlement differs from the source's {remembers:?}");
+    let settlement = source.capabilities().settlement;
+    ensure!(
+        settlement == ctx.stage.settlement(),
+        "Stage::settlement differs from the source's {settlement:?}"
+    );
     let mut weakest = strongest;
     for delivery in ctx.take(&mut source, 10).await? {
         let settled = ack(delivery).await?;
@@ -226,8 +234,9 @@ async fn what_is_settled_never_comes_again(stage: Arc<dyn Stage>) -> TestResult 
         Settled::Confirmed => {}
         // The broker may not have read the acks yet.
         Settled::Sent => ctx.until_total(0).await?,
-        // A staged ack permits a redelivery.
-        Settled::Staged => return Ok(()),
+        Settled::Staged => {
+            return Err(skip("durable acks", "the acks were staged, which permits a redelivery"));
+        }
     }
     ctx.stage.cut().await?;
     ctx.until_up(&source.health()).await?;
@@ -236,7 +245,7 @@ async fn what_is_settled_never_comes_again(stage: Arc<dyn Stage>) -> TestResult 
 }
 
 /// Old delivery tags now refer to other messages or to none, so the client must not send them.
-async fn an_acker_is_lost_with_what_it_came_over(stage: Arc<dyn Stage>) -> TestResult {
+async fn acker_is_lost_after_connection_loss(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..4).await?;
     let mut source = ctx.source().await?;
@@ -244,11 +253,11 @@ async fn an_acker_is_lost_with_what_it_came_over(stage: Arc<dyn Stage>) -> TestR
     ctx.stage.lose().await?;
     let fresh = ctx.take(&mut source, 4).await?;
     for (at, delivery) in stale.into_iter().enumerate() {
-        let answer = match at % 2 {
+        let result = match at % 2 {
             0 => ack(delivery).await,
             _ => delivery.release(Redelivery::Now).await,
         };
-        ensure!(matches!(answer, Err(SettleError::Lost { .. })), "a stale acker returned {answer:?}");
+        ensure!(matches!(result, Err(SettleError::Lost { .. })), "a stale acker returned {result:?}");
     }
     ctx.expect_no_delivery(&mut source).await?;
     let total = ctx.depth().await?.total();
@@ -261,20 +270,20 @@ async fn an_acker_is_lost_with_what_it_came_over(stage: Arc<dyn Stage>) -> TestR
     ctx.close_with(source, 0).await
 }
 
-async fn an_acker_is_lost_after_a_close(stage: Arc<dyn Stage>) -> TestResult {
+async fn acker_is_lost_after_close(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..2).await?;
     let mut source = ctx.source().await?;
     let stale = ctx.take(&mut source, 2).await?;
     ctx.close(source).await?;
     for (at, delivery) in stale.into_iter().enumerate() {
-        let answer = match at {
+        let result = match at {
             0 => ack(delivery).await,
             _ => delivery.release(Redelivery::Now).await,
         };
         ensure!(
-            matches!(answer, Err(SettleError::Lost { .. })),
-            "a closed source's acker returned {answer:?}"
+            matches!(result, Err(SettleError::Lost { .. })),
+            "a closed source's acker returned {result:?}"
         );
     }
     ctx.until_total(2).await

@@ -12,23 +12,24 @@ use crate::broker::fixture::Ability;
 use crate::broker::stage::{Part, Stage};
 use crate::case::cases;
 use crate::poll::Pacer;
+use crate::trial::skip;
 
 cases! { "topology":
-    declaring_again_keeps_everything,
-    declaring_over_other_settings_is_an_error [OtherSettings],
-    opening_makes_and_settles_nothing [RemovedSource],
-    a_check_finds_nothing_where_all_is_well,
-    a_check_finds_a_missing_source [RemovedSource],
-    a_check_finds_a_missing_dead_letter [RemovedDeadLetter],
-    a_check_finds_a_missing_route [RemovedRoute],
-    a_check_finds_a_dropping_limit [DroppingLimit],
+    redeclaring_keeps_messages_and_routes,
+    declaring_over_conflicting_settings_fails [OtherSettings],
+    opening_a_source_creates_and_settles_nothing [RemovedSource],
+    check_of_an_intact_topology_has_no_findings,
+    check_finds_a_missing_source [RemovedSource],
+    check_finds_a_missing_dead_letter_destination [RemovedDeadLetter],
+    check_finds_a_missing_route [RemovedRoute],
+    check_finds_a_limit_that_drops_messages [DroppingLimit],
     retries_and_dead_letters_accept_what_the_source_accepts,
-    the_product_is_named_alike,
-    the_lag_counts_what_is_not_handled,
+    broker_and_source_report_the_same_name,
+    lag_counts_unconsumed_messages,
     progress_reaches_the_end_only_after_consumption,
 }
 
-async fn declaring_again_keeps_everything(stage: Arc<dyn Stage>) -> TestResult {
+async fn redeclaring_keeps_messages_and_routes(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..3).await?;
     ctx.broker.declare(&ctx.subscription).await?;
@@ -37,12 +38,11 @@ async fn declaring_again_keeps_everything(stage: Arc<dyn Stage>) -> TestResult {
     ctx.until_total(4).await
 }
 
-async fn the_lag_counts_what_is_not_handled(stage: Arc<dyn Stage>) -> TestResult {
+async fn lag_counts_unconsumed_messages(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let until_lag = async |expected: u64| {
         let polling = async {
             let mut pacer = Pacer::start();
-            // A broker that cannot tell says so every time.
             while ctx.broker.lag(&ctx.subscription).await?.is_some_and(|lag| lag != expected) {
                 pacer.pause().await;
             }
@@ -53,7 +53,11 @@ async fn the_lag_counts_what_is_not_handled(stage: Arc<dyn Stage>) -> TestResult
     ctx.send_numbers(0..3).await?;
     until_lag(3).await?;
     ctx.drain(ctx.source().await?).await?;
-    until_lag(0).await
+    until_lag(0).await?;
+    match ctx.broker.lag(&ctx.subscription).await? {
+        Some(_) => Ok(()),
+        None => Err(skip("lag", "the broker does not report it")),
+    }
 }
 
 async fn progress_reaches_the_end_only_after_consumption(stage: Arc<dyn Stage>) -> TestResult {
@@ -81,24 +85,28 @@ async fn progress_reaches_the_end_only_after_consumption(stage: Arc<dyn Stage>) 
     ctx.send_numbers(0..1).await?;
     until_at_end(false).await?;
     ctx.drain(ctx.source().await?).await?;
-    until_at_end(true).await
+    until_at_end(true).await?;
+    match ctx.broker.progress(&ctx.subscription).await? {
+        Progress::Unknown(_) => Err(skip("progress", "the broker does not report it")),
+        _ => Ok(()),
+    }
 }
 
-async fn declaring_over_other_settings_is_an_error(stage: Arc<dyn Stage>) -> TestResult {
+async fn declaring_over_conflicting_settings_fails(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let other = ctx.stage.subscription("other", "occupied")?;
     ctx.stage.occupy(&other).await?;
-    let answer = ctx.broker.declare(&other).await;
+    let result = ctx.broker.declare(&other).await;
     ensure!(
-        matches!(answer, Err(BrokerError::Topology { .. })),
-        "declaring over conflicting settings returned {answer:?}"
+        matches!(result, Err(BrokerError::Topology { .. })),
+        "declaring over conflicting settings returned {result:?}"
     );
     // The connection must remain usable, although some brokers close the channel.
     ctx.send(Message::new("next")).await?;
     Ok(())
 }
 
-async fn opening_makes_and_settles_nothing(stage: Arc<dyn Stage>) -> TestResult {
+async fn opening_a_source_creates_and_settles_nothing(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..2).await?;
     let source = ctx.source().await?;
@@ -119,7 +127,7 @@ async fn check(ctx: &TestContext) -> Result<Vec<Finding>, BoxError> {
     Ok(ctx.within("the check", ctx.broker.check(&ctx.subscription)).await??)
 }
 
-async fn a_check_finds_nothing_where_all_is_well(stage: Arc<dyn Stage>) -> TestResult {
+async fn check_of_an_intact_topology_has_no_findings(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.send_numbers(0..2).await?;
     let findings = check(&ctx).await?;
@@ -137,25 +145,25 @@ async fn expect_refusal(ctx: &TestContext) -> TestResult {
     Ok(())
 }
 
-async fn a_check_finds_a_missing_source(stage: Arc<dyn Stage>) -> TestResult {
+async fn check_finds_a_missing_source(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.remove(Part::Source, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn a_check_finds_a_missing_dead_letter(stage: Arc<dyn Stage>) -> TestResult {
+async fn check_finds_a_missing_dead_letter_destination(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.remove(Part::DeadLetter, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn a_check_finds_a_missing_route(stage: Arc<dyn Stage>) -> TestResult {
+async fn check_finds_a_missing_route(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.remove(Part::Route, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn a_check_finds_a_dropping_limit(stage: Arc<dyn Stage>) -> TestResult {
+async fn check_finds_a_limit_that_drops_messages(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     ctx.stage.limit(&ctx.subscription).await?;
     let findings = check(&ctx).await?;
@@ -179,20 +187,20 @@ async fn retries_and_dead_letters_accept_what_the_source_accepts(stage: Arc<dyn 
     let message = Message::new(noise.take(size).collect::<Vec<_>>());
     let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "broken");
     let copies = [
-        ctx.broker.again(&subscription, diagnostics.mark(&message), delay),
+        ctx.broker.retry_copy(&subscription, diagnostics.mark(&message), delay),
         Some(diagnostics.park(&message, ctx.broker.dead_letter(&subscription))),
     ];
     let publisher = ctx.broker.publisher().await?;
     for copy in copies.into_iter().flatten() {
         ctx.within("a confirmed copy", publisher.publish(copy)).await??;
     }
-    let mut letters = ctx.broker.dead_letters(&subscription).await?;
-    let letter = ctx.take_one(&mut letters).await?;
-    ensure!(letter.message.body == message.body, "the dead letter lacks its body of {size} bytes");
+    let mut dead_letters = ctx.broker.dead_letters(&subscription).await?;
+    let dead_letter = ctx.take_one(&mut dead_letters).await?;
+    ensure!(dead_letter.message.body == message.body, "the dead letter lacks its body of {size} bytes");
     Ok(())
 }
 
-async fn the_product_is_named_alike(stage: Arc<dyn Stage>) -> TestResult {
+async fn broker_and_source_report_the_same_name(stage: Arc<dyn Stage>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let source = ctx.source().await?;
     let (broker, source) = (ctx.broker.product(), source.capabilities().product);

@@ -27,7 +27,7 @@ impl<F> BrokenFixture<F> {
 impl<S: OutboxStore, F: OutboxFixture<S>> OutboxFixture<BrokenOutbox<S>> for BrokenFixture<F> {
     async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxStage<BrokenOutbox<S>>>, BoxError> {
         let inner = self.inner.stage(trial).await?;
-        Ok(Arc::new(BrokenStage { inner, broken: self.broken, known: Arc::default() }))
+        Ok(Arc::new(BrokenStage { inner, broken: self.broken, shared: Arc::default() }))
     }
 
     fn one_writer(&self) -> Option<&'static str> {
@@ -38,18 +38,18 @@ impl<S: OutboxStore, F: OutboxFixture<S>> OutboxFixture<BrokenOutbox<S>> for Bro
 struct BrokenStage<S: OutboxStore> {
     inner: Arc<dyn OutboxStage<S>>,
     broken: Broken,
-    known: Arc<Mutex<SharedState>>,
+    shared: Arc<Mutex<SharedState>>,
 }
 
 #[async_trait]
 impl<S: OutboxStore> OutboxStage<BrokenOutbox<S>> for BrokenStage<S> {
     async fn store(&self) -> Result<BrokenOutbox<S>, BoxError> {
-        let (stage, known) = (Arc::clone(&self.inner), Arc::clone(&self.known));
+        let (stage, shared) = (Arc::clone(&self.inner), Arc::clone(&self.shared));
         Ok(BrokenOutbox {
             inner: self.inner.store().await?,
             broken: self.broken,
             stage,
-            known,
+            shared,
             reading: tokio::sync::Mutex::default(),
         })
     }

@@ -6,11 +6,11 @@ use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
 use aftercommit_outbox::{OutboxStore, Verdict};
 
 use crate::case::cases;
-use crate::outbox::context::{Case, Held, LEASE, TestContext, TestResult, ensure, event, of};
+use crate::outbox::context::{Case, Claim, LEASE, TestContext, TestResult, ensure, event, sequenced};
 
 cases! { <S: OutboxStore> "admin":
-    what_is_stuck_is_seen_with_its_reason,
-    only_what_stands_still_is_retried_or_discarded,
+    list_stats_and_show_report_failed_and_blocked_events,
+    retry_and_discard_affect_only_failed_or_named_pending_events,
 }
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -36,15 +36,18 @@ fn expect(found: &[Entry], ids: &[&str]) -> TestResult {
 }
 
 /// K1 has failed and blocks K2 and K3, L1 is published, `held` is claimed and `free` is due.
-async fn seed_events<S: OutboxStore>(ctx: &TestContext<S>) -> Result<Held, aftercommit_core::BoxError> {
-    ctx.write(&[of("K", 1)?, of("K", 2)?, of("K", 3)?, of("L", 1)?], true).await?;
+async fn seed_events<S: OutboxStore>(ctx: &TestContext<S>) -> Result<Claim, aftercommit_core::BoxError> {
+    ctx.write(&[sequenced("K", 1)?, sequenced("K", 2)?, sequenced("K", 3)?, sequenced("L", 1)?], true)
+        .await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.complete(&ctx.claim(1).await?).await?;
     ctx.write(&[event("held")?, event("free")?], true).await?;
     ctx.claim(1).await
 }
 
-async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn list_stats_and_show_report_failed_and_blocked_events<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let _held = seed_events(&ctx).await?;
     let admin = ctx.stage.admin(&ctx.store);
     let all = admin.list(&Filter::default(), 10).await?;
@@ -79,14 +82,16 @@ async fn what_is_stuck_is_seen_with_its_reason<S: OutboxStore>(ctx: TestContext<
     let expected = [(Status::Failed, 1, 1), (Status::Pending, 3, 0), (Status::Processing, 1, 0)];
     ensure!(counts == expected && groups[0].attempts == 1, "unexpected statistics {groups:?}");
     let shown = admin.show("L1").await?;
-    let is_whole = shown.is_some_and(|(entry, message)| {
+    let is_complete = shown.is_some_and(|(entry, message)| {
         entry.published_at.is_some() && message.body.as_deref() == Some(b"{}") && message.key.is_some()
     });
-    ensure!(is_whole && admin.show("L").await?.is_none(), "show returned a wrong event");
+    ensure!(is_complete && admin.show("L").await?.is_none(), "show returned a wrong event");
     Ok(())
 }
 
-async fn only_what_stands_still_is_retried_or_discarded<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn retry_and_discard_affect_only_failed_or_named_pending_events<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     let held = seed_events(&ctx).await?;
     let admin = ctx.stage.admin(&ctx.store);
     for id in ["held", "L1"] {
@@ -102,14 +107,14 @@ async fn only_what_stands_still_is_retried_or_discarded<S: OutboxStore>(ctx: Tes
     ensure!((retried[0].status, retried[0].attempts) == (Status::Pending, 0), "unexpected {retried:?}");
 
     // Retrying by id skips the remaining backoff.
-    let again = ctx.claim(1).await?;
-    again.expect(&["K1"])?;
-    ctx.put_back(&again, Verdict::Refused { after: LEASE }).await?;
+    let reclaimed = ctx.claim(1).await?;
+    reclaimed.expect(&["K1"])?;
+    ctx.put_back(&reclaimed, Verdict::Refused { after: LEASE }).await?;
     expect(&admin.retry(&batch(Filter::default())).await?, &[])?;
     expect(&admin.retry(&batch(named("K1"))).await?, &["K1"])?;
-    let again = ctx.claim(1).await?;
-    again.expect(&["K1"])?;
-    ctx.put_back(&again, Verdict::Failed).await?;
+    let reclaimed = ctx.claim(1).await?;
+    reclaimed.expect(&["K1"])?;
+    ctx.put_back(&reclaimed, Verdict::Failed).await?;
 
     // A pending event is discarded only by id. The next event of its aggregate then proceeds.
     let discarded = admin.discard(&batch(Filter::default())).await?;
@@ -120,9 +125,9 @@ async fn only_what_stands_still_is_retried_or_discarded<S: OutboxStore>(ctx: Tes
     last.expect(&["K3"])?;
     ctx.put_back(&last, Verdict::Failed).await?;
     // The next batch continues after the previous one.
-    let behind = Batch { after: discarded[0].position, most: 1, ..batch(Filter::default()) };
-    let retried = admin.retry(&behind).await?;
+    let next_batch = Batch { after: discarded[0].position, most: 1, ..batch(Filter::default()) };
+    let retried = admin.retry(&next_batch).await?;
     expect(&retried, &["K3"])?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
-    expect(&admin.retry(&Batch { after: retried[0].position, ..behind }).await?, &[])
+    expect(&admin.retry(&Batch { after: retried[0].position, ..next_batch }).await?, &[])
 }

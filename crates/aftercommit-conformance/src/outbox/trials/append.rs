@@ -5,33 +5,35 @@ use aftercommit_outbox::{Event, OutboxStore};
 use time::OffsetDateTime;
 
 use crate::case::cases;
-use crate::outbox::context::{Case, TestContext, TestResult, ensure, event, of};
+use crate::outbox::context::{Case, TestContext, TestResult, ensure, event, sequenced};
 
 cases! { <S: OutboxStore> "append":
-    an_event_is_there_with_its_transaction,
-    outside_a_transaction_it_is_refused,
-    h12_every_part_comes_out_as_it_went_in,
-    any_number_of_events_is_appended_at_once,
-    an_id_is_there_once,
-    a_place_in_a_sequence_is_taken_once,
-    what_another_program_inserts_is_an_event,
+    event_commits_and_rolls_back_with_its_transaction,
+    append_outside_a_transaction_is_refused,
+    every_field_survives_a_round_trip,
+    empty_and_large_batches_are_appended,
+    duplicate_id_is_refused,
+    duplicate_sequence_number_is_refused,
+    externally_inserted_row_is_claimed_as_an_event,
 }
 
-async fn an_event_is_there_with_its_transaction<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn event_commits_and_rolls_back_with_its_transaction<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     ctx.write(&[event("undone")?], false).await?;
     ctx.write(&[event("kept")?], true).await?;
     ctx.claim(10).await?.expect(&["kept"])
 }
 
-async fn outside_a_transaction_it_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn append_outside_a_transaction_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut writer = ctx.stage.writer(false).await?;
-    let answer = ctx.store.append(writer.connection(), &[event("1")?]).await;
-    let fault = answer.err().map(|error| error.fault());
+    let result = ctx.store.append(writer.connection(), &[event("1")?]).await;
+    let fault = result.err().map(|error| error.fault());
     ensure!(fault == Some(Fault::Refused), "append outside a transaction returned {fault:?}");
     ctx.claim(10).await?.expect(&[])
 }
 
-async fn h12_every_part_comes_out_as_it_went_in<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn every_field_survives_a_round_trip<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut full = Message::new(&b"{\"nul\":\"\\u0000\"}\0\xff"[..]).with_id("1").with_type("order.created");
     full.schema_version = Some("1".into());
     full.aggregate_id = Some("order-1".into());
@@ -65,7 +67,7 @@ async fn h12_every_part_comes_out_as_it_went_in<S: OutboxStore>(ctx: TestContext
     Ok(())
 }
 
-async fn any_number_of_events_is_appended_at_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn empty_and_large_batches_are_appended<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[], true).await?;
     let ids: Vec<_> = (0..5000).map(|number| format!("{number:04}")).collect();
     let events: Result<Vec<_>, _> = ids.iter().map(|id| event(id)).collect();
@@ -77,29 +79,29 @@ async fn any_number_of_events_is_appended_at_once<S: OutboxStore>(ctx: TestConte
     Ok(())
 }
 
-async fn an_id_is_there_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn duplicate_id_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     for id in ["1", "2"] {
         let mut writer = ctx.stage.writer(true).await?;
-        let answer = ctx.store.append(writer.connection(), &[event(id)?]).await;
-        let refused = answer.as_ref().is_err_and(|error| error.fault() == Fault::Refused);
-        ensure!(refused == (id == "1"), "appending {id} returned {answer:?}");
+        let result = ctx.store.append(writer.connection(), &[event(id)?]).await;
+        let refused = result.as_ref().is_err_and(|error| error.fault() == Fault::Refused);
+        ensure!(refused == (id == "1"), "appending {id} returned {result:?}");
         writer.end(!refused).await?;
     }
     ctx.claim(10).await?.expect(&["1", "2"])
 }
 
-async fn a_place_in_a_sequence_is_taken_once<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[of("order-", 1)?], true).await?;
-    let mut message = of("order-", 1)?.message().clone();
+async fn duplicate_sequence_number_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[sequenced("order-", 1)?], true).await?;
+    let mut message = sequenced("order-", 1)?.message().clone();
     message.id = Some("another".into());
     let second = Event::new(Destination::new("orders"), message)?.with_sequence(1)?;
-    let answer = ctx.write(&[second], true).await;
-    ensure!(answer.is_err(), "a duplicate sequence number was accepted");
+    let result = ctx.write(&[second], true).await;
+    ensure!(result.is_err(), "a duplicate sequence number was accepted");
     Ok(())
 }
 
-async fn what_another_program_inserts_is_an_event<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn externally_inserted_row_is_claimed_as_an_event<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.stage.insert("orders", "{\"a\":1}", "{\"tenant\":\"a\",\"retries\":3}").await?;
     let held = ctx.claim(10).await?;
     let [event] = &held.events[..] else { return Err(format!("{} were claimed", held.events.len()).into()) };

@@ -8,20 +8,20 @@ use aftercommit_outbox::{
 };
 
 use crate::case::cases;
-use crate::outbox::context::{Ability, Case, LEASE, TestContext, TestResult, ensure, event, of};
+use crate::outbox::context::{Ability, Case, LEASE, TestContext, TestResult, ensure, event, sequenced};
 
 cases! { <S: OutboxStore> "claim":
     each_event_has_one_holder,
-    claims_at_the_same_time_share_nothing,
-    h13_what_commits_later_is_claimed [ParallelTransactions],
-    h08_a_lease_ends_by_the_databases_clock,
-    a_lease_can_be_renewed,
-    h08_what_is_written_within_a_second_is_due_at_once_and_in_order,
-    who_wants_what_is_new_gets_that_alone,
-    destinations_are_left_out_or_asked_for_alone,
-    large_events_are_claimed_a_few_at_a_time,
-    what_was_refused_is_left_out_or_asked_for_alone,
-    whoever_was_taken_over_changes_nothing,
+    concurrent_claims_are_disjoint,
+    late_committed_event_is_claimed [ParallelTransactions],
+    lease_expires_by_the_database_clock,
+    renewal_extends_a_lease,
+    events_are_due_immediately_and_in_order_despite_clock_skew,
+    age_filter_claims_only_recently_due_events,
+    destination_filter_includes_or_excludes_events,
+    byte_limit_bounds_a_claim,
+    refusal_filter_includes_or_excludes_refused_events,
+    stale_holder_changes_nothing,
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -33,7 +33,7 @@ async fn each_event_has_one_holder<S: OutboxStore>(ctx: TestContext<S>) -> TestR
     ctx.claim(2).await?.expect(&[])
 }
 
-async fn claims_at_the_same_time_share_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn concurrent_claims_are_disjoint<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let ids: Vec<_> = (0..400).map(|number| format!("{number:03}")).collect();
     let events: Result<Vec<_>, _> = ids.iter().map(|id| event(id)).collect();
     ctx.write(&events?, true).await?;
@@ -51,7 +51,7 @@ async fn claims_at_the_same_time_share_nothing<S: OutboxStore>(ctx: TestContext<
 }
 
 /// The event that was written first is in a transaction that commits last, and one in between is rolled back.
-async fn h13_what_commits_later_is_claimed<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn late_committed_event_is_claimed<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut slow = ctx.stage.writer(true).await?;
     ctx.store.append(slow.connection(), &[event("1")?]).await?;
     ctx.write(&[event("2")?], false).await?;
@@ -63,7 +63,7 @@ async fn h13_what_commits_later_is_claimed<S: OutboxStore>(ctx: TestContext<S>) 
     ctx.claim(10).await?.expect(&["1"])
 }
 
-async fn h08_a_lease_ends_by_the_databases_clock<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn lease_expires_by_the_database_clock<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     ctx.claim(10).await?.expect(&["1"])?;
     let other = ctx.stage.store().await?;
@@ -77,7 +77,7 @@ async fn h08_a_lease_ends_by_the_databases_clock<S: OutboxStore>(ctx: TestContex
     Ok(())
 }
 
-async fn a_lease_can_be_renewed<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn renewal_extends_a_lease<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?, event("2")?], true).await?;
     let held = ctx.claim(10).await?;
     ctx.stage.pass(LEASE / 2).await?;
@@ -88,15 +88,15 @@ async fn a_lease_can_be_renewed<S: OutboxStore>(ctx: TestContext<S>) -> TestResu
 }
 
 /// The application's clock is off by minutes, in alternating directions.
-async fn h08_what_is_written_within_a_second_is_due_at_once_and_in_order<S: OutboxStore>(
+async fn events_are_due_immediately_and_in_order_despite_clock_skew<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let ids: Vec<_> = (0..10).map(|number| number.to_string()).collect();
     let ids: Vec<_> = ids.iter().map(String::as_str).collect();
     for (number, id) in ids.iter().enumerate() {
         let mut message = Message::new("{}").with_id((*id).to_owned());
-        let off = time::Duration::minutes(if number % 2 == 0 { 5 } else { -5 });
-        message.occurred_at = Some(time::OffsetDateTime::now_utc() + off);
+        let skew = time::Duration::minutes(if number % 2 == 0 { 5 } else { -5 });
+        message.occurred_at = Some(time::OffsetDateTime::now_utc() + skew);
         ctx.write(&[Event::new(Destination::new("orders"), message)?], true).await?;
         let held = ctx.claim(10).await?;
         held.expect(&ids[..=number])?;
@@ -109,25 +109,29 @@ async fn h08_what_is_written_within_a_second_is_due_at_once_and_in_order<S: Outb
 }
 
 /// An old event is still claimed if it follows a new or newly due event of its aggregate.
-async fn who_wants_what_is_new_gets_that_alone<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[of("a", 1)?, of("a", 2)?, of("b", 1)?, of("b", 2)?], true).await?;
+async fn age_filter_claims_only_recently_due_events<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    ctx.write(&[sequenced("a", 1)?, sequenced("a", 2)?, sequenced("b", 1)?, sequenced("b", 2)?], true)
+        .await?;
     let held = ctx.claim(10).await?;
     ctx.complete_some(&held, &["a1"]).await?;
-    let again = |id: &str, after| Unsent { id: id.into(), verdict: Verdict::Refused { after }, error: None };
-    let put_back = [again("b1", 500 * SECOND), Unsent::behind("a2"), Unsent::behind("b2")];
+    let refused =
+        |id: &str, after| Unsent { id: id.into(), verdict: Verdict::Refused { after }, error: None };
+    let put_back = [refused("b1", 500 * SECOND), Unsent::behind("a2"), Unsent::behind("b2")];
     ctx.store.put_back(&held.token, &put_back).await?;
     ctx.stage.pass(600 * SECOND).await?;
     ctx.write(&[event("new")?], true).await?;
     let orders = Orders::default();
-    let mut wanted = ClaimRequest::new(10, &orders);
-    wanted.newer_than = Some(300 * SECOND);
-    ctx.claim_what(&wanted).await?.expect(&["b1", "b2", "new"])?;
-    wanted.newer_than = None;
-    ctx.claim_what(&wanted).await?.expect(&["a2"])
+    let mut request = ClaimRequest::new(10, &orders);
+    request.newer_than = Some(300 * SECOND);
+    ctx.claim_with(&request).await?.expect(&["b1", "b2", "new"])?;
+    request.newer_than = None;
+    ctx.claim_with(&request).await?.expect(&["a2"])
 }
 
-async fn what_was_refused_is_left_out_or_asked_for_alone<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event("1")?, of("a", 1)?, of("a", 2)?, event("2")?], true).await?;
+async fn refusal_filter_includes_or_excludes_refused_events<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
+    ctx.write(&[event("1")?, sequenced("a", 1)?, sequenced("a", 2)?, event("2")?], true).await?;
     let held = ctx.claim(10).await?;
     let refused = |id: &str| {
         let verdict = Verdict::Refused { after: Duration::ZERO };
@@ -136,16 +140,22 @@ async fn what_was_refused_is_left_out_or_asked_for_alone<S: OutboxStore>(ctx: Te
     let put_back = [refused("1"), refused("a1"), Unsent::behind("a2"), Unsent::behind("2")];
     ctx.store.put_back(&held.token, &put_back).await?;
     let orders = Orders::default();
-    let mut wanted = ClaimRequest::new(10, &orders);
-    wanted.refused = Some(false);
-    ctx.claim_what(&wanted).await?.expect(&["2"])?;
-    wanted.refused = Some(true);
-    ctx.claim_what(&wanted).await?.expect(&["1", "a1", "a2"])
+    let mut request = ClaimRequest::new(10, &orders);
+    request.refused = Some(false);
+    ctx.claim_with(&request).await?.expect(&["2"])?;
+    request.refused = Some(true);
+    ctx.claim_with(&request).await?.expect(&["1", "a1", "a2"])
 }
 
 /// A claim always includes at least one event, and an aggregate's events from the first.
-async fn large_events_are_claimed_a_few_at_a_time<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    let mut events = vec![of("a", 1)?, of("a", 2)?, of("b", 1)?, of("a", 3)?, of("b", 2)?];
+async fn byte_limit_bounds_a_claim<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+    let mut events = vec![
+        sequenced("a", 1)?,
+        sequenced("a", 2)?,
+        sequenced("b", 1)?,
+        sequenced("a", 3)?,
+        sequenced("b", 2)?,
+    ];
     for event in &mut events {
         let mut message = event.message().clone();
         message.body = Some(vec![7; 1000].into());
@@ -154,46 +164,46 @@ async fn large_events_are_claimed_a_few_at_a_time<S: OutboxStore>(ctx: TestConte
     }
     ctx.write(&events, true).await?;
     let orders = Orders::default();
-    let mut wanted = ClaimRequest::new(10, &orders);
-    wanted.bytes = 3000;
-    let held = ctx.claim_what(&wanted).await?;
+    let mut request = ClaimRequest::new(10, &orders);
+    request.bytes = 3000;
+    let held = ctx.claim_with(&request).await?;
     ensure!(held.events.len() == 3, "a limit of 3000 bytes claimed {:?}", held.ids());
     ensure!(["a1", "b1"].iter().all(|first| held.ids().contains(first)), "{:?} were claimed", held.ids());
     ctx.complete(&held).await?;
-    wanted.bytes = 1;
+    request.bytes = 1;
     for _ in 0..2 {
-        let held = ctx.claim_what(&wanted).await?;
+        let held = ctx.claim_with(&request).await?;
         ensure!(held.events.len() == 1, "expected one oversized event, got {:?}", held.ids());
         ctx.complete(&held).await?;
     }
-    ctx.claim_what(&wanted).await?.expect(&[])
+    ctx.claim_with(&request).await?.expect(&[])
 }
 
-async fn destinations_are_left_out_or_asked_for_alone<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn destination_filter_includes_or_excludes_events<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let to = |name: &str, key: &str| Destination::new(name).with_routing_key(key);
-    let places = [to("a", "x"), to("a", "y"), to("b", "x"), to("", "it's"), to("a", "z")];
-    for (number, place) in places.iter().enumerate() {
+    let destinations = [to("a", "x"), to("a", "y"), to("b", "x"), to("", "it's"), to("a", "z")];
+    for (number, destination) in destinations.iter().enumerate() {
         let message = Message::new("{}").with_id(number.to_string());
-        ctx.write(&[Event::new(place.clone(), message)?], true).await?;
+        ctx.write(&[Event::new(destination.clone(), message)?], true).await?;
     }
     let orders = Orders::default();
-    let mut wanted = ClaimRequest::new(10, &orders);
-    let places = places.map(Place::One);
-    wanted.destinations = Destinations::Only(&places[1..2]);
-    ctx.claim_what(&wanted).await?.expect(&["1"])?;
-    let with_any_key = [places[3].clone(), Place::Named("a".to_owned())];
-    wanted.destinations = Destinations::Except(&with_any_key);
-    ctx.claim_what(&wanted).await?.expect(&["2"])?;
-    wanted.destinations = Destinations::Only(&with_any_key[1..]);
-    ctx.claim_what(&wanted).await?.expect(&["0", "4"])?;
-    wanted.destinations = Destinations::Except(&places[3..]);
-    ctx.claim_what(&wanted).await?.expect(&[])?;
-    wanted.destinations = Destinations::Only(&[]);
-    ctx.claim_what(&wanted).await?.expect(&[])?;
+    let mut request = ClaimRequest::new(10, &orders);
+    let destinations = destinations.map(Place::One);
+    request.destinations = Destinations::Only(&destinations[1..2]);
+    ctx.claim_with(&request).await?.expect(&["1"])?;
+    let with_any_key = [destinations[3].clone(), Place::Named("a".to_owned())];
+    request.destinations = Destinations::Except(&with_any_key);
+    ctx.claim_with(&request).await?.expect(&["2"])?;
+    request.destinations = Destinations::Only(&with_any_key[1..]);
+    ctx.claim_with(&request).await?.expect(&["0", "4"])?;
+    request.destinations = Destinations::Except(&destinations[3..]);
+    ctx.claim_with(&request).await?.expect(&[])?;
+    request.destinations = Destinations::Only(&[]);
+    ctx.claim_with(&request).await?.expect(&[])?;
     ctx.claim(10).await?.expect(&["3"])
 }
 
-async fn whoever_was_taken_over_changes_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn stale_holder_changes_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?, event("2")?], true).await?;
     let stale = ctx.claim(10).await?;
     ctx.stage.pass(LEASE + SECOND).await?;
@@ -208,7 +218,7 @@ async fn whoever_was_taken_over_changes_nothing<S: OutboxStore>(ctx: TestContext
     ensure!(ctx.stage.rows().await? == before, "the stale holder changed the table");
     let completed = ctx.complete(&successor).await?;
     ensure!(completed == 2, "the new holder completed {completed} of 2");
-    let again = ctx.complete(&successor).await?;
-    ensure!(again == 0, "published events were completed again");
+    let repeated = ctx.complete(&successor).await?;
+    ensure!(repeated == 0, "published events were completed again");
     Ok(())
 }

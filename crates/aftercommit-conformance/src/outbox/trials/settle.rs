@@ -10,18 +10,20 @@ use crate::case::cases;
 use crate::outbox::context::{Case, LEASE, TestContext, TestResult, ensure, event};
 
 cases! { <S: OutboxStore> "settle":
-    h15_a_refusal_counts_and_silence_does_not,
-    silence_keeps_the_place,
-    h15_what_has_failed_stays,
-    h12_any_text_is_an_error,
-    only_what_was_published_long_ago_is_deleted,
-    the_backlog_says_what_is_left,
-    what_is_put_off_grows_old_all_the_same,
+    refusal_counts_as_an_attempt_but_no_response_does_not,
+    unanswered_event_keeps_its_position,
+    failed_event_is_neither_claimed_nor_pruned,
+    error_text_with_nul_is_stored_escaped,
+    prune_deletes_only_old_published_events,
+    backlog_reports_counts_and_oldest_age,
+    backlog_age_includes_events_in_backoff,
 }
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-async fn h15_a_refusal_counts_and_silence_does_not<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn refusal_counts_as_an_attempt_but_no_response_does_not<S: OutboxStore>(
+    ctx: TestContext<S>,
+) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     for (verdict, attempts) in [
         (Verdict::Unanswered { after: LEASE }, 0),
@@ -39,14 +41,14 @@ async fn h15_a_refusal_counts_and_silence_does_not<S: OutboxStore>(ctx: TestCont
     Ok(())
 }
 
-async fn silence_keeps_the_place<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn unanswered_event_keeps_its_position<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     ctx.write(&[event("2")?], true).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Unanswered { after: Duration::ZERO }).await?;
     ctx.claim(1).await?.expect(&["1"])
 }
 
-async fn h15_what_has_failed_stays<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn failed_event_is_neither_claimed_nor_pruned<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.stage.pass(100 * HOUR).await?;
@@ -60,15 +62,15 @@ async fn h15_what_has_failed_stays<S: OutboxStore>(ctx: TestContext<S>) -> TestR
     Ok(())
 }
 
-async fn h12_any_text_is_an_error<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn error_text_with_nul_is_stored_escaped<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
-    let back = ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
+    let count = ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     let error = ctx.stage.rows().await?.remove(0).last_error;
-    ensure!(back == 1 && error.as_deref() == Some("no\\u{0} way"), "{back} was put back with {error:?}");
+    ensure!(count == 1 && error.as_deref() == Some("no\\u{0} way"), "{count} was put back with {error:?}");
     Ok(())
 }
 
-async fn only_what_was_published_long_ago_is_deleted<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn prune_deletes_only_old_published_events<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
     ctx.complete(&ctx.claim(3).await?).await?;
     let early = ctx.store.prune(HOUR, 10).await?;
@@ -79,7 +81,7 @@ async fn only_what_was_published_long_ago_is_deleted<S: OutboxStore>(ctx: TestCo
     ctx.claim(10).await?.expect(&["4"])
 }
 
-async fn the_backlog_says_what_is_left<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn backlog_reports_counts_and_oldest_age<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let empty = ctx.store.backlog().await?;
     ensure!(empty == Backlog::default(), "an empty outbox has the backlog {empty:?}");
     ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
@@ -96,7 +98,7 @@ async fn the_backlog_says_what_is_left<S: OutboxStore>(ctx: TestContext<S>) -> T
 }
 
 /// Otherwise repeatedly refused events would never trigger an alert.
-async fn what_is_put_off_grows_old_all_the_same<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
+async fn backlog_age_includes_events_in_backoff<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let mut message = Message::new("{}").with_id("1");
     message.occurred_at = Some(OffsetDateTime::now_utc() - 2 * HOUR);
     ctx.write(&[Event::new(Destination::new("orders"), message)?], true).await?;

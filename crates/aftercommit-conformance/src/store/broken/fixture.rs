@@ -46,7 +46,7 @@ struct BrokenStage<S: InboxStore> {
 }
 
 impl<S: InboxStore> BrokenStage<S> {
-    fn breaks(&self, store: S) -> BrokenStore<S> {
+    fn wrap(&self, store: S) -> BrokenStore<S> {
         BrokenStore::new(store, self.broken)
     }
 }
@@ -54,7 +54,7 @@ impl<S: InboxStore> BrokenStage<S> {
 #[async_trait]
 impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
     async fn store(&self, connections: u32) -> Result<BrokenStore<S>, BoxError> {
-        Ok(self.breaks(self.inner.store(connections).await?))
+        Ok(self.wrap(self.inner.store(connections).await?))
     }
 
     async fn migrate(&self, store: &BrokenStore<S>) -> Result<(), BoxError> {
@@ -63,7 +63,7 @@ impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
             Broken::MigratesBlindly => Ok(()),
             Broken::MigratesAnew => {
                 migrated?;
-                lose_a_row(self.inner.as_ref(), &store.inner).await
+                delete_one_record(self.inner.as_ref(), &store.inner).await
             }
             _ => migrated,
         }
@@ -91,7 +91,7 @@ impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
 
     async fn unsafe_stores(&self) -> Result<Vec<(&'static str, BrokenStore<S>)>, BoxError> {
         let stores = self.inner.unsafe_stores().await?;
-        Ok(stores.into_iter().map(|(setting, store)| (setting, self.breaks(store))).collect())
+        Ok(stores.into_iter().map(|(setting, store)| (setting, self.wrap(store))).collect())
     }
 
     async fn pretend_newer(&self) -> Result<(), BoxError> {
@@ -103,7 +103,7 @@ impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
     }
 
     async fn losing(&self, lost: Lost) -> Result<BrokenStore<S>, BoxError> {
-        Ok(self.breaks(self.inner.losing(lost).await?))
+        Ok(self.wrap(self.inner.losing(lost).await?))
     }
 
     async fn strike(&self) -> Result<(), BoxError> {
@@ -120,7 +120,7 @@ impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
 }
 
 /// Models a migration that recreates a table.
-async fn lose_a_row<S: InboxStore>(stage: &dyn StoreStage<S>, store: &S) -> Result<(), BoxError> {
+async fn delete_one_record<S: InboxStore>(stage: &dyn StoreStage<S>, store: &S) -> Result<(), BoxError> {
     let consumer = ConsumerName::new("billing")?;
     let one = MessageId::new("1")?;
     let mut session = store.open().await?;

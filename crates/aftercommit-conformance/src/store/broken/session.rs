@@ -83,8 +83,8 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
 
     async fn begin(&mut self) -> Result<(), StoreError> {
         if self.is_open {
-            let begun = self.inner().begin().await;
-            return if self.is(Broken::BeginsTwice) { Ok(()) } else { begun };
+            let result = self.inner().begin().await;
+            return if self.is(Broken::BeginsTwice) { Ok(()) } else { result };
         }
         if self.is(Broken::NeverWaits) && self.open.load(Ordering::SeqCst) > 0 {
             return Err(StoreError::new(Fault::Conflict, "another transaction is open"));
@@ -98,18 +98,19 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         let (consumer, ids) = (self.consumer(consumer), self.ids(ids));
         let refs: Vec<_> = ids.iter().collect();
-        let mut answers = self.inner().claim(&consumer, &refs).await?;
-        let held = ids.iter().zip(&answers).filter(|(_, ours)| **ours).map(|(id, _)| id.clone()).collect();
+        let mut results = self.inner().claim(&consumer, &refs).await?;
+        let held =
+            ids.iter().zip(&results).filter(|(_, is_new)| **is_new).map(|(id, _)| id.clone()).collect();
         self.held = Some((consumer, held));
         match self.broken {
-            Broken::ClaimsTwice => answers.fill(true),
-            Broken::TurnsAnswersRound => answers.reverse(),
-            Broken::ChokesOnDuplicates if answers.contains(&false) => {
+            Broken::ClaimsTwice => results.fill(true),
+            Broken::TurnsAnswersRound => results.reverse(),
+            Broken::ChokesOnDuplicates if results.contains(&false) => {
                 return Err(StoreError::new(Fault::Refused, "duplicate key"));
             }
             _ => {}
         }
-        Ok(answers)
+        Ok(results)
     }
 
     fn connection(&mut self) -> &mut X::Connection {
@@ -155,8 +156,8 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
 
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         let (mut consumer, mut ids) = (self.consumer(consumer), self.ids(ids));
-        if let (Broken::ProvesTheWrongIds, Some((whose, held))) = (self.broken, &self.held) {
-            (consumer, ids) = (whose.clone(), held.clone());
+        if let (Broken::ProvesTheWrongIds, Some((owner, held))) = (self.broken, &self.held) {
+            (consumer, ids) = (owner.clone(), held.clone());
         }
         let proved = self.inner().prove(&consumer, &ids.iter().collect::<Vec<_>>()).await;
         if self.is(Broken::ProvesAlways) { Ok(()) } else { proved }

@@ -32,11 +32,14 @@ impl<S: SequenceStore> TestContext<S> {
     }
 
     /// A `sequenced` handler for the default consumer.
-    pub(super) async fn guarded(&self) -> Result<Sequenced<S, Writer<S>>, BoxError> {
-        self.guarded_as(CONSUMER).await
+    pub(super) async fn sequenced_handler(&self) -> Result<Sequenced<S, Writer<S>>, BoxError> {
+        self.sequenced_handler_for(CONSUMER).await
     }
 
-    pub(super) async fn guarded_as(&self, consumer: &str) -> Result<Sequenced<S, Writer<S>>, BoxError> {
+    pub(super) async fn sequenced_handler_for(
+        &self,
+        consumer: &str,
+    ) -> Result<Sequenced<S, Writer<S>>, BoxError> {
         let writer = Writer { stage: Arc::clone(&self.stage), calls: Calls::default() };
         Ok(sequenced(self.stage.store(3).await?, &ConsumerName::new(consumer)?, writer))
     }
@@ -85,12 +88,12 @@ impl<S: SequenceStore> TestContext<S> {
         expected: Expected,
     ) -> TestResult {
         let found = self.deliver(handler, event).await?;
-        let is_right = match (&found, expected) {
+        let is_expected = match (&found, expected) {
             (Ok(found), Expected::Handled(expected)) => *found == expected,
-            (Err(failure), Expected::Failed(words)) => failure.to_string() == words,
+            (Err(failure), Expected::Failed(text)) => failure.to_string() == text,
             _ => false,
         };
-        ensure!(is_right, "{}: expected {expected:?}, got {found:?}", name(event));
+        ensure!(is_expected, "{}: expected {expected:?}, got {found:?}", name(event));
         Ok(())
     }
 }
@@ -142,7 +145,7 @@ pub(super) fn event(id: &str, aggregate: &str, sequence: i64) -> Message {
 }
 
 /// Converts the sequence header to text, as a broker with text-only headers does.
-pub(super) fn in_text(mut event: Message) -> Message {
+pub(super) fn with_text_sequence(mut event: Message) -> Message {
     let number = event.headers.get(header::SEQUENCE).and_then(HeaderValue::as_i64).unwrap_or_default();
     event.headers.set(header::SEQUENCE, number.to_string());
     event

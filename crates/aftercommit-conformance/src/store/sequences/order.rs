@@ -3,21 +3,21 @@
 use aftercommit_core::Message;
 use aftercommit_inbox::{Handled, SequenceStore};
 
-use super::context::{Case, Expected, TestContext, TestResult, ensure, event, in_text};
+use super::context::{Case, Expected, TestContext, TestResult, ensure, event, with_text_sequence};
 use crate::case::cases;
 
 cases! { <S: SequenceStore> "sequence":
-    an_event_is_applied_when_it_is_the_next,
-    what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen,
-    a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chosen,
-    of_one_event_at_the_same_time_one_is_applied,
+    only_the_next_event_in_sequence_is_applied,
+    early_and_unnumbered_events_are_rejected_if_configured,
+    skip_and_begin_anywhere_continue_past_a_gap,
+    concurrent_copies_of_an_event_are_applied_once,
 }
 
 const APPLIED: Expected = Expected::Handled(Handled::Applied);
 const DUPLICATE: Expected = Expected::Handled(Handled::Duplicate);
 
-async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(ctx: TestContext<S>) -> TestResult {
-    let handler = ctx.guarded().await?;
+async fn only_the_next_event_in_sequence_is_applied<S: SequenceStore>(ctx: TestContext<S>) -> TestResult {
+    let handler = ctx.sequenced_handler().await?;
     let mut failing = event("f", "K", 2);
     failing.body = Some("fail".into());
     for (event, expected) in [
@@ -26,7 +26,7 @@ async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(ctx: TestCont
         // A failure does not advance the sequence.
         (failing, Expected::Failed("transient: it fails")),
         (event("c", "K", 3), Expected::Failed("transient: event 3 of \"K\" is ahead: event 2 is missing")),
-        (in_text(event("a", "K", 2)), APPLIED),
+        (with_text_sequence(event("a", "K", 2)), APPLIED),
         (event("c", "K", 3), APPLIED),
         // New message ids with old sequence numbers.
         (event("d", "K", 1), DUPLICATE),
@@ -37,22 +37,22 @@ async fn an_event_is_applied_when_it_is_the_next<S: SequenceStore>(ctx: TestCont
     ] {
         ctx.expect(&handler, &event, expected).await?;
     }
-    let another = ctx.guarded_as("Billing").await?;
+    let another = ctx.sequenced_handler_for("Billing").await?;
     ctx.expect(&another, &event("i", "k", 1), APPLIED).await?;
     let effects = ctx.stage.effects().await?;
     ensure!(effects == ["--", "K1", "K2", "K3", "k1", "k1"], "effects are {effects:?}");
     Ok(())
 }
 
-async fn what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen<S: SequenceStore>(
+async fn early_and_unnumbered_events_are_rejected_if_configured<S: SequenceStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let handler = ctx.guarded().await?.reject_ahead().reject_unnumbered();
-    let nameless = "poison: the event has no aggregate id or no sequence number";
+    let handler = ctx.sequenced_handler().await?.reject_ahead().reject_unnumbered();
+    let unnumbered = "poison: the event has no aggregate id or no sequence number";
     let too_long = event("d", &"K".repeat(256), 1);
     for (event, expected) in [
         (event("a", "K", 3), Expected::Failed("invariant: event 3 of \"K\" is ahead: event 1 is missing")),
-        (Message::new("").with_id("b"), Expected::Failed(nameless)),
+        (Message::new("").with_id("b"), Expected::Failed(unnumbered)),
         (
             event("c", "K", 0),
             Expected::Failed("poison: the header aggregateSequence is not a positive integer"),
@@ -66,18 +66,16 @@ async fn what_is_ahead_or_has_no_place_is_rejected_where_that_is_chosen<S: Seque
     Ok(())
 }
 
-async fn a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chosen<S: SequenceStore>(
-    ctx: TestContext<S>,
-) -> TestResult {
-    let handler = ctx.guarded().await?;
+async fn skip_and_begin_anywhere_continue_past_a_gap<S: SequenceStore>(ctx: TestContext<S>) -> TestResult {
+    let handler = ctx.sequenced_handler().await?;
     ctx.expect(&handler, &event("a", "K", 1), APPLIED).await?;
     let skipped = ctx.store.skip(&ctx.consumer, "K", 4).await?;
-    let again = ctx.store.skip(&ctx.consumer, "K", 3).await?;
-    ensure!((skipped, again) == (true, false), "skip returned {skipped}, then {again}");
+    let repeated = ctx.store.skip(&ctx.consumer, "K", 3).await?;
+    ensure!((skipped, repeated) == (true, false), "skip returned {skipped}, then {repeated}");
     ctx.expect(&handler, &event("b", "K", 4), DUPLICATE).await?;
     ctx.expect(&handler, &event("c", "K", 5), APPLIED).await?;
 
-    let handler = ctx.guarded().await?.begin_anywhere();
+    let handler = ctx.sequenced_handler().await?.begin_anywhere();
     let ahead = Expected::Failed("transient: event 9 of \"L\" is ahead: event 8 is missing");
     for (event, expected) in [
         (event("d", "L", 7), APPLIED),
@@ -91,17 +89,18 @@ async fn a_consumer_goes_on_behind_a_gap_and_begins_anywhere_where_that_is_chose
     Ok(())
 }
 
-async fn of_one_event_at_the_same_time_one_is_applied<S: SequenceStore>(ctx: TestContext<S>) -> TestResult {
-    let handler = ctx.guarded().await?;
+async fn concurrent_copies_of_an_event_are_applied_once<S: SequenceStore>(ctx: TestContext<S>) -> TestResult {
+    let handler = ctx.sequenced_handler().await?;
     for sequence in 1..=10 {
         let events = ["a", "b", "c", "d"].map(|copy| event(&format!("{copy}{sequence}"), "K", sequence));
         let [one, two, three, four] = events.each_ref().map(|event| ctx.deliver(&handler, event));
-        let answers = tokio::try_join!(one, two, three, four)?;
-        let answers = [answers.0, answers.1, answers.2, answers.3];
-        let count =
-            |wanted| answers.iter().filter(|found| matches!(found, Ok(found) if *found == wanted)).count();
+        let results = tokio::try_join!(one, two, three, four)?;
+        let results = [results.0, results.1, results.2, results.3];
+        let count = |expected| {
+            results.iter().filter(|found| matches!(found, Ok(found) if *found == expected)).count()
+        };
         let found = (count(Handled::Applied), count(Handled::Duplicate));
-        ensure!(found == (1, 3), "four copies of event {sequence} returned {answers:?}");
+        ensure!(found == (1, 3), "four copies of event {sequence} returned {results:?}");
     }
     let effects = ctx.stage.effects().await?.len();
     ensure!(effects == 10, "{effects} effects of 10 events");

@@ -7,26 +7,26 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, Broker, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, SequenceStore, sequenced};
 
-use super::context::{Calls, Case, TestContext, TestResult, Writer, ensure, event, in_text};
+use super::context::{Calls, Case, TestContext, TestResult, Writer, ensure, event, with_text_sequence};
 use crate::case::cases;
 use crate::store::context::CONSUMER;
 
 cases! { <S: SequenceStore> "sequence":
-    h14_shuffled_and_repeated_events_are_applied_once_in_their_order,
+    shuffled_and_repeated_events_are_applied_once_in_order,
 }
 
 const AGGREGATES: [&str; 3] = ["K", "L", "M"];
 const EVENTS: i64 = 5;
 
 /// Runs the real consumer, whose batches mix several aggregates.
-async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: SequenceStore>(
+async fn shuffled_and_repeated_events_are_applied_once_in_order<S: SequenceStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let broker = (ctx.new_broker)();
     let seed = RandomState::new().hash_one(0);
     // Enough retries for any order: each round applies at least one event.
-    let often = RetryPolicy::new(vec![Duration::from_millis(50); 1000])?;
-    let subscription = Subscription::new(CONSUMER, "events")?.with_retry(often);
+    let policy = RetryPolicy::new(vec![Duration::from_millis(50); 1000])?;
+    let subscription = Subscription::new(CONSUMER, "events")?.with_retry(policy);
     broker.declare(&subscription).await?;
     let ids = publish(&*broker, &subscription, seed).await?;
 
@@ -35,13 +35,13 @@ async fn h14_shuffled_and_repeated_events_are_applied_once_in_their_order<S: Seq
     let handler = sequenced(ctx.stage.store(3).await?, &subscription.consumer, writer);
     let running =
         Consumer::new(ctx.stage.store(6).await?, handler).max_batch(50).start(broker, subscription).await?;
-    let decided = async {
+    let all_claimed = async {
         while ctx.stage.claims().await?.len() < ids {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         Ok::<_, BoxError>(())
     };
-    let waited = tokio::time::timeout(Duration::from_secs(90), decided).await;
+    let waited = tokio::time::timeout(Duration::from_secs(90), all_claimed).await;
     waited.map_err(|_| format!("timed out waiting for every event, with the seed {seed}"))??;
     running.shut_down();
     running.ended().await?;
@@ -71,7 +71,7 @@ async fn publish(broker: &dyn Broker, subscription: &Subscription, seed: u64) ->
             for (copy, id) in ["first", "first", "second"].into_iter().enumerate() {
                 let event =
                     event(&format!("{aggregate}{number}-{id}"), aggregate, number).with_key(aggregate);
-                events.push(((aggregate, number, copy), in_text(event)));
+                events.push(((aggregate, number, copy), with_text_sequence(event)));
             }
         }
     }
@@ -82,9 +82,9 @@ async fn publish(broker: &dyn Broker, subscription: &Subscription, seed: u64) ->
     });
     let count = events.len();
     let publisher = broker.publisher().await?;
-    let back = |event: Message| broker.again(subscription, event, Duration::ZERO);
+    let retry_copy = |event: Message| broker.retry_copy(subscription, event, Duration::ZERO);
     for (_, event) in events {
-        publisher.publish(back(event).ok_or("Broker::again returned None for a zero delay")?).await?;
+        publisher.publish(retry_copy(event).ok_or("Broker::again returned None for a zero delay")?).await?;
     }
     Ok(count / 3 * 2)
 }

@@ -12,41 +12,41 @@ use crate::store::context::{
 use crate::store::stage::Act;
 
 cases! { <S: InboxStore> "claim":
-    the_second_claim_is_a_duplicate,
-    each_id_gets_its_own_answer,
-    h01_keys_compare_byte_by_byte,
-    h04_consumers_are_apart,
-    any_text_is_an_id,
-    any_number_of_ids_is_one_claim,
-    h05_a_duplicate_leaves_the_transaction_alive,
-    h05_a_duplicate_waits_for_the_commit,
-    h05_a_waiting_claim_takes_over_after_a_rollback,
-    same_ids_in_parallel_end_once_each,
+    second_claim_is_a_duplicate,
+    each_id_gets_its_own_result,
+    keys_compare_byte_by_byte,
+    consumers_claim_independently,
+    ids_may_contain_special_characters,
+    one_claim_takes_thousands_of_ids,
+    duplicate_does_not_abort_the_transaction,
+    concurrent_duplicate_waits_for_the_commit,
+    waiting_claim_succeeds_after_a_rollback,
+    overlapping_concurrent_claims_apply_each_id_once,
 }
 
-async fn the_second_claim_is_a_duplicate<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn second_claim_is_a_duplicate<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.finish(&mut session, &one).await?;
     session.begin().await?;
-    let again = session.claim(&ctx.consumer, &one.refs()).await?;
-    ensure!(again == [false], "claiming a handled id returned {again:?}");
+    let repeated = session.claim(&ctx.consumer, &one.refs()).await?;
+    ensure!(repeated == [false], "claiming a handled id returned {repeated:?}");
     session.rollback().await?;
     ctx.expect_claims(&one).await
 }
 
-async fn each_id_gets_its_own_answer<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn each_id_gets_its_own_result<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["b", "d", "e"])?).await?;
     session.begin().await?;
-    let answers = session.claim(&ctx.consumer, &ids(&["a", "b", "c", "d", "e", "f"])?.refs()).await?;
-    ensure!(answers == [true, false, true, false, false, true], "the claim returned {answers:?}");
+    let results = session.claim(&ctx.consumer, &ids(&["a", "b", "c", "d", "e", "f"])?.refs()).await?;
+    ensure!(results == [true, false, true, false, false, true], "the claim returned {results:?}");
     Ok(session.rollback().await?)
 }
 
-async fn h01_keys_compare_byte_by_byte<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn keys_compare_byte_by_byte<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let pairs = [
         ["evt-4qD329Bz", "evt-4qd329bz"],
@@ -62,9 +62,9 @@ async fn h01_keys_compare_byte_by_byte<S: InboxStore>(stage: Stage<S>) -> TestRe
         let consumer = ConsumerName::new(consumer)?;
         for id in pairs.as_flattened() {
             let one = ids(&[id])?;
-            let mut session = ctx.begun().await?;
-            let ours = session.claim(&consumer, &one.refs()).await?;
-            ensure!(ours == [true], "{id:?} of {consumer} collided with another key");
+            let mut session = ctx.begin().await?;
+            let is_new = session.claim(&consumer, &one.refs()).await?;
+            ensure!(is_new == [true], "{id:?} of {consumer} collided with another key");
             session.prove(&consumer, &one.refs()).await?;
             session.commit().await?;
         }
@@ -74,15 +74,15 @@ async fn h01_keys_compare_byte_by_byte<S: InboxStore>(stage: Stage<S>) -> TestRe
     Ok(())
 }
 
-async fn h04_consumers_are_apart<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn consumers_claim_independently<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     for consumer in ["billing", "mailer"] {
         let consumer = ConsumerName::new(consumer)?;
         for expected in [true, false] {
-            let mut session = ctx.begun().await?;
-            let ours = session.claim(&consumer, &one.refs()).await?;
-            ensure!(ours == [expected], "the claim of {consumer} returned {ours:?}");
+            let mut session = ctx.begin().await?;
+            let is_new = session.claim(&consumer, &one.refs()).await?;
+            ensure!(is_new == [expected], "the claim of {consumer} returned {is_new:?}");
             let held = if expected { one.refs() } else { Vec::new() };
             session.prove(&consumer, &held).await?;
             session.commit().await?;
@@ -91,9 +91,9 @@ async fn h04_consumers_are_apart<S: InboxStore>(stage: Stage<S>) -> TestResult {
     Ok(())
 }
 
-async fn any_text_is_an_id<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn ids_may_contain_special_characters<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
-    let odd = ids(&[
+    let unusual = ids(&[
         "{",
         "}",
         "{}",
@@ -138,26 +138,26 @@ async fn any_text_is_an_id<S: InboxStore>(stage: Stage<S>) -> TestResult {
         &"a".repeat(255),
         &"\u{1}".repeat(255),
     ])?;
-    let mut session = ctx.claimed(&odd).await?;
-    ctx.finish(&mut session, &odd).await?;
-    ctx.expect_claims(&odd).await?;
+    let mut session = ctx.claimed(&unusual).await?;
+    ctx.finish(&mut session, &unusual).await?;
+    ctx.expect_claims(&unusual).await?;
     session.begin().await?;
-    let again = session.claim(&ctx.consumer, &odd.refs()).await?;
-    ensure!(again.iter().all(|ours| !ours), "some ids were claimed again: {again:?}");
+    let repeated = session.claim(&ctx.consumer, &unusual.refs()).await?;
+    ensure!(repeated.iter().all(|is_new| !is_new), "some ids were claimed again: {repeated:?}");
     Ok(session.rollback().await?)
 }
 
-async fn any_number_of_ids_is_one_claim<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn one_claim_takes_thousands_of_ids<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     let mut known = 0;
     for count in [1, 50, 100, 5000] {
         let ids = numbers(count)?;
         session.begin().await?;
-        let answers = session.claim(&ctx.consumer, &ids.refs()).await?;
-        let new = answers.iter().filter(|ours| **ours).count();
+        let results = session.claim(&ctx.consumer, &ids.refs()).await?;
+        let new = results.iter().filter(|is_new| **is_new).count();
         ensure!(
-            answers.len() == count && new == count - known,
+            results.len() == count && new == count - known,
             "{new} of {count} are new, {known} were known"
         );
         ctx.finish(&mut session, &Ids(ids.0[known..].to_vec())).await?;
@@ -167,7 +167,7 @@ async fn any_number_of_ids_is_one_claim<S: InboxStore>(stage: Stage<S>) -> TestR
 }
 
 /// Detecting a duplicate through a failing INSERT would abort a PostgreSQL transaction.
-async fn h05_a_duplicate_leaves_the_transaction_alive<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
@@ -176,13 +176,13 @@ async fn h05_a_duplicate_leaves_the_transaction_alive<S: InboxStore>(stage: Stag
     ctx.expect_effects(&["1", "2"]).await
 }
 
-async fn h05_a_duplicate_waits_for_the_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn concurrent_duplicate_waits_for_the_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let second = waiting_claim(stage, true).await?;
     ensure!(second.new == 0, "both claims of one id succeeded");
     Ok(())
 }
 
-async fn h05_a_waiting_claim_takes_over_after_a_rollback<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn waiting_claim_succeeds_after_a_rollback<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let second = waiting_claim(stage, false).await?;
     ensure!(second.new == 1, "the waiting claim failed although the first was rolled back");
     Ok(())
@@ -209,7 +209,7 @@ async fn waiting_claim<S: InboxStore>(stage: Stage<S>, commit: bool) -> Result<H
 }
 
 /// Four sessions claim overlapping sorted batches without deadlock, with one effect per id.
-async fn same_ids_in_parallel_end_once_each<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn overlapping_concurrent_claims_apply_each_id_once<S: InboxStore>(stage: Stage<S>) -> TestResult {
     const ROUNDS: usize = 25;
     const BATCH: usize = 20;
     let ctx = TestContext::open(stage).await?;

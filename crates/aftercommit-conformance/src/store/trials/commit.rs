@@ -10,12 +10,12 @@ use crate::store::fixture::Ability;
 use crate::store::stage::{Act, Lost};
 
 cases! { <S: InboxStore> "commit":
-    a_refusal_is_said_and_leaves_nothing [DeferredConstraints],
-    a_lost_request_is_unknown_and_claimed_again [LostAnswers],
-    a_lost_answer_is_unknown_and_a_duplicate [LostAnswers],
+    refused_commit_is_reported_and_stores_nothing [DeferredConstraints],
+    lost_request_is_unknown_and_the_id_can_be_claimed_again [LostAnswers],
+    lost_response_is_unknown_and_the_id_is_then_a_duplicate [LostAnswers],
 }
 
-async fn a_refusal_is_said_and_leaves_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -29,11 +29,15 @@ async fn a_refusal_is_said_and_leaves_nothing<S: InboxStore>(stage: Stage<S>) ->
     ctx.expect_usable(&mut session).await
 }
 
-async fn a_lost_request_is_unknown_and_claimed_again<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn lost_request_is_unknown_and_the_id_can_be_claimed_again<S: InboxStore>(
+    stage: Stage<S>,
+) -> TestResult {
     lost(stage, Lost::Request).await
 }
 
-async fn a_lost_answer_is_unknown_and_a_duplicate<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn lost_response_is_unknown_and_the_id_is_then_a_duplicate<S: InboxStore>(
+    stage: Stage<S>,
+) -> TestResult {
     lost(stage, Lost::Answer).await
 }
 
@@ -45,13 +49,17 @@ async fn lost<S: InboxStore>(stage: Stage<S>, lost: Lost) -> TestResult {
     let mut session = losing.claimed(&one).await?;
     losing.act(&mut session, Act::Effect("1")).await?;
     session.prove(&losing.consumer, &one.refs()).await?;
-    let answer = losing.within("the commit to return", session.commit()).await?;
-    expect_fault("the commit", answer, Fault::Unknown)?;
+    let result = losing.within("the commit to return", session.commit()).await?;
+    expect_fault("the commit", result, Fault::Unknown)?;
     session.discard();
     let mut session = ctx.store.open().await?;
-    let again = ctx.within("the repeated claim", ctx.handle(&mut session, &one)).await??;
+    let repeated = ctx.within("the repeated claim", ctx.handle(&mut session, &one)).await??;
     let expected = usize::from(lost == Lost::Request);
-    ensure!(again.new == expected, "after a lost {lost:?}, the repeated claim found {} new ids", again.new);
+    ensure!(
+        repeated.new == expected,
+        "after a lost {lost:?}, the repeated claim found {} new ids",
+        repeated.new
+    );
     ctx.expect_effects(&["1"]).await?;
     ctx.until_none_is_open().await
 }

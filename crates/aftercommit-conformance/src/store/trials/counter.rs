@@ -9,14 +9,14 @@ use crate::store::stage::Attempts;
 
 cases! { <S: InboxStore> "counter":
     failures_are_counted_with_their_times,
-    failures_survive_the_rollback_before_them,
+    failure_count_survives_rollbacks,
     counting_in_parallel_is_exact,
-    keys_of_counters_are_apart,
+    counters_are_separate_per_consumer_and_id,
     starts_are_counted,
-    starts_are_forgotten_without_the_failures,
-    a_handled_message_is_not_started,
-    what_is_forgotten_begins_anew,
-    h12_any_error_text_can_be_stored,
+    clearing_starts_keeps_failures,
+    start_of_a_handled_message_is_not_counted,
+    cleared_counters_restart_from_zero,
+    any_error_text_can_be_stored,
 }
 
 async fn failures_are_counted_with_their_times<S: InboxStore>(stage: Stage<S>) -> TestResult {
@@ -39,7 +39,7 @@ async fn failures_are_counted_with_their_times<S: InboxStore>(stage: Stage<S>) -
     Ok(())
 }
 
-async fn failures_survive_the_rollback_before_them<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn failure_count_survives_rollbacks<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -75,7 +75,7 @@ async fn counting_in_parallel_is_exact<S: InboxStore>(stage: Stage<S>) -> TestRe
     Ok(())
 }
 
-async fn keys_of_counters_are_apart<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     for consumer in ["billing", "Billing", "mailer"] {
@@ -103,7 +103,7 @@ async fn starts_are_counted<S: InboxStore>(stage: Stage<S>) -> TestResult {
     Ok(())
 }
 
-async fn starts_are_forgotten_without_the_failures<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn clearing_starts_keeps_failures<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     for text in ["started", "failed", "other"] {
@@ -120,7 +120,7 @@ async fn starts_are_forgotten_without_the_failures<S: InboxStore>(stage: Stage<S
     Ok(())
 }
 
-async fn a_handled_message_is_not_started<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
@@ -131,7 +131,7 @@ async fn a_handled_message_is_not_started<S: InboxStore>(stage: Stage<S>) -> Tes
     Ok(())
 }
 
-async fn what_is_forgotten_begins_anew<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn cleared_counters_restart_from_zero<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     for text in ["1", "2"] {
@@ -151,7 +151,7 @@ async fn what_is_forgotten_begins_anew<S: InboxStore>(stage: Stage<S>) -> TestRe
 }
 
 /// PostgreSQL rejects NUL in text, which must not prevent counting the failure.
-async fn h12_any_error_text_can_be_stored<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn any_error_text_can_be_stored<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.store.open().await?;
     let texts = ["", "a\0b", "\0", "\u{1}\u{7f}\n", "'; --", &"\u{1f980}".repeat(50_000)];

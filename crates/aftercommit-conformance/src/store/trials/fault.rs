@@ -12,11 +12,11 @@ use crate::store::fixture::Ability;
 use crate::store::stage::Act;
 
 cases! { <S: InboxStore> "fault":
-    what_is_behind_an_error_counts,
-    other_errors_are_the_handlers_own,
-    h07_texts_mislead_nobody,
-    h07_a_conflict_in_any_language_is_one [RaisedCodes],
-    an_ended_connection_is_unavailable [Kill],
+    wrapped_error_is_classified_by_its_source,
+    handler_errors_are_not_database_faults,
+    error_text_does_not_affect_classification,
+    localised_conflict_is_classified_by_its_code [RaisedCodes],
+    terminated_connection_is_classified_as_unavailable [Kill],
 }
 
 /// An application error that wraps another.
@@ -39,7 +39,7 @@ fn classify<S: InboxStore>(store: &S, error: BoxError) -> Option<Fault> {
     store.classify(&Wrapper(Box::new(Wrapper(error))))
 }
 
-async fn what_is_behind_an_error_counts<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn wrapped_error_is_classified_by_its_source<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 1).await?;
     let _held = ctx.store.open().await?;
     let Err(error) = ctx.store.open().await else {
@@ -50,7 +50,7 @@ async fn what_is_behind_an_error_counts<S: InboxStore>(stage: Stage<S>) -> TestR
     Ok(())
 }
 
-async fn other_errors_are_the_handlers_own<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn handler_errors_are_not_database_faults<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let foreign = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
     let found = classify(&ctx.store, Box::new(foreign));
@@ -64,7 +64,7 @@ async fn other_errors_are_the_handlers_own<S: InboxStore>(stage: Stage<S>) -> Te
     Ok(session.rollback().await?)
 }
 
-async fn h07_texts_mislead_nobody<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn error_text_does_not_affect_classification<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::Misleading).await else {
@@ -75,7 +75,7 @@ async fn h07_texts_mislead_nobody<S: InboxStore>(stage: Stage<S>) -> TestResult 
     Ok(())
 }
 
-async fn h07_a_conflict_in_any_language_is_one<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn localised_conflict_is_classified_by_its_code<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::ForeignConflict).await else {
@@ -87,7 +87,7 @@ async fn h07_a_conflict_in_any_language_is_one<S: InboxStore>(stage: Stage<S>) -
     ctx.expect_usable(&mut session).await
 }
 
-async fn an_ended_connection_is_unavailable<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn terminated_connection_is_classified_as_unavailable<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;

@@ -10,24 +10,24 @@ use crate::store::fixture::Ability;
 use crate::store::stage::Act;
 
 cases! { <S: InboxStore> "proof":
-    what_is_held_is_proved,
-    no_claims_are_proved_too,
-    a_swallowed_error_is_found [FailedTransactions],
-    a_swallowed_error_is_found_at_the_savepoint [FailedTransactions],
-    a_handlers_rollback_is_found [EndByHandler],
-    a_handlers_commit_is_found [EndByHandler],
-    a_handlers_commit_and_begin_is_found [EndByHandler],
-    a_statement_that_ends_the_transaction_is_found [EndInStatement],
-    nothing_passes_but_the_stores_commit [GuardedCommit],
-    a_deleted_claim_is_found,
-    what_was_not_claimed_is_not_proved,
-    what_was_handled_earlier_is_not_proved,
-    a_forgotten_claim_is_found,
-    a_commit_needs_the_proof,
-    an_unsafe_transaction_is_found [UnsafeTransactions],
+    intact_transaction_passes,
+    transaction_without_claims_is_checked,
+    swallowed_error_is_detected_before_commit [FailedTransactions],
+    swallowed_error_is_detected_at_the_savepoint [FailedTransactions],
+    handler_rollback_is_detected [EndByHandler],
+    handler_commit_is_detected [EndByHandler],
+    handler_commit_and_begin_is_detected [EndByHandler],
+    statement_that_ends_the_transaction_is_detected [EndInStatement],
+    only_the_store_can_commit [GuardedCommit],
+    deleted_claim_is_detected,
+    unclaimed_id_fails_the_proof,
+    previously_handled_id_fails_the_proof,
+    claim_of_an_unhandled_id_is_detected,
+    commit_requires_a_current_proof,
+    non_durable_transaction_is_detected [UnsafeTransactions],
 }
 
-async fn what_is_held_is_proved<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn intact_transaction_passes<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let ids = numbers(100)?;
     let mut session = ctx.claimed(&ids).await?;
@@ -37,13 +37,13 @@ async fn what_is_held_is_proved<S: InboxStore>(stage: Stage<S>) -> TestResult {
     ctx.expect_claims(&ids).await
 }
 
-async fn no_claims_are_proved_too<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn transaction_without_claims_is_checked<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let (one, none) = (ids(&["1"])?, Ids(Vec::new()));
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &one).await?;
-    let again = ctx.handle(&mut session, &one).await?;
-    ensure!(again.new == 0, "a handled id was claimed again");
+    let repeated = ctx.handle(&mut session, &one).await?;
+    ensure!(repeated.new == 0, "a handled id was claimed again");
     session.begin().await?;
     ctx.finish(&mut session, &none).await?;
     session.begin().await?;
@@ -59,7 +59,7 @@ async fn no_claims_are_proved_too<S: InboxStore>(stage: Stage<S>) -> TestResult 
 }
 
 /// PostgreSQL answers COMMIT of an aborted transaction with ROLLBACK, which drivers report as success.
-async fn a_swallowed_error_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn swallowed_error_is_detected_before_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -71,7 +71,7 @@ async fn a_swallowed_error_is_found<S: InboxStore>(stage: Stage<S>) -> TestResul
     ctx.expect_usable(&mut session).await
 }
 
-async fn a_swallowed_error_is_found_at_the_savepoint<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     session.savepoint().await?;
@@ -89,19 +89,19 @@ async fn a_swallowed_error_is_found_at_the_savepoint<S: InboxStore>(stage: Stage
     ctx.expect_claims(&kept).await
 }
 
-async fn a_handlers_rollback_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn handler_rollback_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
     ended_by(stage, Act::Rollback).await
 }
 
-async fn a_handlers_commit_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn handler_commit_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
     ended_by(stage, Act::Commit).await
 }
 
-async fn a_handlers_commit_and_begin_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn handler_commit_and_begin_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
     ended_by(stage, Act::CommitAndBegin).await
 }
 
-async fn a_statement_that_ends_the_transaction_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn statement_that_ends_the_transaction_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
     ended_by(stage, Act::EndInStatement).await
 }
 
@@ -120,7 +120,7 @@ async fn ended_by<S: InboxStore>(stage: Stage<S>, end: Act<'_>) -> TestResult {
 }
 
 /// Writes that a handler makes after ending the transaction are discarded too.
-async fn nothing_passes_but_the_stores_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn only_the_store_can_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     for end in [Act::Rollback, Act::Commit, Act::CommitAndBegin, Act::EndInStatement] {
@@ -141,7 +141,7 @@ async fn nothing_passes_but_the_stores_commit<S: InboxStore>(stage: Stage<S>) ->
     Ok(())
 }
 
-async fn a_deleted_claim_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn deleted_claim_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let three = ids(&["1", "2", "3"])?;
     let mut session = ctx.claimed(&three).await?;
@@ -151,7 +151,7 @@ async fn a_deleted_claim_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult 
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn what_was_not_claimed_is_not_proved<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn unclaimed_id_fails_the_proof<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let proof = session.prove(&ctx.consumer, &ids(&["1", "2"])?.refs()).await;
@@ -160,7 +160,7 @@ async fn what_was_not_claimed_is_not_proved<S: InboxStore>(stage: Stage<S>) -> T
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn what_was_handled_earlier_is_not_proved<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn previously_handled_id_fails_the_proof<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
@@ -174,7 +174,7 @@ async fn what_was_handled_earlier_is_not_proved<S: InboxStore>(stage: Stage<S>) 
 }
 
 /// Committing a claim for an unhandled message would lose the message.
-async fn a_forgotten_claim_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     let proof = session.prove(&ctx.consumer, &ids(&["1"])?.refs()).await;
@@ -183,7 +183,7 @@ async fn a_forgotten_claim_is_found<S: InboxStore>(stage: Stage<S>) -> TestResul
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn a_commit_needs_the_proof<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn commit_requires_a_current_proof<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -199,7 +199,7 @@ async fn a_commit_needs_the_proof<S: InboxStore>(stage: Stage<S>) -> TestResult 
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn an_unsafe_transaction_is_found<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn non_durable_transaction_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;

@@ -8,21 +8,21 @@ use crate::store::context::{Case, Ids, Stage, TestContext, TestResult, ensure, e
 use crate::store::stage::Act;
 
 cases! { <S: InboxStore> "session":
-    dropped_at_any_step_it_leaves_nothing,
-    h06_dropped_futures_leave_nothing,
-    an_empty_pool_is_unavailable,
-    discarded_sessions_make_room,
-    it_may_end_outside_a_runtime,
-    some_connections_are_left_for_others,
+    session_dropped_at_any_step_rolls_back,
+    cancelled_transactions_leave_no_partial_state,
+    exhausted_pool_is_reported_as_unavailable,
+    discarded_sessions_free_their_pool_slots,
+    session_can_be_dropped_outside_a_runtime,
+    session_limit_leaves_spare_connections,
     calls_out_of_order_are_refused,
 }
 
-async fn dropped_at_any_step_it_leaves_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn session_dropped_at_any_step_rolls_back<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 2).await?;
     let one = ids(&["1"])?;
     for step in 0..8 {
         let mut session = ctx.store.open().await?;
-        walk(&ctx, &mut session, &one, step).await?;
+        run_steps(&ctx, &mut session, &one, step).await?;
         drop(session);
         ctx.until_none_is_open().await?;
         ctx.expect_effects(&[]).await?;
@@ -33,7 +33,7 @@ async fn dropped_at_any_step_it_leaves_nothing<S: InboxStore>(stage: Stage<S>) -
 }
 
 /// Runs the first `steps` calls of a transaction, without committing.
-async fn walk<S: InboxStore>(
+async fn run_steps<S: InboxStore>(
     ctx: &TestContext<S>,
     session: &mut S::Session,
     ids: &Ids,
@@ -54,9 +54,9 @@ async fn walk<S: InboxStore>(
 }
 
 /// Cancels transactions at every stage, then does normal work on the same small pool.
-async fn h06_dropped_futures_leave_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 2).await?;
-    let whole = {
+    let duration = {
         let start = std::time::Instant::now();
         let mut session = ctx.store.open().await?;
         ctx.handle(&mut session, &ids(&["measured"])?).await?;
@@ -72,7 +72,7 @@ async fn h06_dropped_futures_leave_nothing<S: InboxStore>(stage: Stage<S>) -> Te
             Ok::<_, BoxError>(())
         };
         // Timeouts range from zero to 1.5 times a whole transaction.
-        match tokio::time::timeout(whole.mul_f64(1.5) * round / ROUNDS, work).await {
+        match tokio::time::timeout(duration.mul_f64(1.5) * round / ROUNDS, work).await {
             Ok(done) => done?,
             Err(_) => tokio::task::yield_now().await,
         }
@@ -93,7 +93,7 @@ async fn h06_dropped_futures_leave_nothing<S: InboxStore>(stage: Stage<S>) -> Te
     ctx.until_none_is_open().await
 }
 
-async fn an_empty_pool_is_unavailable<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn exhausted_pool_is_reported_as_unavailable<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 1).await?;
     let held = ctx.store.open().await?;
     expect_fault("opening a second session on a pool of one", ctx.store.open().await, Fault::Unavailable)?;
@@ -102,29 +102,28 @@ async fn an_empty_pool_is_unavailable<S: InboxStore>(stage: Stage<S>) -> TestRes
     ctx.expect_usable(&mut session).await
 }
 
-async fn discarded_sessions_make_room<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn discarded_sessions_free_their_pool_slots<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 2).await?;
     let one = ids(&["1"])?;
     for step in 0..16 {
         let mut session = ctx.within("a connection", ctx.store.open()).await??;
-        walk(&ctx, &mut session, &one, step % 8).await?;
+        run_steps(&ctx, &mut session, &one, step % 8).await?;
         session.discard();
     }
     ctx.until_none_is_open().await?;
     ctx.expect_effects(&[]).await
 }
 
-async fn it_may_end_outside_a_runtime<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn session_can_be_dropped_outside_a_runtime<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
-    let at_rest = ctx.store.open().await?;
+    let idle = ctx.store.open().await?;
     let open = ctx.claimed(&ids(&["1"])?).await?;
-    let ended =
-        tokio::task::spawn_blocking(|| std::thread::spawn(move || drop((at_rest, open))).join().is_ok());
+    let ended = tokio::task::spawn_blocking(|| std::thread::spawn(move || drop((idle, open))).join().is_ok());
     ensure!(ended.await?, "a session that was dropped outside a runtime panicked");
     ctx.until_none_is_open().await
 }
 
-async fn some_connections_are_left_for_others<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn session_limit_leaves_spare_connections<S: InboxStore>(stage: Stage<S>) -> TestResult {
     for connections in [1, 2, 3, 10] {
         let store = stage.store(connections).await?;
         let max = usize::try_from(connections)?.saturating_sub(2).max(1);

@@ -7,15 +7,15 @@ use crate::case::cases;
 use crate::store::context::{Case, Stage, TestContext, TestResult, ensure, expect_fault, ids};
 
 cases! { <S: InboxStore> "setup":
-    a_migrated_store_passes_its_check,
+    migrated_store_passes_its_check,
     missing_tables_are_refused,
-    many_may_migrate_at_once,
-    migrating_again_keeps_what_is_there,
+    concurrent_migrations_succeed,
+    repeated_migration_keeps_inbox_records,
     newer_tables_are_refused,
-    a_commit_that_can_vanish_is_refused,
+    non_durable_settings_are_refused,
 }
 
-async fn a_migrated_store_passes_its_check<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn migrated_store_passes_its_check<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     Ok(ctx.store.check().await?)
 }
@@ -25,7 +25,7 @@ async fn missing_tables_are_refused<S: InboxStore>(stage: Stage<S>) -> TestResul
     expect_fault("the check without tables", store.check().await, Fault::Schema)
 }
 
-async fn many_may_migrate_at_once<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn concurrent_migrations_succeed<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let one = async || {
         let store = stage.store(1).await?;
         stage.migrate(&store).await?;
@@ -38,7 +38,7 @@ async fn many_may_migrate_at_once<S: InboxStore>(stage: Stage<S>) -> TestResult 
     ctx.expect_usable(&mut session).await
 }
 
-async fn migrating_again_keeps_what_is_there<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn repeated_migration_keeps_inbox_records<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
@@ -56,7 +56,7 @@ async fn newer_tables_are_refused<S: InboxStore>(stage: Stage<S>) -> TestResult 
     Ok(())
 }
 
-async fn a_commit_that_can_vanish_is_refused<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn non_durable_settings_are_refused<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let unsafe_stores = ctx.stage.unsafe_stores().await?;
     ensure!(!unsafe_stores.is_empty(), "StoreStage::unsafe_stores returned no store");

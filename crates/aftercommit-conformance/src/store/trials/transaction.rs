@@ -7,17 +7,17 @@ use crate::store::context::{Case, Stage, TestContext, TestResult, ensure, expect
 use crate::store::stage::Act;
 
 cases! { <S: InboxStore> "transaction":
-    a_commit_keeps_claim_and_effect,
-    a_rollback_leaves_nothing,
-    what_was_released_stays,
-    what_was_rolled_back_goes_alone,
+    commit_keeps_claim_and_effect,
+    rollback_discards_claim_and_effect,
+    released_savepoints_keep_their_effects,
+    rollback_to_a_savepoint_discards_only_its_effects,
     nested_transactions_are_savepoints,
-    an_unclaimed_id_can_be_claimed_again,
-    only_own_claims_can_be_given_up,
+    unclaimed_id_can_be_claimed_again,
+    unclaiming_a_previously_handled_id_fails,
     one_session_serves_many_transactions,
 }
 
-async fn a_commit_keeps_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn commit_keeps_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -28,7 +28,7 @@ async fn a_commit_keeps_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> Test
     ctx.expect_claims(&one).await
 }
 
-async fn a_rollback_leaves_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn rollback_discards_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -37,12 +37,12 @@ async fn a_rollback_leaves_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult
     session.rollback().await?;
     ctx.expect_effects(&[]).await?;
     ctx.expect_claims(&ids::<&str>(&[])?).await?;
-    let again = ctx.handle(&mut session, &one).await?;
-    ensure!(again.new == 1, "a claim survived its rollback");
+    let repeated = ctx.handle(&mut session, &one).await?;
+    ensure!(repeated.new == 1, "a claim survived its rollback");
     Ok(())
 }
 
-async fn what_was_released_stays<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn released_savepoints_keep_their_effects<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let two = ids(&["1", "2"])?;
     let mut session = ctx.claimed(&two).await?;
@@ -56,7 +56,7 @@ async fn what_was_released_stays<S: InboxStore>(stage: Stage<S>) -> TestResult {
 }
 
 /// Models the second pass over a batch: each handler runs in a savepoint, and failed messages are unclaimed.
-async fn what_was_rolled_back_goes_alone<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let all = ids(&["1", "2", "3", "4", "5"])?;
     let mut session = ctx.claimed(&all).await?;
@@ -98,7 +98,7 @@ async fn nested_transactions_are_savepoints<S: InboxStore>(stage: Stage<S>) -> T
     ctx.expect_effects(&["nested"]).await
 }
 
-async fn an_unclaimed_id_can_be_claimed_again<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let (both, kept) = (ids(&["1", "2"])?, ids(&["1"])?);
     let mut session = ctx.claimed(&both).await?;
@@ -106,13 +106,13 @@ async fn an_unclaimed_id_can_be_claimed_again<S: InboxStore>(stage: Stage<S>) ->
     ctx.finish(&mut session, &kept).await?;
     ctx.expect_claims(&kept).await?;
     session.begin().await?;
-    let answers = session.claim(&ctx.consumer, &both.refs()).await?;
-    ensure!(answers == [false, true], "the claim returned {answers:?}");
+    let results = session.claim(&ctx.consumer, &both.refs()).await?;
+    ensure!(results == [false, true], "the claim returned {results:?}");
     Ok(session.rollback().await?)
 }
 
 /// Unclaiming an id that was handled earlier would delete its record.
-async fn only_own_claims_can_be_given_up<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::open(stage).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;

@@ -7,7 +7,7 @@ use super::claim::Lease;
 use crate::client::clock;
 use crate::client::write::Write;
 
-/// Deletes a message. Returns whether the lease was still ours.
+/// Deletes a message. Returns whether the lease was still held.
 pub(crate) struct Ack(pub(crate) Lease);
 
 pub(super) const ACK: &str = "DELETE FROM aftercommit_queue_messages WHERE position = ?1 AND token = ?2";
@@ -24,37 +24,37 @@ impl Write for Ack {
     }
 }
 
-/// Releases a message for redelivery, optionally after a delay. Returns whether the lease was still ours.
-pub(crate) struct GiveBack {
+/// Releases a message for redelivery, optionally after a delay. Returns whether the lease was still held.
+pub(crate) struct Release {
     pub(crate) lease: Lease,
     /// Milliseconds.
     pub(crate) after: Option<i64>,
 }
 
-pub(super) const GIVE_BACK: &str = "UPDATE aftercommit_queue_messages SET visible_at = ?3, hidden_for = ?4, token = NULL \
+pub(super) const RELEASE: &str = "UPDATE aftercommit_queue_messages SET visible_at = ?3, hidden_for = ?4, token = NULL \
     WHERE position = ?1 AND token = ?2";
 
 #[async_trait]
-impl Write for GiveBack {
+impl Write for Release {
     type Answer = bool;
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
         let due = self.after.map_or(0, |after| clock::now().saturating_add(after));
-        give_back(conn, &self.lease, due, self.after.unwrap_or_default()).await
+        release(conn, &self.lease, due, self.after.unwrap_or_default()).await
     }
 
-    fn makes_visible(ours: &bool) -> bool {
-        *ours
+    fn makes_visible(is_held: &bool) -> bool {
+        *is_held
     }
 }
 
-async fn give_back(
+async fn release(
     conn: &mut SqliteConnection,
     lease: &Lease,
     due: i64,
     hidden_for: i64,
 ) -> Result<bool, sqlx::Error> {
-    let done = sqlx::query(GIVE_BACK)
+    let done = sqlx::query(RELEASE)
         .bind(lease.position)
         .bind(&lease.token[..])
         .bind(due)
@@ -65,16 +65,16 @@ async fn give_back(
 }
 
 /// Releases all unsettled messages of a source.
-pub(crate) struct Release(pub(crate) Vec<Lease>);
+pub(crate) struct ReleaseAll(pub(crate) Vec<Lease>);
 
 #[async_trait]
-impl Write for Release {
+impl Write for ReleaseAll {
     type Answer = ();
 
     async fn run(&self, conn: &mut SqliteConnection) -> Result<(), sqlx::Error> {
         for lease in &self.0 {
             // A lost lease needs no release: its message is ready or claimed by another source.
-            give_back(conn, lease, 0, 0).await?;
+            release(conn, lease, 0, 0).await?;
         }
         Ok(())
     }

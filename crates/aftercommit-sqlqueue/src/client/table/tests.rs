@@ -11,7 +11,7 @@ async fn tables() -> sqlx::sqlite::SqliteConnection {
 
 /// No frequent statement scans or sorts the backlog.
 #[tokio::test]
-async fn every_statement_that_repeats_uses_an_index() {
+async fn frequent_statements_use_an_index() {
     let mut conn = tables().await;
     let statements = [
         inspect::STATUS,
@@ -21,7 +21,7 @@ async fn every_statement_that_repeats_uses_an_index() {
         claim::CLAIM,
         claim::RENEW,
         settle::ACK,
-        settle::GIVE_BACK,
+        settle::RELEASE,
     ];
     for sql in statements {
         let plan = format!("EXPLAIN QUERY PLAN {sql}");

@@ -21,7 +21,7 @@ async fn waited(backoff: &mut PollBackoff, longest: Duration) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pauses_double_up_to_the_longest_and_begin_anew() {
+async fn backoff_doubles_up_to_the_maximum_and_resets() {
     let (_changes, mut backoff) = backoff();
     let longest = Duration::from_millis(250);
     let mut found = Vec::new();
@@ -34,7 +34,7 @@ async fn pauses_double_up_to_the_longest_and_begin_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_ends_a_pause_at_once() {
+async fn change_ends_the_backoff_immediately() {
     let (changes, mut backoff) = backoff();
     backoff.next = HOUR;
     let start = Instant::now();
@@ -48,7 +48,7 @@ async fn a_change_ends_a_pause_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_between_the_look_and_the_wait_is_not_missed() {
+async fn change_between_poll_and_wait_is_not_missed() {
     let (changes, mut backoff) = backoff();
     backoff.next = HOUR;
     let start = Instant::now();
@@ -64,12 +64,12 @@ async fn take(source: &mut Box<dyn Source>) -> aftercommit_core::Delivery {
 
 /// Covers each operation that can make a message visible.
 #[tokio::test]
-async fn every_deed_that_shows_a_message_is_a_change() {
+async fn operations_that_make_a_message_visible_signal_a_change() {
     let folder = tempfile::tempdir().unwrap();
     let queue = SqlQueue::connect(Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
     let mut changes = queue.file().changes();
     let mut changed = |what: &str| {
-        assert!(changes.has_changed().unwrap(), "{what} was no change");
+        assert!(changes.has_changed().unwrap(), "{what} signalled no change");
         changes.mark_unchanged();
     };
     let subscription = Subscription::new("billing", "orders").unwrap();
@@ -79,9 +79,9 @@ async fn every_deed_that_shows_a_message_is_a_change() {
     queue.publisher().await.unwrap().publish(Outgoing::new(to, Message::new("x"))).await.unwrap();
     changed("a publish");
     let mut source = queue.source(&subscription).await.unwrap();
-    take(&mut source).await.give_back(Redelivery::Now).await.unwrap();
-    changed("a give-back");
-    let _out = take(&mut source).await;
+    take(&mut source).await.release(Redelivery::Now).await.unwrap();
+    changed("a release");
+    let _unsettled = take(&mut source).await;
     source.close().await.unwrap();
     changed("a close");
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use aftercommit_core::{Message, Redelivered};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, World, ack, body};
+use crate::support::{Fixture, TIMEOUT, ack, body};
 
 /// Polls a future this many times and drops it. Returns whether it completed.
-async fn polled<T>(times: usize, future: impl Future<Output = T>) -> Option<T> {
+async fn poll_at_most<T>(times: usize, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let mut count = 0;
     let done = poll_fn(|context| {
@@ -30,16 +30,16 @@ async fn polled<T>(times: usize, future: impl Future<Output = T>) -> Option<T> {
 }
 
 #[tokio::test]
-async fn recv_loses_nothing_and_keeps_the_order() {
+async fn cancelled_recv_loses_nothing_and_keeps_the_order() {
     const MESSAGES: usize = 60;
-    let world = World::with(|config| config.with_visibility(Duration::from_secs(3600)).unwrap()).await;
+    let fixture = Fixture::with(|config| config.with_visibility(Duration::from_secs(3600)).unwrap()).await;
     for number in 0..MESSAGES {
-        world.publish(Message::new(number.to_string())).await.unwrap();
+        fixture.publish(Message::new(number.to_string())).await.unwrap();
     }
-    let mut source = world.source().await;
+    let mut source = fixture.source().await;
     let (mut taken, mut cancelled) = (0, 0);
     for times in (1..=4).cycle() {
-        let Some(batch) = polled(times, source.recv(1)).await else {
+        let Some(batch) = poll_at_most(times, source.recv(1)).await else {
             cancelled += 1;
             continue;
         };
@@ -54,15 +54,15 @@ async fn recv_loses_nothing_and_keeps_the_order() {
         }
     }
     assert!(cancelled > 5, "only {cancelled} calls were cancelled");
-    assert_eq!(world.total().await, 0);
+    assert_eq!(fixture.total().await, 0);
 }
 
 #[tokio::test]
-async fn publishes_are_there_once_or_not_at_all_and_harm_no_other() {
-    let world = World::new().await;
+async fn cancelled_publish_is_stored_at_most_once_and_affects_no_other() {
+    let fixture = Fixture::new().await;
     let (mut confirmed, mut cancelled) = (Vec::new(), 0);
     for number in 0..200 {
-        match polled(1 + number % 4, world.publish(Message::new(number.to_string()))).await {
+        match poll_at_most(1 + number % 4, fixture.publish(Message::new(number.to_string()))).await {
             Some(result) => {
                 result.unwrap();
                 confirmed.push(number.to_string());
@@ -71,9 +71,9 @@ async fn publishes_are_there_once_or_not_at_all_and_harm_no_other() {
         }
     }
     assert!(cancelled > 5 && confirmed.len() > 5, "{cancelled} cancelled, {} confirmed", confirmed.len());
-    let mut source = world.source().await;
+    let mut source = fixture.source().await;
     let mut stored = HashSet::new();
-    while world.total().await > 0 {
+    while fixture.total().await > 0 {
         for delivery in source.recv(50).await.unwrap() {
             let text = String::from_utf8(body(&delivery).to_vec()).unwrap();
             assert!(stored.insert(text.clone()), "{text} was stored twice");
@@ -85,22 +85,22 @@ async fn publishes_are_there_once_or_not_at_all_and_harm_no_other() {
 
 /// A cancelled settlement either takes effect or leads to a redelivery. Other messages are unaffected.
 #[tokio::test]
-async fn settlements_take_effect_or_not_and_touch_no_neighbour() {
-    let world = World::new().await;
+async fn cancelled_ack_is_applied_or_redelivered() {
+    let fixture = Fixture::new().await;
     for number in 0..100 {
-        world.publish(Message::new(number.to_string())).await.unwrap();
+        fixture.publish(Message::new(number.to_string())).await.unwrap();
     }
-    let mut source = world.source().await;
+    let mut source = fixture.source().await;
     let mut times = (1..=4).cycle();
     let mut settled = HashSet::new();
-    while world.total().await > 0 {
-        let Ok(batch) = timeout(PATIENCE, source.recv(10)).await else {
-            panic!("{} messages remain but none is delivered", world.total().await);
+    while fixture.total().await > 0 {
+        let Ok(batch) = timeout(TIMEOUT, source.recv(10)).await else {
+            panic!("{} messages remain but none is delivered", fixture.total().await);
         };
         for delivery in batch.unwrap() {
             let text = String::from_utf8(body(&delivery).to_vec()).unwrap();
             assert!(!settled.contains(&text), "{text} was redelivered after a confirmed ack");
-            if let Some(result) = polled(times.next().unwrap(), ack(delivery)).await {
+            if let Some(result) = poll_at_most(times.next().unwrap(), ack(delivery)).await {
                 result.unwrap();
                 settled.insert(text);
             }

@@ -1,28 +1,28 @@
-//! Republishing a failed message with `Broker::again`.
+//! Republishing a failed message with `Broker::retry_copy`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Message, RetryPolicy, Source, Subscription};
 
-use super::message::{every_type, same};
-use super::settle::due;
+use super::message::{every_type, expect_equal};
+use super::settle::receive_when_due;
 use crate::broker::context::{Case, TestContext, TestResult, ack, ensure};
 use crate::broker::fixture::Ability;
 use crate::broker::stage::Stage;
 use crate::case::cases;
+use crate::trial::skip;
 
-cases! { "again":
-    at_once_it_comes_to_its_consumer_alone [Copies],
-    through_a_tier_it_comes_in_time_to_its_consumer_alone [Copies],
+cases! { "retry_copy":
+    immediate_copy_reaches_only_its_consumer [Copies],
+    delayed_copy_reaches_only_its_consumer_after_the_delay [Copies],
 }
 
-async fn at_once_it_comes_to_its_consumer_alone(stage: Arc<dyn Stage>) -> TestResult {
+async fn immediate_copy_reaches_only_its_consumer(stage: Arc<dyn Stage>) -> TestResult {
     expect_redelivery(stage, Duration::ZERO).await
 }
 
-/// A broker that delays redeliveries natively has no retry tier.
-async fn through_a_tier_it_comes_in_time_to_its_consumer_alone(stage: Arc<dyn Stage>) -> TestResult {
+async fn delayed_copy_reaches_only_its_consumer_after_the_delay(stage: Arc<dyn Stage>) -> TestResult {
     let delay = stage.delay();
     expect_redelivery(stage, delay).await
 }
@@ -31,26 +31,26 @@ async fn expect_redelivery(stage: Arc<dyn Stage>, after: Duration) -> TestResult
     let ctx = TestContext::open(stage).await?;
     let policy = RetryPolicy::new([ctx.stage.delay()])?.with_max_local_delay(Duration::ZERO);
     let (own, mut source) = open(&ctx, "first", &policy).await?;
-    let (_, mut others) = open(&ctx, "second", &policy).await?;
+    let (_, mut other_source) = open(&ctx, "second", &policy).await?;
     let mut message =
         Message::new(&b"\x00\xff"[..]).with_id("evt-1").with_type("order.created").with_key("k");
     message.headers = every_type();
-    let Some(sent) = ctx.broker.again(&own, message.clone(), after) else {
+    let Some(sent) = ctx.broker.retry_copy(&own, message.clone(), after) else {
         ensure!(!after.is_zero(), "Broker::again returned None for a zero delay, which replay requires");
-        return Ok(());
+        return Err(skip("retry tiers", "the broker delays redeliveries natively"));
     };
     let start = ctx.stage.now();
     ctx.within("a publish result", ctx.publisher.publish(sent)).await??;
     let delivery = match after.is_zero() {
         true => ctx.take_one(&mut source).await?,
-        false => due(&ctx, &mut source, after).await?,
+        false => receive_when_due(&ctx, &mut source, after).await?,
     };
     let waited = ctx.stage.now().saturating_sub(start);
     ensure!(waited >= after, "redelivered after {waited:?}, before the delay of {after:?}");
-    same(&ctx.stage.expected(&message), &delivery.message)?;
+    expect_equal(&ctx.stage.expected(&message), &delivery.message)?;
     ack(delivery).await?;
     ctx.expect_no_delivery(&mut source).await?;
-    ctx.expect_no_delivery(&mut others).await
+    ctx.expect_no_delivery(&mut other_source).await
 }
 
 async fn open(

@@ -18,22 +18,22 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::roles::ROLE;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 pub(crate) const VISIBILITY: Duration = Duration::from_secs(1);
 /// How long a write waits for those of the other processes.
-pub(crate) const BUSY: Duration = Duration::from_secs(60);
+pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Thousands of publishes begin at once here, and the last of them waits for all the others.
 pub(crate) fn config(file: &Path) -> Config {
     let config = Config::at(file).unwrap().with_visibility(VISIBILITY).unwrap();
-    config.with_busy_timeout(BUSY).unwrap().with_publish_deadline(PATIENCE).unwrap()
+    config.with_busy_timeout(BUSY_TIMEOUT).unwrap().with_publish_deadline(TIMEOUT).unwrap()
 }
 
 pub(crate) fn subscription() -> Subscription {
     Subscription::new("billing", "orders").unwrap()
 }
 
-pub(crate) struct World {
+pub(crate) struct Fixture {
     folder: TempDir,
     pub(crate) queue: SqlQueue,
     inbox_conn: tokio::sync::Mutex<SqliteConnection>,
@@ -47,14 +47,14 @@ const TABLES: &str = "CREATE TABLE effects (id TEXT NOT NULL); CREATE TABLE spen
     CREATE TRIGGER another AFTER UPDATE ON inbox_attempts WHEN new.failures > old.failures
         BEGIN INSERT INTO spent VALUES (new.message_id); END";
 
-impl World {
+impl Fixture {
     pub(crate) async fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let queue = SqlQueue::connect(config(&folder.path().join("queue.db"))).await.unwrap();
         queue.declare(&subscription()).await.unwrap();
         let inbox = folder.path().join("inbox.db");
         SqliteInbox::open(&inbox, SqliteInboxOptions::default()).await.unwrap().migrate().await.unwrap();
-        let inbox_conn = SqliteConnectOptions::new().filename(&inbox).busy_timeout(BUSY);
+        let inbox_conn = SqliteConnectOptions::new().filename(&inbox).busy_timeout(BUSY_TIMEOUT);
         let mut inbox_conn = inbox_conn.connect().await.unwrap();
         sqlx::raw_sql(TABLES).execute(&mut inbox_conn).await.unwrap();
         Self { folder, queue, inbox_conn: tokio::sync::Mutex::new(inbox_conn) }
@@ -89,8 +89,8 @@ impl World {
         self.number("SELECT count(*) FROM effects").await
     }
 
-    pub(crate) async fn until_effects(&self, least: i64) {
-        until(&format!("there are {least} effects"), async || self.effects().await >= least).await;
+    pub(crate) async fn until_effects(&self, minimum: i64) {
+        until(&format!("there are {minimum} effects"), async || self.effects().await >= minimum).await;
     }
 
     pub(crate) async fn until_empty(&self) {
@@ -117,10 +117,10 @@ impl World {
 
     /// Stops a process outside a write to the queue: one that is frozen inside holds the lock until it is continued.
     pub(crate) async fn freeze(&self, process: &Process) {
-        let impatient = SqliteConnectOptions::new().filename(self.file()).busy_timeout(Duration::ZERO);
+        let no_wait = SqliteConnectOptions::new().filename(self.file()).busy_timeout(Duration::ZERO);
         until("the process is stopped outside a write", async || {
             process.suspend();
-            let mut conn = impatient.connect().await.unwrap();
+            let mut conn = no_wait.connect().await.unwrap();
             let free = sqlx::raw_sql("BEGIN IMMEDIATE; ROLLBACK").execute(&mut conn).await.is_ok();
             conn.close().await.unwrap();
             if !free {
@@ -155,16 +155,16 @@ impl Process {
     }
 
     /// Waits until it prints this line.
-    pub(crate) async fn expect_line(&mut self, wanted: &str) {
+    pub(crate) async fn expect_line(&mut self, expected: &str) {
         let reading = async {
             while let Some(line) = self.output.next_line().await.unwrap() {
-                if line == wanted {
+                if line == expected {
                     return;
                 }
             }
-            panic!("exited without printing {wanted:?}");
+            panic!("exited without printing {expected:?}");
         };
-        timeout(PATIENCE, reading).await.unwrap_or_else(|_| panic!("timed out waiting for {wanted:?}"));
+        timeout(TIMEOUT, reading).await.unwrap_or_else(|_| panic!("timed out waiting for {expected:?}"));
     }
 
     /// Requests a number and waits for the line that carries it.
@@ -178,7 +178,7 @@ impl Process {
             }
             panic!("exited without printing the number of {what}");
         };
-        timeout(PATIENCE, reading).await.unwrap_or_else(|_| panic!("timed out reading the {what} count"))
+        timeout(TIMEOUT, reading).await.unwrap_or_else(|_| panic!("timed out reading the {what} count"))
     }
 
     /// Resumes it where it waits for input.
@@ -202,7 +202,7 @@ impl Process {
     }
 
     pub(crate) async fn line(&mut self) -> String {
-        let line = timeout(PATIENCE, self.output.next_line()).await.expect("timed out waiting for a line");
+        let line = timeout(TIMEOUT, self.output.next_line()).await.expect("timed out waiting for a line");
         line.unwrap().expect("the process exited")
     }
 
@@ -222,9 +222,9 @@ impl Process {
 }
 
 pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !condition().await {
-        assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
+        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} waiting until {what}");
         sleep(Duration::from_millis(20)).await;
     }
 }

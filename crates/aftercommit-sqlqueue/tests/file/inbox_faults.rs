@@ -19,7 +19,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const MESSAGES: usize = 20;
 
 /// Effects have no unique key, which would hide a broken inbox. Triggers preserve attempts, which are deleted on
@@ -52,22 +52,22 @@ impl Handler<SqliteInbox> for EffectHandler {
     }
 }
 
-struct World {
+struct Fixture {
     folder: TempDir,
     queue: Arc<SqlQueue>,
     subscription: Subscription,
 }
 
-impl World {
+impl Fixture {
     async fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let queue = SqlQueue::connect(Config::at(folder.path().join("queue.db")).unwrap()).await.unwrap();
         let subscription = Subscription::new("billing", "orders").unwrap();
         queue.declare(&subscription).await.unwrap();
-        let world = Self { folder, queue: Arc::new(queue), subscription };
-        world.store(1 << 30).migrate().await.unwrap();
-        world.run(TABLES).await;
-        world
+        let fixture = Self { folder, queue: Arc::new(queue), subscription };
+        fixture.store(1 << 30).migrate().await.unwrap();
+        fixture.run(TABLES).await;
+        fixture
     }
 
     fn inbox(&self) -> PathBuf {
@@ -86,19 +86,19 @@ impl World {
         SqliteInbox::new(SqlitePoolOptions::new().connect_lazy_with(file))
     }
 
-    async fn other(&self) -> SqliteConnection {
-        let other = SqliteConnectOptions::new().filename(self.inbox()).busy_timeout(PATIENCE);
-        other.connect().await.unwrap()
+    async fn connection(&self) -> SqliteConnection {
+        let connection = SqliteConnectOptions::new().filename(self.inbox()).busy_timeout(TIMEOUT);
+        connection.connect().await.unwrap()
     }
 
     async fn run(&self, sql: &str) {
-        let mut other = self.other().await;
-        sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut other).await.unwrap();
-        other.close().await.unwrap();
+        let mut connection = self.connection().await;
+        sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut connection).await.unwrap();
+        connection.close().await.unwrap();
     }
 
     async fn number(&self, sql: &'static str) -> usize {
-        let found: i64 = sqlx::query_scalar(sql).fetch_one(&mut self.other().await).await.unwrap();
+        let found: i64 = sqlx::query_scalar(sql).fetch_one(&mut self.connection().await).await.unwrap();
         usize::try_from(found).unwrap()
     }
 
@@ -120,13 +120,13 @@ impl World {
         }
     }
 
-    async fn left(&self) -> u64 {
+    async fn depth(&self) -> u64 {
         self.queue.depth("orders").await.unwrap().total()
     }
 
-    /// Waits until everything is applied, and checks the cost.
+    /// Waits until everything is applied, and checks that no attempt was counted and nothing was dead-lettered.
     async fn assert_recovers(&self, running: Running) {
-        until("the queue is empty", async || self.left().await == 0).await;
+        until("the queue is empty", async || self.depth().await == 0).await;
         running.shut_down();
         running.ended().await.unwrap();
         assert_eq!(self.number("SELECT count(*) FROM effects").await, MESSAGES);
@@ -137,9 +137,9 @@ impl World {
 }
 
 async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     while !condition().await {
-        assert!(Instant::now() < end, "timed out after {PATIENCE:?} waiting until {what}");
+        assert!(Instant::now() < end, "timed out after {TIMEOUT:?} waiting until {what}");
         sleep(Duration::from_millis(10)).await;
     }
 }
@@ -149,8 +149,8 @@ async fn until_reported(running: &Running, words: &[&str]) {
     let health = running.health();
     until(&format!("health reports {words:?}"), async || {
         let problems = health.not_ready();
-        let of_database = problems.iter().filter(|problem| problem.part == "database");
-        of_database
+        let database_problems = problems.iter().filter(|problem| problem.part == "database");
+        database_problems
             .map(|problem| &problem.reason)
             .any(|reason| words.iter().all(|word| reason.contains(word)))
     })
@@ -158,81 +158,81 @@ async fn until_reported(running: &Running, words: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_full_disk() {
-    let world = World::new().await;
-    let pages = world.number("PRAGMA page_count").await;
+async fn consumer_recovers_from_a_full_disk() {
+    let fixture = Fixture::new().await;
+    let pages = fixture.number("PRAGMA page_count").await;
     let handler = EffectHandler::default();
-    let store = world.store(u64::try_from(pages).unwrap() + 8);
-    let running = world.start_with(store, handler.clone()).await;
-    world.publish().await;
+    let store = fixture.store(u64::try_from(pages).unwrap() + 8);
+    let running = fixture.start_with(store, handler.clone()).await;
+    fixture.publish().await;
     until_reported(&running, &["disk is full"]).await;
     // More often than the limit for a handler that breaks its connection every time.
     until("the handler has been retried", async || handler.calls.load(Ordering::SeqCst) >= 9).await;
     until_reported(&running, &["disk is full"]).await;
-    assert_eq!(world.number("SELECT count(*) FROM effects").await, 0);
-    world.run("DELETE FROM filler").await;
-    world.assert_recovers(running).await;
+    assert_eq!(fixture.number("SELECT count(*) FROM effects").await, 0);
+    fixture.run("DELETE FROM filler").await;
+    fixture.assert_recovers(running).await;
 }
 
 #[tokio::test]
-async fn a_table_that_is_not_there() {
-    let world = World::new().await;
-    let running = world.start(world.store(1 << 30)).await;
-    world.run("ALTER TABLE inbox_messages RENAME TO gone").await;
-    world.publish().await;
+async fn consumer_recovers_from_a_missing_table() {
+    let fixture = Fixture::new().await;
+    let running = fixture.start(fixture.store(1 << 30)).await;
+    fixture.run("ALTER TABLE inbox_messages RENAME TO gone").await;
+    fixture.publish().await;
     until_reported(&running, &["inbox.db", "tables"]).await;
-    world.run("ALTER TABLE gone RENAME TO inbox_messages").await;
-    world.assert_recovers(running).await;
+    fixture.run("ALTER TABLE gone RENAME TO inbox_messages").await;
+    fixture.assert_recovers(running).await;
 }
 
 #[tokio::test]
-async fn a_file_that_is_moved_away() {
-    let world = World::new().await;
-    let running = world.start(world.store(1 << 30)).await;
-    let away = world.folder.path().join("away.db");
-    fs::rename(world.inbox(), &away).unwrap();
-    world.publish().await;
+async fn consumer_recovers_from_a_moved_file() {
+    let fixture = Fixture::new().await;
+    let running = fixture.start(fixture.store(1 << 30)).await;
+    let moved = fixture.folder.path().join("moved.db");
+    fs::rename(fixture.inbox(), &moved).unwrap();
+    fixture.publish().await;
     until_reported(&running, &["inbox.db", "moved, deleted or replaced"]).await;
-    fs::rename(&away, world.inbox()).unwrap();
-    world.assert_recovers(running).await;
+    fs::rename(&moved, fixture.inbox()).unwrap();
+    fixture.assert_recovers(running).await;
 }
 
 /// Longer than the busy timeout: waiting messages are retried, and finally released for a second.
 #[tokio::test]
-async fn a_lock_that_is_held_for_long() {
-    let world = World::new().await;
-    let running = world.start(world.store(1 << 30)).await;
-    let mut holder = world.other().await;
+async fn consumer_recovers_from_a_long_held_lock() {
+    let fixture = Fixture::new().await;
+    let running = fixture.start(fixture.store(1 << 30)).await;
+    let mut holder = fixture.connection().await;
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut holder).await.unwrap();
-    world.publish().await;
-    until("a message is released", async || world.queue.depth("orders").await.unwrap().waiting > 0).await;
+    fixture.publish().await;
+    until("a message is released", async || fixture.queue.depth("orders").await.unwrap().waiting > 0).await;
     holder.close().await.unwrap();
-    world.assert_recovers(running).await;
+    fixture.assert_recovers(running).await;
 }
 
 /// Damages the inbox table's pages only. The schema stays readable, so startup does not detect it.
 #[tokio::test]
-async fn a_damaged_file_and_a_restored_one() {
-    let world = World::new().await;
-    let mut other = world.other().await;
-    sqlx::raw_sql("PRAGMA wal_checkpoint(TRUNCATE)").execute(&mut other).await.unwrap();
+async fn consumer_recovers_after_a_corrupt_file_is_restored() {
+    let fixture = Fixture::new().await;
+    let mut connection = fixture.connection().await;
+    sqlx::raw_sql("PRAGMA wal_checkpoint(TRUNCATE)").execute(&mut connection).await.unwrap();
     let page: i64 = sqlx::query_scalar("SELECT rootpage FROM sqlite_schema WHERE name = 'inbox_messages'")
-        .fetch_one(&mut other)
+        .fetch_one(&mut connection)
         .await
         .unwrap();
-    other.close().await.unwrap();
-    let whole = fs::read(world.inbox()).unwrap();
-    let mut damaged = whole.clone();
+    connection.close().await.unwrap();
+    let backup = fs::read(fixture.inbox()).unwrap();
+    let mut damaged = backup.clone();
     let start = usize::try_from(page - 1).unwrap() * 4096;
     damaged[start..start + 4096].fill(0xa5);
-    fs::write(world.inbox(), damaged).unwrap();
-    let running = world.start(world.store(1 << 30)).await;
-    world.publish().await;
+    fs::write(fixture.inbox(), damaged).unwrap();
+    let running = fixture.start(fixture.store(1 << 30)).await;
+    fixture.publish().await;
     until_reported(&running, &["inbox.db", "corrupt", "restore a backup"]).await;
     running.shut_down();
     running.ended().await.unwrap();
-    assert_eq!(world.left().await, u64::try_from(MESSAGES).unwrap());
-    fs::write(world.inbox(), whole).unwrap();
-    let running = world.start(world.store(1 << 30)).await;
-    world.assert_recovers(running).await;
+    assert_eq!(fixture.depth().await, u64::try_from(MESSAGES).unwrap());
+    fs::write(fixture.inbox(), backup).unwrap();
+    let running = fixture.start(fixture.store(1 << 30)).await;
+    fixture.assert_recovers(running).await;
 }
