@@ -13,7 +13,7 @@ use stage::Fixture;
 
 /// The other tests publish without a key, or receive past an unsettled message of their queue. A FIFO topic allows neither.
 const FIFO: [&str; 4] =
-    ["order_holds", "graceful_shutdowns", "keys_are_byte_exact", "the_envelope_comes_back"];
+    ["order_holds", "graceful_shutdowns", "keys_are_byte_exact", "envelope_survives_a_round_trip"];
 
 fn main() -> ExitCode {
     let fifo = suite(Fixture { is_fifo: true, ..Fixture::default() });
