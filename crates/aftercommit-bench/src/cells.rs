@@ -65,7 +65,7 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Remote => vec![throughput::remote(target, options).await?],
         Cell::BatchLoop => vec![throughput::batch_loop(target, options).await?],
         Cell::Instances => instances::scaling(target, options, DELAY).await?,
-        Cell::InstancesFar => instances::scaling(target, options, instances::FAR).await?,
+        Cell::InstancesFar => instances::scaling(target, options, instances::LONG_DELAY).await?,
         Cell::SlowKey => Vec::from_iter(slow_key::other_partitions(target, options).await?),
         Cell::Fifo => Vec::from_iter(fifo::against_normal(target, options).await?),
         Cell::Set => vec![throughput::set(target, options).await?],

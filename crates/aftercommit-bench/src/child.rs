@@ -9,7 +9,7 @@ use tokio::task::block_in_place;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::target::{Product, Target};
-use crate::{ours, process};
+use crate::{app, process};
 
 /// The child's first argument.
 pub(crate) const COMMAND: &str = "consume";
@@ -92,12 +92,12 @@ pub async fn consume(broker: Product, queue: &str, work: Work) -> Result<()> {
     let (close, closed) = oneshot::channel();
     // Not `spawn_blocking`: after an error the runtime would wait for the read.
     std::thread::Builder::new().spawn(move || close.send(io::copy(&mut io::stdin(), &mut io::sink())))?;
-    let store = ours::store(&target, queue, ours::DEFAULT_POOL_LANES).await?;
+    let store = app::store(&target, queue, app::DEFAULT_POOL_LANES).await?;
     let consumer = match work {
-        Work::Insert => ours::inserting(store),
-        Work::Wait => ours::waiting(store),
-        Work::Order => ours::ordering(store),
+        Work::Insert => app::inserting(store),
+        Work::Wait => app::waiting(store),
+        Work::Order => app::ordering(store),
     };
-    let broker = ours::broker(&target, queue).await?;
-    Ok(consumer.run(broker, ours::subscription(queue)?, async { drop(closed.await) }).await?)
+    let broker = app::broker(&target, queue).await?;
+    Ok(consumer.run(broker, app::subscription(queue)?, async { drop(closed.await) }).await?)
 }

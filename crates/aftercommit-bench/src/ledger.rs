@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_passes_an_open_message() {
+    fn take_stops_at_the_first_unsettled_message() {
         let mut ledger = Ledger::default();
         for number in [3, 5, 6, 9] {
             ledger.deliver(number, 0);

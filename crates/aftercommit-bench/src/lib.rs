@@ -3,6 +3,7 @@
 //! Every figure is a **ratio within one run**: aftercommit and its baseline alternate on the same servers, and the
 //! result is the median of the rounds' ratios. The baselines ([`plain`]) use only the broker and database clients.
 
+mod app;
 mod cells;
 mod child;
 mod error;
@@ -12,7 +13,6 @@ mod meter;
 mod metered;
 mod mysql;
 mod options;
-mod ours;
 mod payload;
 pub mod plain;
 mod process;
@@ -28,6 +28,6 @@ pub use cells::run;
 pub use child::{Work, consume};
 pub use error::{Error, Result};
 pub use meter::Meter;
-pub use options::{Call, Cell, Options, Subject};
+pub use options::{Cell, Invocation, Options, Subject};
 pub use report::{Figure, Report, Row, Unit, Verdict, regenerate};
 pub use target::{Product, Target};

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use aftercommit_bench::{Call, Options, Report, Result, Target};
+use aftercommit_bench::{Invocation, Options, Report, Result, Target};
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -17,16 +17,16 @@ async fn main() -> ExitCode {
 
 async fn call() -> Result<ExitCode> {
     let options = match Options::parse(std::env::args().skip(1))? {
-        Call::Measure(options) => options,
-        Call::Consume { broker, queue, work } => {
+        Invocation::Measure(options) => options,
+        Invocation::Consume { broker, queue, work } => {
             aftercommit_bench::consume(broker, &queue, work).await?;
             return Ok(ExitCode::SUCCESS);
         }
-        Call::Report(page) => {
+        Invocation::Report(page) => {
             aftercommit_bench::regenerate(&page)?;
             return Ok(ExitCode::SUCCESS);
         }
-        Call::Explain(text) => {
+        Invocation::Help(text) => {
             println!("{text}");
             return Ok(ExitCode::SUCCESS);
         }

@@ -144,9 +144,9 @@ impl Source for MeteredSource {
 impl Acker for MeteredAcker {
     #[expect(clippy::disallowed_methods, reason = "a decorator forwards the consumer's own ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
-        let turn = self.tally.turn();
+        let ack_number = self.tally.ack_number();
         let settled = self.inner.ack().await?;
-        self.tally.answered(self.number, turn, self.sent_at, settled);
+        self.tally.acked(self.number, ack_number, self.sent_at, settled);
         Ok(settled)
     }
 

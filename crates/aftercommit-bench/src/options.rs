@@ -61,7 +61,7 @@ enum Cli {
 
 /// What a command line requests.
 #[derive(Clone, Debug)]
-pub enum Call {
+pub enum Invocation {
     /// Run a benchmark.
     Measure(Options),
     /// Run as the child process of a cell.
@@ -76,7 +76,7 @@ pub enum Call {
     /// Regenerate this page's table and chart.
     Report(PathBuf),
     /// Print this help text.
-    Explain(String),
+    Help(String),
 }
 
 /// The settings of a benchmark.
@@ -136,7 +136,7 @@ impl Options {
     ///
     /// # Errors
     /// If an argument is unknown, invalid, or belongs to another benchmark.
-    pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Call> {
+    pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Invocation> {
         let command = Subject::ALL.into_iter().fold(Cli::command(), restrict);
         let program = command.get_name().to_owned();
         let matches = match command.try_get_matches_from(std::iter::once(program).chain(arguments)) {
@@ -144,7 +144,7 @@ impl Options {
             Err(error) => {
                 return match error.kind() {
                     ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                        Ok(Call::Explain(error.to_string()))
+                        Ok(Invocation::Help(error.to_string()))
                     }
                     _ => Err(Error::new(error.to_string())),
                 };
@@ -159,8 +159,8 @@ impl Options {
             Cli::Failures(options) => Self { subject: Subject::Failures, ..options },
             Cli::Memory(options) => Self { subject: Subject::Memory, keys: 0, ..options },
             Cli::Program(options) => Self { subject: Subject::Cli, keys: 0, ..options },
-            Cli::Report { file } => return Ok(Call::Report(file)),
-            Cli::Consume { broker, queue, work } => return Ok(Call::Consume { broker, queue, work }),
+            Cli::Report { file } => return Ok(Invocation::Report(file)),
+            Cli::Consume { broker, queue, work } => return Ok(Invocation::Consume { broker, queue, work }),
         };
         let name = options.subject.name();
         let source = |id: &str| matches.subcommand_matches(name)?.value_source(id);
@@ -175,7 +175,7 @@ impl Options {
         if options.cells.is_empty() {
             options.cells = options.subject.default_cells();
         }
-        Ok(Call::Measure(options))
+        Ok(Invocation::Measure(options))
     }
 }
 
@@ -201,19 +201,19 @@ fn at_least<N: TryFrom<u64>>(minimum: u64) -> RangedU64ValueParser<N> {
 mod tests {
     use super::*;
 
-    fn parsed(line: &str) -> Result<Call> {
+    fn parsed(line: &str) -> Result<Invocation> {
         Options::parse(line.split_whitespace().map(str::to_owned))
     }
 
     fn options(line: &str) -> Options {
         match parsed(line).unwrap() {
-            Call::Measure(options) => options,
+            Invocation::Measure(options) => options,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn arguments_are_understood() {
+    fn valid_arguments_are_parsed() {
         let inbox = options("inbox --cells one,growth --rounds 7 --no-bar");
         assert_eq!(inbox.cells, [Cell::One, Cell::Growth]);
         assert_eq!((inbox.rounds, inbox.no_bar), (7, true));
@@ -232,16 +232,19 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_asked_for_is_explained() {
+    fn help_lists_commands_and_flags() {
         for (line, named) in
             [("", "relay"), ("inbox --help", "--messages"), ("relay --broker kafka -h", "--events")]
         {
-            assert!(matches!(parsed(line).unwrap(), Call::Explain(text) if text.contains(named)), "{line}");
+            assert!(
+                matches!(parsed(line).unwrap(), Invocation::Help(text) if text.contains(named)),
+                "{line}"
+            );
         }
     }
 
     #[test]
-    fn what_is_not_understood_is_named() {
+    fn invalid_argument_is_named_in_the_error() {
         for (line, named) in [
             ("outbox", "outbox"),
             ("inbox --cells two", "two"),

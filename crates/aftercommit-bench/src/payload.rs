@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_as_many_as_wanted_and_ids_as_many_as_messages() {
+    fn keys_have_the_requested_cardinality_and_ids_are_unique() {
         let keys: std::collections::HashSet<_> = (0..10_000).filter_map(|number| key(number, 100)).collect();
         assert_eq!(keys.len(), 100);
         assert_eq!(key(1, 0), None);

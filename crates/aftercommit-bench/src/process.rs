@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_is_understood() {
+    fn memory_and_cpu_statistics_are_readable() {
         assert!(peak_memory(std::process::id()).unwrap() > 0.1);
         let (idle, all) = machine_ticks().unwrap();
         assert!(idle < all);

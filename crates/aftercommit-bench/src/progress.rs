@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{Error, Result};
-use crate::{ours, payload};
+use crate::{app, payload};
 
 /// A consumer that is starved would need many minutes for its backlog.
 const TIME_LIMIT: Duration = Duration::from_secs(15);
@@ -43,8 +43,8 @@ impl Progress {
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
-        let number = payload::number(ours::text(message)).ok_or_else(|| Failure::poison("unknown id"))?;
-        let handled = ours::apply(db, message).await?;
+        let number = payload::number(app::text(message)).ok_or_else(|| Failure::poison("unknown id"))?;
+        let handled = app::apply(db, message).await?;
         let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
         calls.push((Instant::now(), number));
         if calls.len() == self.messages {

@@ -46,7 +46,7 @@ pub(crate) trait Queue: Send + Sync {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AckStats {
     /// Acknowledgements lost when the connection closed.
-    pub(crate) left: u32,
+    pub(crate) lost: u32,
     /// The number of offset commits, on Kafka.
     pub(crate) offset_commits: Option<u32>,
 }
@@ -54,7 +54,7 @@ pub(crate) struct AckStats {
 impl AckStats {
     pub(crate) fn and(self, other: Self) -> Self {
         let commits = self.offset_commits.zip(other.offset_commits);
-        Self { left: self.left + other.left, offset_commits: commits.map(|(a, b)| a + b) }
+        Self { lost: self.lost + other.lost, offset_commits: commits.map(|(a, b)| a + b) }
     }
 }
 

@@ -10,12 +10,12 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::timeout;
 
+use crate::app;
 use crate::error::{Error, Result};
 use crate::fixture::{Counted, Fixture};
 use crate::meter::Meter;
 use crate::metered::{Metered, Mode};
 use crate::options::Options;
-use crate::ours;
 use crate::queue::AckStats;
 use crate::rounds::{Run, STALLED};
 use crate::target::Target;
@@ -145,14 +145,14 @@ impl Load {
         meter: &Arc<Meter>,
     ) -> Result<Running> {
         let broker = Metered {
-            inner: ours::broker(&fixture.target, &fixture.name).await?,
+            inner: app::broker(&fixture.target, &fixture.name).await?,
             meter: Arc::clone(meter),
             mode,
         };
         match &fixture.target.mysql {
             Some(server) => self.start_on(server.store(schema, self.lanes).await?.outbox(), broker).await,
             None => {
-                self.start_on(ours::store(&fixture.target, schema, self.lanes).await?.outbox(), broker).await
+                self.start_on(app::store(&fixture.target, schema, self.lanes).await?.outbox(), broker).await
             }
         }
     }

@@ -20,9 +20,11 @@ pub struct Figure {
     /// The median.
     pub median: f64,
     /// The minimum.
-    pub least: f64,
+    #[serde(rename = "least")]
+    pub min: f64,
     /// The maximum.
-    pub most: f64,
+    #[serde(rename = "most")]
+    pub max: f64,
 }
 
 /// How a row compares with its threshold and goal.
@@ -64,7 +66,8 @@ pub struct Row {
     /// What was compared.
     pub title: String,
     /// aftercommit's median.
-    pub ours: f64,
+    #[serde(rename = "ours")]
+    pub aftercommit: f64,
     /// The baseline's median.
     pub baseline: f64,
     /// The unit of both.
@@ -72,7 +75,8 @@ pub struct Row {
     /// aftercommit ÷ baseline, across the rounds.
     pub ratio: Figure,
     /// The threshold, which the median ratio must meet.
-    pub bar: Option<f64>,
+    #[serde(rename = "bar")]
+    pub required: Option<f64>,
     /// The goal, which is only reported.
     pub goal: Option<f64>,
     /// The median round trip to the database, if it was delayed.
@@ -112,7 +116,7 @@ impl Figure {
         } else {
             at(half)
         };
-        Self { median, least: at(0), most: at(values.len().saturating_sub(1)) }
+        Self { median, min: at(0), max: at(values.len().saturating_sub(1)) }
     }
 }
 
@@ -149,11 +153,11 @@ impl Row {
         Self {
             name: String::new(),
             title: title.to_owned(),
-            ours: median(0),
+            aftercommit: median(0),
             baseline: median(1),
             unit,
-            ratio: Figure::of(pairs.iter().map(|[ours, baseline]| ours / baseline)),
-            bar: required,
+            ratio: Figure::of(pairs.iter().map(|[aftercommit, baseline]| aftercommit / baseline)),
+            required,
             goal,
             round_trip_ms: None,
             setup: None,
@@ -187,14 +191,14 @@ impl Row {
     }
 
     const fn threshold(&self) -> Threshold {
-        Threshold::new(self.bar, self.unit)
+        Threshold::new(self.required, self.unit)
     }
 
     /// How the row compares with its threshold and goal.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let misses = |limit| Threshold::new(limit, self.unit).is_missed_by(self.ratio.median);
-        match (self.bar, self.goal) {
+        match (self.required, self.goal) {
             (required, _) if misses(required) => Verdict::Failed,
             (_, goal) if misses(goal) => Verdict::Below,
             (None, None) => Verdict::Shown,
@@ -224,14 +228,14 @@ mod tests {
     }
 
     #[test]
-    fn a_median_is_the_middle() {
+    fn figure_has_the_median_minimum_and_maximum() {
         assert!((Figure::of([3.0, 1.0, 2.0]).median - 2.0).abs() < 1e-9);
         let four = Figure::of([4.0, 1.0, 2.0, 3.0]);
-        assert!((four.median - 2.5).abs() < 1e-9 && four.least < 1.1 && four.most > 3.9);
+        assert!((four.median - 2.5).abs() < 1e-9 && four.min < 1.1 && four.max > 3.9);
     }
 
     #[test]
-    fn bars_and_goals_are_told_apart() {
+    fn verdict_distinguishes_threshold_from_goal() {
         let verdicts = [0.89, 0.9, 0.95].map(|ratio| row(ratio, false).verdict());
         assert_eq!(verdicts, [Verdict::Failed, Verdict::Below, Verdict::Goal]);
         assert_eq!(row(1.2, true).verdict(), Verdict::Below);

@@ -7,10 +7,10 @@ use aftercommit_inbox::Consumer;
 use aftercommit_sql::PgInbox;
 use tokio::time::timeout;
 
+use crate::app::{self, RunningConsumer, Workload};
 use crate::error::{Error, Result};
 use crate::fixture::{Counted, Fixture};
 use crate::meter::Meter;
-use crate::ours::{self, Ours, Workload};
 use crate::plain::{self, Shape, Writes};
 use crate::process::wait_until_idle;
 use crate::target::Target;
@@ -18,7 +18,7 @@ use crate::target::Target;
 /// What drains the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Variant {
-    Ours(Workload),
+    Aftercommit(Workload),
     Plain,
     /// plain-batch, with one business write per message.
     PlainShared,
@@ -34,7 +34,7 @@ pub(crate) struct Side {
 
 /// A running side.
 pub(crate) enum Started {
-    Ours(Box<Ours>),
+    Aftercommit(Box<RunningConsumer>),
     Plain(Box<plain::Loop>),
 }
 
@@ -55,15 +55,15 @@ pub(crate) const STALLED: Duration = Duration::from_secs(300);
 impl Side {
     pub(crate) async fn declare(&self, fixture: &Fixture) -> Result<()> {
         match self.variant {
-            Variant::Ours(_) => ours::declare(fixture).await.map(drop),
+            Variant::Aftercommit(_) => app::declare(fixture).await.map(drop),
             Variant::Plain | Variant::PlainShared => fixture.declare().await,
         }
     }
 
     pub(crate) async fn start(&self, fixture: &Fixture, meter: &Arc<Meter>) -> Result<Started> {
         Ok(match self.variant {
-            Variant::Ours(workload) => {
-                Started::Ours(Box::new(ours::start(fixture, self.shape, workload, meter).await?))
+            Variant::Aftercommit(workload) => {
+                Started::Aftercommit(Box::new(app::start(fixture, self.shape, workload, meter).await?))
             }
             Variant::Plain | Variant::PlainShared => {
                 let writes =
@@ -110,10 +110,10 @@ impl Started {
     pub(crate) async fn finish(self, fixture: &Fixture, meter: &Meter) -> Result<Option<String>> {
         let stalled = |_| Error::new(format!("stalled with {} messages confirmed", meter.count()));
         match self {
-            Self::Ours(ours) => {
+            Self::Aftercommit(consumer) => {
                 timeout(STALLED, meter.done().cancelled()).await.map_err(stalled)?;
                 fixture.check_acknowledged().await?;
-                ours.stop().await
+                consumer.stop().await
             }
             // Its workers end with the last message or with the error that stopped them.
             Self::Plain(mut plain) => {
@@ -126,17 +126,17 @@ impl Started {
     }
 }
 
-/// One run of a consumer that `build` makes, on a fresh queue.
+/// One run of a consumer that `build` creates, on a fresh queue.
 pub(crate) async fn run_consumer(
     mut fixture: Fixture,
     messages: u32,
     prefetch: u16,
     build: impl AsyncFnOnce(&Fixture) -> Result<Consumer<PgInbox>>,
 ) -> Result<Run> {
-    ours::declare(&fixture).await?;
+    app::declare(&fixture).await?;
     let start = async |fixture: &Fixture, meter: &Arc<Meter>| {
-        Ok(Started::Ours(Box::new(
-            ours::start_metered(fixture, build(fixture).await?, prefetch, meter).await?,
+        Ok(Started::Aftercommit(Box::new(
+            app::start_metered(fixture, build(fixture).await?, prefetch, meter).await?,
         )))
     };
     let (run, dead_letters) = fill_and_drain(&mut fixture, messages, prefetch, start).await?;
@@ -145,16 +145,16 @@ pub(crate) async fn run_consumer(
 }
 
 /// Runs both sides once. The order is reversed in even rounds, so that a drift of the machine affects both.
-pub(crate) async fn in_turn<S, T>(
+pub(crate) async fn run_pair<S, T>(
     round: usize,
-    [ours, baseline]: [S; 2],
+    [aftercommit, baseline]: [S; 2],
     run: impl AsyncFn(S) -> Result<T>,
 ) -> Result<[T; 2]> {
     if round.is_multiple_of(2) {
         let baseline = run(baseline).await?;
-        Ok([run(ours).await?, baseline])
+        Ok([run(aftercommit).await?, baseline])
     } else {
-        Ok([run(ours).await?, run(baseline).await?])
+        Ok([run(aftercommit).await?, run(baseline).await?])
     }
 }
 
@@ -167,7 +167,7 @@ pub(crate) async fn compare_rates<S: Copy>(
 ) -> Result<Vec<[f64; 2]>> {
     let mut rates = Vec::with_capacity(rounds);
     for round in 1..=rounds {
-        let [a, b] = in_turn(round, sides, &rate).await?;
+        let [a, b] = run_pair(round, sides, &rate).await?;
         eprintln!("{title}: round {round} of {rounds}: {a:.0}/s ÷ {b:.0}/s = {:.2}", a / b);
         rates.push([a, b]);
     }
@@ -211,7 +211,7 @@ impl Run {
     }
 
     /// The rate of offset commits, on Kafka.
-    pub(crate) fn offset_commits_a_second(&self) -> Option<f64> {
+    pub(crate) fn offset_commit_rate(&self) -> Option<f64> {
         let commits = self.counted.acks.offset_commits?;
         Some(f64::from(commits) * self.rate / f64::from(self.messages))
     }

@@ -276,7 +276,7 @@ pub(crate) fn variable(name: &str) -> Result<String> {
 impl std::fmt::Debug for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Not the URLs: they hold passwords.
-        f.debug_struct("Place").finish_non_exhaustive()
+        f.debug_struct("Target").finish_non_exhaustive()
     }
 }
 

@@ -17,7 +17,7 @@ use crate::progress::check_order;
 use crate::report::Row;
 use crate::rounds::{STALLED, compare_rates};
 use crate::target::{Product, Target};
-use crate::{ours, payload};
+use crate::{app, payload};
 use program::Program;
 
 const TABLE: &str = "CREATE TABLE orders (id text NOT NULL, sku text NOT NULL, qty bigint NOT NULL, \
@@ -67,7 +67,7 @@ async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
     let mut fixture = Fixture::open(target).await?;
     let mut database = PgConnection::connect_with(&fixture.postgres()).await?;
     sqlx::raw_sql(TABLE).execute(&mut database).await?;
-    let dead_letters = ours::declare(&fixture).await?;
+    let dead_letters = app::declare(&fixture).await?;
     fill(&fixture, messages).await?;
     fixture.settle_database().await?;
     wait_until_idle().await?;
@@ -102,9 +102,9 @@ async fn fill(fixture: &Fixture, messages: u32) -> Result<()> {
     let order = |number: u32| {
         let id = payload::id(number);
         let body = serde_json::json!({ "id": id, "sku": format!("sku-{}", number % 100), "qty": 1, "note": "x".repeat(130) });
-        Outgoing::new(ours::destination(fixture), Message::new(body.to_string()).with_id(id))
+        Outgoing::new(app::destination(fixture), Message::new(body.to_string()).with_id(id))
     };
-    ours::publish_all(fixture, (0..messages).map(order)).await
+    app::publish_all(fixture, (0..messages).map(order)).await
 }
 
 async fn until_written(

@@ -11,12 +11,12 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::throughput::{row, shape};
 use super::{large, search};
+use crate::app;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::ours;
 use crate::report::{Figure, Row, Unit};
-use crate::rounds::{Run, in_turn, repeat, run_consumer};
+use crate::rounds::{Run, repeat, run_consumer, run_pair};
 use crate::target::Target;
 
 /// Inbox records and dead letters.
@@ -109,7 +109,7 @@ pub(super) async fn large_database(target: &Target, options: &Options) -> Result
         return Ok(Vec::new());
     }
     let [large, small] = SIZES.map(|(_, rows)| format!("bench_console_{}_{rows}", std::process::id()));
-    let stores = [ours::store(target, &large, 2).await?, ours::store(target, &small, 2).await?];
+    let stores = [app::store(target, &large, 2).await?, app::store(target, &small, 2).await?];
     let rows = async {
         for (store, (records, dead_letters)) in stores.iter().zip(SIZES) {
             large::fill(store, records).await?;
@@ -142,7 +142,7 @@ async fn pages(stores: &[PgInbox; 2], rounds: usize) -> Result<Vec<Row>> {
                 let [first, complete] = client.load(page, expected).await?;
                 Ok([first, complete, client.reload(page).await?])
             };
-            runs.push(in_turn(round, stores.each_ref(), times).await?);
+            runs.push(run_pair(round, stores.each_ref(), times).await?);
         }
         for (index, (kind, title)) in kinds.into_iter().enumerate() {
             let pairs = Vec::from_iter(runs.iter().map(|pair| pair.map(|times| times[index])));
@@ -150,7 +150,7 @@ async fn pages(stores: &[PgInbox; 2], rounds: usize) -> Result<Vec<Row>> {
             let row = Row::new(&title, Unit::Milliseconds, &pairs, MAX_RATIO, None).part(kind);
             eprintln!(
                 "{name}, {kind}: {:.1} ms ÷ {:.1} ms = {:.2}",
-                row.ours, row.baseline, row.ratio.median
+                row.aftercommit, row.baseline, row.ratio.median
             );
             measured[index].push((name, row));
         }
@@ -173,9 +173,9 @@ async fn beside_consumer(target: &Target, options: &Options, schema: &str, store
         let (mut fixture, started) = (Fixture::open(target).await?, CancellationToken::new());
         fixture.first_number = u32::try_from(number)? * messages;
         let build = async |fixture: &Fixture| {
-            let store = ours::store_for(target, schema, &fixture.name, shape.connections).await?;
+            let store = app::store_for(target, schema, &fixture.name, shape.connections).await?;
             started.cancel();
-            Ok(ours::inserting(store).lanes(shape.connections))
+            Ok(app::inserting(store).lanes(shape.connections))
         };
         let watch = async {
             started.cancelled().await;
@@ -187,7 +187,7 @@ async fn beside_consumer(target: &Target, options: &Options, schema: &str, store
         }
     };
     let round = async |round| {
-        in_turn(round, [true, false], async |is_open| run(2 * round + usize::from(is_open), is_open).await)
+        run_pair(round, [true, false], async |is_open| run(2 * round + usize::from(is_open), is_open).await)
             .await
     };
     Ok(row(TITLE, &repeat(options.rounds, TITLE, round).await?, Some(0.95), None).part("open"))

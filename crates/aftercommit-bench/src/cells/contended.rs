@@ -12,11 +12,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::throughput::shape;
+use crate::app;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::options::Options;
-use crate::ours;
 use crate::plain::Shape;
 use crate::report::Row;
 use crate::rounds::compare_rates;
@@ -46,14 +46,14 @@ async fn run(target: &Target, shape: Shape, messages: u32) -> Result<f64> {
         .bind(ROWS)
         .execute(&mut db)
         .await?;
-    ours::declare(&fixture).await?;
+    app::declare(&fixture).await?;
     fixture.fill(messages).await?;
     fixture.settle_database().await?;
 
     let (meter, measured) = (Arc::new(Meter::new(messages as usize)), CancellationToken::new());
-    let store = ours::store(target, &fixture.name, shape.connections).await?;
+    let store = app::store(target, &fixture.name, shape.connections).await?;
     let consumer = updating(store, measured.clone()).lanes(shape.connections).max_batch(shape.batch);
-    let running = ours::start_metered(&fixture, consumer, shape.prefetch, &meter).await?;
+    let running = app::start_metered(&fixture, consumer, shape.prefetch, &meter).await?;
     let finished = timeout(TIME_LIMIT, meter.done().cancelled()).await.is_ok();
     let elapsed = meter.took().map_or_else(|| meter.elapsed(), |(took, _)| took);
     let applied = verified_sum(&mut db).await?;
@@ -78,7 +78,7 @@ fn updating(store: PgInbox, measured: CancellationToken) -> Consumer<PgInbox> {
     Consumer::new(
         store,
         handler_fn(move |db, message| {
-            Box::pin(increment(db, (!measured.is_cancelled()).then(|| row_of(ours::text(message)))))
+            Box::pin(increment(db, (!measured.is_cancelled()).then(|| row_of(app::text(message)))))
         }),
     )
 }

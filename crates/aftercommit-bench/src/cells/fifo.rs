@@ -13,7 +13,7 @@ use crate::progress::{Progress, check_order};
 use crate::report::Row;
 use crate::rounds::compare_rates;
 use crate::target::{Product, Target};
-use crate::{ours, payload};
+use crate::{app, payload};
 
 const TITLE: &str = "FIFO topic ÷ NORMAL, 200 keys, 8 lanes of 50 ms";
 const KEYS: u32 = 200;
@@ -32,19 +32,19 @@ pub(super) async fn against_normal(target: &Target, options: &Options) -> Result
 async fn run(target: &Target, is_fifo: bool, messages: u32) -> Result<f64> {
     let target = target.with_query(Product::RocketMq, &format!("fifo={is_fifo}"));
     let mut fixture = Fixture::open(&target).await?;
-    let dead_letters = ours::declare(&fixture).await?;
+    let dead_letters = app::declare(&fixture).await?;
     let outgoing = |number| {
         let message = Message::new(payload::body()).with_id(payload::id(number));
-        Outgoing::new(ours::destination(&fixture), message.with_key(format!("key-{}", number % KEYS)))
+        Outgoing::new(app::destination(&fixture), message.with_key(format!("key-{}", number % KEYS)))
     };
-    ours::publish_all(&fixture, (0..messages).map(outgoing)).await?;
+    app::publish_all(&fixture, (0..messages).map(outgoing)).await?;
 
     let progress = Progress::new(messages);
     let shared = Arc::clone(&progress);
     let handler =
         handler_fn(move |db, message| Box::pin(Arc::clone(&shared).handle(db, message, HANDLER_TIME)));
-    let consumer = Consumer::new(ours::store(&target, &fixture.name, LANES).await?, handler).lanes(LANES);
-    let running = ours::start_unmetered(&fixture, consumer).await?;
+    let consumer = Consumer::new(app::store(&target, &fixture.name, LANES).await?, handler).lanes(LANES);
+    let running = app::start_unmetered(&fixture, consumer).await?;
     let rate = progress.measure().await?;
     running.stop().await?;
 

@@ -8,10 +8,10 @@ use futures_util::future::try_join_all;
 use tokio::task::block_in_place;
 use xtask::services::kafka::{Member, Operator};
 
+use crate::app::{self, DEFAULT_POOL_LANES};
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::ours::{self, DEFAULT_POOL_LANES};
 use crate::plain::group;
 use crate::process::wait_until_idle;
 use crate::progress::Progress;
@@ -24,7 +24,7 @@ const PARTITIONS: usize = 12;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// At this distance, four instances leave the CPUs of a small machine partly idle.
-pub(super) const FAR: Duration = Duration::from_millis(10);
+pub(super) const LONG_DELAY: Duration = Duration::from_millis(10);
 
 pub(super) async fn scaling(target: &Target, options: &Options, delay: Duration) -> Result<Vec<Row>> {
     // Frequent heartbeats only shorten the wait for the group.
@@ -56,17 +56,17 @@ pub(super) async fn scaling(target: &Target, options: &Options, delay: Duration)
 
 async fn run(target: &Target, operator: Option<&Operator>, instances: u32, messages: u32) -> Result<f64> {
     let mut fixture = Fixture::open(target).await?;
-    let dead_letters = ours::declare(&fixture).await?;
+    let dead_letters = app::declare(&fixture).await?;
     let (progress, mut consumers) = (Progress::new(messages), Vec::new());
     for _ in 0..instances {
         let progress = Arc::clone(&progress);
         let handler = handler_fn(move |db, message| {
             Box::pin(Arc::clone(&progress).handle(db, message, Duration::ZERO))
         });
-        consumers.push(Consumer::new(ours::store(target, &fixture.name, DEFAULT_POOL_LANES).await?, handler));
+        consumers.push(Consumer::new(app::store(target, &fixture.name, DEFAULT_POOL_LANES).await?, handler));
     }
     let running =
-        try_join_all(consumers.into_iter().map(|consumer| ours::start_unmetered(&fixture, consumer))).await?;
+        try_join_all(consumers.into_iter().map(|consumer| app::start_unmetered(&fixture, consumer))).await?;
     if let Some(operator) = operator {
         wait_for_equal_shares(operator, &fixture.name, running.len()).await?;
     }
@@ -74,7 +74,7 @@ async fn run(target: &Target, operator: Option<&Operator>, instances: u32, messa
     fixture.fill(messages).await?;
     wait_until_idle().await?;
     let rate = progress.measure().await?;
-    try_join_all(running.into_iter().map(ours::Ours::stop)).await?;
+    try_join_all(running.into_iter().map(app::RunningConsumer::stop)).await?;
     fixture.verify_effects(u32::try_from(progress.numbers().len())?).await?;
     fixture.close(Some(dead_letters)).await?;
     Ok(rate)

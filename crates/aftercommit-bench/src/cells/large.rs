@@ -10,10 +10,10 @@ use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use super::throughput::{row, shape};
+use crate::app;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::ours;
 use crate::plain::CONSUMER;
 use crate::report::{Figure, Row};
 use crate::rounds::{Run, run_consumer};
@@ -40,7 +40,7 @@ struct Cell<'a> {
 
 pub(super) async fn large_inbox(target: &Target, options: &Options) -> Result<[Row; 2]> {
     let schema = format!("bench_large_{}", std::process::id());
-    let store = ours::store(target, &schema, 1).await?;
+    let store = app::store(target, &schema, 1).await?;
     let mut cell =
         Cell { target, options, schema, store, expired: options.rows / 10, runs: 0, prune_rates: Vec::new() };
     let measured = cell.measure().await;
@@ -87,9 +87,9 @@ impl Cell<'_> {
         let (stop, mut pruning) = (CancellationToken::new(), None);
         let build = async |fixture: &Fixture| {
             let schema = if inbox == Inbox::Empty { &fixture.name } else { &self.schema };
-            let store = ours::store_for(self.target, schema, &fixture.name, shape.connections).await?;
+            let store = app::store_for(self.target, schema, &fixture.name, shape.connections).await?;
             pruning = prune.map(|prune| tokio::spawn(prune_until(prune, store.clone(), stop.clone())));
-            Ok(ours::inserting(store).lanes(shape.connections))
+            Ok(app::inserting(store).lanes(shape.connections))
         };
         let run = run_consumer(fixture, messages, shape.prefetch, build).await;
         stop.cancel();

@@ -6,17 +6,17 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::throughput::shape;
+use crate::app::Workload;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::options::Options;
-use crate::ours::Workload;
 use crate::payload::clock;
 use crate::report::{Figure, Row, Unit};
-use crate::rounds::{STALLED, Side, Variant, in_turn};
+use crate::rounds::{STALLED, Side, Variant, run_pair};
 use crate::target::Target;
 
-const A_SECOND: u32 = 100;
+const MESSAGES_PER_SECOND: u32 = 100;
 /// These are not timed, because they wait for the group to form and for statements to be prepared.
 const WARM_UP: u32 = 50;
 const TITLE: &str = "latency at 100/s, p99 ÷ plain";
@@ -27,16 +27,17 @@ type Percentiles = [f64; 2];
 pub(super) async fn slow_stream(target: &Target, options: &Options) -> Result<Row> {
     let samples = options.messages / 5;
     let plain = Side { variant: Variant::Plain, shape: shape(options, 4, 1)?, messages: WARM_UP + samples };
-    let ours = Side { variant: Variant::Ours(Workload::Defaults), ..plain };
+    let aftercommit = Side { variant: Variant::Aftercommit(Workload::Defaults), ..plain };
     let mut runs = Vec::with_capacity(options.rounds);
     for round in 1..=options.rounds {
-        let pair = in_turn(round, [ours, plain], async |side| run(target, side).await).await?;
+        let pair = run_pair(round, [aftercommit, plain], async |side| run(target, side).await).await?;
         let [[_, a], [_, b]] = pair;
         eprintln!("{TITLE}: round {round} of {}: {a:.2} ms ÷ {b:.2} ms = {:.2}", options.rounds, a / b);
         runs.push(pair);
     }
-    let [ours, plain] = [0, 1].map(|side| Figure::of(runs.iter().map(|pair| pair[side][0])).median);
-    let note = format!("p50: aftercommit {ours:.2} ms, baseline {plain:.2} ms; {samples} samples per run");
+    let [aftercommit, plain] = [0, 1].map(|side| Figure::of(runs.iter().map(|pair| pair[side][0])).median);
+    let note =
+        format!("p50: aftercommit {aftercommit:.2} ms, baseline {plain:.2} ms; {samples} samples per run");
     let p99: Vec<_> = runs.iter().map(|pair| pair.map(|[_, p99]| p99)).collect();
     Ok(Row { note, ..Row::new(TITLE, Unit::Milliseconds, &p99, Some(1.2), Some(1.0)) })
 }
@@ -47,7 +48,7 @@ async fn run(target: &Target, side: Side) -> Result<Percentiles> {
     fixture.settle().await?;
     let meter = Arc::new(Meter::with_moments(side.messages as usize));
     let started = side.start(&fixture, &meter).await?;
-    let mut ticks = interval(Duration::from_secs(1) / A_SECOND);
+    let mut ticks = interval(Duration::from_secs(1) / MESSAGES_PER_SECOND);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for number in 0..side.messages {
         if number == WARM_UP {

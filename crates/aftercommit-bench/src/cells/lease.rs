@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use aftercommit_inbox::{Consumer, lease_fn};
 
+use crate::app;
 use crate::error::Result;
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::ours;
 use crate::report::{Figure, Row};
 use crate::rounds::run_consumer;
 use crate::target::Target;
@@ -27,8 +27,8 @@ pub(super) async fn slow_handlers(target: &Target, options: &Options) -> Result<
             tokio::time::sleep(HANDLER_TIME).await;
             Ok(())
         });
-        let handler = call.commit_with(|db, (), message| Box::pin(ours::apply(db, message)));
-        Ok(Consumer::leased(ours::store(target, &fixture.name, CONNECTIONS).await?, handler)
+        let handler = call.commit_with(|db, (), message| Box::pin(app::apply(db, message)));
+        Ok(Consumer::leased(app::store(target, &fixture.name, CONNECTIONS).await?, handler)
             .lanes(HANDLERS.into()))
     };
     let mut runs = Vec::with_capacity(options.rounds);

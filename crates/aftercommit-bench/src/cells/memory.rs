@@ -14,7 +14,7 @@ use crate::fixture::Fixture;
 use crate::options::Options;
 use crate::report::{Row, Unit};
 use crate::target::{Product, Target};
-use crate::{ours, payload};
+use crate::{app, payload};
 
 /// The threshold in MiB. The goal is half of it.
 const LIMIT: f64 = 256.0;
@@ -69,7 +69,7 @@ async fn rows(target: &Target, options: &Options, what: &str, short: Backlog) ->
 async fn peak(target: &Target, backlog: Backlog) -> Result<f64> {
     let fixture = Fixture::open(target).await?;
     let dead_letters = fill(&fixture, backlog).await?;
-    drop(ours::store(target, &fixture.name, 1).await?);
+    drop(app::store(target, &fixture.name, 1).await?);
     let (mut database, mut consumer) = (target.connect().await?, ChildConsumer::spawn(&fixture, Work::Wait)?);
     let count = format!("SELECT count(*) FROM {}.inbox_messages", fixture.name);
     let (began, mut handled) = (Instant::now(), 0_i64);
@@ -102,9 +102,9 @@ async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<String> {
         }
         _ => {}
     }
-    let (broker, subscription) = (ours::broker(&target, name).await?, ours::subscription(name)?);
+    let (broker, subscription) = (app::broker(&target, name).await?, app::subscription(name)?);
     broker.declare(&subscription).await?;
-    let to = ours::destination(fixture);
+    let to = app::destination(fixture);
     let (publisher, message) = (broker.publisher().await?, Message::new(vec![b'x'; backlog.bytes]));
     let publish = |number| {
         let id = payload::id(number);
@@ -120,5 +120,5 @@ async fn fill(fixture: &Fixture, backlog: Backlog) -> Result<String> {
         .buffer_unordered(in_flight)
         .try_for_each(async |_| Ok(()))
         .await?;
-    Ok(ours::dead_letters(&target, &*broker, &subscription))
+    Ok(app::dead_letters(&target, &*broker, &subscription))
 }

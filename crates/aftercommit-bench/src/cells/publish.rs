@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::options::Options;
 use crate::process::peak_memory;
 use crate::report::{Row, Unit};
-use crate::rounds::in_turn;
+use crate::rounds::run_pair;
 use crate::target::Target;
 
 const LONG: u32 = 1_000_000;
@@ -35,7 +35,7 @@ pub(super) async fn long_file(target: &Target, options: &Options) -> Result<Vec<
     }
     let mut costs = Vec::new();
     for round in 1..=options.rounds {
-        costs.push(in_turn(round, [LONG, SHORT], publish).await?);
+        costs.push(run_pair(round, [LONG, SHORT], publish).await?);
     }
     let row = |what: &str, unit, required: f64, value: fn(&Cost) -> f64| {
         let title = format!("{what} of `publish` to a queue file, {LONG} lines ÷ {SHORT}");

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use sqlx::{Connection as _, PgConnection};
 use tokio::time::sleep;
 
+use crate::app;
 use crate::child::{ChildConsumer, KAFKA_QUERY, Work};
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::ours;
 use crate::report::Row;
 use crate::target::{Product, Target};
 
@@ -42,7 +42,7 @@ pub(super) async fn after_kill(target: &Target, options: &Options) -> Result<Row
 /// The rates after and before the kill; `None` if the backlog did not outlast both windows.
 async fn run(target: &Target, backlog: u32) -> Result<Option<[f64; 2]>> {
     let mut fixture = Fixture::open(target).await?;
-    let dead_letters = ours::declare(&fixture).await?;
+    let dead_letters = app::declare(&fixture).await?;
     fixture.fill(backlog).await?;
     fixture.settle_database().await?;
     let mut db = PgConnection::connect_with(&fixture.postgres()).await?;

@@ -93,12 +93,12 @@ async fn compare(
     [required, goal]: [Option<f64>; 2],
 ) -> Result<Row> {
     let load = Load::of(options);
-    let [ours, baseline] = sides.map(|variant| Side { variant, load });
+    let [aftercommit, baseline] = sides.map(|variant| Side { variant, load });
     // Both orders in each round, so that a drift of the machine affects both sides.
     let round = async |_| {
-        let [a, b] = [ours.run(target).await?, baseline.run(target).await?];
+        let [a, b] = [aftercommit.run(target).await?, baseline.run(target).await?];
         let b = b.and(baseline.run(target).await?);
-        Ok([a.and(ours.run(target).await?), b])
+        Ok([a.and(aftercommit.run(target).await?), b])
     };
     let runs = repeat(options.rounds, title, round).await?;
     Ok(row(title, &runs, required, goal))

@@ -8,11 +8,11 @@ use aftercommit_inbox::letters::Filter;
 use aftercommit_sql::PgInbox;
 use sqlx::AssertSqlSafe;
 
+use crate::app;
 use crate::error::{Error, Result};
 use crate::options::Options;
-use crate::ours;
 use crate::report::{Figure, Row, Unit};
-use crate::rounds::in_turn;
+use crate::rounds::run_pair;
 use crate::target::Target;
 
 const SIZES: [i32; 2] = [1_000_000, 1_000];
@@ -54,7 +54,7 @@ pub(super) async fn many_dead_letters(target: &Target, options: &Options) -> Res
         return Ok(Vec::new());
     }
     let [large, small] = SIZES.map(|rows| format!("bench_search_{}_{rows}", std::process::id()));
-    let stores = [ours::store(target, &large, 1).await?, ours::store(target, &small, 1).await?];
+    let stores = [app::store(target, &large, 1).await?, app::store(target, &small, 1).await?];
     let rows = measure(&stores, options.rounds).await;
     sqlx::raw_sql(AssertSqlSafe(format!("DROP SCHEMA {large}, {small} CASCADE")))
         .execute(stores[0].pool())
@@ -71,7 +71,7 @@ async fn measure(stores: &[PgInbox; 2], rounds: usize) -> Result<Vec<Row>> {
         let (query, mut runs) = (Query::new(filter), Vec::new());
         for round in 1..=rounds {
             runs.push(
-                in_turn(round, stores.each_ref(), async |store| time(store, &query, expected).await).await?,
+                run_pair(round, stores.each_ref(), async |store| time(store, &query, expected).await).await?,
             );
         }
         let title = format!("{title}, {} dead letters ÷ {}", SIZES[0], SIZES[1]);

@@ -8,10 +8,10 @@ use aftercommit_inbox::{Consumer, Handled, handler_fn};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::app::{self, DEFAULT_POOL_LANES};
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::ours::{self, DEFAULT_POOL_LANES};
 use crate::payload;
 use crate::progress::Progress;
 use crate::report::Row;
@@ -37,7 +37,7 @@ pub(super) async fn other_partitions(target: &Target, options: &Options) -> Resu
 
 async fn run(target: &Target, slow_messages: u32, messages: u32) -> Result<f64> {
     let mut fixture = Fixture::open(target).await?;
-    let dead_letters = ours::declare(&fixture).await?;
+    let dead_letters = app::declare(&fixture).await?;
     let (progress, receiving, measured) =
         (Progress::new(messages), CancellationToken::new(), CancellationToken::new());
     let shared = (Arc::clone(&progress), receiving.clone(), measured.clone());
@@ -53,18 +53,18 @@ async fn run(target: &Target, slow_messages: u32, messages: u32) -> Result<f64> 
             Ok(Handled::Applied)
         })
     });
-    let store = ours::store(target, &fixture.name, DEFAULT_POOL_LANES).await?;
-    let running = ours::start_unmetered(&fixture, Consumer::new(store, handler)).await?;
+    let store = app::store(target, &fixture.name, DEFAULT_POOL_LANES).await?;
+    let running = app::start_unmetered(&fixture, Consumer::new(store, handler)).await?;
     fixture.settle_database().await?;
 
     let message = |number| Message::new(payload::body()).with_id(payload::id(number));
     let partition = |index: u32| Destination::new(&fixture.name).with_routing_key(index.to_string());
     let slow = |number| Outgoing::new(partition(0), message(messages + number).with_key("slow"));
-    ours::publish_all(&fixture, (0..slow_messages).map(slow)).await?;
+    app::publish_all(&fixture, (0..slow_messages).map(slow)).await?;
     timeout(STALLED, receiving.cancelled()).await.map_err(|_| Error::new("no message was delivered"))?;
     sleep(LEAD).await;
     let other = |number| Outgoing::new(partition(1 + number % 3), message(number));
-    ours::publish_all(&fixture, (0..messages).map(other)).await?;
+    app::publish_all(&fixture, (0..messages).map(other)).await?;
 
     let rate = progress.measure().await?;
     measured.cancel();

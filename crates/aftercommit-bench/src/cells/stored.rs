@@ -17,9 +17,9 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::process::wait_until_idle;
 use crate::report::Row;
-use crate::rounds::{Run, STALLED, Started, fill_and_drain, in_turn, repeat};
+use crate::rounds::{Run, STALLED, Started, fill_and_drain, repeat, run_pair};
 use crate::target::{Product, Target};
-use crate::{ours, payload};
+use crate::{app, payload};
 
 const LANES: usize = 16;
 const BLOCKED_KEYS: u32 = 100;
@@ -53,15 +53,15 @@ async fn compare(
     sides: [Side; 2],
     required: f64,
 ) -> Result<Row> {
-    let round = async |round| in_turn(round, sides, async |side| run(target, options, side).await).await;
+    let round = async |round| run_pair(round, sides, async |side| run(target, options, side).await).await;
     Ok(row(title, &repeat(options.rounds, title, round).await?, Some(required), None))
 }
 
 async fn run(target: &Target, options: &Options, side: Side) -> Result<Run> {
     let (messages, prefetch) = (options.messages * 3, shape(options, LANES, 1)?.prefetch);
     let mut fixture = Fixture::open(target).await?;
-    ours::declare(&fixture).await?;
-    let mut subscription = ours::subscription(&fixture.name)?.with_prefetch(prefetch)?;
+    app::declare(&fixture).await?;
+    let mut subscription = app::subscription(&fixture.name)?.with_prefetch(prefetch)?;
     if side != Side::Broker {
         subscription = subscription.failures_in_database();
         // Only there do messages have keys.
@@ -69,7 +69,7 @@ async fn run(target: &Target, options: &Options, side: Side) -> Result<Run> {
             subscription.retry = subscription.retry.blocking_keys();
         }
     }
-    let store = ours::store(target, &fixture.name, LANES).await?;
+    let store = app::store(target, &fixture.name, LANES).await?;
     if side == Side::Waiting {
         fill_waiting(&store, &Scope::of(&subscription)).await?;
     }
@@ -77,8 +77,8 @@ async fn run(target: &Target, options: &Options, side: Side) -> Result<Run> {
         fail_and_replay(&mut fixture, store, subscription, messages).await?
     } else {
         let start = async |fixture: &Fixture, meter: &Arc<Meter>| {
-            let consumer = ours::inserting(store).lanes(LANES);
-            Ok(Started::Ours(Box::new(ours::subscribe(fixture, consumer, subscription, meter).await?)))
+            let consumer = app::inserting(store).lanes(LANES);
+            Ok(Started::Aftercommit(Box::new(app::subscribe(fixture, consumer, subscription, meter).await?)))
         };
         fill_and_drain(&mut fixture, messages, prefetch, start).await?
     };
@@ -119,14 +119,14 @@ async fn fail_and_replay(
             if !is_fixed.load(Ordering::Acquire) {
                 return Err(Failure::poison("planned failure"));
             }
-            ours::apply(db, message).await.inspect(|_| replayed.confirmed(0))
+            app::apply(db, message).await.inspect(|_| replayed.confirmed(0))
         })
     });
     fixture.fill(messages).await?;
     fixture.settle().await?;
     let (failures, prefetch) = (StoredFailures::new(&store)?, subscription.prefetch.unwrap_or_default());
     let consumer =
-        ours::subscribe(fixture, Consumer::new(store, handler).lanes(LANES), subscription, &failed).await?;
+        app::subscribe(fixture, Consumer::new(store, handler).lanes(LANES), subscription, &failed).await?;
     timeout(STALLED, failed.done().cancelled())
         .await
         .map_err(|_| Error::new("stalled while dead-lettering"))?;
@@ -135,6 +135,6 @@ async fn fail_and_replay(
     is_fixed.store(true, Ordering::Release);
     replayed.received();
     failures.run(&Query::default(), &Bulk::replay(), |_, _, _| {}).await?;
-    let dead_letters = Started::Ours(Box::new(consumer)).finish(fixture, &replayed).await?;
+    let dead_letters = Started::Aftercommit(Box::new(consumer)).finish(fixture, &replayed).await?;
     Ok((Run::of(&replayed, messages, fixture.verify(messages, prefetch).await?)?, dead_letters))
 }

@@ -1,15 +1,15 @@
 //! Cells that compare the rates at which two sides drain a backlog.
 
+use crate::app::Workload;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::options::Options;
-use crate::ours::Workload;
 use crate::plain::Shape;
 use crate::report::{Figure, Row};
-use crate::rounds::{Run, Side, Variant, in_turn, repeat};
+use crate::rounds::{Run, Side, Variant, repeat, run_pair};
 use crate::target::{Product, Target};
 
-const OURS: Variant = Variant::Ours(Workload::Insert);
+const AFTERCOMMIT: Variant = Variant::Aftercommit(Workload::Insert);
 
 /// The prefetch is the consumer's default, computed here so that the baseline gets the same.
 pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Result<Shape> {
@@ -21,8 +21,11 @@ pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Resu
 /// One message per transaction on both sides.
 pub(super) async fn one(target: &Target, options: &Options) -> Result<Row> {
     let title = "one message per transaction, 16 connections ÷ plain";
-    let ours = Side { variant: OURS, shape: shape(options, 16, 1)?, messages: options.messages };
-    let runs = compare(target, options, title, [ours, Side { variant: Variant::Plain, ..ours }]).await?;
+    let aftercommit =
+        Side { variant: AFTERCOMMIT, shape: shape(options, 16, 1)?, messages: options.messages };
+    let runs =
+        compare(target, options, title, [aftercommit, Side { variant: Variant::Plain, ..aftercommit }])
+            .await?;
     Ok(row(title, &runs, Some(0.9), Some(1.2)))
 }
 
@@ -30,7 +33,7 @@ pub(super) async fn one(target: &Target, options: &Options) -> Result<Row> {
 pub(super) async fn remote(target: &Target, options: &Options) -> Result<Row> {
     let title = "one message per transaction, 16 connections ÷ plain, 2 ms away";
     let (target, plain) = (target.remote().await?, remote_plain(options)?);
-    let runs = compare(&target, options, title, [Side { variant: OURS, ..plain }, plain]).await?;
+    let runs = compare(&target, options, title, [Side { variant: AFTERCOMMIT, ..plain }, plain]).await?;
     Ok(row(title, &runs, Some(1.3), Some(2.0)).measured_on(&target))
 }
 
@@ -42,9 +45,10 @@ pub(super) fn remote_plain(options: &Options) -> Result<Side> {
 /// Shared transactions on both sides, with one write per message.
 pub(super) async fn batch_loop(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)` ÷ hand-written batches of 50";
-    let [ours, _] = batched_and_plain(options, OURS)?;
+    let [aftercommit, _] = batched_and_plain(options, AFTERCOMMIT)?;
     let runs =
-        compare(target, options, title, [ours, Side { variant: Variant::PlainShared, ..ours }]).await?;
+        compare(target, options, title, [aftercommit, Side { variant: Variant::PlainShared, ..aftercommit }])
+            .await?;
     Ok(row(title, &runs, Some(0.85), Some(1.0)))
 }
 
@@ -52,11 +56,11 @@ pub(super) async fn batch_loop(target: &Target, options: &Options) -> Result<Row
 /// because the gain depends on the machine.
 pub(super) async fn batch(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)`, 4 connections ÷ plain at 16";
-    let runs = compare(target, options, title, batched_and_plain(options, OURS)?).await?;
+    let runs = compare(target, options, title, batched_and_plain(options, AFTERCOMMIT)?).await?;
     Ok(row(title, &runs, None, None))
 }
 
-/// The `batch` cell with a hand-written loop in our place: what sharing a transaction can gain on this machine.
+/// The `batch` cell with a hand-written loop in place of aftercommit: what sharing a transaction can gain on this machine.
 pub(super) async fn ceiling(target: &Target, options: &Options) -> Result<Row> {
     let title = "hand-written batches of 50, 4 connections ÷ plain at 16";
     let runs = compare(target, options, title, batched_and_plain(options, Variant::PlainShared)?).await?;
@@ -75,15 +79,15 @@ pub(super) async fn set(target: &Target, options: &Options) -> Result<Row> {
     // Kafka is several times faster here, and a run of under a second would mostly measure its start.
     let messages = options.messages * if target.product == Product::Kafka { 20 } else { 5 };
     let plain = Side { variant: Variant::Plain, shape: shape(options, 4, 100)?, messages };
-    let ours = Side { variant: Variant::Ours(Workload::InsertBatch), ..plain };
-    let runs = compare(target, options, title, [ours, plain]).await?;
+    let aftercommit = Side { variant: Variant::Aftercommit(Workload::InsertBatch), ..plain };
+    let runs = compare(target, options, title, [aftercommit, plain]).await?;
     Ok(row(title, &runs, Some(0.85), Some(1.1)))
 }
 
 /// The same messages again, against the first time.
 pub(super) async fn duplicates(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(100)`: duplicates ÷ new messages";
-    let side = Side { variant: OURS, shape: shape(options, 4, 100)?, messages: options.messages * 3 };
+    let side = Side { variant: AFTERCOMMIT, shape: shape(options, 4, 100)?, messages: options.messages * 3 };
     let round = async |_| {
         let mut fixture = Fixture::open(target).await?;
         side.declare(&fixture).await?;
@@ -101,7 +105,7 @@ pub(super) async fn growth(target: &Target, options: &Options) -> Result<Vec<Row
     for connections in [1, 2, 4] {
         let title = format!("`max_batch(100)`: {} connections ÷ {connections}", connections * 2);
         let shape = shape(options, connections * 2, 100)?;
-        let more = Side { variant: OURS, shape, messages: options.messages * 2 };
+        let more = Side { variant: AFTERCOMMIT, shape, messages: options.messages * 2 };
         let fewer = Side { shape: Shape { connections, ..shape }, ..more };
         let runs = compare(target, options, &title, [more, fewer]).await?;
         rows.push(row(&title, &runs, None, Some(1.0)).part(connections * 2));
@@ -110,7 +114,7 @@ pub(super) async fn growth(target: &Target, options: &Options) -> Result<Vec<Row
 }
 
 async fn compare(target: &Target, options: &Options, title: &str, sides: [Side; 2]) -> Result<Vec<[Run; 2]>> {
-    let round = async |round| in_turn(round, sides, async |side| side.run(target).await).await;
+    let round = async |round| run_pair(round, sides, async |side| side.run(target).await).await;
     repeat(options.rounds, title, round).await
 }
 
@@ -129,9 +133,9 @@ fn costs(runs: &[[Run; 2]], side: usize) -> String {
     let rows = runs.last().map_or(0, |pair| pair[side].messages);
     let (commits, wal) = (per_message(|run| run.counted.commits), per_message(|run| run.counted.wal_bytes));
     let cpu = Figure::of(runs.iter().map(|pair| pair[side].cpu)).median;
-    let left: u32 = runs.iter().map(|pair| pair[side].counted.acks.left).sum();
+    let left: u32 = runs.iter().map(|pair| pair[side].counted.acks.lost).sum();
     let left = if left == 0 { String::new() } else { format!(", {left} acknowledgements lost at the end") };
-    let offsets = runs.iter().filter_map(|pair| pair[side].offset_commits_a_second()).collect::<Vec<_>>();
+    let offsets = runs.iter().filter_map(|pair| pair[side].offset_commit_rate()).collect::<Vec<_>>();
     let offsets = if offsets.is_empty() {
         String::new()
     } else {

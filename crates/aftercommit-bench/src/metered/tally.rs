@@ -20,8 +20,8 @@ use crate::meter::Meter;
 pub(super) struct Tally {
     meter: Arc<Meter>,
     in_order: Option<Mutex<InOrder>>,
-    turns: AtomicU64,
-    /// The turn and `sent_at` of each `Staged` message.
+    ack_numbers: AtomicU64,
+    /// The ack number and `sent_at` of each `Staged` message.
     staged: Mutex<Vec<(u64, u64)>>,
 }
 
@@ -34,7 +34,7 @@ struct InOrder {
 impl Tally {
     pub(super) fn new(meter: Arc<Meter>, settlement: Settlement) -> Self {
         let in_order = (settlement == Settlement::UpTo).then(Mutex::default);
-        Self { meter, in_order, turns: AtomicU64::new(0), staged: Mutex::default() }
+        Self { meter, in_order, ack_numbers: AtomicU64::new(0), staged: Mutex::default() }
     }
 
     pub(super) fn received(&self) {
@@ -52,13 +52,15 @@ impl Tally {
     }
 
     /// Numbers an `ack` as it begins.
-    pub(super) fn turn(&self) -> u64 {
-        self.turns.fetch_add(1, Ordering::AcqRel)
+    pub(super) fn ack_number(&self) -> u64 {
+        self.ack_numbers.fetch_add(1, Ordering::AcqRel)
     }
 
     /// Records a successful `ack`.
-    pub(super) fn answered(&self, number: i64, turn: u64, sent_at: u64, settled: Settled) {
-        let Some(in_order) = &self.in_order else { return self.answered_alone(turn, sent_at, settled) };
+    pub(super) fn acked(&self, number: i64, ack_number: u64, sent_at: u64, settled: Settled) {
+        let Some(in_order) = &self.in_order else {
+            return self.acked_individually(ack_number, sent_at, settled);
+        };
         let mut in_order = locked(in_order);
         if !in_order.ledger.settle(number) {
             return;
@@ -68,12 +70,12 @@ impl Tally {
         }
     }
 
-    fn answered_alone(&self, turn: u64, sent_at: u64, settled: Settled) {
+    fn acked_individually(&self, ack_number: u64, sent_at: u64, settled: Settled) {
         let mut staged = locked(&self.staged);
         if settled == Settled::Staged {
-            return staged.push((turn, sent_at));
+            return staged.push((ack_number, sent_at));
         }
-        for (_, sent_at) in staged.extract_if(.., |(other, _)| *other < turn) {
+        for (_, sent_at) in staged.extract_if(.., |(other, _)| *other < ack_number) {
             self.meter.confirmed(sent_at);
         }
         self.meter.confirmed(sent_at);
@@ -89,38 +91,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_counts_when_all_before_it_have_theirs() {
+    fn cumulative_ack_counts_once_all_earlier_acks_have_returned() {
         let meter = Arc::new(Meter::new(3));
         let tally = Tally::new(Arc::clone(&meter), Settlement::UpTo);
         let numbers = [tally.deliver(0), tally.deliver(0), tally.deliver(0)];
-        let answered = |number: i64| tally.answered(number, tally.turn(), 0, Settled::Staged);
-        answered(numbers[1]);
+        let acked = |number: i64| tally.acked(number, tally.ack_number(), 0, Settled::Staged);
+        acked(numbers[1]);
         assert_eq!(meter.count(), 0);
-        answered(numbers[0]);
+        acked(numbers[0]);
         assert_eq!(meter.count(), 2);
-        answered(numbers[2]);
+        acked(numbers[2]);
         assert!(meter.done().is_cancelled());
     }
 
     #[test]
-    fn where_each_message_is_confirmed_alone_each_answer_counts() {
+    fn confirmed_individual_ack_counts_immediately() {
         let meter = Arc::new(Meter::new(2));
         let tally = Tally::new(Arc::clone(&meter), Settlement::Each);
         tally.deliver(0);
-        tally.answered(tally.deliver(0), tally.turn(), 0, Settled::Confirmed);
+        tally.acked(tally.deliver(0), tally.ack_number(), 0, Settled::Confirmed);
         assert_eq!(meter.count(), 1);
     }
 
     #[test]
-    fn one_that_is_staged_there_counts_with_the_next_confirmation_of_a_later_one() {
+    fn staged_individual_ack_counts_when_a_later_ack_is_confirmed() {
         let meter = Arc::new(Meter::new(4));
         let tally = Tally::new(Arc::clone(&meter), Settlement::Each);
-        let turns = [tally.turn(), tally.turn(), tally.turn(), tally.turn()];
-        tally.answered(0, turns[1], 0, Settled::Staged);
-        tally.answered(0, turns[2], 0, Settled::Staged);
-        tally.answered(0, turns[0], 0, Settled::Confirmed);
+        let ack_numbers = [tally.ack_number(), tally.ack_number(), tally.ack_number(), tally.ack_number()];
+        tally.acked(0, ack_numbers[1], 0, Settled::Staged);
+        tally.acked(0, ack_numbers[2], 0, Settled::Staged);
+        tally.acked(0, ack_numbers[0], 0, Settled::Confirmed);
         assert_eq!(meter.count(), 1, "later acks are not confirmed yet");
-        tally.answered(0, turns[3], 0, Settled::Confirmed);
+        tally.acked(0, ack_numbers[3], 0, Settled::Confirmed);
         assert!(meter.done().is_cancelled());
     }
 }

@@ -28,11 +28,11 @@ impl<D: Delivery> Worker<D> {
         let mut transaction = database.begin().await?;
         let claimed: Vec<String> =
             sqlx::query_scalar(CLAIMS).bind(CONSUMER).bind(&all).fetch_all(&mut *transaction).await?;
-        let ours: HashSet<&str> = claimed.iter().map(String::as_str).collect();
-        let (mut ids, mut bodies) = (Vec::with_capacity(ours.len()), Vec::with_capacity(ours.len()));
+        let inserted: HashSet<&str> = claimed.iter().map(String::as_str).collect();
+        let (mut ids, mut bodies) = (Vec::with_capacity(inserted.len()), Vec::with_capacity(inserted.len()));
         for delivery in deliveries {
             let id = delivery.id()?;
-            if ours.contains(id) {
+            if inserted.contains(id) {
                 ids.push(id);
                 bodies.push(delivery.body());
             }

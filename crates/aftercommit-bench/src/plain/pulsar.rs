@@ -92,7 +92,7 @@ impl Reader {
                 biased;
                 _ = self.settled.recv_many(&mut group, usize::MAX) => self.acknowledge(&mut group).await?,
                 next = self.consumer.next(), if self.open < prefetch => match next {
-                    Some(message) => self.hand_out(message?)?,
+                    Some(message) => self.dispatch(message?)?,
                     None => return Err(Error::new("the subscription ended")),
                 },
             }
@@ -100,7 +100,7 @@ impl Reader {
         Ok(())
     }
 
-    fn hand_out(&mut self, message: Message<Vec<u8>>) -> Result<()> {
+    fn dispatch(&mut self, message: Message<Vec<u8>>) -> Result<()> {
         let Message { message_id, payload, .. } = message;
         let id = payload.metadata.properties.into_iter().find(|property| property.key == ID);
         let id = id.ok_or_else(|| Error::new("received a message without an id"))?.value;
@@ -138,7 +138,7 @@ impl Reader {
     /// Reads all available messages, even beyond the prefetch.
     fn read_all(&mut self) -> Result<()> {
         while let Some(Some(message)) = self.consumer.next().now_or_never() {
-            self.hand_out(message?)?;
+            self.dispatch(message?)?;
         }
         Ok(())
     }

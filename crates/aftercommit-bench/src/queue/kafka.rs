@@ -65,10 +65,10 @@ impl Topic {
     /// The number of uncommitted messages. Blocks.
     fn lag(&self) -> Result<i64> {
         let (low, end) = self.inspector.fetch_watermarks(&self.name, 0, TIMEOUT)?;
-        let mut asked = TopicPartitionList::new();
-        asked.add_partition(&self.name, 0);
-        let answer = self.inspector.committed_offsets(asked, TIMEOUT)?;
-        Ok(match answer.find_partition(&self.name, 0).map(|found| found.offset()) {
+        let mut partitions = TopicPartitionList::new();
+        partitions.add_partition(&self.name, 0);
+        let response = self.inspector.committed_offsets(partitions, TIMEOUT)?;
+        Ok(match response.find_partition(&self.name, 0).map(|found| found.offset()) {
             Some(Offset::Offset(position)) => end - position,
             _ => end - low,
         })
@@ -77,8 +77,8 @@ impl Topic {
     async fn remove_group(&self) -> Result<()> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let answer = self.admin.delete_groups(&[&self.group], &AdminOptions::new()).await?;
-            match answer.into_iter().next() {
+            let response = self.admin.delete_groups(&[&self.group], &AdminOptions::new()).await?;
+            match response.into_iter().next() {
                 // Its last member may still be leaving.
                 Some(Err((_, Code::NonEmptyGroup))) if Instant::now() < deadline => {
                     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -97,8 +97,8 @@ impl Topic {
 impl Queue for Topic {
     async fn declare(&self) -> Result<()> {
         let topic = NewTopic::new(&self.name, 1, TopicReplication::Fixed(-1));
-        for made in self.admin.create_topics([&topic], &AdminOptions::new()).await? {
-            made.map_err(|(topic, code)| Error::new(format!("failed to create topic {topic}: {code}")))?;
+        for created in self.admin.create_topics([&topic], &AdminOptions::new()).await? {
+            created.map_err(|(topic, code)| Error::new(format!("failed to create topic {topic}: {code}")))?;
         }
         block_in_place(|| end_offset(&self.inspector, &self.name, 0)).map(drop)
     }
@@ -132,7 +132,7 @@ impl Queue for Topic {
     async fn check_closed(&self, _prefetch: u16) -> Result<AckStats> {
         self.check_acknowledged().await?;
         let commits = block_in_place(|| self.mark.commits_since(&self.inspector, &self.group))?;
-        Ok(AckStats { left: 0, offset_commits: Some(commits) })
+        Ok(AckStats { lost: 0, offset_commits: Some(commits) })
     }
 
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>> {

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 
 const OFFSETS: &str = "__consumer_offsets";
 
-/// How long a broker may take to answer.
+/// How long a broker may take to respond.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An offset in the group's partition of `__consumer_offsets`.
@@ -68,11 +68,11 @@ pub(super) fn end_offset(inspector: &BaseConsumer, topic: &str, partition: i32) 
 fn partition(inspector: &BaseConsumer, group: &str) -> Result<Option<i32>> {
     let metadata = inspector.fetch_metadata(Some(OFFSETS), TIMEOUT)?;
     let partitions = metadata.topics().first().map_or(0, |topic| topic.partitions().len());
-    Ok(home(group, i32::try_from(partitions)?))
+    Ok(group_partition(group, i32::try_from(partitions)?))
 }
 
 /// The partition that the broker assigns to a group.
-fn home(group: &str, partitions: i32) -> Option<i32> {
+fn group_partition(group: &str, partitions: i32) -> Option<i32> {
     hash(group).checked_abs().unwrap_or(0).checked_rem(partitions)
 }
 
@@ -93,17 +93,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_lives_where_the_broker_puts_it() {
-        assert_eq!((hash("hello"), home("hello", 4)), (99_162_322, Some(2)));
+    fn group_partition_matches_the_broker_hash() {
+        assert_eq!((hash("hello"), group_partition("hello", 4)), (99_162_322, Some(2)));
         // A negative hash uses its absolute value, not its lower bits.
-        assert_eq!((hash("orders.bench"), home("orders.bench", 4)), (-380_345_881, Some(1)));
+        assert_eq!((hash("orders.bench"), group_partition("orders.bench", 4)), (-380_345_881, Some(1)));
         // `i32::MIN` has no absolute value.
-        assert_eq!((hash("polygenelubricants"), home("polygenelubricants", 7)), (i32::MIN, Some(0)));
-        assert_eq!(home("hello", 0), None);
+        assert_eq!(
+            (hash("polygenelubricants"), group_partition("polygenelubricants", 7)),
+            (i32::MIN, Some(0))
+        );
+        assert_eq!(group_partition("hello", 0), None);
     }
 
     #[test]
-    fn commits_are_told_from_other_records_and_groups() {
+    fn is_commit_of_rejects_other_records_and_groups() {
         assert!(is_commit_of("g", Some(b"\0\x01\0\x01g\0\x01t\0\0\0\0")));
         assert!(!is_commit_of("h", Some(b"\0\x01\0\x01g\0\x01t\0\0\0\0")));
         // A group metadata record.

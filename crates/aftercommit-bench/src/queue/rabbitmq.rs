@@ -78,18 +78,18 @@ impl Queue for Quorum {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        let mut left = 0;
+        let mut lost = 0;
         let get = || self.channel.basic_get(self.name.as_str().into(), BasicGetOptions { no_ack: true });
         while let Some(message) = get().await? {
             if !message.delivery.redelivered {
                 return Err(Error::new("a message was never delivered"));
             }
-            left += 1;
+            lost += 1;
         }
-        if left > u32::from(prefetch) {
-            return Err(Error::new(format!("{left} messages are still in the queue")));
+        if lost > u32::from(prefetch) {
+            return Err(Error::new(format!("{lost} messages are still in the queue")));
         }
-        Ok(AckStats { left, offset_commits: None })
+        Ok(AckStats { lost, offset_commits: None })
     }
 
     async fn ids(&self) -> Result<BoxStream<'_, Result<String>>> {

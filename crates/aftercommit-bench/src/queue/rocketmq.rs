@@ -13,8 +13,8 @@ use tokio::task::block_in_place;
 use xtask::services::rocketmq::{Depth, operator};
 
 use super::{AckStats, Queue};
+use crate::app::subscription;
 use crate::error::{Error, Result};
-use crate::ours::subscription;
 use crate::payload::{body, id};
 use crate::plain::ID;
 use crate::plain::rocketmq::{BATCH, receipt, register};

@@ -5,10 +5,10 @@ use sqlx::mysql::MySqlPool;
 use time::OffsetDateTime;
 
 use super::outbox::{Aggregates, Sequences};
+use crate::app;
 use crate::error::Result;
 use crate::fixture::Fixture;
 use crate::mysql::Server;
-use crate::ours;
 use crate::payload::body;
 
 /// Events per statement, which has at most 65,535 parameters.
@@ -27,7 +27,7 @@ impl MySqlBacklog {
     ) -> Result<Self> {
         let pool = server.store(&fixture.name, 1).await?.pool().clone();
         let (count, consecutive) = aggregates.layout(events);
-        let (to, payload, now) = (ours::destination(fixture), body(), OffsetDateTime::now_utc());
+        let (to, payload, now) = (app::destination(fixture), body(), OffsetDateTime::now_utc());
         for first in (0..events).step_by(CHUNK as usize) {
             let mut insert = QueryBuilder::new(
                 "INSERT INTO outbox_events \

@@ -4,9 +4,9 @@ use std::fmt;
 use sqlx::postgres::PgConnection;
 use sqlx::{Connection as _, raw_sql};
 
+use crate::app;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
-use crate::ours;
 use crate::payload::body;
 use crate::target::Target;
 
@@ -87,7 +87,7 @@ const COUNT: &str = "SELECT count(*), count(DISTINCT xmin::text), \
 impl Outbox {
     /// Creates the tables if they are missing.
     pub(crate) async fn open(target: &Target, schema: &str) -> Result<Self> {
-        ours::store(target, schema, 1).await?;
+        app::store(target, schema, 1).await?;
         let database = PgConnection::connect_with(&target.within(schema)).await?;
         Ok(Self {
             target: target.clone(),
@@ -129,7 +129,7 @@ impl Outbox {
 
     /// Adds due events for the run's queue.
     pub(crate) async fn append(&mut self, events: u32, fixture: &Fixture) -> Result<()> {
-        let to = ours::destination(fixture);
+        let to = app::destination(fixture);
         let append =
             sqlx::query(PENDING).bind(to.name).bind(to.routing_key).bind(body()).bind(i64::from(events));
         append.execute(&mut self.database).await?;
@@ -145,7 +145,7 @@ impl Outbox {
         fixture: &Fixture,
     ) -> Result<()> {
         let (count, consecutive) = aggregates.layout(events);
-        let to = ours::destination(fixture);
+        let to = app::destination(fixture);
         let append = sqlx::query(SEQUENCED).bind(to.name).bind(to.routing_key).bind(body());
         let append = append.bind(i64::from(events)).bind(i64::from(count)).bind(i64::from(consecutive));
         append.execute(&mut self.database).await?;

@@ -38,13 +38,13 @@ impl Record {
             broker: report.product,
             date: report.date.clone(),
             rounds: report.rounds,
-            aftercommit: round(row.ours, row.unit.decimals()),
+            aftercommit: round(row.aftercommit, row.unit.decimals()),
             baseline: round(row.baseline, row.unit.decimals()),
             unit: row.unit,
             ratio: row.threshold().round(row.ratio.median, 3),
-            ratio_min: round(row.ratio.least, 3),
-            ratio_max: round(row.ratio.most, 3),
-            required: row.bar,
+            ratio_min: round(row.ratio.min, 3),
+            ratio_max: round(row.ratio.max, 3),
+            required: row.required,
             goal: row.goal,
             round_trip_ms: row.round_trip_ms.map(|millis| round(millis, 2)),
             title: row.title.clone(),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_miss_is_still_a_miss_after_saving() {
+    fn narrow_miss_is_still_a_miss_after_saving() {
         let data = Data::of(&[("one", Product::Kafka, 799.99)]);
         let loaded = Data::parse(&data.to_csv().unwrap()).unwrap();
         assert_eq!(loaded, data);

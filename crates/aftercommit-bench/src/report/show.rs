@@ -18,12 +18,12 @@ impl Verdict {
 impl Row {
     fn ratio_text(&self) -> String {
         let median = self.threshold().round(self.ratio.median, 2);
-        format!("{median:.2} ({:.2}–{:.2})", self.ratio.least, self.ratio.most)
+        format!("{median:.2} ({:.2}–{:.2})", self.ratio.min, self.ratio.max)
     }
 
     fn wanted(&self) -> String {
         let bound = |name, limit| Some(format!("{name} {}", Threshold::new(limit, self.unit).text()?));
-        [bound("required", self.bar), bound("goal", self.goal)]
+        [bound("required", self.required), bound("goal", self.goal)]
             .into_iter()
             .flatten()
             .collect::<Vec<_>>()
@@ -38,9 +38,12 @@ impl Report {
         let mut text =
             format!("{}; {}; {} rounds; {}", self.date, self.product.name(), self.rounds, self.settings);
         for row in &self.rows {
-            let [ours, baseline] = [row.ours, row.baseline].map(|value| row.unit.format(value));
-            let _ =
-                write!(text, "\n\n{}: {}\n  aftercommit {ours}, baseline {baseline}", row.name, row.title);
+            let [aftercommit, baseline] = [row.aftercommit, row.baseline].map(|value| row.unit.format(value));
+            let _ = write!(
+                text,
+                "\n\n{}: {}\n  aftercommit {aftercommit}, baseline {baseline}",
+                row.name, row.title
+            );
             let _ = write!(text, "\n  ratio {}", row.ratio_text());
             if row.verdict() != Verdict::Shown {
                 let _ = write!(text, "  {}  {}", row.wanted(), row.verdict().text());

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_miss_is_never_rounded_onto_the_limit() {
+    fn miss_is_never_rounded_onto_the_limit() {
         let minimum = Threshold::new(Some(0.8), Unit::PerSecond);
         assert_eq!([0.786, 0.799, 0.8, 0.804].map(|value| minimum.round(value, 2)), [0.79, 0.79, 0.8, 0.8]);
         let maximum = Threshold::new(Some(1.2), Unit::Milliseconds);

@@ -22,7 +22,7 @@ use crate::target::{Product, Target};
 pub(crate) const DEFAULT_POOL_LANES: usize = 8;
 
 /// A running consumer and the name of its dead-letter queue.
-pub(crate) struct Ours {
+pub(crate) struct RunningConsumer {
     running: Running,
     dead_letters: String,
 }
@@ -44,7 +44,7 @@ pub(crate) async fn start(
     shape: Shape,
     workload: Workload,
     meter: &Arc<Meter>,
-) -> Result<Ours> {
+) -> Result<RunningConsumer> {
     if let Some(server) = &fixture.target.mysql {
         let store = server.store(&fixture.name, shape.connections).await?;
         let consumer = Consumer::new(store, handler_fn(|db, message| Box::pin(apply_on_mysql(db, message))));
@@ -104,7 +104,7 @@ pub(crate) async fn start_metered(
     consumer: Consumer<impl InboxStore>,
     prefetch: u16,
     meter: &Arc<Meter>,
-) -> Result<Ours> {
+) -> Result<RunningConsumer> {
     subscribe(fixture, consumer, subscription(&fixture.name)?.with_prefetch(prefetch)?, meter).await
 }
 
@@ -113,19 +113,22 @@ pub(crate) async fn subscribe(
     consumer: Consumer<impl InboxStore>,
     subscription: Subscription,
     meter: &Arc<Meter>,
-) -> Result<Ours> {
+) -> Result<RunningConsumer> {
     let inner = broker(&fixture.target, &fixture.name).await?;
     let dead_letters = dead_letters(&fixture.target, &*inner, &subscription);
     let broker = Arc::new(Metered { inner, meter: Arc::clone(meter), mode: Mode::Consume });
-    Ok(Ours { running: consumer.start(broker, subscription).await?, dead_letters })
+    Ok(RunningConsumer { running: consumer.start(broker, subscription).await?, dead_letters })
 }
 
 /// Starts a consumer with the default prefetch and its own broker connection.
-pub(crate) async fn start_unmetered(fixture: &Fixture, consumer: Consumer<PgInbox>) -> Result<Ours> {
+pub(crate) async fn start_unmetered(
+    fixture: &Fixture,
+    consumer: Consumer<PgInbox>,
+) -> Result<RunningConsumer> {
     let (broker, subscription) =
         (broker(&fixture.target, &fixture.name).await?, subscription(&fixture.name)?);
     let dead_letters = dead_letters(&fixture.target, &*broker, &subscription);
-    Ok(Ours { running: consumer.start(broker, subscription).await?, dead_letters })
+    Ok(RunningConsumer { running: consumer.start(broker, subscription).await?, dead_letters })
 }
 
 /// Where to publish for the run's queue.
@@ -178,7 +181,7 @@ pub(crate) async fn broker(target: &Target, queue: &str) -> Result<Arc<dyn Broke
     })
 }
 
-impl Ours {
+impl RunningConsumer {
     pub(crate) async fn stop(self) -> Result<Option<String>> {
         self.running.shut_down();
         self.running.ended().await?;
