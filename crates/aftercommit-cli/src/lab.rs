@@ -20,6 +20,7 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
     let name = match args.experiment {
         args::Experiment::ConsumerCrash => Experiment::CONSUMER_CRASH,
         args::Experiment::LeaseTakeover => Experiment::LEASE_TAKEOVER,
+        args::Experiment::RelayCrash => Experiment::RELAY_CRASH,
     };
     let archive = Archive::open_for(name, &parent, &broker, &database, counter)?;
     let experiment = Experiment { program: Program::this("role")?, broker, database, counter };
@@ -27,6 +28,7 @@ pub(crate) async fn run(args: LabArgs) -> Result<u8, CliError> {
     let report = match args.experiment {
         args::Experiment::ConsumerCrash => experiment.consumer_crash(&progress, interrupted).await?,
         args::Experiment::LeaseTakeover => experiment.lease_takeover(&progress, interrupted).await?,
+        args::Experiment::RelayCrash => experiment.relay_crash(&progress, interrupted).await?,
     };
     // Store first, so that the single JSON object can include a storage error. The result is printed either way.
     let stored = archive.store(&report).map_err(CliError::from);

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_assertion_shows_the_expected_value() {
+    fn failed_assertion_shows_the_expected_value() {
         let rows = |actual| Assertion { name: "business_rows", expected: 3, actual };
         assert_eq!(rows(3).to_string(), "[assert] business_rows=3 PASS");
         assert_eq!(rows(4).to_string(), "[assert] business_rows=4 FAIL expected 3");

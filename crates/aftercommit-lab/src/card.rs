@@ -52,7 +52,7 @@ pub struct Components {
 pub struct ExitCodes {
     /// The producer.
     pub producer: i32,
-    /// The consumer that crashed or was frozen.
+    /// The process that crashed or was frozen, the last one if there were several.
     pub crashed: i32,
     /// The consumer that drained the queue, the last one if there were several.
     pub drained: i32,

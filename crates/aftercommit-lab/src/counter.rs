@@ -1,7 +1,7 @@
 use crate::role::Method;
 use crate::{Experiment, LabError};
 
-/// A counter-experiment: a consumer with a common defect, which the experiment must detect.
+/// A counter-experiment: a consumer or producer with a common defect, which the experiment must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Counter {
@@ -13,6 +13,8 @@ pub enum Counter {
     NoInbox,
     /// For `lease-takeover`: the handler writes its result itself, so a stale holder's write is not rejected.
     NoFencing,
+    /// For `relay-crash`: the producer commits, then publishes without an outbox. A crash in between loses the event.
+    DualWrite,
 }
 
 impl Counter {
@@ -24,14 +26,18 @@ impl Counter {
             Self::TwoTransactions => "two-transactions",
             Self::NoInbox => "no-inbox",
             Self::NoFencing => "no-fencing",
+            Self::DualWrite => "dual-write",
         }
     }
 
     /// Rejects a counter-experiment that belongs to another experiment.
     pub(crate) fn check(counter: Option<Self>, experiment: &str) -> Result<(), LabError> {
         let Some(counter) = counter else { return Ok(()) };
-        let own =
-            if counter == Self::NoFencing { Experiment::LEASE_TAKEOVER } else { Experiment::CONSUMER_CRASH };
+        let own = match counter {
+            Self::ConfirmFirst | Self::TwoTransactions | Self::NoInbox => Experiment::CONSUMER_CRASH,
+            Self::NoFencing => Experiment::LEASE_TAKEOVER,
+            Self::DualWrite => Experiment::RELAY_CRASH,
+        };
         if own == experiment {
             return Ok(());
         }
@@ -46,7 +52,7 @@ impl Counter {
             Self::ConfirmFirst => Method::ConfirmFirst,
             Self::TwoTransactions => Method::TwoTransactions,
             Self::NoInbox => Method::NoInbox,
-            Self::NoFencing => Method::Inbox,
+            Self::NoFencing | Self::DualWrite => Method::Inbox,
         }
     }
 }

@@ -14,6 +14,7 @@ mod sqlite;
 use std::sync::Arc;
 
 use aftercommit::inbox::{ConsumerError, InboxAdmin};
+use aftercommit::outbox::{self, Event, RelayError};
 use aftercommit::{Broker, Message, Running, Subscription};
 use aftercommit_conformance::faults::Script;
 use aftercommit_diagnostics::DatabaseKind;
@@ -24,7 +25,7 @@ use crate::context::RunContext;
 use crate::resource::Resource;
 use crate::role::{Holder, Journal};
 
-/// A run's inbox and `effects` table. That table has no unique key, which would hide a broken inbox.
+/// A run's inbox, outbox, `orders` and `effects`. The last has no unique key, which would hide a broken inbox.
 #[async_trait]
 pub(crate) trait RunDatabase: Send + Sync {
     /// The version that the server reports.
@@ -64,6 +65,18 @@ pub(crate) trait RunDatabase: Send + Sync {
         subscription: Subscription,
         holder: Holder,
     ) -> Result<Running, ConsumerError>;
+
+    /// Starts the real relay.
+    async fn start_relay(&self, broker: Arc<dyn Broker>) -> Result<outbox::Running, RelayError>;
+
+    /// Commits an order and, if given, its event in one transaction.
+    async fn place(&self, message: &Message, event: Option<Event>) -> Result<(), LabError>;
+
+    /// The message id of every committed order.
+    async fn orders(&self) -> Result<Vec<String>, LabError>;
+
+    /// The number of events in the outbox that are not recorded as published.
+    async fn pending_events(&self) -> Result<u64, LabError>;
 
     fn inbox(&self) -> &dyn InboxAdmin;
 

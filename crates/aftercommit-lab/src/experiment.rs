@@ -21,7 +21,7 @@ pub struct Experiment {
     pub broker: String,
     /// URL of the database, or `sqlite:` for a temporary file.
     pub database: String,
-    /// A deliberately defective consumer to run instead of the real one.
+    /// A deliberately defective consumer or producer to run instead of the real one.
     pub counter: Option<Counter>,
 }
 
@@ -54,6 +54,8 @@ impl Experiment {
     pub const CONSUMER_CRASH: &str = "consumer-crash";
     /// The name of [`lease_takeover`](Self::lease_takeover).
     pub const LEASE_TAKEOVER: &str = "lease-takeover";
+    /// The name of [`relay_crash`](Self::relay_crash).
+    pub const RELAY_CRASH: &str = "relay-crash";
 
     pub(crate) async fn run(
         &self,

@@ -3,8 +3,8 @@
 //! An experiment runs producer and consumers as separate processes against a real broker and database, injects a fault,
 //! restarts the consumer, and checks the resulting rows and queue depth.
 //!
-//! - [`Experiment`] runs `consumer-crash` or `lease-takeover`, with the real consumer or a defective one (a
-//!   [`Counter`]-experiment). It returns every [`LogLine`] and an evidence [`Card`].
+//! - [`Experiment`] runs `consumer-crash`, `lease-takeover` or `relay-crash`, with aftercommit or with a common defect
+//!   (a [`Counter`]-experiment). It returns every [`LogLine`] and an evidence [`Card`].
 //! - [`Demo`] sends a thousand orders through four crashes.
 //! - [`role`] is the entry point of the child processes.
 //!
@@ -29,6 +29,7 @@ mod order;
 mod plan;
 mod process;
 mod program;
+mod relay_crash;
 mod resource;
 mod role;
 mod tally;

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_and_order_are_those_of_the_format() {
+    fn line_has_every_key_in_the_documented_order() {
         let line = LogLine::of("producer").with("status", "confirmed").with("messageId", "mid-1");
         assert_eq!(
             line.to_string(),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_read_as_it_was_written() {
+    fn line_round_trips_through_text() {
         let line = LogLine::of("consumer").with("messageId", "a b=\"c\"\n").with("aggregateId", "-");
         assert_eq!(line.to_string().split(' ').count(), 1 + KEYS.len());
         assert_eq!(line.to_string().parse::<LogLine>().unwrap(), line);

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reference_names_are_those_of_the_experiment() {
+    fn order_message_has_the_documented_ids() {
         let message = Order(1).message();
         assert_eq!(id_of(&message), "mid-1");
         assert_eq!(message.aggregate_id.as_deref(), Some("order-1001"));

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thousand_orders_of_which_two_hundred_come_twice() {
+    fn plan_sends_two_hundred_of_a_thousand_orders_twice() {
         for seed in [0, 1, 42, u64::MAX] {
             let plan = Plan::of_seed(seed);
             let mut counts = BTreeMap::new();
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_determines_the_plan() {
+    fn seed_determines_the_plan() {
         assert_eq!(Plan::of_seed(7), Plan::of_seed(7));
         assert_ne!(Plan::of_seed(7), Plan::of_seed(8));
         assert_eq!(SplitMix64(0).next(), 0xe220_a839_7b1d_cdaf, "the published first number of the seed 0");

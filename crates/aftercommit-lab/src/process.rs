@@ -108,7 +108,7 @@ mod tests {
 
     /// A broken pipe while sending the assignment must not hide the exit code.
     #[tokio::test]
-    async fn a_process_that_exits_before_reading_its_input_has_an_exit_code() {
+    async fn exit_before_reading_the_input_still_gives_an_exit_code() {
         let program = Program::at("/bin/false".into(), "role");
         let text = |text: &str| text.to_owned();
         let ctx = RunContext {

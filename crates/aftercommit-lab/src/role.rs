@@ -1,4 +1,4 @@
-//! The child processes of a run: producer, consumer and lease holder.
+//! The child processes of a run: producers, relay, consumer and lease holder.
 
 mod acker;
 mod assignment;
@@ -8,7 +8,9 @@ mod consumer;
 mod holder;
 mod journal;
 mod naive;
+mod placer;
 mod producer;
+mod relay;
 mod source;
 
 use std::io::{BufRead, Read};
@@ -20,12 +22,12 @@ use tokio::sync::oneshot;
 
 use crate::LabError;
 
-pub(crate) use assignment::{Assignment, Consume, Method, Role};
+pub(crate) use assignment::{Assignment, Consume, Method, Placing, Role};
 pub(crate) use holder::Holder;
-pub(crate) use journal::{Journal, now, snapshot};
+pub(crate) use journal::{CRASH_EXIT_CODE, Journal, now, snapshot};
+#[cfg(feature = "_database")]
+pub(crate) use relay::relay;
 
-/// The code that a shell reports for SIGKILL.
-pub(crate) const CRASH_EXIT_CODE: u8 = 137;
 const FAILURE_EXIT_CODE: u8 = 3;
 
 /// The entry point of a run's child processes.
@@ -62,10 +64,24 @@ async fn execute() -> Result<(), LabError> {
             _ = ended => {}
         }
     };
+    let ctx = &assignment.ctx;
     match assignment.role {
-        Role::Producer { sends, at_once } => producer::run(&assignment.ctx, sends, at_once, stop).await,
-        Role::Consumer(role) => consumer::run(&assignment.ctx, role, stop).await,
-        Role::Holder { is_fenced } => holder::run(&assignment.ctx, is_fenced, stop).await,
+        Role::Producer { sends, at_once } => unless_stopped(producer::run(ctx, sends, at_once), stop).await,
+        Role::Placer(role) => unless_stopped(placer::run(ctx, role), stop).await,
+        Role::Relay { crashes } => unless_stopped(relay::run(ctx, crashes), stop).await,
+        Role::Consumer(role) => consumer::run(ctx, role, stop).await,
+        Role::Holder { is_fenced } => holder::run(ctx, is_fenced, stop).await,
+    }
+}
+
+/// For a role that ends by itself. It is stopped only when the run is abandoned, and its data deleted.
+async fn unless_stopped(
+    role: impl Future<Output = Result<(), LabError>>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), LabError> {
+    tokio::select! {
+        done = role => done,
+        () = stop => Err(LabError::Interrupted),
     }
 }
 

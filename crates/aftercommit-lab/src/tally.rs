@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_delivery_is_unfinished_until_it_is_done() {
+    fn delivery_is_unfinished_until_it_is_done() {
         let events =
             [("a", "received"), ("b", "received"), ("a", "business_committed"), ("a", "done"), ("b", "done")];
         let lines =

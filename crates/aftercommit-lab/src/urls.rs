@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_without_a_scheme_is_not_echoed() {
+    fn url_without_a_scheme_is_not_echoed() {
         let text = broker_of("secret").unwrap_err().to_string();
         assert!(text.contains("amqp") && !text.contains("secret"), "{text}");
         assert!(broker_of("memory:").unwrap_err().to_string().contains("cannot be shared between processes"));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kafka_run_adds_its_own_settings() {
+    fn kafka_run_adds_its_own_settings() {
         for (url, sent) in [
             ("kafka://a,b", "kafka://a,b?session_timeout=6000&"),
             ("kafka://a/?drain=5", "kafka://a/?drain=5&session_timeout=6000&"),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pulsar_topic_is_partitioned_only_above_one_partition() {
+    fn pulsar_topic_is_partitioned_only_above_one_partition() {
         assert_eq!(pulsar_run_url("pulsar://a", 1), "pulsar://a");
         assert_eq!(pulsar_run_url("pulsar://a", 3), "pulsar://a?partitions=3");
         assert_eq!(pulsar_run_url("pulsar://a/?probe=5", 3), "pulsar://a/?probe=5&partitions=3");
@@ -156,7 +156,7 @@ mod tests {
 
     #[cfg(feature = "rabbitmq")]
     #[test]
-    fn a_url_that_cannot_be_understood_explains_what_is_encoded() {
+    fn malformed_url_error_explains_percent_encoding() {
         for url in
             ["amqp://u:sec/ret@h", "amqp://u:secret@h:port", "amqp://u:secret@[h", "amqps://u:1#secret@h"]
         {

@@ -108,7 +108,9 @@ Examples:
   aftercommit lab sqlqueue consumer-crash --database postgres://app@localhost/shop --json
   aftercommit lab sqlqueue consumer-crash --counter no-inbox --out runs
   aftercommit lab sqlqueue lease-takeover
-  aftercommit lab sqlqueue lease-takeover --counter no-fencing";
+  aftercommit lab sqlqueue lease-takeover --counter no-fencing
+  aftercommit lab sqlqueue relay-crash
+  aftercommit lab sqlqueue relay-crash --counter dual-write";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = LAB_EXAMPLES)]
@@ -121,7 +123,7 @@ pub(crate) struct LabArgs {
     pub(crate) experiment: Experiment,
     #[command(flatten)]
     pub(crate) run: RunArgs,
-    /// Run a counter-experiment: replace the consumer with a faulty one that must fail the experiment
+    /// Run a counter-experiment: replace the consumer or producer with a faulty one that must fail the experiment
     #[arg(long, value_enum)]
     pub(crate) counter: Option<CounterName>,
     /// Folder for the run's log and card (default: `$XDG_DATA_HOME/aftercommit/lab` or
@@ -174,6 +176,8 @@ pub(crate) enum Experiment {
     ConsumerCrash,
     /// A lease holder is suspended until its lease expires, another takes over, and the first resumes
     LeaseTakeover,
+    /// The producer crashes after a commit, and the relay between a confirmation and recording it
+    RelayCrash,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -186,6 +190,8 @@ pub(crate) enum CounterName {
     NoInbox,
     /// For lease-takeover: write the handler's result without checking the lease token
     NoFencing,
+    /// For relay-crash: commit the order, then publish its event without an outbox
+    DualWrite,
 }
 
 impl From<CounterName> for Counter {
@@ -195,6 +201,7 @@ impl From<CounterName> for Counter {
             CounterName::TwoTransactions => Self::TwoTransactions,
             CounterName::NoInbox => Self::NoInbox,
             CounterName::NoFencing => Self::NoFencing,
+            CounterName::DualWrite => Self::DualWrite,
         }
     }
 }

@@ -22,9 +22,14 @@ macro_rules! impl_run_database {
             async fn create(&self) -> Result<(), LabError> {
                 self.create_storage().await?;
                 self.store.migrate().await.map_err(LabError::doing("creating the inbox tables"))?;
-                let sql = "CREATE TABLE effects (message_id text NOT NULL, order_id text NOT NULL)";
-                let created = sqlx::query(sql).execute(self.store.pool()).await;
-                created.map(drop).map_err(LabError::doing("creating the effects table"))
+                for sql in [
+                    "CREATE TABLE effects (message_id text NOT NULL, order_id text NOT NULL)",
+                    "CREATE TABLE orders (message_id text NOT NULL)",
+                ] {
+                    let created = sqlx::query(sql).execute(self.store.pool()).await;
+                    created.map_err(LabError::doing("creating the business tables"))?;
+                }
+                Ok(())
             }
 
             async fn remove(&self) -> Result<(), LabError> {
@@ -83,6 +88,41 @@ macro_rules! impl_run_database {
                 holder: crate::role::Holder,
             ) -> Result<aftercommit::Running, aftercommit::ConsumerError> {
                 holder.consumer(self.store.clone()).start(broker, subscription).await
+            }
+
+            async fn start_relay(
+                &self,
+                broker: std::sync::Arc<dyn aftercommit::Broker>,
+            ) -> Result<aftercommit::outbox::Running, aftercommit::outbox::RelayError> {
+                crate::role::relay(self.store.outbox()).start(broker).await
+            }
+
+            async fn place(
+                &self,
+                message: &Message,
+                event: Option<aftercommit::outbox::Event>,
+            ) -> Result<(), LabError> {
+                let failed = || LabError::doing("committing an order");
+                let mut transaction = self.store.pool().begin().await.map_err(failed())?;
+                let order = sqlx::query(concat!("INSERT INTO orders (message_id) VALUES (", $first, ")"));
+                order.bind(id_of(message)).execute(&mut *transaction).await.map_err(failed())?;
+                if let Some(event) = event {
+                    let (outbox, events) = (self.store.outbox(), [event]);
+                    let appended =
+                        aftercommit::outbox::OutboxStore::append(&outbox, &mut *transaction, &events);
+                    appended.await.map_err(LabError::doing("appending an event"))?;
+                }
+                transaction.commit().await.map_err(failed())
+            }
+
+            async fn orders(&self) -> Result<Vec<String>, LabError> {
+                let found = sqlx::query_scalar("SELECT message_id FROM orders").fetch_all(self.store.pool());
+                found.await.map_err(LabError::doing("reading the orders"))
+            }
+
+            async fn pending_events(&self) -> Result<u64, LabError> {
+                let backlog = aftercommit::outbox::OutboxStore::backlog(&self.store.outbox()).await;
+                Ok(backlog.map_err(LabError::doing("reading the outbox"))?.pending)
             }
 
             fn inbox(&self) -> &dyn aftercommit::inbox::InboxAdmin {

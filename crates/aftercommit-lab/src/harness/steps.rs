@@ -38,12 +38,18 @@ impl Harness<'_> {
         process.exit_code().await
     }
 
-    /// Runs the producer, and returns its exit code.
+    /// Runs a producer or relay to its end, and returns its exit code.
     pub(crate) async fn publish(&self, role: Role, tally: &mut Tally) -> Result<i32, LabError> {
-        self.progress.set_activity("publishing");
+        let is_relay = matches!(role, Role::Relay { .. });
+        self.progress.set_activity(if is_relay {
+            "waiting for the crashed relay's lease"
+        } else {
+            "publishing"
+        });
+        let name = role.name();
         match self.run_to_exit(role, tally).await? {
             0 => Ok(0),
-            code => Err(LabError::failed(format!("the producer {}", describe_exit(code)))),
+            code => Err(LabError::failed(format!("the {name} {}", describe_exit(code)))),
         }
     }
 
@@ -54,20 +60,30 @@ impl Harness<'_> {
         crash: Crash,
         tally: &mut Tally,
     ) -> Result<i32, LabError> {
-        let role = Consume { crash: Some(crash), ..role };
-        let before = tally.crashes;
-        self.progress.set_activity("waiting for a consumer to crash");
-        let code = self.run_to_exit(Role::Consumer(role), tally).await?;
-        if code == i32::from(CRASH_EXIT_CODE) && tally.crashes > before {
-            return Ok(code);
+        self.run_to_crash(Role::Consumer(Consume { crash: Some(crash), ..role }), tally).await
+    }
+
+    /// Runs a process until its injected crash, and returns its exit code.
+    pub(crate) async fn run_to_crash(&self, role: Role, tally: &mut Tally) -> Result<i32, LabError> {
+        let (name, before) = (role.name(), tally.crashes);
+        let is_consumer = matches!(role, Role::Consumer(_));
+        self.progress.set_activity(if is_consumer {
+            "waiting for a consumer to crash"
+        } else {
+            "publishing"
+        });
+        let code = self.run_to_exit(role, tally).await?;
+        if code != i32::from(CRASH_EXIT_CODE) {
+            return Err(LabError::failed(format!(
+                "the {name} that was meant to crash {}",
+                describe_exit(code)
+            )));
         }
-        if code == i32::from(CRASH_EXIT_CODE) {
-            // SIGKILL gives the same code.
-            return Err(LabError::failed(
-                "the consumer was killed externally before its crash point".to_owned(),
-            ));
+        // SIGKILL gives the same code.
+        if tally.crashes == before {
+            return Err(LabError::failed(format!("the {name} was killed externally before its crash point")));
         }
-        Err(LabError::failed(format!("the consumer that was meant to crash {}", describe_exit(code))))
+        Ok(code)
     }
 
     /// Starts a lease holder, and waits until its handler runs.

@@ -18,10 +18,34 @@ pub(crate) struct Assignment {
 pub(crate) enum Role {
     /// Publishes `sends`, with at most `at_once` in flight.
     Producer { sends: Vec<Order>, at_once: usize },
+    /// Stores orders in the database, and sends their events.
+    Placer(Placing),
+    /// Publishes the outbox's events, until none is left or it crashes after its first confirmation.
+    Relay { crashes: bool },
     /// Consumes until it is stopped or crashes.
     Consumer(Consume),
     /// Leases one message, and holds it until it is stopped.
     Holder { is_fenced: bool },
+}
+
+impl Role {
+    /// The name of its process in errors.
+    pub(crate) const fn name(&self) -> &'static str {
+        match self {
+            Self::Producer { .. } | Self::Placer(_) => "producer",
+            Self::Relay { .. } => "relay",
+            Self::Consumer(_) | Self::Holder { .. } => "consumer",
+        }
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Placing {
+    pub(crate) orders: Vec<Order>,
+    /// If not, it publishes each event itself after the commit.
+    pub(crate) uses_outbox: bool,
+    /// The order after whose commit it crashes.
+    pub(crate) crash_after: Option<Order>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

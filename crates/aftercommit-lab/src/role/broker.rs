@@ -1,19 +1,20 @@
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use aftercommit::core::{BrokerError, Finding, Source};
+use aftercommit::core::{BrokerError, Finding, PublishError, Receipt, Source};
 use aftercommit::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
 use aftercommit_conformance::faults::Script;
 use async_trait::async_trait;
 
-use super::journal::Journal;
+use super::journal::{Journal, Sender};
 use super::source::LabSource;
 
-/// A broker decorator that logs each delivery and its acknowledgement.
+/// A broker decorator that logs each delivery, acknowledgement and confirmation.
 pub(super) struct LabBroker {
     pub(super) inner: Arc<dyn Broker>,
     pub(super) journal: Journal,
     pub(super) script: Script,
+    pub(super) crashes_after_publish: bool,
 }
 
 #[async_trait]
@@ -36,7 +37,8 @@ impl Broker for LabBroker {
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
-        self.inner.publisher().await
+        let (inner, journal) = (self.inner.publisher().await?, self.journal.clone());
+        Ok(Box::new(LabPublisher { inner, journal, crashes: self.crashes_after_publish }))
     }
 
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
@@ -49,5 +51,25 @@ impl Broker for LabBroker {
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         self.inner.dead_letters(subscription).await
+    }
+}
+
+/// Only a relay publishes through it: the lab's consumers never retry or dead-letter.
+struct LabPublisher {
+    inner: Box<dyn Publisher>,
+    journal: Journal,
+    crashes: bool,
+}
+
+#[async_trait]
+impl Publisher for LabPublisher {
+    async fn publish(&self, outgoing: Outgoing) -> Result<Receipt, PublishError> {
+        let (message, since) = (outgoing.message.clone(), Instant::now());
+        let receipt = self.inner.publish(outgoing).await?;
+        self.journal.sent(Sender::Relay, &message, since, "confirmed");
+        if self.crashes {
+            self.journal.crash_after(Sender::Relay, &message, since);
+        }
+        Ok(receipt)
     }
 }

@@ -6,7 +6,7 @@ use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
 use super::assignment::{Consume, Method};
 use super::broker::LabBroker;
 use super::journal::Journal;
-use super::{CRASH_EXIT_CODE, naive};
+use super::naive;
 use crate::context::RunContext;
 use crate::plan::{Crash, CrashAt};
 use crate::{LabError, database};
@@ -29,12 +29,17 @@ pub(super) async fn run(
         return naive.run(source, stop).await;
     }
     let script = role.crash.map_or_else(Script::record, script);
-    let broker = Arc::new(LabBroker { inner: broker, journal: journal.clone(), script: script.clone() });
+    let broker = Arc::new(LabBroker {
+        inner: broker,
+        journal: journal.clone(),
+        script: script.clone(),
+        crashes_after_publish: false,
+    });
     let starting = db.start(broker, subscription, journal.clone(), script.clone());
     let running = starting.await.map_err(LabError::doing("starting the consumer"))?;
     tokio::select! {
         ended = running.until(stop) => ended.map_err(LabError::doing("consuming")),
-        _ = script.crashed() => crash_now(&journal),
+        _ = script.crashed() => journal.crash(),
     }
 }
 
@@ -44,11 +49,4 @@ fn script(crash: Crash) -> Script {
         CrashAt::InHandler => (Seam::Handle, Side::After),
     };
     Script::record().at(seam, side, crash.nth, Fault::Crash)
-}
-
-/// Exits without settling, releasing or closing anything.
-#[expect(clippy::exit, reason = "this is the injected crash")]
-pub(super) fn crash_now(journal: &Journal) -> ! {
-    journal.crashing();
-    std::process::exit(CRASH_EXIT_CODE.into())
 }

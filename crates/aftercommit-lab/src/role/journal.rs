@@ -14,6 +14,16 @@ use crate::context::{CONSUMER, PRODUCER, RunContext};
 use crate::database::RunDatabase;
 use crate::order::id_of;
 
+/// The code that a shell reports for SIGKILL.
+pub(crate) const CRASH_EXIT_CODE: u8 = 137;
+
+/// The kind of process that sends a message.
+#[derive(Clone, Copy)]
+pub(crate) enum Sender {
+    Producer,
+    Relay,
+}
+
 /// The log of one process. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct Journal(Arc<Shared>);
@@ -57,10 +67,23 @@ impl Journal {
         self.0.settle_lock.lock().await
     }
 
-    /// Logs a publisher confirm.
-    pub(crate) fn confirmed(&self, message: &Message, since: Instant) {
-        let line = with_message(self.line("producer", PRODUCER, since, "confirmed"), message);
-        write(&line.with("level", "info"));
+    /// Logs a step of a message on its way to the broker.
+    pub(crate) fn sent(&self, sender: Sender, message: &Message, since: Instant, status: &str) {
+        write(&self.sender_line(sender, message, since, status).with("level", "info"));
+    }
+
+    /// Injects a crash after the last step that [`sent`](Self::sent) logged.
+    pub(crate) fn crash_after(&self, sender: Sender, message: &Message, since: Instant) -> ! {
+        write(&self.sender_line(sender, message, since, "crash_injected").with("level", "error"));
+        self.crash()
+    }
+
+    fn sender_line(&self, sender: Sender, message: &Message, since: Instant, status: &str) -> LogLine {
+        let origin = match sender {
+            Sender::Producer => "producer",
+            Sender::Relay => "relay",
+        };
+        with_message(self.line(origin, PRODUCER, since, status), message)
     }
 
     /// Builds a delivery's log fields, reading its attempt number from the database.
@@ -125,11 +148,12 @@ impl Journal {
         write(&line.with("level", level).with("consumer", CONSUMER));
     }
 
-    /// Logs the last line before an injected crash.
-    pub(crate) fn crashing(&self) {
+    /// Logs the current delivery, if any, and exits without settling, releasing or closing anything.
+    pub(crate) fn crash(&self) -> ! {
         if let Some(receipt) = lock(&self.0.current).take() {
             self.log(&receipt, "error", "crash_injected");
         }
+        std::process::exit(CRASH_EXIT_CODE.into())
     }
 
     fn log(&self, receipt: &Receipt, level: &str, status: &str) {

@@ -8,7 +8,6 @@ use aftercommit::core::{Acker, Delivery, Settled, Source};
 use tokio::time::timeout;
 
 use super::assignment::Method;
-use super::consumer::crash_now;
 use super::journal::{Journal, Receipt};
 use crate::LabError;
 use crate::database::RunDatabase;
@@ -74,7 +73,7 @@ impl Naive {
         if self.should_crash(receipt) && settled != Settled::Staged {
             // The acknowledgement triggers the next delivery. Waiting for it makes the state at the crash reproducible.
             let _ = timeout(NEXT_MESSAGE_TIMEOUT, source.recv(1)).await;
-            crash_now(&self.journal);
+            self.journal.crash();
         }
         if self.db.write_both(&receipt.message).await? {
             self.journal.handled(&receipt.message);
@@ -104,7 +103,7 @@ impl Naive {
         self.journal.handled(&receipt.message);
         self.journal.settling(receipt);
         if self.should_crash(receipt) {
-            crash_now(&self.journal);
+            self.journal.crash();
         }
         Ok(())
     }

@@ -1,33 +1,16 @@
 use std::time::Instant;
 
-use aftercommit::{Broker, Outgoing, connect};
+use aftercommit::{Outgoing, connect};
 use futures_util::StreamExt;
 
-use super::journal::Journal;
+use super::journal::{Journal, Sender};
 use crate::LabError;
 use crate::context::RunContext;
 use crate::order::Order;
 
 /// Publishes the orders in sequence, and waits for every confirm.
-pub(super) async fn run(
-    ctx: &RunContext,
-    sends: Vec<Order>,
-    at_once: usize,
-    stop: impl Future<Output = ()>,
-) -> Result<(), LabError> {
+pub(super) async fn run(ctx: &RunContext, sends: Vec<Order>, at_once: usize) -> Result<(), LabError> {
     let broker = connect(&ctx.broker).await.map_err(LabError::doing("connecting the producer"))?;
-    tokio::select! {
-        published = publish(&*broker, ctx, sends, at_once) => published,
-        () = stop => Err(LabError::Interrupted),
-    }
-}
-
-async fn publish(
-    broker: &dyn Broker,
-    ctx: &RunContext,
-    sends: Vec<Order>,
-    at_once: usize,
-) -> Result<(), LabError> {
     let journal = Journal::new(ctx, None);
     let publisher = broker.publisher().await.map_err(LabError::doing("opening a publisher"))?;
     let send = |order: Order| {
@@ -38,7 +21,7 @@ async fn publish(
     let mut confirms = futures_util::stream::iter(sends).map(send).buffered(at_once.max(1));
     while let Some(confirm) = confirms.next().await {
         let (message, since) = confirm.map_err(LabError::doing("publishing an order"))?;
-        journal.confirmed(&message, since);
+        journal.sent(Sender::Producer, &message, since, "confirmed");
     }
     Ok(())
 }

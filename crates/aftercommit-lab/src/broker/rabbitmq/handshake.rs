@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_is_found_among_other_properties() {
+    fn version_is_found_among_other_properties() {
         let frame =
             b"\0\x0a\0\x0a\0\x09\0\0\0\x30\x07productS\0\0\0\x08RabbitMQ\x07versionS\0\0\0\x063.10.8\x07";
         assert_eq!(field(frame, "version").as_deref(), Some("3.10.8"));

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_comes_from_the_url() {
+    fn address_is_read_from_the_url() {
         for (url, address, vhost) in [
             ("amqp://u:secret@127.0.0.1:25472", "127.0.0.1:25472", "/"),
             ("amqp://u:secret@h/%2f?queue_type=classic", "h:5672", "/"),
