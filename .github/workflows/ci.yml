@@ -11,20 +11,42 @@ permissions:
   contents: read
 
 jobs:
-  test:
+  # Every run has the quick tier. A nightly or manual run adds the shards of the full tier.
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: 165
+    outputs:
+      jobs: ${{ steps.jobs.outputs.jobs }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: jobs
+        env:
+          FULL_TIER: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
+        # RocketMQ's own tests run once more on its latest release.
+        run: |
+          jobs="$(jq -Rnc --argjson full "$FULL_TIER" '[{}] + if $full then
+            [inputs | capture("^\\[(?<shard>[^]]+)\\]")] + [{shard: "rocketmq-broker", rocketmq: "5.5.1"}] else [] end
+            | map({shard: "", rocketmq: ""} + .)' xtask/shards.txt)"
+          echo "jobs=$jobs" >> "$GITHUB_OUTPUT"
+
+  test:
+    needs: plan
+    name: ${{ matrix.shard || 'quick tier' }} ${{ matrix.rocketmq }}
+    runs-on: ubuntu-24.04
+    # Setup and the build, then at most 30 minutes of tests.
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        include: ${{ fromJSON(needs.plan.outputs.jobs) }}
     container:
       image: rust:1.95-bookworm
       # --init reaps the servers that tests kill, the disk tests need --privileged to mount a file system, and .ci/run
       # keeps server data in /dev/shm when 8 GiB are free.
       options: --init --privileged --shm-size=9g
-    env:
-      FULL_TIER: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
     steps:
       - uses: actions/checkout@v5
         with:
-          # The full tier compares the public API with the commit of the last release.
+          # The full tier builds the commits of earlier releases.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -32,19 +54,12 @@ jobs:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      - name: Quick tier
-        if: env.FULL_TIER == 'false'
-        run: .ci/run
-      - name: Full tier
-        if: env.FULL_TIER == 'true'
-        run: .ci/run --full
-      - name: RocketMQ 5.5
-        if: env.FULL_TIER == 'true'
-        run: cargo xtask test --full rocketmq/
+      - run: .ci/run ${SHARD:+--shard "$SHARD"}
         env:
-          AFTERCOMMIT_ROCKETMQ_VERSION: 5.5.1
+          SHARD: ${{ matrix.shard }}
+          AFTERCOMMIT_ROCKETMQ_VERSION: ${{ matrix.rocketmq }}
       - uses: actions/upload-artifact@v5
         if: failure()
         with:
-          name: test-output
+          name: test-output-${{ strategy.job-index }}
           path: target/test-output

@@ -9,13 +9,14 @@ pub(crate) fn root() -> PathBuf {
     here.parent().unwrap_or(here).to_owned()
 }
 
-/// The cargo that runs us, at the workspace's folder, without standard input.
+/// The cargo that runs xtask, in the workspace's folder, without standard input.
 pub(crate) fn cargo(args: &[&str]) -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(args).current_dir(root()).stdin(Stdio::null());
     // Cargo sets these for xtask itself. Inheriting them would rebuild some dependencies.
-    let is_ours = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_ours)) {
+    let is_package_variable =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_package_variable)) {
         cargo.env_remove(name);
     }
     cargo
@@ -39,7 +40,7 @@ pub(crate) fn has_clippy() -> bool {
     output(Command::new("clippy-driver").arg("--version")).is_ok()
 }
 
-/// Runs the command to its end, its output on ours; whether it succeeded.
+/// Runs the command to its end, with inherited output, and returns whether it succeeded.
 pub(crate) fn succeeds(command: &mut Command) -> Result<bool> {
     let status = command.status().map_err(|e| could_not_start(command, &e))?;
     Ok(status.success())

@@ -14,11 +14,10 @@ use super::{direction, facade, lints, metadata, python_checks, setup, testing};
 ///
 /// It continues after a failed step and lists all failures at the end. Lints, docs and tests share one build.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
-    let full = match args {
-        [] => false,
-        [full] if full == "--full" => true,
-        _ => return Err(Error::new("usage: cargo xtask ci [--full]")),
-    };
+    if !args.is_empty() && args != ["--full"] {
+        return Err(Error::new("usage: cargo xtask ci [--full]"));
+    }
+    let selection = Selection::parse(args)?;
     let mut steps = Steps::default();
     steps.command("fmt", &mut cargo(&["fmt", "--all", "--check"]));
     let packages = metadata::packages()?;
@@ -40,10 +39,10 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     );
     steps.step("build and clippy", lints::check);
     steps.step("doc", check_docs);
-    if full {
+    if selection.full {
         steps.step("servers of the full tier", || setup::install(true));
     }
-    steps.tests(&Selection { full, ..Selection::default() });
+    steps.tests(&selection);
     Ok(steps.close())
 }
 
@@ -143,6 +142,6 @@ impl Steps {
     fn close(self) -> bool {
         self.failures.print();
         self.totals.close();
-        self.totals.is_good()
+        self.totals.is_success()
     }
 }

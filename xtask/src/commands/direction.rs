@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_house_as_designed_breaks_no_rule() {
+    fn intended_dependencies_break_no_rule() {
         for (package, needs) in [
             ("aftercommit-core", &["bytes"][..]),
             ("aftercommit-inbox", &["aftercommit-core", "tokio"]),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dependency_in_the_wrong_direction_is_named() {
+    fn dependency_in_the_wrong_direction_is_reported() {
         for (package, need) in [
             ("aftercommit-core", "aftercommit-inbox"),
             ("aftercommit-core", "sqlx"),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn dev_dependencies_are_free() {
+    fn dev_dependencies_are_unrestricted() {
         assert_eq!(
             check("aftercommit-rabbitmq", &["dev:aftercommit-inbox", "dev:sqlx"]),
             Vec::<String>::new()
@@ -205,12 +205,12 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_without_a_rule_is_named() {
+    fn crate_without_a_rule_is_reported() {
         assert!(check("aftercommit-new", &[])[0].starts_with("aftercommit-new has no rule"));
     }
 
     #[test]
-    fn words_are_found_in_any_case() {
+    fn forbidden_names_are_found_in_any_case() {
         let found = mentions_in("fine\n// as Pulsar does\nuse lapin;", Path::new("a.rs"), BROKER_WORDS);
         assert_eq!(found, ["a.rs:2: mentions pulsar", "a.rs:3: mentions lapin"]);
     }

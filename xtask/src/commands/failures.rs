@@ -81,14 +81,14 @@ mod tests {
     }
 
     #[test]
-    fn the_blocks_of_failed_tests_are_kept_and_nothing_else() {
+    fn only_the_output_of_failed_tests_is_kept() {
         let text = "running 2 tests\ntest a ... ok\ntest b ... FAILED\n\nfailures:\n\n---- b stdout ----\nwhy\n\n\n\
                     failures:\n    b\n\ntest result: FAILED. 1 passed; 1 failed; 0 ignored\nrunning 1 test\n";
         assert_eq!(read(text), "---- b stdout ----\nwhy\n\n\n");
     }
 
     #[test]
-    fn long_ones_lose_their_middle() {
+    fn long_output_is_truncated_in_the_middle() {
         let lines: Vec<_> = (0..100).map(|number| number.to_string()).collect();
         let shown = read(&format!("---- b ----\n{}\ntest result: FAILED. ", lines.join("\n")));
         let shown: Vec<_> = shown.lines().collect();
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn no_failure_says_nothing() {
+    fn summary_is_empty_without_failures() {
         assert_eq!(read("running 1 test\ntest a ... ok\n\ntest result: ok. 1 passed"), "");
     }
 }

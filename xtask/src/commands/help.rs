@@ -1,7 +1,5 @@
 use xtask::services::ALL;
 
-use super::run;
-
 const COMMANDS: &[(&str, &str, &str)] = &[
     (
         "setup [--ci] [--full]",
@@ -18,6 +16,12 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "setup, services up, then the quick tier; --full: all tests; --list: print their ids; FILTER: part of an id",
         "cargo xtask test --full kafka",
     ),
+    (
+        "test --shard NAME [--list] [FILTER...]",
+        "the same for one part of the full tier, of at most 30 minutes; the quick tier and all shards are the full tier",
+        "cargo xtask test --shard clusters",
+    ),
+    ("shards", "prints the names of the shards", "cargo xtask shards"),
     (
         "test -p PACKAGE [ARGS...]",
         "setup, services up, then cargo test with these arguments, regardless of tiers",
@@ -77,8 +81,7 @@ Environment:
 
 pub(crate) fn print() -> bool {
     println!("cargo xtask COMMAND\n");
-    let soak = if run::has_soak() { SOAK } else { &[] };
-    for (usage, what, example) in COMMANDS.iter().chain(soak) {
+    for (usage, what, example) in COMMANDS.iter().chain(SOAK) {
         println!("  {usage}\n      {what}\n      example: {example}");
     }
     let names: Vec<_> = ALL.iter().map(|s| s.name()).collect();

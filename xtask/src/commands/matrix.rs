@@ -12,7 +12,7 @@ use xtask::{Error, Result};
 
 use super::cargo::root;
 use super::setup;
-use super::testing::tiers;
+use super::testing::patterns::{matches, passes};
 use parts::Part;
 use results::{Outcome, Results};
 
@@ -57,7 +57,7 @@ pub(crate) fn run(filters: &[String]) -> Result<bool> {
     let text = fs::read_to_string(root().join(GUARANTEES));
     let groups = guarantees::read(&text.map_err(|e| Error::new(format!("reading {GUARANTEES}: {e}")))?);
     if groups.is_empty() {
-        return Err(Error::new(format!("{GUARANTEES} has no ### section that cites tests")));
+        return Err(Error::new(format!("{GUARANTEES} has no table of tests under \"## Tests\"")));
     }
     setup::install(true)?;
     let folder = root().join(OUTPUT);
@@ -82,12 +82,11 @@ pub(crate) fn run(filters: &[String]) -> Result<bool> {
 
 fn select(filters: &[String]) -> Result<Vec<Part>> {
     let all = Part::all();
-    let matches = |filter: &String, part: &Part| tiers::matches(filter, &part.name());
-    if let Some(unknown) = filters.iter().find(|filter| !all.iter().any(|part| matches(filter, part))) {
+    if let Some(unknown) = filters.iter().find(|filter| !all.iter().any(|part| matches(filter, &part.name())))
+    {
         return Err(Error::new(format!("no part matches {unknown}; the parts are {}", names(&all))));
     }
-    let is_selected = |part: &Part| filters.is_empty() || filters.iter().any(|filter| matches(filter, part));
-    Ok(all.into_iter().filter(is_selected).collect())
+    Ok(all.into_iter().filter(|part| passes(filters, &part.name())).collect())
 }
 
 fn names(parts: &[Part]) -> String {

@@ -25,6 +25,7 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "setup" => setup::run(rest),
         "services" => servers::run(rest),
         "test" => testing::run(rest),
+        "shards" => Ok(testing::print_shards()),
         "ci" => ci::run(rest),
         "bench" => run::bench(rest),
         "matrix" => matrix::run(rest),

@@ -31,8 +31,3 @@ pub(crate) fn soak(args: &[String]) -> Result<bool> {
     }
     succeeds(cargo.args(args))
 }
-
-pub(crate) fn has_soak() -> bool {
-    let bin = root().join("integration-tests/src/bin");
-    bin.join("soak.rs").exists() || bin.join("soak/main.rs").exists()
-}

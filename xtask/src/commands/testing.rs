@@ -3,9 +3,11 @@
 pub(super) mod binary;
 mod direct;
 pub(super) mod job;
+pub(super) mod patterns;
 mod plan;
 pub(super) mod scheduler;
-pub(super) mod tiers;
+mod shards;
+mod tiers;
 
 use std::io::Write as _;
 use std::process::Command;
@@ -22,11 +24,11 @@ pub(crate) use tiers::Selection;
 
 /// The tests that are scripts: id, path and what each does.
 const SCRIPTS: [[&str; 3]; 2] = [
-    ["workspace/semver", "xtask/semver-check", "comparing with the last release"],
+    ["workspace/semver", "xtask/semver-check", "comparing with the earlier releases"],
     ["workspace/package", "xtask/package-check", "packaging and installing"],
 ];
 
-/// `cargo xtask test [--full] [--list] [FILTER...]`, or with arguments for `cargo test`.
+/// `cargo xtask test [--full | --shard NAME] [--list] [FILTER...]`, or with arguments for `cargo test`.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     let selection = (!direct::is_requested(args)).then(|| Selection::parse(args)).transpose()?;
     setup::install(selection.as_ref().is_none_or(|selection| selection.full))?;
@@ -38,14 +40,23 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     println!("servers started here stay up: `cargo xtask services down` stops them");
     failures.print();
     totals.close();
-    Ok(totals.is_good())
+    Ok(totals.is_success())
+}
+
+/// `cargo xtask shards`
+pub(crate) fn print_shards() -> bool {
+    println!("{}", shards::Shards::listed().names().join("\n"));
+    true
 }
 
 /// Builds the tests, starts the servers and runs the selection.
 pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
     let catalog = Catalog::build(selection)?;
     let start = Instant::now();
-    let variables = servers::start(selection.full)?;
+    let variables = match selection.shard_servers() {
+        Some(names) => servers::start_named(names)?,
+        None => servers::start(selection.full)?,
+    };
     let mut jobs = plan::jobs(&catalog.binaries, selection);
     for job in &mut jobs {
         job.command.envs(variables.iter().cloned());
@@ -67,7 +78,7 @@ pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
     println!("tests: finished in {} s, not counting the build", start.elapsed().as_secs());
     let omitted =
         catalog.ids.iter().filter(|id| selection.passes_filters(id) && !selection.includes(id)).count();
-    if omitted > 0 {
+    if !selection.full && omitted > 0 {
         println!(
             "tests: this was the quick tier; `cargo xtask test --full [FILTER]` runs {omitted} more tests"
         );
@@ -109,6 +120,7 @@ impl Catalog {
             .chain(builds.iter().map(|(id, _)| id.clone()))
             .collect();
         tiers::check_patterns(&ids)?;
+        tiers::check_shards(&ids)?;
         selection.check(&ids)?;
         Ok(Self { binaries, builds, ids })
     }

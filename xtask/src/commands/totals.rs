@@ -41,7 +41,7 @@ impl Totals {
         println!("{self}");
     }
 
-    pub(crate) const fn is_good(self) -> bool {
+    pub(crate) const fn is_success(self) -> bool {
         self.failed == 0 && self.passed > 0
     }
 }
@@ -65,13 +65,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_closing_line_is_counted() {
+    fn result_line_is_counted() {
         let line = "test result: FAILED. 12 passed; 3 failed; 1 ignored; 0 measured; 4 filtered out; finished in 0.02s";
         assert_eq!(Totals::of_line(line), Some(Totals { passed: 12, failed: 3, skipped: 1 }));
     }
 
     #[test]
-    fn other_lines_are_not() {
+    fn other_lines_are_not_counted() {
         for line in [
             "test claims::result: ok. ... ok",
             "running 3 tests",
@@ -83,12 +83,12 @@ mod tests {
     }
 
     #[test]
-    fn no_test_at_all_is_not_good() {
-        assert!(!Totals::default().is_good());
-        assert!(Totals::one(true).is_good());
+    fn run_without_tests_is_no_success() {
+        assert!(!Totals::default().is_success());
+        assert!(Totals::one(true).is_success());
         let mut sum = Totals::one(true);
         sum += Totals::one(false);
-        assert!(!sum.is_good());
+        assert!(!sum.is_success());
         assert_eq!(sum.to_string(), "1 passed, 1 failed");
     }
 }

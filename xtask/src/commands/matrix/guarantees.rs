@@ -1,23 +1,31 @@
 //! Reads the groups of guarantees and the tests they cite from docs/guarantees.md.
 
-/// A `###` section that cites conformance tests.
+/// A section of the page, with the conformance tests that check it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Group {
     pub(super) title: String,
     pub(super) tests: Vec<String>,
 }
 
-/// A test is cited as a code span of the form `topic::test`. Sections that cite none are left out.
+/// Reads the table under `## Tests`. A row's first cell names its group, or is empty to continue the previous one. A test
+/// is cited as a code span of the form `topic::test`. Groups that cite none are left out.
 pub(super) fn read(page: &str) -> Vec<Group> {
-    page.split("\n#").filter_map(group).collect()
-}
-
-/// `section` starts after the first `#` of its heading.
-fn group(section: &str) -> Option<Group> {
-    let (title, body) = section.strip_prefix("## ")?.split_once('\n')?;
-    let spans = body.split('`').skip(1).step_by(2);
-    let tests: Vec<_> = spans.filter(|span| is_test(span)).map(str::to_owned).collect();
-    (!tests.is_empty()).then(|| Group { title: title.to_owned(), tests })
+    let section = page.lines().skip_while(|line| *line != "## Tests").skip(1);
+    let mut groups = Vec::new();
+    for line in section.take_while(|line| !line.starts_with("## ")) {
+        let Some((title, cells)) = line.strip_prefix('|').and_then(|row| row.split_once('|')) else {
+            continue;
+        };
+        if !title.trim().is_empty() {
+            groups.push(Group { title: title.trim().to_owned(), tests: Vec::new() });
+        }
+        if let Some(group) = groups.last_mut() {
+            let spans = cells.split('`').skip(1).step_by(2);
+            group.tests.extend(spans.filter(|span| is_test(span)).map(str::to_owned));
+        }
+    }
+    groups.retain(|group| !group.tests.is_empty());
+    groups
 }
 
 fn is_test(name: &str) -> bool {
@@ -31,9 +39,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sections_that_cite_tests_are_groups() {
-        let page = "# Title\n\n### Tested\n\n- It holds: `a::b_c`,\n  `d::e2`.\n- `Config::with_it`\n\n\
-                    ### By a command\n\n`cargo xtask test -- a::`\n\n## Other\n\n`a::b`\n";
+    fn table_rows_that_cite_tests_are_grouped_by_their_first_cell() {
+        let page = "# Title\n\n| Before | `a::b` |\n\n## Tests\n\n`a::b`\n\n| Section | Tests |\n|---|---|\n\
+                    | Tested | `a::b_c`, `Config::with_it` |\n| | `d::e2` |\n| By a command | `cargo xtask test a::` |\n\n\
+                    ## Other\n\n| After | `a::b` |\n";
         let group =
             Group { title: "Tested".to_owned(), tests: vec!["a::b_c".to_owned(), "d::e2".to_owned()] };
         assert_eq!(read(page), [group]);

@@ -131,12 +131,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_interrupted_or_absent_part_is_missing_from_the_report() {
+    fn interrupted_or_absent_part_is_reported_as_missing() {
         const STARTED: &str = "test once::twice ... ok\n";
         let folder = std::env::temp_dir().join(format!("xtask-matrix-{}", std::process::id()));
         fs::create_dir_all(&folder).unwrap();
         for part in Part::all() {
-            fs::write(part.file(&folder), format!("{STARTED}test result: ok. 1 passed; 0 failed\n")).unwrap();
+            fs::write(
+                part.file(&folder),
+                format!("{STARTED}test result: ok. 1 passed; 0 failed; 0 ignored\n"),
+            )
+            .unwrap();
         }
         let report = read(&folder).unwrap();
         assert_eq!(report.pairs.len(), BROKERS.len() * DATABASES.len());

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::commands::totals::Totals;
+
 /// The worst result of a test over all its variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -31,7 +33,7 @@ impl Results {
 
     /// Returns `None` if the suite was interrupted or ran no test.
     pub(super) fn read_finished(text: &str) -> Option<Self> {
-        let is_finished = text.lines().any(|line| line.starts_with("test result: "));
+        let is_finished = text.lines().any(|line| Totals::of_line(line).is_some());
         Some(Self::read(text)).filter(|results| is_finished && !results.0.is_empty())
     }
 
@@ -44,7 +46,8 @@ impl Results {
     }
 }
 
-/// `test [absent: what, reason] variant::topic::test   ... ok`
+/// `test [absent: what, reason] variant::topic::test   ... ok`. A test that skips itself ends in
+/// `ignored (absent: what, reason)`.
 fn line(line: &str) -> Option<(String, Outcome)> {
     let (head, end) = line.strip_prefix("test ")?.rsplit_once(" ... ")?;
     let (kind, name) = match head.strip_prefix('[') {
@@ -54,7 +57,10 @@ fn line(line: &str) -> Option<(String, Outcome)> {
     let outcome = match end.trim() {
         "ok" => Outcome::Passed,
         "ignored" => Outcome::Absent(kind.trim_start_matches("absent: ").to_owned()),
-        _ => Outcome::Failed,
+        end => match end.strip_prefix("ignored (absent: ").and_then(|rest| rest.strip_suffix(')')) {
+            Some(reason) => Outcome::Absent(reason.to_owned()),
+            None => Outcome::Failed,
+        },
     };
     Some((short_name(name.trim())?.to_owned(), outcome))
 }
@@ -73,21 +79,23 @@ mod tests {
         test                  quorum::once::twice ... ok\n\
         test                  classic::once::twice ... FAILED\n\
         test [absent: Cut, no [wire]] quorum::outage::cut    ... ignored\n\
-        test [absent: Cut, no [wire]] outage::away ... ignored\n\
+        test [absent: Cut, no [wire]] outage::stall ... ignored\n\
         test                  classic::outage::cut ... ok\n\
+        test                  settle::late ... ignored (absent: a limit, there is none)\n\
         test result: FAILED. 2 passed; 1 failed\n";
 
     #[test]
-    fn the_worst_variant_counts_and_absence_only_where_no_variant_has_it() {
+    fn worst_variant_counts_and_a_skip_only_if_all_variants_skip() {
         let results = Results::read(TEXT);
         assert_eq!(results.get("once::twice"), Some(&Outcome::Failed));
         assert_eq!(results.get("outage::cut"), Some(&Outcome::Passed));
-        assert_eq!(results.get("outage::away"), Some(&Outcome::Absent("Cut, no [wire]".to_owned())));
-        assert_eq!((results.failed().count(), results.0.len()), (1, 3));
+        assert_eq!(results.get("outage::stall"), Some(&Outcome::Absent("Cut, no [wire]".to_owned())));
+        assert_eq!(results.get("settle::late"), Some(&Outcome::Absent("a limit, there is none".to_owned())));
+        assert_eq!((results.failed().count(), results.0.len()), (1, 4));
     }
 
     #[test]
-    fn nothing_is_read_from_other_lines() {
+    fn output_without_test_results_is_unfinished() {
         assert_eq!(Results::read_finished("running 3 tests\ntest result: ok. 1 passed ... fine\n"), None);
     }
 }

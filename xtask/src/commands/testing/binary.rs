@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn test_binaries_are_read_from_cargo_s_messages() {
+    fn test_binaries_are_read_from_cargo_messages() {
         let message = |test: bool, executable: &str| {
             format!(
                 r#"{{"reason":"compiler-artifact","manifest_path":"/w/crates/a/Cargo.toml","target":{{"kind":["test"],"name":"claims"}},"profile":{{"test":{test}}},"executable":{executable}}}"#

@@ -63,14 +63,14 @@ mod tests {
     }
 
     #[test]
-    fn the_workspace_is_tested_unless_a_package_is_named() {
+    fn workspace_is_tested_unless_a_package_is_named() {
         assert!(names_packages(&words("-p aftercommit-sql")));
         assert!(names_packages(&words("--lib --package=aftercommit-sql")));
         assert!(!names_packages(&words("--lib -- -p")));
     }
 
     #[test]
-    fn a_run_that_dies_without_a_failed_test_counts_as_failed() {
+    fn crashed_run_without_a_failed_test_counts_as_failed() {
         let totals = |script: &str| count(Command::new("sh").args(["-c", script])).unwrap().0;
         let passed = "echo 'test result: ok. 2 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out'";
         assert_eq!(totals(passed), Totals { passed: 2, failed: 0, skipped: 0 });

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_binary_that_dies_counts_as_failed() {
+    fn crashed_binary_counts_as_failed() {
         assert_eq!(totals_of(&format!("echo '{RESULT}'")), Totals { passed: 2, failed: 0, skipped: 0 });
         assert_eq!(
             totals_of(&format!("echo '{RESULT}'; exit 101")),
@@ -110,12 +110,12 @@ mod tests {
     }
 
     #[test]
-    fn a_binary_that_says_nothing_counts_as_failed() {
+    fn binary_without_a_result_line_counts_as_failed() {
         assert_eq!(totals_of("true"), Totals { passed: 0, failed: 1, skipped: 0 });
     }
 
     #[test]
-    fn the_output_of_a_binary_that_dies_is_kept_for_the_summary() {
+    fn output_of_a_crashed_binary_is_kept_for_the_summary() {
         let status = Command::new("false").status().unwrap();
         let outcome = Outcome::of("core/lib", "stack overflow", status, Duration::ZERO);
         let summary = outcome.failures.to_string();

@@ -13,7 +13,8 @@ pub(super) const DOCTESTS: &str = "workspace/doctests";
 /// Tests at a time in a job on the standard harness. They mostly wait for servers and processes.
 const THREADS: &str = "4";
 
-/// Binaries with a job per top-level module, so that a module's private servers stop when it is done.
+/// Binaries with a job per top-level module, so that a module's private servers stop when it is done. The suites of a broker
+/// are a job per database, so that a shard can run two of them at once.
 const SPLIT: [&str; 2] = ["integration-tests/suites", "integration-tests/scenarios"];
 
 /// The longest jobs start first, or one of them would run alone at the end.
@@ -42,8 +43,9 @@ pub(super) fn jobs(binaries: &[Binary], selection: &Selection) -> Vec<Job> {
 fn jobs_of(binary: &Binary, selection: &Selection) -> impl Iterator<Item = Job> {
     let mut groups = BTreeMap::<String, Vec<&str>>::new();
     for test in binary.tests.iter().filter(|test| selection.includes(&binary.id(test))) {
-        let name = match test.split_once("::") {
-            Some((module, _)) if SPLIT.contains(&binary.name.as_str()) => binary.id(module),
+        let depth = usize::from(test.starts_with("on_"));
+        let name = match test.match_indices("::").nth(depth) {
+            Some((end, _)) if SPLIT.contains(&binary.name.as_str()) => binary.id(&test[..end]),
             _ => binary.name.clone(),
         };
         groups.entry(name).or_default().push(test);

@@ -5,28 +5,42 @@
 
 use xtask::{Error, Result};
 
-const FULL_TIER: &str = include_str!("../../../full-tier.txt");
+use super::patterns::{lines, matches, passes};
+use super::shards::Shards;
 
-/// The arguments `[--full] [--list] [FILTER...]`.
-#[derive(Debug, Default)]
+const FULL_TIER: &str = include_str!("../../../full-tier.txt");
+const USAGE: &str = "usage: cargo xtask test [--full | --shard NAME] [--list] [FILTER...]";
+
+/// The arguments `[--full | --shard NAME] [--list] [FILTER...]`.
+#[derive(Debug)]
 pub(crate) struct Selection {
+    /// Whether it may include tests outside the quick tier.
     pub(crate) full: bool,
     /// Print the ids instead of running the tests.
     pub(crate) list: bool,
-    pub(crate) filters: Vec<String>,
+    filters: Vec<String>,
+    shard: Option<&'static str>,
+    shards: Shards,
 }
 
 impl Selection {
-    pub(super) fn parse(args: &[String]) -> Result<Self> {
-        let mut selection = Self::default();
-        for arg in args {
+    pub(crate) fn parse(args: &[String]) -> Result<Self> {
+        let mut selection =
+            Self { full: false, list: false, filters: Vec::new(), shard: None, shards: Shards::listed() };
+        let mut args = args.iter();
+        while let Some(arg) = args.next() {
             match arg.as_str() {
                 "--full" => selection.full = true,
                 "--list" => selection.list = true,
+                "--shard" if selection.shard.is_none() => {
+                    let name = args
+                        .next()
+                        .ok_or_else(|| Error::new("--shard needs a name: `cargo xtask shards` lists them"))?;
+                    selection.shard = Some(selection.shards.named(name)?.name);
+                    selection.full = true;
+                }
                 option if option.starts_with('-') => {
-                    return Err(Error::new(format!(
-                        "unknown option {option}; usage: cargo xtask test [--full] [--list] [FILTER...]"
-                    )));
+                    return Err(Error::new(format!("unknown option {option}, or a second shard; {USAGE}")));
                 }
                 _ => selection.filters.push(arg.clone()),
             }
@@ -34,16 +48,26 @@ impl Selection {
         Ok(selection)
     }
 
+    /// The names of the shared servers that the shard needs, if one is selected.
+    pub(super) fn shard_servers(&self) -> Option<&[String]> {
+        Some(&self.shards.named(self.shard?).ok()?.servers)
+    }
+
     pub(super) fn includes(&self, id: &str) -> bool {
         self.passes_filters(id) && self.is_in_tier(id)
     }
 
     pub(super) fn passes_filters(&self, id: &str) -> bool {
-        self.filters.is_empty() || self.filters.iter().any(|filter| matches(filter, id))
+        passes(&self.filters, id)
     }
 
     fn is_in_tier(&self, id: &str) -> bool {
-        self.full || is_quick(FULL_TIER, id)
+        match self.shard {
+            Some(shard) => {
+                !is_quick(FULL_TIER, id) && self.shards.assign(id).is_some_and(|(of, _)| of == shard)
+            }
+            None => self.full || is_quick(FULL_TIER, id),
+        }
     }
 
     /// Refuses a filter that selects nothing, so that a misspelt one cannot pass.
@@ -56,7 +80,12 @@ impl Selection {
                 )));
             }
             if !found.iter().any(|id| self.is_in_tier(id)) {
-                return Err(Error::new(format!("only tests of the full tier match {filter}: add --full")));
+                return Err(Error::new(match self.shard {
+                    Some(shard) => {
+                        format!("no test of the shard {shard} matches {filter}: use --full instead")
+                    }
+                    None => format!("only tests of the full tier match {filter}: add --full"),
+                }));
             }
         }
         Ok(())
@@ -73,19 +102,18 @@ pub(super) fn check_patterns(ids: &[String]) -> Result<()> {
     }
 }
 
+/// Checks that the quick tier and the shards together are the full tier.
+pub(super) fn check_shards(ids: &[String]) -> Result<()> {
+    Shards::listed().check(ids.iter().map(String::as_str).filter(|id| !is_quick(FULL_TIER, id)))
+}
+
 /// Each pattern, and whether it keeps its tests in the quick tier.
 fn rules(text: &str) -> impl DoubleEndedIterator<Item = (&str, bool)> {
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.map(|line| line.strip_prefix('!').map_or((line, false), |pattern| (pattern, true)))
+    lines(text).map(|line| line.strip_prefix('!').map_or((line, false), |pattern| (pattern, true)))
 }
 
 fn is_quick(text: &str, id: &str) -> bool {
     rules(text).rfind(|(pattern, _)| matches(pattern, id)).is_none_or(|(_, quick)| quick)
-}
-
-/// Whether `id` contains `pattern`, in which `*` stands for any text.
-pub(crate) fn matches(pattern: &str, id: &str) -> bool {
-    pattern.split('*').try_fold(id, |rest, part| Some(rest.split_once(part)?.1)).is_some()
 }
 
 #[cfg(test)]
@@ -100,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_full_tier_adds_to_the_quick_one_and_filters_narrow_both() {
+    fn full_tier_includes_the_quick_one_and_filters_narrow_both() {
         for (line, expected) in [
             ("", [true, false]),
             ("--full", [true, true]),
@@ -115,7 +143,16 @@ mod tests {
     }
 
     #[test]
-    fn the_last_matching_line_decides() {
+    fn exactly_one_shard_has_a_full_tier_test_and_none_a_quick_one() {
+        let shards_with = |id| {
+            let includes = |name: &&str| parse(&format!("--shard {name}")).unwrap().includes(id);
+            Shards::listed().names().into_iter().filter(includes).count()
+        };
+        assert_eq!([QUICK, FULL].map(shards_with), [0, 1]);
+    }
+
+    #[test]
+    fn last_matching_line_decides() {
         let text = "# comment\r\n\r\na::\r\n!a::b\r\n::slow \r\n";
         assert_eq!(
             ["x::y", "a::c", "a::b", "a::b::slow"].map(|id| is_quick(text, id)),
@@ -131,6 +168,10 @@ mod tests {
             ("soak", "add --full"),
             ("settle setle", "no test matches setle"),
             ("--ful", "unknown option --ful"),
+            ("--shard", "--shard needs a name"),
+            ("--shard sokas", "unknown shard sokas"),
+            ("--shard packages --shard packages", "a second shard"),
+            ("--shard packages soak", "no test of the shard packages matches soak"),
         ] {
             let text = check(line).unwrap_err().to_string();
             assert!(text.contains(expected), "{text}");
@@ -138,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_without_a_test_is_refused() {
+    fn pattern_without_a_test_is_refused() {
         let mut ids: Vec<_> = rules(FULL_TIER).map(|(pattern, _)| pattern.to_owned()).collect();
         check_patterns(&ids).unwrap();
         let removed = ids.pop().unwrap();
