@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 use crate::database::{Database, Store, billing};
 
 on_each_database!(
-    the_inbox_is_empty_for_a_consumer_until_its_first_record,
-    a_message_released_without_a_failure_keeps_its_place_in_its_key,
-    more_subscriptions_than_connections_leave_two_free,
-    a_record_under_a_former_position_id_is_a_duplicate
+    inbox_is_empty_for_a_consumer_until_its_first_record,
+    message_released_without_a_failure_keeps_its_key_order,
+    more_subscriptions_than_connections_leave_two_connections_free,
+    message_recorded_under_a_former_position_id_is_a_duplicate
 );
 
 fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<S> {
@@ -27,7 +27,7 @@ fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<S> {
 
 async fn send(broker: &dyn Broker, subscription: &Subscription, message: Message) {
     broker.declare(subscription).await.unwrap();
-    let outgoing = broker.again(subscription, message, Duration::ZERO).unwrap();
+    let outgoing = broker.retry_copy(subscription, message, Duration::ZERO).unwrap();
     broker.publisher().await.unwrap().publish(outgoing).await.unwrap();
 }
 
@@ -44,7 +44,9 @@ async fn outcomes(running: &Running, total: u64) -> [u64; 2] {
     counts()
 }
 
-async fn more_subscriptions_than_connections_leave_two_free<S: Store + Clone>(database: &Database<S>) {
+async fn more_subscriptions_than_connections_leave_two_connections_free<S: Store + Clone>(
+    database: &Database<S>,
+) {
     let broker = crate::stage::broker();
     let subscriptions = Vec::from_iter(
         (0..12).map(|number| Subscription::new("billing", format!("orders-{number}")).unwrap()),
@@ -59,7 +61,9 @@ async fn more_subscriptions_than_connections_leave_two_free<S: Store + Clone>(da
     running.until(async {}).await.unwrap();
 }
 
-async fn a_record_under_a_former_position_id_is_a_duplicate<S: Store + Clone>(database: &Database<S>) {
+async fn message_recorded_under_a_former_position_id_is_a_duplicate<S: Store + Clone>(
+    database: &Database<S>,
+) {
     let (broker, subscription) = (crate::stage::broker(), Subscription::new("billing", "orders").unwrap());
     let at = |position: &str| Origin { position: Some(position.to_owned()), ..Origin::new("orders") };
     for (current, former) in [("new-1", "old-1"), ("new-2", "old-2"), ("new-3", "old-3")] {
@@ -85,9 +89,7 @@ async fn a_record_under_a_former_position_id_is_a_duplicate<S: Store + Clone>(da
     running.until(async {}).await.unwrap();
 }
 
-async fn a_message_released_without_a_failure_keeps_its_place_in_its_key<S: Store + Clone>(
-    database: &Database<S>,
-) {
+async fn message_released_without_a_failure_keeps_its_key_order<S: Store + Clone>(database: &Database<S>) {
     let (broker, subscription) = (crate::stage::broker(), Subscription::new("billing", "orders").unwrap());
     for id in ["1", "2"] {
         send(&*broker, &subscription, Message::new("null").with_id(id).with_key("key")).await;
@@ -110,7 +112,7 @@ async fn a_message_released_without_a_failure_keeps_its_place_in_its_key<S: Stor
     running.until(async {}).await.unwrap();
 }
 
-async fn the_inbox_is_empty_for_a_consumer_until_its_first_record<S: Store>(database: &Database<S>) {
+async fn inbox_is_empty_for_a_consumer_until_its_first_record<S: Store>(database: &Database<S>) {
     for (consumer, is_empty) in [("other", true), ("billing", false)] {
         let sql = format!(
             "INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES ('{consumer}', '1')"
@@ -121,7 +123,7 @@ async fn the_inbox_is_empty_for_a_consumer_until_its_first_record<S: Store>(data
 }
 
 #[tokio::test]
-async fn a_slow_key_delays_no_other_key() {
+async fn slow_key_does_not_delay_other_keys() {
     let database = Database::postgres().await;
     let (broker, subscription) = (crate::stage::broker(), Subscription::new("billing", "orders").unwrap());
     for number in 0..60 {

@@ -127,7 +127,7 @@ impl<S: Store> Database<S> {
         self.stage.strike().await.unwrap();
     }
 
-    /// Lets time pass, by moving every stored time into the past.
+    /// Simulates elapsed time, by moving every stored time into the past.
     pub(crate) async fn pass(&self, time: Duration) {
         let tables: [(_, &[_]); 5] = [
             ("inbox_instances", &["seen_at"]),

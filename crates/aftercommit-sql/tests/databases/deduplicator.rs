@@ -15,9 +15,9 @@ use crate::database::{Database, HOUR, Store, billing};
 use crate::harness::eventually;
 
 on_each_database!(
-    concurrent_copies_have_one_effect_and_wait_for_its_commit,
-    failed_call_leaves_nothing_and_a_waiting_copy_applies,
-    dropped_or_timed_out_call_leaves_nothing,
+    concurrent_duplicates_have_one_effect_and_wait_for_its_commit,
+    failed_call_is_rolled_back_and_a_waiting_duplicate_is_applied,
+    dropped_or_timed_out_call_is_rolled_back,
     closure_that_ends_the_transaction_is_not_reported_as_applied,
     ids_are_validated_and_scoped_by_consumer,
     retention_prunes_unless_a_source_of_the_consumer_is_behind,
@@ -41,10 +41,10 @@ async fn apply<S: Store>(
     inbox.once(id, async |db| act(database, db, Act::Effect(id)).await).await
 }
 
-async fn concurrent_copies_have_one_effect_and_wait_for_its_commit<S: Store>(database: &Database<S>) {
+async fn concurrent_duplicates_have_one_effect_and_wait_for_its_commit<S: Store>(database: &Database<S>) {
     let instances = [instance(database).await, instance(database).await, instance(database).await];
     let (calls, entered, release) = (AtomicUsize::new(0), Notify::new(), Notify::new());
-    let copy = async |inbox: &Deduplicator<S>| {
+    let duplicate = async |inbox: &Deduplicator<S>| {
         let effect = async |db: &mut S::Connection| {
             calls.fetch_add(1, SeqCst);
             act(database, db, Act::Effect("paid")).await?;
@@ -55,14 +55,14 @@ async fn concurrent_copies_have_one_effect_and_wait_for_its_commit<S: Store>(dat
         let result = inbox.once("evt-1", effect).await.unwrap();
         assert!(
             database.stage.effects().await.unwrap().contains(&"paid".to_owned()),
-            "answered before the commit"
+            "returned before the commit"
         );
         result
     };
     let others = async {
         entered.notified().await;
         if database.store.max_sessions() > 1 {
-            // One copy of each instance is at the database, and the others leave their lanes to other ids.
+            // One duplicate per instance waits in the database. The others hold no lane, so other ids proceed.
             eventually(async || database.stage.open_transactions().await.unwrap(), instances.len()).await;
             for (inbox, id) in instances.iter().zip(["a", "b", "c"]) {
                 assert_eq!(apply(database, inbox, id).await.unwrap(), Some(()));
@@ -70,12 +70,12 @@ async fn concurrent_copies_have_one_effect_and_wait_for_its_commit<S: Store>(dat
         }
         release.notify_one();
     };
-    let (results, ()) = tokio::join!(join_all(instances.iter().cycle().take(50).map(copy)), others);
+    let (results, ()) = tokio::join!(join_all(instances.iter().cycle().take(50).map(duplicate)), others);
     assert_eq!((results.iter().flatten().count(), calls.load(SeqCst)), (1, 1));
     assert_eq!(database.stage.effects().await.unwrap().iter().filter(|effect| *effect == "paid").count(), 1);
 }
 
-async fn failed_call_leaves_nothing_and_a_waiting_copy_applies<S: Store>(database: &Database<S>) {
+async fn failed_call_is_rolled_back_and_a_waiting_duplicate_is_applied<S: Store>(database: &Database<S>) {
     let (inbox, other) = (instance(database).await, instance(database).await);
     for (id, failure, is_retryable) in
         [("a", Failure::transient("later"), true), ("b", Failure::poison("never"), false)]
@@ -86,19 +86,19 @@ async fn failed_call_leaves_nothing_and_a_waiting_copy_applies<S: Store>(databas
             act(database, db, Act::Effect("undone")).await?;
             Err::<(), _>(failure)
         };
-        let copy = async {
+        let duplicate = async {
             entered.notified().await;
             apply(database, &other, id).await
         };
-        let (failed, copy) = tokio::join!(inbox.once(id, fail), copy);
+        let (failed, duplicate) = tokio::join!(inbox.once(id, fail), duplicate);
         let error = failed.unwrap_err();
         assert!(matches!(error, OnceError::Failed(_)) && error.is_retryable() == is_retryable, "{error:?}");
-        assert_eq!(copy.unwrap(), Some(()));
+        assert_eq!(duplicate.unwrap(), Some(()));
     }
     assert_eq!(database.stage.effects().await.unwrap(), ["a", "b"]);
 }
 
-async fn dropped_or_timed_out_call_leaves_nothing<S: Store>(database: &Database<S>) {
+async fn dropped_or_timed_out_call_is_rolled_back<S: Store>(database: &Database<S>) {
     let entered = Notify::new();
     let hang = async |db: &mut S::Connection| {
         act(database, db, Act::Effect("undone")).await?;
@@ -116,9 +116,9 @@ async fn dropped_or_timed_out_call_leaves_nothing<S: Store>(database: &Database<
     }
     assert_eq!(apply(database, &inbox, "a").await.unwrap(), Some(()));
 
-    let hasty = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing")
+    let short_deadline = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing")
         .deadline(Duration::from_millis(50));
-    let error = hasty.start().await.unwrap().once("b", &hang).await.unwrap_err();
+    let error = short_deadline.start().await.unwrap().once("b", &hang).await.unwrap_err();
     assert!(matches!(error, OnceError::DeadlineExceeded(_)) && error.is_retryable(), "{error:?}");
     assert_eq!(apply(database, &inbox, "b").await.unwrap(), Some(()));
     assert_eq!(database.stage.effects().await.unwrap(), ["a", "b"]);
@@ -189,7 +189,7 @@ async fn invalid_settings_are_refused<S: Store + RetentionStore>(database: &Data
 }
 
 #[tokio::test]
-async fn database_faults_are_told_from_failures_and_a_repeated_call_is_safe() {
+async fn database_faults_are_classified_and_retrying_the_call_is_safe() {
     let database = Database::postgres().await;
     let inbox = instance(&database).await;
     let fault = |result: Result<Option<()>, OnceError>| match result {
@@ -211,20 +211,20 @@ async fn database_faults_are_told_from_failures_and_a_repeated_call_is_safe() {
         "an idle connection that was closed is replaced"
     );
 
-    for (id, lost, again) in [("c", Lost::Request, Some(())), ("d", Lost::Answer, None)] {
-        let losing = Deduplicator::builder(database.stage.losing(lost).await.unwrap(), "billing")
+    for (id, lost, repeated) in [("c", Lost::Request, Some(())), ("d", Lost::Answer, None)] {
+        let interrupted = Deduplicator::builder(database.stage.losing(lost).await.unwrap(), "billing")
             .start()
             .await
             .unwrap();
-        assert_eq!(fault(apply(&database, &losing, id).await), Fault::Unknown);
-        assert_eq!(apply(&database, &inbox, id).await.unwrap(), again);
+        assert_eq!(fault(apply(&database, &interrupted, id).await), Fault::Unknown);
+        assert_eq!(apply(&database, &inbox, id).await.unwrap(), repeated);
     }
     assert_eq!(database.stage.effects().await.unwrap(), ["a", "b", "c", "d"]);
     database.remove().await;
 }
 
 #[tokio::test]
-async fn copy_outlasts_the_lock_timeout_while_another_process_has_the_id() {
+async fn duplicate_waits_beyond_the_lock_timeout_for_another_process() {
     let database = Database::postgres().await;
     let options =
         aftercommit_sql::PgInboxOptions::default().schema(database.store.schema().await.unwrap()).unwrap();
@@ -240,11 +240,11 @@ async fn copy_outlasts_the_lock_timeout_while_another_process_has_the_id() {
         sqlx::query("SELECT pg_sleep(0.5)").execute(db).await?;
         Ok(())
     };
-    let copy = async {
+    let duplicate = async {
         entered.notified().await;
         apply(&database, &second, "a").await
     };
-    let (first, copy) = tokio::join!(first.once("a", slow), copy);
-    assert_eq!((first.unwrap(), copy.unwrap()), (Some(()), None));
+    let (first, duplicate) = tokio::join!(first.once("a", slow), duplicate);
+    assert_eq!((first.unwrap(), duplicate.unwrap()), (Some(()), None));
     database.remove().await;
 }

@@ -86,7 +86,7 @@ async fn run(
 }
 
 #[tokio::test]
-async fn routed_functions_receive_their_arguments_and_undecodable_bodies_are_dead_lettered() {
+async fn routed_functions_get_their_arguments_or_dead_letter_invalid_bodies() {
     let shared = Arc::new(Label("shared"));
     let hex = |message: &Message| {
         Ok(u32::from_str_radix(std::str::from_utf8(message.body.as_deref().unwrap())?, 16)?)

@@ -14,16 +14,16 @@ use crate::database::{Database, HOUR, Store, granted, key};
 use crate::stage;
 
 on_each_database!(
-    six_at_once_get_one_lease,
-    a_group_has_a_result_for_each_message,
+    concurrent_acquisitions_grant_exactly_one_lease,
+    group_acquisition_returns_a_result_for_each_message,
     groups_in_opposite_order_lease_each_message_once,
-    a_crashed_holder_is_taken_over_after_its_lease_and_cannot_complete,
-    h01_keys_compare_byte_by_byte_and_are_never_sql,
+    expired_lease_is_taken_over_and_its_former_holder_cannot_complete,
+    keys_are_compared_bytewise_and_never_interpreted_as_sql,
 );
 
 const MINUTE: Duration = Duration::from_mins(1);
 
-async fn six_at_once_get_one_lease<S: Store>(db: &Database<S>) {
+async fn concurrent_acquisitions_grant_exactly_one_lease<S: Store>(db: &Database<S>) {
     // The second round takes over.
     for attempt in 1..=2 {
         let keys: Vec<_> = (0..6).map(|_| key("1")).collect();
@@ -39,7 +39,7 @@ async fn six_at_once_get_one_lease<S: Store>(db: &Database<S>) {
     }
 }
 
-async fn a_group_has_a_result_for_each_message<S: Store>(db: &Database<S>) {
+async fn group_acquisition_returns_a_result_for_each_message<S: Store>(db: &Database<S>) {
     let ([expired, done, live], mut session) =
         (["expired", "done", "live"].map(key), db.store.open().await.unwrap());
     db.acquire(&expired).await;
@@ -69,7 +69,7 @@ async fn groups_in_opposite_order_lease_each_message_once<S: Store>(db: &Databas
     assert_eq!(once.count(), 500);
 }
 
-async fn a_crashed_holder_is_taken_over_after_its_lease_and_cannot_complete<S: Store>(db: &Database<S>) {
+async fn expired_lease_is_taken_over_and_its_former_holder_cannot_complete<S: Store>(db: &Database<S>) {
     let (old, new, mut session) = (key("1"), key("1"), db.store.open().await.unwrap());
     assert_eq!(db.complete(&mut session, &old).await, Some(Err(NotHeld::NoLease)));
     assert_eq!(db.acquire(&old).await, granted(1, None));
@@ -89,7 +89,7 @@ async fn a_crashed_holder_is_taken_over_after_its_lease_and_cannot_complete<S: S
     assert_eq!(db.stage.effects().await.unwrap(), [new.token]);
 }
 
-async fn h01_keys_compare_byte_by_byte_and_are_never_sql<S: Store>(db: &Database<S>) {
+async fn keys_are_compared_bytewise_and_never_interpreted_as_sql<S: Store>(db: &Database<S>) {
     let ids = ["evt-4qD", "evt-4qd", "café", "cafe", "cafe ", "'); DROP TABLE effects; --", r"$3 {leases} \"];
     let mut keys: Vec<_> = ids.into_iter().map(key).collect();
     keys.push(key("cafe"));
@@ -106,7 +106,7 @@ async fn h01_keys_compare_byte_by_byte_and_are_never_sql<S: Store>(db: &Database
 
 /// The claimant's snapshot has no inbox record yet, and the lease row that it waits for is then deleted.
 #[tokio::test]
-async fn a_claim_that_waits_for_a_completion_finds_it_done_on_postgres() {
+async fn acquisition_that_waits_for_a_completion_returns_done_on_postgres() {
     let db = Database::postgres().await;
     let (holder, late) = (key("1"), key("1"));
     db.acquire(&holder).await;
@@ -124,7 +124,7 @@ async fn a_claim_that_waits_for_a_completion_finds_it_done_on_postgres() {
 }
 
 #[tokio::test]
-async fn h08_time_zones_and_isolation_levels_do_not_move_a_lease_on_postgres() {
+async fn lease_expiry_ignores_time_zone_and_isolation_level_on_postgres() {
     let stage =
         stage::postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap().serializable();
     let mut stores = Vec::new();

@@ -15,7 +15,7 @@ mod outbox_order;
 mod outbox_sql;
 mod postgres;
 mod producer;
-mod producing;
+mod producer_store;
 mod progress;
 mod retention;
 mod scheduled;

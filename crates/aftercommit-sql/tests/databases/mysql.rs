@@ -56,7 +56,7 @@ async fn run(db: &mut MySqlConnection, sql: &str) -> Result<(), u16> {
     result.map(drop).map_err(|error| number(&error).unwrap_or_else(|| panic!("{sql}: {error}")))
 }
 
-/// Makes the transaction of `db` the victim of a deadlock in `statement`, which must lock the second parent. Returns its result.
+/// Causes a deadlock that rolls back the transaction of `db`. `statement` must lock the second parent; its result is returned.
 async fn deadlock(stage: &Stage, db: &mut MySqlConnection, statement: &str) -> Result<(), u16> {
     let mut other = stage.server().connect().await.unwrap();
     // InnoDB rolls back the transaction that has written less.
@@ -66,12 +66,12 @@ async fn deadlock(stage: &Stage, db: &mut MySqlConnection, statement: &str) -> R
     );
     run(&mut other, &begin).await.unwrap();
     run(db, "SELECT * FROM parents WHERE id = 1 FOR UPDATE").await.unwrap();
-    let (ours, theirs) = tokio::join!(
+    let (result, other_result) = tokio::join!(
         run(db, statement),
         run(&mut other, "SELECT * FROM parents WHERE id = 1 FOR UPDATE; ROLLBACK")
     );
-    theirs.unwrap();
-    ours
+    other_result.unwrap();
+    result
 }
 
 const LOCK_SECOND_PARENT: &str = "SELECT * FROM parents WHERE id = 2 FOR UPDATE";

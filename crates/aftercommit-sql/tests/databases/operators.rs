@@ -1,4 +1,4 @@
-//! What consumers record for operators, and the audit log.
+//! The activity that consumers record for operators, and the audit log.
 
 use aftercommit_core::{Failure, FailureStorage, RetryPolicy, Subscription};
 use aftercommit_inbox::audit::{Change, Filter, Progress, Status};
@@ -9,12 +9,12 @@ use crate::database::{Database, HOUR, Store};
 use crate::harness::{Harness, Mode, eventually, message, stop};
 
 on_each_database!(
-    instances_add_their_outcomes_and_keep_one_hour,
+    activity_is_summed_across_instances_and_kept_for_one_hour,
     consumers_are_found_in_every_table,
-    audit_log_keeps_any_text_and_carries_a_stop_request,
+    audit_log_stores_arbitrary_text_and_stop_requests,
 );
 
-async fn instances_add_their_outcomes_and_keep_one_hour<S: Store>(database: &Database<S>) {
+async fn activity_is_summed_across_instances_and_kept_for_one_hour<S: Store>(database: &Database<S>) {
     let retry = RetryPolicy::new([HOUR]).unwrap();
     let subscription =
         Subscription::new("billing", "orders").unwrap().with_retry(retry).failures_in_database();
@@ -65,7 +65,7 @@ async fn consumers_are_found_in_every_table<S: Store>(database: &Database<S>) {
     );
 }
 
-async fn audit_log_keeps_any_text_and_carries_a_stop_request<S: Store>(database: &Database<S>) {
+async fn audit_log_stores_arbitrary_text_and_stop_requests<S: Store>(database: &Database<S>) {
     let (log, mut change, mut progress) =
         (database.store.audit_log().unwrap(), Change::default(), Progress::default());
     let first = log.begin(&change).await.unwrap();

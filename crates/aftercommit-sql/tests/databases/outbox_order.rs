@@ -1,21 +1,16 @@
 //! The insertion order of events without a sequence, where it depends on plain SQL or on the optional index.
 
-use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore, Token};
+use aftercommit_outbox::OutboxStore;
 
-use crate::database::{Database, HOUR, Store};
-
-async fn claim(outbox: &impl OutboxStore, most: usize) -> Vec<String> {
-    let claimed =
-        outbox.claim(&Token::new("relay", 1), HOUR, &ClaimRequest::new(most, &Orders::default())).await;
-    claimed.unwrap().into_iter().map(|event| event.id).collect()
-}
+use crate::database::{Database, Store};
+use crate::producer_store::claim;
 
 fn insert(aggregate: &str, ids: &[&str]) -> String {
     let rows = Vec::from_iter(ids.iter().map(|id| format!("('{id}', 'orders', '{aggregate}')"))).join(", ");
     format!("INSERT INTO {{s}}.outbox_events (event_id, destination, aggregate_id) VALUES {rows}")
 }
 
-async fn a_scheduled_event_blocks_nothing<S: Store>(database: &Database<S>, outbox: &impl OutboxStore) {
+async fn expect_postponed_events_are_skipped<S: Store>(database: &Database<S>, outbox: &impl OutboxStore) {
     database.store.execute(&insert("a", &["a1", "a2", "a3", "a4"])).await;
     let later = S::shifted("next_attempt_at", 3600);
     let schedule =
@@ -24,7 +19,10 @@ async fn a_scheduled_event_blocks_nothing<S: Store>(database: &Database<S>, outb
     assert_eq!(claim(outbox, 10).await, ["a2", "a4"]);
 }
 
-async fn the_order_begins_with_the_migration<S: Store>(database: &Database<S>, outbox: &impl OutboxStore) {
+async fn expect_order_once_the_index_is_migrated<S: Store>(
+    database: &Database<S>,
+    outbox: &impl OutboxStore,
+) {
     database
         .store
         .execute(&format!("DROP INDEX {{s}}.outbox_unsequenced; {}", insert("b", &["b1", "b2", "b3"])))
@@ -36,31 +34,31 @@ async fn the_order_begins_with_the_migration<S: Store>(database: &Database<S>, o
 }
 
 #[tokio::test]
-async fn on_postgres() {
+async fn unsequenced_events_keep_insertion_order_on_postgres() {
     let database = Database::postgres().await;
-    a_scheduled_event_blocks_nothing(&database, &database.store.outbox()).await;
-    the_order_begins_with_the_migration(&database, &database.store.outbox()).await;
+    expect_postponed_events_are_skipped(&database, &database.store.outbox()).await;
+    expect_order_once_the_index_is_migrated(&database, &database.store.outbox()).await;
     database.remove().await;
 }
 
 #[tokio::test]
-async fn on_mysql() {
+async fn unsequenced_events_keep_insertion_order_on_mysql() {
     let database = Database::mysql().await;
-    a_scheduled_event_blocks_nothing(&database, &database.store.outbox()).await;
+    expect_postponed_events_are_skipped(&database, &database.store.outbox()).await;
     database.remove().await;
 }
 
 #[tokio::test]
-async fn on_sqlite() {
+async fn unsequenced_events_keep_insertion_order_on_sqlite() {
     let database = Database::sqlite().await;
-    a_scheduled_event_blocks_nothing(&database, &database.store.outbox()).await;
-    the_order_begins_with_the_migration(&database, &database.store.outbox()).await;
+    expect_postponed_events_are_skipped(&database, &database.store.outbox()).await;
+    expect_order_once_the_index_is_migrated(&database, &database.store.outbox()).await;
     database.remove().await;
 }
 
 /// A late commit has become the head, while another relay's uncommitted claim has locked the former head.
 #[tokio::test]
-async fn a_claim_ends_before_an_event_that_another_claim_has_locked() {
+async fn claim_stops_before_an_event_that_another_claim_has_locked() {
     let database = Database::postgres().await;
     database.store.execute(&insert("a", &["late", "locked", "behind"])).await;
     let mut other = database.store.pool().begin().await.unwrap();

@@ -7,9 +7,12 @@ use aftercommit_outbox::{Event, OutboxStore as _};
 use time::OffsetDateTime;
 
 use crate::database::{Database, HOUR};
-use crate::producing::{Producing, event, publish, publish_ids};
+use crate::producer_store::{ProducerStore, event, publish, publish_ids};
 
-on_each_database!(every_way_of_writing_an_event_keeps_all_its_fields, statements_follow_their_transaction);
+on_each_database!(
+    statements_and_store_methods_preserve_all_event_fields,
+    statements_commit_or_roll_back_with_their_transaction
+);
 
 fn full(id: &str) -> Event {
     let mut message = Message::new(&b"\0\xff'\\ $1 {events}"[..])
@@ -30,7 +33,7 @@ fn empty(id: &str) -> Event {
     Event::new(Destination::new(""), Message::new("").with_id(id.to_owned())).unwrap()
 }
 
-async fn every_way_of_writing_an_event_keeps_all_its_fields<S: Producing>(database: &Database<S>) {
+async fn statements_and_store_methods_preserve_all_event_fields<S: ProducerStore>(database: &Database<S>) {
     let (store, now) = (&database.store, SystemTime::now() - HOUR);
     let sql = store.statements().await;
     for (kind, create) in [("full", full as fn(&str) -> Event), ("empty", empty)] {
@@ -59,7 +62,7 @@ async fn every_way_of_writing_an_event_keeps_all_its_fields<S: Producing>(databa
     }
 }
 
-async fn statements_follow_their_transaction<S: Producing>(database: &Database<S>) {
+async fn statements_commit_or_roll_back_with_their_transaction<S: ProducerStore>(database: &Database<S>) {
     let (store, tomorrow) = (&database.store, SystemTime::now() + HOUR * 24);
     let sql = store.statements().await;
     let mut tx = store.transaction().await;

@@ -14,14 +14,15 @@ mod time_settings;
 
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_core::MessageId;
 use aftercommit_inbox::{InboxStore, Session};
 use aftercommit_sql::{PgInbox, PgInboxOptions, PgSession};
 use sqlx::postgres::PgConnectOptions;
 
+use crate::database::billing;
 use crate::stage::postgres::{Stage, claimed};
 
-async fn shared() -> Stage {
+async fn shared_stage() -> Stage {
     Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap()
 }
 
@@ -36,10 +37,6 @@ async fn store_at(stage: &Stage, server: PgConnectOptions, options: PgInboxOptio
     store
 }
 
-fn billing() -> ConsumerName {
-    ConsumerName::new("billing").unwrap()
-}
-
 fn id(text: &str) -> MessageId {
     MessageId::new(text).unwrap()
 }
@@ -47,22 +44,25 @@ fn id(text: &str) -> MessageId {
 /// Handles one id as a consumer does.
 async fn handle(session: &mut PgSession, text: &str) -> bool {
     session.begin().await.unwrap();
-    let ours = session.claim(&billing(), &[&id(text)]).await.unwrap()[0];
-    if ours {
+    let is_new = session.claim(&billing(), &[&id(text)]).await.unwrap()[0];
+    if is_new {
         session.prove(&billing(), &[&id(text)]).await.unwrap();
         session.commit().await.unwrap();
     } else {
         session.rollback().await.unwrap();
     }
-    ours
+    is_new
 }
 
 /// Panics if the future does not finish within `limit`.
 async fn within<T>(limit: Duration, what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("waited {limit:?} in vain: {what}"))
+    tokio::time::timeout(limit, future)
+        .await
+        .unwrap_or_else(|_| panic!("timed out after {limit:?} waiting for: {what}"))
 }
 
-async fn goes_on(store: &PgInbox, text: &str) {
+/// Handles an id on a new session, and asserts that it is not a duplicate.
+async fn expect_new(store: &PgInbox, text: &str) {
     let mut session = store.open().await.unwrap();
     assert!(handle(&mut session, text).await, "{text} is a duplicate");
 }

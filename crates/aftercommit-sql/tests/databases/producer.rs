@@ -3,11 +3,11 @@
 use aftercommit_conformance::store::StoreStage as _;
 use aftercommit_core::{Destination, Fault, Message};
 use aftercommit_inbox::InboxStore;
-use aftercommit_outbox::{ClaimRequest, Event, Orders, OutboxStore, Token};
+use aftercommit_outbox::{Event, OutboxStore};
 use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox, SqliteOutboxOptions};
 use sqlx::{Database, Pool};
 
-use crate::database::HOUR;
+use crate::producer_store::claim;
 use crate::stage::postgres::Stage;
 
 /// Appends three events, each in its own transaction, and rolls the second back.
@@ -21,14 +21,8 @@ async fn produce<D: Database>(outbox: &impl OutboxStore<Connection = D::Connecti
     }
 }
 
-async fn claim(outbox: &impl OutboxStore, limit: usize) -> Vec<String> {
-    let claimed =
-        outbox.claim(&Token::new("relay", 1), HOUR, &ClaimRequest::new(limit, &Orders::default())).await;
-    claimed.unwrap().into_iter().map(|event| event.id).collect()
-}
-
 #[tokio::test]
-async fn a_postgres_outbox_opens_without_an_inbox() {
+async fn postgres_outbox_opens_without_an_inbox() {
     let url = xtask::services::postgres::url().unwrap();
     let stage = Stage::new(&url).await.unwrap();
     let options = stage.options().table_prefix("shop_").unwrap();
@@ -47,7 +41,7 @@ async fn a_postgres_outbox_opens_without_an_inbox() {
 }
 
 #[tokio::test]
-async fn an_sqlite_outbox_opens_without_an_inbox() {
+async fn sqlite_outbox_opens_without_an_inbox() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("shop.db");
     let options = SqliteOutboxOptions::default().table_prefix("shop_").unwrap();

@@ -1,4 +1,4 @@
-//! What instances record about their sources and themselves.
+//! The progress reports and heartbeats of instances.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ on_each_database!(
     one_instance_gets_the_turn_to_prune,
     turn_to_prune_is_not_repeated_by_a_report_that_started_before_it,
     pruning_resumes_after_the_clock_is_set_back,
-    heartbeats_leave_the_pool_to_an_open_transaction,
+    heartbeats_do_not_exhaust_the_pool_during_an_open_transaction,
     instance_without_heartbeats_is_unresponsive_and_then_expires,
 );
 
@@ -118,7 +118,7 @@ async fn instance_without_heartbeats_is_unresponsive_and_then_expires<S: Store>(
     assert_eq!(control.instances(None).await.unwrap(), []);
 }
 
-async fn heartbeats_leave_the_pool_to_an_open_transaction<S: Store>(db: &Database<S>) {
+async fn heartbeats_do_not_exhaust_the_pool_during_an_open_transaction<S: Store>(db: &Database<S>) {
     let (control, instance) = (db.store.consumer_control().unwrap(), Instance::default());
     let mut handler = db.store.open().await.unwrap();
     handler.begin().await.unwrap();

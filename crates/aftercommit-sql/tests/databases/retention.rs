@@ -1,4 +1,4 @@
-//! Pruning, and what operators read of the inbox.
+//! Pruning, and the operator's queries of the inbox.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use crate::database::{Database, HOUR, Store, billing, granted, key};
 
 on_each_database!(
-    a_prune_deletes_only_the_old_records_of_its_consumer_in_small_batches,
+    prune_deletes_only_its_consumers_old_records_in_small_batches,
     concurrent_prunes_archive_each_record_once,
-    a_prune_clears_stale_attempts_and_keeps_unfinished_leases,
+    prune_clears_stale_attempts_and_keeps_unfinished_leases,
     one_instance_prunes_once_all_have_caught_up,
     every_state_is_listed_and_counted,
     prune_keeps_the_record_of_a_stored_message,
@@ -41,7 +41,7 @@ async fn run<S: Store>(db: &Database<S>, prune: &Prune) -> Pruned {
 }
 
 /// The other consumer's rows fill more pages than PostgreSQL reads in one batch.
-async fn a_prune_deletes_only_the_old_records_of_its_consumer_in_small_batches<S: Store>(db: &Database<S>) {
+async fn prune_deletes_only_its_consumers_old_records_in_small_batches<S: Store>(db: &Database<S>) {
     fill(db, "billing", "old", 2100).await;
     fill(db, "Billing", &"x".repeat(240), 4500).await;
     fill(db, "billing", "older", 100).await;
@@ -90,7 +90,7 @@ async fn concurrent_prunes_archive_each_record_once<S: Store>(db: &Database<S>) 
 
 /// A page range applies to every partition, and positions repeat between them.
 #[tokio::test]
-async fn a_partitioned_inbox_is_pruned_on_postgres() {
+async fn partitioned_inbox_is_pruned_on_postgres() {
     let db = Database::postgres().await;
     let partitions = (0..2).map(|n| {
         format!("CREATE TABLE {{s}}.part{n} PARTITION OF {{s}}.inbox_messages FOR VALUES WITH (MODULUS 2, REMAINDER {n});")
@@ -109,7 +109,7 @@ async fn a_partitioned_inbox_is_pruned_on_postgres() {
     db.remove().await;
 }
 
-async fn a_prune_clears_stale_attempts_and_keeps_unfinished_leases<S: Store>(db: &Database<S>) {
+async fn prune_clears_stale_attempts_and_keeps_unfinished_leases<S: Store>(db: &Database<S>) {
     let mut session = db.store.open().await.unwrap();
     let (dead_lettered, retried) = (key("dead-lettered"), key("retried"));
     db.acquire(&dead_lettered).await;

@@ -11,21 +11,21 @@ use futures_util::future::join_all;
 
 use crate::database::{Database, HOUR};
 use crate::harness::eventually;
-use crate::producing::{Producing, event, publish, publish_ids};
+use crate::producer_store::{ProducerStore, event, publish, publish_ids};
 
 on_each_database!(
-    event_is_no_backlog_and_blocks_nothing_until_it_is_due,
+    event_is_not_in_the_backlog_and_blocks_nothing_until_due,
     event_is_published_at_its_time_and_not_before,
     cancellation_reports_whether_it_was_in_time,
-    cancellations_that_race_relays_are_truthful,
+    cancellation_racing_a_relay_is_too_late_exactly_if_published,
     overdue_events_are_published_once_and_in_order_by_several_relays,
     invalid_events_are_refused,
-    id_that_is_taken_meanwhile_fails_without_blocking_others,
+    event_whose_id_was_reused_fails_without_blocking_others,
     relay_works_without_the_table_and_uses_it_once_migrated,
     postponed_event_that_was_never_claimed_has_no_age,
 );
 
-async fn schedule(store: &impl Producing, ids: &[&str], time: SystemTime) {
+async fn schedule(store: &impl ProducerStore, ids: &[&str], time: SystemTime) {
     let mut tx = store.transaction().await;
     store
         .new_outbox()
@@ -35,20 +35,20 @@ async fn schedule(store: &impl Producing, ids: &[&str], time: SystemTime) {
     tx.commit().await.unwrap();
 }
 
-async fn append(store: &impl Producing, id: &str) {
+async fn append(store: &impl ProducerStore, id: &str) {
     let mut tx = store.transaction().await;
     store.new_outbox().append(&mut tx, &[event(id)]).await.unwrap();
     tx.commit().await.unwrap();
 }
 
-async fn cancel(store: &impl Producing, id: &str) -> Cancellation {
+async fn cancel(store: &impl ProducerStore, id: &str) -> Cancellation {
     let mut tx = store.transaction().await;
     let result = store.new_outbox().cancel(&mut tx, id).await.unwrap();
     tx.commit().await.unwrap();
     result
 }
 
-async fn event_is_no_backlog_and_blocks_nothing_until_it_is_due<S: Producing>(database: &Database<S>) {
+async fn event_is_not_in_the_backlog_and_blocks_nothing_until_due<S: ProducerStore>(database: &Database<S>) {
     let (store, now) = (&database.store, SystemTime::now());
     schedule(store, &["last"], now + HOUR * 2).await;
     schedule(store, &["second", "third"], now + HOUR).await;
@@ -68,14 +68,14 @@ async fn event_is_no_backlog_and_blocks_nothing_until_it_is_due<S: Producing>(da
     assert!(outbox.list_scheduled(&Filter::default(), 2).await.unwrap().is_empty());
 }
 
-async fn event_is_published_at_its_time_and_not_before<S: Producing>(database: &Database<S>) {
+async fn event_is_published_at_its_time_and_not_before<S: ProducerStore>(database: &Database<S>) {
     let (outbox, time) = (database.store.new_outbox(), SystemTime::now() + Duration::from_millis(700));
     schedule(&database.store, &["a"], time).await;
     eventually(async || publish_ids(&outbox, 10).await, vec!["a".to_owned()]).await;
     assert!(SystemTime::now() >= time);
 }
 
-async fn cancellation_reports_whether_it_was_in_time<S: Producing>(database: &Database<S>) {
+async fn cancellation_reports_whether_it_was_in_time<S: ProducerStore>(database: &Database<S>) {
     let store = &database.store;
     schedule(store, &["early", "overdue", "undone"], SystemTime::now() + HOUR).await;
     assert_eq!(
@@ -98,7 +98,9 @@ async fn cancellation_reports_whether_it_was_in_time<S: Producing>(database: &Da
     );
 }
 
-async fn cancellations_that_race_relays_are_truthful<S: Producing>(database: &Database<S>) {
+async fn cancellation_racing_a_relay_is_too_late_exactly_if_published<S: ProducerStore>(
+    database: &Database<S>,
+) {
     let store = &database.store;
     let ids = Vec::from_iter((0..120).map(|number| format!("{number:03}")));
     let (mut published, mut too_late) = (Vec::new(), Vec::new());
@@ -121,7 +123,7 @@ async fn cancellations_that_race_relays_are_truthful<S: Producing>(database: &Da
     assert_eq!(published, too_late);
 }
 
-async fn overdue_events_are_published_once_and_in_order_by_several_relays<S: Producing>(
+async fn overdue_events_are_published_once_and_in_order_by_several_relays<S: ProducerStore>(
     database: &Database<S>,
 ) {
     let ids = Vec::from_iter((0..300).map(|number| format!("{number:03}")));
@@ -150,7 +152,7 @@ async fn overdue_events_are_published_once_and_in_order_by_several_relays<S: Pro
     assert_eq!(*published.lock().unwrap(), ids);
 }
 
-async fn invalid_events_are_refused<S: Producing>(database: &Database<S>) {
+async fn invalid_events_are_refused<S: ProducerStore>(database: &Database<S>) {
     let (store, later) = (&database.store, SystemTime::now() + HOUR);
     let outbox = store.new_outbox();
     append(store, "appended").await;
@@ -172,7 +174,7 @@ async fn invalid_events_are_refused<S: Producing>(database: &Database<S>) {
     assert_eq!(publish_ids(&outbox, 10).await, ["appended"]);
 }
 
-async fn id_that_is_taken_meanwhile_fails_without_blocking_others<S: Producing>(database: &Database<S>) {
+async fn event_whose_id_was_reused_fails_without_blocking_others<S: ProducerStore>(database: &Database<S>) {
     let (store, outbox) = (&database.store, database.store.new_outbox());
     schedule(store, &["taken", "other"], SystemTime::UNIX_EPOCH).await;
     append(store, "taken").await;
@@ -188,7 +190,7 @@ async fn id_that_is_taken_meanwhile_fails_without_blocking_others<S: Producing>(
     assert_eq!((&retried[0].id, retried[0].message.body.as_deref()), (&entry.id, Some(&b"{}"[..])));
 }
 
-async fn relay_works_without_the_table_and_uses_it_once_migrated<S: Producing>(database: &Database<S>) {
+async fn relay_works_without_the_table_and_uses_it_once_migrated<S: ProducerStore>(database: &Database<S>) {
     let (store, outbox) = (&database.store, database.store.new_outbox());
     store.execute("DROP TABLE {s}.outbox_scheduled").await;
     outbox.check().await.unwrap();
@@ -208,7 +210,7 @@ async fn relay_works_without_the_table_and_uses_it_once_migrated<S: Producing>(d
     eventually(async || publish_ids(&outbox, 10).await, vec!["b".to_owned()]).await;
 }
 
-async fn postponed_event_that_was_never_claimed_has_no_age<S: Producing>(database: &Database<S>) {
+async fn postponed_event_that_was_never_claimed_has_no_age<S: ProducerStore>(database: &Database<S>) {
     append(&database.store, "a").await;
     let (later, earlier) = (S::shifted("next_attempt_at", 3600), S::shifted("occurred_at", -3600));
     database
@@ -221,7 +223,7 @@ async fn postponed_event_that_was_never_claimed_has_no_age<S: Producing>(databas
 }
 
 #[tokio::test]
-async fn open_cancellation_holds_back_only_its_event() {
+async fn uncommitted_cancellation_blocks_only_its_event() {
     let database = Database::postgres().await;
     let store = &database.store;
     schedule(store, &["a", "b", "c"], SystemTime::UNIX_EPOCH).await;

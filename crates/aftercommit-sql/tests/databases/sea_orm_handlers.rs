@@ -16,7 +16,7 @@ use tokio::sync::Barrier;
 
 use crate::database::{Database, Store as _};
 use crate::harness::{Harness, stop};
-use crate::producing::{Producing, event, publish_ids};
+use crate::producer_store::{ProducerStore, event, publish_ids};
 
 #[allow(unreachable_pub, reason = "SeaORM's macros need public items")]
 mod parcel {
@@ -36,7 +36,7 @@ mod parcel {
 on_each_database!(
     entities_commit_with_the_inbox_record,
     savepoints_keep_only_what_was_committed,
-    events_follow_their_savepoint
+    events_commit_or_roll_back_with_their_savepoint
 );
 
 async fn insert(db: &impl ConnectionTrait, id: i32) -> Result<(), DbErr> {
@@ -44,7 +44,7 @@ async fn insert(db: &impl ConnectionTrait, id: i32) -> Result<(), DbErr> {
 }
 
 /// Runs `effect` in an inbox transaction.
-async fn once<S: Producing<Connection: Driver>, T>(
+async fn once<S: ProducerStore<Connection: Driver>, T>(
     database: &Database<S>,
     id: &str,
     effect: impl AsyncFnOnce(&SeaOrmConnection<'_, S::Connection>) -> Result<T, Failure>,
@@ -67,7 +67,7 @@ async fn once<S: Producing<Connection: Driver>, T>(
         .await
 }
 
-async fn stored<S: Producing<Connection: Driver>>(database: &Database<S>) -> Vec<i32> {
+async fn stored<S: ProducerStore<Connection: Driver>>(database: &Database<S>) -> Vec<i32> {
     let read = async |db: &SeaOrmConnection<'_, _>| {
         Ok(parcel::Entity::find().order_by_asc(parcel::Column::Id).all(db).await?)
     };
@@ -80,7 +80,7 @@ async fn stored<S: Producing<Connection: Driver>>(database: &Database<S>) -> Vec
         .collect()
 }
 
-async fn entities_commit_with_the_inbox_record<S: Producing<Connection: Driver>>(database: &Database<S>) {
+async fn entities_commit_with_the_inbox_record<S: ProducerStore<Connection: Driver>>(database: &Database<S>) {
     let failed = once(database, "a", async |db| {
         insert(db, 1).await?;
         Err::<(), _>(Failure::transient("planned"))
@@ -99,7 +99,9 @@ async fn entities_commit_with_the_inbox_record<S: Producing<Connection: Driver>>
     assert_eq!(stored(database).await, [2, 3, 4]);
 }
 
-async fn savepoints_keep_only_what_was_committed<S: Producing<Connection: Driver>>(database: &Database<S>) {
+async fn savepoints_keep_only_what_was_committed<S: ProducerStore<Connection: Driver>>(
+    database: &Database<S>,
+) {
     let applied = once(database, "a", async |db| {
         let outer = db.begin().await?;
         insert(&outer, 1).await?;
@@ -141,7 +143,9 @@ async fn savepoints_keep_only_what_was_committed<S: Producing<Connection: Driver
     assert_eq!(stored(database).await, [1, 2, 3, 4]);
 }
 
-async fn events_follow_their_savepoint<S: Producing<Connection: Driver>>(database: &Database<S>) {
+async fn events_commit_or_roll_back_with_their_savepoint<S: ProducerStore<Connection: Driver>>(
+    database: &Database<S>,
+) {
     let (outbox, sql) = (database.store.new_outbox(), database.store.statements().await);
     let applied = once(database, "a", async |db| {
         outbox.append(&mut *db.sqlx().await?, &[event("by sqlx")]).await?;

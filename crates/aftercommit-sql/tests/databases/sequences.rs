@@ -15,10 +15,10 @@ use crate::harness::{Harness, Recorder, eventually, message, stop};
 
 on_each_database!(
     early_events_on_two_instances_spend_no_attempt,
-    more_early_events_than_the_prefetch_let_their_predecessor_through,
-    early_events_outlast_a_failing_predecessor,
-    a_gap_that_does_not_close_spends_attempts,
-    an_aggregate_id_of_two_sources_is_dead_lettered_or_kept_apart,
+    early_events_beyond_the_prefetch_do_not_block_their_predecessor,
+    early_events_wait_for_a_failing_predecessor,
+    gap_that_does_not_close_spends_attempts,
+    aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated,
 );
 
 fn event(aggregate: &str, number: u64) -> Message {
@@ -72,9 +72,7 @@ async fn early_events_on_two_instances_spend_no_attempt<S: Store + SequenceStore
     }
 }
 
-async fn more_early_events_than_the_prefetch_let_their_predecessor_through<
-    S: Store + SequenceStore + Clone,
->(
+async fn early_events_beyond_the_prefetch_do_not_block_their_predecessor<S: Store + SequenceStore + Clone>(
     database: &Database<S>,
 ) {
     for subscription in both_storages(RetryPolicy::new([]).unwrap().blocking_keys()) {
@@ -88,7 +86,7 @@ async fn more_early_events_than_the_prefetch_let_their_predecessor_through<
     }
 }
 
-async fn early_events_outlast_a_failing_predecessor<S: Store + SequenceStore + Clone>(
+async fn early_events_wait_for_a_failing_predecessor<S: Store + SequenceStore + Clone>(
     database: &Database<S>,
 ) {
     for subscription in both_storages(RetryPolicy::new([Duration::from_millis(20); 2]).unwrap()) {
@@ -102,7 +100,7 @@ async fn early_events_outlast_a_failing_predecessor<S: Store + SequenceStore + C
     }
 }
 
-async fn a_gap_that_does_not_close_spends_attempts<S: Store + SequenceStore + Clone>(database: &Database<S>) {
+async fn gap_that_does_not_close_spends_attempts<S: Store + SequenceStore + Clone>(database: &Database<S>) {
     for subscription in
         both_storages(RetryPolicy::new([Duration::from_millis(10); 2]).unwrap().blocking_keys())
     {
@@ -124,7 +122,7 @@ async fn a_gap_that_does_not_close_spends_attempts<S: Store + SequenceStore + Cl
     }
 }
 
-async fn an_aggregate_id_of_two_sources_is_dead_lettered_or_kept_apart<S: Store + SequenceStore + Clone>(
+async fn aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated<S: Store + SequenceStore + Clone>(
     database: &Database<S>,
 ) {
     let [orders, customers] =
@@ -132,7 +130,7 @@ async fn an_aggregate_id_of_two_sources_is_dead_lettered_or_kept_apart<S: Store 
     let cases: [(&str, Options<S>, _); 3] = [
         ("SELECT 1", |handler| handler, (1, 1, 1)),
         ("SELECT 1", Sequenced::per_source, (2, 1, 0)),
-        // Without the table, the repeated event of the same source cannot be told from a collision.
+        // Without the table, the repeated event of the same source cannot be distinguished from a collision.
         ("DROP TABLE {s}.inbox_aggregates", |handler| handler, (1, 0, 2)),
     ];
     for (setup, options, (applied, duplicates, dead_letters)) in cases {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use aftercommit_conformance::store::{Act, StoreStage};
-use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_core::MessageId;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 use aftercommit_outbox::admin::{Filter, Status};
 use aftercommit_outbox::{ClaimRequest, Claimed, Orders, OutboxAdmin as _, OutboxStore as _, Token};
@@ -13,11 +13,8 @@ use sqlx::ConnectOptions as _;
 use sqlx::migrate::Migrator;
 use sqlx::sqlite::SqliteConnectOptions;
 
-use crate::stage::sqlite::{Stage, safe, store_at};
-
-fn billing() -> ConsumerName {
-    ConsumerName::new("billing").unwrap()
-}
+use crate::database::billing;
+use crate::stage::sqlite::{Stage, durable, store_at};
 
 async fn claim(session: &mut SqliteSession, text: &str) -> MessageId {
     let id = MessageId::new(text).unwrap();
@@ -30,7 +27,7 @@ async fn finish(session: &mut SqliteSession, id: &MessageId) {
     session.commit().await.unwrap();
 }
 
-async fn here() -> Stage {
+async fn new_stage() -> Stage {
     Stage::new(&std::env::temp_dir()).await.unwrap()
 }
 
@@ -42,7 +39,7 @@ async fn opened(file: &Path) -> SqliteInbox {
 
 #[tokio::test]
 async fn default_pool_serves_queries_while_six_consumers_hold_sessions() {
-    let stage = here().await;
+    let stage = new_stage().await;
     let store = opened(&stage.file()).await;
     let mut sessions = Vec::new();
     for _ in 0..6 {
@@ -52,26 +49,26 @@ async fn default_pool_serves_queries_while_six_consumers_hold_sessions() {
 }
 
 #[tokio::test]
-async fn what_it_opens_is_safe() {
-    let stage = here().await;
+async fn default_options_pass_the_check_and_an_invalid_path_is_reported() {
+    let stage = new_stage().await;
     let store = opened(&stage.file()).await;
     store.check().await.unwrap();
     let missing =
-        SqliteInbox::open(stage.file().join("nowhere"), SqliteInboxOptions::default()).await.unwrap_err();
+        SqliteInbox::open(stage.file().join("missing"), SqliteInboxOptions::default()).await.unwrap_err();
     assert_eq!(missing.fault(), Fault::Unavailable);
     assert!(missing.to_string().contains("cannot be opened"), "{missing}");
 }
 
 /// With no busy timeout, only the in-process write lock serialises the writers.
 #[tokio::test(flavor = "multi_thread")]
-async fn writers_of_one_process_queue_whatever_pool_they_have() {
-    let stage = here().await;
+async fn writers_of_one_process_are_serialized_across_pools() {
+    let stage = new_stage().await;
     // Kept open, because closing the last connection briefly locks the whole file.
     let _open = opened(&stage.file()).await;
     let mut sessions = Vec::new();
     for _ in 0..4 {
-        let impatient = safe(&stage.file()).busy_timeout(Duration::ZERO);
-        sessions.push(store_at(impatient, 2).open().await.unwrap());
+        let options = durable(&stage.file()).busy_timeout(Duration::ZERO);
+        sessions.push(store_at(options, 2).open().await.unwrap());
     }
     let lane = async |lane: usize, mut session: SqliteSession| {
         for number in 0..25 {
@@ -89,9 +86,9 @@ async fn writers_of_one_process_queue_whatever_pool_they_have() {
 
 /// The application left a connection inside a transaction. That must not count as a failed attempt.
 #[tokio::test]
-async fn h06_a_connection_left_in_a_transaction_is_not_used() {
-    let stage = here().await;
-    let store = store_at(safe(&stage.file()), 1);
+async fn connection_left_in_a_transaction_is_not_used() {
+    let stage = new_stage().await;
+    let store = store_at(durable(&stage.file()), 1);
     store.migrate().await.unwrap();
     let mut left = store.pool().acquire().await.unwrap();
     sqlx::raw_sql("BEGIN; INSERT INTO effects (value) VALUES ('left')").execute(&mut *left).await.unwrap();
@@ -108,10 +105,10 @@ async fn h06_a_connection_left_in_a_transaction_is_not_used() {
 
 /// A transaction that starts with a read already holds the write lock, so its reads stay valid.
 #[tokio::test]
-async fn h09_write_intent_is_taken_at_begin() {
-    let stage = here().await;
+async fn begin_takes_the_write_lock() {
+    let stage = new_stage().await;
     let mut session = opened(&stage.file()).await.open().await.unwrap();
-    let mut other = safe(&stage.file()).busy_timeout(Duration::ZERO).connect().await.unwrap();
+    let mut other = durable(&stage.file()).busy_timeout(Duration::ZERO).connect().await.unwrap();
     session.begin().await.unwrap();
     let write = "INSERT INTO effects (value) VALUES ('other')";
     let refused = sqlx::raw_sql(write).execute(&mut other).await.unwrap_err();
@@ -124,19 +121,19 @@ async fn h09_write_intent_is_taken_at_begin() {
     sqlx::raw_sql(write).execute(&mut other).await.unwrap();
 }
 
-/// H09: a connection outside the store stands in for another process.
+/// A connection outside the store stands in for another process.
 #[tokio::test(flavor = "multi_thread")]
-async fn h09_another_process_is_waited_for_and_then_a_conflict() {
-    let stage = here().await;
+async fn lock_of_another_process_is_a_conflict_after_the_busy_timeout() {
+    let stage = new_stage().await;
     opened(&stage.file()).await;
-    let mut other = stage.look().await.unwrap();
+    let mut other = stage.observe().await.unwrap();
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut other).await.unwrap();
-    let impatient = SqliteInboxOptions::default().busy_timeout(Duration::from_millis(200));
-    let store = SqliteInbox::open(stage.file(), impatient).await.unwrap();
+    let options = SqliteInboxOptions::default().busy_timeout(Duration::from_millis(200));
+    let store = SqliteInbox::open(stage.file(), options).await.unwrap();
     let mut session = store.open().await.unwrap();
     let start = Instant::now();
     assert_eq!(session.begin().await.unwrap_err().fault(), Fault::Conflict);
-    assert!(start.elapsed() >= Duration::from_millis(190), "it did not wait");
+    assert!(start.elapsed() >= Duration::from_millis(190), "begin did not wait for the busy timeout");
     session.rollback().await.unwrap();
     let counted = session.record_failure(&billing(), &MessageId::new("1").unwrap(), "x").await.unwrap_err();
     assert_eq!(counted.fault(), Fault::Conflict);
@@ -148,8 +145,8 @@ async fn h09_another_process_is_waited_for_and_then_a_conflict() {
 }
 
 #[tokio::test]
-async fn a_full_disk_and_a_file_without_rights_are_said_and_cost_no_attempt() {
-    let stage = here().await;
+async fn full_disk_and_read_only_file_are_reported_as_store_faults() {
+    let stage = new_stage().await;
     let store = opened(&stage.file()).await;
     let mut session = store.open().await.unwrap();
     session.begin().await.unwrap();
@@ -160,23 +157,23 @@ async fn a_full_disk_and_a_file_without_rights_are_said_and_cost_no_attempt() {
     assert_eq!(store.classify(&full), Some(Fault::Full), "{full}");
     session.discard();
 
-    let read_only = store_at(safe(&stage.file()).read_only(true), 2);
+    let read_only = store_at(durable(&stage.file()).read_only(true), 2);
     let refused = read_only.check().await.unwrap_err();
     assert_eq!(refused.fault(), Fault::Unavailable);
     assert!(refused.to_string().contains("read-only"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migrations_leave_those_of_the_application_alone() {
-    let stage = here().await;
+async fn migrations_do_not_affect_the_applications_migrations() {
+    let stage = new_stage().await;
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("0001_orders.sql"), "CREATE TABLE orders (id INTEGER PRIMARY KEY);")
         .unwrap();
-    let theirs = Migrator::new(folder.path()).await.unwrap();
-    let store = store_at(safe(&stage.file()), 4);
+    let application = Migrator::new(folder.path()).await.unwrap();
+    let store = store_at(durable(&stage.file()), 4);
     for _ in 0..2 {
         store.migrate().await.unwrap();
-        theirs.run(store.pool()).await.unwrap();
+        application.run(store.pool()).await.unwrap();
     }
     store.check().await.unwrap();
     let versions: Vec<i64> =
@@ -186,9 +183,9 @@ async fn migrations_leave_those_of_the_application_alone() {
 
 /// A session's hooks must not affect the application's connections.
 #[tokio::test]
-async fn the_applications_own_transactions_commit() {
-    let stage = here().await;
-    let store = store_at(safe(&stage.file()), 1);
+async fn application_transactions_commit_after_a_session_ends() {
+    let stage = new_stage().await;
+    let store = store_at(durable(&stage.file()), 1);
     store.migrate().await.unwrap();
     let mut session = store.open().await.unwrap();
     session.begin().await.unwrap();
@@ -202,7 +199,7 @@ async fn the_applications_own_transactions_commit() {
 }
 
 #[tokio::test]
-async fn unsafe_files_run_when_that_is_wanted() {
+async fn in_memory_database_is_refused_unless_unsafe_commits_are_allowed() {
     let memory = SqliteConnectOptions::new().filename(":memory:");
     let pool = sqlx::sqlite::SqlitePoolOptions::new().max_connections(1).connect_with(memory).await.unwrap();
     let refused = SqliteInbox::new(pool.clone());
@@ -220,8 +217,8 @@ async fn claimed(store: &SqliteInbox, rows: &'static str) -> Vec<Claimed> {
 
 /// Some programs write Latin-1, and SQLite stores those bytes.
 #[tokio::test]
-async fn an_event_without_a_readable_name_fails_alone() {
-    let stage = here().await;
+async fn event_with_a_non_utf8_key_fails_without_blocking_other_aggregates() {
+    let stage = new_stage().await;
     let store = opened(&stage.file()).await;
     let rows = "INSERT INTO outbox_events (event_id, destination, aggregate_id, sequence) VALUES \
         (CAST(x'636166e9' AS TEXT), 'orders', 'a', 1), ('a2', 'orders', 'a', 2), ('b1', 'orders', 'b', 1); \
@@ -237,8 +234,8 @@ async fn an_event_without_a_readable_name_fails_alone() {
 }
 
 #[tokio::test]
-async fn what_other_programs_write_is_understood() {
-    let stage = here().await;
+async fn sqlite_timestamps_and_null_headers_of_other_programs_are_decoded() {
+    let stage = new_stage().await;
     let store = opened(&stage.file()).await;
     let rows = "INSERT INTO outbox_events (destination, occurred_at, headers) \
         VALUES ('orders', datetime('2026-01-02 03:04:05'), 'null')";

@@ -17,20 +17,20 @@ use crate::database::{Database, HOUR, Store, billing};
 use crate::harness::{Harness, Mode, eventually, message, stop};
 
 on_each_database!(
-    a_blocked_key_waits_in_the_table_across_a_restart_while_other_keys_run,
+    blocked_key_waits_across_a_restart_while_other_keys_run,
     instances_keep_key_order_under_random_failures,
     later_messages_overtake_a_retry_unless_keys_block,
-    a_dead_letter_blocks_its_key_if_the_policy_specifies_it,
+    dead_letter_blocks_its_key_if_the_policy_specifies_it,
     equal_messages_without_an_id_keep_their_own_rows,
-    a_corrupt_row_becomes_a_dead_letter,
-    a_key_that_another_instance_has_blocked_is_not_remembered_as_free,
+    corrupt_row_becomes_a_dead_letter,
+    key_blocked_by_another_instance_is_not_cached_as_unblocked,
     failing_copies_share_one_row_for_each_consumer,
     one_lane_handles_rows_in_their_order_across_keys,
     keys_with_a_backlog_take_turns,
-    a_busy_instance_leaves_due_keys_to_the_others,
-    a_leased_key_is_taken_over_only_after_its_lease_expires,
-    a_row_is_removed_only_by_the_commit_of_its_transaction,
-    a_missing_table_or_a_contradictory_policy_prevents_the_start,
+    busy_instance_leaves_due_keys_to_the_others,
+    leased_key_is_taken_over_only_after_its_lease_expires,
+    row_is_removed_only_by_the_commit_of_its_transaction,
+    missing_table_or_contradictory_policy_prevents_startup,
 );
 
 fn orders(retry: RetryPolicy) -> Subscription {
@@ -62,9 +62,7 @@ fn request(owner: &str) -> LeaseRequest {
     request
 }
 
-async fn a_blocked_key_waits_in_the_table_across_a_restart_while_other_keys_run<S: Store>(
-    database: &Database<S>,
-) {
+async fn blocked_key_waits_across_a_restart_while_other_keys_run<S: Store>(database: &Database<S>) {
     for mode in [Mode::Single, Mode::Batch, Mode::Lease] {
         let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
         harness.recorder.fail("a-1", 9, Failure::transient);
@@ -130,7 +128,7 @@ async fn later_messages_overtake_a_retry_unless_keys_block<S: Store>(database: &
     stop(running).await;
 }
 
-async fn a_dead_letter_blocks_its_key_if_the_policy_specifies_it<S: Store>(database: &Database<S>) {
+async fn dead_letter_blocks_its_key_if_the_policy_specifies_it<S: Store>(database: &Database<S>) {
     let without_id = Message::new("a-1").with_key("a");
     for (blocks, dead_letter) in [(false, message("a", 1)), (true, message("a", 1)), (true, without_id)] {
         let retry = RetryPolicy::new([Duration::from_millis(1)]).unwrap().blocking_keys();
@@ -169,7 +167,7 @@ async fn equal_messages_without_an_id_keep_their_own_rows<S: Store>(database: &D
     stop(running).await;
 }
 
-async fn a_key_that_another_instance_has_blocked_is_not_remembered_as_free<S: Store>(database: &Database<S>) {
+async fn key_blocked_by_another_instance_is_not_cached_as_unblocked<S: Store>(database: &Database<S>) {
     let first = Harness::new(database, orders(hourly().blocking_keys())).await;
     let second = Harness::new(database, orders(hourly().blocking_keys())).await;
     let running = first
@@ -215,7 +213,7 @@ async fn failing_copies_share_one_row_for_each_consumer<S: Store>(database: &Dat
     stop(running).await;
 }
 
-async fn a_corrupt_row_becomes_a_dead_letter<S: Store>(database: &Database<S>) {
+async fn corrupt_row_becomes_a_dead_letter<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
     enqueue(&harness, [message("a", 0), message("a", 1)]).await;
     database.store.execute("UPDATE {s}.inbox_failures SET envelope = 'x' WHERE message_id = 'a-0'").await;
@@ -247,7 +245,7 @@ async fn keys_with_a_backlog_take_turns<S: Store>(database: &Database<S>) {
     assert_eq!(before_any_key_ends.filter(|body| body.ends_with("-0")).count(), 6, "{order:?}");
 }
 
-async fn a_busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Database<S>) {
+async fn busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
     enqueue(&harness, ["a", "b", "c", "d"].map(|key| message(key, 0))).await;
     let all_lanes = Arc::new(tokio::sync::Barrier::new(4));
@@ -267,7 +265,7 @@ async fn a_busy_instance_leaves_due_keys_to_the_others<S: Store>(database: &Data
     stop(running).await;
 }
 
-async fn a_leased_key_is_taken_over_only_after_its_lease_expires<S: Store>(database: &Database<S>) {
+async fn leased_key_is_taken_over_only_after_its_lease_expires<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly())).await;
     let scope = enqueue(&harness, [message("a", 0), message("a", 1)]).await;
     let (store, key) = (database.store.failure_store().unwrap(), scope.key_id(b"a"));
@@ -291,7 +289,7 @@ async fn a_leased_key_is_taken_over_only_after_its_lease_expires<S: Store>(datab
     assert!(lease(&first).await.keys.is_empty(), "a former owner releases nothing");
 }
 
-async fn a_row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database: &Database<S>) {
+async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly())).await;
     let scope = enqueue(&harness, [message("a", 0)]).await;
     let row =
@@ -326,7 +324,7 @@ async fn a_row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(databa
     harness.expect(1, &[]).await;
 }
 
-async fn a_missing_table_or_a_contradictory_policy_prevents_the_start<S: Store>(database: &Database<S>) {
+async fn missing_table_or_contradictory_policy_prevents_startup<S: Store>(database: &Database<S>) {
     let at_broker = Subscription::new("billing", "orders").unwrap();
     let harness = Harness::new(database, at_broker.clone()).await;
     database.store.execute("DROP TABLE {s}.inbox_failures; DROP TABLE {s}.inbox_failure_keys").await;
@@ -347,7 +345,7 @@ async fn a_missing_table_or_a_contradictory_policy_prevents_the_start<S: Store>(
 }
 
 #[tokio::test]
-async fn a_row_that_is_dead_lettered_during_its_handler_is_not_committed() {
+async fn row_that_is_dead_lettered_during_its_handler_is_not_committed() {
     let database = Database::postgres().await;
     let harness = Harness::new(&database, orders(hourly().blocking_keys())).await;
     enqueue(&harness, [message("a", 0), message("a", 1)]).await;
@@ -369,7 +367,7 @@ async fn a_row_that_is_dead_lettered_during_its_handler_is_not_committed() {
 }
 
 #[tokio::test]
-async fn a_removal_uses_the_index_of_a_small_table_and_restores_the_settings_of_the_handler() {
+async fn removal_avoids_a_table_scan_and_restores_the_handlers_settings() {
     const STATE: &str = "SELECT current_setting('role'), current_setting('enable_seqscan'), \
         (SELECT sum(seq_scan)::bigint FROM pg_stat_xact_user_tables WHERE relname = 'inbox_failures')";
     let database = Database::postgres().await;

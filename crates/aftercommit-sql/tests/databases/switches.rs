@@ -14,7 +14,7 @@ use aftercommit_conformance::trial::Trial;
 use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox};
 
 use crate::stage;
-use table::{Table, names, red};
+use table::{Table, failures, names};
 
 /// No test here checks crash recovery, so commits need not be synced.
 fn folder() -> PathBuf {
@@ -22,66 +22,66 @@ fn folder() -> PathBuf {
     if memory.exists() { memory } else { std::env::temp_dir() }
 }
 
-fn present(trials: Vec<Trial>) -> Vec<Trial> {
+fn supported(trials: Vec<Trial>) -> Vec<Trial> {
     trials.into_iter().filter(|trial| trial.absent().is_none()).collect()
 }
 
 fn store_on_sqlite(broken: store::Broken) -> Vec<Trial> {
     let fixture = store::BrokenFixture::new(stage::sqlite::Fixture(folder()), broken);
     let fixture: Arc<dyn StoreFixture<store::BrokenStore<SqliteInbox>>> = Arc::new(fixture);
-    present(store::trials(&fixture))
+    supported(store::trials(&fixture))
 }
 
-fn store_on_postgres_alone(broken: store::Broken) -> Vec<Trial> {
+fn store_on_postgres_only(broken: store::Broken) -> Vec<Trial> {
     let sqlite = names(&store_on_sqlite(broken));
     let fixture = store::BrokenFixture::new(stage::postgres::Fixture, broken);
     let fixture: Arc<dyn StoreFixture<store::BrokenStore<PgInbox>>> = Arc::new(fixture);
-    let trials = present(store::trials(&fixture)).into_iter();
+    let trials = supported(store::trials(&fixture)).into_iter();
     trials.filter(|trial| !sqlite.contains(trial.name())).collect()
 }
 
 fn outbox_on_sqlite(broken: outbox::Broken) -> Vec<Trial> {
     let fixture = outbox::BrokenFixture::new(stage::sqlite::outbox::Fixture(folder()), broken);
     let fixture: Arc<dyn OutboxFixture<outbox::BrokenOutbox<SqliteOutbox>>> = Arc::new(fixture);
-    let mut trials = present(outbox::trials(&fixture));
+    let mut trials = supported(outbox::trials(&fixture));
     if broken != outbox::Broken::ClaimsFew {
         // This test takes longer than all others together, so it runs only for its own switch.
-        trials.retain(|trial| !trial.name().ends_with("any_number_of_events_is_appended_at_once"));
+        trials.retain(|trial| !trial.name().ends_with("empty_and_large_batches_are_appended"));
     }
     trials
 }
 
-fn of_the_store() -> Table<store::Broken> {
+fn store_table() -> Table<store::Broken> {
     let any = store::Broken::FoldsCase;
-    let known = [store_on_sqlite(any), store_on_postgres_alone(any)].concat();
+    let known = [store_on_sqlite(any), store_on_postgres_only(any)].concat();
     Table::read(include_str!("switches/store.txt"), store::Broken::ALL, &names(&known))
 }
 
 #[test]
-fn each_switch_of_the_store_turns_exactly_its_trials_red_on_sqlite() {
-    of_the_store().compare(store_on_sqlite);
+fn each_store_mutation_fails_exactly_its_listed_tests_on_sqlite() {
+    store_table().compare(store_on_sqlite);
 }
 
 #[test]
-fn each_switch_of_the_store_turns_exactly_its_trials_red_on_postgres() {
-    of_the_store().compare(store_on_postgres_alone);
+fn each_store_mutation_fails_exactly_its_listed_tests_on_postgres() {
+    store_table().compare(store_on_postgres_only);
 }
 
 #[test]
-fn each_switch_of_the_outbox_turns_exactly_its_trials_red() {
+fn each_outbox_mutation_fails_exactly_its_listed_tests() {
     let known = names(&outbox_on_sqlite(outbox::Broken::ClaimsFew));
     Table::read(include_str!("switches/outbox.txt"), outbox::Broken::ALL, &known).compare(outbox_on_sqlite);
 }
 
 /// It needs concurrent transactions.
 #[test]
-fn an_outbox_that_passes_over_latecomers_is_found_on_postgres() {
+fn outbox_that_skips_late_commits_is_detected_on_postgres() {
     let fixture =
         outbox::BrokenFixture::new(stage::postgres::outbox::Fixture, outbox::Broken::PassesOverLatecomers);
     let fixture: Arc<dyn OutboxFixture<outbox::BrokenOutbox<PgOutbox>>> = Arc::new(fixture);
     let trials = outbox::trials(&fixture).into_iter();
     let late: Vec<_> =
-        trials.filter(|trial| trial.name().ends_with("h13_what_commits_later_is_claimed")).collect();
+        trials.filter(|trial| trial.name().ends_with("late_committed_event_is_claimed")).collect();
     assert_eq!(late.len(), 1);
-    assert_eq!(red(late).len(), 1, "it is green");
+    assert_eq!(failures(late).len(), 1, "the test passed with the broken outbox");
 }

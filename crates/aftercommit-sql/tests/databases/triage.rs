@@ -26,16 +26,16 @@ use crate::harness::{Harness, Mode, eventually, message, stop};
 
 on_each_database!(
     pages_have_exactly_the_matches_of_any_filter,
-    a_search_is_complete_when_every_error_differs,
+    search_is_complete_when_every_error_differs,
     simultaneous_replays_have_one_effect_and_keep_the_order,
-    a_run_skips_what_became_dead_after_its_start,
-    a_counted_selection_excludes_a_message_that_fails_later,
-    a_replay_keeps_handled_and_possibly_pruned_messages,
-    a_run_obeys_its_limit_rate_and_stop,
-    a_discard_unblocks_the_key_and_removes_leases_and_attempts,
-    a_retry_can_run_now_and_a_waiting_message_can_be_discarded,
-    an_import_is_idempotent_lossless_and_replayed_first,
-    a_dead_letter_at_the_broker_keeps_its_error_in_the_inbox_until_it_is_discarded,
+    bulk_run_skips_messages_dead_lettered_after_its_start,
+    counted_selection_excludes_a_message_that_fails_later,
+    replay_keeps_handled_and_possibly_pruned_messages,
+    bulk_run_obeys_its_limit_rate_and_stop_request,
+    discard_unblocks_the_key_and_removes_leases_and_attempts,
+    retry_can_run_now_and_a_waiting_message_can_be_discarded,
+    import_is_idempotent_lossless_and_replayed_first,
+    inbox_keeps_the_error_of_a_broker_dead_letter_until_its_discard,
 );
 
 fn orders() -> Subscription {
@@ -56,28 +56,29 @@ fn with_id(id: &str) -> Query {
     Query::new(Filter::new().message_id(id))
 }
 
-fn id_of(letter: &Letter) -> String {
-    letter.message_id.as_ref().unwrap().to_string()
+fn id_of(dead_letter: &Letter) -> String {
+    dead_letter.message_id.as_ref().unwrap().to_string()
 }
 
 /// Stores dead letters of `billing` without running a consumer.
 async fn fill<S: Store>(database: &Database<S>, messages: impl Iterator<Item = Message>) {
-    let letters = messages.map(|message| {
-        let mut letter = Letter::of(&message);
-        (letter.error, letter.last_failed_at) = (message.trace_id.clone(), Some(OffsetDateTime::now_utc()));
-        (message, letter)
+    let dead_letters = messages.map(|message| {
+        let mut dead_letter = Letter::of(&message);
+        (dead_letter.error, dead_letter.last_failed_at) =
+            (message.trace_id.clone(), Some(OffsetDateTime::now_utc()));
+        (message, dead_letter)
     });
-    store(database, &orders(), letters).await;
+    store(database, &orders(), dead_letters).await;
 }
 
 async fn store<S: Store>(
     database: &Database<S>,
     subscription: &Subscription,
-    letters: impl Iterator<Item = (Message, Letter)>,
+    dead_letters: impl Iterator<Item = (Message, Letter)>,
 ) {
     let scope = Scope::of(subscription);
-    let rows = Vec::from_iter(letters.map(|(message, letter)| {
-        (Record::new(&scope, Arc::new(message), letter.message_id.clone()), letter)
+    let rows = Vec::from_iter(dead_letters.map(|(message, dead_letter)| {
+        (Record::new(&scope, Arc::new(message), dead_letter.message_id.clone()), dead_letter)
     }));
     database.store.failure_admin().unwrap().import(&scope, &rows).await.unwrap();
 }
@@ -94,22 +95,22 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
     let mut below = |end: usize| random.random_range(0..end);
     let (now, mut all) = (OffsetDateTime::now_utc(), Vec::new());
     for (consumer, source) in SCOPES {
-        let letters = Vec::from_iter((0..70).map(|n| {
+        let dead_letters = Vec::from_iter((0..70).map(|n| {
             let mut message = Message::new("").with_id(format!("m-{n}"));
             message.key = keys.get(below(5)).cloned().map(Into::into);
             message.event_type = TYPES.get(below(3)).map(|name| (*name).to_owned());
-            let mut letter = Letter::of(&message);
-            letter.error = [format!("Order {n} is missing"), format!("Über {n}% of calls timed out")]
+            let mut dead_letter = Letter::of(&message);
+            dead_letter.error = [format!("Order {n} is missing"), format!("Über {n}% of calls timed out")]
                 .get(below(3))
                 .cloned();
-            letter.class = Some(CLASSES[below(2)]);
-            letter.last_failed_at = Some(now - HOUR * [1, 3, 5][below(3)]);
-            (message, letter)
+            dead_letter.class = Some(CLASSES[below(2)]);
+            dead_letter.last_failed_at = Some(now - HOUR * [1, 3, 5][below(3)]);
+            (message, dead_letter)
         }));
-        all.extend(letters.iter().map(|(_, letter)| (consumer, source, letter.clone())));
-        store(database, &Subscription::new(consumer, source).unwrap(), letters.into_iter()).await;
+        all.extend(dead_letters.iter().map(|(_, dead_letter)| (consumer, source, dead_letter.clone())));
+        store(database, &Subscription::new(consumer, source).unwrap(), dead_letters.into_iter()).await;
     }
-    all.sort_by_key(|(.., letter)| letter.last_failed_at);
+    all.sort_by_key(|(.., dead_letter)| dead_letter.last_failed_at);
     for _ in 0..80 {
         let mut query = Query::new(Filter::new().limit([3, 20, usize::MAX][below(3)]));
         query.consumer = SCOPES.get(below(8)).map(|scope| scope.0.to_owned());
@@ -122,18 +123,18 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
         query.message_id = (below(10) == 0).then(|| "m-7".to_owned());
         (query.older_than, query.newer_than) =
             ((below(4) == 0).then_some(2 * HOUR), (below(4) == 0).then_some(4 * HOUR));
-        let expected = all.iter().filter(|(consumer, source, letter)| {
+        let expected = all.iter().filter(|(consumer, source, dead_letter)| {
             let is =
                 |wanted: &Option<String>, found: Option<&str>| wanted.is_none() || wanted.as_deref() == found;
             let (age, error) =
-                (now - letter.last_failed_at.unwrap(), letter.error.clone().unwrap_or_default());
+                (now - dead_letter.last_failed_at.unwrap(), dead_letter.error.clone().unwrap_or_default());
             is(&query.consumer, Some(consumer))
                 && is(&query.source, Some(source))
-                && is(&query.event_type, letter.event_type.as_deref())
-                && is(&query.message_id, Some(&id_of(letter)))
+                && is(&query.event_type, dead_letter.event_type.as_deref())
+                && is(&query.message_id, Some(&id_of(dead_letter)))
                 && is(&query.cause, Some(&cause(&error)))
-                && (query.class.is_none() || query.class == letter.class)
-                && (query.key.is_none() || query.key == letter.key)
+                && (query.class.is_none() || query.class == dead_letter.class)
+                && (query.key.is_none() || query.key == dead_letter.key)
                 && query
                     .error
                     .as_ref()
@@ -141,7 +142,7 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
                 && query.older_than.is_none_or(|min| age > min)
                 && query.newer_than.is_none_or(|max| age < max)
         });
-        let expected = Vec::from_iter(expected.map(|(.., letter)| id_of(letter)));
+        let expected = Vec::from_iter(expected.map(|(.., dead_letter)| id_of(dead_letter)));
         let (mut found, mut after) = (Vec::new(), None);
         loop {
             let page = failures(database).list(&query, after).await.unwrap();
@@ -160,7 +161,7 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
     assert_eq!(failures(database).list(&by_cause, None).await.unwrap().letters.len() as u64, cause.count);
 }
 
-async fn a_search_is_complete_when_every_error_differs<S: Store>(database: &Database<S>) {
+async fn search_is_complete_when_every_error_differs<S: Store>(database: &Database<S>) {
     let with_error = |n: u32| {
         let mut message = message("a", n.into());
         message.trace_id = char::from_u32(0x4e00 + n).map(String::from);
@@ -193,7 +194,7 @@ async fn simultaneous_replays_have_one_effect_and_keep_the_order<S: Store>(datab
     }
 }
 
-async fn a_run_skips_what_became_dead_after_its_start<S: Store>(database: &Database<S>) {
+async fn bulk_run_skips_messages_dead_lettered_after_its_start<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders().failures_in_database()).await;
     harness.recorder.fail("a-0", 2, Failure::poison);
     harness.send([message("a", 0)]).await;
@@ -211,7 +212,7 @@ async fn a_run_skips_what_became_dead_after_its_start<S: Store>(database: &Datab
 }
 
 /// The later failure has a row between the counted ones, and is due before them.
-async fn a_counted_selection_excludes_a_message_that_fails_later<S: Store>(database: &Database<S>) {
+async fn counted_selection_excludes_a_message_that_fails_later<S: Store>(database: &Database<S>) {
     fill(database, ["a", "b", "c"].map(|key| message(key, 0)).into_iter()).await;
     let fail = async |ids: &str, failed, due| {
         let [failed, due] = [failed, due].map(|seconds| S::shifted("stored_at", seconds));
@@ -229,7 +230,7 @@ async fn a_counted_selection_excludes_a_message_that_fails_later<S: Store>(datab
     assert!(failures(database).show(&with_id("b-0").state(Retrying)).await.unwrap().is_some());
 }
 
-async fn a_replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &Database<S>) {
+async fn replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &Database<S>) {
     fill(database, [message("a", 0), message("a", 1), message("b", 0), message("b", 1)].into_iter()).await;
     let [failed, pruned] = [-7200, -3600].map(|seconds| S::shifted("stored_at", seconds));
     let sql = format!(
@@ -249,7 +250,7 @@ async fn a_replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database:
     assert_eq!(run(database, &all, Bulk::replay().if_handled(IfHandled::Replay)).await.replayed, 2);
 }
 
-async fn a_run_obeys_its_limit_rate_and_stop<S: Store>(database: &Database<S>) {
+async fn bulk_run_obeys_its_limit_rate_and_stop_request<S: Store>(database: &Database<S>) {
     fill(database, (0..9).map(|n| message("a", n))).await;
     let (all, slow) = (Query::default(), Bulk::replay().rate(NonZeroU32::new(10).unwrap()));
     assert_eq!(run(database, &all, Bulk::discard().dry_run(true)).await.discarded, 9);
@@ -268,7 +269,7 @@ async fn a_run_obeys_its_limit_rate_and_stop<S: Store>(database: &Database<S>) {
     assert_eq!(pending.next_due, None, "no key row is left");
 }
 
-async fn a_discard_unblocks_the_key_and_removes_leases_and_attempts<S: Store>(database: &Database<S>) {
+async fn discard_unblocks_the_key_and_removes_leases_and_attempts<S: Store>(database: &Database<S>) {
     let harness = Harness::new(
         database,
         orders().failures_in_database().with_retry(RetryPolicy::default().blocking_dead_letters()),
@@ -285,7 +286,7 @@ async fn a_discard_unblocks_the_key_and_removes_leases_and_attempts<S: Store>(da
     stop(running).await;
 }
 
-async fn a_retry_can_run_now_and_a_waiting_message_can_be_discarded<S: Store>(database: &Database<S>) {
+async fn retry_can_run_now_and_a_waiting_message_can_be_discarded<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders().failures_in_database()).await;
     harness.recorder.fail("a-0", 1, Failure::transient);
     harness.send((0..3).map(|n| message("a", n))).await;
@@ -303,7 +304,7 @@ fn at_broker<S: Store>(harness: &Harness<'_, S>) -> DeadLetters {
     DeadLetters::new(Arc::new(harness.broker.connect()), orders()).idle_timeout(Duration::from_millis(20))
 }
 
-async fn an_import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &Database<S>) {
+async fn import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders().failures_in_database()).await;
     harness.broker.declare(&orders()).await.unwrap();
     harness.recorder.fail("a-2", 1, Failure::poison);
@@ -357,9 +358,7 @@ async fn an_import_is_idempotent_lossless_and_replayed_first<S: Store>(database:
     stop(running).await;
 }
 
-async fn a_dead_letter_at_the_broker_keeps_its_error_in_the_inbox_until_it_is_discarded<S: Store>(
-    database: &Database<S>,
-) {
+async fn inbox_keeps_the_error_of_a_broker_dead_letter_until_its_discard<S: Store>(database: &Database<S>) {
     for mode in [Mode::Single, Mode::Lease] {
         let harness = Harness::new(database, orders()).await;
         harness.recorder.fail("a-0", 1, Failure::poison);
@@ -370,8 +369,8 @@ async fn a_dead_letter_at_the_broker_keeps_its_error_in_the_inbox_until_it_is_di
         };
         eventually(entry, Some((true, Some("planned".to_owned())))).await;
         stop(running).await;
-        let letters = at_broker(&harness).inbox(harness.store().await);
-        letters.run(&Filter::new(), &Bulk::discard(), |_, _, _| {}).await.unwrap();
+        let dead_letters = at_broker(&harness).inbox(harness.store().await);
+        dead_letters.run(&Filter::new(), &Bulk::discard(), |_, _, _| {}).await.unwrap();
         assert_eq!(entry().await, None, "{mode:?}");
     }
 }

@@ -58,7 +58,7 @@ async fn keeps_its_data<S: Store>(store: &S, outbox: &impl OutboxStore, handled:
 async fn postgres_sample() -> (postgres::Stage, PgInbox) {
     let stage = postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
     let dump = include_str!("../compat/e5521bf/postgres.sql").replace("public.", "{s}.");
-    stage.outside(&format!("DROP TABLE {{s}}.effects; {dump}")).await.unwrap();
+    stage.execute(&format!("DROP TABLE {{s}}.effects; {dump}")).await.unwrap();
     let store = stage.store(4).await.unwrap();
     (stage, store)
 }
@@ -87,14 +87,14 @@ async fn postgres_migrates_beside_an_open_transaction_and_stays_at_version_3() {
 }
 
 #[tokio::test]
-async fn a_postgres_role_with_the_old_privileges_still_starts() {
+async fn postgres_role_with_the_old_privileges_still_starts() {
     let (stage, owner) = postgres_sample().await;
     let role = format!("{}_app", stage.schema());
     let grant = format!(
         "CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {{s}} TO {role}; \
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {{s}} TO {role}"
     );
-    stage.outside(&grant).await.unwrap();
+    stage.execute(&grant).await.unwrap();
     let store = stage.store_at(stage.server().username(&role), 4, stage.options()).await.unwrap();
     store.migrate().await.unwrap();
     runs_without_the_new_features(&store).await;
@@ -106,7 +106,7 @@ async fn a_postgres_role_with_the_old_privileges_still_starts() {
     let refused = store.check_leases().await.unwrap_err().to_string();
     assert!(refused.contains("GRANT SELECT ON") && refused.contains("inbox_leases"), "{refused}");
     store.pool().close().await;
-    stage.outside(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
+    stage.execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
     stage.strike().await.unwrap();
 }
 

@@ -11,8 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::Broker;
+use aftercommit_conformance::outbox::Row;
+use aftercommit_conformance::store::Attempts;
+use aftercommit_core::{BoxError, Broker};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
+use sqlx::{Database, Transaction};
 
 /// A name that is unique across tests and processes.
 pub(crate) fn name() -> String {
@@ -21,14 +24,31 @@ pub(crate) fn name() -> String {
 }
 
 /// The pool's acquire timeout, which includes connecting.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
+pub(crate) const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The acquire timeout in the store suite, which deliberately exhausts pools of one connection.
-pub(crate) const fn patience(connections: u32) -> Duration {
-    if connections == 1 { Duration::from_secs(3) } else { PATIENCE }
+pub(crate) const fn acquire_timeout(connections: u32) -> Duration {
+    if connections == 1 { Duration::from_secs(3) } else { ACQUIRE_TIMEOUT }
 }
 
 /// A new in-memory broker.
 pub(crate) fn broker() -> Arc<dyn Broker> {
     Arc::new(MemoryBroker::with_settings(Settings { time: Time::Real, ..Settings::default() }))
+}
+
+/// Commits or rolls back.
+async fn end(transaction: Transaction<'_, impl Database>, commit: bool) -> Result<(), BoxError> {
+    Ok(if commit { transaction.commit().await } else { transaction.rollback().await }?)
+}
+
+/// Converts a row of `inbox_attempts`.
+fn attempts_row(
+    (consumer, id, failures, starts, last_error): (String, String, i32, i32, Option<String>),
+) -> Result<Attempts, BoxError> {
+    Ok(Attempts { consumer, id, failures: failures.try_into()?, starts: starts.try_into()?, last_error })
+}
+
+/// Converts a row of `outbox_events`.
+fn event_row((id, status, attempts, claims, last_error): (String, String, i64, i64, Option<String>)) -> Row {
+    Row { id, status, attempts, claims, last_error }
 }

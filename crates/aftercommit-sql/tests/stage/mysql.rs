@@ -18,7 +18,7 @@ pub(crate) struct Fixture(pub(crate) Flavor);
 
 #[async_trait]
 impl StoreFixture<MySqlInbox> for Fixture {
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn StoreStage<MySqlInbox>>, BoxError> {
+    async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<MySqlInbox>>, BoxError> {
         Ok(Arc::new(Stage::new(&self.0.url()?).await?))
     }
 
@@ -52,7 +52,7 @@ impl Stage {
             Self { server: observer.clone().database(&schema), observer, schema, proxies: Mutex::default() };
         let tables = "DROP DATABASE IF EXISTS {s}; CREATE DATABASE {s} CHARACTER SET utf8mb4; \
             CREATE TABLE {s}.parents (id integer PRIMARY KEY); CREATE TABLE {s}.effects (value text NOT NULL)";
-        stage.outside(tables).await?;
+        stage.execute(tables).await?;
         Ok(stage)
     }
 
@@ -81,7 +81,7 @@ impl Stage {
     }
 
     /// Runs SQL on a separate connection; `{s}` is the database.
-    pub(crate) async fn outside(&self, sql: &str) -> Result<(), BoxError> {
+    pub(crate) async fn execute(&self, sql: &str) -> Result<(), BoxError> {
         let mut conn = self.observe().await?;
         sqlx::raw_sql(self.sql(sql)).execute(&mut conn).await?;
         Ok(conn.close().await?)
@@ -94,7 +94,7 @@ pub(crate) fn store_with(
     setup: &'static str,
     options: MySqlInboxOptions,
 ) -> MySqlInbox {
-    let pool = MySqlPoolOptions::new().max_connections(6).acquire_timeout(super::PATIENCE);
+    let pool = MySqlPoolOptions::new().max_connections(6).acquire_timeout(super::ACQUIRE_TIMEOUT);
     let pool = pool.after_connect(move |conn, _| {
         Box::pin(async move { sqlx::Executor::execute(conn, setup).await.map(drop) })
     });
@@ -106,7 +106,7 @@ impl StoreStage<MySqlInbox> for Stage {
     async fn store(&self, connections: u32) -> Result<MySqlInbox, BoxError> {
         let pool = MySqlPoolOptions::new()
             .max_connections(connections)
-            .acquire_timeout(super::patience(connections));
+            .acquire_timeout(super::acquire_timeout(connections));
         Ok(MySqlInbox::new(pool.connect_lazy_with(self.server())))
     }
 
@@ -121,11 +121,7 @@ impl StoreStage<MySqlInbox> for Stage {
             Act::Nested(value) | Act::NestedUndone(value) => {
                 let mut nested = db.begin().await?;
                 sqlx::query(INSERT).bind(value).execute(&mut *nested).await?;
-                return Ok(if act == Act::Nested(value) {
-                    nested.commit().await
-                } else {
-                    nested.rollback().await
-                }?);
+                return super::end(nested, act == Act::Nested(value)).await;
             }
             Act::DeleteClaim { consumer, id } => {
                 sqlx::query("DELETE FROM inbox_messages WHERE consumer_name = ? AND message_id = ?")
@@ -180,12 +176,12 @@ impl StoreStage<MySqlInbox> for Stage {
     async fn unsafe_stores(&self) -> Result<Vec<(&'static str, MySqlInbox)>, BoxError> {
         let store = store_with(self.server(), "DO 0", MySqlInboxOptions::default().table_prefix("u_")?);
         store.migrate().await?;
-        self.outside("ALTER TABLE {s}.u_inbox_messages ENGINE = MyISAM").await?;
+        self.execute("ALTER TABLE {s}.u_inbox_messages ENGINE = MyISAM").await?;
         Ok(vec![("u_inbox_messages` uses MyISAM", store)])
     }
 
     async fn pretend_newer(&self) -> Result<(), BoxError> {
-        self.outside("INSERT INTO {s}.inbox_schema_versions (version, name) VALUES (1000, 'later')").await
+        self.execute("INSERT INTO {s}.inbox_schema_versions (version, name) VALUES (1000, 'later')").await
     }
 
     async fn kill(&self) -> Result<(), BoxError> {
@@ -214,16 +210,16 @@ impl StoreStage<MySqlInbox> for Stage {
             Lost::Request => proxy.cut_before(Direction::ToServer, Pattern::bytes(*b"XA COMMIT")),
             Lost::Answer => proxy.cut_before(Direction::ToClient, Pattern::bytes(COMMITTED)),
         };
-        let through = self.server().host("127.0.0.1").port(proxy.addr().port());
+        let proxied = self.server().host("127.0.0.1").port(proxy.addr().port());
         if let Ok(mut proxies) = self.proxies.lock() {
             proxies.push(proxy);
         }
-        Ok(store_with(through, "DO 0", MySqlInboxOptions::default()))
+        Ok(store_with(proxied, "DO 0", MySqlInboxOptions::default()))
     }
 
     async fn strike(&self) -> Result<(), BoxError> {
         self.kill().await?;
-        self.outside("DROP DATABASE {s}").await
+        self.execute("DROP DATABASE {s}").await
     }
 }
 
@@ -240,6 +236,6 @@ fn statement(act: Act<'_>) -> Result<&'static str, BoxError> {
         Act::ForeignConflict => "SIGNAL SQLSTATE '40001' SET MESSAGE_TEXT = 'Возникла тупиковая ситуация'",
         Act::Rollback => "ROLLBACK",
         Act::Commit => "COMMIT",
-        other => return Err(format!("this stage cannot do {other:?}").into()),
+        other => return Err(format!("this fixture does not support {other:?}").into()),
     })
 }

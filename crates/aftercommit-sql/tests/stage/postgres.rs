@@ -10,14 +10,14 @@ use aftercommit_core::BoxError;
 use aftercommit_sql::{PgInbox, PgInboxOptions, PgSession};
 use async_trait::async_trait;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions};
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection};
 
 /// Uses the shared server, with one schema per test.
 pub(crate) struct Fixture;
 
 #[async_trait]
 impl StoreFixture<PgInbox> for Fixture {
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn StoreStage<PgInbox>>, BoxError> {
+    async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<PgInbox>>, BoxError> {
         let url = xtask::services::postgres::url()?;
         Ok(Arc::new(Stage::new(&url).await?))
     }
@@ -35,7 +35,7 @@ pub(crate) struct Serializable;
 
 #[async_trait]
 impl StoreFixture<PgInbox> for Serializable {
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn StoreStage<PgInbox>>, BoxError> {
+    async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<PgInbox>>, BoxError> {
         Ok(Arc::new(Stage::new(&xtask::services::postgres::url()?).await?.serializable()))
     }
 }
@@ -54,12 +54,12 @@ impl Stage {
         let schema = super::name();
         // The application name identifies the stage's connections on the server.
         let server = PgConnectOptions::from_str(url)?.application_name(&schema);
-        let observer = server.clone().application_name("looking");
+        let observer = server.clone().application_name("observer");
         let stage = Self { server, observer, schema, proxies: Mutex::default() };
         let tables = "CREATE SCHEMA {s}; CREATE TABLE {s}.parents (id integer PRIMARY KEY); \
             CREATE TABLE {s}.effects (value text NOT NULL, \
             parent integer REFERENCES {s}.parents DEFERRABLE INITIALLY DEFERRED)";
-        stage.outside(tables).await?;
+        stage.execute(tables).await?;
         Ok(stage)
     }
 
@@ -86,14 +86,15 @@ impl Stage {
     }
 
     /// A separate connection that is not counted as the stage's.
-    pub(crate) async fn look(&self) -> Result<PgConnection, BoxError> {
-        let looking = self.observer.connect().await;
-        looking.map_err(|error| format!("PostgreSQL is not there ({error}): cargo xtask services up").into())
+    pub(crate) async fn observe(&self) -> Result<PgConnection, BoxError> {
+        let connected = self.observer.connect().await;
+        connected
+            .map_err(|error| format!("PostgreSQL is unavailable ({error}): cargo xtask services up").into())
     }
 
     /// Runs SQL on a separate connection; `{s}` is the schema.
-    pub(crate) async fn outside(&self, sql: &str) -> Result<(), BoxError> {
-        let mut conn = self.look().await?;
+    pub(crate) async fn execute(&self, sql: &str) -> Result<(), BoxError> {
+        let mut conn = self.observe().await?;
         sqlx::raw_sql(self.sql(sql)).execute(&mut conn).await?;
         Ok(conn.close().await?)
     }
@@ -104,7 +105,7 @@ impl Stage {
         connections: u32,
         options: PgInboxOptions,
     ) -> Result<PgInbox, BoxError> {
-        let pool = PgPoolOptions::new().max_connections(connections).acquire_timeout(super::PATIENCE);
+        let pool = PgPoolOptions::new().max_connections(connections).acquire_timeout(super::ACQUIRE_TIMEOUT);
         Ok(PgInbox::with_options(pool.connect_lazy_with(server), options))
     }
 }
@@ -113,7 +114,7 @@ impl Stage {
 impl StoreStage<PgInbox> for Stage {
     async fn store(&self, connections: u32) -> Result<PgInbox, BoxError> {
         let pool = PgPoolOptions::new().max_connections(connections);
-        let pool = pool.acquire_timeout(super::patience(connections));
+        let pool = pool.acquire_timeout(super::acquire_timeout(connections));
         Ok(PgInbox::with_options(pool.connect_lazy_with(self.server()), self.options()))
     }
 
@@ -127,15 +128,10 @@ impl StoreStage<PgInbox> for Stage {
             Act::Effect(value) => {
                 sqlx::query(insert).bind(value).execute(db).await?;
             }
-            Act::Nested(value) => {
+            Act::Nested(value) | Act::NestedUndone(value) => {
                 let mut nested = db.begin().await?;
                 sqlx::query(insert).bind(value).execute(&mut *nested).await?;
-                nested.commit().await?;
-            }
-            Act::NestedUndone(value) => {
-                let mut nested = db.begin().await?;
-                sqlx::query(insert).bind(value).execute(&mut *nested).await?;
-                nested.rollback().await?;
+                super::end(nested, act == Act::Nested(value)).await?;
             }
             Act::DeleteClaim { consumer, id } => {
                 let sql =
@@ -156,36 +152,27 @@ impl StoreStage<PgInbox> for Stage {
 
     async fn effects(&self) -> Result<Vec<String>, BoxError> {
         let sql = self.sql("SELECT value FROM {s}.effects ORDER BY value COLLATE \"C\"");
-        Ok(sqlx::query_scalar(sql).fetch_all(&mut self.look().await?).await?)
+        Ok(sqlx::query_scalar(sql).fetch_all(&mut self.observe().await?).await?)
     }
 
     async fn claims(&self) -> Result<Vec<(String, String)>, BoxError> {
         let sql = self.sql("SELECT consumer_name, message_id FROM {s}.inbox_messages ORDER BY 1, 2");
-        Ok(sqlx::query_as(sql).fetch_all(&mut self.look().await?).await?)
+        Ok(sqlx::query_as(sql).fetch_all(&mut self.observe().await?).await?)
     }
 
     async fn attempts(&self) -> Result<Vec<Attempts>, BoxError> {
         let sql = self.sql(
             "SELECT consumer_name, message_id, failures, starts, last_error FROM {s}.inbox_attempts ORDER BY 1, 2",
         );
-        let rows = sqlx::query(sql).fetch_all(&mut self.look().await?).await?;
-        rows.iter()
-            .map(|row| {
-                Ok(Attempts {
-                    consumer: row.try_get(0)?,
-                    id: row.try_get(1)?,
-                    failures: row.try_get::<i32, _>(2)?.try_into()?,
-                    starts: row.try_get::<i32, _>(3)?.try_into()?,
-                    last_error: row.try_get(4)?,
-                })
-            })
-            .collect()
+        let rows = sqlx::query_as(sql).fetch_all(&mut self.observe().await?).await?;
+        rows.into_iter().map(super::attempts_row).collect()
     }
 
     async fn open_transactions(&self) -> Result<usize, BoxError> {
         let sql =
             "SELECT count(*) FROM pg_stat_activity WHERE application_name = $1 AND xact_start IS NOT NULL";
-        let open: i64 = sqlx::query_scalar(sql).bind(&self.schema).fetch_one(&mut self.look().await?).await?;
+        let open: i64 =
+            sqlx::query_scalar(sql).bind(&self.schema).fetch_one(&mut self.observe().await?).await?;
         Ok(open.try_into()?)
     }
 
@@ -194,37 +181,37 @@ impl StoreStage<PgInbox> for Stage {
         let asynchronous = self.store_at(asynchronous, 3, self.options()).await?;
         let unlogged = self.store_at(self.server(), 3, self.options().table_prefix("u_")?).await?;
         unlogged.migrate().await?;
-        self.outside("ALTER TABLE {s}.u_inbox_messages SET UNLOGGED").await?;
+        self.execute("ALTER TABLE {s}.u_inbox_messages SET UNLOGGED").await?;
         Ok(vec![("synchronous_commit = off", asynchronous), ("u_inbox_messages is unlogged", unlogged)])
     }
 
     async fn pretend_newer(&self) -> Result<(), BoxError> {
-        self.outside("INSERT INTO {s}.inbox_schema_versions (version, name) VALUES (1000, 'later')").await
+        self.execute("INSERT INTO {s}.inbox_schema_versions (version, name) VALUES (1000, 'later')").await
     }
 
     async fn kill(&self) -> Result<(), BoxError> {
         let sql = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE application_name = $1";
-        sqlx::query(sql).bind(&self.schema).execute(&mut self.look().await?).await?;
+        sqlx::query(sql).bind(&self.schema).execute(&mut self.observe().await?).await?;
         Ok(())
     }
 
     async fn losing(&self, lost: Lost) -> Result<PgInbox, BoxError> {
         let mut upstream = (self.server.get_host(), self.server.get_port()).to_socket_addrs()?;
         let proxy = Proxy::start(upstream.next().ok_or("the server's name has no address")?)?;
-        let _fires = match lost {
+        let _trigger = match lost {
             Lost::Request => proxy.cut_before(Direction::ToServer, Pattern::bytes(*b"COMMIT\0")),
             Lost::Answer => proxy.cut_before(Direction::ToClient, Pattern::bytes(*b"C\0\0\0\x0bCOMMIT\0")),
         };
-        let through = self.server().host("127.0.0.1").port(proxy.addr().port());
+        let proxied = self.server().host("127.0.0.1").port(proxy.addr().port());
         if let Ok(mut proxies) = self.proxies.lock() {
             proxies.push(proxy);
         }
-        self.store_at(through, 3, self.options()).await
+        self.store_at(proxied, 3, self.options()).await
     }
 
     async fn strike(&self) -> Result<(), BoxError> {
         self.kill().await?;
-        self.outside("DROP SCHEMA {s} CASCADE").await
+        self.execute("DROP SCHEMA {s} CASCADE").await
     }
 }
 
@@ -241,7 +228,7 @@ fn statement(act: Act<'_>) -> Result<&'static str, BoxError> {
         Act::Commit => "COMMIT",
         Act::RefuseAtCommit => "INSERT INTO {s}.effects (value, parent) VALUES ('orphan', 42)",
         Act::UnsafeCommit => "SET LOCAL synchronous_commit = off",
-        other => return Err(format!("this stage cannot do {other:?}").into()),
+        other => return Err(format!("this fixture does not support {other:?}").into()),
     })
 }
 
@@ -251,6 +238,6 @@ pub(crate) async fn claimed(store: &PgInbox, id: &str) -> Result<PgSession, BoxE
     use aftercommit_inbox::{InboxStore, Session};
     let mut session = store.open().await?;
     session.begin().await?;
-    let ours = session.claim(&ConsumerName::new("billing")?, &[&MessageId::new(id)?]).await?;
-    if ours == [true] { Ok(session) } else { Err(format!("{id} is a duplicate").into()) }
+    let claimed = session.claim(&ConsumerName::new("billing")?, &[&MessageId::new(id)?]).await?;
+    if claimed == [true] { Ok(session) } else { Err(format!("{id} is a duplicate").into()) }
 }

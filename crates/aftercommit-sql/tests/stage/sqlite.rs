@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use sqlx::sqlite::{
     SqliteConnectOptions, SqliteConnection, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous,
 };
-use sqlx::{ConnectOptions, Connection, Row};
+use sqlx::{ConnectOptions, Connection};
 use tempfile::TempDir;
 
 /// Creates one file per test, in this directory.
@@ -19,7 +19,7 @@ pub(crate) struct Fixture(pub(crate) PathBuf);
 
 #[async_trait]
 impl StoreFixture<SqliteInbox> for Fixture {
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn StoreStage<SqliteInbox>>, BoxError> {
+    async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<SqliteInbox>>, BoxError> {
         Ok(Arc::new(Stage::new(&self.0).await?))
     }
 
@@ -40,14 +40,14 @@ pub(crate) struct Stage {
 
 const TABLES: &str = "CREATE TABLE parents (id INTEGER PRIMARY KEY); \
     CREATE TABLE effects (value TEXT NOT NULL, parent INTEGER REFERENCES parents DEFERRABLE INITIALLY DEFERRED); \
-    CREATE TABLE trap (value TEXT); \
-    CREATE TRIGGER sprung BEFORE INSERT ON trap BEGIN \
+    CREATE TABLE rejecting (value TEXT); \
+    CREATE TRIGGER reject_insert BEFORE INSERT ON rejecting BEGIN \
     SELECT raise(ABORT, 'database is locked: deadlock detected, connection timed out'); END";
 
 impl Stage {
     pub(crate) async fn new(folder: &Path) -> Result<Self, BoxError> {
         let stage = Self { folder: tempfile::tempdir_in(folder)? };
-        let mut conn = safe(&stage.file()).create_if_missing(true).connect().await?;
+        let mut conn = durable(&stage.file()).create_if_missing(true).connect().await?;
         sqlx::raw_sql(TABLES).execute(&mut conn).await?;
         conn.close().await?;
         Ok(stage)
@@ -57,19 +57,19 @@ impl Stage {
         self.folder.path().join("inbox.db")
     }
 
-    pub(crate) async fn look(&self) -> Result<SqliteConnection, BoxError> {
-        Ok(safe(&self.file()).connect().await?)
+    pub(crate) async fn observe(&self) -> Result<SqliteConnection, BoxError> {
+        Ok(durable(&self.file()).connect().await?)
     }
 
-    async fn elsewhere(&self, file: SqliteConnectOptions) -> Result<SqliteInbox, BoxError> {
+    async fn migrated_store(&self, file: SqliteConnectOptions) -> Result<SqliteInbox, BoxError> {
         let store = store_at(file.create_if_missing(true), 1);
         store.migrate().await?;
         Ok(store)
     }
 }
 
-/// As an application would open it.
-pub(crate) fn safe(file: &Path) -> SqliteConnectOptions {
+/// The durable settings with which an application would open the file.
+pub(crate) fn durable(file: &Path) -> SqliteConnectOptions {
     SqliteConnectOptions::new()
         .filename(file)
         .busy_timeout(Duration::from_secs(5))
@@ -78,18 +78,18 @@ pub(crate) fn safe(file: &Path) -> SqliteConnectOptions {
 }
 
 pub(crate) fn store_at(file: SqliteConnectOptions, connections: u32) -> SqliteInbox {
-    store_within(super::PATIENCE, file, connections)
+    store_with_timeout(super::ACQUIRE_TIMEOUT, file, connections)
 }
 
-fn store_within(patience: Duration, file: SqliteConnectOptions, connections: u32) -> SqliteInbox {
-    let pool = SqlitePoolOptions::new().max_connections(connections).acquire_timeout(patience);
+fn store_with_timeout(timeout: Duration, file: SqliteConnectOptions, connections: u32) -> SqliteInbox {
+    let pool = SqlitePoolOptions::new().max_connections(connections).acquire_timeout(timeout);
     SqliteInbox::with_options(pool.connect_lazy_with(file), SqliteInboxOptions::default())
 }
 
 #[async_trait]
 impl StoreStage<SqliteInbox> for Stage {
     async fn store(&self, connections: u32) -> Result<SqliteInbox, BoxError> {
-        Ok(store_within(super::patience(connections), safe(&self.file()), connections))
+        Ok(store_with_timeout(super::acquire_timeout(connections), durable(&self.file()), connections))
     }
 
     async fn migrate(&self, store: &SqliteInbox) -> Result<(), BoxError> {
@@ -102,15 +102,10 @@ impl StoreStage<SqliteInbox> for Stage {
             Act::Effect(value) => {
                 sqlx::query(INSERT).bind(value).execute(db).await?;
             }
-            Act::Nested(value) => {
+            Act::Nested(value) | Act::NestedUndone(value) => {
                 let mut nested = db.begin().await?;
                 sqlx::query(INSERT).bind(value).execute(&mut *nested).await?;
-                nested.commit().await?;
-            }
-            Act::NestedUndone(value) => {
-                let mut nested = db.begin().await?;
-                sqlx::query(INSERT).bind(value).execute(&mut *nested).await?;
-                nested.rollback().await?;
+                super::end(nested, act == Act::Nested(value)).await?;
             }
             Act::DeleteClaim { consumer, id } => {
                 let sql = "DELETE FROM inbox_messages WHERE consumer_name = ?1 AND message_id = ?2";
@@ -130,33 +125,23 @@ impl StoreStage<SqliteInbox> for Stage {
 
     async fn effects(&self) -> Result<Vec<String>, BoxError> {
         let sql = "SELECT value FROM effects ORDER BY value";
-        Ok(sqlx::query_scalar(sql).fetch_all(&mut self.look().await?).await?)
+        Ok(sqlx::query_scalar(sql).fetch_all(&mut self.observe().await?).await?)
     }
 
     async fn claims(&self) -> Result<Vec<(String, String)>, BoxError> {
         let sql = "SELECT consumer_name, message_id FROM inbox_messages ORDER BY 1, 2";
-        Ok(sqlx::query_as(sql).fetch_all(&mut self.look().await?).await?)
+        Ok(sqlx::query_as(sql).fetch_all(&mut self.observe().await?).await?)
     }
 
     async fn attempts(&self) -> Result<Vec<Attempts>, BoxError> {
         let sql = "SELECT consumer_name, message_id, failures, starts, last_error FROM inbox_attempts ORDER BY 1, 2";
-        let rows = sqlx::query(sql).fetch_all(&mut self.look().await?).await?;
-        rows.iter()
-            .map(|row| {
-                Ok(Attempts {
-                    consumer: row.try_get(0)?,
-                    id: row.try_get(1)?,
-                    failures: row.try_get(2)?,
-                    starts: row.try_get(3)?,
-                    last_error: row.try_get(4)?,
-                })
-            })
-            .collect()
+        let rows = sqlx::query_as(sql).fetch_all(&mut self.observe().await?).await?;
+        rows.into_iter().map(super::attempts_row).collect()
     }
 
     /// One at most: the file has one write lock.
     async fn open_transactions(&self) -> Result<usize, BoxError> {
-        match write_at_once(&self.file()).await {
+        match write_without_waiting(&self.file()).await {
             Ok(()) => Ok(0),
             Err(error) if is_busy(&error) => Ok(1),
             Err(error) => Err(error.into()),
@@ -164,29 +149,29 @@ impl StoreStage<SqliteInbox> for Stage {
     }
 
     async fn unsafe_stores(&self) -> Result<Vec<(&'static str, SqliteInbox)>, BoxError> {
-        let file = |name: &str| safe(&self.folder.path().join(name));
+        let file = |name: &str| durable(&self.folder.path().join(name));
         let normal = file("normal.db").synchronous(SqliteSynchronous::Normal);
         let off = file("off.db").synchronous(SqliteSynchronous::Off);
         let memory = file("memory.db").journal_mode(SqliteJournalMode::Memory);
         let delete = file("delete.db").journal_mode(SqliteJournalMode::Delete);
-        let nowhere = SqliteConnectOptions::new().filename(":memory:");
+        let in_memory = SqliteConnectOptions::new().filename(":memory:");
         Ok(vec![
-            ("synchronous = NORMAL with journal_mode = wal", self.elsewhere(normal).await?),
-            ("synchronous = OFF with journal_mode = wal", self.elsewhere(off).await?),
-            ("journal_mode = memory", self.elsewhere(memory).await?),
-            ("synchronous = FULL with journal_mode = delete", self.elsewhere(delete).await?),
-            ("in memory", self.elsewhere(nowhere).await?),
+            ("synchronous = NORMAL with journal_mode = wal", self.migrated_store(normal).await?),
+            ("synchronous = OFF with journal_mode = wal", self.migrated_store(off).await?),
+            ("journal_mode = memory", self.migrated_store(memory).await?),
+            ("synchronous = FULL with journal_mode = delete", self.migrated_store(delete).await?),
+            ("in memory", self.migrated_store(in_memory).await?),
         ])
     }
 
     async fn pretend_newer(&self) -> Result<(), BoxError> {
         let sql = "INSERT INTO inbox_schema_versions (version, name) VALUES (1000, 'later')";
-        sqlx::raw_sql(sql).execute(&mut self.look().await?).await?;
+        sqlx::raw_sql(sql).execute(&mut self.observe().await?).await?;
         Ok(())
     }
 }
 
-async fn write_at_once(file: &Path) -> Result<(), sqlx::Error> {
+async fn write_without_waiting(file: &Path) -> Result<(), sqlx::Error> {
     let file = SqliteConnectOptions::new().filename(file).busy_timeout(Duration::ZERO);
     let mut conn = file.connect().await?;
     sqlx::raw_sql("BEGIN IMMEDIATE; ROLLBACK").execute(&mut conn).await?;
@@ -202,11 +187,11 @@ fn is_busy(error: &sqlx::Error) -> bool {
 fn statement(act: Act<'_>) -> Result<&'static str, BoxError> {
     Ok(match act {
         Act::Fail => "INSERT INTO effects (value) VALUES (NULL)",
-        Act::Misleading => "INSERT INTO trap (value) VALUES ('x')",
+        Act::Misleading => "INSERT INTO rejecting (value) VALUES ('x')",
         Act::Rollback => "ROLLBACK",
         Act::Commit => "COMMIT",
         Act::EndInStatement => "INSERT OR ROLLBACK INTO effects (value) VALUES (NULL)",
         Act::RefuseAtCommit => "INSERT INTO effects (value, parent) VALUES ('orphan', 42)",
-        other => return Err(format!("this stage cannot do {other:?}").into()),
+        other => return Err(format!("this fixture does not support {other:?}").into()),
     })
 }

@@ -15,8 +15,7 @@ impl<D: Database, S: OutboxStore<Connection = D::Connection>> Writer<S> for Open
     }
 
     async fn end(self: Box<Self>, commit: bool) -> Result<(), BoxError> {
-        let ended = if commit { self.0.commit().await } else { self.0.rollback().await };
-        ended.map_err(Into::into)
+        super::end(self.0, commit).await
     }
 }
 

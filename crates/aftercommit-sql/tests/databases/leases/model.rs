@@ -17,7 +17,7 @@ on_each_database!(random_histories_follow_the_model);
 const SEEDS: u64 = 12;
 const STEPS: usize = 60;
 
-/// Time passes in these steps, so that the test's own duration decides nothing.
+/// Time passes in these steps, so that the test's own duration does not affect the result.
 const TICK: Duration = Duration::from_mins(20);
 
 /// One message.
@@ -84,7 +84,7 @@ async fn random_histories_follow_the_model<S: Store>(db: &Database<S>) {
     effects.sort();
     assert_eq!(db.stage.effects().await.unwrap(), effects);
     let all = ["done", "expired completion", "fenced", "first", "in flight", "pruned", "retry", "takeover"];
-    assert_eq!(seen, all.into(), "the histories miss a case");
+    assert_eq!(seen, all.into(), "the histories do not cover every case");
 }
 
 impl Model {

@@ -15,16 +15,16 @@ use crate::stage::mysql::{Stage, store_with};
 on_both_servers!(
     statements_that_end_a_transaction_are_refused,
     nothing_commits_after_an_ignored_deadlock,
-    a_deadlock_in_a_savepoint_is_a_conflict,
-    an_ignored_statement_error_undoes_only_its_statement,
-    a_handler_can_use_temporary_tables_with_the_documented_setting,
-    the_server_frees_the_claim_of_an_idle_transaction,
-    a_commit_claims_the_next_id,
+    deadlock_in_a_savepoint_is_a_conflict,
+    ignored_statement_error_undoes_only_its_statement,
+    handler_can_use_temporary_tables_with_the_documented_setting,
+    server_releases_the_claim_of_an_idle_transaction,
+    commit_claims_the_next_id,
 );
 
 async fn statements_that_end_a_transaction_are_refused(stage: &Stage) {
     let store = migrated(stage).await;
-    stage.outside("CREATE PROCEDURE {s}.commits() COMMIT").await.unwrap();
+    stage.execute("CREATE PROCEDURE {s}.commits() COMMIT").await.unwrap();
     let mut session = claimed(&store, "1").await;
     run(session.connection(), "INSERT INTO effects VALUES ('before')").await.unwrap();
     for statement in [
@@ -53,7 +53,7 @@ async fn nothing_commits_after_an_ignored_deadlock(stage: &Stage) {
     migrated(stage).await;
     let ignores = "CREATE PROCEDURE {s}.ignores() BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; \
         DELETE FROM parents WHERE id = 2; INSERT INTO effects VALUES ('in the procedure'); END";
-    stage.outside(ignores).await.unwrap();
+    stage.execute(ignores).await.unwrap();
     for (setup, statement, result) in [
         ("DO 0", LOCK_SECOND_PARENT, Err(1213)),
         ("SET autocommit = 0", LOCK_SECOND_PARENT, Err(1213)),
@@ -91,12 +91,12 @@ async fn nothing_commits_after_an_ignored_deadlock(stage: &Stage) {
 async fn mariadb_commits_nothing_after_an_ignored_snapshot_conflict() {
     let stage = Stage::new(&xtask::services::mariadb::url().unwrap()).await.unwrap();
     migrated(&stage).await;
-    stage.outside("INSERT INTO {s}.parents VALUES (2)").await.unwrap();
+    stage.execute("INSERT INTO {s}.parents VALUES (2)").await.unwrap();
     let store =
         store_with(stage.server(), "SET innodb_snapshot_isolation = ON", MySqlInboxOptions::default());
     let mut session = claimed(&store, "1").await;
     run(session.connection(), "SELECT * FROM parents").await.unwrap();
-    stage.outside("DELETE FROM {s}.parents; INSERT INTO {s}.parents VALUES (2)").await.unwrap();
+    stage.execute("DELETE FROM {s}.parents; INSERT INTO {s}.parents VALUES (2)").await.unwrap();
     let conflict = sqlx::query(LOCK_SECOND_PARENT).execute(session.connection()).await.unwrap_err();
     assert_eq!(store.classify(&conflict), Some(Fault::Conflict));
     run(session.connection(), "INSERT INTO effects VALUES ('after')").await.unwrap_err();
@@ -106,7 +106,7 @@ async fn mariadb_commits_nothing_after_an_ignored_snapshot_conflict() {
     stage.strike().await.unwrap();
 }
 
-async fn a_deadlock_in_a_savepoint_is_a_conflict(stage: &Stage) {
+async fn deadlock_in_a_savepoint_is_a_conflict(stage: &Stage) {
     let mut session = claimed(&migrated(stage).await, "1").await;
     let mut nested = session.connection().begin().await.unwrap();
     assert_eq!(deadlock(stage, &mut nested, LOCK_SECOND_PARENT).await, Err(1213));
@@ -117,7 +117,7 @@ async fn a_deadlock_in_a_savepoint_is_a_conflict(stage: &Stage) {
     expect_nothing_committed(stage).await;
 }
 
-async fn an_ignored_statement_error_undoes_only_its_statement(stage: &Stage) {
+async fn ignored_statement_error_undoes_only_its_statement(stage: &Stage) {
     migrated(stage).await;
     let options = MySqlInboxOptions::default().lock_timeout(Duration::from_millis(1)).unwrap();
     let store = store_with(stage.server(), "DO 0", options);
@@ -141,7 +141,7 @@ async fn an_ignored_statement_error_undoes_only_its_statement(stage: &Stage) {
     );
 }
 
-async fn a_handler_can_use_temporary_tables_with_the_documented_setting(stage: &Stage) {
+async fn handler_can_use_temporary_tables_with_the_documented_setting(stage: &Stage) {
     migrated(stage).await;
     let store = store_with(
         stage.server(),
@@ -157,20 +157,20 @@ async fn a_handler_can_use_temporary_tables_with_the_documented_setting(stage: &
     assert_eq!(stage.effects().await.unwrap(), ["copied"]);
 }
 
-async fn the_server_frees_the_claim_of_an_idle_transaction(stage: &Stage) {
+async fn server_releases_the_claim_of_an_idle_transaction(stage: &Stage) {
     let store = migrated(stage).await;
     let options = MySqlInboxOptions::default().idle_in_transaction_timeout(Duration::from_secs(1)).unwrap();
-    let impatient = store_with(stage.server(), "DO 0", options);
-    let mut idle = claimed(&impatient, "0").await;
+    let short_timeout = store_with(stage.server(), "DO 0", options);
+    let mut idle = claimed(&short_timeout, "0").await;
     commit(&mut idle, "0").await.unwrap();
-    let mut frozen = claimed(&impatient, "1").await;
+    let mut frozen = claimed(&short_timeout, "1").await;
     commit(&mut claimed(&store, "1").await, "1").await.unwrap();
     assert_eq!(commit(&mut frozen, "1").await.unwrap_err().fault(), Fault::Unknown);
     let is_recorded = idle.has_records(&billing(), &[&MessageId::new("1").unwrap()]).await;
     assert_eq!(is_recorded.unwrap(), [true], "a connection outside a transaction stays open");
 }
 
-async fn a_commit_claims_the_next_id(stage: &Stage) {
+async fn commit_claims_the_next_id(stage: &Stage) {
     let mut session = claimed(&migrated(stage).await, "1").await;
     let [first, second] = ["1", "2"].map(|id| MessageId::new(id).unwrap());
     assert!(session.commit_and_claim(&billing(), &[&first], &mut || Some(second.clone())).await.unwrap());

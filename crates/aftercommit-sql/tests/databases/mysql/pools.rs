@@ -9,16 +9,16 @@ use aftercommit_sql::MySqlInboxOptions;
 
 use super::{claimed, commit, migrated, run};
 use crate::database::billing;
-use crate::producing::publish;
+use crate::producer_store::publish;
 use crate::stage::mysql::{Stage, store_with};
 
 on_both_servers!(
-    the_pools_settings_change_no_result,
-    a_connection_returns_to_the_pool_with_its_settings,
-    a_transaction_that_the_application_left_open_is_not_committed,
+    pool_settings_do_not_change_results,
+    connection_returns_to_the_pool_with_its_settings,
+    transaction_that_the_application_left_open_is_not_committed,
 );
 
-async fn the_pools_settings_change_no_result(stage: &Stage) {
+async fn pool_settings_do_not_change_results(stage: &Stage) {
     migrated(stage).await;
     let pools = [
         (stage.server().found_rows(false), "DO 0"),
@@ -76,7 +76,7 @@ async fn the_pools_settings_change_no_result(stage: &Stage) {
     }
 }
 
-async fn a_connection_returns_to_the_pool_with_its_settings(stage: &Stage) {
+async fn connection_returns_to_the_pool_with_its_settings(stage: &Stage) {
     migrated(stage).await;
     let store = stage.store(1).await.unwrap();
     let state = async || {
@@ -106,7 +106,7 @@ async fn a_connection_returns_to_the_pool_with_its_settings(stage: &Stage) {
     assert_eq!(stage.effects().await.unwrap(), ["committed"]);
 }
 
-async fn a_transaction_that_the_application_left_open_is_not_committed(stage: &Stage) {
+async fn transaction_that_the_application_left_open_is_not_committed(stage: &Stage) {
     migrated(stage).await;
     let store = stage.store(1).await.unwrap();
     let leave_open = async || {

@@ -24,7 +24,7 @@ async fn start(flavor: Flavor, extra_config: &str) -> (Node, Stage) {
 }
 
 #[tokio::test]
-async fn unsafe_settings_are_refused_at_the_start_and_at_each_commit() {
+async fn unsafe_settings_are_refused_at_startup_and_at_each_commit() {
     for flavor in FLAVORS {
         let (node, stage) = start(flavor, "log_bin\nserver_id = 1\nsync_binlog = 1").await;
         let store = migrated(&stage).await;
@@ -71,7 +71,7 @@ async fn nothing_commits_after_a_lock_timeout_that_rolls_back() {
 }
 
 #[tokio::test]
-async fn a_message_above_the_packet_limit_is_refused_by_name() {
+async fn message_above_the_packet_limit_is_refused_by_name() {
     for flavor in FLAVORS {
         let (_node, stage) = start(flavor, "max_allowed_packet = 1M").await;
         let store = migrated(&stage).await;
@@ -95,7 +95,7 @@ async fn a_message_above_the_packet_limit_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_crash_keeps_committed_transactions_and_leaves_none_prepared() {
+async fn crash_keeps_committed_transactions_and_leaves_none_prepared() {
     for flavor in FLAVORS {
         let (node, stage) = start(flavor, "").await;
         let store = migrated(&stage).await;

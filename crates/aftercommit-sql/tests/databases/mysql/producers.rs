@@ -11,13 +11,13 @@ use tokio::task::JoinSet;
 
 use super::{LOCK_SECOND_PARENT, deadlock, migrated, run};
 use crate::database::HOUR;
-use crate::producing::{event, publish_ids};
+use crate::producer_store::{event, publish_ids};
 use crate::stage::mysql::Stage;
 
 on_both_servers!(
-    no_deadlock_reaches_sixteen_producers_beside_two_relays,
-    an_event_is_refused_after_the_server_has_ended_the_transaction,
-    a_cancellation_does_not_depend_on_the_snapshot,
+    sixteen_producers_and_two_relays_do_not_deadlock,
+    event_is_refused_after_the_server_has_ended_the_transaction,
+    cancellation_does_not_depend_on_the_snapshot,
 );
 
 const ROUNDS: usize = 40;
@@ -43,7 +43,7 @@ async fn produce(outbox: MySqlOutbox, producer: usize) {
     }
 }
 
-async fn no_deadlock_reaches_sixteen_producers_beside_two_relays(stage: &Stage) {
+async fn sixteen_producers_and_two_relays_do_not_deadlock(stage: &Stage) {
     let store = migrated(stage).await;
     let producers = JoinSet::from_iter((0..16).map(|producer| produce(store.outbox(), producer)));
     let published = Mutex::new(HashMap::<String, Vec<usize>>::new());
@@ -73,7 +73,7 @@ async fn no_deadlock_reaches_sixteen_producers_beside_two_relays(stage: &Stage) 
     }
 }
 
-async fn an_event_is_refused_after_the_server_has_ended_the_transaction(stage: &Stage) {
+async fn event_is_refused_after_the_server_has_ended_the_transaction(stage: &Stage) {
     let outbox = migrated(stage).await.outbox();
     for by_deadlock in [true, false] {
         let mut tx = outbox.pool().begin().await.unwrap();
@@ -92,7 +92,7 @@ async fn an_event_is_refused_after_the_server_has_ended_the_transaction(stage: &
     assert_eq!(publish_ids(&outbox, 9).await, [""; 0]);
 }
 
-async fn a_cancellation_does_not_depend_on_the_snapshot(stage: &Stage) {
+async fn cancellation_does_not_depend_on_the_snapshot(stage: &Stage) {
     let outbox = migrated(stage).await.outbox();
     let schedule = async |id, time| {
         let mut tx = outbox.pool().begin().await.unwrap();

@@ -11,14 +11,14 @@ use super::{claimed, commit, migrated};
 use crate::stage::mysql::{Stage, store_with};
 
 on_both_servers!(
-    an_interrupted_migration_can_be_run_again,
-    a_table_of_the_application_is_not_taken_for_the_outbox,
-    the_longest_prefix_works_in_a_new_database,
-    a_missing_privilege_is_named_with_its_grant,
-    a_non_transactional_table_of_the_application_is_reported,
+    interrupted_migration_can_be_run_again,
+    application_table_is_not_mistaken_for_the_outbox,
+    longest_prefix_works_in_a_new_database,
+    missing_privilege_is_named_with_its_grant,
+    non_transactional_table_of_the_application_is_reported,
 );
 
-async fn an_interrupted_migration_can_be_run_again(stage: &Stage) {
+async fn interrupted_migration_can_be_run_again(stage: &Stage) {
     let server = stage.server();
     let proxy =
         Proxy::start(format!("{}:{}", server.get_host(), server.get_port()).parse().unwrap()).unwrap();
@@ -31,21 +31,21 @@ async fn an_interrupted_migration_can_be_run_again(stage: &Stage) {
     }
     assert_eq!(store.pending_tables().await.unwrap(), ["inbox_audit"]);
     // As after a crash of the server between the two tables of the first version.
-    stage.outside("DELETE FROM {s}.inbox_schema_versions; DROP TABLE {s}.inbox_attempts").await.unwrap();
+    stage.execute("DELETE FROM {s}.inbox_schema_versions; DROP TABLE {s}.inbox_attempts").await.unwrap();
     assert_eq!(store.check().await.unwrap_err().fault(), Fault::Schema);
     store.migrate().await.unwrap();
     store.check().await.unwrap();
     assert_eq!(store.pending_tables().await.unwrap(), [""; 0]);
 }
 
-async fn a_table_of_the_application_is_not_taken_for_the_outbox(stage: &Stage) {
-    stage.outside("CREATE TABLE {s}.outbox_events (id integer)").await.unwrap();
+async fn application_table_is_not_mistaken_for_the_outbox(stage: &Stage) {
+    stage.execute("CREATE TABLE {s}.outbox_events (id integer)").await.unwrap();
     let error = stage.store(1).await.unwrap().migrate().await.unwrap_err();
     assert_eq!(error.fault(), Fault::Schema);
     assert!(error.to_string().contains("outbox_events; set a table prefix"), "{error}");
 }
 
-async fn the_longest_prefix_works_in_a_new_database(stage: &Stage) {
+async fn longest_prefix_works_in_a_new_database(stage: &Stage) {
     let schema = format!("{}_new", stage.schema());
     let options = MySqlInboxOptions::default().schema(&schema).unwrap().table_prefix("P".repeat(42)).unwrap();
     let store = store_with(stage.server(), "DO 0", options);
@@ -53,14 +53,14 @@ async fn the_longest_prefix_works_in_a_new_database(stage: &Stage) {
     store.outbox().check().await.unwrap();
     commit(&mut claimed(&store, "1").await, "1").await.unwrap();
     assert_eq!((store.schema().await.unwrap(), store.pending_tables().await.unwrap()), (schema, vec![]));
-    stage.outside("DROP DATABASE {s}_new").await.unwrap();
+    stage.execute("DROP DATABASE {s}_new").await.unwrap();
 }
 
-async fn a_missing_privilege_is_named_with_its_grant(stage: &Stage) {
+async fn missing_privilege_is_named_with_its_grant(stage: &Stage) {
     migrated(stage).await;
     let create = "DROP USER IF EXISTS {s}; CREATE USER {s} IDENTIFIED BY 'p@ss'; GRANT SELECT ON {s}.inbox_schema_versions TO {s}; \
         GRANT SELECT, INSERT, DELETE ON {s}.inbox_messages TO {s}";
-    stage.outside(create).await.unwrap();
+    stage.execute(create).await.unwrap();
     let (name, server) = (stage.schema(), stage.server());
     let store = MySqlInbox::connect(&format!(
         "mysql://{name}:p%40ss@{}:{}/{name}",
@@ -73,23 +73,23 @@ async fn a_missing_privilege_is_named_with_its_grant(stage: &Stage) {
         let error = store.check().await.unwrap_err();
         let grant = format!("GRANT SELECT, INSERT, UPDATE, DELETE ON `{name}`.`{table}` TO `{name}`@`%`");
         assert!(error.fault() == Fault::Schema && error.to_string().ends_with(&grant), "{error}");
-        stage.outside(&grant).await.unwrap();
+        stage.execute(&grant).await.unwrap();
     }
     store.migrate().await.unwrap();
     store.check().await.unwrap();
     commit(&mut claimed(&store, "1").await, "1").await.unwrap();
     assert_eq!(store.check_leases().await.unwrap_err().fault(), Fault::Schema);
-    stage.outside("DROP USER {s}").await.unwrap();
+    stage.execute("DROP USER {s}").await.unwrap();
 }
 
-async fn a_non_transactional_table_of_the_application_is_reported(stage: &Stage) {
+async fn non_transactional_table_of_the_application_is_reported(stage: &Stage) {
     let store = migrated(stage).await;
     assert_eq!(store.durability_findings().await.unwrap(), []);
-    stage.outside("ALTER TABLE {s}.effects ENGINE = MyISAM").await.unwrap();
+    stage.execute("ALTER TABLE {s}.effects ENGINE = MyISAM").await.unwrap();
     let (table, finding) =
         (format!("`{}`.`effects`", stage.schema()), store.durability_findings().await.unwrap().remove(0));
     assert_eq!((finding.severity, &finding.place), (Severity::Warn, &format!("{table} uses MyISAM")));
     store.check().await.unwrap();
-    stage.outside(finding.fix().trim_start_matches("run ")).await.unwrap();
+    stage.execute(finding.fix().trim_start_matches("run ")).await.unwrap();
     assert_eq!(store.durability_findings().await.unwrap(), []);
 }

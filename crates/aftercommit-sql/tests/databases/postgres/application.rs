@@ -9,43 +9,44 @@ use sqlx::migrate::Migrator;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{AssertSqlSafe, Row};
 
-use super::{billing, claimed, goes_on, handle, id, shared, store, store_at};
+use super::{billing, claimed, expect_new, handle, id, shared_stage, store, store_at};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migrations_leave_those_of_the_application_alone() {
-    let stage = shared().await;
+async fn migrations_leave_those_of_the_application_almigrate_both() {
+    let stage = shared_stage().await;
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("0001_orders.sql"), "CREATE TABLE orders (id integer PRIMARY KEY);")
         .unwrap();
     std::fs::write(folder.path().join("0002_lines.sql"), "CREATE TABLE lines (id integer PRIMARY KEY);")
         .unwrap();
-    let theirs = Migrator::new(folder.path()).await.unwrap();
+    let application = Migrator::new(folder.path()).await.unwrap();
     let server = stage.server().options([("search_path", stage.schema())]);
-    let one = async || {
+    let migrate_both = async || {
         let pool = PgPoolOptions::new().max_connections(2).connect_with(server.clone()).await.unwrap();
         let inbox = PgInbox::with_options(pool.clone(), stage.options());
-        let (ours, theirs) = tokio::join!(inbox.migrate(), theirs.run(&pool));
-        ours.unwrap();
-        theirs.unwrap();
+        let (store_result, application_result) = tokio::join!(inbox.migrate(), application.run(&pool));
+        store_result.unwrap();
+        application_result.unwrap();
         inbox.check().await.unwrap();
     };
-    tokio::join!(one(), one(), one(), one());
-    one().await;
+    tokio::join!(migrate_both(), migrate_both(), migrate_both(), migrate_both());
+    migrate_both().await;
     let versions =
         format!("SELECT array_agg(version ORDER BY version) FROM {}._sqlx_migrations", stage.schema());
-    let row = sqlx::query(AssertSqlSafe(versions)).fetch_one(&mut stage.look().await.unwrap()).await.unwrap();
+    let row =
+        sqlx::query(AssertSqlSafe(versions)).fetch_one(&mut stage.observe().await.unwrap()).await.unwrap();
     assert_eq!(row.get::<Vec<i64>, _>(0), [1, 2]);
     stage.strike().await.unwrap();
 }
 
 /// One connection, borrowed by a session and by the application in turn.
 #[tokio::test]
-async fn connections_come_back_as_they_were() {
-    let stage = shared().await;
+async fn connections_return_to_the_pool_unchanged() {
+    let stage = shared_stage().await;
     let store = store(&stage, stage.options()).await;
-    let one = stage.store_at(stage.server(), 1, stage.options()).await.unwrap();
+    let single = stage.store_at(stage.server(), 1, stage.options()).await.unwrap();
     let state = async || {
-        let mut conn = one.pool().acquire().await.unwrap();
+        let mut conn = single.pool().acquire().await.unwrap();
         let sql = "SELECT pg_backend_pid()::text || current_setting('statement_timeout') || \
             current_setting('lock_timeout') || current_setting('idle_in_transaction_session_timeout') || \
             current_setting('client_connection_check_interval') || \
@@ -54,7 +55,7 @@ async fn connections_come_back_as_they_were() {
         state
     };
     let before = state().await;
-    let mut session = one.open().await.unwrap();
+    let mut session = single.open().await.unwrap();
     assert!(handle(&mut session, "1").await);
     session.record_failure(&billing(), &id("2"), "x").await.unwrap();
     session.begin().await.unwrap();
@@ -66,29 +67,29 @@ async fn connections_come_back_as_they_were() {
     stage.strike().await.unwrap();
 }
 
-/// H06: the application left a connection inside a transaction. BEGIN is only a warning there.
+/// The application left a connection inside a transaction. BEGIN is only a warning there.
 #[tokio::test]
-async fn h06_a_connection_left_in_a_transaction_is_not_used() {
-    let stage = shared().await;
+async fn connection_left_in_a_transaction_is_not_used() {
+    let stage = shared_stage().await;
     store(&stage, stage.options()).await;
-    let one = stage.store_at(stage.server(), 1, stage.options()).await.unwrap();
-    let mut left = one.pool().acquire().await.unwrap();
+    let single = stage.store_at(stage.server(), 1, stage.options()).await.unwrap();
+    let mut left = single.pool().acquire().await.unwrap();
     let leave =
         format!("BEGIN; INSERT INTO {}.effects (value) VALUES ('the application''s')", stage.schema());
     sqlx::raw_sql(AssertSqlSafe(leave)).execute(&mut *left).await.unwrap();
     drop(left);
-    goes_on(&one, "1").await;
-    assert_eq!(stage.effects().await.unwrap(), [""; 0], "the store committed what was not its own");
+    expect_new(&single, "1").await;
+    assert_eq!(stage.effects().await.unwrap(), [""; 0], "the store committed the application's write");
     stage.strike().await.unwrap();
 }
 
 #[tokio::test]
-async fn prefixes_keep_inboxes_apart() {
-    let stage = shared().await;
+async fn table_prefixes_isolate_inboxes() {
+    let stage = shared_stage().await;
     let first = store(&stage, stage.options()).await;
     let second = store(&stage, stage.options().table_prefix("other_").unwrap()).await;
-    goes_on(&first, "1").await;
-    goes_on(&second, "1").await;
+    expect_new(&first, "1").await;
+    expect_new(&second, "1").await;
     second.check().await.unwrap();
     let third =
         stage.store_at(stage.server(), 3, stage.options().table_prefix("third_").unwrap()).await.unwrap();
@@ -100,63 +101,63 @@ async fn prefixes_keep_inboxes_apart() {
 
 /// The CREATE privilege is needed only when something must be created.
 #[tokio::test]
-async fn a_role_without_rights_to_create_can_run() {
-    let stage = shared().await;
+async fn role_without_the_create_privilege_can_use_existing_tables() {
+    let stage = shared_stage().await;
     store(&stage, stage.options()).await;
-    let role = format!("modest_{}", std::process::id());
+    let role = format!("no_create_{}", std::process::id());
     let grant = format!(
         "CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {{s}} TO {role}; \
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {{s}} TO {role}"
     );
-    stage.outside(&grant).await.unwrap();
-    let modest = store_at(&stage, stage.server().username(&role), stage.options()).await;
-    modest.check().await.unwrap();
-    let mut session = modest.open().await.unwrap();
+    stage.execute(&grant).await.unwrap();
+    let restricted = store_at(&stage, stage.server().username(&role), stage.options()).await;
+    restricted.check().await.unwrap();
+    let mut session = restricted.open().await.unwrap();
     assert!(handle(&mut session, "1").await);
     session.record_failure(&billing(), &id("1"), "x").await.unwrap();
     session.forget_attempts(&billing(), &id("1")).await.unwrap();
     drop(session);
-    modest.pool().close().await;
-    let elsewhere = stage.server().username(&role);
+    restricted.pool().close().await;
+    let server = stage.server().username(&role);
     let options = PgInboxOptions::default().schema("not_allowed").unwrap();
-    let refused = stage.store_at(elsewhere, 1, options).await.unwrap();
+    let refused = stage.store_at(server, 1, options).await.unwrap();
     assert_eq!(refused.migrate().await.unwrap_err().fault(), Fault::Refused);
     refused.pool().close().await;
-    stage.outside(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
+    stage.execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
     stage.strike().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_right_that_is_missing_is_said_at_start() {
-    let stage = shared().await;
+async fn missing_privilege_is_reported_at_startup() {
+    let stage = shared_stage().await;
     store(&stage, stage.options()).await;
-    let role = format!("poor_{}", std::process::id());
+    let role = format!("no_delete_{}", std::process::id());
     let grant = format!(
         "CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {{s}} TO {role}; \
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {{s}} TO {role}; \
          REVOKE DELETE ON {{s}}.inbox_attempts FROM {role}"
     );
-    stage.outside(&grant).await.unwrap();
-    let poor = stage.store_at(stage.server().username(&role), 2, stage.options()).await.unwrap();
-    let refused = poor.check().await;
-    poor.pool().close().await;
-    stage.outside(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
+    stage.execute(&grant).await.unwrap();
+    let restricted = stage.store_at(stage.server().username(&role), 2, stage.options()).await.unwrap();
+    let refused = restricted.check().await;
+    restricted.pool().close().await;
+    stage.execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
     let refused = refused.unwrap_err();
     assert_eq!(refused.fault(), Fault::Schema);
     assert!(refused.to_string().contains("GRANT DELETE ON"), "{refused}");
     stage.strike().await.unwrap();
 }
 
-/// H01: the migration sets the collation, whatever the database's default.
+/// The migration sets the collation, whatever the database's default.
 #[tokio::test]
-async fn h01_keys_are_compared_by_bytes_in_every_database() {
-    let stage = shared().await;
+async fn key_columns_use_the_c_collation() {
+    let stage = shared_stage().await;
     store(&stage, stage.options()).await;
     let sql = "SELECT count(*) FROM information_schema.columns WHERE table_schema = $1 \
         AND column_name IN ('consumer_name', 'message_id', 'aggregate_id') AND collation_name IS DISTINCT FROM 'C'";
     let keys: i64 = sqlx::query_scalar(sql)
         .bind(stage.schema())
-        .fetch_one(&mut stage.look().await.unwrap())
+        .fetch_one(&mut stage.observe().await.unwrap())
         .await
         .unwrap();
     assert_eq!(keys, 0);
@@ -164,8 +165,8 @@ async fn h01_keys_are_compared_by_bytes_in_every_database() {
 }
 
 #[tokio::test]
-async fn unnamed_statements_do_the_same() {
-    let stage = shared().await;
+async fn unnamed_statements_deduplicate_without_preparing_any() {
+    let stage = shared_stage().await;
     let store = store(&stage, stage.options().named_statements(false)).await;
     let mut session = store.open().await.unwrap();
     for text in ["1", "2"] {
@@ -184,7 +185,7 @@ async fn unnamed_statements_do_the_same() {
 }
 
 #[tokio::test]
-async fn secrets_are_in_no_error() {
+async fn errors_and_debug_output_omit_secrets() {
     const SECRET: &str = "hunter2";
     for url in [
         format!("postgres://user:{SECRET}@127.0.0.1:1/none"),
@@ -197,7 +198,7 @@ async fn secrets_are_in_no_error() {
         let text = format!("{error} {error:?}");
         assert!(!text.contains(SECRET), "{text}");
     }
-    let stage = shared().await;
+    let stage = shared_stage().await;
     let store = stage.store_at(stage.server().password(SECRET), 3, stage.options()).await.unwrap();
     store.migrate().await.unwrap();
     let session = claimed(&store, "1").await.unwrap();
@@ -209,10 +210,10 @@ async fn secrets_are_in_no_error() {
 
 /// A timestamp that no client can decode would stop every relay that claims it.
 #[tokio::test]
-async fn a_time_that_cannot_be_read_does_not_get_into_the_outbox() {
-    let stage = shared().await;
+async fn outbox_table_rejects_undecodable_timestamps() {
+    let stage = shared_stage().await;
     store(&stage, stage.options()).await.pool().close().await;
-    let mut conn = stage.look().await.unwrap();
+    let mut conn = stage.observe().await.unwrap();
     for time in ["infinity", "-infinity", "290000-01-01"] {
         let sql = format!(
             "INSERT INTO {}.outbox_events (destination, next_attempt_at) VALUES ('orders', '{time}')",

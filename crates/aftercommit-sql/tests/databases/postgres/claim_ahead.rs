@@ -7,7 +7,7 @@ use aftercommit_core::{Failure, RetryPolicy, Subscription};
 use aftercommit_inbox::{InboxStore as _, Session as _};
 use aftercommit_sql::{PgInbox, PgSession};
 
-use super::{billing, id, shared, store};
+use super::{billing, id, shared_stage, store};
 use crate::database::{Database, Store as _};
 use crate::harness::{Harness, Mode, message, stop};
 
@@ -25,8 +25,8 @@ async fn recorded(store: &PgInbox, condition: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_claim_ahead_commits_only_with_its_own_transaction() {
-    let stage = shared().await;
+async fn claim_ahead_commits_only_with_its_own_transaction() {
+    let stage = shared_stage().await;
     let store = store(&stage, stage.options()).await;
     let mut session = store.open().await.unwrap();
     assert!(commit(&mut session, "a", "b").await);
@@ -43,8 +43,8 @@ async fn a_claim_ahead_commits_only_with_its_own_transaction() {
 }
 
 #[tokio::test]
-async fn a_failed_claim_ahead_does_not_fail_the_commit() {
-    let stage = shared().await;
+async fn failed_claim_ahead_does_not_fail_the_commit() {
+    let stage = shared_stage().await;
     let store = store(&stage, stage.options().lock_timeout(Duration::from_millis(50)).unwrap()).await;
     let (mut session, mut other) = (store.open().await.unwrap(), store.open().await.unwrap());
     other.begin_and_claim(&billing(), &[&id("b")]).await.unwrap();
@@ -57,7 +57,7 @@ async fn a_failed_claim_ahead_does_not_fail_the_commit() {
 }
 
 #[tokio::test]
-async fn a_backlog_is_claimed_ahead_and_keeps_its_order_through_retries_and_duplicates() {
+async fn backlog_claimed_ahead_keeps_key_order_with_retries_and_duplicates() {
     let database = Database::postgres().await;
     database.store.execute("ALTER TABLE {s}.inbox_messages ADD query text DEFAULT current_query()").await;
     let retry = RetryPolicy::new([Duration::from_millis(20); 3]).unwrap().blocking_keys();

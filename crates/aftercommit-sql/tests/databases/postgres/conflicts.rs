@@ -5,27 +5,27 @@ use std::time::Duration;
 use aftercommit_conformance::store::StoreStage;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::{billing, goes_on, id, shared, store};
+use super::{billing, expect_new, id, shared_stage, store};
 use crate::stage::postgres::claimed;
 
 #[tokio::test]
-async fn the_fixture_reads_at_read_committed_while_the_store_is_serializable() {
-    let stage = shared().await.serializable();
+async fn fixture_reads_at_read_committed_while_the_store_is_serializable() {
+    let stage = shared_stage().await.serializable();
     let store = store(&stage, stage.options()).await;
     let mut session = claimed(&store, "1").await.unwrap();
     let isolation = || sqlx::query_scalar::<_, String>("SHOW transaction_isolation");
     assert_eq!(isolation().fetch_one(session.connection()).await.unwrap(), "serializable");
-    assert_eq!(isolation().fetch_one(&mut stage.look().await.unwrap()).await.unwrap(), "read committed");
+    assert_eq!(isolation().fetch_one(&mut stage.observe().await.unwrap()).await.unwrap(), "read committed");
     drop(session);
     stage.strike().await.unwrap();
 }
 
-/// H07: raised by COMMIT itself, after the proof.
+/// The failure is raised by COMMIT itself, after the proof.
 #[tokio::test]
-async fn h07_a_serialization_failure_at_commit_is_a_conflict() {
-    let stage = shared().await.serializable();
+async fn serialization_failure_at_commit_is_a_conflict() {
+    let stage = shared_stage().await.serializable();
     let store = store(&stage, stage.options()).await;
-    stage.outside("CREATE TABLE {s}.hot (owner integer, amount integer)").await.unwrap();
+    stage.execute("CREATE TABLE {s}.hot (owner integer, amount integer)").await.unwrap();
     let read = format!("SELECT count(*) FROM {}.hot", stage.schema());
     let write = format!("INSERT INTO {}.hot VALUES (1, 1)", stage.schema());
     let (mut first, mut second) = (claimed(&store, "1").await.unwrap(), claimed(&store, "2").await.unwrap());
@@ -41,18 +41,18 @@ async fn h07_a_serialization_failure_at_commit_is_a_conflict() {
     let refused = second.commit().await.unwrap_err();
     assert_eq!(refused.fault(), Fault::Conflict, "{refused:?}");
     second.rollback().await.unwrap();
-    assert!(super::handle(&mut second, "2").await, "what conflicted was committed");
+    assert!(super::handle(&mut second, "2").await, "the conflicting transaction was committed");
     drop((first, second));
     stage.strike().await.unwrap();
 }
 
 /// Counters work at any default isolation level.
 #[tokio::test]
-async fn counting_has_no_conflicts_where_everything_is_serializable() {
-    let stage = shared().await.serializable();
+async fn counters_do_not_conflict_under_serializable_isolation() {
+    let stage = shared_stage().await.serializable();
     // Leaves time for the other commits on a busy machine.
-    let patient = stage.options().lock_timeout(Duration::from_secs(60)).unwrap();
-    let store = store(&stage, patient).await;
+    let options = stage.options().lock_timeout(Duration::from_secs(60)).unwrap();
+    let store = store(&stage, options).await;
     let lane = async || {
         let mut session = store.open().await.unwrap();
         for _ in 0..50 {
@@ -66,12 +66,11 @@ async fn counting_has_no_conflicts_where_everything_is_serializable() {
     stage.strike().await.unwrap();
 }
 
-/// H07, with a deadlock that the server detects.
 #[tokio::test]
-async fn a_deadlock_of_handlers_is_a_conflict_of_one() {
-    let stage = shared().await;
+async fn deadlock_between_handlers_is_a_conflict() {
+    let stage = shared_stage().await;
     let store = store(&stage, stage.options().lock_timeout(Duration::from_secs(60)).unwrap()).await;
-    stage.outside("CREATE TABLE {s}.hot (k integer PRIMARY KEY, n integer); INSERT INTO {s}.hot VALUES (1, 0), (2, 0)")
+    stage.execute("CREATE TABLE {s}.hot (k integer PRIMARY KEY, n integer); INSERT INTO {s}.hot VALUES (1, 0), (2, 0)")
         .await
         .unwrap();
     let update =
@@ -84,27 +83,28 @@ async fn a_deadlock_of_handlers_is_a_conflict_of_one() {
         let other = sqlx::raw_sql(update(1)).execute(second.connection());
         tokio::join!(one, other)
     };
-    let error = [one, other].into_iter().find_map(Result::err).expect("nobody deadlocked");
+    let error = [one, other].into_iter().find_map(Result::err).expect("neither statement deadlocked");
     assert_eq!(store.classify(&error), Some(Fault::Conflict), "{error}");
     drop((first, second));
     stage.strike().await.unwrap();
 }
 
 #[tokio::test]
-async fn waiting_too_long_for_a_claim_is_a_conflict_and_for_a_row_an_attempt() {
-    let stage = shared().await;
-    let impatient = stage.options().lock_timeout(Duration::from_millis(100)).unwrap();
-    let store = store(&stage, impatient).await;
+async fn lock_timeout_is_a_conflict_for_a_claim_but_not_for_a_handler() {
+    let stage = shared_stage().await;
+    let options = stage.options().lock_timeout(Duration::from_millis(100)).unwrap();
+    let store = store(&stage, options).await;
     let first = claimed(&store, "1").await.unwrap();
     let mut second = store.open().await.unwrap();
     second.begin().await.unwrap();
-    let waited = second.claim(&billing(), &[&id("1")]).await.unwrap_err();
-    assert_eq!(waited.fault(), Fault::Conflict);
+    let timed_out = second.claim(&billing(), &[&id("1")]).await.unwrap_err();
+    assert_eq!(timed_out.fault(), Fault::Conflict);
     second.rollback().await.unwrap();
     second.begin().await.unwrap();
     let lock = format!("INSERT INTO {}.inbox_messages VALUES ('billing', '1')", stage.schema());
-    let handlers = sqlx::raw_sql(sqlx::AssertSqlSafe(lock)).execute(second.connection()).await.unwrap_err();
-    assert_eq!(store.classify(&handlers), None, "{handlers}");
+    let handler_error =
+        sqlx::raw_sql(sqlx::AssertSqlSafe(lock)).execute(second.connection()).await.unwrap_err();
+    assert_eq!(store.classify(&handler_error), None, "{handler_error}");
     drop((first, second));
     stage.strike().await.unwrap();
 }
@@ -112,11 +112,11 @@ async fn waiting_too_long_for_a_claim_is_a_conflict_and_for_a_row_an_attempt() {
 /// A deferred trigger's custom code is a definite failure. As an unknown outcome, the message would be retried
 /// indefinitely.
 #[tokio::test]
-async fn any_code_raised_at_commit_is_a_refusal_unless_it_may_mean_an_outage() {
-    let stage = shared().await;
+async fn errors_raised_at_commit_are_classified_by_sqlstate() {
+    let stage = shared_stage().await;
     let store = store(&stage, stage.options()).await;
     stage
-        .outside(
+        .execute(
             "CREATE TABLE {s}.raised (code text); \
              CREATE FUNCTION {s}.raising() RETURNS trigger LANGUAGE plpgsql AS \
              $$ BEGIN RAISE EXCEPTION 'no' USING ERRCODE = NEW.code; END $$; \
@@ -147,7 +147,7 @@ async fn any_code_raised_at_commit_is_a_refusal_unless_it_may_mean_an_outage() {
         let refused = session.commit().await.unwrap_err();
         assert_eq!(refused.fault(), fault, "{code}: {refused:?}");
         session.discard();
-        goes_on(&store, code).await;
+        expect_new(&store, code).await;
     }
     stage.strike().await.unwrap();
 }

@@ -12,11 +12,11 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, PgSslMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{shared, within};
+use super::{shared_stage, within};
 use crate::stage::postgres::Stage;
 
 const EFFECT: &str = "INSERT INTO effects VALUES ('applied')";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Service {
     stage: Stage,
@@ -28,7 +28,7 @@ struct Service {
     errors: Arc<Mutex<Vec<String>>>,
 }
 
-type Tune = fn(Consumer<PgInbox>) -> Consumer<PgInbox>;
+type Configure = fn(Consumer<PgInbox>) -> Consumer<PgInbox>;
 
 fn subscription() -> Subscription {
     Subscription::new("billing", "orders").unwrap().with_retry(RetryPolicy::new([]).unwrap())
@@ -40,16 +40,16 @@ fn id(number: i64) -> String {
 }
 
 impl Service {
-    async fn start(tune: Tune) -> Self {
-        Self::start_with(PgPoolOptions::new(), |server| server, tune).await
+    async fn start(configure: Configure) -> Self {
+        Self::start_with(PgPoolOptions::new(), |server| server, configure).await
     }
 
     async fn start_with(
         pool: PgPoolOptions,
         server: fn(PgConnectOptions) -> PgConnectOptions,
-        tune: Tune,
+        configure: Configure,
     ) -> Self {
-        let stage = shared().await;
+        let stage = shared_stage().await;
         let pool = pool.connect_lazy_with(server(stage.server().options([("search_path", stage.schema())])));
         let store = PgInbox::with_options(pool, stage.options());
         store.migrate().await.unwrap();
@@ -66,11 +66,11 @@ impl Service {
         });
         let (broker, errors) = (crate::stage::broker(), Arc::<Mutex<Vec<_>>>::default());
         broker.declare(&subscription()).await.unwrap();
-        let parked = Arc::clone(&errors);
+        let recorded = Arc::clone(&errors);
         let consumer = Consumer::new(store, handler)
-            .on_dead_letter(move |it| parked.lock().unwrap().push(it.error.clone()));
-        let running = tune(consumer).start(Arc::clone(&broker), subscription()).await.unwrap();
-        Self { observer: stage.look().await.unwrap(), stage, broker, running, sent: 0, errors }
+            .on_dead_letter(move |it| recorded.lock().unwrap().push(it.error.clone()));
+        let running = configure(consumer).start(Arc::clone(&broker), subscription()).await.unwrap();
+        Self { observer: stage.observe().await.unwrap(), stage, broker, running, sent: 0, errors }
     }
 
     /// Publishes the messages and waits until each is in the inbox or dead-lettered.
@@ -80,12 +80,12 @@ impl Service {
             self.sent += 1;
             let message = Message::new((*body).to_owned()).with_id(id(self.sent));
             publisher
-                .publish(self.broker.again(&subscription(), message, Duration::ZERO).unwrap())
+                .publish(self.broker.retry_copy(&subscription(), message, Duration::ZERO).unwrap())
                 .await
                 .unwrap();
         }
         let claims = "SELECT count(*) FROM {s}.inbox_messages WHERE consumer_name = 'billing'";
-        within(PATIENCE, "all are decided", async {
+        within(TIMEOUT, "every message is handled or dead-lettered", async {
             while self.number(claims).await + i64::try_from(self.errors().len()).unwrap() < self.sent {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -116,7 +116,7 @@ const DIRECT: fn(PgConnectOptions) -> PgConnectOptions = |server| server;
 const POOLED: fn(PgConnectOptions) -> PgConnectOptions = |server| server.extra_float_digits(None);
 
 #[tokio::test]
-async fn ids_are_stored_as_they_were_sent() {
+async fn ids_are_stored_unchanged() {
     for server in [DIRECT, POOLED] {
         let mut service =
             Service::start_with(PgPoolOptions::new(), server, |consumer| consumer.lanes(1)).await;
@@ -129,10 +129,10 @@ async fn ids_are_stored_as_they_were_sent() {
     }
 }
 
-const FOUR_AT_ONCE: Tune = |consumer| consumer.lanes(1).max_batch(4).max_wait(PATIENCE);
+const BATCHES_OF_FOUR: Configure = |consumer| consumer.lanes(1).max_batch(4).max_wait(TIMEOUT);
 
 #[tokio::test]
-async fn by_default_a_local_setting_reaches_no_other_message() {
+async fn local_setting_does_not_leak_to_other_messages_by_default() {
     let mut service = Service::start(|consumer| consumer).await;
     let set = "SELECT set_config('app.tenant', 'acme', true)";
     let read = "INSERT INTO effects VALUES (coalesce(current_setting('app.tenant', true), ''))";
@@ -140,7 +140,7 @@ async fn by_default_a_local_setting_reaches_no_other_message() {
     assert_eq!(service.stop().await, [""; 20]);
 }
 
-const TIMEOUTS: &str = "INSERT INTO effects VALUES (concat_ws(' ', current_setting('statement_timeout'), \
+const RECORD_TIMEOUTS: &str = "INSERT INTO effects VALUES (concat_ws(' ', current_setting('statement_timeout'), \
     current_setting('lock_timeout'), current_setting('idle_in_transaction_session_timeout'), \
     current_setting('client_connection_check_interval')))";
 
@@ -149,19 +149,22 @@ async fn handlers_run_under_the_timeouts() {
     for server in [DIRECT, POOLED] {
         let mut service =
             Service::start_with(PgPoolOptions::new(), server, |consumer| consumer.lanes(1)).await;
-        service.handle(&[TIMEOUTS, "SET lock_timeout = 0; SET statement_timeout = 0", TIMEOUTS]).await;
+        service
+            .handle(&[RECORD_TIMEOUTS, "SET lock_timeout = 0; SET statement_timeout = 0", RECORD_TIMEOUTS])
+            .await;
         assert_eq!(service.stop().await, ["30s 10s 1min 1s"; 2]);
     }
-    let mut service = Service::start(FOUR_AT_ONCE).await;
-    service.handle(&[TIMEOUTS, "SELECT", "SELECT", "SELECT"]).await;
+    let mut service = Service::start(BATCHES_OF_FOUR).await;
+    service.handle(&[RECORD_TIMEOUTS, "SELECT", "SELECT", "SELECT"]).await;
     assert_eq!(service.stop().await, ["30s 50ms 1min 1s"]);
 }
 
 #[tokio::test]
-async fn a_handler_that_breaks_the_transaction_fails_alone_and_the_error_names_the_cause() {
+async fn handler_that_breaks_the_transaction_fails_alone_with_the_cause() {
     for server in [DIRECT, POOLED] {
-        let tune: Tune = |consumer| consumer.lanes(1).max_batch(4).max_wait(Duration::from_millis(200));
-        let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
+        let configure: Configure =
+            |consumer| consumer.lanes(1).max_batch(4).max_wait(Duration::from_millis(200));
+        let mut service = Service::start_with(PgPoolOptions::new(), server, configure).await;
         let cases = [
             ("ROLLBACK", "ended the transaction"),
             ("ROLLBACK AND CHAIN", "ended the transaction"),
@@ -183,7 +186,7 @@ async fn a_handler_that_breaks_the_transaction_fails_alone_and_the_error_names_t
 const OWN_CLAIMS: &str = "xmin = pg_current_xact_id()::xid";
 
 #[tokio::test]
-async fn a_handler_that_removes_its_claim_fails() {
+async fn handler_that_removes_its_claim_fails() {
     for sql in [
         format!("DELETE FROM inbox_messages WHERE {OWN_CLAIMS}"),
         format!("SAVEPOINT open; DELETE FROM inbox_messages WHERE {OWN_CLAIMS}"),
@@ -202,14 +205,16 @@ async fn a_handler_that_removes_its_claim_fails() {
 }
 
 #[tokio::test]
-async fn a_handler_may_write_other_inbox_rows_and_runs_once() {
+async fn handler_may_write_other_inbox_rows_and_runs_once() {
     let call = "INSERT INTO effects VALUES (nextval('calls'))";
     let prune = format!("{call}; DELETE FROM inbox_messages WHERE consumer_name = 'other'");
-    let tunes: [Tune; 2] = [|consumer| consumer.lanes(1), FOUR_AT_ONCE];
-    for (server, tune) in [DIRECT, POOLED].into_iter().flat_map(|server| tunes.map(|tune| (server, tune))) {
-        let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
-        service.stage.outside("CREATE SEQUENCE {s}.calls").await.unwrap();
-        service.stage.outside("INSERT INTO {s}.inbox_messages VALUES ('other', '1')").await.unwrap();
+    let configurations: [Configure; 2] = [|consumer| consumer.lanes(1), BATCHES_OF_FOUR];
+    for (server, configure) in
+        [DIRECT, POOLED].into_iter().flat_map(|server| configurations.map(|configure| (server, configure)))
+    {
+        let mut service = Service::start_with(PgPoolOptions::new(), server, configure).await;
+        service.stage.execute("CREATE SEQUENCE {s}.calls").await.unwrap();
+        service.stage.execute("INSERT INTO {s}.inbox_messages VALUES ('other', '1')").await.unwrap();
         service.handle(&[call, &prune, call, call].repeat(2)).await;
         assert_eq!(service.number("SELECT count(*) FROM {s}.inbox_messages").await, 8);
         assert_eq!(service.stop().await, ["1", "2", "3", "4", "5", "6", "7", "8"]);
@@ -227,7 +232,7 @@ async fn claims_are_checked_on_a_server_that_keeps_no_statistics() {
 }
 
 #[tokio::test]
-async fn a_handler_may_switch_to_a_role_without_access_to_the_inbox() {
+async fn handler_may_switch_to_a_role_without_access_to_the_inbox() {
     let deferred = "CREATE FUNCTION {s}.check_role() RETURNS trigger LANGUAGE plpgsql AS \
         $$ BEGIN ASSERT current_setting('role') = 'pg_monitor'; RETURN NULL; END $$; \
         CREATE CONSTRAINT TRIGGER check_role AFTER INSERT ON {s}.effects INITIALLY DEFERRED \
@@ -237,9 +242,9 @@ async fn a_handler_may_switch_to_a_role_without_access_to_the_inbox() {
     // It exceeds a batch's time budget, so the later messages are unclaimed.
     let slow = format!("{switch}; SELECT pg_sleep(0.1)");
     for server in [DIRECT, POOLED, full_proof] {
-        for tune in [|consumer: Consumer<PgInbox>| consumer.lanes(1), FOUR_AT_ONCE] {
-            let mut service = Service::start_with(PgPoolOptions::new(), server, tune).await;
-            service.stage.outside(deferred).await.unwrap();
+        for configure in [|consumer: Consumer<PgInbox>| consumer.lanes(1), BATCHES_OF_FOUR] {
+            let mut service = Service::start_with(PgPoolOptions::new(), server, configure).await;
+            service.stage.execute(deferred).await.unwrap();
             service.handle(&[&switch, &slow, &switch, &switch]).await;
             assert_eq!(service.errors(), [""; 0]);
             assert_eq!(service.stop().await.len(), 4);
@@ -249,17 +254,17 @@ async fn a_handler_may_switch_to_a_role_without_access_to_the_inbox() {
 
 /// Only the full proof runs the claim a second time, and a statement trigger sees that even though it inserts nothing.
 #[tokio::test]
-async fn an_ordinary_transaction_claims_once() {
+async fn ordinary_transaction_claims_once() {
     let count = "CREATE FUNCTION {s}.count_claim() RETURNS trigger LANGUAGE plpgsql AS \
         $$ BEGIN INSERT INTO {s}.effects VALUES ('claim'); RETURN NULL; END $$; \
         CREATE TRIGGER count_claim AFTER INSERT ON {s}.inbox_messages EXECUTE FUNCTION {s}.count_claim()";
     let consumer = ConsumerName::new("billing").unwrap();
     for server in [DIRECT, POOLED] {
-        let stage = shared().await;
+        let stage = shared_stage().await;
         let pool = PgPoolOptions::new().connect_lazy_with(server(stage.server()));
         let store = PgInbox::with_options(pool, stage.options());
         store.migrate().await.unwrap();
-        stage.outside(count).await.unwrap();
+        stage.execute(count).await.unwrap();
         let mut session = store.open().await.unwrap();
         // Single messages and batches, one of which has a duplicate.
         let transactions = [&["1"][..], &["2"], &["3", "4"], &["4", "5", "6"], &["7"]];
@@ -276,8 +281,8 @@ async fn an_ordinary_transaction_claims_once() {
 }
 
 #[tokio::test]
-async fn a_claim_that_another_instance_committed_is_not_taken_for_our_own() {
-    let stage = shared().await;
+async fn rollback_succeeds_after_another_instance_commits_the_same_claim() {
+    let stage = shared_stage().await;
     let store =
         PgInbox::with_options(PgPoolOptions::new().connect_lazy_with(stage.server()), stage.options());
     store.migrate().await.unwrap();
@@ -294,7 +299,7 @@ async fn a_claim_that_another_instance_committed_is_not_taken_for_our_own() {
 }
 
 #[tokio::test]
-async fn a_handler_that_commits_part_of_its_work_is_dead_lettered() {
+async fn handler_that_commits_part_of_its_work_is_dead_lettered() {
     let endings =
         ["COMMIT", "COMMIT; SELECT 1 / 0", "COMMIT; BEGIN; SELECT 1 / 0", "COMMIT AND CHAIN; SELECT 1 / 0"];
     for server in [DIRECT, POOLED] {
@@ -302,7 +307,7 @@ async fn a_handler_that_commits_part_of_its_work_is_dead_lettered() {
         for ending in endings {
             service.handle(&[&format!("{EFFECT}; {ending}")]).await;
         }
-        within(PATIENCE, "all are dead-lettered", async {
+        within(TIMEOUT, "every message is dead-lettered", async {
             while service.errors().len() < endings.len() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -320,10 +325,10 @@ async fn batches_shrink_when_they_contend_for_rows() {
     let mut service = Service::start(|consumer| consumer.max_batch(50)).await;
     service
         .stage
-        .outside("CREATE TABLE {s}.stock AS SELECT generate_series(0, 9) AS sku, 0 AS sold")
+        .execute("CREATE TABLE {s}.stock AS SELECT generate_series(0, 9) AS sku, 0 AS sold")
         .await
         .unwrap();
-    service.stage.outside("CREATE SEQUENCE {s}.calls").await.unwrap();
+    service.stage.execute("CREATE SEQUENCE {s}.calls").await.unwrap();
     let sell = "UPDATE stock SET sold = sold + 1 WHERE sku = (SELECT abs(hashint8(nextval('calls')) % 10))";
     service.handle(&[sell; 400]).await;
     assert_eq!(service.errors(), [""; 0]);
@@ -334,24 +339,24 @@ async fn batches_shrink_when_they_contend_for_rows() {
 }
 
 #[tokio::test]
-async fn a_changed_column_type_costs_no_attempt() {
+async fn changed_column_type_spends_no_attempt() {
     let mut service = Service::start(|consumer| consumer).await;
-    service.stage.outside("CREATE TABLE {s}.products (name varchar(50))").await.unwrap();
+    service.stage.execute("CREATE TABLE {s}.products (name varchar(50))").await.unwrap();
     let read = format!("SELECT name FROM products; SELECT * FROM products; {EFFECT}");
     service.handle(&[read.as_str(); 20]).await;
-    service.stage.outside("ALTER TABLE {s}.products ALTER name TYPE varchar(100)").await.unwrap();
+    service.stage.execute("ALTER TABLE {s}.products ALTER name TYPE varchar(100)").await.unwrap();
     service.handle(&[read.as_str(); 20]).await;
     assert_eq!(service.errors(), [""; 0]);
     assert_eq!(service.stop().await.len(), 40);
 }
 
 #[tokio::test]
-async fn the_maximum_lifetime_of_the_pool_applies_to_lanes() {
+async fn maximum_connection_lifetime_applies_to_lanes() {
     let pool = PgPoolOptions::new().max_lifetime(Duration::from_millis(500));
     let mut service = Service::start_with(pool, |server| server, |consumer| consumer.lanes(1)).await;
     let pid = "INSERT INTO effects VALUES (pg_backend_pid())";
     service.handle(&[pid]).await;
-    within(PATIENCE, "the idle lane's connection is closed", async {
+    within(TIMEOUT, "the idle lane's connection is closed", async {
         while service
             .number("SELECT count(*) FROM pg_stat_activity JOIN {s}.effects ON value = pid::text")
             .await
@@ -395,8 +400,8 @@ fn like_windows(server: PgConnectOptions) -> PgConnectOptions {
 }
 
 #[tokio::test]
-async fn an_optional_setting_that_the_server_refuses_is_left_out() {
+async fn optional_setting_that_the_server_rejects_is_omitted() {
     let mut service = Service::start_with(PgPoolOptions::new(), like_windows, |consumer| consumer).await;
-    service.handle(&[TIMEOUTS]).await;
+    service.handle(&[RECORD_TIMEOUTS]).await;
     assert_eq!(service.stop().await, ["30s 10s 1min 0"]);
 }

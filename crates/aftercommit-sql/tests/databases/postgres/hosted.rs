@@ -4,11 +4,11 @@ use aftercommit_inbox::{Fault, InboxStore as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
-use super::{goes_on, shared};
+use super::{expect_new, shared_stage};
 
 #[tokio::test]
-async fn their_keys_reach_the_right_schema() {
-    let stage = shared().await;
+async fn provider_urls_connect_and_select_the_schema() {
+    let stage = shared_stage().await;
     let (url, schema, server) = (xtask::services::postgres::url().unwrap(), stage.schema(), stage.server());
     let (host, port) = (server.get_host(), server.get_port());
     let unused = xtask::ports::reserve().unwrap();
@@ -25,17 +25,17 @@ async fn their_keys_reach_the_right_schema() {
         store.migrate().await.unwrap();
         store.check().await.unwrap();
         assert_eq!(store.schema().await.unwrap(), schema);
-        goes_on(&store, &number.to_string()).await;
+        expect_new(&store, &number.to_string()).await;
     }
     // The server has no TLS.
-    for demand in ["channel_binding=require", "sslrootcert=system", "sslaccept=strict"] {
-        assert!(PgInbox::connect(&format!("{url}?{demand}")).await.is_err(), "{demand}");
+    for requirement in ["channel_binding=require", "sslrootcert=system", "sslaccept=strict"] {
+        assert!(PgInbox::connect(&format!("{url}?{requirement}")).await.is_err(), "{requirement}");
     }
     aftercommit_conformance::store::StoreStage::strike(&stage).await.unwrap();
 }
 
 #[tokio::test]
-async fn the_pool_size_comes_from_the_url_and_else_from_the_options() {
+async fn pool_size_in_the_url_overrides_the_options() {
     let url = xtask::services::postgres::url().unwrap();
     let sized = |connections| PgInboxOptions::default().pool_size(connections);
     sized(0).unwrap_err();
@@ -51,7 +51,7 @@ async fn the_pool_size_comes_from_the_url_and_else_from_the_options() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_follows_the_primary_among_its_hosts() {
+async fn store_follows_the_primary_among_its_hosts() {
     let (first, second) =
         (Node::start(NodeOptions::default()).unwrap(), Node::start(NodeOptions::default()).unwrap());
     for node in [&first, &second] {
@@ -72,7 +72,7 @@ async fn a_store_follows_the_primary_among_its_hosts() {
 
     set_read_only(&first, "on");
     let store = PgInbox::connect(&url).await.unwrap();
-    goes_on(&store, "before").await;
+    expect_new(&store, "before").await;
     second.stop(Shutdown::Immediate).unwrap();
     assert_eq!(store.open().await.unwrap_err().fault(), Fault::Unavailable, "no host accepts writes");
 
@@ -80,6 +80,6 @@ async fn a_store_follows_the_primary_among_its_hosts() {
     second.start_again().unwrap();
     set_read_only(&second, "on");
     set_read_only(&first, "off");
-    goes_on(&store, "after").await;
+    expect_new(&store, "after").await;
     assert_eq!((handled(&first).trim(), handled(&second).trim()), ("after", "before"));
 }

@@ -8,7 +8,7 @@ use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore as _, Token};
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use sqlx::ConnectOptions as _;
 
-use super::{shared, store, within};
+use super::{shared_stage, store, within};
 use crate::stage::postgres::Stage;
 
 const BACKLOG: i64 = 5000;
@@ -40,16 +40,16 @@ async fn rows_read(stage: &Stage, outbox: &PgOutbox, updates: i64) -> i64 {
 }
 
 #[tokio::test]
-async fn a_claim_of_ordered_events_does_not_read_the_backlog() {
+async fn claim_of_ordered_events_does_not_read_the_backlog() {
     const EVENTS: i64 = 10_000;
     for (aggregate, sequence) in [("n % 5", "n"), ("n / 2000", "n"), ("0", "n"), ("n % 5", "NULL")] {
-        let stage = shared().await;
+        let stage = shared_stage().await;
         let outbox = store(&stage, stage.options()).await.outbox();
         let backlog = format!(
             "ALTER TABLE {{s}}.outbox_events SET (autovacuum_enabled = off); INSERT INTO {{s}}.outbox_events \
              (destination, aggregate_id, sequence) SELECT '', {aggregate}, {sequence} FROM generate_series(1, {EVENTS}) AS n"
         );
-        stage.outside(&backlog).await.unwrap();
+        stage.execute(&backlog).await.unwrap();
         let (token, orders) = (Token::new("relay", 1), Orders::default());
         for _ in 0..3 {
             let events =
@@ -67,17 +67,17 @@ async fn a_claim_of_ordered_events_does_not_read_the_backlog() {
 }
 
 #[tokio::test]
-async fn a_backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
+async fn backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
     for published in [1, 500] {
-        let stage = shared().await;
+        let stage = shared_stage().await;
         let options = PgInboxOptions::default().schema(stage.schema()).unwrap();
         let outbox = store(&stage, options).await.outbox();
         let history = format!(
             "ALTER TABLE {{s}}.outbox_events SET (autovacuum_enabled = off); INSERT INTO {{s}}.outbox_events \
              (destination, status, published_at) SELECT '', 'published', now() FROM generate_series(1, {published})"
         );
-        stage.outside(&history).await.unwrap();
-        stage.outside("VACUUM ANALYZE {s}.outbox_events").await.unwrap();
+        stage.execute(&history).await.unwrap();
+        stage.execute("VACUUM ANALYZE {s}.outbox_events").await.unwrap();
         let append = |events| {
             format!(
                 "INSERT INTO {{s}}.outbox_events (destination) SELECT '' FROM generate_series(1, {events})"
@@ -86,7 +86,7 @@ async fn a_backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
         // The server keeps a statement's plan from its sixth call on each connection.
         for number in 0..50 {
             if number == 0 || number == 45 {
-                stage.outside(&append(if number == 0 { 45 } else { BACKLOG })).await.unwrap();
+                stage.execute(&append(if number == 0 { 45 } else { BACKLOG })).await.unwrap();
             }
             relay_one(&outbox, number).await;
         }

@@ -7,12 +7,12 @@ use aftercommit_outbox::{Event, OutboxStore};
 use aftercommit_sql::PgInboxOptions;
 use sqlx::ConnectOptions as _;
 
-use super::{goes_on, handle, shared, store_at};
+use super::{expect_new, handle, shared_stage, store_at};
 
 #[tokio::test]
-async fn a_new_installation_follows_the_path_and_an_existing_one_stays_in_use() {
-    let stage = shared().await;
-    stage.outside("CREATE DATABASE {s}").await.unwrap();
+async fn search_path_places_new_tables_and_existing_ones_stay_in_use() {
+    let stage = shared_stage().await;
+    stage.execute("CREATE DATABASE {s}").await.unwrap();
     let server = |path: &str| stage.server().database(stage.schema()).options([("search_path", path)]);
     let deploy = async |path| store_at(&stage, server(path), PgInboxOptions::default()).await;
     let schemas = r#"CREATE SCHEMA a; CREATE SCHEMA "Shop-B"; CREATE SCHEMA late"#;
@@ -24,7 +24,7 @@ async fn a_new_installation_follows_the_path_and_an_existing_one_stays_in_use() 
         let store = deploy(path).await;
         store.check().await.unwrap();
         assert_eq!(store.schema().await.unwrap(), schema);
-        goes_on(&store, "1").await;
+        expect_new(&store, "1").await;
     }
 
     // Tables that appear later, in `public` or on the path, take no deployment from its inbox.
@@ -40,6 +40,6 @@ async fn a_new_installation_follows_the_path_and_an_existing_one_stays_in_use() 
     producer.outbox().append(&mut transaction, &[event]).await.unwrap();
     let events = sqlx::raw_sql("SELECT FROM a.outbox_events").fetch_all(&mut *transaction).await.unwrap();
     assert_eq!(events.len(), 1);
-    stage.outside("DROP DATABASE {s} WITH (FORCE)").await.unwrap();
+    stage.execute("DROP DATABASE {s} WITH (FORCE)").await.unwrap();
     stage.strike().await.unwrap();
 }

@@ -9,11 +9,11 @@ use aftercommit_sql::PgInboxOptions;
 use futures_util::future::poll_immediate;
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
-use super::{billing, goes_on, id, shared, store, store_at, within};
+use super::{billing, expect_new, id, shared_stage, store, store_at, within};
 use crate::stage::postgres::{Stage, claimed};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_forget_commits_are_refused_by_name() {
+async fn non_durable_server_settings_are_refused_by_name() {
     let mut node = Node::start(NodeOptions::default()).unwrap();
     let stage = Stage::new(&node.url()).await.unwrap();
     store(&stage, stage.options()).await.check().await.unwrap();
@@ -31,7 +31,7 @@ async fn servers_that_forget_commits_are_refused_by_name() {
         let allowed = stage.options().allow_unsafe_commit(true);
         let allowed = stage.store_at(stage.server(), 3, allowed).await.unwrap();
         allowed.check().await.unwrap();
-        goes_on(&allowed, line).await;
+        expect_new(&allowed, line).await;
     }
     // Without synchronous standbys, `local` is as durable as `on`.
     node.configure(NodeOptions { extra_config: "synchronous_commit = local" });
@@ -41,7 +41,7 @@ async fn servers_that_forget_commits_are_refused_by_name() {
 
 /// `local` becomes unsafe once there are synchronous standbys.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handler_that_lowers_durability_is_found() {
+async fn proof_detects_a_handler_that_lowers_durability() {
     let mut node = Node::start(NodeOptions::default()).unwrap();
     let stage = Stage::new(&node.url()).await.unwrap();
     store(&stage, stage.options()).await;
@@ -79,7 +79,7 @@ async fn reload_synchronous_commit(node: &Node, value: &str) {
 
 /// The setting is safe again when the store looks for the cause of the failed proof.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_handler_is_not_blamed_for_a_server_setting_that_was_just_restored() {
+async fn briefly_unsafe_server_setting_is_not_attributed_to_the_handler() {
     let node = Node::start(NodeOptions::default()).unwrap();
     let stage = Stage::new(&node.url()).await.unwrap();
     let store = store(&stage, stage.options()).await;
@@ -99,8 +99,8 @@ async fn a_handler_is_not_blamed_for_a_server_setting_that_was_just_restored() {
         };
         // One poll sends the proof. The store reads the response only when it is polled again.
         let early = poll_immediate(&mut proof).await;
-        let answered = "state LIKE 'idle%' AND query <> 'SELECT pg_backend_pid()'";
-        until(&node, &format!("SELECT {answered} FROM pg_stat_activity WHERE pid = {pid}")).await;
+        let has_responded = "state LIKE 'idle%' AND query <> 'SELECT pg_backend_pid()'";
+        until(&node, &format!("SELECT {has_responded} FROM pg_stat_activity WHERE pid = {pid}")).await;
         reload_synchronous_commit(&node, "on").await;
         let result = match early {
             Some(result) => result,
@@ -112,22 +112,22 @@ async fn a_handler_is_not_blamed_for_a_server_setting_that_was_just_restored() {
 }
 
 #[tokio::test]
-async fn a_role_that_forgets_commits_is_refused() {
-    let stage = shared().await;
-    let role = format!("forgetful_{}", std::process::id());
-    stage.outside(&format!("CREATE ROLE {role} LOGIN SUPERUSER")).await.unwrap();
-    stage.outside(&format!("ALTER ROLE {role} SET synchronous_commit = off")).await.unwrap();
+async fn role_with_asynchronous_commit_is_refused() {
+    let stage = shared_stage().await;
+    let role = format!("asynchronous_{}", std::process::id());
+    stage.execute(&format!("CREATE ROLE {role} LOGIN SUPERUSER")).await.unwrap();
+    stage.execute(&format!("ALTER ROLE {role} SET synchronous_commit = off")).await.unwrap();
     let store = store_at(&stage, stage.server().username(&role), stage.options()).await;
     let refused = store.check().await;
     store.pool().close().await;
-    stage.outside(&format!("DROP OWNED BY {role} CASCADE; DROP ROLE {role}")).await.unwrap();
+    stage.execute(&format!("DROP OWNED BY {role} CASCADE; DROP ROLE {role}")).await.unwrap();
     assert_eq!(refused.unwrap_err().fault(), Fault::Unsafe);
     stage.strike().await.unwrap();
 }
 
 #[tokio::test]
-async fn read_only_transactions_are_said_at_start() {
-    let stage = shared().await;
+async fn read_only_transactions_are_reported_at_startup() {
+    let stage = shared_stage().await;
     store(&stage, stage.options()).await;
     let read_only = stage.server().options([("default_transaction_read_only", "on")]);
     let store = stage.store_at(read_only, 3, stage.options()).await.unwrap();
@@ -138,7 +138,7 @@ async fn read_only_transactions_are_said_at_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_is_said_at_start() {
+async fn standby_is_reported_at_startup() {
     let node = Node::start(NodeOptions::default()).unwrap();
     let stage = Stage::new(&node.url()).await.unwrap();
     store(&stage, stage.options()).await;
@@ -152,16 +152,16 @@ async fn a_standby_is_said_at_start() {
 }
 
 #[tokio::test]
-async fn an_encoding_that_lacks_letters_is_refused() {
-    let stage = shared().await;
+async fn non_utf8_database_is_refused() {
+    let stage = shared_stage().await;
     let name = format!("latin_{}", std::process::id());
     let create =
         format!("CREATE DATABASE {name} ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0");
-    stage.outside(&create).await.unwrap();
+    stage.execute(&create).await.unwrap();
     let store = store_at(&stage, stage.server().database(&name), PgInboxOptions::default()).await;
     let refused = store.check().await;
     store.pool().close().await;
-    stage.outside(&format!("DROP DATABASE {name}")).await.unwrap();
+    stage.execute(&format!("DROP DATABASE {name}")).await.unwrap();
     let refused = refused.unwrap_err();
     assert_eq!(refused.fault(), Fault::Schema);
     assert!(refused.to_string().contains("LATIN1"), "{refused}");

@@ -86,7 +86,7 @@ async fn while_repeating<T>(
 const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_record_that_only_the_primary_has_is_no_evidence() {
+async fn unreplicated_record_does_not_permit_an_acknowledgement() {
     use Evidence::{
         Commit, CommitWithClaim, Duplicate, FullProof, Lease, Lookup, Start, UnpreparedDuplicate,
     };
@@ -97,7 +97,7 @@ async fn a_record_that_only_the_primary_has_is_no_evidence() {
     let pooled = store_at(&stage, stage.server().extra_float_digits(None), stage.options()).await;
     node.sql("ALTER SYSTEM SET synchronous_standby_names = 'unavailable'").unwrap();
     node.restart(Shutdown::Fast).unwrap();
-    let mut conn = stage.look().await.unwrap();
+    let mut conn = stage.observe().await.unwrap();
 
     for (round, (store, size)) in
         [(&direct, 1), (&direct, 2), (&pooled, 1), (&pooled, 2)].into_iter().enumerate()
@@ -129,7 +129,7 @@ async fn a_record_that_only_the_primary_has_is_no_evidence() {
         assert_eq!(while_repeating(&mut conn, CANCEL, appended).await.unwrap_err().fault(), Fault::Unknown);
     }
 
-    // The operator gives up the standby while a duplicate waits.
+    // The operator removes the standby while a duplicate waits.
     node.sql("ALTER SYSTEM RESET synchronous_standby_names").unwrap();
     let reload = "SELECT pg_reload_conf() FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     while_repeating(&mut conn, reload, obtain(&direct, Duplicate, &["0 Commit 0".to_owned()])).await.unwrap();

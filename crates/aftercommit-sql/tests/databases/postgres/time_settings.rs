@@ -16,7 +16,7 @@ use sqlx::{AssertSqlSafe, Connection as _, Row as _};
 use super::{billing, id, within};
 use crate::database::key;
 
-const OF_SQLX: &str = "UTC; ISO, MDY";
+const SQLX_DEFAULTS: &str = "UTC; ISO, MDY";
 
 fn enabled() -> PgInboxOptions {
     PgInboxOptions::default().server_time_settings(true)
@@ -28,7 +28,7 @@ async fn current(db: &mut PgConnection) -> String {
 }
 
 /// The settings in a transaction without claims, which needs no tables.
-async fn of_store(store: &PgInbox) -> String {
+async fn store_settings(store: &PgInbox) -> String {
     let mut session = store.open().await.unwrap();
     session.begin().await.unwrap();
     let settings = current(session.connection()).await;
@@ -36,9 +36,9 @@ async fn of_store(store: &PgInbox) -> String {
     settings
 }
 
-async fn at(url: &str) -> String {
+async fn settings_at(url: &str) -> String {
     let store = PgInbox::connect_with(url, enabled()).await.unwrap();
-    let settings = of_store(&store).await;
+    let settings = store_settings(&store).await;
     store.pool().close().await;
     settings
 }
@@ -53,7 +53,7 @@ async fn expect_in_handlers(store: &PgInbox, expected: &str) {
         assert_eq!(session.begin_and_claim(&billing(), &ids).await.unwrap(), vec![true; size]);
         assert_eq!(current(session.connection()).await, expected, "in a batch of {size}");
         session.prove_and_commit(&billing(), &ids).await.unwrap();
-        assert_eq!(current(session.connection()).await, OF_SQLX, "after a batch of {size}");
+        assert_eq!(current(session.connection()).await, SQLX_DEFAULTS, "after a batch of {size}");
     }
 }
 
@@ -105,31 +105,35 @@ impl Tenant {
 const GERMAN: &str = "Europe/Berlin; German, DMY";
 
 #[tokio::test]
-async fn each_level_overrides_the_one_before() {
+async fn url_overrides_role_and_role_overrides_database() {
     let mut tenant = Tenant::german().await;
     let url = tenant.url();
-    assert_eq!(at(&url).await, GERMAN);
-    assert_eq!(of_store(&PgInbox::connect(&url).await.unwrap()).await, OF_SQLX, "without the option");
+    assert_eq!(settings_at(&url).await, GERMAN);
+    assert_eq!(
+        store_settings(&PgInbox::connect(&url).await.unwrap()).await,
+        SQLX_DEFAULTS,
+        "without the option"
+    );
     tenant.run("ALTER ROLE {n} SET timezone = 'Asia/Tokyo'").await;
-    assert_eq!(at(&url).await, "Asia/Tokyo; German, DMY");
+    assert_eq!(settings_at(&url).await, "Asia/Tokyo; German, DMY");
     tenant.run("ALTER ROLE {n} IN DATABASE {n} SET datestyle = 'SQL, YMD'").await;
-    assert_eq!(at(&url).await, "Asia/Tokyo; SQL, YMD");
+    assert_eq!(settings_at(&url).await, "Asia/Tokyo; SQL, YMD");
     let options = "options=-c%20timezone%3D-3.5%20-c%20datestyle%3DPostgres,DMY";
-    assert_eq!(at(&format!("{url}&{options}")).await, "<-03:30>+03:30; Postgres, DMY");
+    assert_eq!(settings_at(&format!("{url}&{options}")).await, "<-03:30>+03:30; Postgres, DMY");
     tenant.remove().await;
 }
 
 /// The environment can be set safely only for a new process, so the test runs itself in one.
 #[tokio::test]
-async fn the_variables_of_libpq_override_the_server() {
+async fn libpq_environment_variables_override_the_server() {
     const URL: &str = "AFTERCOMMIT_TEST_TENANT_URL";
     if let Ok(url) = std::env::var(URL) {
-        assert_eq!(at(&url).await, "America/Lima; German, DMY");
+        assert_eq!(settings_at(&url).await, "America/Lima; German, DMY");
         return;
     }
     let tenant = Tenant::german().await;
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .arg("the_variables_of_libpq_override_the_server")
+        .arg("libpq_environment_variables_override_the_server")
         .envs([(URL, tenant.url().as_str()), ("PGTZ", "America/Lima"), ("PGDATESTYLE", "default")])
         .output()
         .unwrap();
@@ -139,7 +143,7 @@ async fn the_variables_of_libpq_override_the_server() {
 }
 
 #[tokio::test]
-async fn they_apply_to_single_messages_and_batches_and_end_with_the_transaction() {
+async fn settings_apply_to_messages_and_batches_until_the_transaction_ends() {
     let tenant = Tenant::german().await;
     for named in [true, false] {
         let store = PgInbox::connect_with(&tenant.url(), enabled().named_statements(named)).await.unwrap();
@@ -151,7 +155,7 @@ async fn they_apply_to_single_messages_and_batches_and_end_with_the_transaction(
 }
 
 #[tokio::test]
-async fn the_statements_of_the_store_work_with_a_non_iso_date_style() {
+async fn store_statements_work_with_a_non_iso_date_style() {
     let tenant = Tenant::german().await;
     let store = PgInbox::connect_with(&tenant.url(), enabled()).await.unwrap();
     store.migrate().await.unwrap();
@@ -180,7 +184,7 @@ async fn the_statements_of_the_store_work_with_a_non_iso_date_style() {
 }
 
 #[tokio::test]
-async fn they_are_sent_with_begin_and_only_if_they_differ_from_those_of_sqlx() {
+async fn settings_are_sent_with_begin_only_if_they_differ_from_sqlx_defaults() {
     let mut tenant = Tenant::new().await;
     tenant.run("ALTER DATABASE {n} SET timezone = 'UTC'").await;
     for (style, is_sent) in [("ISO, MDY", false), ("ISO, DMY", true)] {
@@ -199,22 +203,22 @@ async fn they_are_sent_with_begin_and_only_if_they_differ_from_those_of_sqlx() {
 }
 
 #[tokio::test]
-async fn they_override_the_session_settings_of_an_application_pool() {
+async fn settings_override_the_session_settings_of_an_application_pool() {
     let mut tenant = Tenant::german().await;
     tenant.run("ALTER DATABASE {n} SET timezone = 'UTC'").await;
     let pool = PgPoolOptions::new().after_connect(|conn, _| {
         Box::pin(async { sqlx::raw_sql("SET timezone = 'Asia/Tokyo'").execute(conn).await.map(drop) })
     });
     let store = PgInbox::with_options(pool.connect_lazy(&tenant.url()).unwrap(), enabled());
-    assert_eq!(of_store(&store).await, "UTC; German, DMY");
+    assert_eq!(store_settings(&store).await, "UTC; German, DMY");
     tenant.remove().await;
 }
 
 #[tokio::test]
-async fn connecting_fails_if_they_cannot_be_read() {
+async fn connecting_fails_if_the_settings_cannot_be_read() {
     let tenant = Tenant::german().await;
     let (proxy, url) = tenant.proxied();
-    // Only a connection that sqlx did not open is told this value.
+    // Only a connection that sqlx did not open receives this value.
     let cut = proxy.cut_before(Direction::ToClient, Pattern::bytes("Europe/Berlin"));
     let error = PgInbox::connect_with(&url, enabled()).await.unwrap_err();
     within(Duration::from_secs(30), "the cut", cut.fired()).await;

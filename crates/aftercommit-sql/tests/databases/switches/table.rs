@@ -8,88 +8,88 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use aftercommit_conformance::trial::{self, Outcome, Trial};
 
 type Names = BTreeSet<String>;
-/// By switch, the trials that fail, each with its reason.
-type Red = BTreeMap<String, BTreeMap<String, String>>;
+/// By switch, the tests that fail, each with its reason.
+type Failures = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(crate) fn names(trials: &[Trial]) -> Names {
     trials.iter().map(|trial| trial.name().to_owned()).collect()
 }
 
 /// Runs the tests, and returns those that failed with their reasons.
-pub(crate) fn red(trials: Vec<Trial>) -> BTreeMap<String, String> {
-    let mut red = BTreeMap::new();
+pub(crate) fn failures(trials: Vec<Trial>) -> BTreeMap<String, String> {
+    let mut failing = BTreeMap::new();
     for trial in trials {
         let runtime = trial::runtime().unwrap();
         match runtime.block_on(trial.run()) {
             Outcome::Passed => {}
-            Outcome::Failed(reason) => drop(red.insert(trial.name().to_owned(), reason)),
+            Outcome::Failed(reason) => drop(failing.insert(trial.name().to_owned(), reason)),
             Outcome::Absent(absent) => panic!("{} lacks {}", trial.name(), absent.what),
         }
         // Does not wait for tasks that a broken store leaves running.
         runtime.shutdown_background();
     }
-    red
+    failing
 }
 
 pub(crate) struct Table<B: 'static> {
     switches: &'static [B],
-    red: BTreeMap<String, Names>,
+    expected: BTreeMap<String, Names>,
 }
 
 impl<B: Copy + Debug + Sync> Table<B> {
     /// Parses each switch's name, followed by its indented test names. The text must list exactly the known switches.
     pub(crate) fn read(text: &str, switches: &'static [B], known: &Names) -> Self {
-        let mut red = BTreeMap::new();
+        let mut failing = BTreeMap::new();
         for block in text.split("\n\n").map(str::trim).filter(|block| !block.is_empty()) {
             let mut lines = block.lines().map(str::trim).filter(|line| !line.starts_with('#'));
             let Some(switch) = lines.next() else { continue };
             let named: Names = lines.map(str::to_owned).collect();
             let unknown: Vec<_> = named.difference(known).collect();
-            assert!(unknown.is_empty(), "{switch} names trials that do not exist: {unknown:?}");
-            assert!(red.insert(switch.to_owned(), named).is_none(), "{switch} stands there twice");
+            assert!(unknown.is_empty(), "{switch} names tests that do not exist: {unknown:?}");
+            assert!(failing.insert(switch.to_owned(), named).is_none(), "{switch} is listed twice");
         }
-        let there: Names = red.keys().cloned().collect();
+        let listed: Names = failing.keys().cloned().collect();
         let all: Names = switches.iter().map(|broken| format!("{broken:?}")).collect();
-        assert_eq!(there, all, "the table's switches are not those that there are");
-        Self { switches, red }
+        assert_eq!(listed, all, "the table does not list exactly the known switches");
+        Self { switches, expected: failing }
     }
 
     /// Fails unless exactly the listed tests failed, and every test is listed for some switch.
     pub(crate) fn compare(&self, trials: fn(B) -> Vec<Trial>) {
         let all = names(&trials(self.switches[0]));
         let found = self.run(trials);
-        let mut wrong = String::new();
-        for (switch, red) in &found {
+        let mut mismatches = String::new();
+        for (switch, failing) in &found {
             let expected: Names =
-                self.red[switch].iter().filter(|name| all.contains(*name)).cloned().collect();
-            for (name, reason) in red.iter().filter(|(name, _)| !expected.contains(*name)) {
-                wrong.push_str(&format!("{switch}: red, not in the table: {name}: {reason}\n"));
+                self.expected[switch].iter().filter(|name| all.contains(*name)).cloned().collect();
+            for (name, reason) in failing.iter().filter(|(name, _)| !expected.contains(*name)) {
+                mismatches.push_str(&format!("{switch}: failed, but is not listed: {name}: {reason}\n"));
             }
-            for name in expected.iter().filter(|name| !red.contains_key(*name)) {
-                wrong.push_str(&format!("{switch}: in the table, green: {name}\n"));
+            for name in expected.iter().filter(|name| !failing.contains_key(*name)) {
+                mismatches.push_str(&format!("{switch}: is listed, but passed: {name}\n"));
             }
         }
-        assert!(wrong.is_empty(), "{wrong}");
-        let seen: Names = found.values().flat_map(|red| red.keys().cloned()).collect();
+        assert!(mismatches.is_empty(), "{mismatches}");
+        let seen: Names = found.values().flat_map(|failing| failing.keys().cloned()).collect();
         let never: Vec<_> = all.difference(&seen).collect();
         assert!(
             never.is_empty(),
-            "no switch turns these red, so nothing shows that they can fail: {never:?}"
+            "no switch fails these tests, so nothing shows that they can fail: {never:?}"
         );
     }
 
     /// The tests mostly wait for disks and timeouts, so this uses more threads than there are cores.
-    fn run(&self, trials: fn(B) -> Vec<Trial>) -> Red {
+    fn run(&self, trials: fn(B) -> Vec<Trial>) -> Failures {
         // Several tables at once starve the tests that have a short timeout.
         static ONE_TABLE: Mutex<()> = Mutex::new(());
         let _guard = ONE_TABLE.lock();
-        let (next, found) = (AtomicUsize::new(0), Mutex::new(Red::new()));
+        let (next, found) = (AtomicUsize::new(0), Mutex::new(Failures::new()));
         std::thread::scope(|scope| {
             for _ in 0..6 {
                 scope.spawn(|| {
                     while let Some(broken) = self.switches.get(next.fetch_add(1, Ordering::Relaxed)) {
-                        let red = red(trials(*broken));
-                        found.lock().unwrap().insert(format!("{broken:?}"), red);
+                        let failing = failures(trials(*broken));
+                        found.lock().unwrap().insert(format!("{broken:?}"), failing);
                     }
                 });
             }

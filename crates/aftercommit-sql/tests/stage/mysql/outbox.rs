@@ -22,15 +22,15 @@ pub(crate) struct Fixture(pub(crate) Flavor);
 
 #[async_trait]
 impl OutboxFixture<MySqlOutbox> for Fixture {
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn OutboxStage<MySqlOutbox>>, BoxError> {
+    async fn stage(&self, _test: &str) -> Result<Arc<dyn OutboxStage<MySqlOutbox>>, BoxError> {
         let stage = Stage::new(&self.0.url()?).await?;
         stage.store(1).await?.migrate().await?;
         let pool = MySqlPoolOptions::new().max_connections(60).connect_lazy_with(stage.server());
-        Ok(Arc::new(OutboxOf { stage, pool, is_east: AtomicBool::new(false) }))
+        Ok(Arc::new(OutboxTables { stage, pool, is_east: AtomicBool::new(false) }))
     }
 }
 
-struct OutboxOf {
+struct OutboxTables {
     stage: Stage,
     /// The application's pool.
     pool: MySqlPool,
@@ -38,7 +38,7 @@ struct OutboxOf {
 }
 
 #[async_trait]
-impl OutboxStage<MySqlOutbox> for OutboxOf {
+impl OutboxStage<MySqlOutbox> for OutboxTables {
     async fn store(&self) -> Result<MySqlOutbox, BoxError> {
         let zone = if self.is_east.fetch_not(Ordering::Relaxed) {
             "SET time_zone = '+08:00'"
@@ -67,7 +67,7 @@ impl OutboxStage<MySqlOutbox> for OutboxOf {
     async fn pass(&self, time: Duration) -> Result<(), BoxError> {
         let earlier = ["next_attempt_at", "locked_until", "published_at"]
             .map(|column| format!("{column} = {column} - INTERVAL {} MICROSECOND", time.as_micros()));
-        self.stage.outside(&format!("UPDATE {{s}}.outbox_events SET {}", earlier.join(", "))).await
+        self.stage.execute(&format!("UPDATE {{s}}.outbox_events SET {}", earlier.join(", "))).await
     }
 
     async fn rows(&self) -> Result<Vec<Row>, BoxError> {

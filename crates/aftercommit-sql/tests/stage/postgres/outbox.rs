@@ -9,9 +9,10 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::PgOutbox;
 use async_trait::async_trait;
+use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgPool, PgPoolOptions};
-use sqlx::{AssertSqlSafe, Row as _};
 
+use super::super::event_row;
 use super::super::writer::{Open, Plain};
 use super::Stage;
 
@@ -20,15 +21,15 @@ pub(crate) struct Fixture;
 
 #[async_trait]
 impl OutboxFixture<PgOutbox> for Fixture {
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn OutboxStage<PgOutbox>>, BoxError> {
+    async fn stage(&self, _test: &str) -> Result<Arc<dyn OutboxStage<PgOutbox>>, BoxError> {
         let stage = Stage::new(&xtask::services::postgres::url()?).await?;
         stage.store_at(stage.server(), 1, stage.options()).await?.migrate().await?;
         let pool = PgPoolOptions::new().max_connections(60).connect_lazy_with(stage.server());
-        Ok(Arc::new(OutboxOf { stage, pool, zone: AtomicUsize::new(0) }))
+        Ok(Arc::new(OutboxTables { stage, pool, zone: AtomicUsize::new(0) }))
     }
 }
 
-struct OutboxOf {
+struct OutboxTables {
     stage: Stage,
     /// The application's pool.
     pool: PgPool,
@@ -37,14 +38,14 @@ struct OutboxOf {
 
 const ZONES: [&str; 2] = ["Asia/Shanghai", "America/New_York"];
 
-impl OutboxOf {
+impl OutboxTables {
     fn sql(&self, sql: &str) -> AssertSqlSafe<String> {
         AssertSqlSafe(sql.replace("{s}", self.stage.schema()))
     }
 }
 
 #[async_trait]
-impl OutboxStage<PgOutbox> for OutboxOf {
+impl OutboxStage<PgOutbox> for OutboxTables {
     async fn store(&self) -> Result<PgOutbox, BoxError> {
         let zone = ZONES[self.zone.fetch_add(1, Ordering::Relaxed) % ZONES.len()];
         let server = self.stage.server().options([("TimeZone", zone)]);
@@ -59,14 +60,14 @@ impl OutboxStage<PgOutbox> for OutboxOf {
         if in_transaction {
             return Ok(Box::new(Open(self.pool.begin().await?)));
         }
-        Ok(Box::new(Plain(self.stage.look().await?)))
+        Ok(Box::new(Plain(self.stage.observe().await?)))
     }
 
     async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError> {
         let sql = format!(
             "INSERT INTO {{s}}.outbox_events (destination, payload, headers) VALUES ('{destination}', '{payload}', '{headers}')"
         );
-        self.stage.outside(&sql).await
+        self.stage.execute(&sql).await
     }
 
     async fn pass(&self, time: Duration) -> Result<(), BoxError> {
@@ -84,17 +85,7 @@ impl OutboxStage<PgOutbox> for OutboxOf {
             "SELECT event_id, status, attempts::bigint, claims::bigint, last_error \
              FROM {s}.outbox_events ORDER BY position",
         );
-        let rows = sqlx::query(sql).fetch_all(&self.pool).await?;
-        let read = |row: &sqlx::postgres::PgRow| {
-            Ok(Row {
-                id: row.try_get(0)?,
-                status: row.try_get(1)?,
-                attempts: row.try_get(2)?,
-                claims: row.try_get(3)?,
-                last_error: row.try_get(4)?,
-            })
-        };
-        rows.iter().map(read).collect()
+        Ok(sqlx::query_as(sql).fetch_all(&self.pool).await?.into_iter().map(event_row).collect())
     }
 
     async fn strike(&self) -> Result<(), BoxError> {

@@ -9,14 +9,16 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::SqliteOutbox;
 use async_trait::async_trait;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqlitePool, SqlitePoolOptions, SqliteRow};
-use sqlx::{ConnectOptions as _, Row as _, Sqlite, Transaction};
+use sqlx::ConnectOptions as _;
+use sqlx::sqlite::{SqliteConnectOptions, SqlitePool, SqlitePoolOptions};
 
-use super::{Stage, safe, store_at};
+use super::super::event_row;
+use super::super::writer::{Open, Plain};
+use super::{Stage, durable, store_at};
 
 /// Relays write continuously and SQLite's lock is not fair, so a wait can be long on a busy machine.
-fn patient(stage: &Stage) -> SqliteConnectOptions {
-    safe(&stage.file()).busy_timeout(Duration::from_secs(60))
+fn with_long_busy_timeout(stage: &Stage) -> SqliteConnectOptions {
+    durable(&stage.file()).busy_timeout(Duration::from_secs(60))
 }
 
 /// Creates one file per test, in this directory.
@@ -24,11 +26,12 @@ pub(crate) struct Fixture(pub(crate) PathBuf);
 
 #[async_trait]
 impl OutboxFixture<SqliteOutbox> for Fixture {
-    async fn stage(&self, _trial: &str) -> Result<Arc<dyn OutboxStage<SqliteOutbox>>, BoxError> {
+    async fn stage(&self, _test: &str) -> Result<Arc<dyn OutboxStage<SqliteOutbox>>, BoxError> {
         let stage = Stage::new(&self.0).await?;
-        store_at(safe(&stage.file()), 1).migrate().await?;
-        let pool = SqlitePoolOptions::new().max_connections(4).connect_lazy_with(patient(&stage));
-        Ok(Arc::new(OutboxOf { stage, pool }))
+        store_at(durable(&stage.file()), 1).migrate().await?;
+        let pool =
+            SqlitePoolOptions::new().max_connections(4).connect_lazy_with(with_long_busy_timeout(&stage));
+        Ok(Arc::new(OutboxTables { stage, pool }))
     }
 
     fn one_writer(&self) -> Option<&'static str> {
@@ -36,16 +39,16 @@ impl OutboxFixture<SqliteOutbox> for Fixture {
     }
 }
 
-struct OutboxOf {
+struct OutboxTables {
     stage: Stage,
     /// The application's pool.
     pool: SqlitePool,
 }
 
 #[async_trait]
-impl OutboxStage<SqliteOutbox> for OutboxOf {
+impl OutboxStage<SqliteOutbox> for OutboxTables {
     async fn store(&self) -> Result<SqliteOutbox, BoxError> {
-        Ok(store_at(patient(&self.stage), 4).outbox())
+        Ok(store_at(with_long_busy_timeout(&self.stage), 4).outbox())
     }
 
     fn admin<'a>(&self, store: &'a SqliteOutbox) -> &'a dyn OutboxAdmin {
@@ -56,7 +59,7 @@ impl OutboxStage<SqliteOutbox> for OutboxOf {
         if in_transaction {
             return Ok(Box::new(Open(self.pool.begin_with("BEGIN IMMEDIATE").await?)));
         }
-        Ok(Box::new(Plain(patient(&self.stage).connect().await?)))
+        Ok(Box::new(Plain(with_long_busy_timeout(&self.stage).connect().await?)))
     }
 
     async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError> {
@@ -78,43 +81,6 @@ impl OutboxStage<SqliteOutbox> for OutboxOf {
     async fn rows(&self) -> Result<Vec<Row>, BoxError> {
         let sql =
             "SELECT event_id, status, attempts, claims, last_error FROM outbox_events ORDER BY position";
-        let rows = sqlx::query(sql).fetch_all(&self.pool).await?;
-        let read = |row: &SqliteRow| {
-            Ok(Row {
-                id: row.try_get(0)?,
-                status: row.try_get(1)?,
-                attempts: row.try_get(2)?,
-                claims: row.try_get(3)?,
-                last_error: row.try_get(4)?,
-            })
-        };
-        rows.iter().map(read).collect()
-    }
-}
-
-struct Open(Transaction<'static, Sqlite>);
-
-#[async_trait]
-impl Writer<SqliteOutbox> for Open {
-    fn connection(&mut self) -> &mut SqliteConnection {
-        &mut self.0
-    }
-
-    async fn end(self: Box<Self>, commit: bool) -> Result<(), BoxError> {
-        let ended = if commit { self.0.commit().await } else { self.0.rollback().await };
-        ended.map_err(Into::into)
-    }
-}
-
-struct Plain(SqliteConnection);
-
-#[async_trait]
-impl Writer<SqliteOutbox> for Plain {
-    fn connection(&mut self) -> &mut SqliteConnection {
-        &mut self.0
-    }
-
-    async fn end(self: Box<Self>, _commit: bool) -> Result<(), BoxError> {
-        Ok(())
+        Ok(sqlx::query_as(sql).fetch_all(&self.pool).await?.into_iter().map(event_row).collect())
     }
 }

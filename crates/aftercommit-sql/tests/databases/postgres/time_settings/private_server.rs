@@ -6,7 +6,7 @@ use aftercommit_sql::{PgInbox, postgres_server};
 use sqlx::postgres::{PgPoolOptions, PgSslMode};
 use xtask::services::postgres::{Node, NodeOptions, Pooler, Shutdown};
 
-use super::{GERMAN, at, enabled, expect_in_handlers, of_store};
+use super::{GERMAN, enabled, expect_in_handlers, settings_at, store_settings};
 
 const CONFIG: &str = "timezone = 'Europe/Berlin'\ndatestyle = 'German, DMY'";
 
@@ -22,7 +22,7 @@ fn authenticate(node: &Node, lines: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ordinary_role_gets_the_configuration_files_with_each_password_method() {
+async fn configured_settings_are_read_with_each_password_method() {
     let node = german();
     node.sql("ALTER SYSTEM SET timezone = 'Asia/Kolkata'").unwrap();
     node.sql(
@@ -34,12 +34,12 @@ async fn an_ordinary_role_gets_the_configuration_files_with_each_password_method
     authenticate(&node, &methods.map(|(role, how)| format!("host all {role} 127.0.0.1/32 {how}")).join("\n"));
     for (role, _) in methods {
         let url = format!("postgres://{role}:p%25%C3%A9%20%40@127.0.0.1:{}/aftercommit", node.port());
-        assert_eq!(at(&url).await, "Asia/Kolkata; German, DMY", "{role}");
+        assert_eq!(settings_at(&url).await, "Asia/Kolkata; German, DMY", "{role}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rejected_connection_is_an_error_with_the_reason() {
+async fn rejected_connection_error_includes_the_reason() {
     let node = german();
     node.sql("CREATE ROLE limited LOGIN CONNECTION LIMIT 1").unwrap();
     let pool = PgPoolOptions::new().max_connections(1).connect(&format!("{}?user=limited", node.url())).await;
@@ -48,21 +48,24 @@ async fn a_rejected_connection_is_an_error_with_the_reason() {
         assert!(chain(&error).contains("SQLSTATE 53300"), "{}", chain(&error));
     }
     node.sql("ALTER ROLE limited CONNECTION LIMIT -1").unwrap();
-    assert_eq!(of_store(&store).await, GERMAN);
+    assert_eq!(store_settings(&store).await, GERMAN);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_are_read_over_a_unix_socket() {
+async fn settings_are_read_over_a_unix_socket() {
     let mut node = german();
     let data = node.sql("SHOW data_directory").unwrap().trim().to_owned();
     node.configure(NodeOptions { extra_config: &format!("{CONFIG}\nunix_socket_directories = '{data}'") });
-    node.sql("CREATE ROLE nearby LOGIN").unwrap();
-    authenticate(&node, "local all nearby trust");
-    assert_eq!(at(&format!("postgres://nearby@/aftercommit?host={data}&port={}", node.port())).await, GERMAN);
+    node.sql("CREATE ROLE socket_user LOGIN").unwrap();
+    authenticate(&node, "local all socket_user trust");
+    assert_eq!(
+        settings_at(&format!("postgres://socket_user@/aftercommit?host={data}&port={}", node.port())).await,
+        GERMAN
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_are_read_over_tls_as_strictly_as_the_pool_connects() {
+async fn settings_are_read_with_the_pools_tls_verification() {
     let node = german();
     let (plain, certificates) = (german(), node.enable_tls().unwrap());
     node.sql("CREATE ROLE certified LOGIN; CREATE ROLE encrypted LOGIN PASSWORD 'hunter2'").unwrap();
@@ -82,7 +85,7 @@ async fn they_are_read_over_tls_as_strictly_as_the_pool_connects() {
         url("encrypted:hunter2", "127.0.0.1", "sslmode=require"),
         url("encrypted:hunter2", "127.0.0.1", "sslmode=prefer"),
     ] {
-        assert_eq!(at(&accepted).await, GERMAN, "{accepted}");
+        assert_eq!(settings_at(&accepted).await, GERMAN, "{accepted}");
     }
 
     // `check` reads the settings before it uses the pool, so these errors are not sqlx's.
@@ -98,7 +101,7 @@ async fn they_are_read_over_tls_as_strictly_as_the_pool_connects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_apply_behind_pgbouncer_and_reach_no_other_client() {
+async fn settings_apply_behind_pgbouncer_without_leaking_to_other_clients() {
     let node = german();
     let pooler = Pooler::start(&node, 1).unwrap();
     let url = format!("{}?pgbouncer=true", pooler.url());
@@ -108,12 +111,12 @@ async fn they_apply_behind_pgbouncer_and_reach_no_other_client() {
     let store = PgInbox::connect_with(&url, enabled()).await.unwrap();
     for _ in 0..2 {
         expect_in_handlers(&store, GERMAN).await;
-        expect_in_handlers(&other, super::OF_SQLX).await;
+        expect_in_handlers(&other, super::SQLX_DEFAULTS).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_follow_the_primary_among_several_hosts() {
+async fn settings_follow_the_primary_among_several_hosts() {
     let (first, second) =
         (Node::start(NodeOptions { extra_config: "timezone = 'Asia/Tokyo'" }).unwrap(), german());
     let set_read_only = |value: &str| {
@@ -124,8 +127,8 @@ async fn they_follow_the_primary_among_several_hosts() {
     let hosts = format!("127.0.0.1:{},127.0.0.1:{}", first.port(), second.port());
     let url = format!("postgres://aftercommit@{hosts}/aftercommit?pool_timeout=2");
     let store = PgInbox::connect_with(&url, enabled()).await.unwrap();
-    assert_eq!(of_store(&store).await, GERMAN);
+    assert_eq!(store_settings(&store).await, GERMAN);
     second.stop(Shutdown::Immediate).unwrap();
     set_read_only("off");
-    assert_eq!(of_store(&store).await, "Asia/Tokyo; ISO, MDY");
+    assert_eq!(store_settings(&store).await, "Asia/Tokyo; ISO, MDY");
 }

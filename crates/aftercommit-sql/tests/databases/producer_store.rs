@@ -11,7 +11,7 @@ use sqlx::{AssertSqlSafe, Pool, Transaction};
 
 use crate::database::{HOUR, Store};
 
-pub(crate) trait Producing:
+pub(crate) trait ProducerStore:
     Store<Connection: sqlx::Connection<Database = Self::Sqlx>> + Sized
 {
     type Sqlx: sqlx::Database<Connection = Self::Connection>;
@@ -40,7 +40,7 @@ pub(crate) trait Producing:
 
 macro_rules! producing {
     ($inbox:ty, $outbox:ty, $sqlx:ty, $store:ident => $statements:expr) => {
-        impl Producing for $inbox {
+        impl ProducerStore for $inbox {
             type Sqlx = $sqlx;
             type Outbox = $outbox;
 
@@ -80,14 +80,21 @@ pub(crate) fn event(id: &str) -> Event {
     Event::new(Destination::new("orders"), message).unwrap()
 }
 
+/// Claims events without completing them, and returns their ids.
+pub(crate) async fn claim(outbox: &impl OutboxStore, limit: usize) -> Vec<String> {
+    let claimed =
+        outbox.claim(&Token::new("relay", 1), HOUR, &ClaimRequest::new(limit, &Orders::default())).await;
+    claimed.unwrap().into_iter().map(|event| event.id).collect()
+}
+
 /// Claims events and marks them as published.
-pub(crate) async fn publish(outbox: &impl OutboxStore, most: usize) -> Vec<Claimed> {
+pub(crate) async fn publish(outbox: &impl OutboxStore, limit: usize) -> Vec<Claimed> {
     let token = Token::new("relay", rand::random());
-    let claimed = outbox.claim(&token, HOUR, &ClaimRequest::new(most, &Orders::default())).await.unwrap();
+    let claimed = outbox.claim(&token, HOUR, &ClaimRequest::new(limit, &Orders::default())).await.unwrap();
     outbox.complete(&token, &Vec::from_iter(claimed.iter().map(|event| event.id.as_str()))).await.unwrap();
     claimed
 }
 
-pub(crate) async fn publish_ids(outbox: &impl OutboxStore, most: usize) -> Vec<String> {
-    publish(outbox, most).await.into_iter().map(|event| event.id).collect()
+pub(crate) async fn publish_ids(outbox: &impl OutboxStore, limit: usize) -> Vec<String> {
+    publish(outbox, limit).await.into_iter().map(|event| event.id).collect()
 }
