@@ -72,7 +72,7 @@ mod tests {
     use super::without_passwords;
 
     #[test]
-    fn passwords_are_hidden_and_nothing_else() {
+    fn only_passwords_are_masked() {
         let text = "unexpected argument 'amqp://guest:s:e@cret@h:5672/%2f' found; see https://docs.rs/x";
         let hidden = "unexpected argument 'amqp://guest:…@h:5672/%2f' found; see https://docs.rs/x";
         assert_eq!(without_passwords(text), hidden);

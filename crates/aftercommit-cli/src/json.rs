@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_is_found_as_it_is_written() {
+    fn field_is_returned_verbatim() {
         let text = r#" {"a": {"b/c": [1.10, 18446744073709551617], "~": "x\u00e9"}, "n": null, "0": 7} "#;
         let found = |pointer| get(text, pointer).unwrap();
         assert_eq!(
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn pointer_leads_into_a_string_of_json() {
+    fn pointer_descends_into_a_json_encoded_string() {
         let quoted = |text: &str| serde_json::to_string(text).unwrap();
         let inner = quoted(r#"{"price": 1.10, "note": null}"#);
         for (text, prefix) in
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_pointer_is_refused() {
+    fn malformed_pointer_is_refused() {
         assert!(["", "a", "$.a", "/a~", "/a~2"].iter().all(|text| Pointer::parse(text).is_err()));
     }
 }

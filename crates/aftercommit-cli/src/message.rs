@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_are_shown_as_json_has_them() {
+    fn headers_are_formatted_as_json() {
         let inner =
             [("k", HeaderValue::from("v"))].into_iter().fold(Headers::new(), |mut all, (name, value)| {
                 all.append(name, value);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_shown_up_to_a_bound_and_moves_no_cursor() {
+    fn body_preview_is_truncated_and_escapes_terminal_controls() {
         let small = preview(b"{\n\t\"a\": \"\x1b[2J\"}");
         assert_eq!(
             (escape_controls(&small.text).as_str(), small.is_truncated),
@@ -177,8 +177,8 @@ mod tests {
         );
         let large = preview("é".repeat(MAX_TEXT_BYTES).as_bytes());
         assert!(large.is_truncated && large.text.len() == MAX_TEXT_BYTES && large.form == "text");
-        let odd = preview(&[0xff; 1000]);
-        assert!(odd.is_truncated && odd.text.len() == 2 * MAX_HEX_BYTES && odd.form == "hex");
+        let binary = preview(&[0xff; 1000]);
+        assert!(binary.is_truncated && binary.text.len() == 2 * MAX_HEX_BYTES && binary.form == "hex");
         assert!(!preview(b"").is_truncated);
     }
 }

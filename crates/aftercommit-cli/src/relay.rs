@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_takes_the_command_as_it_is_meant() {
+    fn retry_advice_quotes_the_id_for_a_shell() {
         assert!(
             retry_advice("evt-17", &StoreArgs::default())
                 .starts_with("`aftercommit outbox retry --id evt-17` ")

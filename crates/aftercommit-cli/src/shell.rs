@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_for_the_same_schema() {
+    fn suggested_command_repeats_the_schema() {
         assert_eq!(outbox(&StoreArgs::default(), "list"), "`aftercommit outbox list`");
         assert_eq!(outbox(&StoreArgs::in_schema("shop"), "list"), "`aftercommit outbox list --schema shop`");
         let quoted = "`aftercommit outbox list --schema 'my shop' --status failed`";

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_is_one_word_for_a_shell() {
+    fn shell_quote_produces_one_argument() {
         let quoted = ["orders.demo", "", "a b", "it's"].map(shell_quote);
         assert_eq!(quoted, ["orders.demo", "''", "'a b'", r"'it'\''s'"]);
     }

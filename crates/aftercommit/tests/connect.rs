@@ -7,7 +7,7 @@ async fn refused(url: &str) -> Option<ConnectError> {
 }
 
 #[tokio::test]
-async fn an_unknown_scheme_names_the_known_ones_and_no_secret() {
+async fn unknown_scheme_error_lists_the_known_ones_and_hides_secrets() {
     let error = refused("amqq://user:hunter2@host").await.unwrap().to_string();
     assert!(error.contains("\"amqq\"") && error.contains("amqps"), "{error}");
     assert!(!error.contains("hunter2"), "{error}");
@@ -15,7 +15,7 @@ async fn an_unknown_scheme_names_the_known_ones_and_no_secret() {
 }
 
 #[tokio::test]
-async fn a_product_that_is_not_compiled_names_its_feature() {
+async fn broker_that_is_not_compiled_names_its_feature() {
     for product in PRODUCTS.iter().filter(|product| !product.compiled) {
         let error = refused(&format!("{}://127.0.0.1:1", product.schemes[0])).await.unwrap();
         assert!(error.to_string().contains(product.feature), "{error}");
@@ -24,14 +24,14 @@ async fn a_product_that_is_not_compiled_names_its_feature() {
 
 #[cfg(feature = "memory")]
 #[tokio::test]
-async fn memory_is_reached_by_url() {
+async fn memory_url_connects() {
     let broker = connect("memory:").await.map_err(|error| error.to_string());
     assert_eq!(broker.map(|broker| broker.product()), Ok("memory"));
 }
 
 #[cfg(feature = "sqlqueue")]
 #[tokio::test]
-async fn a_queue_file_is_reached_by_url() {
+async fn sqlqueue_url_connects_and_validates_its_settings() {
     let folder = tempfile::tempdir().unwrap();
     let url = format!("sqlqueue:{}?visibility=5", folder.path().join("queue.db").display());
     let broker = connect(&url).await.map_err(|error| error.to_string());
@@ -42,7 +42,7 @@ async fn a_queue_file_is_reached_by_url() {
 
 #[cfg(feature = "rabbitmq")]
 #[tokio::test]
-async fn a_password_that_is_not_encoded_is_explained_and_not_shown() {
+async fn unencoded_password_is_explained_and_not_shown() {
     for password in ["hunt/er2", "1/hunter2", "1?hunter2", "1#hunter2", "hun/te@r2"] {
         let text = refused(&format!("amqp://user:{password}@host/v")).await.unwrap().to_string();
         assert!(text.contains("%2F") && !text.contains("hun") && !text.contains("er2"), "{text}");
@@ -53,7 +53,7 @@ async fn a_password_that_is_not_encoded_is_explained_and_not_shown() {
 /// Commas separate hosts, and can also occur in a password.
 #[cfg(feature = "kafka")]
 #[tokio::test]
-async fn a_password_before_several_hosts_that_is_not_encoded_is_explained_and_not_shown() {
+async fn unencoded_password_before_a_host_list_is_explained_and_not_shown() {
     for password in
         ["hunt/er2", "1/hunter2", "1?hunter2", "1#hunter2", "hun/te@r2", "hun,1/ter2", "hun:t,er2"]
     {
@@ -71,14 +71,14 @@ async fn a_password_before_several_hosts_that_is_not_encoded_is_explained_and_no
 
 #[cfg(feature = "kafka")]
 #[tokio::test]
-async fn a_kafka_that_is_not_there_is_named() {
+async fn unavailable_kafka_is_named_without_its_password() {
     let text = refused("kafka://user:hunter2@127.0.0.1:1,127.0.0.1:2").await.unwrap().to_string();
     assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
 }
 
 #[cfg(feature = "pulsar")]
 #[tokio::test]
-async fn a_pulsar_that_is_not_there_is_named_and_its_token_is_not() {
+async fn unavailable_pulsar_is_named_without_its_token() {
     let url = "pulsar://127.0.0.1:1,127.0.0.1:2?admin=http://127.0.0.1:3&token=hunter2";
     let text = refused(url).await.unwrap().to_string();
     assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
@@ -100,14 +100,14 @@ async fn a_pulsar_that_is_not_there_is_named_and_its_token_is_not() {
 
 #[cfg(feature = "rocketmq")]
 #[tokio::test]
-async fn an_unavailable_rocketmq_is_named_and_its_secret_key_is_not() {
+async fn unavailable_rocketmq_is_named_without_its_secret_key() {
     let text = refused("rocketmq://user:hunter2@127.0.0.1:1,127.0.0.1:2").await.unwrap().to_string();
     assert!(text.contains("127.0.0.1:1,127.0.0.1:2") && !text.contains("hunter2"), "{text}");
     assert_eq!(aftercommit::product_of("rocketmqs://one,two:7?fifo=true").unwrap().name, "rocketmq");
 }
 
 #[tokio::test]
-async fn an_unknown_key_is_an_error() {
+async fn unknown_query_key_is_an_error() {
     let urls: &[&str] = &[
         #[cfg(feature = "rabbitmq")]
         "amqp://user:hunter2@host?visibilty=hunter2",

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 
 const SCHEMES: [&str; 7] = ["amqp", "amqps", "kafka", "pulsar", "rocketmq", "postgres", "sqlqueue"];
 
-/// What every parser says about a URL that it rejects.
+/// The errors of all parsers for a URL.
 fn errors(url: &str) -> String {
     let errors = [
         rabbitmq::Config::new(url).err(),

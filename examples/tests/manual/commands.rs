@@ -1,21 +1,21 @@
-//! Every `cargo …` that a reader is told to type.
+//! Checks every `cargo …` command in the manual.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use crate::pages::{Page, root};
 
-/// How many commands there are, and what is wrong with them.
+/// The number of commands, and their errors.
 pub(crate) fn check(pages: &[Page]) -> (usize, Vec<String>) {
     let packages = packages();
     let all: Vec<_> =
         pages.iter().flat_map(|page| commands(page).into_iter().map(move |c| (page, c))).collect();
-    let wrong = all.iter().filter_map(|(page, command)| {
+    let errors = all.iter().filter_map(|(page, command)| {
         let words: Vec<_> = command.split_whitespace().collect();
-        let what = validate(&words, &packages).err()?;
-        Some(format!("{}: {command}: {what}", page.path))
+        let error = validate(&words, &packages).err()?;
+        Some(format!("{}: {command}: {error}", page.path))
     });
-    (all.len(), wrong.collect())
+    (all.len(), errors.collect())
 }
 
 fn commands(page: &Page) -> Vec<&str> {
@@ -42,14 +42,15 @@ fn manifest(folder: &str) -> Option<String> {
 }
 
 fn validate(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), String> {
-    let ours: Vec<_> = words.iter().copied().take_while(|word| *word != "--").collect();
-    let option =
-        |name: &str| ours.iter().position(|word| *word == name).and_then(|at| ours.get(at + 1)).copied();
+    let cargo_words: Vec<_> = words.iter().copied().take_while(|word| *word != "--").collect();
+    let option = |name: &str| {
+        cargo_words.iter().position(|word| *word == name).and_then(|at| cargo_words.get(at + 1)).copied()
+    };
     let folder = match option("-p") {
         None => None,
         Some(name) => Some(packages.get(name).ok_or_else(|| format!("no package {name}"))?.as_str()),
     };
-    match ours.get(1..).unwrap_or_default() {
+    match cargo_words.get(1..).unwrap_or_default() {
         ["xtask", "services", action, ..] if !["up", "down", "status"].contains(action) => {
             Err(format!("no action {action}"))
         }
@@ -70,23 +71,20 @@ fn validate(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), S
         ["run"] | ["new" | "test" | "install" | "update", ..] => Ok(()),
         ["run", ..] => {
             let (Some("examples"), Some(example)) = (folder, option("--example")) else {
-                return Err(
-                    "only examples of aftercommit-examples and the program aftercommit-cli are known here"
-                        .into(),
-                );
+                return Err("`cargo run` is checked only for aftercommit-examples and aftercommit-cli".into());
             };
             target(folder, "examples", Some(example))?;
             features(example, option("--features").unwrap_or_default())
         }
-        _ => Err("not a command that is known here".into()),
+        _ => Err("unknown command".into()),
     }
 }
 
 fn target(folder: Option<&str>, kind: &str, name: Option<&str>) -> Result<(), String> {
     let (Some(folder), Some(name)) = (folder, name) else { return Ok(()) };
     let at = root().join(folder).join(kind);
-    let there = at.join(format!("{name}.rs")).exists() || at.join(name).join("main.rs").exists();
-    if there { Ok(()) } else { Err(format!("nothing called {name} in {folder}/{kind}")) }
+    let exists = at.join(format!("{name}.rs")).exists() || at.join(name).join("main.rs").exists();
+    if exists { Ok(()) } else { Err(format!("no target {name} in {folder}/{kind}")) }
 }
 
 fn features_exist(folder: &str, given: &str) -> Result<(), String> {
@@ -105,8 +103,8 @@ fn features(example: &str, given: &str) -> Result<(), String> {
     let manifest = manifest("examples").unwrap_or_default();
     let entry = manifest.split(&format!("name = \"{example}\"\n")).nth(1);
     let required = entry.and_then(|rest| rest.lines().next()?.strip_prefix("required-features = "));
-    let lacking = required.into_iter().flat_map(|list| list.split('"').skip(1).step_by(2));
-    match lacking.into_iter().find(|feature| !given.split(',').any(|given| given == *feature)) {
+    let required_features = required.into_iter().flat_map(|list| list.split('"').skip(1).step_by(2));
+    match required_features.into_iter().find(|feature| !given.split(',').any(|given| given == *feature)) {
         Some(feature) => Err(format!("{example} needs the feature {feature}")),
         None => Ok(()),
     }

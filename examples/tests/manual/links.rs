@@ -2,10 +2,10 @@ use std::fs;
 
 use crate::pages::{Page, root};
 
-/// How many relative links there are, and those that lead nowhere.
+/// The number of relative links, and the broken ones.
 pub(crate) fn check(pages: &[Page]) -> (usize, Vec<String>) {
     let links: Vec<_> = pages.iter().flat_map(|page| targets(page).map(move |link| (page, link))).collect();
-    let broken = links.iter().filter(|(page, link)| !leads_somewhere(page, link));
+    let broken = links.iter().filter(|(page, link)| !resolves(page, link));
     (links.len(), broken.map(|(page, link)| format!("{}: {link}", page.path)).collect())
 }
 
@@ -14,17 +14,17 @@ fn targets(page: &Page) -> impl Iterator<Item = &str> {
     inside.filter(|target| !target.contains("://"))
 }
 
-fn leads_somewhere(page: &Page, link: &str) -> bool {
+fn resolves(page: &Page, link: &str) -> bool {
     let (path, heading) = link.split_once('#').map_or((link, None), |(path, heading)| (path, Some(heading)));
-    let here = root().join(&page.path);
-    let target = if path.is_empty() { here } else { here.parent().unwrap().join(path) };
+    let own_path = root().join(&page.path);
+    let target = if path.is_empty() { own_path } else { own_path.parent().unwrap().join(path) };
     match heading {
         None => target.exists(),
         Some(heading) => fs::read_to_string(target).is_ok_and(|text| has_heading(&text, heading)),
     }
 }
 
-/// As GitHub makes anchors: lower case, punctuation dropped, spaces as hyphens.
+/// Builds anchors as GitHub does: lower case, punctuation dropped, spaces as hyphens.
 fn has_heading(text: &str, anchor: &str) -> bool {
     let headings = text.lines().filter(|line| line.starts_with('#'));
     let mut anchors = headings.map(|line| {

@@ -11,7 +11,7 @@ use pages::{Page, pages, root};
 const CONSUMER: &str = "examples/examples/consumer.rs";
 
 #[test]
-fn the_readme_quotes_the_consumer_byte_for_byte_in_25_lines() {
+fn readme_quotes_the_consumer_byte_for_byte_in_25_lines() {
     let code = std::fs::read_to_string(root().join(CONSUMER)).unwrap();
     let readme = Page::read("README.md");
     let blocks = readme.blocks("rust");
@@ -20,13 +20,13 @@ fn the_readme_quotes_the_consumer_byte_for_byte_in_25_lines() {
 }
 
 #[test]
-fn the_blocks_of_getting_started_are_the_tested_program() {
+fn getting_started_page_quotes_the_tested_program() {
     let code = std::fs::read_to_string(root().join("examples/getting-started/main.rs")).unwrap();
     assert_eq!(Page::read("docs/getting-started.md").blocks("rust").join("\n"), code);
 }
 
 #[test]
-fn the_webhook_page_quotes_the_tested_program() {
+fn webhook_page_quotes_the_tested_program() {
     let code = std::fs::read_to_string(root().join("examples/examples/webhook.rs")).unwrap();
     assert_eq!(Page::read("docs/webhooks.md").blocks("rust"), [code.as_str()]);
 }
@@ -34,33 +34,33 @@ fn the_webhook_page_quotes_the_tested_program() {
 #[test]
 fn relative_links_resolve() {
     let (found, broken) = links::check(&pages());
-    assert!(found > 30, "only {found} links: are they still written like this?");
+    assert!(found > 30, "found only {found} links; has the notation changed?");
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
 #[test]
 fn commands_exist() {
-    let (found, wrong) = commands::check(&pages());
-    assert!(found > 10, "only {found} commands: are they still written like this?");
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let (found, errors) = commands::check(&pages());
+    assert!(found > 10, "found only {found} commands; has the notation changed?");
+    assert!(errors.is_empty(), "{errors:#?}");
 }
 
 #[test]
-fn trials_exist() {
-    let (found, missing) = names::trials(&pages());
-    assert!(found > 25, "only {found} trials: are they still written like this?");
+fn cited_conformance_tests_exist() {
+    let (found, missing) = names::conformance_tests(&pages());
+    assert!(found > 25, "found only {found} tests; has the notation changed?");
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
 #[test]
-fn every_metric_is_explained_and_no_other() {
+fn documented_metrics_match_the_code() {
     let (code, manual) = names::metrics(&Page::read("docs/monitoring.md"));
     assert!(code.len() > 10, "{code:?}");
     assert_eq!(code, manual);
 }
 
 #[test]
-fn every_record_of_a_decision_is_listed() {
+fn every_decision_record_is_listed() {
     let list = Page::read("docs/adr/README.md");
     let records = pages().into_iter().filter(|page| page.path.starts_with("docs/adr/0"));
     for record in records {
@@ -71,7 +71,7 @@ fn every_record_of_a_decision_is_listed() {
 
 /// Without features, the examples need only a C compiler.
 #[test]
-fn the_examples_build_no_server_client_by_default() {
+fn examples_build_no_server_client_by_default() {
     let mut cargo = std::process::Command::new(env!("CARGO"));
     cargo.args([
         "tree",

@@ -1,4 +1,4 @@
-//! Names of things in the code.
+//! Checks the test and metric names that the manual cites.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,8 +9,8 @@ use crate::pages::{Page, root};
 const SUITES: &str = "crates/aftercommit-conformance/src";
 const METRICS: &str = "crates/aftercommit-inbox/src/metrics.rs";
 
-/// How many trials of the suites are named, and those that do not exist.
-pub(crate) fn trials(pages: &[Page]) -> (usize, Vec<String>) {
+/// The number of cited conformance tests, and those that do not exist.
+pub(crate) fn conformance_tests(pages: &[Page]) -> (usize, Vec<String>) {
     let lists: Vec<(String, String)> = sources(&root().join(SUITES))
         .iter()
         .filter_map(|path| {
@@ -21,16 +21,16 @@ pub(crate) fn trials(pages: &[Page]) -> (usize, Vec<String>) {
         .collect();
     let named = |page: &Page| {
         let spans = page.spans().into_iter().filter_map(|span| span.split_once("::"));
-        let ours = spans.filter(|(topic, trial)| lists.iter().any(|(t, _)| t == topic) && !trial.is_empty());
-        ours.map(|(topic, trial)| (topic.to_owned(), trial.to_owned())).collect::<Vec<_>>()
+        let cited = spans.filter(|(topic, test)| lists.iter().any(|(t, _)| t == topic) && !test.is_empty());
+        cited.map(|(topic, test)| (topic.to_owned(), test.to_owned())).collect::<Vec<_>>()
     };
     let all: Vec<_> = pages.iter().flat_map(named).collect();
-    let exists = |topic: &str, trial: &str| {
+    let exists = |topic: &str, test: &str| {
         let words = lists.iter().filter(|(t, _)| t == topic);
-        words.flat_map(|(_, list)| list.split(|c: char| !c.is_alphanumeric() && c != '_')).any(|w| w == trial)
+        words.flat_map(|(_, list)| list.split(|c: char| !c.is_alphanumeric() && c != '_')).any(|w| w == test)
     };
-    let missing = all.iter().filter(|(topic, trial)| !exists(topic, trial));
-    (all.len(), missing.map(|(topic, trial)| format!("{topic}::{trial}")).collect())
+    let missing = all.iter().filter(|(topic, test)| !exists(topic, test));
+    (all.len(), missing.map(|(topic, test)| format!("{topic}::{test}")).collect())
 }
 
 /// The metrics in the code, and those that begin a row of a table.

@@ -34,8 +34,8 @@ impl Page {
     /// The contents of the fenced blocks in this language.
     pub(crate) fn blocks(&self, language: &str) -> Vec<&str> {
         let fence = format!("\n```{language}\n");
-        let begun = self.text.split(fence.as_str()).skip(1);
-        begun.map(|rest| &rest[..=rest.find("\n```").expect("a block that is not closed")]).collect()
+        let opened = self.text.split(fence.as_str()).skip(1);
+        opened.map(|rest| &rest[..=rest.find("\n```").expect("a block that is not closed")]).collect()
     }
 
     /// The inline code spans outside fenced blocks.

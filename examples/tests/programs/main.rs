@@ -1,14 +1,6 @@
 //! Runs the examples as a reader does: as processes, on each broker.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
-#[cfg(all(
-    feature = "kafka",
-    feature = "pulsar",
-    feature = "rabbitmq",
-    feature = "rocketmq",
-    feature = "postgres"
-))]
-mod outside;
 mod process;
 mod scenarios;
 #[cfg(all(
@@ -19,6 +11,14 @@ mod scenarios;
     feature = "postgres"
 ))]
 mod servers;
+#[cfg(all(
+    feature = "kafka",
+    feature = "pulsar",
+    feature = "rabbitmq",
+    feature = "rocketmq",
+    feature = "postgres"
+))]
+mod standalone;
 
 use process::Project;
 
@@ -28,7 +28,7 @@ fn inventory_and_batch_reserve_each_order_once() {
 }
 
 #[test]
-fn the_router_dead_letters_what_it_cannot_handle() {
+fn router_dead_letters_messages_that_it_cannot_handle() {
     scenarios::router(&Project::on_queue_file());
 }
 
@@ -60,7 +60,7 @@ fn publishing_before_the_consumer_has_started_fails_with_advice() {
 }
 
 #[test]
-fn an_unknown_scheme_is_named() {
+fn unknown_scheme_is_named() {
     let error = Project::new("amqq://localhost").run("inventory", &[]).unwrap_err();
     assert!(error.contains("unsupported broker URL scheme \"amqq\""), "{error}");
 }
@@ -73,6 +73,6 @@ fn an_unknown_scheme_is_named() {
     feature = "postgres"
 )))]
 #[test]
-fn servers() {
+fn server_features_are_enabled() {
     panic!("this build lacks the server features: run `cargo xtask test -p aftercommit-examples`");
 }

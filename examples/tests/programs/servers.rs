@@ -23,7 +23,7 @@ fn every_example(project: &Project, all_acknowledged: impl FnOnce() -> bool) {
 }
 
 #[test]
-fn every_example_on_kafka() {
+fn every_example_works_on_kafka() {
     let node = kafka::Node::start(kafka::NodeOptions::default()).unwrap();
     let url = format!("kafka://{}?partitions=4&session_timeout=20000&{TIMEOUTS}", node.bootstrap());
     every_example(&Project::new(url), || {
@@ -33,7 +33,7 @@ fn every_example_on_kafka() {
 }
 
 #[test]
-fn every_example_on_pulsar() {
+fn every_example_works_on_pulsar() {
     let node = pulsar::Node::start(pulsar::NodeOptions::default()).unwrap();
     let url = format!("{}&partitions=4&connect_timeout=60000&{TIMEOUTS}", node.url());
     every_example(&Project::new(url), || {
@@ -43,7 +43,7 @@ fn every_example_on_pulsar() {
 }
 
 #[test]
-fn every_example_on_rocketmq() {
+fn every_example_works_on_rocketmq() {
     let node = rocketmq::Node::start(rocketmq::NodeOptions::default()).unwrap();
     every_example(
         &Project::new(format!("{}&request_timeout=60000&publish_deadline=60000", node.url())),
@@ -55,13 +55,13 @@ fn every_example_on_rocketmq() {
 }
 
 #[test]
-fn every_example_on_rabbitmq() {
+fn every_example_works_on_rabbitmq() {
     let host = VirtualHost::new();
     every_example(&Project::new(host.url()), || host.is_empty("inventory.orders"));
 }
 
 #[test]
-fn getting_started_on_rabbitmq() {
+fn getting_started_works_on_rabbitmq() {
     let host = VirtualHost::new();
     scenarios::getting_started(&Project::new(host.url()));
 }
@@ -80,7 +80,7 @@ fn readme_consumer(publish: impl FnOnce(&Project)) {
 }
 
 #[test]
-fn the_readme_consumer_writes_a_parcel_for_each_order() {
+fn readme_consumer_writes_a_parcel_for_each_order() {
     readme_consumer(|project| project.publish_with_duplicates(200));
 }
 
@@ -97,7 +97,7 @@ channel.connection.close()
 "#;
 
 #[test]
-fn the_readme_consumer_applies_each_order_from_pika_once() {
+fn readme_consumer_applies_each_order_from_pika_once() {
     readme_consumer(|project| {
         let mut python = Command::new(xtask::python::with_pika().unwrap());
         assert!(python.args(["-c", PIKA, &project.broker]).status().unwrap().success());

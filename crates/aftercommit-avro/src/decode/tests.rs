@@ -89,7 +89,7 @@ fn decimals_keep_every_digit_and_their_scale() {
 }
 
 #[test]
-fn a_reused_fixed_decimal_stays_a_decimal() {
+fn reused_fixed_decimal_stays_a_decimal() {
     let schema = r#"{"type":"record","name":"R","namespace":"n","fields":[
         {"name":"a","type":{"type":"fixed","name":"Money","size":2,"logicalType":"decimal","precision":4,"scale":2}},
         {"name":"b","type":"Money"}]}"#;
@@ -103,7 +103,7 @@ fn debezium_event() -> Vec<u8> {
 }
 
 #[test]
-fn a_debezium_envelope_is_decoded() {
+fn debezium_envelope_is_decoded() {
     let json = concat!(
         r#"{"before":null,"after":{"id":7,"size":null,"price":12.30,"weight":null,"#,
         r#""volume":{"scale":1,"value":"Dw=="},"released":19816,"updated":-1},"#,
@@ -113,7 +113,7 @@ fn a_debezium_envelope_is_decoded() {
 }
 
 #[test]
-fn a_default_of_the_wrong_type_is_ignored() {
+fn default_of_the_wrong_type_is_ignored() {
     let schema = r#"{"type":"record","name":"R","fields":[{"name":"default","type":"int","default":null}]}"#;
     assert_eq!(decode(schema, &[2]).unwrap(), r#"{"default":1}"#);
 }
@@ -162,14 +162,14 @@ fn nesting_is_limited_to_what_serde_json_parses() {
 }
 
 #[test]
-fn a_deeply_nested_schema_does_not_overflow_the_stack() {
+fn deeply_nested_schema_does_not_overflow_the_stack() {
     let arrays = |n: usize| format!(r#"{}"int"{}"#, r#"{"type":"array","items":"#.repeat(n), "}".repeat(n));
     assert_eq!(decode(&arrays(127), &[0]).unwrap(), "[]");
     assert!(Schema::parse(&[arrays(100_000)]).is_err());
 }
 
 #[test]
-fn a_small_value_cannot_produce_large_json() {
+fn small_value_cannot_produce_large_json() {
     // Each level has two fields of the previous one, so no input at all describes 2^30 records.
     let doubling = (1..=30).fold(r#"{"type":"record","name":"R0","fields":[]}"#.to_owned(), |inner, n| {
         let fields = format!(r#"[{{"name":"a","type":{inner}}},{{"name":"b","type":"R{}"}}]"#, n - 1);
@@ -187,7 +187,7 @@ fn a_small_value_cannot_produce_large_json() {
 }
 
 #[test]
-fn the_size_limit_grows_with_the_value_up_to_64_mib() {
+fn size_limit_grows_with_the_value_up_to_64_mib() {
     assert_eq!(decode(r#""string""#, &bytes(&vec![b'a'; 2 << 20])).unwrap().len(), (2 << 20) + 2);
     let mut output = Output::for_input(usize::MAX);
     output.raw(&"a".repeat(64 << 20)).unwrap();
@@ -196,7 +196,7 @@ fn the_size_limit_grows_with_the_value_up_to_64_mib() {
 
 proptest! {
     #[test]
-    fn a_corrupted_value_gives_valid_json_or_an_error(changes: Vec<(prop::sample::Index, u8)>) {
+    fn corrupted_value_gives_valid_json_or_an_error(changes: Vec<(prop::sample::Index, u8)>) {
         let mut event = debezium_event();
         for (index, byte) in changes.iter().take(2) {
             *index.get_mut(&mut event) = *byte;

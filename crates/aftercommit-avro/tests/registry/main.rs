@@ -32,7 +32,7 @@ async fn decode(registry: &Registry, value: &[u8]) -> Result<String, DecodeError
 }
 
 #[tokio::test]
-async fn a_schema_is_requested_once_for_all_clones() {
+async fn schema_is_requested_once_for_all_clones() {
     let (mock, registry) = start().await;
     mock.schema(1, &int());
     registry.fetch(&[&framed(1, &[2]), &framed(1, &[4])]).await.unwrap();
@@ -53,7 +53,7 @@ async fn unframed_values_are_ignored() {
 }
 
 #[tokio::test]
-async fn an_unknown_or_invalid_schema_is_requested_again() {
+async fn unknown_or_invalid_schema_is_requested_again() {
     let (mock, registry) = start().await;
     let value = framed(1, &[2]);
     assert!(matches!(decode(&registry, &value).await, Err(DecodeError::UnknownSchema { id: 1, .. })));
@@ -73,7 +73,7 @@ async fn an_unknown_or_invalid_schema_is_requested_again() {
 }
 
 #[tokio::test]
-async fn an_id_that_no_registry_assigns_is_not_requested() {
+async fn out_of_range_schema_id_is_not_requested() {
     let (mock, registry) = start().await;
     assert!(matches!(decode(&registry, &framed(1 << 31, &[])).await, Err(DecodeError::UnknownSchema { .. })));
     assert!(mock.requests().is_empty());
@@ -118,7 +118,7 @@ async fn json_loses_its_framing_and_protobuf_is_rejected() {
 }
 
 #[tokio::test]
-async fn an_outage_or_a_wrong_url_fails_the_fetch_until_it_is_fixed() {
+async fn outage_or_wrong_url_fails_the_fetch_until_it_is_fixed() {
     let (mock, registry) = start().await;
     let value = framed(1, &[2]);
     for (status, body, expected) in [
@@ -142,7 +142,7 @@ async fn an_outage_or_a_wrong_url_fails_the_fetch_until_it_is_fixed() {
 }
 
 #[tokio::test]
-async fn a_refused_connection_fails_the_fetch() {
+async fn refused_connection_fails_the_fetch() {
     // Bound, so that no other test gets the port, but not listening.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -152,7 +152,7 @@ async fn a_refused_connection_fails_the_fetch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unresponsive_registry_times_out() {
+async fn unresponsive_registry_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let registry = Registry::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
     let start = tokio::time::Instant::now();
@@ -176,7 +176,7 @@ async fn credentials_and_the_path_are_sent_and_never_shown() {
 }
 
 #[test]
-fn an_invalid_url_is_rejected_without_showing_it() {
+fn invalid_url_is_rejected_without_showing_it() {
     for url in [
         "user:hunter2@registry.invalid",
         "ftp://user:hunter2@registry.invalid",
@@ -193,7 +193,7 @@ fn an_invalid_url_is_rejected_without_showing_it() {
 }
 
 #[tokio::test]
-async fn the_converter_changes_framed_bodies_and_on_request_keys() {
+async fn converter_decodes_framed_bodies_and_optionally_keys() {
     let (mock, registry) = start().await;
     mock.schema(1, &int());
     mock.schema(2, &int());

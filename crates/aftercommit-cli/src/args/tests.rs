@@ -3,7 +3,7 @@ use clap::CommandFactory;
 use super::*;
 
 #[test]
-fn the_command_line_contradicts_itself_nowhere() {
+fn command_line_definition_is_consistent() {
     Args::command().debug_assert();
 }
 
@@ -18,13 +18,13 @@ fn words(line: &str) -> Vec<String> {
 
 /// Every visible command has examples, and they parse.
 #[test]
-fn the_examples_of_the_help_are_understood() {
+fn help_examples_parse() {
     let mut seen = 0;
     let root = Args::command();
-    let of_operators = ["dlq", "outbox", "inbox"]
+    let subcommands = ["dlq", "outbox", "inbox"]
         .into_iter()
         .flat_map(|name| root.find_subcommand(name).unwrap().get_subcommands());
-    for command in root.get_subcommands().filter(|command| !command.is_hide_set()).chain(of_operators) {
+    for command in root.get_subcommands().filter(|command| !command.is_hide_set()).chain(subcommands) {
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         let examples: Vec<_> = help.lines().filter_map(|line| line.strip_prefix("  ")).collect();
         assert!(!examples.is_empty(), "{} has no example", command.get_name());
@@ -38,7 +38,7 @@ fn the_examples_of_the_help_are_understood() {
 }
 
 #[test]
-fn urls_do_not_show() {
+fn debug_output_hides_url_passwords() {
     let words =
         ["aftercommit", "demo", "--broker", "amqp://u:secret@h", "--database", "postgres://u:secret@h"];
     let shown = format!("{:?}", Args::try_parse_from(words).unwrap());
@@ -46,7 +46,7 @@ fn urls_do_not_show() {
 }
 
 #[test]
-fn the_help_of_relay_states_the_order_without_a_sequence() {
+fn relay_help_states_the_order_without_a_sequence() {
     let help = Args::try_parse_from(["aftercommit", "relay", "--help"]).unwrap_err().to_string();
     assert!(help.contains("without a `sequence` are published in insertion order"), "{help}");
 }
@@ -63,7 +63,7 @@ fn no_help_text_refers_to_the_repository() {
 
 /// Every command line in a `console` block of the README or docs/ parses.
 #[test]
-fn the_commands_of_the_book_are_understood() {
+fn documented_commands_parse() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let folders = ["docs", "docs/internals"].map(|folder| std::fs::read_dir(root.join(folder)).unwrap());
     let files =
@@ -73,11 +73,11 @@ fn the_commands_of_the_book_are_understood() {
         pages.map(|path| std::fs::read_to_string(path).unwrap().replace("\\\n", " ")).collect();
     let blocks =
         pages.iter().flat_map(|page| page.split("```").filter(|block| block.starts_with("console\n")));
-    let ours = |line: &&str| {
+    let is_own = |line: &&str| {
         ["cargo run -p aftercommit-cli ", "aftercommit "].iter().any(|start| line.starts_with(start))
     };
-    let commands: Vec<_> = blocks.flat_map(str::lines).filter(ours).collect();
-    assert!(commands.len() >= 9, "only {commands:?}: are they still written like this?");
+    let commands: Vec<_> = blocks.flat_map(str::lines).filter(is_own).collect();
+    assert!(commands.len() >= 9, "found only {commands:?}; has the notation changed?");
     for command in commands {
         let arguments = command
             .split_once(" -- ")

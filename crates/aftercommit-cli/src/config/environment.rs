@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unset_variable_is_named_without_the_url() {
+    fn unset_variable_is_named_without_the_url() {
         for name in ["EMPTY", "UNSET"] {
             let error = expanded(&format!("amqp://u:hunter2@${{{name}}}")).unwrap_err();
             assert!(error.contains(name) && !error.contains("hunter2"), "{error}");

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_its_line() {
+    fn error_names_its_line() {
         for (sql, expected) in [
             ("SELECT 1;\n/* x */ commit", "f:2: sql: statements run in the inbox transaction"),
             ("SELECT\n\n:b", "f:3: sql: :b is not declared"),

@@ -78,7 +78,7 @@ fn sources_have_their_own_bindings_and_take_environment_variables() {
 }
 
 #[test]
-fn a_byte_order_mark_and_crlf_change_nothing() {
+fn byte_order_mark_and_crlf_change_nothing() {
     let windows = format!("\u{feff}{}\r\n\r\n", FILE.replace('\n', "\r\n"));
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [windows.as_bytes(), &utf16] {
@@ -87,7 +87,7 @@ fn a_byte_order_mark_and_crlf_change_nothing() {
 }
 
 #[test]
-fn an_error_names_file_line_and_key() {
+fn error_names_file_line_and_key() {
     for (old, new, expected) in [
         ("source =", "sorce =", "stock.toml:2: sorce: unknown key; expected one of consumer, broker, source"),
         ("source = \"orders\"", "", "stock.toml:1: missing key `source`"),

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn column_is_omitted_only_where_that_is_evident() {
+    fn column_counts_as_omitted_only_when_unambiguous() {
         for (sql, expected) in [
             ("INSERT INTO orders (id, qty) VALUES ($1, $2)", true),
             ("with n as (insert into shop.\"orders\" as o (id /* , region */) select 1) select 1", true),

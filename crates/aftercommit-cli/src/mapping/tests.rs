@@ -48,7 +48,7 @@ fn numbers_keep_every_digit() {
 }
 
 #[test]
-fn a_value_that_does_not_fit_is_named() {
+fn value_of_the_wrong_type_is_named() {
     for (json, name, kind) in [
         ("1.5", "integer", Kind::Integer),
         ("9223372036854775808", "integer", Kind::Integer),
@@ -201,7 +201,7 @@ fn tombstone_has_no_type_unless_the_file_names_one() {
 }
 
 #[test]
-fn former_id_has_the_own_type_unless_that_names_a_table() {
+fn former_id_uses_the_native_type_unless_that_has_a_route() {
     let former = mapping("type = '/op'\nid = ['type', '/n']\n[on.created]\nsql = []", "text = 'id'")
         .former_ids()
         .unwrap();
@@ -213,7 +213,7 @@ fn former_id_has_the_own_type_unless_that_names_a_table() {
 
 proptest! {
     #[test]
-    fn ids_keep_the_form_of_the_library(text in "[a:\\\\ é]{0,4}", number: i64, key: Vec<u8>, header: Vec<u8>) {
+    fn ids_match_the_library_format(text in "[a:\\\\ é]{0,4}", number: i64, key: Vec<u8>, header: Vec<u8>) {
         let mut message = Message::new(serde_json::json!({ "s": text, "n": number }).to_string()).with_key(key).with_type("t:");
         message.headers.append("h", HeaderValue::Bytes(header.into()));
         let json = |pointer: &str| Field::Json(pointer.to_owned());
@@ -222,8 +222,8 @@ proptest! {
             ("'key'", vec![Field::Key]),
             ("['type', '/s', '/n', 'header:h']", vec![Field::EventType, json("/s"), json("/n"), Field::Header("h".to_owned())]),
         ] {
-            let ours = mapping(&format!("id = {id}"), "text = 'type'").read(&message).id.ok().map(Resolved::Own);
-            prop_assert_eq!(ours, IdPolicy::new(IdSource::Fields(fields)).resolve(&message).ok());
+            let mapped = mapping(&format!("id = {id}"), "text = 'type'").read(&message).id.ok().map(Resolved::Own);
+            prop_assert_eq!(mapped, IdPolicy::new(IdSource::Fields(fields)).resolve(&message).ok());
         }
     }
 }

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_line_ends_and_blank_lines_change_no_message() {
+    fn byte_order_marks_line_endings_and_blank_lines_are_ignored() {
         let windows = "\u{feff}{\"a\":\"é\"}\r\n \t\r\n\r\n\u{feff}[2]";
         let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in ["{\"a\":\"é\"}\n\n\n[2]\n\n".into(), windows.into(), utf16] {

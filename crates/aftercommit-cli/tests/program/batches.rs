@@ -62,7 +62,7 @@ fn summary(log: &str) -> &str {
 }
 
 #[test]
-fn a_batch_shares_its_round_trips_and_keeps_values_out_of_the_sql() {
+fn batch_shares_round_trips_and_keeps_values_out_of_the_sql() {
     let database = Database::new();
     let (job, _) = consume(database.url(), CONFIG, &Vec::from_iter((0..300).map(message)));
     let queries: usize = job.rows("SELECT count(DISTINCT sent)::text FROM log")[0].parse().unwrap();
@@ -73,7 +73,7 @@ fn a_batch_shares_its_round_trips_and_keeps_values_out_of_the_sql() {
 }
 
 #[test]
-fn order_row_counts_and_failures_are_those_of_single_messages() {
+fn batch_has_the_same_results_and_failures_as_single_messages() {
     let mut messages = Vec::from_iter((0..60).map(message));
     for (n, field, value) in [
         (1, "amount", json!(-5000)),
@@ -96,7 +96,7 @@ fn order_row_counts_and_failures_are_those_of_single_messages() {
 }
 
 #[test]
-fn a_batch_shares_its_round_trips_behind_a_transaction_pooler() {
+fn batch_shares_round_trips_behind_a_transaction_pooler() {
     let mut messages = Vec::from_iter((0..300).map(message));
     messages[121]["amount"] = json!(-5000);
     let (node, database) = (Node::start(NodeOptions::default()).unwrap(), Database::new());

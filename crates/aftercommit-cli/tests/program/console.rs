@@ -95,7 +95,7 @@ impl Console {
         )
     }
 
-    /// Returns the page once it has the text and waits for nothing.
+    /// Returns the page once it has the text and no pending results.
     fn shows(&self, page: &str, text: &str) -> String {
         let last = std::cell::RefCell::new(String::new());
         let has_text = || {
@@ -106,7 +106,7 @@ impl Console {
         last.take()
     }
 
-    /// The hidden fields of a confirmation that asks this question.
+    /// The hidden fields of the confirmation form with this question.
     fn confirmation(&self, page: &str, question: &str) -> String {
         let html = self.shows(page, question);
         let fields = html.split(r#"<input type="hidden" name=""#).skip(1).map(|field| {
@@ -124,7 +124,7 @@ impl Console {
     }
 }
 
-/// The first link with this beginning.
+/// The first link with this prefix.
 fn href(html: &str, start: &str) -> String {
     let rest =
         html.split_once(&format!("href=\"{start}")).unwrap_or_else(|| panic!("no link {start} in {html}")).1;

@@ -9,7 +9,7 @@ const PUBLISH: [&str; 6] = ["publish", "orders.jsonl", "--config", "stock.toml",
 const CONSUME: [&str; 3] = ["consume", "--config", "stock.toml"];
 
 #[test]
-fn the_readme_example_works_however_its_files_are_saved() {
+fn readme_example_works_with_and_without_bom_and_crlf() {
     let readme = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../README.md")).unwrap();
     assert!(readme.contains(&example("stock.toml")) && readme.contains(&PUBLISH.join(" ")));
     let saves: [fn(String) -> String; 2] =
@@ -54,8 +54,8 @@ fn check_prepares_every_statement_and_changes_nothing() {
     ] {
         fs::write(home.path("stock.toml"), example("stock.toml").replace(old, new)).unwrap();
         for command in [&check[..], &CONSUME] {
-            let ended = home.run(command).expect(2);
-            assert!(ended.err.contains(expected), "{}", ended.all());
+            let output = home.run(command).expect(2);
+            assert!(output.err.contains(expected), "{}", output.all());
         }
     }
     assert!(!home.path("queue.db").exists());
@@ -119,7 +119,7 @@ pub(crate) fn consume_payments(database: &str, changes: &[(&str, &str)], totals:
     json.out
 }
 
-pub(crate) fn values_are_exact_and_misfits_are_named(database: &str, [decimal, uuid, json]: [&str; 3]) {
+pub(crate) fn values_are_exact_and_invalid_ones_are_named(database: &str, [decimal, uuid, json]: [&str; 3]) {
     let columns = format!(
         "id text, account bigint, amount {decimal}, note varchar(40), tenant {uuid}, is_final boolean, tags {json}, body text"
     );
@@ -159,9 +159,9 @@ pub(crate) fn values_are_exact_and_misfits_are_named(database: &str, [decimal, u
 }
 
 #[test]
-fn on_sqlite_values_are_exact_and_misfits_are_named() {
+fn on_sqlite_values_are_exact_and_invalid_ones_are_named() {
     let home = Home::new();
-    values_are_exact_and_misfits_are_named(
+    values_are_exact_and_invalid_ones_are_named(
         &format!("sqlite:{}", home.path("ledger.db").display()),
         ["text"; 3],
     );
@@ -169,9 +169,9 @@ fn on_sqlite_values_are_exact_and_misfits_are_named() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn on_postgres_values_are_exact_and_misfits_are_named() {
+fn on_postgres_values_are_exact_and_invalid_ones_are_named() {
     let database = crate::database::Database::new();
-    values_are_exact_and_misfits_are_named(&database.url(), ["numeric", "uuid", "jsonb"]);
+    values_are_exact_and_invalid_ones_are_named(&database.url(), ["numeric", "uuid", "jsonb"]);
     // Neither truncated nor retried.
     query(
         &database.url(),

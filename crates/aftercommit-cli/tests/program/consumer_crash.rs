@@ -3,23 +3,23 @@
 use std::fs;
 use std::path::Path;
 
-use crate::crash::{EXPECTED, assert_fails_by, log_summary, logs};
-use crate::run::{Ended, Home};
+use crate::crash::{EXPECTED, assert_failed_assertions, log_summary, logs};
+use crate::run::{Home, Output};
 use crate::servers::Servers;
 
-fn lab(home: &Home, servers: &Servers, more: &[&str]) -> Ended {
+fn lab(home: &Home, servers: &Servers, more: &[&str]) -> Output {
     let (broker, database) = (servers.broker(), servers.database());
     let arguments = ["lab", "rabbitmq", "consumer-crash", "--broker", &broker, "--database", &database];
     home.run(&[&arguments[..], more].concat())
 }
 
 #[test]
-fn the_figures_and_the_lines_are_those_of_the_experiment() {
+fn lab_prints_the_expected_assertions_and_log() {
     let (home, servers) = (Home::new(), Servers::new());
-    let ended = lab(&home, &servers, &[]).expect(0);
-    assert_eq!(ended.lines("[assert]"), EXPECTED);
+    let output = lab(&home, &servers, &[]).expect(0);
+    assert_eq!(output.lines("[assert]"), EXPECTED);
     assert_eq!(
-        log_summary(&ended),
+        log_summary(&output),
         [
             "[producer] mid-1 - - confirmed",
             "[producer] mid-2 - - confirmed",
@@ -42,7 +42,7 @@ fn the_figures_and_the_lines_are_those_of_the_experiment() {
             "[lab] mid-3 - - snapshot",
         ]
     );
-    let first = ended.lines("[producer]")[0].split_once(" level=").unwrap().1;
+    let first = output.lines("[producer]")[0].split_once(" level=").unwrap().1;
     let (first, _) = first.split_once(" durationMs=").unwrap();
     assert_eq!(
         first,
@@ -55,7 +55,7 @@ fn the_figures_and_the_lines_are_those_of_the_experiment() {
 }
 
 #[test]
-fn ten_runs_have_one_log_on_either_database() {
+fn ten_runs_have_identical_logs_on_either_database() {
     let (home, servers) = (Home::new(), Servers::new());
     for _ in 0..9 {
         lab(&home, &servers, &["--out", "runs"]).expect(0);
@@ -71,10 +71,10 @@ fn ten_runs_have_one_log_on_either_database() {
 }
 
 #[test]
-fn the_card_is_one_object_and_a_copy_is_stored_at_home() {
+fn json_report_is_printed_and_archived_in_the_home_folder() {
     let (home, servers) = (Home::new(), Servers::new());
-    let ended = lab(&home, &servers, &["--json"]).expect(0);
-    let card = ended.json();
+    let output = lab(&home, &servers, &["--json"]).expect(0);
+    let card = output.json();
     assert_eq!(card.at("/figures/business_rows"), 3);
     assert_eq!(card.at("/exitCodes/crashed"), 137);
     assert_eq!(card.at("/failed"), &serde_json::json!([]));
@@ -86,7 +86,7 @@ fn the_card_is_one_object_and_a_copy_is_stored_at_home() {
     let version = card.at("/components/broker/version").as_str().unwrap();
     assert!(version.starts_with("rabbitmq ") && !version.contains("unknown"), "{version}");
     assert!(card.at("/components/database/version").as_str().unwrap().starts_with("postgres 1"));
-    let stored = ended.err.lines().find_map(|line| line.strip_prefix("stored in ")).unwrap();
+    let stored = output.err.lines().find_map(|line| line.strip_prefix("stored in ")).unwrap();
     assert!(Path::new(stored).starts_with(home.path(".local/share/aftercommit/lab")), "{stored}");
     let read = |name: &str| fs::read_to_string(Path::new(stored).join(name)).unwrap();
     assert!(read("card.txt").contains("verdict            all assertions passed"));
@@ -95,7 +95,7 @@ fn the_card_is_one_object_and_a_copy_is_stored_at_home() {
 }
 
 #[test]
-fn telling_the_broker_first_loses_a_message() {
+fn acknowledging_before_the_commit_loses_a_message() {
     let failed = [
         "crashAfterBusinessCommit",
         "receivedTotal",
@@ -103,24 +103,30 @@ fn telling_the_broker_first_loses_a_message() {
         "business_rows",
         "processed_rows",
     ];
-    counter("confirm-first", &failed);
+    assert_counter_experiment_fails("confirm-first", &failed);
 }
 
 #[test]
 fn two_transactions_apply_a_message_twice() {
-    counter("two-transactions", &["duplicatesObserved", "duplicatesApplied", "business_rows"]);
+    assert_counter_experiment_fails(
+        "two-transactions",
+        &["duplicatesObserved", "duplicatesApplied", "business_rows"],
+    );
 }
 
 #[test]
-fn without_an_inbox_a_message_is_applied_twice() {
-    counter("no-inbox", &["duplicatesObserved", "duplicatesApplied", "business_rows", "processed_rows"]);
+fn consumer_without_an_inbox_applies_a_message_twice() {
+    assert_counter_experiment_fails(
+        "no-inbox",
+        &["duplicatesObserved", "duplicatesApplied", "business_rows", "processed_rows"],
+    );
 }
 
 /// Checks that exactly these assertions fail.
-fn counter(name: &str, failed: &[&str]) {
+fn assert_counter_experiment_fails(name: &str, failed: &[&str]) {
     let (home, servers) = (Home::new(), Servers::new());
-    let ended = lab(&home, &servers, &["--counter", name]).expect(1);
-    assert_fails_by(&ended, failed);
+    let output = lab(&home, &servers, &["--counter", name]).expect(1);
+    assert_failed_assertions(&output, failed);
     servers.assert_clean();
     home.assert_clean();
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::run::Ended;
+use crate::run::Output;
 
 pub(crate) const EXPECTED: [&str; 11] = [
     "[assert] crashExitCode=137 PASS",
@@ -20,16 +20,16 @@ pub(crate) const EXPECTED: [&str; 11] = [
 ];
 
 /// The log lines, reduced to role, message id, attempt, redelivery flag and status.
-pub(crate) fn log_summary(ended: &Ended) -> Vec<String> {
-    let lines = ended.out.lines().filter(|line| line.contains(" timestamp="));
+pub(crate) fn log_summary(output: &Output) -> Vec<String> {
+    let lines = output.out.lines().filter(|line| line.contains(" timestamp="));
     let value = |line: &str, key: &str| {
         let rest = line.split(&format!(" {key}=")).nth(1).unwrap();
         rest.split(' ').next().unwrap().to_owned()
     };
     let summaries = lines.map(|line| {
-        let who = line.split(' ').next().unwrap();
+        let role = line.split(' ').next().unwrap();
         let (id, attempt, status) = (value(line, "messageId"), value(line, "attempt"), value(line, "status"));
-        format!("{who} {id} {attempt} {} {status}", value(line, "redelivered"))
+        format!("{role} {id} {attempt} {} {status}", value(line, "redelivered"))
     });
     summaries.collect()
 }
@@ -43,13 +43,14 @@ pub(crate) fn logs(runs: &Path) -> Vec<String> {
 }
 
 /// Checks that exactly these assertions fail, and that the verdict calls the failure expected.
-pub(crate) fn assert_fails_by(ended: &Ended, failed: &[&str]) {
-    let asserted = ended.lines("[assert]");
+pub(crate) fn assert_failed_assertions(output: &Output, failed: &[&str]) {
+    let asserted = output.lines("[assert]");
     assert_eq!(asserted.len(), EXPECTED.len());
-    let not: Vec<_> = asserted.iter().filter(|line| line.contains(" FAIL expected ")).collect();
-    let names: Vec<_> = not.iter().map(|line| line["[assert] ".len()..].split('=').next().unwrap()).collect();
-    assert_eq!(names, failed, "{}", ended.all());
-    let verdict = ended.lines("verdict")[0];
+    let failures: Vec<_> = asserted.iter().filter(|line| line.contains(" FAIL expected ")).collect();
+    let names: Vec<_> =
+        failures.iter().map(|line| line["[assert] ".len()..].split('=').next().unwrap()).collect();
+    assert_eq!(names, failed, "{}", output.all());
+    let verdict = output.lines("verdict")[0];
     assert!(verdict.contains("the point of this counter-experiment"), "{verdict}");
     assert!(verdict.ends_with(&failed.join(", ")), "{verdict}");
 }

@@ -25,7 +25,7 @@ impl Database {
     }
 
     /// The schemas that runs have created.
-    pub(crate) fn left(&self) -> Vec<String> {
+    pub(crate) fn schemas(&self) -> Vec<String> {
         let schemas = "SELECT nspname::text FROM pg_namespace WHERE nspname LIKE 'aftercommit%'";
         sql(&self.url(), schemas)
     }

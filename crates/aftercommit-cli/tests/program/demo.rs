@@ -1,32 +1,32 @@
 //! The `demo` command.
 
 use crate::role::signal_role;
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output};
 
 /// Checks the figures that hold on every broker.
-pub(crate) fn check(ended: &Ended, seed: u64) {
-    let figures = ended.json();
+pub(crate) fn check(output: &Output, seed: u64) {
+    let figures = output.json();
     let number = |name| figures.number(name);
     assert_eq!((number("publishedTotal"), number("uniqueMessageIds")), (1200, 1000));
     assert_eq!((number("business_rows"), number("duplicatesApplied"), number("lost")), (1000, 0, 0));
     assert_eq!((number("crashes"), number("seed"), number("queueDepthAfter")), (4, seed, 0));
     // Each crash between commit and acknowledgement adds a duplicate to the 200 that were published.
-    assert!(number("duplicatesObserved") >= 203, "{}", ended.all());
-    assert!(number("redeliveredCount") >= 4, "{}", ended.all());
-    assert!(number("receivedTotal") >= 1204, "{}", ended.all());
-    assert!(figures.text("verdict").starts_with("the guarantee held"), "{}", ended.all());
-    assert_eq!(ended.err.matches("exit code 137; started again").count(), 4, "{}", ended.err);
-    assert_eq!(ended.err.matches("between commit and acknowledgement").count(), 3, "{}", ended.err);
+    assert!(number("duplicatesObserved") >= 203, "{}", output.all());
+    assert!(number("redeliveredCount") >= 4, "{}", output.all());
+    assert!(number("receivedTotal") >= 1204, "{}", output.all());
+    assert!(figures.text("verdict").starts_with("the guarantee held"), "{}", output.all());
+    assert_eq!(output.err.matches("exit code 137; started again").count(), 4, "{}", output.err);
+    assert_eq!(output.err.matches("between commit and acknowledgement").count(), 3, "{}", output.err);
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn it_needs_nothing_and_a_seed_repeats_it() {
+fn demo_needs_no_server_and_a_seed_reproduces_its_crashes() {
     let home = Home::new();
     let crashes = |seed: &str| {
-        let ended = home.run(&["demo", "--json", "--seed", seed]).expect(0);
-        check(&ended, seed.parse().unwrap());
-        ended.err.lines().filter(|line| line.starts_with("crash ")).map(str::to_owned).collect::<Vec<_>>()
+        let output = home.run(&["demo", "--json", "--seed", seed]).expect(0);
+        check(&output, seed.parse().unwrap());
+        output.err.lines().filter(|line| line.starts_with("crash ")).map(str::to_owned).collect::<Vec<_>>()
     };
     assert_eq!(crashes("7"), crashes("7"));
     home.assert_clean();
@@ -35,7 +35,7 @@ fn it_needs_nothing_and_a_seed_repeats_it() {
 /// Three figures and the duration vary with the number of deliveries in flight at each crash.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn the_readme_shows_what_it_prints() {
+fn readme_matches_the_demo_output() {
     let readme = include_str!("../../../../README.md");
     let shown = readme.split("\n```text\n").find(|block| block.starts_with("published"));
     let shown = shown.and_then(|block| block.split("```").next()).unwrap();
@@ -53,19 +53,19 @@ fn the_readme_shows_what_it_prints() {
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn confirming_first_loses_orders_and_says_so() {
+fn confirm_first_loses_orders_and_reports_the_violation() {
     let home = Home::new();
     // With this seed, a naive choice would put all four crashes on duplicated orders.
-    let ended = home.run(&["demo", "--order", "confirm-first", "--seed", "226"]).expect(1);
-    assert!(ended.out.contains("the guarantee was violated: "), "{}", ended.all());
-    let lost = ended.lines("lost")[0].split_whitespace().nth(1).unwrap().parse::<u64>().unwrap();
-    assert_eq!(lost, 4, "each crash should lose one order: {}", ended.all());
+    let output = home.run(&["demo", "--order", "confirm-first", "--seed", "226"]).expect(1);
+    assert!(output.out.contains("the guarantee was violated: "), "{}", output.all());
+    let lost = output.lines("lost")[0].split_whitespace().nth(1).unwrap().parse::<u64>().unwrap();
+    assert_eq!(lost, 4, "each crash should lose one order: {}", output.all());
     home.assert_clean();
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn a_frozen_process_does_not_make_the_run_silent() {
+fn progress_is_reported_while_a_child_process_is_frozen() {
     use rustix::process::{Signal, kill_process};
     use std::io::{BufRead, BufReader, Read};
     use std::process::Stdio;
@@ -93,7 +93,7 @@ fn a_frozen_process_does_not_make_the_run_silent() {
 /// Unhandled messages are still queued, so the run proves nothing about the guarantee.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn a_process_that_somebody_kills_is_no_broken_promise() {
+fn externally_killed_child_is_not_reported_as_a_violation() {
     use rustix::process::Signal;
     use std::io::{BufRead, BufReader, Read};
     use std::process::Stdio;
@@ -111,10 +111,10 @@ fn a_process_that_somebody_kills_is_no_broken_promise() {
         }
         signal_role(&home, &child, Signal::KILL);
         steps.read_to_string(&mut err).unwrap();
-        let ended = child.wait_with_output().unwrap();
-        let out = String::from_utf8(ended.stdout).unwrap();
-        let ended = Ended { code: ended.status.code().unwrap(), out, err }.expect(3);
-        let error = ended.json().text("error").to_owned();
+        let output = child.wait_with_output().unwrap();
+        let out = String::from_utf8(output.stdout).unwrap();
+        let output = Output { code: output.status.code().unwrap(), out, err }.expect(3);
+        let error = output.json().text("error").to_owned();
         assert!(error.contains(expected) && error.ends_with("killed externally by signal 9"), "{error}");
         home.assert_clean();
     }
@@ -122,11 +122,11 @@ fn a_process_that_somebody_kills_is_no_broken_promise() {
 
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
-fn it_does_the_same_on_real_servers() {
+fn demo_passes_on_rabbitmq_and_postgres() {
     let (home, servers) = (Home::new(), crate::servers::Servers::new());
     let (broker, database) = (servers.broker(), servers.database());
-    let ended = home.run(&["demo", "--json", "--broker", &broker, "--database", &database]).expect(0);
-    check(&ended, 1);
+    let output = home.run(&["demo", "--json", "--broker", &broker, "--database", &database]).expect(0);
+    check(&output, 1);
     servers.assert_clean();
     home.assert_clean();
 }

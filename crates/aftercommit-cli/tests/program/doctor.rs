@@ -29,14 +29,14 @@ pub(crate) fn assert_named(findings: &[String], level: &str, words: &[&str]) {
 }
 
 #[test]
-fn a_sound_installation_passes_and_is_not_changed() {
+fn valid_installation_passes_and_is_not_changed() {
     let (home, _) = example_home();
     home.run(&["migrate", "--database", "sqlite:stock.db"]).expect(0);
     home.run(&["publish", "orders.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
     let before = files(&home);
-    let ended = home.run(&["doctor", "--config", "stock.toml"]).expect(0);
+    let output = home.run(&["doctor", "--config", "stock.toml"]).expect(0);
     assert_eq!(
-        ended.out,
+        output.out,
         "errors 0, risks 0, warnings 0, unchecked 0: no risk of loss in what was checked\n"
     );
     // The queue file's log may be checkpointed.
@@ -50,7 +50,7 @@ fn a_sound_installation_passes_and_is_not_changed() {
 }
 
 #[test]
-fn what_could_not_be_checked_does_not_hide_the_rest() {
+fn unchecked_component_does_not_hide_other_findings() {
     let consumer = ["--broker", "sqlqueue:missing.db", "--consumer", "c", "--source", "s"];
     let found = findings(&consumer, 3);
     assert_named(&found, "unchecked", &["the broker", "missing.db does not exist"]);
@@ -69,7 +69,7 @@ fn what_could_not_be_checked_does_not_hide_the_rest() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn settings_of_postgres_that_lose_commits_are_named_even_without_tables() {
+fn unsafe_postgres_settings_are_reported_even_without_tables() {
     use crate::service::query;
     let database = crate::database::Database::new();
     let url = database.url();

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use crate::service::{Service, example_home, get};
 
 #[test]
-fn a_consumer_serves_its_metrics_and_logs_only_json() {
+fn consumer_serves_its_metrics_and_logs_only_json() {
     let (home, _) = example_home();
     home.run(&["publish", "orders.jsonl", "--config", "stock.toml", "--type", "order.created"]).expect(0);
     std::fs::write(home.path("bad.jsonl"), r#"{"orderId": "a\nb\u009b"}"#).unwrap();
@@ -31,7 +31,7 @@ fn a_consumer_serves_its_metrics_and_logs_only_json() {
 }
 
 #[test]
-fn a_relay_is_not_ready_while_its_consumer_has_no_queue() {
+fn relay_is_not_ready_while_its_consumer_has_no_queue() {
     let (home, _) = example_home();
     home.run(&["migrate", "--database", "sqlite:stock.db"]).expect(0);
     let relay = [
@@ -54,7 +54,7 @@ fn a_relay_is_not_ready_while_its_consumer_has_no_queue() {
 }
 
 #[test]
-fn an_unusable_address_is_named() {
+fn unusable_listen_address_is_named() {
     let ((home, _), taken) = (example_home(), TcpListener::bind("127.0.0.1:0").unwrap());
     let listen = |address: &str| {
         home.run(&["consume", "--config", "stock.toml", "--log-format", "json", "--listen", address])
@@ -67,7 +67,7 @@ fn an_unusable_address_is_named() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn waiting_ends_at_its_limit_or_at_a_signal_and_not_for_a_wrong_login() {
+fn wait_ends_on_timeout_or_signal_and_skips_a_refused_login() {
     let ((home, _), port) = (example_home(), xtask::ports::reserve().unwrap());
     let relay = [
         "relay",

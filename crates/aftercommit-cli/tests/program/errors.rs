@@ -1,20 +1,20 @@
 //! Errors name the cause and the fix, and never show a password.
 
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output};
 
-pub(crate) fn fails(arguments: &[&str], code: i32, expected: &[&str]) -> Ended {
+pub(crate) fn fails(arguments: &[&str], code: i32, expected: &[&str]) -> Output {
     let home = Home::new();
-    let ended = home.run(arguments).expect(code);
+    let output = home.run(arguments).expect(code);
     for text in expected {
-        assert!(ended.err.contains(text), "no {text:?} in\n{}", ended.all());
+        assert!(output.err.contains(text), "no {text:?} in\n{}", output.all());
     }
-    assert!(!ended.all().contains("secret") && !ended.all().contains("cargo xtask"), "{}", ended.all());
+    assert!(!output.all().contains("secret") && !output.all().contains("cargo xtask"), "{}", output.all());
     home.assert_clean();
-    ended
+    output
 }
 
 #[test]
-fn a_wrong_command_line_is_2() {
+fn invalid_command_line_exits_with_2() {
     fails(&["demo", "--seed", "many"], 2, &["--seed"]);
     fails(&["lab", "rabbitmq", "nothing"], 2, &["consumer-crash"]);
     fails(
@@ -38,7 +38,7 @@ fn a_wrong_command_line_is_2() {
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn files_of_ones_own_are_refused() {
+fn demo_refuses_file_paths_and_unknown_database_schemes() {
     fails(&["demo", "--broker", "sqlqueue:mine.db"], 2, &["write sqlqueue: without a path"]);
     fails(&["demo", "--database", "sqlite:mine.db"], 2, &["write sqlite: without a path"]);
     fails(
@@ -50,34 +50,34 @@ fn files_of_ones_own_are_refused() {
 
 #[cfg(all(feature = "rabbitmq", feature = "sqlite"))]
 #[test]
-fn a_missing_broker_is_named() {
+fn unreachable_broker_is_named() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
     let broker = format!("amqp://user:secret@127.0.0.1:{port}");
-    let place = format!("127.0.0.1:{port}");
-    let expected = ["cannot be reached", place.as_str(), "check that the server is running"];
+    let location = format!("127.0.0.1:{port}");
+    let expected = ["cannot be reached", location.as_str(), "check that the server is running"];
     fails(&["lab", "rabbitmq", "consumer-crash", "--broker", &broker], 3, &expected);
     fails(&["demo", "--broker", &broker], 3, &expected);
-    let ended =
+    let output =
         fails(&["dlq", "list", "--broker", &broker, "--source", "s", "--consumer", "c"], 3, &expected[1..]);
-    assert_eq!(ended.err.matches("Connection refused").count(), 1, "{}", ended.all());
+    assert_eq!(output.err.matches("Connection refused").count(), 1, "{}", output.all());
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "postgres"))]
 #[test]
-fn a_missing_database_is_named() {
+fn unreachable_database_is_named() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
     let database = format!("postgres://user:secret@127.0.0.1:{port}/shop");
-    let place = format!("PostgreSQL at 127.0.0.1:{port} cannot be reached");
-    let expected = [place.as_str(), "check that the server is running"];
+    let location = format!("PostgreSQL at 127.0.0.1:{port} cannot be reached");
+    let expected = [location.as_str(), "check that the server is running"];
     fails(&["demo", "--database", &database], 3, &expected);
     fails(&["migrate", "--database", &database], 3, &expected);
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "postgres"))]
 #[test]
-fn a_database_that_refuses_says_why() {
+fn refused_database_access_includes_the_reason() {
     let url = xtask::services::postgres::url().unwrap();
     let database = format!("{}/no_such_database", &url[..url.rfind('/').unwrap()]);
     // The newline shows that the driver's "at line N" is not appended.
@@ -91,13 +91,13 @@ fn a_database_that_refuses_says_why() {
 /// Neither error shows any part of the password.
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
-fn a_url_that_cannot_be_understood_is_2_and_says_what_is_encoded() {
+fn malformed_url_exits_with_2_and_explains_percent_encoding() {
     let encoded = ["/ is written %2F", "@ is %40", ": is %3A", "# is %23"];
     for scheme in ["amqp", "postgres"] {
         let option = if scheme == "amqp" { "--broker" } else { "--database" };
         for password in ["se/cret", "1/secret", "se#cret", "1?secret"] {
-            let ended = fails(&["demo", option, &format!("{scheme}://u:{password}@h/d")], 2, &encoded);
-            assert!(!ended.err.contains("cret") && ended.err.contains(option), "{}", ended.all());
+            let output = fails(&["demo", option, &format!("{scheme}://u:{password}@h/d")], 2, &encoded);
+            assert!(!output.err.contains("cret") && output.err.contains(option), "{}", output.all());
         }
         fails(&["demo", option, &format!("{scheme}://u:secret@h:port/d")], 2, &encoded);
         fails(&["demo", option, &format!("{scheme}://u:p@h/d?sslmod=secret")], 2, &["\"sslmod\"", option]);
@@ -109,7 +109,7 @@ fn a_url_that_cannot_be_understood_is_2_and_says_what_is_encoded() {
 
 #[cfg(not(feature = "rabbitmq"))]
 #[test]
-fn a_missing_product_names_its_feature() {
+fn build_without_rabbitmq_names_its_feature() {
     let expected = ["rabbitmq is not in this build", "--features rabbitmq"];
     fails(&["lab", "rabbitmq", "consumer-crash"], 3, &expected);
     fails(&["demo", "--broker", "amqp://u:secret@h"], 3, &expected);
@@ -117,7 +117,7 @@ fn a_missing_product_names_its_feature() {
 
 #[cfg(not(feature = "pulsar"))]
 #[test]
-fn a_build_without_pulsar_names_its_feature() {
+fn build_without_pulsar_names_its_feature() {
     let expected = ["pulsar is not in this build", "--features pulsar"];
     fails(&["lab", "pulsar", "consumer-crash"], 3, &expected);
     fails(&["demo", "--broker", "pulsar+ssl://h?token=secret"], 3, &expected);
@@ -125,7 +125,7 @@ fn a_build_without_pulsar_names_its_feature() {
 
 #[cfg(not(feature = "postgres"))]
 #[test]
-fn a_missing_database_names_its_feature() {
+fn build_without_postgres_names_its_feature() {
     let expected = ["postgres is not in this build", "--features postgres"];
     fails(&["demo", "--database", "postgres://u:secret@h/d"], 3, &expected);
     fails(&["migrate", "--database", "postgres://u:secret@h/d"], 3, &expected);
@@ -133,23 +133,23 @@ fn a_missing_database_names_its_feature() {
 
 #[cfg(not(any(feature = "rabbitmq", feature = "postgres")))]
 #[test]
-fn all_that_a_build_lacks_is_named_at_once() {
+fn all_missing_features_are_named_in_one_error() {
     let urls = ["--broker", "amqp://u:secret@h", "--database", "postgres://u:secret@h/d"];
-    let ended = fails(
+    let output = fails(
         &[&["demo", "--json"], &urls[..]].concat(),
         3,
         &["rabbitmq and postgres are not in this build", "--features rabbitmq,postgres"],
     );
-    assert!(ended.json().text("remedy").contains("--features rabbitmq,postgres"), "{}", ended.all());
+    assert!(output.json().text("remedy").contains("--features rabbitmq,postgres"), "{}", output.all());
 }
 
 #[test]
-fn the_part_of_a_process_cannot_be_typed() {
+fn role_command_refuses_direct_invocation() {
     fails(&["role"], 3, &["this is started by the lab"]);
 }
 
 #[test]
-fn help_and_completions_know_every_command() {
+fn help_and_completions_list_the_commands() {
     let home = Home::new();
     let help = home.run(&["--help"]).expect(0).out;
     let completions = home.run(&["completions", "bash"]).expect(0).out;
@@ -162,22 +162,22 @@ fn help_and_completions_know_every_command() {
 
 /// A failed write is an error and not a panic. A closed pipe is not an error.
 #[test]
-fn an_output_that_cannot_be_written_is_said() {
+fn failed_stdout_write_is_reported_unless_the_pipe_is_closed() {
     let home = Home::new();
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-    let ended = home.command(&["completions", "bash"]).stdout(full).output().unwrap();
-    let stderr = String::from_utf8_lossy(&ended.stderr);
-    assert_eq!(ended.status.code(), Some(3), "{stderr}");
+    let output = home.command(&["completions", "bash"]).stdout(full).output().unwrap();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(3), "{stderr}");
     assert!(stderr.contains("failed to write to stdout"), "{stderr}");
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let ended = home.command(&["completions", "bash"]).stdout(writer).output().unwrap();
-    assert_eq!(ended.status.code(), Some(0), "{}", String::from_utf8_lossy(&ended.stderr));
+    let output = home.command(&["completions", "bash"]).stdout(writer).output().unwrap();
+    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// clap's default message would only mention invalid digits.
 #[test]
-fn a_seed_that_is_none_says_what_one_is() {
+fn invalid_seed_error_names_the_accepted_values() {
     for seed in ["--seed=-1", "--seed=1.5", "--seed=", "--seed=99999999999999999999"] {
         fails(&["demo", seed], 2, &["a whole number from 0 to 18446744073709551615"]);
     }
@@ -185,7 +185,7 @@ fn a_seed_that_is_none_says_what_one_is() {
 }
 
 #[test]
-fn a_failure_is_one_json_object_too() {
+fn json_flag_prints_an_error_as_one_object() {
     let check = |arguments: &[&str], code: i32, expected: &str| {
         let object = fails(arguments, code, &[expected]).json();
         assert!(object.text("error").contains(expected), "{}", object.text("error"));
@@ -202,16 +202,16 @@ fn a_failure_is_one_json_object_too() {
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn a_folder_that_cannot_be_written_is_found_before_the_run() {
+fn unwritable_output_folder_is_detected_before_the_run() {
     let home = Home::new();
-    // The output folder exists, but a file takes the place of the experiment's subfolder.
+    // The output folder exists, but a file has the name of the experiment's subfolder.
     std::fs::create_dir(home.path("runs")).unwrap();
     std::fs::write(home.path("runs/sqlqueue-sqlite-consumer-crash"), "").unwrap();
     for out in ["runs", "/proc/self"] {
-        let ended = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", out]).expect(3);
-        let place = format!("cannot write to the run archive {out}/sqlqueue-sqlite-consumer-crash");
-        assert!(ended.out.is_empty() && ended.err.contains(&place), "{}", ended.all());
-        assert!(ended.err.contains("--out DIR"), "{}", ended.all());
+        let output = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", out]).expect(3);
+        let location = format!("cannot write to the run archive {out}/sqlqueue-sqlite-consumer-crash");
+        assert!(output.out.is_empty() && output.err.contains(&location), "{}", output.all());
+        assert!(output.err.contains("--out DIR"), "{}", output.all());
     }
     home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "other"]).expect(0);
     let stored = std::fs::read_dir(home.path("other/sqlqueue-sqlite-consumer-crash")).unwrap();
@@ -221,16 +221,16 @@ fn a_folder_that_cannot_be_written_is_found_before_the_run() {
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn a_folder_that_cannot_be_made_is_found_before_the_run() {
+fn uncreatable_output_folder_is_detected_before_the_run() {
     let home = Home::new();
     std::fs::write(home.path("file"), "").unwrap();
-    let ended = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "file/runs"]).expect(3);
-    assert!(ended.out.is_empty() && ended.err.contains("file/runs"), "{}", ended.all());
+    let output = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "file/runs"]).expect(3);
+    assert!(output.out.is_empty() && output.err.contains("file/runs"), "{}", output.all());
 }
 
 /// The default build needs only a C compiler, and includes no test harness.
 #[test]
-fn the_default_build_has_no_client_of_a_server() {
+fn default_build_has_no_server_client() {
     let mut cargo = std::process::Command::new(env!("CARGO"));
     cargo.args(["tree", "--package", "aftercommit-cli", "--edges", "normal,build", "--prefix", "none"]);
     cargo.args(["--format", "{p} {f}"]);

@@ -13,7 +13,7 @@ use crate::run::Home;
 use crate::servers::Servers;
 
 /// The time allowed to exit after a second Ctrl-C. Without one, a run waits at least ten seconds for a frozen server.
-pub(crate) const AT_ONCE: Duration = Duration::from_secs(9);
+pub(crate) const IMMEDIATE_EXIT: Duration = Duration::from_secs(9);
 
 /// A TCP proxy. When frozen, it keeps its connections open and forwards nothing.
 pub(crate) struct Proxy {
@@ -61,10 +61,10 @@ fn parts(url: &str) -> (&str, &str, &str) {
     (&url[..host], &url[host..end], &url[end..])
 }
 
-fn through(url: &str) -> (Proxy, String) {
-    let (before, server, behind) = parts(url);
+fn proxied(url: &str) -> (Proxy, String) {
+    let (before, server, after) = parts(url);
     let proxy = Proxy::new(server.to_owned(), 0);
-    let url = format!("{before}127.0.0.1:{}{behind}", proxy.port);
+    let url = format!("{before}127.0.0.1:{}{after}", proxy.port);
     (proxy, url)
 }
 
@@ -74,12 +74,12 @@ pub(crate) fn interrupted(
     broker: &str,
     database: &str,
     resources_exist: &dyn Fn() -> bool,
-    frozen: &Proxy,
+    proxy: &Proxy,
 ) -> (String, Duration) {
     let home = Home::new();
     let command = home.command(&["demo", "--broker", broker, "--database", database]);
     let (mut child, mut steps) = wait_for_crash(1, command, resources_exist);
-    frozen.frozen.store(true, Ordering::Relaxed);
+    proxy.frozen.store(true, Ordering::Relaxed);
     let mut stderr = String::new();
     let mut since = Instant::now();
     signal(&child, Signal::INT);
@@ -115,13 +115,13 @@ fn read_until(steps: &mut impl BufRead, stderr: &mut String, text: &str) {
 }
 
 /// Checks that each leftover is listed with its server and a cleanup command.
-pub(crate) fn assert_all_listed(stderr: &str, left: &[String], places: [u16; 2]) {
+pub(crate) fn assert_all_listed(stderr: &str, left: &[String], ports: [u16; 2]) {
     let lines: Vec<_> = stderr.lines().filter(|line| line.starts_with("left behind: ")).collect();
     for name in left {
         let named =
             |line: &&&str| line.contains(&format!(" {name} on ")) && line.contains("remove it with: ");
         let line = lines.iter().find(named).unwrap_or_else(|| panic!("{name} is not listed: {stderr}"));
-        assert!(places.iter().any(|port| line.contains(&format!("127.0.0.1:{port}"))), "{line}");
+        assert!(ports.iter().any(|port| line.contains(&format!("127.0.0.1:{port}"))), "{line}");
         assert!(line.split("remove it with: ").nth(1).unwrap().contains(name.as_str()), "{line}");
     }
 }
@@ -131,33 +131,33 @@ pub(crate) fn port(url: &str) -> u16 {
 }
 
 #[test]
-fn a_broker_that_is_frozen_costs_no_schema_and_all_of_it_is_named() {
+fn cleanup_removes_the_schema_and_lists_a_frozen_brokers_leftovers() {
     let servers = Servers::new();
-    let ((broker, url), database) = (through(&servers.broker()), servers.database());
-    let (stderr, _) = interrupted(1, &url, &database, &|| servers.left().len() >= 3, &broker);
-    let left = servers.left();
+    let ((broker, url), database) = (proxied(&servers.broker()), servers.database());
+    let (stderr, _) = interrupted(1, &url, &database, &|| servers.resources().len() >= 3, &broker);
+    let left = servers.resources();
     assert!(left.iter().all(|name| name.starts_with("orders.demo.")), "the schema was not removed: {left:?}");
     assert_eq!(left.len(), 3, "queue, dead letters, exchange: {left:?}");
     assert_all_listed(&stderr, &left, [broker.port, port(&database)]);
 }
 
 #[test]
-fn a_database_that_is_frozen_costs_no_queue_and_is_named() {
+fn cleanup_removes_the_queues_and_lists_a_frozen_databases_schema() {
     let servers = Servers::new();
-    let (broker, (database, url)) = (servers.broker(), through(&servers.database()));
-    let (stderr, _) = interrupted(1, &broker, &url, &|| servers.left().len() >= 3, &database);
-    let left = servers.left();
+    let (broker, (database, url)) = (servers.broker(), proxied(&servers.database()));
+    let (stderr, _) = interrupted(1, &broker, &url, &|| servers.resources().len() >= 3, &database);
+    let left = servers.resources();
     assert_eq!(left.len(), 1, "only the schema should remain: {left:?}");
     assert_all_listed(&stderr, &left, [database.port, port(&broker)]);
 }
 
 #[test]
-fn a_second_ctrl_c_ends_it_at_once() {
+fn second_ctrl_c_exits_immediately() {
     let servers = Servers::new();
-    let ((broker, url), database) = (through(&servers.broker()), servers.database());
-    let (stderr, took) = interrupted(2, &url, &database, &|| servers.left().len() >= 3, &broker);
-    assert!(took < AT_ONCE, "{took:?}");
-    let left = servers.left();
+    let ((broker, url), database) = (proxied(&servers.broker()), servers.database());
+    let (stderr, took) = interrupted(2, &url, &database, &|| servers.resources().len() >= 3, &broker);
+    assert!(took < IMMEDIATE_EXIT, "{took:?}");
+    let left = servers.resources();
     assert!(left.len() >= 3, "broker resources should remain: {left:?}");
     assert_all_listed(&stderr, &left, [broker.port, port(&database)]);
 }

@@ -3,33 +3,33 @@
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output};
 
-pub(crate) const START: &str = "check that the server is running";
+pub(crate) const CHECK_RUNNING: &str = "check that the server is running";
 const NOT_AMQP: &str = "did not respond with AMQP";
 const NOT_POSTGRES: &str = "did not respond like PostgreSQL";
 
-pub(crate) fn hints(arguments: &[&str], expected: &[&str]) -> Ended {
-    let ended = Home::new().run(arguments).expect(3);
+pub(crate) fn assert_advice(arguments: &[&str], expected: &[&str]) -> Output {
+    let output = Home::new().run(arguments).expect(3);
     for text in expected {
-        assert!(ended.err.contains(text), "no {text:?} in\n{}", ended.all());
+        assert!(output.err.contains(text), "no {text:?} in\n{}", output.all());
     }
-    let starts = expected.contains(&START);
-    assert_eq!(ended.err.contains(START), starts, "{}", ended.all());
-    assert!(!ended.all().contains("secret") && !ended.all().contains("cargo xtask"), "{}", ended.all());
-    ended
+    let advises_start = expected.contains(&CHECK_RUNNING);
+    assert_eq!(output.err.contains(CHECK_RUNNING), advises_start, "{}", output.all());
+    assert!(!output.all().contains("secret") && !output.all().contains("cargo xtask"), "{}", output.all());
+    output
 }
 
 /// Starts a server that sends this response to every client, and returns its address.
 pub(crate) fn mock_tcp(response: &'static [u8]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let place = listener.local_addr().unwrap().to_string();
+    let address = listener.local_addr().unwrap().to_string();
     let serve = move |mut client: TcpStream| {
         let _ = client.read(&mut [0; 1024]);
         let _ = client.write_all(response);
     };
     std::thread::spawn(move || listener.incoming().flatten().for_each(serve));
-    place
+    address
 }
 
 fn with_path(url: &str, path: &str) -> String {
@@ -39,25 +39,25 @@ fn with_path(url: &str, path: &str) -> String {
 }
 
 #[test]
-fn a_broker_that_says_no() {
+fn refused_broker_access_advises_on_the_login_or_vhost() {
     let url = xtask::services::rabbitmq::url().unwrap();
     let wrong = url.replacen("guest:guest", "guest:secret", 1);
-    hints(&["demo", "--broker", &wrong], &["refused access", "check the user, password"]);
+    assert_advice(&["demo", "--broker", &wrong], &["refused access", "check the user, password"]);
     let missing = with_path(&url, "no-such-host");
-    hints(&["demo", "--broker", &missing], &["refused access", "rabbitmqctl add_vhost"]);
+    assert_advice(&["demo", "--broker", &missing], &["refused access", "rabbitmqctl add_vhost"]);
 }
 
 #[test]
-fn something_else_in_a_brokers_place() {
+fn wrong_amqp_protocol_is_distinguished_from_a_closed_port() {
     let http = mock_tcp(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
-    hints(&["demo", "--broker", &format!("amqp://u:secret@{http}")], &[NOT_AMQP]);
-    hints(&["demo", "--broker", &format!("amqps://u:secret@{http}")], &[NOT_AMQP]);
+    assert_advice(&["demo", "--broker", &format!("amqp://u:secret@{http}")], &[NOT_AMQP]);
+    assert_advice(&["demo", "--broker", &format!("amqps://u:secret@{http}")], &[NOT_AMQP]);
     let closing = mock_tcp(b"");
-    hints(&["demo", "--broker", &format!("amqp://u:secret@{closing}")], &[NOT_AMQP]);
+    assert_advice(&["demo", "--broker", &format!("amqp://u:secret@{closing}")], &[NOT_AMQP]);
     // TLS to a plain-text port.
     let url = xtask::services::rabbitmq::url().unwrap();
-    hints(&["demo", "--broker", &url.replacen("amqp:", "amqps:", 1)], &[NOT_AMQP]);
-    hints(&["demo", "--broker", "amqp://u:secret@127.0.0.1:1"], &[START]);
+    assert_advice(&["demo", "--broker", &url.replacen("amqp:", "amqps:", 1)], &[NOT_AMQP]);
+    assert_advice(&["demo", "--broker", "amqp://u:secret@127.0.0.1:1"], &[CHECK_RUNNING]);
 }
 
 /// A PostgreSQL startup error with this SQLSTATE. Its text is not English, so the advice must come from the code.
@@ -68,39 +68,42 @@ macro_rules! refusal {
 }
 
 #[test]
-fn a_database_that_says_no() {
+fn refused_database_access_is_advised_by_sqlstate() {
     let password = mock_tcp(refusal!("28P01"));
     let role = mock_tcp(refusal!("28000"));
     let database = mock_tcp(refusal!("3D000"));
-    for (place, expected) in
+    for (address, expected) in
         [(password, "the password in the URL"), (role, "createuser"), (database, "createdb")]
     {
         // Skip the TLS request, which would come first.
-        let url = format!("postgres://u:secret@{place}/d?sslmode=disable");
-        hints(&["demo", "--database", &url], &["nein danke", expected]);
-        hints(&["migrate", "--database", &url], &["nein danke", expected]);
+        let url = format!("postgres://u:secret@{address}/d?sslmode=disable");
+        assert_advice(&["demo", "--database", &url], &["nein danke", expected]);
+        assert_advice(&["migrate", "--database", &url], &["nein danke", expected]);
     }
     let url = with_path(&xtask::services::postgres::url().unwrap(), "no_such_database");
-    hints(&["migrate", "--database", &url], &["createdb"]);
-    hints(&["migrate", "--database", &url.replacen("aftercommit@", "no_such_role@", 1)], &["createuser"]);
+    assert_advice(&["migrate", "--database", &url], &["createdb"]);
+    assert_advice(
+        &["migrate", "--database", &url.replacen("aftercommit@", "no_such_role@", 1)],
+        &["createuser"],
+    );
 }
 
 /// The driver appends the line in the server's source code (field `L`), and repeats the message as its error's source.
 #[test]
-fn a_database_error_is_printed_once_without_a_line_number() {
+fn database_error_is_printed_once_without_a_line_number() {
     let server = mock_tcp(b"E\0\0\0\x2bSFATAL\0VFATAL\0C28000\0Mnein danke\0L412\0\0");
     let url = format!("postgres://u:secret@{server}/d?sslmode=disable");
     for command in [&["demo"][..], &["migrate"], &["outbox", "list"], &["inbox", "stats"]] {
-        let ended = hints(&[command, &["--database", &url]].concat(), &[": nein danke\n"]);
-        assert_eq!(ended.err.matches("nein danke").count(), 1, "{}", ended.all());
-        assert!(!ended.err.contains("at line"), "{}", ended.all());
+        let output = assert_advice(&[command, &["--database", &url]].concat(), &[": nein danke\n"]);
+        assert_eq!(output.err.matches("nein danke").count(), 1, "{}", output.all());
+        assert!(!output.err.contains("at line"), "{}", output.all());
     }
 }
 
 /// The server accepts the request for TLS and then fails the handshake, which the driver reports like a bad certificate.
 #[cfg(feature = "postgres-tls")]
 #[test]
-fn a_failed_tls_handshake_with_postgres_advises_its_own_settings() {
+fn failed_postgres_tls_handshake_advises_postgres_settings() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("postgres://u:secret@{}/d?sslmode=require", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -112,22 +115,22 @@ fn a_failed_tls_handshake_with_postgres_advises_its_own_settings() {
         client.write_all(b"\x15\x03\x03\0\x02\x02\x28").unwrap();
         let _ = client.read_to_end(&mut Vec::new());
     });
-    let ended = hints(&["migrate", "--database", &url], &["`sslmode`", "`sslrootcert`"]);
-    assert!(!ended.err.contains("amqp"), "{}", ended.all());
+    let output = assert_advice(&["migrate", "--database", &url], &["`sslmode`", "`sslrootcert`"]);
+    assert!(!output.err.contains("amqp"), "{}", output.all());
 }
 
 #[test]
-fn something_else_in_a_databases_place() {
+fn wrong_postgres_protocol_is_distinguished_from_a_closed_port() {
     let http = mock_tcp(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
     let closing = mock_tcp(b"");
-    for place in [http, closing] {
-        let url = format!("postgres://u:secret@{place}/d?sslmode=disable");
-        hints(&["demo", "--database", &url], &[NOT_POSTGRES]);
-        hints(&["migrate", "--database", &url], &[NOT_POSTGRES]);
+    for address in [http, closing] {
+        let url = format!("postgres://u:secret@{address}/d?sslmode=disable");
+        assert_advice(&["demo", "--database", &url], &[NOT_POSTGRES]);
+        assert_advice(&["migrate", "--database", &url], &[NOT_POSTGRES]);
     }
-    hints(&["demo", "--database", "postgres://u:secret@127.0.0.1:1/d"], &[START]);
+    assert_advice(&["demo", "--database", "postgres://u:secret@127.0.0.1:1/d"], &[CHECK_RUNNING]);
     let url = format!("{}?sslmode=require", xtask::services::postgres::url().unwrap());
-    hints(
+    assert_advice(
         &["demo", "--database", &url],
         &[if cfg!(feature = "postgres-tls") { "sslrootcert" } else { "postgres-tls" }],
     );
@@ -135,13 +138,13 @@ fn something_else_in_a_databases_place() {
 
 /// A file error must not advise starting a server.
 #[test]
-fn a_file() {
+fn sqlite_file_error_does_not_advise_starting_a_server() {
     let home = Home::new();
     std::fs::write(home.path("text.db"), "no database, however long one reads in it").unwrap();
     for (file, expected) in
         [("missing/x.db", "the folder must exist"), ("text.db", "not an SQLite database"), ("tmp", "path")]
     {
         let url = format!("sqlite:{}", home.path(file).display());
-        hints(&["migrate", "--database", &url], &[file, expected]);
+        assert_advice(&["migrate", "--database", &url], &[file, expected]);
     }
 }

@@ -3,8 +3,8 @@
 
 use serde_json::json;
 
-use crate::outbox::{prints, sqlite};
-use crate::run::Home;
+use crate::run::{Home, assert_prints};
+use crate::service::sqlite;
 
 /// `billing` has been down since February 2020. `sms` has a retention of 30 days, archives, and last caught up in March 2020.
 pub(crate) const ROWS: [&str; 4] = [
@@ -29,17 +29,17 @@ pub(crate) fn scenario(home: &Home, url: &str) {
             .map(|count| stats.at(&format!("/consumers/{count}")).clone())
     };
     assert_eq!(counts(), [2, 1, 2, 1, 0]);
-    prints(&inbox("stats --consumer sms").expect(0), &["RETENTION", " 30d "]);
+    assert_prints(&inbox("stats --consumer sms").expect(0), &["RETENTION", " 30d "]);
 
     let listed = inbox("list").expect(0);
-    prints(&listed, &[r"fail\u{1b}[2Jing", r"time\u{7}out", "6 messages"]);
+    assert_prints(&listed, &[r"fail\u{1b}[2Jing", r"time\u{7}out", "6 messages"]);
     assert!(!listed.out.contains(['\x1b', '\x07']), "{}", listed.all());
     let cut = inbox("list --consumer sms --state done --limit 1 --json").expect(0).json();
     assert_eq!((cut.at("/messages/0/messageId"), cut.at("/end")), (&json!("within"), &json!("limit")));
 
     let shown = inbox("show old").expect(0);
     assert_eq!(shown.lines("consumer").len(), 2, "{}", shown.all());
-    prints(
+    assert_prints(
         &shown,
         &[
             "done: handled; a redelivery is skipped",
@@ -47,14 +47,14 @@ pub(crate) fn scenario(home: &Home, url: &str) {
             "failures         2",
         ],
     );
-    prints(
+    assert_prints(
         &inbox("show live").expect(0),
         &["state            processing", "holder           pod-b:7:b", "taken over from  pod-a:7:a"],
     );
     assert_eq!(inbox("show live --consumer billing --json").expect(1).json().number("exitCode"), 1);
 
     let planned = inbox("prune --older-than 7d --dry-run").expect(0);
-    prints(
+    assert_prints(
         &planned,
         &[
             "billing: would delete 1 records",
@@ -69,9 +69,9 @@ pub(crate) fn scenario(home: &Home, url: &str) {
         ["cutoff", "records", "attempts"].map(|key| pruned.at(&format!("/consumers/0/{key}")).clone());
     assert_eq!(billing, [json!("2020-01-25T00:00:00Z"), json!(1), json!(1)]);
     assert_eq!(counts(), [1, 1, 1, 1, 1]);
-    prints(&inbox("show old").expect(0), &["archived: handled and pruned"]);
+    assert_prints(&inbox("show old").expect(0), &["archived: handled and pruned"]);
 
-    prints(
+    assert_prints(
         &inbox("prune --older-than 7d --consumer billing --force").expect(0),
         &["billing: deleted 1 records"],
     );
@@ -82,7 +82,7 @@ pub(crate) fn scenario(home: &Home, url: &str) {
 }
 
 #[test]
-fn an_inbox_in_sqlite() {
+fn commands_work_on_sqlite() {
     let home = Home::new();
     home.run(&["migrate", "--database", "sqlite:stock.db"]).expect(0);
     sqlite(&home, "stock.db", &ROWS.join("; "));
@@ -91,7 +91,7 @@ fn an_inbox_in_sqlite() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn an_inbox_in_postgres() {
+fn commands_work_on_postgres() {
     let (home, database) = (Home::new(), crate::database::Database::new());
     home.run(&["migrate", "--database", &database.url()]).expect(0);
     for rows in ROWS {
@@ -101,7 +101,7 @@ fn an_inbox_in_postgres() {
 }
 
 #[test]
-fn an_old_schema_is_named_and_migrated() {
+fn old_schema_is_reported_and_migrated() {
     let home = Home::new();
     std::fs::write(
         home.path("old.db"),
@@ -109,14 +109,14 @@ fn an_old_schema_is_named_and_migrated() {
     )
     .unwrap();
     let run = |words: &[&str]| home.run(&[words, &["--database", "sqlite:old.db"]].concat());
-    prints(&run(&["inbox", "stats"]).expect(3), &["inbox_leases", "`aftercommit migrate`"]);
-    prints(
+    assert_prints(&run(&["inbox", "stats"]).expect(3), &["inbox_leases", "`aftercommit migrate`"]);
+    assert_prints(
         &run(&["migrate"]).expect(0),
         &[
             "added inbox_leases, inbox_retention, inbox_archive, inbox_failures, inbox_failure_keys, inbox_aggregates, \
              inbox_sources, inbox_pauses, inbox_instances, outbox_scheduled, inbox_activity, inbox_audit in old.db, version 3",
         ],
     );
-    prints(&run(&["migrate"]).expect(0), &["nothing to do"]);
-    prints(&run(&["inbox", "stats"]).expect(0), &["no inbox records"]);
+    assert_prints(&run(&["migrate"]).expect(0), &["nothing to do"]);
+    assert_prints(&run(&["inbox", "stats"]).expect(0), &["no inbox records"]);
 }

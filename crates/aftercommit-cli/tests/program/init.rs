@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::job::Job;
-use crate::run::Ended;
+use crate::run::Output;
 
 const SCHEMA: &str = r#"CREATE TABLE products (id int PRIMARY KEY, "Full Name" text NOT NULL, price numeric(12,2), released date, seen int DEFAULT 0)"#;
 
@@ -23,12 +23,12 @@ const EVENT: &str = r#"{
   "data": { "object": { "id": 7, "fullName": "it's", "price": 1.10, "released": "2026-04-03" } }
 }"#;
 
-fn init(job: &Job, sample: &str, more: &[&str]) -> Ended {
+fn init(job: &Job, sample: &str, more: &[&str]) -> Output {
     fs::write(job.home.path("sample.json"), sample).unwrap();
     job.home.run(&[&["init", "--sample", "sample.json", "--database", &job.database], more].concat())
 }
 
-pub(crate) fn try_samples(job: &Job, config: &str, more: &[&str]) -> Ended {
+pub(crate) fn try_samples(job: &Job, config: &str, more: &[&str]) -> Output {
     job.home.run(
         &[&["consume", "--config", config, "--try", "sample.json", "--database", &job.database], more]
             .concat(),
@@ -83,8 +83,8 @@ fn written_config_runs_its_sample_and_changes_nothing(database: Option<String>) 
         ("{\n\"a\": 1,\n}", &["--table", "products"], "sample.json:3: invalid JSON"),
         ("", &["--table", "products"], "sample.json is empty"),
     ] {
-        let ended = init(&job, sample, options).expect(2);
-        assert!(ended.err.contains(expected), "{}", ended.all());
+        let output = init(&job, sample, options).expect(2);
+        assert!(output.err.contains(expected), "{}", output.all());
     }
 }
 
@@ -206,7 +206,7 @@ pub(crate) const TESTS: [fn(Option<String>); 6] = [
 ];
 
 #[test]
-fn on_sqlite() {
+fn init_and_try_work_on_sqlite() {
     for test in TESTS {
         test(None);
     }
@@ -228,7 +228,7 @@ fn debezium_interval_is_in_microseconds() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn on_postgres() {
+fn init_and_try_work_on_postgres() {
     for test in TESTS {
         let database = crate::database::Database::new();
         test(Some(database.url()));

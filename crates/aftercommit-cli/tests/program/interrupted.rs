@@ -17,7 +17,7 @@ fn after_crash(number: u8, home: &Home, servers: &Servers) -> (Child, BufReader<
     let mut command = home.command_of("env");
     command.arg("--default-signal=HUP,INT,QUIT,TERM").arg(home.command(&[]).get_program());
     command.args(["demo", "--broker", &broker, "--database", &database]);
-    wait_for_crash(number, command, &|| servers.left().len() >= 3)
+    wait_for_crash(number, command, &|| servers.resources().len() >= 3)
 }
 
 pub(crate) fn wait_for_crash(
@@ -44,37 +44,37 @@ pub(crate) fn signal(child: &Child, signal: Signal) {
 }
 
 #[test]
-fn ctrl_c_leaves_nothing() {
+fn ctrl_c_removes_all_resources() {
     interrupted_by(Signal::INT);
 }
 
 #[test]
-fn sigterm_leaves_nothing() {
+fn sigterm_removes_all_resources() {
     interrupted_by(Signal::TERM);
 }
 
 /// Ctrl-\\ in a terminal.
 #[test]
-fn sigquit_leaves_nothing() {
+fn sigquit_removes_all_resources() {
     interrupted_by(Signal::QUIT);
 }
 
 /// The terminal is closed.
 #[test]
-fn sighup_leaves_nothing() {
+fn sighup_removes_all_resources() {
     interrupted_by(Signal::HUP);
 }
 
-/// `nohup` has the signal ignored, and the run goes on.
+/// As under `nohup`.
 #[test]
-fn a_run_that_was_told_to_outlive_its_terminal_does() {
+fn ignored_sighup_does_not_interrupt_the_run() {
     let (home, servers) = (Home::new(), Servers::new());
     let (broker, database) = (servers.broker(), servers.database());
     let program = home.command(&[]).get_program().to_owned();
     let mut command = home.command_of("sh");
     command.args(["-c", "trap '' HUP; exec \"$0\" demo --broker \"$1\" --database \"$2\""]);
     command.arg(program).args([&broker, &database]);
-    let (mut child, mut steps) = wait_for_crash(1, command, &|| servers.left().len() >= 3);
+    let (mut child, mut steps) = wait_for_crash(1, command, &|| servers.resources().len() >= 3);
     signal(&child, Signal::HUP);
     let mut rest = String::new();
     steps.read_to_string(&mut rest).unwrap();
@@ -85,27 +85,27 @@ fn a_run_that_was_told_to_outlive_its_terminal_does() {
 
 /// `timeout` signals the program and then its group.
 #[test]
-fn signals_in_a_row_are_one() {
+fn consecutive_signals_count_as_one_on_servers() {
     interrupted_by_all(&[Signal::TERM, Signal::INT, Signal::QUIT]);
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn signals_in_a_row_are_one_on_files_too() {
+fn consecutive_signals_count_as_one_on_files() {
     let home = Home::new();
     let (child, steps) = wait_for_crash(1, home.command(&["demo"]), &|| true);
-    ends_cleanly(child, steps, &[Signal::TERM, Signal::INT]);
+    assert_exits_cleanly(child, steps, &[Signal::TERM, Signal::INT]);
     home.assert_clean();
 }
 
-fn interrupted_by(which: Signal) {
-    interrupted_by_all(&[which]);
+fn interrupted_by(kind: Signal) {
+    interrupted_by_all(&[kind]);
 }
 
-pub(crate) fn ends_cleanly(mut child: Child, mut steps: BufReader<ChildStderr>, signals: &[Signal]) {
+pub(crate) fn assert_exits_cleanly(mut child: Child, mut steps: BufReader<ChildStderr>, signals: &[Signal]) {
     // Suspend the run so that the signals arrive together; a second apart, they would count as two.
     let suspended = Suspended::new(&child);
-    signals.iter().for_each(|which| signal(&child, *which));
+    signals.iter().for_each(|kind| signal(&child, *kind));
     drop(suspended);
     let mut rest = String::new();
     steps.read_to_string(&mut rest).unwrap();
@@ -117,16 +117,16 @@ pub(crate) fn ends_cleanly(mut child: Child, mut steps: BufReader<ChildStderr>, 
 fn interrupted_by_all(signals: &[Signal]) {
     let (home, servers) = (Home::new(), Servers::new());
     let (child, steps) = after_crash(1, &home, &servers);
-    ends_cleanly(child, steps, signals);
+    assert_exits_cleanly(child, steps, signals);
     servers.assert_clean();
     home.assert_clean();
 }
 
-/// Nothing can clean up after SIGKILL, but the consumer notices that its parent is gone.
+/// Nothing can clean up after SIGKILL, but the consumer detects that its parent has exited.
 #[test]
-fn a_run_that_is_killed_leaves_no_process() {
+fn sigkill_leaves_no_child_process() {
     let (home, servers) = (Home::new(), Servers::new());
-    // The last consumer, which would not end by itself.
+    // The last consumer, which would not exit by itself.
     let (mut child, _steps) = after_crash(4, &home, &servers);
     signal(&child, Signal::KILL);
     child.wait().unwrap();
@@ -139,7 +139,7 @@ fn a_run_that_is_killed_leaves_no_process() {
 
 /// As in `aftercommit lab … | head -1`, the run still cleans up.
 #[test]
-fn a_reader_that_goes_away_does_no_harm() {
+fn closed_stdout_does_not_prevent_cleanup() {
     let (home, servers) = (Home::new(), Servers::new());
     let broker = servers.broker();
     let mut command = home.command(&["lab", "rabbitmq", "consumer-crash", "--broker", &broker]);

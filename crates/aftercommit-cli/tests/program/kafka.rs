@@ -11,7 +11,7 @@ use crate::suite::{Broker, suite};
 
 struct Kafka;
 
-suite!(Kafka, a_kafka_that_is_frozen_costs_no_schema_and_all_of_it_is_named);
+suite!(Kafka);
 
 impl Broker for Kafka {
     const NAME: &str = "kafka";
@@ -27,17 +27,17 @@ impl Broker for Kafka {
     }
 
     fn interrupted_url() -> String {
-        format!("{}?{}", node::plain_url(), node::SHORT)
+        format!("{}?{}", node::plain_url(), node::SHORT_SESSION)
     }
 
     fn proxy(number: usize) -> (Proxy, String) {
         let listener = node::proxied(number);
         let proxy = Proxy::new(format!("127.0.0.1:{}", listener.port), listener.advertised);
-        (proxy, format!("kafka://127.0.0.1:{}?{}", listener.advertised, node::SHORT))
+        (proxy, format!("kafka://127.0.0.1:{}?{}", listener.advertised, node::SHORT_SESSION))
     }
 
-    fn left(topic: &str, run: &str) -> Vec<String> {
-        node::left(topic, run)
+    fn resources(topic: &str, run: &str) -> Vec<String> {
+        node::resources(topic, run)
     }
 
     fn clean_up(commands: &[&str], run: &str) {
@@ -48,11 +48,11 @@ impl Broker for Kafka {
         // Bypass the proxy: if thawed, it would forward the run's earlier requests.
         let proxy = format!("127.0.0.1:{}", node::proxied(0).advertised);
         for command in commands {
-            node::run_printed(&command.replacen(&proxy, &node::place(), 1)).unwrap();
+            node::run_printed(&command.replacen(&proxy, &node::address(), 1)).unwrap();
         }
         let end = Instant::now() + Duration::from_secs(60);
-        while !node::left("orders.demo", run).is_empty() {
-            assert!(Instant::now() < end, "not removed: {:?}", node::left("orders.demo", run));
+        while !node::resources("orders.demo", run).is_empty() {
+            assert!(Instant::now() < end, "not removed: {:?}", node::resources("orders.demo", run));
         }
     }
 
@@ -66,8 +66,8 @@ impl Broker for Kafka {
 
 /// With one partition, skipped dead letters block the offset and must be moved.
 #[test]
-fn dead_letters_go_to_their_consumer_alone() {
-    crate::letters::scenario(&Home::new(), &format!("{}&partitions=1", node::url()));
+fn replay_reaches_only_the_original_consumer() {
+    crate::dead_letters::scenario(&Home::new(), &format!("{}&partitions=1", node::url()));
 }
 
 #[cfg(feature = "config")]

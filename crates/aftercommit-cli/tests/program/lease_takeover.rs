@@ -12,22 +12,22 @@ pub(crate) fn failed(broker: &str, more: &[&str], code: i32) -> serde_json::Valu
     card.at("/failed").clone()
 }
 
-/// A module with the experiment and its counter-experiment. `$place` returns its options and what must outlive it.
+/// A module with the experiment and its counter-experiment. `$setup` returns its options and what must outlive it.
 macro_rules! on {
-    ($broker:ident, $place:expr) => {
+    ($broker:ident, $setup:expr) => {
         mod $broker {
             use serde_json::json;
 
             #[test]
-            fn a_stale_holder_changes_nothing() {
-                let (options, _guard) = $place;
+            fn stale_holder_changes_nothing() {
+                let (options, _guard) = $setup;
                 let options: Vec<_> = options.iter().map(String::as_str).collect();
                 assert_eq!(super::failed(stringify!($broker), &options, 0), json!([]));
             }
 
             #[test]
-            fn without_fencing_it_does() {
-                let (options, _guard) = $place;
+            fn stale_holder_changes_rows_without_fencing() {
+                let (options, _guard) = $setup;
                 let options: Vec<_> =
                     options.iter().map(String::as_str).chain(["--counter", "no-fencing"]).collect();
                 let failed = super::failed(stringify!($broker), &options, 1);
@@ -56,10 +56,10 @@ on!(rocketmq, super::with_postgres(xtask::services::rocketmq::url()));
 
 #[cfg(feature = "sqlqueue")]
 #[test]
-fn a_counter_experiment_belongs_to_one_experiment() {
+fn counter_experiment_of_another_experiment_is_refused() {
     let home = Home::new();
     for (experiment, counter) in [("lease-takeover", "no-inbox"), ("consumer-crash", "no-fencing")] {
-        let ended = home.run(&["lab", "sqlqueue", experiment, "--counter", counter]).expect(2);
-        assert!(ended.err.contains(&format!("not of {experiment}")), "{}", ended.all());
+        let output = home.run(&["lab", "sqlqueue", experiment, "--counter", counter]).expect(2);
+        assert!(output.err.contains(&format!("not of {experiment}")), "{}", output.all());
     }
 }

@@ -27,6 +27,8 @@ mod consumer_crash;
 mod crash;
 #[cfg(feature = "postgres")]
 mod database;
+#[cfg(any(feature = "sqlqueue", feature = "rabbitmq"))]
+mod dead_letters;
 mod demo;
 mod dlq;
 #[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
@@ -54,8 +56,6 @@ mod job;
 #[cfg(all(feature = "kafka", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
 mod kafka;
 mod lease_takeover;
-#[cfg(any(feature = "sqlqueue", feature = "rabbitmq"))]
-mod letters;
 mod migrate;
 #[cfg(all(
     feature = "avro",

@@ -4,24 +4,24 @@ use crate::run::Home;
 
 #[cfg(feature = "sqlite")]
 #[test]
-fn in_a_file() {
+fn migrate_creates_the_sqlite_tables_once() {
     let home = Home::new();
     let migrate = || home.run(&["migrate", "--database", "sqlite:inventory.db"]).expect(0).out;
     assert!(migrate().starts_with(
         "created inbox_messages, inbox_attempts, inbox_sequences, outbox_events and inbox_schema_versions in inventory.db"
     ));
     assert!(migrate().starts_with("nothing to do"));
-    let ended = home.run(&["migrate", "--database", "sqlite:missing/inventory.db"]).expect(3);
-    assert!(ended.err.contains("missing/inventory.db"), "{}", ended.all());
-    let ended = home.run(&["migrate"]).expect(2);
-    assert!(ended.err.contains("pass --database URL"), "{}", ended.all());
+    let output = home.run(&["migrate", "--database", "sqlite:missing/inventory.db"]).expect(3);
+    assert!(output.err.contains("missing/inventory.db"), "{}", output.all());
+    let output = home.run(&["migrate"]).expect(2);
+    assert!(output.err.contains("pass --database URL"), "{}", output.all());
     home.run(&["migrate", "--database", "sqlite:inventory.db", "--schema", "shop"]).expect(2);
 }
 
 /// In particular, no write-ahead log remains.
 #[cfg(feature = "sqlite")]
 #[test]
-fn nothing_but_the_file_is_left() {
+fn migrate_leaves_only_the_database_file() {
     let home = Home::new();
     let files = || {
         let all = std::fs::read_dir(home.path("")).unwrap().map(|entry| entry.unwrap().file_name());
@@ -35,7 +35,7 @@ fn nothing_but_the_file_is_left() {
 
 #[cfg(feature = "sqlite")]
 #[test]
-fn a_url_that_names_no_file_is_refused() {
+fn sqlite_url_without_a_plain_file_path_is_refused() {
     let home = Home::new();
     for (url, hint) in [
         ("sqlite:", "names no file"),
@@ -44,8 +44,8 @@ fn a_url_that_names_no_file_is_refused() {
         ("sqlite://inventory.db", "sqlite:///absolute/path"),
         ("inventory.db", "sqlite"),
     ] {
-        let ended = home.run(&["migrate", "--database", url]).expect(2);
-        assert!(ended.err.contains(hint) && ended.err.contains("--database: "), "{url}: {}", ended.all());
+        let output = home.run(&["migrate", "--database", url]).expect(2);
+        assert!(output.err.contains(hint) && output.err.contains("--database: "), "{url}: {}", output.all());
     }
     assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), 1, "only tmp should exist");
     let absolute = format!("sqlite://{}", home.path("a%20b.db").display());
@@ -55,7 +55,7 @@ fn a_url_that_names_no_file_is_refused() {
 
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
-fn in_a_schema() {
+fn migrate_creates_the_tables_in_a_postgres_schema_once() {
     let (home, servers) = (Home::new(), crate::servers::Servers::new());
     let database = servers.database();
     let migrate = |schema: &str| home.run(&["migrate", "--database", &database, "--schema", schema]);
@@ -64,25 +64,12 @@ fn in_a_schema() {
     assert!(migrate("Shop 2").expect(2).err.contains("schema"));
 }
 
-/// Runs SQL in a file.
-#[cfg(all(feature = "sqlqueue", feature = "sqlite", feature = "postgres"))]
-fn in_sqlite(path: &std::path::Path, text: &'static str) {
-    use sqlx::{Connection, SqliteConnection};
-    let url = format!("sqlite:{}?mode=rwc", path.display());
-    let runtime = tokio::runtime::Runtime::new().unwrap();
-    runtime.block_on(async {
-        let mut conn = SqliteConnection::connect(&url).await.unwrap();
-        sqlx::raw_sql(text).execute(&mut conn).await.unwrap();
-        conn.close().await.unwrap();
-    });
-}
-
 const FOREIGN: &str = "CREATE TABLE inbox_messages (a text)";
 const NEWER: &str = "UPDATE inbox_schema_versions SET version = 99 WHERE version = 2";
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite", feature = "postgres"))]
 #[test]
-fn tables_in_a_file_that_are_not_as_they_must_be_have_a_way_out() {
+fn incompatible_sqlite_tables_are_reported_with_a_fix() {
     for (before, text, hint) in
         [(true, NEWER, "run a newer program"), (false, FOREIGN, "a table name is already in use")]
     {
@@ -91,16 +78,20 @@ fn tables_in_a_file_that_are_not_as_they_must_be_have_a_way_out() {
         if before {
             migrate().expect(0);
         }
-        in_sqlite(&home.path("inventory.db"), text);
-        let ended = migrate().expect(3);
-        assert!(ended.err.contains(hint) && ended.err.contains("--database sqlite:FILE"), "{}", ended.all());
-        assert!(!ended.err.contains("prefix") && !ended.err.contains("processes"), "{}", ended.all());
+        crate::service::sqlite(&home, "inventory.db", text);
+        let output = migrate().expect(3);
+        assert!(
+            output.err.contains(hint) && output.err.contains("--database sqlite:FILE"),
+            "{}",
+            output.all()
+        );
+        assert!(!output.err.contains("prefix") && !output.err.contains("processes"), "{}", output.all());
     }
 }
 
 #[cfg(feature = "postgres")]
 #[test]
-fn tables_in_a_schema_that_are_not_as_they_must_be_have_a_way_out() {
+fn incompatible_postgres_tables_are_reported_with_a_fix() {
     use crate::database::{Database, sql};
     for (before, text, hint) in
         [(true, NEWER, "run a newer program"), (false, FOREIGN, "\"inbox_messages\" already exists")]
@@ -111,17 +102,17 @@ fn tables_in_a_schema_that_are_not_as_they_must_be_have_a_way_out() {
             migrate().expect(0);
         }
         sql(&database.url(), text);
-        let ended = migrate().expect(3);
-        assert!(ended.err.contains(hint) && ended.err.contains("--schema NAME"), "{}", ended.all());
-        assert!(!ended.err.contains("prefix") && !ended.err.contains("processes"), "{}", ended.all());
-        let ended = home.run(&["migrate", "--database", &database.url(), "--schema", "pg_foo"]).expect(3);
-        assert!(ended.err.contains("PostgreSQL reserves names that start with pg_"), "{}", ended.all());
+        let output = migrate().expect(3);
+        assert!(output.err.contains(hint) && output.err.contains("--schema NAME"), "{}", output.all());
+        assert!(!output.err.contains("prefix") && !output.err.contains("processes"), "{}", output.all());
+        let output = home.run(&["migrate", "--database", &database.url(), "--schema", "pg_foo"]).expect(3);
+        assert!(output.err.contains("PostgreSQL reserves names that start with pg_"), "{}", output.all());
     }
 }
 
 #[cfg(feature = "postgres")]
 #[test]
-fn a_migration_that_waits_says_for_whom() {
+fn blocked_migration_names_the_lock_holder() {
     use crate::database::Database;
     use sqlx::{Connection, PgConnection};
     use std::io::{BufRead, BufReader};

@@ -22,7 +22,7 @@ const HISTORY: &str = "
     END $$;
     CREATE TRIGGER record AFTER INSERT OR UPDATE OR DELETE ON products FOR EACH ROW EXECUTE FUNCTION record();
     CREATE TRIGGER record AFTER INSERT OR UPDATE OR DELETE ON products_copy FOR EACH ROW EXECUTE FUNCTION record()";
-const MADE: &str = "history WHERE relation = 'products'";
+const PRODUCED: &str = "history WHERE relation = 'products'";
 const APPLIED: &str = "history WHERE relation = 'products_copy'";
 
 struct Mirror {
@@ -97,7 +97,7 @@ impl Mirror {
     }
 
     /// Locks rows that have changes pending, until a change has timed out and a later one waits behind it. The kill
-    /// comes while both are stored.
+    /// happens while both are stored.
     fn kill_while_rows_are_locked(&self, instances: &mut Vec<Service>) {
         const LOCK: &str = "BEGIN; SELECT id FROM products_copy AS copy JOIN products USING (id)
             WHERE copy.name <> products.name ORDER BY id LIMIT 3 FOR UPDATE OF copy";
@@ -113,7 +113,7 @@ impl Mirror {
 
     fn kill_oldest(&self, instances: &mut Vec<Service>) {
         drop(instances.remove(0));
-        assert!(self.count(APPLIED) < self.count(MADE), "the kill came after the last change");
+        assert!(self.count(APPLIED) < self.count(PRODUCED), "the kill came after the last change");
         instances.push(self.consume());
     }
 
@@ -125,10 +125,10 @@ impl Mirror {
     }
 }
 
-fn the_copy_equals_the_original(registry: Option<apicurio::Node>) {
+fn assert_copy_equals_original(registry: Option<apicurio::Node>) {
     let mirror = Mirror::new(registry);
     mirror.produce();
-    let total = mirror.count(MADE);
+    let total = mirror.count(PRODUCED);
     assert!(total > CHANGES);
 
     let mut instances = match &mirror.registry {
@@ -153,15 +153,15 @@ fn the_copy_equals_the_original(registry: Option<apicurio::Node>) {
 
     mirror.assert_equal("TABLE products", "TABLE products_copy");
     let numbered = |rows| format!("SELECT id, rank() OVER (PARTITION BY id ORDER BY n), change FROM {rows}");
-    mirror.assert_equal(&numbered(MADE), &numbered(APPLIED));
+    mirror.assert_equal(&numbered(PRODUCED), &numbered(APPLIED));
 }
 
 #[test]
-fn from_json() {
-    the_copy_equals_the_original(None);
+fn copy_from_json_equals_the_original() {
+    assert_copy_equals_original(None);
 }
 
 #[test]
-fn from_avro() {
-    the_copy_equals_the_original(Some(apicurio::Node::start().unwrap()));
+fn copy_from_avro_equals_the_original() {
+    assert_copy_equals_original(Some(apicurio::Node::start().unwrap()));
 }

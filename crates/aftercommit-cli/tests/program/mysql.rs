@@ -6,10 +6,9 @@ mod values;
 use xtask::services::mysql::Flavor;
 
 use crate::job::Job;
-use crate::outbox::{prints, sqlite};
 use crate::pauses::{Deployment, PROBING, RENAMES};
-use crate::run::Home;
-use crate::service::{Service, query};
+use crate::run::{Home, assert_prints};
+use crate::service::{Service, query, sqlite};
 
 /// A database private to one test.
 pub(crate) struct Database {
@@ -63,8 +62,8 @@ pub(crate) use on_both_servers;
 
 on_both_servers!(
     migrate_creates_the_tables_once: super::migrate,
-    inbox_commands: super::inbox,
-    outbox_commands: super::outbox,
+    inbox_commands_work: super::inbox,
+    outbox_commands_work: super::outbox,
     relay_feeds_a_consumer: super::relay,
     reconcile_compares_bytes_and_only_reads: super::reconcile,
     dead_letters_replay_in_order: |url| crate::stored::switch_and_replay(Some(url.to_owned())),
@@ -73,23 +72,23 @@ on_both_servers!(
     retries_keep_the_order: super::order,
     broken_statement_keeps_the_backlog: super::broken_statements,
     stock_stays_exact_through_kills: super::stock,
-    lab_consumer_crash: super::consumer_crash,
-    lab_lease_takeover: super::lease_takeover,
+    lab_consumer_crash_passes: super::consumer_crash,
+    lab_lease_takeover_passes: super::lease_takeover,
     lab_counter_experiments_fail: super::counter_experiments,
 );
 
 fn migrate(url: &str) {
     let home = Home::new();
     let migrate = |url: &str, more: &[&str]| home.run(&[&["migrate", "--database", url], more].concat());
-    prints(
+    assert_prints(
         &migrate(url, &[]).expect(0),
         &["created inbox_messages", &format!("in the database {}, version 3", name_of(url))],
     );
     assert!(migrate(&url.replacen("mysql:", "mariadb:", 1), &[]).expect(0).out.starts_with("nothing to do"));
     query(url, "UPDATE inbox_schema_versions SET version = 99 WHERE version = 2");
-    prints(&migrate(url, &[]).expect(3), &["--schema NAME"]);
+    assert_prints(&migrate(url, &[]).expect(3), &["--schema NAME"]);
     for option in [&["--busy-timeout", "1s"][..], &["--no-named-statements"]] {
-        prints(&migrate(url, option).expect(2), &[option[0]]);
+        assert_prints(&migrate(url, option).expect(2), &[option[0]]);
     }
 }
 
@@ -104,11 +103,11 @@ fn inbox(url: &str) {
 fn outbox(url: &str) {
     let (home, other) = (Home::new(), format!("{}/aftercommit", url.rsplit_once('/').unwrap().0));
     query(url, &format!("DROP DATABASE {}", name_of(url)));
-    let place = ["--database", &other, "--schema", name_of(url)];
-    prints(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3), &["migrate"]);
-    home.run(&[&["migrate"], &place[..]].concat()).expect(0);
+    let options = ["--database", &other, "--schema", name_of(url)];
+    assert_prints(&home.run(&[&["outbox", "list"], &options[..]].concat()).expect(3), &["migrate"]);
+    home.run(&[&["migrate"], &options[..]].concat()).expect(0);
     query(url, &crate::outbox::EVENTS.replace("{bytes}", "binary"));
-    crate::outbox::scenario(&home, &place);
+    crate::outbox::scenario(&home, &options);
 }
 
 fn relay(url: &str) {
@@ -128,7 +127,7 @@ fn relay(url: &str) {
 
 fn reconcile(url: &str) {
     let home = Home::new();
-    // The server sorts by the first 1,024 bytes of a value unless it is told otherwise.
+    // The server sorts by the first 1,024 bytes of a value by default.
     let long = ["z", "y", "x"].map(|end| format!("('{}{end}')", "k".repeat(2000))).join(", ");
     let rows = format!("INSERT INTO orders VALUES ('é'), ('a'), ('B'), ('a '), ('10'), {long}");
     query(url, &format!("CREATE TABLE orders (id text CHARACTER SET latin1); {rows}"));
@@ -143,7 +142,7 @@ fn reconcile(url: &str) {
     };
     assert_eq!(reconcile("SELECT id FROM orders").expect(0).json().at("/first/keys"), 8);
     assert_eq!(reconcile("SELECT 10 UNION SELECT 11").expect(1).json().at("/first/aloneKeys/0/key"), "11");
-    prints(&reconcile("SELECT purge_orders()").expect(3), &["must only read"]);
+    assert_prints(&reconcile("SELECT purge_orders()").expect(3), &["must only read"]);
     assert_eq!(query(url, "SELECT count(*) FROM orders"), ["8"]);
 }
 
@@ -193,8 +192,8 @@ fn stock(url: &str) {
 
 fn consumer_crash(url: &str) {
     let home = Home::new();
-    let ended = home.run(&["lab", "sqlqueue", "consumer-crash", "--database", url]).expect(0);
-    assert_eq!(ended.lines("[assert]"), crate::crash::EXPECTED);
+    let output = home.run(&["lab", "sqlqueue", "consumer-crash", "--database", url]).expect(0);
+    assert_eq!(output.lines("[assert]"), crate::crash::EXPECTED);
     assert_eq!(query(url, "SHOW TABLES"), [""; 0]);
     home.assert_clean();
 }

@@ -1,9 +1,9 @@
-//! The order in which `consume` applies messages, and what it reports of those without an effect.
+//! The order in which `consume` applies messages, and how it reports those without an effect.
 
 use std::fs;
 
 use crate::job::Job;
-use crate::run::Ended;
+use crate::run::Output;
 use crate::service::{Service, get};
 
 const LOG: &str = "CREATE TABLE accounts (id int PRIMARY KEY); INSERT INTO accounts VALUES (1); CREATE TABLE log (at int, account int, n int)";
@@ -17,7 +17,7 @@ sql = [
 ]
 params = { account.integer = "/account", n.integer = "/n" }"#;
 
-/// Publishes 20 entries each for the missing account 0 and the account 1, in turns, and waits for a retry.
+/// Publishes 20 entries each for the missing account 0 and the account 1, alternately, and waits for a retry.
 fn with_a_failing_account(database: Option<String>, keys: &str) -> (Job, Service) {
     let retry = vec!["200ms"; 900];
     let job =
@@ -40,7 +40,7 @@ fn with_a_failing_account(database: Option<String>, keys: &str) -> (Job, Service
 }
 
 fn finish_in_order(job: &Job, consumer: Service) {
-    // Across a restart, because the database must then know which rows wait for each other.
+    // Across a restart, because the database must then record which rows wait for each other.
     consumer.stop();
     job.rows("INSERT INTO accounts VALUES (0)");
     let mut consumer = job.start(&[]);
@@ -88,7 +88,7 @@ fn on_postgres_retries_keep_the_order() {
 
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
-fn three_instances_keep_the_order_of_a_queue_with_a_single_active_consumer() {
+fn single_active_consumer_keeps_the_order_across_three_instances() {
     let servers = crate::servers::Servers::new();
     let job = Job::new(Some(servers.database()), LOG, &format!("id = '/n'\n{APPEND}"));
     let broker = ["--broker", &format!("{}?single_active_consumer=true", servers.broker())];
@@ -115,18 +115,18 @@ fn with_dead_letters(keys: &str) -> Job {
     job
 }
 
-fn dlq(job: &Job, arguments: &[&str]) -> Ended {
+fn dlq(job: &Job, arguments: &[&str]) -> Output {
     job.home.run(&[&["dlq"], arguments, &["--config", "c.toml"]].concat())
 }
 
 #[test]
-fn dead_letters_are_found_by_the_configured_key_in_either_storage_and_after_an_import() {
+fn dlq_filters_by_configured_key_in_both_storages_and_after_import() {
     let expect_found = |job: &Job| {
         let exported = dlq(job, &["export", "--key", "3"]).expect(0).out;
         let found = exported.lines().map(|line| {
-            let letter: serde_json::Value = serde_json::from_str(line).unwrap();
-            assert_eq!(letter["envelope"]["native"].to_string().find("key"), None);
-            format!("{} {} {}", letter["messageId"], letter["orderingKey"], letter["key"])
+            let dead_letter: serde_json::Value = serde_json::from_str(line).unwrap();
+            assert_eq!(dead_letter["envelope"]["native"].to_string().find("key"), None);
+            format!("{} {} {}", dead_letter["messageId"], dead_letter["orderingKey"], dead_letter["key"])
         });
         assert_eq!(Vec::from_iter(found), [r#""1" "3" null"#, r#""3" "3" null"#]);
         assert!(dlq(job, &["show", "--id", "1"]).expect(0).out.contains("ordering key     3\n"));
@@ -140,7 +140,7 @@ fn dead_letters_are_found_by_the_configured_key_in_either_storage_and_after_an_i
 }
 
 #[test]
-fn replay_does_not_overtake_a_kept_dead_letter_of_the_configured_key_or_the_keyless_queue() {
+fn replay_does_not_overtake_a_kept_dead_letter_with_or_without_a_key() {
     for (keys, replayed) in [("key = '/account'", &["1", "3"][..]), ("", &[])] {
         let job = with_dead_letters(&format!("{keys}\nfailures = 'database'"));
         job.rows(
@@ -156,14 +156,14 @@ fn replay_does_not_overtake_a_kept_dead_letter_of_the_configured_key_or_the_keyl
 }
 
 #[test]
-fn without_blocking_keys_a_retry_is_overtaken() {
+fn retry_is_overtaken_without_blocking_keys() {
     let (job, mut consumer) = with_a_failing_account(None, "blocking_keys = false");
     assert!(consumer.log().contains("later messages overtake a retry"));
     consumer.until("the other account", |_| job.rows("SELECT 'x' FROM log").len() == 20);
 }
 
 #[test]
-fn messages_without_an_effect_are_counted_apart_and_once() {
+fn messages_without_an_effect_are_counted_separately_and_once() {
     let config = r#"
 id = "/n"
 type = "/type"
@@ -212,7 +212,7 @@ fn different_messages_with_one_id_are_reported() {
 }
 
 #[test]
-fn several_sources_share_the_consumer_and_give_their_routing_key() {
+fn several_sources_share_the_consumer_and_provide_their_routing_key() {
     let config = r#"
 source = [{ name = "a", bindings = ["events/order.created"] }, "b"]
 id = ["type", "/n"]

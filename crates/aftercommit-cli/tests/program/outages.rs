@@ -17,10 +17,10 @@ fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn
     let options = ["--broker", broker, "--database", &url, "--listen", "127.0.0.1:0", "--wait"];
     let commands = [&["relay"][..], &["consume", "--config", "stock.toml"]];
     let mut services = commands.map(|command| Service::start(&home, &[command, &options].concat()));
-    let mut expect = |status: u16, parts: [&str; 2]| {
-        for (service, part) in services.iter_mut().zip(parts) {
+    let mut expect = |status: u16, components: [&str; 2]| {
+        for (service, component) in services.iter_mut().zip(components) {
             let address = service.address();
-            service.until(part, |_| matches!(get(&address, "/readyz"), (found, body) if found == status && body.contains(part)));
+            service.until(component, |_| matches!(get(&address, "/readyz"), (found, body) if found == status && body.contains(component)));
             assert_eq!(get(&address, "/healthz").0, 200);
         }
     };
@@ -40,14 +40,14 @@ fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn
 }
 
 #[test]
-fn on_rabbitmq() {
+fn readiness_follows_outages_on_rabbitmq() {
     let node = rabbitmq::Node::start(Default::default()).unwrap();
     readiness_follows(&node.amqp_url(), || node.kill().unwrap(), || node.start_again().unwrap());
 }
 
 #[cfg(feature = "kafka")]
 #[test]
-fn on_kafka() {
+fn readiness_follows_outages_on_kafka() {
     let node = xtask::services::kafka::Node::start(Default::default()).unwrap();
     readiness_follows(
         &format!("kafka://{}", node.bootstrap()),
@@ -58,14 +58,14 @@ fn on_kafka() {
 
 #[cfg(feature = "pulsar")]
 #[test]
-fn on_pulsar() {
+fn readiness_follows_outages_on_pulsar() {
     let node = xtask::services::pulsar::Node::start(Default::default()).unwrap();
     readiness_follows(&node.url(), || node.kill().unwrap(), || node.start_again().unwrap());
 }
 
 #[cfg(feature = "rocketmq")]
 #[test]
-fn on_rocketmq() {
+fn readiness_follows_outages_on_rocketmq() {
     let node = xtask::services::rocketmq::Node::start(Default::default()).unwrap();
     readiness_follows(&node.url(), || node.kill().unwrap(), || node.start_again().unwrap());
 }

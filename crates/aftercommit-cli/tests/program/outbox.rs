@@ -1,9 +1,8 @@
 //! The `outbox` commands.
 #![cfg(feature = "sqlite")]
 
-use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
-
-use crate::run::{Ended, Home};
+use crate::run::{Home, assert_prints};
+use crate::service::sqlite;
 
 /// `evt-1` has failed and `evt-2` waits behind it. The other ids describe their status.
 pub(crate) const EVENTS: &str = "INSERT INTO outbox_events (event_id, aggregate_id, sequence, event_type, destination, payload, status, \
@@ -14,33 +13,18 @@ pub(crate) const EVENTS: &str = "INSERT INTO outbox_events (event_id, aggregate_
     ('held', NULL, NULL, NULL, 'orders', NULL, 'processing', 0, NULL, NULL, 'a/1', '2100-01-01T00:00:00.000Z'), \
     ('gone', NULL, NULL, NULL, 'orders', NULL, 'published', 0, NULL, '2026-01-02T03:04:05.000Z', NULL, NULL)";
 
-pub(crate) fn sqlite(home: &Home, file: &str, sql: &str) {
-    let url = format!("sqlite:{}?mode=rwc", home.path(file).display());
-    tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let mut conn = SqliteConnection::connect(&url).await.unwrap();
-        sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut conn).await.unwrap();
-        conn.close().await.unwrap();
-    });
-}
-
-pub(crate) fn prints(ended: &Ended, all: &[impl AsRef<str>]) {
-    for text in all.iter().map(AsRef::as_ref) {
-        assert!(ended.all().contains(text), "no {text:?} in\n{}", ended.all());
-    }
-}
-
-pub(crate) fn scenario(home: &Home, place: &[&str]) {
-    let outbox = |words: &[&str]| home.run(&[&["outbox", words[0]], place, &words[1..]].concat());
+pub(crate) fn scenario(home: &Home, options: &[&str]) {
+    let outbox = |words: &[&str]| home.run(&[&["outbox", words[0]], options, &words[1..]].concat());
     // Suggested commands must repeat `--schema`.
-    let schema = place
+    let schema = options
         .iter()
         .position(|word| *word == "--schema")
-        .map(|at| format!(" --schema {}", place[at + 1]))
+        .map(|at| format!(" --schema {}", options[at + 1]))
         .unwrap_or_default();
 
     let stats = outbox(&["stats"]).expect(0);
     assert_eq!(stats.lines("orders ").len(), 3, "{}", stats.all());
-    prints(&stats, &[format!("`aftercommit outbox list{schema} --status failed`")]);
+    assert_prints(&stats, &[format!("`aftercommit outbox list{schema} --status failed`")]);
     let counted =
         outbox(&["stats", "--status", "failed", "--destination", "orders", "--json"]).expect(0).json();
     let group = counted.at("/groups/0");
@@ -56,14 +40,14 @@ pub(crate) fn scenario(home: &Home, place: &[&str]) {
         "{}",
         listed.all()
     );
-    prints(&listed, &["ahead of evt-2; no queue", "behind evt-1", "held until 2100", "4 events"]);
-    prints(&listed, &["retry", "discard"].map(|verb| format!("`aftercommit outbox {verb}{schema}`")));
-    prints(&outbox(&["list", "--limit", "1"]).expect(0), &["1 event; stopped at the limit"]);
+    assert_prints(&listed, &["ahead of evt-2; no queue", "behind evt-1", "held until 2100", "4 events"]);
+    assert_prints(&listed, &["retry", "discard"].map(|verb| format!("`aftercommit outbox {verb}{schema}`")));
+    assert_prints(&outbox(&["list", "--limit", "1"]).expect(0), &["1 event; stopped at the limit"]);
     assert_eq!(
         outbox(&["list", "--status", "published", "--json"]).expect(0).json().at("/events/0/eventId"),
         "gone"
     );
-    prints(
+    assert_prints(
         &outbox(&["show", "--id", "evt-1"]).expect(0),
         &[
             "status           failed",
@@ -74,25 +58,28 @@ pub(crate) fn scenario(home: &Home, place: &[&str]) {
     );
     assert_eq!(outbox(&["show", "--id", "evt-1", "--raw"]).expect(0).out, "{}");
 
-    prints(&outbox(&["retry", "--pending"]).expect(2), &["no events selected", "--all"]);
-    prints(
+    assert_prints(&outbox(&["retry", "--pending"]).expect(2), &["no events selected", "--all"]);
+    assert_prints(
         &outbox(&["retry", "--all", "--dry-run"]).expect(0),
         &["would retry evt-1 (order.created)", "would retry 2"],
     );
-    for (id, why) in [
+    for (id, reason) in [
         ("gone", "already published at 2026-01-02T03:04:05Z"),
         ("held", "a relay has claimed the event"),
         ("none", "event not found"),
     ] {
-        prints(&outbox(&["discard", "--id", id]).expect(1), &["discarded 0", why]);
+        assert_prints(&outbox(&["discard", "--id", id]).expect(1), &["discarded 0", reason]);
         assert_eq!(outbox(&["retry", "--id", id, "--json"]).expect(1).json().number("retried"), 0);
     }
-    prints(&outbox(&["retry", "--id", "evt-2"]).expect(0), &["retried 1", "the event is behind evt-1"]);
-    prints(
+    assert_prints(
+        &outbox(&["retry", "--id", "evt-2"]).expect(0),
+        &["retried 1", "the event is behind evt-1"],
+    );
+    assert_prints(
         &outbox(&["retry", "--destination", "audit"]).expect(0),
         &["retried 1", "a running relay will publish them now"],
     );
-    prints(
+    assert_prints(
         &outbox(&["discard", "--all"]).expect(0),
         &[
             "discarded evt-1 (order.created)",
@@ -106,39 +93,45 @@ pub(crate) fn scenario(home: &Home, place: &[&str]) {
 }
 
 #[test]
-fn in_a_file() {
+fn commands_work_on_sqlite() {
     let home = Home::new();
-    let place = ["--database", "sqlite:shop.db"];
-    prints(
-        &home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3),
+    let options = ["--database", "sqlite:shop.db"];
+    assert_prints(
+        &home.run(&[&["outbox", "list"], &options[..]].concat()).expect(3),
         &["file shop.db does not exist"],
     );
     assert!(!home.path("shop.db").exists());
-    home.run(&[&["migrate"], &place[..]].concat()).expect(0);
-    prints(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(0), &["no unpublished events"]);
+    home.run(&[&["migrate"], &options[..]].concat()).expect(0);
+    assert_prints(
+        &home.run(&[&["outbox", "list"], &options[..]].concat()).expect(0),
+        &["no unpublished events"],
+    );
     sqlite(&home, "shop.db", &EVENTS.replace("{bytes}", "BLOB"));
-    scenario(&home, &place);
+    scenario(&home, &options);
     let scheduled =
-        |words: &[&str]| home.run(&[&["outbox", "list", "--scheduled"], &place[..], words].concat());
-    prints(&scheduled(&[]).expect(0), &["0 events"]);
+        |words: &[&str]| home.run(&[&["outbox", "list", "--scheduled"], &options[..], words].concat());
+    assert_prints(&scheduled(&[]).expect(0), &["0 events"]);
     let insert = "INSERT INTO outbox_scheduled (event_id, destination, not_before) VALUES ('later', 'orders', '2100-01-01T00:00:00.000Z')";
     sqlite(&home, "shop.db", insert);
-    prints(&scheduled(&["--destination", "orders"]).expect(0), &["later", "due 2100-01-01", "1 event"]);
-    prints(&scheduled(&["--destination", "audit"]).expect(0), &["0 events"]);
-    prints(&home.run(&["outbox", "list"]).expect(2), &["missing URL; pass --database"]);
+    assert_prints(
+        &scheduled(&["--destination", "orders"]).expect(0),
+        &["later", "due 2100-01-01", "1 event"],
+    );
+    assert_prints(&scheduled(&["--destination", "audit"]).expect(0), &["0 events"]);
+    assert_prints(&home.run(&["outbox", "list"]).expect(2), &["missing URL; pass --database"]);
 }
 
 #[cfg(feature = "postgres")]
 #[test]
-fn on_postgresql() {
+fn commands_work_on_postgres() {
     let (home, database) = (Home::new(), crate::database::Database::new());
     let url = database.url();
-    let place = ["--database", &*url, "--schema", "shop"];
-    prints(&home.run(&[&["outbox", "list"], &place[..]].concat()).expect(3), &["--schema NAME"]);
-    home.run(&[&["migrate"], &place[..]].concat()).expect(0);
+    let options = ["--database", &*url, "--schema", "shop"];
+    assert_prints(&home.run(&[&["outbox", "list"], &options[..]].concat()).expect(3), &["--schema NAME"]);
+    home.run(&[&["migrate"], &options[..]].concat()).expect(0);
     let events = EVENTS.replace("{bytes}", "bytea").replace("INTO outbox", "INTO shop.outbox");
     crate::database::sql(&url, &format!("{events} RETURNING event_id"));
-    scenario(&home, &place);
+    scenario(&home, &options);
 
     // The second database may be of another kind.
     sqlite(

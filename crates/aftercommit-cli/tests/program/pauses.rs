@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output};
 use crate::service::{Service, get, query};
 
 const CONFIG: &str = r#"consumer = "billing"
@@ -38,7 +38,7 @@ impl Deployment {
         service
     }
 
-    fn run(&self, command: &str) -> Ended {
+    fn run(&self, command: &str) -> Output {
         self.home.run(&Vec::from_iter(command.split(' ').chain(["--database", &self.database])))
     }
 
@@ -53,21 +53,21 @@ impl Deployment {
         query(&self.database, "SELECT CAST(count(*) AS text) FROM orders")[0].parse().unwrap()
     }
 
-    /// Each step has the damage, the health check's part, and the repair.
+    /// Each step has the SQL that breaks the schema, the component that `/readyz` must name, and the SQL that repairs it.
     pub(crate) fn survives(mut self, steps: &[[&str; 3]]) {
         let mut service = self.start();
         let address = service.address();
-        for [damage, part, repair] in steps {
-            query(&self.database, damage);
+        for [breakage, component, repair] in steps {
+            query(&self.database, breakage);
             self.publish(20, "1");
             service.until(
-                damage,
-                |_| matches!(get(&address, "/readyz"), (503, reasons) if reasons.contains(part)),
+                breakage,
+                |_| matches!(get(&address, "/readyz"), (503, reasons) if reasons.contains(component)),
             );
             query(&self.database, repair);
             service.until(repair, |_| self.rows() == self.published && get(&address, "/readyz").0 == 200);
         }
-        // A missing value is still the fault of its message.
+        // A missing value still dead-letters its message.
         self.publish(10, "null");
         service.until_logged("dead-lettered 10");
         service.stop();

@@ -1,4 +1,4 @@
-//! H10: library and program behind PgBouncer in transaction mode, with two server connections.
+//! The library and the program behind PgBouncer in transaction mode, with two server connections.
 
 use std::process::Stdio;
 
@@ -49,7 +49,7 @@ async fn produce(url: &str, batches: std::ops::Range<u32>) {
 }
 
 #[test]
-fn h10_four_consumers_two_relays_and_the_commands_share_two_connections() {
+fn consumers_relays_and_commands_share_two_pooled_connections() {
     let (home, node) = (Home::new(), Node::start(NodeOptions::default()).unwrap());
     let pooler = Pooler::start(&node, 2).unwrap();
     let (plain, queue) = (pooler.url(), format!("sqlqueue:{}", home.path("queue.db").display()));
@@ -63,7 +63,7 @@ fn h10_four_consumers_two_relays_and_the_commands_share_two_connections() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async { connect(&queue).await.unwrap().declare(&subscription()).await.unwrap() });
 
-    // Without the setting. The second start meets the statements that the first has left.
+    // Without the setting. The second start finds the prepared statements of the first.
     for _ in 0..2 {
         let error = chain(&runtime.block_on(consumer(&plain, &queue)).unwrap_err());
         assert!(error.contains("pgbouncer=true"), "{error}");

@@ -48,16 +48,16 @@ fn lines_arrive_unchanged_and_in_order() {
 }
 
 #[test]
-fn an_invalid_line_stops_a_file_before_the_first_and_a_pipe_at_that_line() {
+fn invalid_line_rejects_a_whole_file_but_stops_a_pipe_at_that_line() {
     let (home, _) = example_home();
     fs::write(home.path("in.jsonl"), "{\"orderId\":1}\n\n{\"orderId\":2}\n{\"orderId\":\n{\"orderId\":3}\n")
         .unwrap();
     let publish = ["publish", "--config", "stock.toml", "--type", "order.created"];
-    let ended = home.run(&[&publish[..], &["in.jsonl"]].concat()).expect(2);
+    let output = home.run(&[&publish[..], &["in.jsonl"]].concat()).expect(2);
     assert!(
-        ended.err.contains("in.jsonl:4: invalid JSON") && !home.path("queue.db").exists(),
+        output.err.contains("in.jsonl:4: invalid JSON") && !home.path("queue.db").exists(),
         "{}",
-        ended.all()
+        output.all()
     );
 
     let piped = home.command(&publish).stdin(File::open(home.path("in.jsonl")).unwrap()).output().unwrap();
@@ -67,7 +67,7 @@ fn an_invalid_line_stops_a_file_before_the_first_and_a_pipe_at_that_line() {
 }
 
 #[test]
-fn what_cannot_be_delivered_is_refused() {
+fn undeliverable_messages_are_refused() {
     let (home, _) = example_home();
     let direct = ["publish", "orders.jsonl", "--broker", "sqlqueue:queue.db", "--to", "ordres"];
     for (arguments, code, expected) in [
@@ -87,7 +87,7 @@ fn what_cannot_be_delivered_is_refused() {
         ),
         (vec!["publish", "--config", "stock.toml", "--random-ids"], 2, "its consumer would ignore"),
     ] {
-        let ended = home.run(&arguments).expect(code);
-        assert!(ended.err.contains(expected), "{}", ended.all());
+        let output = home.run(&arguments).expect(code);
+        assert!(output.err.contains(expected), "{}", output.all());
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use crate::service::{example_home, query};
 
 #[test]
-fn a_file_with_an_oversized_line_publishes_nothing() {
+fn file_with_an_oversized_line_publishes_nothing() {
     let padding = "x".repeat(600);
     // In the second case, the key puts a shorter line above the limit.
     for (longest, keyed, line) in [(padding.repeat(2), "", 2), (format!("{padding}xxx"), padding.as_str(), 3)]

@@ -9,7 +9,7 @@ use crate::suite::{Broker, suite};
 
 struct Pulsar;
 
-suite!(Pulsar, a_pulsar_that_is_frozen_costs_no_schema_and_all_of_it_is_named);
+suite!(Pulsar);
 
 impl Broker for Pulsar {
     const NAME: &str = "pulsar";
@@ -26,12 +26,12 @@ impl Broker for Pulsar {
     /// Proxies only the REST API.
     fn proxy(_: usize) -> (Proxy, String) {
         let proxy = Proxy::new(node::admin(), 0);
-        let url = format!("pulsar://{}?admin=http://127.0.0.1:{}", node::place(), proxy.port);
+        let url = format!("pulsar://{}?admin=http://127.0.0.1:{}", node::address(), proxy.port);
         (proxy, node::with_token(&url, &node::token()))
     }
 
-    fn left(topic: &str, run: &str) -> Vec<String> {
-        node::left(topic, run)
+    fn resources(topic: &str, run: &str) -> Vec<String> {
+        node::resources(topic, run)
     }
 
     fn clean_up(commands: &[&str], _: &str) {
@@ -45,8 +45,8 @@ impl Broker for Pulsar {
 }
 
 #[test]
-fn dead_letters_go_to_their_consumer_alone() {
-    crate::letters::scenario(&Home::new(), &node::url());
+fn replay_reaches_only_the_original_consumer() {
+    crate::dead_letters::scenario(&Home::new(), &node::url());
 }
 
 #[cfg(feature = "config")]

@@ -1,4 +1,4 @@
-//! Commands that read leave every file as it is, whether or not it is aftercommit's.
+//! Commands that read leave every file unchanged, whether or not it is aftercommit's.
 
 use crate::service::{example_home, files};
 
@@ -22,9 +22,9 @@ fn no_file_is_changed_or_created() {
         }
         for command in [&["dlq", "list"][..], &["doctor"]] {
             let queue = format!("sqlqueue:{file}");
-            let ended =
+            let output =
                 home.run(&[command, &["--broker", &queue, "--consumer", "c", "--source", "s"]].concat());
-            assert!(ended.expect(3).all().contains("is not a queue file"));
+            assert!(output.expect(3).all().contains("is not a queue file"));
             assert!(files(&home) == before, "{command:?} changed {file}");
         }
     }

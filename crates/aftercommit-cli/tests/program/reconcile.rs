@@ -1,8 +1,8 @@
 //! The `inbox reconcile` command.
 #![cfg(feature = "sqlite")]
 
-use crate::outbox::{prints, sqlite};
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output, assert_prints};
+use crate::service::sqlite;
 
 const SHOP: &str = "CREATE TABLE orders (id TEXT); INSERT INTO orders VALUES ('a'), ('b'), ('c'), ('B'), ('é'); \
     INSERT INTO outbox_events (event_id, aggregate_id, destination, status, attempts, last_error) \
@@ -10,7 +10,7 @@ const SHOP: &str = "CREATE TABLE orders (id TEXT); INSERT INTO orders VALUES ('a
 const STOCK: &str = "CREATE TABLE reservations (order_id TEXT); INSERT INTO reservations VALUES ('é'), ('a'), ('b'), ('b'), ('z'); \
     CREATE TABLE rejections (order_id TEXT); INSERT INTO rejections VALUES ('B')";
 
-fn reconcile(home: &Home, keys: &str, with_keys: &str, more: &[&str]) -> Ended {
+fn reconcile(home: &Home, keys: &str, with_keys: &str, more: &[&str]) -> Output {
     let words = ["inbox", "reconcile", "--database", "sqlite:shop.db", "--keys", keys];
     home.run(&[&words[..], &["--with", "sqlite:stock.db", "--with-keys", with_keys], more].concat())
 }
@@ -26,7 +26,7 @@ fn differences_are_found_and_explained() {
         "SELECT order_id FROM reservations UNION ALL SELECT order_id FROM rejections;",
     );
     let found = reconcile(&home, orders, handled, &[]).expect(1);
-    prints(
+    assert_prints(
         &found,
         &[
             "only in the first: 1\n  c  event evt-c failed: no queue",
@@ -48,12 +48,12 @@ fn differences_are_found_and_explained() {
         reservations UNION SELECT order_id FROM rejections) WHERE id <> 'z'",
         &[],
     );
-    prints(&agreed.expect(0), &["the databases agree: 4 keys"]);
-    prints(
+    assert_prints(&agreed.expect(0), &["the databases agree: 4 keys"]);
+    assert_prints(
         &reconcile(&home, "SELECT id, 1 FROM orders", handled, &[]).expect(2),
         &["--keys: the query has 2 columns"],
     );
-    prints(
+    assert_prints(
         &reconcile(&home, "SELECT NULL", "SELECT 1 WHERE false", &[]).expect(1),
         &["rows without a key in the first: 1"],
     );

@@ -30,7 +30,7 @@ async fn until_relayed(file: &Path) {
 }
 
 #[test]
-fn what_is_inserted_leaves() {
+fn relay_publishes_inserted_events_and_logs_refused_ones() {
     let home = Home::new();
     let (file, queue) = (home.path("shop.db"), format!("sqlqueue:{}", home.path("queue.db").display()));
     home.run(&["migrate", "--database", "sqlite:shop.db"]).expect(0);
@@ -47,14 +47,14 @@ fn what_is_inserted_leaves() {
     let relay = command.spawn().unwrap();
     runtime.block_on(until_relayed(&file));
     kill_process(Pid::from_raw(relay.id().try_into().unwrap()).unwrap(), Signal::TERM).unwrap();
-    let ended = relay.wait_with_output().unwrap();
-    assert_eq!(ended.status.code(), Some(0));
-    let stderr = String::from_utf8(ended.stderr).unwrap();
+    let output = relay.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(0));
+    let stderr = String::from_utf8(output.stderr).unwrap();
     assert!(stderr.contains("events are refused") && stderr.contains("nowhere"), "{stderr}");
 }
 
 #[test]
-fn a_setting_that_cannot_work_is_2() {
+fn invalid_setting_exits_with_2() {
     let home = Home::new();
     home.run(&["migrate", "--database", "sqlite:shop.db"]).expect(0);
     let words = ["relay", "--database", "sqlite:shop.db", "--broker", "sqlqueue:queue.db", "--attempts", "0"];
@@ -72,10 +72,10 @@ fn a_setting_that_cannot_work_is_2() {
 }
 
 #[test]
-fn a_relay_makes_no_outbox() {
+fn relay_requires_an_existing_database_and_a_broker_url() {
     let home = Home::new();
-    let ended = home.run(&["relay", "--database", "sqlite:missing.db", "--broker", "sqlqueue:queue.db"]);
-    assert!(ended.expect(3).err.contains("file missing.db does not exist"));
+    let output = home.run(&["relay", "--database", "sqlite:missing.db", "--broker", "sqlqueue:queue.db"]);
+    assert!(output.expect(3).err.contains("file missing.db does not exist"));
     assert!(
         home.run(&["relay", "--database", "sqlite:a.db"])
             .expect(2)

@@ -8,7 +8,7 @@ use crate::suite::{Broker, suite};
 
 struct RocketMq;
 
-suite!(RocketMq, a_frozen_name_server_costs_no_schema_and_every_leftover_is_named);
+suite!(RocketMq);
 
 impl Broker for RocketMq {
     const NAME: &str = "rocketmq";
@@ -31,7 +31,7 @@ impl Broker for RocketMq {
         (proxy, url)
     }
 
-    fn left(topic: &str, run: &str) -> Vec<String> {
+    fn resources(topic: &str, run: &str) -> Vec<String> {
         let prefix = format!("{topic}.{run}").replace('.', "--");
         let mut names = operator().unwrap().names().unwrap();
         names.retain(|name| name.contains(&prefix));
@@ -58,14 +58,14 @@ impl Broker for RocketMq {
 }
 
 #[test]
-fn dead_letters_go_to_their_consumer_alone() {
-    crate::letters::scenario(&Home::new(), &RocketMq::url());
+fn replay_reaches_only_the_original_consumer() {
+    crate::dead_letters::scenario(&Home::new(), &RocketMq::url());
 }
 
 #[test]
-fn a_run_without_a_name_server_says_what_to_add() {
-    let ended = Home::new().run(&["demo", "--broker", "rocketmq://127.0.0.1:1"]).expect(2);
-    assert!(ended.err.contains("add nameserver=HOST:9876"), "{}", ended.all());
+fn missing_name_server_error_names_the_url_setting() {
+    let output = Home::new().run(&["demo", "--broker", "rocketmq://127.0.0.1:1"]).expect(2);
+    assert!(output.err.contains("add nameserver=HOST:9876"), "{}", output.all());
 }
 
 #[cfg(feature = "config")]

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 pub(crate) struct Home(TempDir);
 
 /// The exit code and output of a run.
-pub(crate) struct Ended {
+pub(crate) struct Output {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
@@ -58,12 +58,12 @@ impl Home {
         command
     }
 
-    pub(crate) fn run(&self, arguments: &[&str]) -> Ended {
-        let ended = self.command(arguments).output().unwrap();
+    pub(crate) fn run(&self, arguments: &[&str]) -> Output {
+        let output = self.command(arguments).output().unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        let (out, err) = (text(ended.stdout), text(ended.stderr));
-        let code = ended.status.code();
-        Ended { code: code.unwrap_or_else(|| panic!("{}\n{out}\n{err}", ended.status)), out, err }
+        let (out, err) = (text(output.stdout), text(output.stderr));
+        let code = output.status.code();
+        Output { code: code.unwrap_or_else(|| panic!("{}\n{out}\n{err}", output.status)), out, err }
     }
 
     /// Checks that no temporary file or process is left.
@@ -76,18 +76,18 @@ impl Home {
 
     /// The processes of this home.
     pub(crate) fn processes(&self) -> Vec<String> {
-        let mark = format!("TMPDIR={}", self.path("tmp").display());
-        let is_ours =
-            |environment: Vec<u8>| environment.split(|byte| *byte == 0).any(|v| v == mark.as_bytes());
+        let marker = format!("TMPDIR={}", self.path("tmp").display());
+        let has_marker =
+            |environment: Vec<u8>| environment.split(|byte| *byte == 0).any(|v| v == marker.as_bytes());
         let all =
             fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         // A process may exit during the scan, and a zombie has an empty environment.
-        let ours = all.filter(|pid| fs::read(format!("/proc/{pid}/environ")).is_ok_and(is_ours));
-        ours.collect()
+        let own = all.filter(|pid| fs::read(format!("/proc/{pid}/environ")).is_ok_and(has_marker));
+        own.collect()
     }
 }
 
-impl Ended {
+impl Output {
     /// The exit code and all output, for assertion messages.
     pub(crate) fn all(&self) -> String {
         format!("exit code {}\n{}\n{}", self.code, self.out, self.err)
@@ -104,6 +104,13 @@ impl Ended {
 
     pub(crate) fn json(&self) -> Json {
         Json(serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {}", self.all())))
+    }
+}
+
+/// Checks that the output contains each text.
+pub(crate) fn assert_prints(output: &Output, all: &[impl AsRef<str>]) {
+    for text in all.iter().map(AsRef::as_ref) {
+        assert!(output.all().contains(text), "no {text:?} in\n{}", output.all());
     }
 }
 

@@ -15,13 +15,13 @@ const FORMS: [&str; 6] =
 
 /// Returns the output.
 pub(crate) fn assert_no_secret(command: &mut Command, filter: &str) -> String {
-    let ended = command.env("RUST_LOG", filter).output().unwrap();
-    let output = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
-    assert_eq!(ended.status.code(), Some(3), "{output}");
-    for line in output.lines() {
+    let output = command.env("RUST_LOG", filter).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(3), "{text}");
+    for line in text.lines() {
         assert!(!FORMS.iter().any(|form| line.contains(form)), "with RUST_LOG={filter}: {line}");
     }
-    output
+    text
 }
 
 fn publish(home: &Home, broker: &str) -> Command {
@@ -39,7 +39,7 @@ fn closing_server() -> String {
 
 #[cfg(feature = "rabbitmq")]
 #[test]
-fn a_refused_amqp_login_prints_no_password() {
+fn refused_amqp_login_prints_no_password() {
     let (home, url) = (Home::new(), xtask::services::rabbitmq::url().unwrap());
     let url = format!("amqp://unknown:{SECRET}@{}", url.rsplit_once('@').unwrap().1);
     for filter in [
@@ -56,7 +56,7 @@ fn a_refused_amqp_login_prints_no_password() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn a_malformed_password_file_is_not_quoted() {
+fn malformed_password_file_is_not_quoted() {
     let (home, address) = (Home::new(), closing_server());
     // The line lacks a field, so sqlx cannot find the password in it.
     fs::write(home.path(".pgpass"), format!("*:*:*:{SECRET}\n")).unwrap();

@@ -27,17 +27,17 @@ impl Servers {
     }
 
     /// Queues, exchanges that are not built in, and schemas of runs.
-    pub(crate) fn left(&self) -> Vec<String> {
+    pub(crate) fn resources(&self) -> Vec<String> {
         let names = |kind: &str| -> Vec<String> {
             let all = operator().unwrap().get(&format!("{kind}/{}", self.database.name())).expect(HELP);
             let all = all.as_array().unwrap().iter().map(|one| one["name"].as_str().unwrap().to_owned());
             all.filter(|name| !name.is_empty() && !name.starts_with("amq.")).collect()
         };
-        [names("queues"), names("exchanges"), self.database.left()].concat()
+        [names("queues"), names("exchanges"), self.database.schemas()].concat()
     }
 
     pub(crate) fn assert_clean(&self) {
-        assert_eq!(self.left(), Vec::<String>::new(), "left behind");
+        assert_eq!(self.resources(), Vec::<String>::new(), "left behind");
     }
 }
 

@@ -21,17 +21,17 @@ impl Drop for Background {
     }
 }
 
-pub(crate) fn until(what: &str, holds: impl Fn() -> bool) {
-    assert!(eventually(holds), "timed out waiting for {what}");
+pub(crate) fn until(what: &str, condition: impl Fn() -> bool) {
+    assert!(eventually(condition), "timed out waiting for {what}");
 }
 
-fn eventually(holds: impl FnMut() -> bool) -> bool {
-    eventually_within(180, holds)
+fn eventually(condition: impl FnMut() -> bool) -> bool {
+    eventually_within(180, condition)
 }
 
-pub(crate) fn eventually_within(seconds: u64, mut holds: impl FnMut() -> bool) -> bool {
+pub(crate) fn eventually_within(seconds: u64, mut condition: impl FnMut() -> bool) -> bool {
     let end = Instant::now() + Duration::from_secs(seconds);
-    while !holds() {
+    while !condition() {
         if Instant::now() >= end {
             return false;
         }
@@ -60,9 +60,9 @@ impl Service {
     }
 
     /// Fails with the log if the process exits first.
-    pub(crate) fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
-        eventually(|| holds(self) || self.process.0.try_wait().unwrap().is_some());
-        assert!(holds(self), "waited in vain for {what}:\n{}", self.log());
+    pub(crate) fn until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
+        eventually(|| condition(self) || self.process.0.try_wait().unwrap().is_some());
+        assert!(condition(self), "exited or timed out while waiting for {what}:\n{}", self.log());
     }
 
     pub(crate) fn until_logged(&mut self, text: &str) {
@@ -115,6 +115,11 @@ pub(crate) fn query(url: &str, sql: &str) -> Vec<String> {
             rows.iter().map(|row| row.get(0)).collect()
         }
     })
+}
+
+/// Runs SQL in an SQLite file of this home.
+pub(crate) fn sqlite(home: &Home, file: &str, sql: &str) {
+    query(&format!("sqlite:{}", home.path(file).display()), sql);
 }
 
 /// Rewrites the types, quotes and times of the SQL that the tests of all databases share.

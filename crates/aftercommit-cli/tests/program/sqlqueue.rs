@@ -7,11 +7,11 @@ use std::fs;
 use crate::run::Home;
 
 #[test]
-fn ten_runs_of_consumer_crash_hold_and_have_one_log() {
+fn ten_runs_of_consumer_crash_pass_with_identical_logs() {
     let home = Home::new();
     for _ in 0..10 {
-        let ended = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "runs"]).expect(0);
-        assert_eq!(ended.lines("[assert]").iter().filter(|line| line.ends_with(" PASS")).count(), 11);
+        let output = home.run(&["lab", "sqlqueue", "consumer-crash", "--out", "runs"]).expect(0);
+        assert_eq!(output.lines("[assert]").iter().filter(|line| line.ends_with(" PASS")).count(), 11);
     }
     let runs = fs::read_dir(home.path("runs/sqlqueue-sqlite-consumer-crash")).unwrap();
     let logs: Vec<_> = runs.map(|run| fs::read(run.unwrap().path().join("log.txt")).unwrap()).collect();
@@ -28,8 +28,8 @@ fn each_counter_experiment_fails() {
         ("two-transactions", "[assert] duplicatesApplied=1 FAIL expected 0"),
         ("no-inbox", "[assert] processed_rows=0 FAIL expected 3"),
     ] {
-        let ended = home.run(&["lab", "sqlqueue", "consumer-crash", "--counter", counter]).expect(1);
-        assert!(ended.lines("[assert]").contains(&failed), "{}", ended.all());
+        let output = home.run(&["lab", "sqlqueue", "consumer-crash", "--counter", counter]).expect(1);
+        assert!(output.lines("[assert]").contains(&failed), "{}", output.all());
     }
     home.assert_clean();
 }

@@ -1,9 +1,9 @@
-//! The statements of `consume` give what the database gives for the same SQL with literals.
+//! The statements of `consume` have the same results as the same SQL with literals.
 
 use crate::job::Job;
 
 #[test]
-fn on_sqlite_a_decimal_acts_like_its_literal() {
+fn on_sqlite_decimal_acts_like_its_literal() {
     let expressions = [
         "min(:x, 100)",
         "max(:x, 0)",
@@ -25,11 +25,11 @@ fn on_sqlite_a_decimal_acts_like_its_literal() {
     };
     let config = format!(
         "id = '/n'\n[on.'*']\nsql = '{}'\nparams = {{ n.integer = '/n', x.decimal = '/x' }}",
-        insert("ours", ":n", ":x")
+        insert("bound", ":n", ":x")
     );
     let job = Job::new(
         None,
-        "CREATE TABLE ours (n, e, v numeric); CREATE TABLE literal (n, e, v numeric)",
+        "CREATE TABLE bound (n, e, v numeric); CREATE TABLE literal (n, e, v numeric)",
         &config,
     );
     let values = ["5.5", "-3.5", "0", "5", "5.0", "1e3"];
@@ -40,7 +40,7 @@ fn on_sqlite_a_decimal_acts_like_its_literal() {
     job.start(&[]).until_logged("applied 6,");
     let rows =
         |table| job.rows(&format!("SELECT n || ' ' || e || ' ' || quote(v) FROM {table} ORDER BY n, e"));
-    assert_eq!(rows("ours"), rows("literal"));
+    assert_eq!(rows("bound"), rows("literal"));
 }
 
 pub(crate) fn first_start_may_write_to_the_outbox(database: Option<String>) {
@@ -59,7 +59,7 @@ pub(crate) fn first_start_may_write_to_the_outbox(database: Option<String>) {
 }
 
 #[test]
-fn on_sqlite_the_first_start_may_write_to_the_outbox() {
+fn on_sqlite_first_start_may_write_to_the_outbox() {
     first_start_may_write_to_the_outbox(None);
 }
 
@@ -117,7 +117,7 @@ params = { n.integer = "/n", at.text = "/at", total.text = "/total", code.text =
     }
 
     #[test]
-    fn dates_follow_the_database_and_an_epoch_time_needs_its_type() {
+    fn dates_follow_database_settings_and_epoch_times_need_their_type() {
         let database = Database::new();
         let settings = ["timezone = 'Europe/Berlin'", "datestyle = 'German, DMY'"];
         let settings =
@@ -207,12 +207,12 @@ params = { due.text = "/due", at.text = "/at", paid.epoch_millis = "/paid" }"#;
     }
 
     #[test]
-    fn random_statements_give_what_postgres_gives_for_literals() {
+    fn random_statements_match_their_literal_form() {
         compare_random_statements(1);
     }
 
     #[test]
-    fn random_statements_in_batches_give_what_postgres_gives_for_literals() {
+    fn random_statements_in_batches_match_their_literal_form() {
         compare_random_statements(100);
     }
 
@@ -245,7 +245,7 @@ params = { due.text = "/due", at.text = "/at", paid.epoch_millis = "/paid" }"#;
                 if message == 0 {
                     config += &format!(
                         "[on.{route}]\nsql = {}\nparams.id.integer = '/id'\n",
-                        json!(fill("ours", ":id", &|name, _| format!(":{name}")))
+                        json!(fill("bound", ":id", &|name, _| format!(":{name}")))
                     );
                     config
                         .extend(used().map(|(name, kind, ..)| format!("params.{name}.{kind} = '/{name}'\n")));
@@ -257,7 +257,7 @@ params = { due.text = "/due", at.text = "/at", paid.epoch_millis = "/paid" }"#;
         }
         let database = Database::new();
         let schema = format!(
-            "ALTER DATABASE {} SET timezone = 'UTC'; CREATE TABLE ours (id int, v text[]); CREATE TABLE literal (LIKE ours); \
+            "ALTER DATABASE {} SET timezone = 'UTC'; CREATE TABLE bound (id int, v text[]); CREATE TABLE literal (LIKE bound); \
              CREATE TABLE days AS SELECT date '2026-01-01' + n AS at FROM generate_series(0, 90) AS n;\n{literals}",
             database.name()
         );
@@ -266,9 +266,10 @@ params = { due.text = "/due", at.text = "/at", paid.epoch_millis = "/paid" }"#;
         let mut consumer = job.start(&[]);
         let rows = |table| job.rows(&format!("SELECT id || ' ' || v::text FROM {table} ORDER BY id"));
         consumer.until("all messages", |it| {
-            it.log().contains("ERROR") || rows("ours").len() == STATEMENTS * MESSAGES
+            it.log().contains("ERROR") || rows("bound").len() == STATEMENTS * MESSAGES
         });
-        let different = rows("ours").into_iter().zip(rows("literal")).find(|(ours, literal)| ours != literal);
+        let different =
+            rows("bound").into_iter().zip(rows("literal")).find(|(bound, literal)| bound != literal);
         assert_eq!(different, None, "seed {seed}:\n{config}");
         assert!(!consumer.log().contains("its own round trip"), "seed {seed}:\n{config}");
         assert!(consumer.stop().contains(&format!(

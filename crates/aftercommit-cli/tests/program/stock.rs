@@ -57,7 +57,7 @@ pub(crate) fn stays_exact(broker: &str, database: &str, orders: u32) {
 
 #[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn on_a_queue_file_and_sqlite() {
+fn stock_stays_exact_on_sqlqueue_and_sqlite() {
     let home = Home::new();
     let [queue, database] = ["queue.db", "stock.db"].map(|name| home.path(name).display().to_string());
     stays_exact(&format!("sqlqueue:{queue}?visibility=2"), &format!("sqlite:{database}"), 500);
@@ -65,7 +65,7 @@ fn on_a_queue_file_and_sqlite() {
 
 #[cfg(all(feature = "config", feature = "rabbitmq", feature = "postgres"))]
 #[test]
-fn ten_thousand_orders_on_rabbitmq() {
+fn ten_thousand_orders_leave_the_stock_exact_on_rabbitmq() {
     let servers = crate::servers::Servers::new();
     stays_exact(&servers.broker(), &servers.database(), 10_000);
 }

@@ -9,7 +9,7 @@ use crate::run::Home;
 use crate::service::{Background, until};
 
 #[test]
-fn a_prefix_selects_the_tables_in_every_command() {
+fn table_prefix_selects_the_tables_in_every_command() {
     let (home, postgres) = (Home::new(), crate::database::Database::new());
     for url in ["sqlite:shop.db", &postgres.url()] {
         let run = |words: &[&str]| {
@@ -25,7 +25,7 @@ fn a_prefix_selects_the_tables_in_every_command() {
 }
 
 #[test]
-fn an_option_of_the_other_database_or_an_invalid_value_is_a_usage_error() {
+fn inapplicable_option_or_invalid_value_is_a_usage_error() {
     let (home, postgres) = (Home::new(), xtask::services::postgres::url().unwrap());
     for (url, option, value) in [
         ("sqlite:shop.db", "--lock-timeout", "1s"),
@@ -39,7 +39,7 @@ fn an_option_of_the_other_database_or_an_invalid_value_is_a_usage_error() {
 }
 
 #[test]
-fn a_relay_accepts_fsync_off_only_with_its_flag() {
+fn relay_accepts_fsync_off_only_with_its_flag() {
     let (home, node) = (Home::new(), Node::start(NodeOptions { extra_config: "fsync = off" }).unwrap());
     let (url, queue) = (node.url(), format!("sqlqueue:{}", home.path("queue.db").display()));
     let subscription = Subscription::new("billing", "orders").unwrap();
@@ -60,8 +60,8 @@ fn a_relay_accepts_fsync_off_only_with_its_flag() {
 }
 
 #[test]
-fn a_replaced_security_demand_is_reported_once() {
+fn unsupported_channel_binding_is_reported_once() {
     let url = format!("{}?channel_binding=require", xtask::services::postgres::url().unwrap());
-    let ended = Home::new().run(&["migrate", "--database", &url]).expect(3);
-    assert_eq!(ended.err.matches("no channel binding").count(), 1, "{}", ended.err);
+    let output = Home::new().run(&["migrate", "--database", &url]).expect(3);
+    assert_eq!(output.err.matches("no channel binding").count(), 1, "{}", output.err);
 }

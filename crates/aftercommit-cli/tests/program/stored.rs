@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output, assert_prints};
 use crate::service::{Service, query};
 
 const BROKER: &str = "sqlqueue:queue.db";
@@ -45,7 +45,7 @@ impl Ledger {
     }
 
     /// `DB` stands for the database's URL.
-    fn run(&self, line: &str, code: i32) -> Ended {
+    fn run(&self, line: &str, code: i32) -> Output {
         self.home
             .run(&Vec::from_iter(
                 line.split(' ').map(|word| if word == "DB" { &self.database } else { word }),
@@ -57,9 +57,8 @@ impl Ledger {
         self.run(&format!("{line} --json"), code).json().at("").clone()
     }
 
-    fn prints(&self, line: &str, code: i32, text: &str) {
-        let all = self.run(line, code).all();
-        assert!(all.contains(text), "no {text:?} in\n{all}");
+    fn assert_prints(&self, line: &str, code: i32, text: &str) {
+        assert_prints(&self.run(line, code), &[text]);
     }
 }
 
@@ -93,47 +92,51 @@ pub(crate) fn switch_and_replay(database: Option<String>) {
             .map(|(command, code)| ledger.json(&format!("dlq {command} --config c.toml --wait 50ms"), code))
     };
     ledger.consume("blocking_keys = true", &["a1", "a2", "b1"], ("inbox_attempts WHERE failures = 0", 3));
-    ledger.prints("inbox show a1 --database DB", 0, "it was dead-lettered");
-    ledger.prints("dlq list --database DB", 0, "no dead letters; used the database, not the broker");
-    ledger.prints("dlq import --config c.toml", 2, "set failures = \"database\"");
+    ledger.assert_prints("inbox show a1 --database DB", 0, "it was dead-lettered");
+    ledger.assert_prints("dlq list --database DB", 0, "no dead letters; used the database, not the broker");
+    ledger.assert_prints("dlq import --config c.toml", 2, "set failures = \"database\"");
     let at_broker = results();
 
     ledger.consume(BLOCKING, &["a3"], ("inbox_failures", 1));
-    ledger.prints("dlq import --config c.toml --wait 50ms", 0, "imported 3, already in the database 0");
-    ledger.prints("dlq list --config c.toml --failures broker --wait 50ms", 0, "no dead letters");
+    ledger.assert_prints(
+        "dlq import --config c.toml --wait 50ms",
+        0,
+        "imported 3, already in the database 0",
+    );
+    ledger.assert_prints("dlq list --config c.toml --failures broker --wait 50ms", 0, "no dead letters");
     let in_database = results();
     assert_eq!(in_database.each_ref().map(shape), at_broker.each_ref().map(shape));
     assert_eq!([&at_broker, &in_database].map(|results| &results[0]["causes"][0]["count"]), [3, 4]);
 
     ledger.consume(BLOCKING, &["a4"], ("inbox_failures", 5));
-    ledger.prints("inbox show a3 --database DB", 0, "attempt 1 failed");
+    ledger.assert_prints("inbox show a3 --database DB", 0, "attempt 1 failed");
     assert_eq!(ledger.json("inbox show a4 --database DB", 0)["messages"][0]["stored"][0]["state"], "waiting");
     let next = ledger.json("dlq list --database DB --limit 3", 0)["next"].take();
     assert_eq!(
         ledger.json(&format!("dlq list --database DB --after {}", next.as_str().unwrap()), 0)["letters"][0]["messageId"],
         "a3"
     );
-    ledger.prints("doctor --database DB --consumer ledger --source entries", 1, "never handles them");
+    ledger.assert_prints("doctor --database DB --consumer ledger --source entries", 1, "never handles them");
     query(
         &ledger.database,
         "UPDATE inbox_failure_keys SET due_at = '2020-01-01T00:00:00.000Z'; INSERT INTO accounts VALUES ('a')",
     );
-    ledger.prints("doctor --database DB", 0, "no instance has taken");
-    ledger.prints("dlq replay --database DB --key a --rate 1000", 0, "replayed 3, left 0");
-    ledger.prints("dlq discard --database DB --all", 0, "discarded 1, left 0");
+    ledger.assert_prints("doctor --database DB", 0, "no instance has taken");
+    ledger.assert_prints("dlq replay --database DB --key a --rate 1000", 0, "replayed 3, left 0");
+    ledger.assert_prints("dlq discard --database DB --all", 0, "discarded 1, left 0");
     ledger.run("inbox show b1 --database DB", 1);
     ledger.consume(BLOCKING, &["a5"], ("entries", 5));
     assert_eq!(query(&ledger.database, "SELECT id FROM entries ORDER BY n"), ["a1", "a2", "a3", "a4", "a5"]);
 }
 
 #[test]
-fn a_consumer_switches_to_sqlite_and_replays_in_order() {
+fn consumer_switches_to_sqlite_and_replays_in_order() {
     switch_and_replay(None);
 }
 
 #[cfg(feature = "postgres")]
 #[test]
-fn a_consumer_switches_to_postgres_and_replays_in_order() {
+fn consumer_switches_to_postgres_and_replays_in_order() {
     let database = crate::database::Database::new();
     switch_and_replay(Some(database.url()));
 }
@@ -143,17 +146,17 @@ fn changing_several_consumers_must_be_explicit() {
     let ledger = Ledger::new(None);
     ledger.consume("failures = 'database'", &["a1", "b1"], ("inbox_failures", 2));
     query(&ledger.database, "UPDATE inbox_failures SET consumer_name = 'audit' WHERE message_id = 'b1'");
-    ledger.prints(
+    ledger.assert_prints(
         "dlq discard --database DB --all",
         2,
         "found 1 dead letter of audit, 1 dead letter of ledger; pass --consumer",
     );
     ledger.run("dlq discard --database DB --error= --all-consumers", 2);
-    ledger.prints("dlq discard --database DB --all --all-consumers", 0, "discarded 2");
+    ledger.assert_prints("dlq discard --database DB --all --all-consumers", 0, "discarded 2");
 }
 
 #[test]
-fn a_broker_url_with_source_and_consumer_selects_the_broker() {
+fn broker_url_with_source_and_consumer_selects_the_broker() {
     let ledger = Ledger::new(None);
     ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
     for (line, database, storage) in [
@@ -165,14 +168,14 @@ fn a_broker_url_with_source_and_consumer_selects_the_broker() {
     ] {
         let line = format!("dlq {line} --all --dry-run --json --wait 50ms");
         let mut command = ledger.home.command(&Vec::from_iter(line.split(' ')));
-        let ended = command
+        let output = command
             .env("AFTERCOMMIT_BROKER_URL", BROKER)
             .env("AFTERCOMMIT_DATABASE_URL", database)
             .output()
             .unwrap();
-        let printed: Value = serde_json::from_slice(&ended.stdout).unwrap();
+        let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(
-            (ended.status.code(), printed["storage"].as_str()),
+            (output.status.code(), printed["storage"].as_str()),
             (Some(0), Some(storage)),
             "{line}: {printed}"
         );
@@ -183,14 +186,14 @@ fn works_without_the_failure_tables(ledger: &Ledger) {
     for command in ["inbox show a1", "inbox list", "inbox stats", "inbox prune --older-than 7d", "doctor"] {
         ledger.run(&format!("{command} --database DB"), 0);
     }
-    ledger.prints("inbox show x --database DB", 1, "was not searched");
-    ledger.prints("dlq list --database DB", 3, "inbox_failures");
-    ledger.prints(
+    ledger.assert_prints("inbox show x --database DB", 1, "was not searched");
+    ledger.assert_prints("dlq list --database DB", 3, "inbox_failures");
+    ledger.assert_prints(
         "doctor --database DB --consumer ledger --source entries --failures database",
         1,
         "inbox_failure",
     );
-    ledger.prints("dlq discard --config c.toml --database DB --all --wait 50ms", 0, "discarded 1");
+    ledger.assert_prints("dlq discard --config c.toml --database DB --all --wait 50ms", 0, "discarded 1");
     ledger.run("inbox show a1 --database DB", 1);
     ledger.run("migrate --database DB", 0);
 }

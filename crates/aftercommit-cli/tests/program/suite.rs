@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::crash::{EXPECTED, assert_fails_by, log_summary, logs};
+use crate::crash::{EXPECTED, assert_failed_assertions, log_summary, logs};
 use crate::database::Database;
-use crate::frozen::{AT_ONCE, Proxy, assert_all_listed, interrupted};
-use crate::interrupted::{ends_cleanly, wait_for_crash};
+use crate::frozen::{IMMEDIATE_EXIT, Proxy, assert_all_listed, interrupted};
+use crate::interrupted::{assert_exits_cleanly, wait_for_crash};
 use crate::role::Suspended;
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output};
 
 /// What differs between the brokers.
 pub(crate) trait Broker {
@@ -20,7 +20,7 @@ pub(crate) trait Broker {
     const CONCURRENT: bool;
     /// How the cleanup commands begin.
     const TOOL: &str = Self::NAME;
-    /// The number of names that [`left`](Self::left) returns during a run.
+    /// The number of names that [`resources`](Self::resources) returns during a run.
     const RESOURCES: usize = 3;
     /// How the log flags a first delivery and a redelivery. An offset cannot tell which messages the crashed process had.
     const REDELIVERED: [&str; 2] = ["unknown"; 2];
@@ -46,7 +46,7 @@ pub(crate) trait Broker {
     fn proxy(number: usize) -> (Proxy, String);
 
     /// The topics and groups of a run that exist on the broker.
-    fn left(topic: &str, run: &str) -> Vec<String>;
+    fn resources(topic: &str, run: &str) -> Vec<String>;
 
     /// Runs the cleanup commands that a run through proxy 0 printed.
     fn clean_up(commands: &[&str], run: &str);
@@ -54,26 +54,25 @@ pub(crate) trait Broker {
     fn check_versions(client: &str, broker: &str);
 }
 
-/// Declares the shared tests for `$broker`. `$frozen` names the test with a frozen broker.
+/// Declares the shared tests for `$broker`.
 macro_rules! suite {
-    ($broker:ident, $frozen:ident) => {
+    ($broker:ident) => {
         crate::suite::suite!(@tests $broker:
-            the_figures_and_the_lines_are_those_of_the_experiment
-            ten_runs_have_one_log_on_either_database
-            the_card_says_what_is_known_of_client_and_server
-            each_counter_experiment_fails_by_what_it_breaks
-            the_demonstration_does_the_same
+            lab_prints_the_expected_assertions_and_log
+            ten_runs_have_identical_logs_on_either_database
+            report_includes_the_client_and_server_versions
+            each_counter_experiment_fails_the_expected_assertions
+            demo_loses_orders_only_with_confirm_first
         );
 
         mod interrupted {
             use super::$broker;
 
-            crate::suite::suite!(@tests $broker: ctrl_c_leaves_nothing a_second_ctrl_c_ends_it_at_once);
-
-            #[test]
-            fn $frozen() {
-                crate::suite::printed_commands_remove_what_is_left::<$broker>();
-            }
+            crate::suite::suite!(@tests $broker:
+                ctrl_c_removes_all_resources
+                second_ctrl_c_exits_immediately
+                printed_commands_remove_a_frozen_brokers_leftovers
+            );
         }
     };
     (@tests $broker:ident: $($name:ident)*) => {$(
@@ -85,7 +84,7 @@ macro_rules! suite {
 }
 pub(crate) use suite;
 
-fn lab<B: Broker>(home: &Home, broker: &str, database: &Database, more: &[&str]) -> Ended {
+fn lab<B: Broker>(home: &Home, broker: &str, database: &Database, more: &[&str]) -> Output {
     let database = database.url();
     let arguments = ["lab", B::NAME, "consumer-crash", "--broker", broker, "--database", &database];
     home.run(&[&arguments[..], more].concat())
@@ -102,7 +101,7 @@ fn run_all<B: Broker>(jobs: &[&(dyn Fn() + Sync)]) {
 
 /// The id of the run that has created its schema in this database, if any.
 fn run_in(database: &Database) -> Option<String> {
-    let schemas = database.left();
+    let schemas = database.schemas();
     schemas.first().map(|schema| schema.strip_prefix("aftercommit_lab_").unwrap().to_owned())
 }
 
@@ -110,18 +109,18 @@ fn assert_no_secret<B: Broker>(output: &str) {
     assert!(B::secret().is_none_or(|secret| !output.contains(&secret)), "the secret leaked: {output}");
 }
 
-pub(crate) fn the_figures_and_the_lines_are_those_of_the_experiment<B: Broker>() {
+pub(crate) fn lab_prints_the_expected_assertions_and_log<B: Broker>() {
     let (home, database) = (Home::new(), Database::new());
-    let (ended, run) = thread::scope(|scope| {
-        let ended = scope.spawn(|| lab::<B>(&home, &B::default_url(), &database, &[]));
+    let (output, run) = thread::scope(|scope| {
+        let lab_thread = scope.spawn(|| lab::<B>(&home, &B::default_url(), &database, &[]));
         let mut run = None;
-        while run.is_none() && !ended.is_finished() {
+        while run.is_none() && !lab_thread.is_finished() {
             thread::sleep(Duration::from_millis(50));
             run = run_in(&database);
         }
-        (ended.join().unwrap().expect(0), run.unwrap())
+        (lab_thread.join().unwrap().expect(0), run.unwrap())
     });
-    assert_eq!(ended.lines("[assert]"), EXPECTED);
+    assert_eq!(output.lines("[assert]"), EXPECTED);
     let expected = [
         "[producer] mid-1 - - confirmed",
         "[producer] mid-2 - - confirmed",
@@ -130,9 +129,9 @@ pub(crate) fn the_figures_and_the_lines_are_those_of_the_experiment<B: Broker>()
         "[consumer] mid-1 1 FIRST business_committed",
         "[consumer] mid-1 1 FIRST crash_injected",
         "[lab] mid-1 - - snapshot",
-        "[consumer] mid-1 1 AGAIN received",
-        "[consumer] mid-1 1 AGAIN duplicate_skipped",
-        "[consumer] mid-1 1 AGAIN done",
+        "[consumer] mid-1 1 REDELIVERED received",
+        "[consumer] mid-1 1 REDELIVERED duplicate_skipped",
+        "[consumer] mid-1 1 REDELIVERED done",
         "[consumer] mid-2 1 FIRST received",
         "[consumer] mid-2 1 FIRST business_committed",
         "[consumer] mid-2 1 FIRST done",
@@ -143,20 +142,20 @@ pub(crate) fn the_figures_and_the_lines_are_those_of_the_experiment<B: Broker>()
         "[lab] mid-2 - - snapshot",
         "[lab] mid-3 - - snapshot",
     ];
-    let [first, again] = B::REDELIVERED;
+    let [first, redelivered] = B::REDELIVERED;
     assert_eq!(
-        log_summary(&ended),
-        expected.map(|line| line.replace("FIRST", first).replace("AGAIN", again))
+        log_summary(&output),
+        expected.map(|line| line.replace("FIRST", first).replace("REDELIVERED", redelivered))
     );
-    let first = ended.lines("[producer]")[0];
+    let first = output.lines("[producer]")[0];
     assert!(first.contains(&format!(" product={} ", B::NAME)), "{first}");
     assert!(first.contains(" destination=orders.crash routingKey=- "), "{first}");
-    assert_eq!([B::left("orders.crash", &run), database.left()].concat(), [""; 0], "left behind");
-    assert_no_secret::<B>(&ended.all());
+    assert_eq!([B::resources("orders.crash", &run), database.schemas()].concat(), [""; 0], "left behind");
+    assert_no_secret::<B>(&output.all());
     home.assert_clean();
 }
 
-pub(crate) fn ten_runs_have_one_log_on_either_database<B: Broker>() {
+pub(crate) fn ten_runs_have_identical_logs_on_either_database<B: Broker>() {
     let (home, database, url) = (Home::new(), Database::new(), B::url());
     let three_runs = || {
         for _ in 0..3 {
@@ -171,7 +170,7 @@ pub(crate) fn ten_runs_have_one_log_on_either_database<B: Broker>() {
     home.assert_clean();
 }
 
-pub(crate) fn the_card_says_what_is_known_of_client_and_server<B: Broker>() {
+pub(crate) fn report_includes_the_client_and_server_versions<B: Broker>() {
     let (home, database) = (Home::new(), Database::new());
     let card = lab::<B>(&home, &B::url(), &database, &["--json"]).expect(0).json();
     let component = |path: &str| card.at(&format!("/components/{path}")).as_str().unwrap();
@@ -180,7 +179,7 @@ pub(crate) fn the_card_says_what_is_known_of_client_and_server<B: Broker>() {
     B::check_versions(component("brokerClient/version"), component("broker/version"));
 }
 
-pub(crate) fn each_counter_experiment_fails_by_what_it_breaks<B: Broker>() {
+pub(crate) fn each_counter_experiment_fails_the_expected_assertions<B: Broker>() {
     let (home, database, url) = (Home::new(), Database::new(), B::url());
     let lost = [
         "crashAfterBusinessCommit",
@@ -194,76 +193,76 @@ pub(crate) fn each_counter_experiment_fails_by_what_it_breaks<B: Broker>() {
     let twice = ["duplicatesObserved", "duplicatesApplied", "business_rows"];
     let unrecorded = [&twice[..], &["processed_rows"]].concat();
     let counter = |name: &str, failed: &[&str]| {
-        let (ended, mut failed) =
+        let (output, mut failed) =
             (lab::<B>(&home, &url, &database, &["--counter", name]).expect(1), failed.to_vec());
         // The crashed process may have prefetched the next message, which a broker with a flag then reports.
-        if ended.all().contains("redelivered=true") {
+        if output.all().contains("redelivered=true") {
             failed.retain(|figure| *figure != "redeliveredCount");
         }
-        assert_fails_by(&ended, &failed);
+        assert_failed_assertions(&output, &failed);
     };
     let confirm_first = || counter("confirm-first", &lost);
     let two_transactions = || counter("two-transactions", &twice);
     run_all::<B>(&[&confirm_first, &two_transactions, &|| counter("no-inbox", &unrecorded)]);
-    assert_eq!(database.left(), [""; 0], "left behind");
+    assert_eq!(database.schemas(), [""; 0], "left behind");
     home.assert_clean();
 }
 
-pub(crate) fn the_demonstration_does_the_same<B: Broker>() {
+pub(crate) fn demo_loses_orders_only_with_confirm_first<B: Broker>() {
     let (home, database, broker) = (Home::new(), Database::new(), B::url());
     let commit_first = || {
-        let ended = home.run(&["demo", "--json", "--broker", &broker, "--database", &database.url()]);
-        crate::demo::check(&ended.expect(0), 1);
+        let output = home.run(&["demo", "--json", "--broker", &broker, "--database", &database.url()]);
+        crate::demo::check(&output.expect(0), 1);
     };
     let confirm_first = || {
-        let ended =
+        let output =
             home.run(&["demo", "--order", "confirm-first", "--broker", &broker, "--seed", "226"]).expect(1);
-        assert!(ended.lines("lost")[0].split_whitespace().nth(1) == Some("4"), "{}", ended.all());
+        assert!(output.lines("lost")[0].split_whitespace().nth(1) == Some("4"), "{}", output.all());
     };
     run_all::<B>(&[&commit_first, &confirm_first]);
-    assert_eq!(database.left(), [""; 0], "left behind");
+    assert_eq!(database.schemas(), [""; 0], "left behind");
     home.assert_clean();
 }
 
-pub(crate) fn ctrl_c_leaves_nothing<B: Broker>() {
+pub(crate) fn ctrl_c_removes_all_resources<B: Broker>() {
     let (home, database) = (Home::new(), Database::new());
     // The first query can take seconds, during which the run might finish.
-    B::left("orders.demo", "none");
+    B::resources("orders.demo", "none");
     let command = home.command(&["demo", "--broker", &B::interrupted_url(), "--database", &database.url()]);
-    let (child, steps) = wait_for_crash(1, command, &|| !database.left().is_empty());
+    let (child, steps) = wait_for_crash(1, command, &|| !database.schemas().is_empty());
     let suspended = Suspended::new(&child);
     let run = run_in(&database).unwrap();
-    assert_eq!(B::left("orders.demo", &run).len(), B::RESOURCES);
+    assert_eq!(B::resources("orders.demo", &run).len(), B::RESOURCES);
     drop(suspended);
-    ends_cleanly(child, steps, &[Signal::INT]);
-    assert_eq!([B::left("orders.demo", &run), database.left()].concat(), [""; 0], "left behind");
+    assert_exits_cleanly(child, steps, &[Signal::INT]);
+    assert_eq!([B::resources("orders.demo", &run), database.schemas()].concat(), [""; 0], "left behind");
     home.assert_clean();
 }
 
 /// Freezes the broker and interrupts the demo `times` times. Returns its stderr, how long it took to exit, and its run id.
 fn frozen<B: Broker>(proxy: usize, times: u8, database: &Database) -> (String, Duration, String) {
-    let (between, broker) = B::proxy(proxy);
+    let (frozen_proxy, broker) = B::proxy(proxy);
     let run = OnceCell::new();
     let started = || run_in(database).is_some_and(|found| run.set(found).is_ok());
-    let (stderr, took) = interrupted(times, &broker, &database.url(), &started, &between);
+    let (stderr, took) = interrupted(times, &broker, &database.url(), &started, &frozen_proxy);
     assert_no_secret::<B>(&stderr);
     let run = run.into_inner().unwrap();
-    let left = B::left("orders.demo", &run);
+    let left = B::resources("orders.demo", &run);
     assert_eq!(left.len(), B::RESOURCES, "{left:?}");
-    assert_all_listed(&stderr, &left, [between.port; 2]);
+    assert_all_listed(&stderr, &left, [frozen_proxy.port; 2]);
     (stderr, took, run)
 }
 
-pub(crate) fn printed_commands_remove_what_is_left<B: Broker>() {
+pub(crate) fn printed_commands_remove_a_frozen_brokers_leftovers<B: Broker>() {
     let database = Database::new();
     let (stderr, _, run) = frozen::<B>(0, 1, &database);
-    assert_eq!(database.left(), [""; 0], "the schema should be removed");
+    assert_eq!(database.schemas(), [""; 0], "the schema should be removed");
     let commands = stderr.lines().filter_map(|line| line.split("remove it with: ").nth(1));
     B::clean_up(&commands.filter(|command| command.starts_with(B::TOOL)).collect::<Vec<_>>(), &run);
-    assert_eq!(B::left("orders.demo", &run), [""; 0]);
+    assert_eq!(B::resources("orders.demo", &run), [""; 0]);
 }
 
-pub(crate) fn a_second_ctrl_c_ends_it_at_once<B: Broker>() {
+pub(crate) fn second_ctrl_c_exits_immediately<B: Broker>() {
     let (_, took, _) = frozen::<B>(1, 2, &Database::new());
-    assert!(took < AT_ONCE, "{took:?}");
+    assert!(took < IMMEDIATE_EXIT, "{took:?}");
 }

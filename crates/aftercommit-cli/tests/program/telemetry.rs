@@ -115,7 +115,7 @@ fn standard_variables_turn_the_export_off() {
 }
 
 #[test]
-fn a_failing_collector_causes_one_warning() {
+fn failing_collector_causes_one_warning() {
     let collector = Collector::start(Some(401));
     let url = collector.url.replace("://", "://user:s3cret@");
     let (_home, mut consumer) = consume(0..20, &[(ENDPOINT, &url), ONE_AT_A_TIME]);
@@ -126,7 +126,7 @@ fn a_failing_collector_causes_one_warning() {
 }
 
 #[test]
-fn an_unresponsive_collector_blocks_neither_messages_nor_shutdown() {
+fn unresponsive_collector_blocks_neither_messages_nor_shutdown() {
     let collector = Collector::start(None);
     let limits = [("OTEL_EXPORTER_OTLP_TIMEOUT", "3600000"), ("OTEL_BSP_MAX_QUEUE_SIZE", "2"), ONE_AT_A_TIME];
     let (_home, consumer) = consume(0..50, &[&limits[..], &[(ENDPOINT, &collector.url)]].concat());
@@ -145,15 +145,15 @@ fn invalid_settings_are_reported_and_do_not_prevent_the_start() {
         ("OTEL_EXPORTER_OTLP_CERTIFICATE", "stock.toml", "it has no certificate"),
         (ENDPOINT, "user:s3cret@127.0.0.1", "is not an HTTP URL"),
     ] {
-        let ended = home
+        let output = home
             .command(&CONSUME)
             .arg("--check")
             .env(ENDPOINT, &collector.url)
             .env(name, value)
             .output()
             .unwrap();
-        let error = String::from_utf8(ended.stderr).unwrap();
-        assert_eq!(ended.status.code(), Some(0), "{error}");
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(0), "{error}");
         assert!(error.starts_with("exporting no spans: "), "{error}");
         assert!(error.contains(name) && error.contains(expected) && !error.contains("s3cret"), "{error}");
     }

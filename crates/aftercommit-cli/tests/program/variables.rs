@@ -3,18 +3,18 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output};
 
-fn run(home: &Home, arguments: &[&str], variables: &[(&str, &OsStr)]) -> Ended {
+fn run(home: &Home, arguments: &[&str], variables: &[(&str, &OsStr)]) -> Output {
     let mut command = home.command(arguments);
-    let ended = command.envs(variables.iter().copied()).output().unwrap();
+    let output = command.envs(variables.iter().copied()).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    Ended { code: ended.status.code().unwrap(), out: text(ended.stdout), err: text(ended.stderr) }
+    Output { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
 }
 
 /// The value is not visible on the command line.
 #[test]
-fn an_error_names_the_variable() {
+fn error_names_the_variable() {
     let home = Home::new();
     for (variable, value, code) in [
         ("AFTERCOMMIT_BROKER_URL", OsStr::new("nats://u:secret@h"), 2),
@@ -25,27 +25,27 @@ fn an_error_names_the_variable() {
         #[cfg(feature = "postgres")]
         ("AFTERCOMMIT_DATABASE_URL", OsStr::new("postgres://u:secret@127.0.0.1:1/d"), 3),
     ] {
-        let ended = run(&home, &["demo"], &[(variable, value)]).expect(code);
-        assert!(ended.err.contains(variable) && !ended.err.contains("secret"), "{}", ended.all());
+        let output = run(&home, &["demo"], &[(variable, value)]).expect(code);
+        assert!(output.err.contains(variable) && !output.err.contains("secret"), "{}", output.all());
     }
     let url = OsStr::new("oracle://u:secret@h/d");
-    let ended = run(&home, &["migrate"], &[("AFTERCOMMIT_DATABASE_URL", url)]).expect(2);
-    assert!(ended.err.contains("AFTERCOMMIT_DATABASE_URL"), "{}", ended.all());
+    let output = run(&home, &["migrate"], &[("AFTERCOMMIT_DATABASE_URL", url)]).expect(2);
+    assert!(output.err.contains("AFTERCOMMIT_DATABASE_URL"), "{}", output.all());
     // An option overrides the variable, and the error names the option.
     let arguments = ["demo", "--broker", "nats://h"];
-    let ended = run(&home, &arguments, &[("AFTERCOMMIT_BROKER_URL", url)]).expect(2);
-    assert!(ended.err.contains("--broker: ") && !ended.err.contains("AFTERCOMMIT"), "{}", ended.all());
+    let output = run(&home, &arguments, &[("AFTERCOMMIT_BROKER_URL", url)]).expect(2);
+    assert!(output.err.contains("--broker: ") && !output.err.contains("AFTERCOMMIT"), "{}", output.all());
 }
 
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn an_empty_variable_counts_as_none() {
+fn empty_variable_counts_as_unset() {
     let home = Home::new();
     let empty = OsStr::new("");
     let urls = ["AFTERCOMMIT_BROKER_URL", "AFTERCOMMIT_DATABASE_URL"].map(|name| (name, empty));
     run(&home, &["demo"], &urls).expect(0);
-    let ended = run(&home, &["lab", "sqlqueue", "consumer-crash"], &[("XDG_DATA_HOME", empty)]).expect(0);
-    assert!(ended.err.contains(".local/share/aftercommit/lab"), "{}", ended.all());
+    let output = run(&home, &["lab", "sqlqueue", "consumer-crash"], &[("XDG_DATA_HOME", empty)]).expect(0);
+    assert!(output.err.contains(".local/share/aftercommit/lab"), "{}", output.all());
     let before = std::fs::read_dir(home.path("")).unwrap().count();
     run(&home, &["demo"], &[("TMPDIR", empty), ("RUST_LOG", empty)]).expect(0);
     assert_eq!(std::fs::read_dir(home.path("")).unwrap().count(), before);
@@ -54,16 +54,16 @@ fn an_empty_variable_counts_as_none() {
 /// SQLite needs a UTF-8 path; a run on servers needs no file.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn a_folder_for_temporary_files_that_cannot_be_used_is_named() {
+fn tmpdir_that_is_unusable_is_named() {
     let home = Home::new();
     let name = OsStr::from_bytes(b"caf\xe9");
     let folder = home.path("").join(name);
     std::fs::create_dir(&folder).unwrap();
-    let ended = run(&home, &["demo"], &[("TMPDIR", folder.as_os_str())]).expect(2);
-    assert!(ended.err.contains("not UTF-8") && ended.err.contains("TMPDIR"), "{}", ended.all());
+    let output = run(&home, &["demo"], &[("TMPDIR", folder.as_os_str())]).expect(2);
+    assert!(output.err.contains("not UTF-8") && output.err.contains("TMPDIR"), "{}", output.all());
     assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 0, "left behind");
-    let ended = run(&home, &["demo"], &[("TMPDIR", OsStr::new("/nowhere/at/all"))]).expect(3);
-    assert!(ended.err.contains("/nowhere/at/all (from TMPDIR)"), "{}", ended.all());
+    let output = run(&home, &["demo"], &[("TMPDIR", OsStr::new("/nowhere/at/all"))]).expect(3);
+    assert!(output.err.contains("/nowhere/at/all (from TMPDIR)"), "{}", output.all());
     #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
     {
         let servers = crate::servers::Servers::new();
@@ -76,7 +76,7 @@ fn a_folder_for_temporary_files_that_cannot_be_used_is_named() {
 /// Special characters in the path must not be read as URL syntax.
 #[cfg(all(feature = "sqlqueue", feature = "sqlite"))]
 #[test]
-fn a_folder_for_temporary_files_may_have_any_name() {
+fn tmpdir_may_contain_special_characters() {
     let home = Home::new();
     let folder = home.path("a?b=c&d%20e#f g");
     std::fs::create_dir(&folder).unwrap();
@@ -85,8 +85,8 @@ fn a_folder_for_temporary_files_may_have_any_name() {
 }
 
 #[test]
-fn a_log_filter_that_is_not_understood_is_said_once() {
+fn invalid_log_filter_is_reported_once() {
     let home = Home::new();
-    let ended = run(&home, &["completions", "bash"], &[("RUST_LOG", OsStr::new("a=b=c"))]).expect(0);
-    assert_eq!(ended.err.matches("RUST_LOG").count(), 2, "expected the name and an example: {}", ended.err);
+    let output = run(&home, &["completions", "bash"], &[("RUST_LOG", OsStr::new("a=b=c"))]).expect(0);
+    assert_eq!(output.err.matches("RUST_LOG").count(), 2, "expected the name and an example: {}", output.err);
 }

@@ -7,12 +7,12 @@ fn advice(error: impl Into<BoxError>) -> Advice {
 }
 
 fn unreachable(product: &'static str, source: Option<BoxError>) -> ConnectError {
-    let (address, reason) = ("there".to_owned(), "why".to_owned());
+    let (address, reason) = ("address".to_owned(), "reason".to_owned());
     BrokerError::Unreachable { product, address, reason, source }.into()
 }
 
 #[test]
-fn only_a_connection_that_is_refused_asks_whether_a_server_runs() {
+fn timeouts_and_file_errors_do_not_advise_starting_a_server() {
     assert_eq!(advice(unreachable("rabbitmq", None)), Advice::TIMED_OUT);
     assert_eq!(advice(unreachable("sqlqueue", None)), SELF_EXPLANATORY);
     assert_eq!(advice(io::Error::from(ErrorKind::TimedOut)), Advice::TIMED_OUT);
@@ -25,7 +25,7 @@ fn only_a_connection_that_is_refused_asks_whether_a_server_runs() {
 
 #[cfg(feature = "rabbitmq")]
 #[test]
-fn an_amqp_error_is_judged_by_kind_and_code() {
+fn amqp_error_is_classified_by_its_kind() {
     let lapin = |kind: ErrorKind| lapin::Error::from(io::Error::from(kind));
     assert_eq!(advice(lapin(ErrorKind::ConnectionRefused)), Advice::NOT_LISTENING);
     assert_eq!(advice(lapin(ErrorKind::InvalidData)), rabbitmq::WRONG_PROTOCOL);
@@ -37,10 +37,10 @@ fn an_amqp_error_is_judged_by_kind_and_code() {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn an_error_of_the_sql_client_is_judged_by_its_kind() {
+fn sqlx_error_is_classified_by_its_kind() {
     use aftercommit::sql::sqlx::Error::{Io, Protocol, Tls};
     assert_eq!(advice(Io(ErrorKind::ConnectionRefused.into())), Advice::NOT_LISTENING);
-    assert_eq!(advice(Protocol("what?".to_owned())), sql::WRONG_PROTOCOL);
+    assert_eq!(advice(Protocol("unexpected message".to_owned())), sql::WRONG_PROTOCOL);
     for tls in [Tls("no".into()), Io(ErrorKind::InvalidData.into())] {
         let text = advice(tls).text;
         assert!(text.contains("sslmode") && text.contains("sslrootcert") && !text.contains("amqp"), "{text}");

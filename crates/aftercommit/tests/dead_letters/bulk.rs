@@ -11,8 +11,8 @@ use aftercommit::{Broker, DeadLetters, FailureClass};
 use aftercommit_conformance::faults::{Fault, FaultyBroker, Script};
 use tokio::time::Instant;
 
-use crate::position::Positions;
-use crate::stage::{DEAD, QUEUE, broker, content, ids, keyed, letters, park, subscription};
+use crate::fixture::{DEAD, QUEUE, broker, content, dead_letter, dead_letters, ids, keyed, subscription};
+use crate::offsets::OffsetBroker;
 
 const ALL: [&str; 7] = ["a1", "c1", "a2", "b1", "a3", "c2", "a4"];
 
@@ -24,13 +24,13 @@ async fn server() -> MemoryBroker {
 async fn server_with(has_derived_keys: bool) -> MemoryBroker {
     let server = broker(Time::Virtual).await;
     for id in ALL {
-        park(&server, &keyed(id, has_derived_keys), FailureClass::Poison).await;
+        dead_letter(&server, &keyed(id, has_derived_keys), FailureClass::Poison).await;
     }
     server
 }
 
 fn connect(process: MemoryBroker, has_offsets: bool) -> Arc<dyn Broker> {
-    if has_offsets { Arc::new(Positions(Arc::new(process))) } else { Arc::new(process) }
+    if has_offsets { Arc::new(OffsetBroker(Arc::new(process))) } else { Arc::new(process) }
 }
 
 async fn replay(broker: Arc<dyn Broker>, filter: &Filter) -> Option<Summary> {
@@ -52,7 +52,7 @@ async fn assert_replayed_in_order(server: &MemoryBroker, case: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fault_at_any_step_keeps_the_order_of_each_key() {
+async fn fault_at_any_step_keeps_the_order_of_each_key() {
     for (has_offsets, has_derived_keys) in [(false, false), (true, false), (false, true), (true, true)] {
         let server = async || server_with(has_derived_keys).await;
         for filter in [Filter::new(), Filter::new().message_id("b1"), Filter::new().key("c").limit(1)] {
@@ -92,11 +92,11 @@ async fn removing_one_from_a_log_leaves_the_others_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replay_does_not_pass_dead_letters_that_another_reader_holds() {
+async fn replay_does_not_overtake_dead_letters_that_another_reader_holds() {
     let server = server().await;
-    let mut other = letters(&server).max_skipped(1).browse(&Filter::new()).await.unwrap();
+    let mut other = dead_letters(&server).max_skipped(1).browse(&Filter::new()).await.unwrap();
     other.next().await.unwrap();
-    let failed = letters(&server).run(&Filter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
+    let failed = dead_letters(&server).run(&Filter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
     assert!(matches!(failed.error, LettersError::Stalled { .. }), "{failed:?}");
     assert_eq!((failed.summary.replayed, failed.summary.complete), (0, false));
     other.close().await.unwrap();
@@ -105,19 +105,19 @@ async fn a_replay_does_not_pass_dead_letters_that_another_reader_holds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_rate_spaces_the_replays_and_a_limited_run_is_not_complete() {
+async fn rate_spaces_the_replays_and_a_limited_run_is_incomplete() {
     let (server, began, mut times) = (server().await, Instant::now(), Vec::new());
     let bulk = Bulk::replay().rate(NonZeroU32::new(2).unwrap());
     let progress = |_: &_, _, summary: &Summary| times.push((summary.replayed, began.elapsed()));
-    let summary = letters(&server).run(&Filter::new().limit(3), &bulk, progress).await.unwrap();
+    let summary = dead_letters(&server).run(&Filter::new().limit(3), &bulk, progress).await.unwrap();
     assert_eq!(times, [(1, 0), (2, 500), (3, 1000)].map(|(count, at)| (count, Duration::from_millis(at))));
     assert_eq!((summary.end, summary.complete), (Some(End::Limit), false));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transfer_removes_only_the_batches_that_were_stored() {
+async fn transfer_removes_only_the_batches_that_were_stored() {
     let (server, mut stored) = (server().await, Vec::new());
-    let mut taking = letters(&server).max_skipped(3).take(&Filter::new()).await.unwrap();
+    let mut taking = dead_letters(&server).max_skipped(3).take(&Filter::new()).await.unwrap();
     let store = |batch: Vec<Seen>| {
         std::future::ready(if stored.is_empty() {
             stored.extend(batch.into_iter().map(|seen| seen.letter.message_id.unwrap().to_string()));

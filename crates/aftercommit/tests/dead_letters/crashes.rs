@@ -8,27 +8,27 @@ use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, DeadLetters, FailureClass};
 use aftercommit_conformance::faults::{Fault, FaultyBroker, Point, Script};
 
-use crate::position::Positions;
-use crate::stage::{DEAD, QUEUE, broker, ids, park_all, subscription};
+use crate::fixture::{DEAD, QUEUE, broker, dead_letter_all, ids, subscription};
+use crate::offsets::OffsetBroker;
 
 const ALL: [&str; 4] = ["keep-1", "a", "keep-2", "b"];
 
 /// How the broker stores acknowledgements.
 type Wrapper = fn(MemoryBroker) -> Arc<dyn Broker>;
 
-const WRAPPERS: [Wrapper; 2] = [|broker| Arc::new(broker), |broker| Arc::new(Positions(Arc::new(broker)))];
+const WRAPPERS: [Wrapper; 2] = [|broker| Arc::new(broker), |broker| Arc::new(OffsetBroker(Arc::new(broker)))];
 
 async fn server() -> MemoryBroker {
     let server = broker(Time::Virtual).await;
-    park_all(&server, &ALL).await;
+    dead_letter_all(&server, &ALL).await;
     server
 }
 
 async fn replay(broker: Arc<dyn Broker>) -> Result<(), LettersError> {
-    let letters = DeadLetters::new(broker, subscription());
-    let mut taking = letters.take(&Filter::new().class(FailureClass::Poison)).await?;
-    while let Some(letter) = taking.next().await? {
-        letter.replay().await?;
+    let dead_letters = DeadLetters::new(broker, subscription());
+    let mut taking = dead_letters.take(&Filter::new().class(FailureClass::Poison)).await?;
+    while let Some(taken) = taking.next().await? {
+        taken.replay().await?;
     }
     taking.close().await
 }
@@ -42,7 +42,7 @@ async fn trace(wrap: Wrapper) -> Vec<Point> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ended_at_any_point_it_can_be_run_again() {
+async fn replay_interrupted_at_any_step_completes_on_the_next_run() {
     for wrap in WRAPPERS {
         for point in trace(wrap).await {
             for fault in [Fault::Crash, Fault::Fail, Fault::LoseAnswer] {
@@ -77,15 +77,15 @@ async fn ended_at_any_point_it_can_be_run_again() {
 
 /// Skipped dead letters are read only once, and new ones wait for the next run.
 #[tokio::test(start_paused = true)]
-async fn where_a_position_is_remembered_a_run_ends() {
+async fn replay_with_offsets_terminates_despite_new_dead_letters() {
     let server = server().await;
-    let letters = DeadLetters::new(Arc::new(Positions(Arc::new(server.connect()))), subscription());
-    let mut taking = letters.take(&Filter::new().class(FailureClass::Poison)).await.unwrap();
+    let dead_letters = DeadLetters::new(Arc::new(OffsetBroker(Arc::new(server.connect()))), subscription());
+    let mut taking = dead_letters.take(&Filter::new().class(FailureClass::Poison)).await.unwrap();
     let mut sent = 0;
-    while let Some(letter) = taking.next().await.unwrap() {
-        letter.replay().await.unwrap();
+    while let Some(taken) = taking.next().await.unwrap() {
+        taken.replay().await.unwrap();
         sent += 1;
-        park_all(&server, &["late"]).await;
+        dead_letter_all(&server, &["late"]).await;
     }
     taking.close().await.unwrap();
     assert_eq!(sent, 2);

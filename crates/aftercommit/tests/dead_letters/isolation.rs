@@ -13,16 +13,16 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-use crate::stage::{DEAD, QUEUE, broker, content, ids, subscription};
+use crate::fixture::{DEAD, QUEUE, broker, content, ids, subscription};
 
 #[tokio::test]
-async fn an_isolated_message_waits_for_a_dead_letter_in_flight_but_not_forever() {
+async fn isolated_message_waits_a_bounded_time_for_a_dead_letter_in_flight() {
     let (folder, broker, subscription) = (TempDir::new().unwrap(), broker(Time::Real).await, subscription());
     let inbox =
         SqliteInbox::open(folder.path().join("inbox.db"), SqliteInboxOptions::default()).await.unwrap();
     inbox.migrate().await.unwrap();
     let (publisher, mut session) = (broker.publisher().await.unwrap(), inbox.open().await.unwrap());
-    for (id, starts) in [("fatal", subscription.retry.starts()), ("suspect", 1)] {
+    for (id, starts) in [("crashing", subscription.retry.starts()), ("suspect", 1)] {
         let to = Destination::new("").with_routing_key(QUEUE);
         publisher.publish(Outgoing::new(to, Message::new("").with_id(id))).await.unwrap();
         for _ in 0..starts {
@@ -46,5 +46,5 @@ async fn an_isolated_message_waits_for_a_dead_letter_in_flight_but_not_forever()
     assert!(script.has_struck() && called - started >= Duration::from_secs(1), "{:?}", called - started);
     script.release();
     running.until(async {}).await.unwrap();
-    assert_eq!(ids(&broker, DEAD).await, ["fatal"]);
+    assert_eq!(ids(&broker, DEAD).await, ["crashing"]);
 }

@@ -1,12 +1,16 @@
+//! Replaying and discarding single dead letters.
+
 use aftercommit::core::{HeaderValue, Headers};
 use aftercommit::inbox::letters::{End, Filter, Objection, Replayed};
 use aftercommit::memory::Time;
 use aftercommit::{Broker, FailureClass, Message, Subscription};
 
-use crate::stage::{DEAD, QUEUE, broker, content, ids, letters, park, park_all, rest};
+use crate::fixture::{
+    DEAD, QUEUE, broker, content, dead_letter, dead_letter_all, dead_letters, ids, remaining_ids,
+};
 
 #[tokio::test(start_paused = true)]
-async fn the_consumer_that_gave_up_has_the_message_again_as_it_was_and_nobody_else() {
+async fn replay_delivers_the_unchanged_message_only_to_its_consumer() {
     let broker = broker(Time::Virtual).await;
     let other = Subscription::new("audit", "audit").unwrap().with_binding("events", "#");
     broker.declare(&other).await.unwrap();
@@ -18,17 +22,17 @@ async fn the_consumer_that_gave_up_has_the_message_again_as_it_was_and_nobody_el
     full.headers.append("foreign", HeaderValue::Null);
     let empty = Message::new("").with_id("evt-2");
     for message in [&tombstone, &full, &empty] {
-        park(&broker, message, FailureClass::Poison).await;
+        dead_letter(&broker, message, FailureClass::Poison).await;
     }
-    let mut taking = letters(&broker).take(&Filter::new()).await.unwrap();
-    while let Some(letter) = taking.next().await.unwrap() {
-        assert!(matches!(letter.replay().await.unwrap(), Replayed::Sent(_)));
+    let mut taking = dead_letters(&broker).take(&Filter::new()).await.unwrap();
+    while let Some(taken) = taking.next().await.unwrap() {
+        assert!(matches!(taken.replay().await.unwrap(), Replayed::Sent(_)));
     }
     assert_eq!(taking.end(), Some(End::Silence));
     taking.close().await.unwrap();
-    let again = content(&broker, QUEUE).await;
-    assert_eq!(again.len(), 3);
-    for (sent, received) in [tombstone, full, empty].iter().zip(&again) {
+    let replayed = content(&broker, QUEUE).await;
+    assert_eq!(replayed.len(), 3);
+    for (sent, received) in [tombstone, full, empty].iter().zip(&replayed) {
         assert_eq!((&received.id, &received.body, &received.key), (&sent.id, &sent.body, &sent.key));
         assert_eq!((&received.event_type, &received.headers), (&sent.event_type, &sent.headers));
         assert_eq!(received.commands, Headers::new());
@@ -37,19 +41,19 @@ async fn the_consumer_that_gave_up_has_the_message_again_as_it_was_and_nobody_el
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_what_is_meant_is_done() {
+async fn discard_and_replay_affect_only_the_selected_dead_letters() {
     let broker = broker(Time::Virtual).await;
-    park_all(&broker, &["a", "keep", "b", "c"]).await;
+    dead_letter_all(&broker, &["a", "keep", "b", "c"]).await;
     let poison = Filter::new().class(FailureClass::Poison);
-    let mut taking = letters(&broker).take(&poison.clone().limit(1)).await.unwrap();
+    let mut taking = dead_letters(&broker).take(&poison.clone().limit(1)).await.unwrap();
     taking.next().await.unwrap().unwrap().discard().await.unwrap();
-    assert_eq!((rest(&mut taking).await.len(), taking.end()), (0, Some(End::Limit)));
+    assert_eq!((remaining_ids(&mut taking).await.len(), taking.end()), (0, Some(End::Limit)));
     taking.close().await.unwrap();
     assert_eq!(
         (ids(&broker, QUEUE).await.len(), ids(&broker, DEAD).await),
         (0, vec!["b".into(), "c".into(), "keep".into()])
     );
-    let mut taking = letters(&broker).take(&poison).await.unwrap();
+    let mut taking = dead_letters(&broker).take(&poison).await.unwrap();
     // A dead letter that is dropped stays queued.
     drop(taking.next().await.unwrap().unwrap());
     taking.next().await.unwrap().unwrap().replay().await.unwrap();
@@ -60,50 +64,50 @@ async fn only_what_is_meant_is_done() {
 
 /// The consumer dead-letters each replayed message again, faster than the replay reads.
 #[tokio::test(start_paused = true)]
-async fn a_letter_that_comes_back_is_not_sent_round_and_round() {
+async fn message_that_fails_again_is_replayed_only_once_per_run() {
     let broker = broker(Time::Virtual).await;
     let without_id = Message::new("no id");
-    park_all(&broker, &["a"]).await;
-    park(&broker, &without_id, FailureClass::Poison).await;
-    let mut taking = letters(&broker).take(&Filter::new()).await.unwrap();
+    dead_letter_all(&broker, &["a"]).await;
+    dead_letter(&broker, &without_id, FailureClass::Poison).await;
+    let mut taking = dead_letters(&broker).take(&Filter::new()).await.unwrap();
     for sent in [true, true, false, false] {
-        let mut letter = taking.next().await.unwrap().unwrap();
-        assert_eq!(letter.objection().await.unwrap(), (!sent).then_some(Objection::Again));
-        let message = (*letter.message).clone();
-        let replayed = letter.replay_anyway().await.unwrap();
+        let mut taken = taking.next().await.unwrap().unwrap();
+        assert_eq!(taken.objection().await.unwrap(), (!sent).then_some(Objection::Again));
+        let message = (*taken.message).clone();
+        let replayed = taken.replay_anyway().await.unwrap();
         assert_eq!(matches!(replayed, Replayed::Sent(_)), sent, "{replayed:?}");
         if sent {
-            park(&broker, &message, FailureClass::Poison).await;
+            dead_letter(&broker, &message, FailureClass::Poison).await;
         }
     }
-    assert_eq!(rest(&mut taking).await.len(), 0);
+    assert_eq!(remaining_ids(&mut taking).await.len(), 0);
     taking.close().await.unwrap();
     assert_eq!(broker.depth(DEAD).unwrap().total(), 2);
 }
 
-/// H21: if the queue is missing, the replay is not confirmed and the dead letter stays.
+/// If the queue is missing, the replay is not confirmed and the dead letter stays.
 #[tokio::test(start_paused = true)]
-async fn a_replay_that_nobody_takes_leaves_the_letter() {
+async fn unconfirmed_replay_keeps_the_dead_letter() {
     let broker = broker(Time::Virtual).await;
-    park_all(&broker, &["a"]).await;
+    dead_letter_all(&broker, &["a"]).await;
     broker.delete_queue(QUEUE);
-    let mut taking = letters(&broker).take(&Filter::new()).await.unwrap();
+    let mut taking = dead_letters(&broker).take(&Filter::new()).await.unwrap();
     let error = taking.next().await.unwrap().unwrap().replay().await.unwrap_err();
     assert!(error.is_retryable() && !error.is_of_one_letter(), "{error:?}");
     taking.close().await.unwrap();
     assert_eq!(ids(&broker, DEAD).await, ["a"]);
 }
 
-/// H27: each dead letter goes to only one operator.
+/// Each dead letter goes to only one operator.
 #[tokio::test(start_paused = true)]
-async fn two_operators_at_once_send_each_message_once() {
+async fn concurrent_operators_replay_each_message_once() {
     let broker = broker(Time::Virtual).await;
     let names: Vec<_> = (0..40).map(|number| format!("{number:02}")).collect();
-    park_all(&broker, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    dead_letter_all(&broker, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let operator = async || {
-        let mut taking = letters(&broker).max_skipped(3).take(&Filter::new()).await.unwrap();
-        while let Some(letter) = taking.next().await.unwrap() {
-            letter.replay().await.unwrap();
+        let mut taking = dead_letters(&broker).max_skipped(3).take(&Filter::new()).await.unwrap();
+        while let Some(taken) = taking.next().await.unwrap() {
+            taken.replay().await.unwrap();
             tokio::task::yield_now().await;
         }
         taking.close().await.unwrap();

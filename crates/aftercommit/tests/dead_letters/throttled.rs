@@ -10,26 +10,26 @@ use aftercommit::{Broker, DeadLetters, Destination, Message, Outgoing, Publisher
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until};
 
-use crate::stage::{broker, park_all, rest, subscription};
+use crate::fixture::{broker, dead_letter_all, remaining_ids, subscription};
 
 const IDS: [&str; 3] = ["a", "b", "c"];
 
 async fn taking(interval: Duration) -> Taking {
     let broker = broker(Time::Virtual).await;
-    park_all(&broker, &IDS).await;
-    let letters = DeadLetters::new(Arc::new(Throttled { broker, interval }), subscription());
-    letters.take(&Filter::new()).await.unwrap()
+    dead_letter_all(&broker, &IDS).await;
+    let dead_letters = DeadLetters::new(Arc::new(ThrottledBroker { broker, interval }), subscription());
+    dead_letters.take(&Filter::new()).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_longer_than_the_idle_timeout_does_not_end_the_reading() {
+async fn reading_outlasts_the_idle_timeout_while_a_backlog_remains() {
     let mut taking = taking(Duration::from_secs(40)).await;
-    assert_eq!(rest(&mut taking).await, IDS);
+    assert_eq!(remaining_ids(&mut taking).await, IDS);
     assert_eq!(taking.end(), Some(End::Silence));
 }
 
 #[tokio::test(start_paused = true)]
-async fn letters_that_remain_and_never_arrive_are_an_error() {
+async fn backlog_that_never_arrives_is_an_error() {
     let mut taking = taking(Duration::from_secs(3600)).await;
     assert!(taking.next().await.unwrap().is_some());
     let error = taking.next().await.unwrap_err();
@@ -37,13 +37,13 @@ async fn letters_that_remain_and_never_arrive_are_an_error() {
     assert_eq!(taking.end(), None);
 }
 
-struct Throttled {
+struct ThrottledBroker {
     broker: MemoryBroker,
     interval: Duration,
 }
 
 #[async_trait]
-impl Broker for Throttled {
+impl Broker for ThrottledBroker {
     fn product(&self) -> &'static str {
         self.broker.product()
     }
@@ -74,20 +74,25 @@ impl Broker for Throttled {
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let inner = self.broker.dead_letters(subscription).await?;
-        Ok(Box::new(Slow { inner, interval: self.interval, due: Instant::now(), left: IDS.len() }))
+        Ok(Box::new(ThrottledSource {
+            inner,
+            interval: self.interval,
+            due: Instant::now(),
+            remaining: IDS.len(),
+        }))
     }
 }
 
 /// Delivers one dead letter per interval.
-struct Slow {
+struct ThrottledSource {
     inner: Box<dyn Source>,
     interval: Duration,
     due: Instant,
-    left: usize,
+    remaining: usize,
 }
 
 #[async_trait]
-impl Source for Slow {
+impl Source for ThrottledSource {
     fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
     }
@@ -99,12 +104,12 @@ impl Source for Slow {
     async fn recv(&mut self, _: usize) -> Result<Batch, SourceError> {
         sleep_until(self.due).await;
         let batch = self.inner.recv(1).await?;
-        (self.due, self.left) = (Instant::now() + self.interval, self.left - 1);
+        (self.due, self.remaining) = (Instant::now() + self.interval, self.remaining - 1);
         Ok(batch)
     }
 
     async fn backlog(&mut self) -> Result<Backlog, SourceError> {
-        Ok(if self.left == 0 { Backlog::Drained } else { Backlog::Remaining })
+        Ok(if self.remaining == 0 { Backlog::Drained } else { Backlog::Remaining })
     }
 
     async fn close(self: Box<Self>) -> Result<(), SourceError> {

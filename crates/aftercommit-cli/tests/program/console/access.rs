@@ -1,4 +1,4 @@
-//! Who may read and change.
+//! Authentication and authorization.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ fn routes() -> Vec<&'static str> {
     routes
 }
 
-/// A database that knows the consumer `billing`, and its URL.
+/// A database with a record of the consumer `billing`, and its URL.
 fn home() -> (Home, String) {
     let home = Home::new();
     home.run(&["migrate", "--database", DATABASE]).expect(0);
@@ -117,7 +117,7 @@ fn read_only_console_refuses_every_change_and_offers_none() {
 }
 
 #[test]
-fn another_address_needs_passwords_which_name_the_operator() {
+fn non_loopback_address_needs_credentials_that_identify_the_operator() {
     let (home, url) = home();
     for command in [&["console", "--database", DATABASE][..], &["demo", "--console"]] {
         let refused = home.run(&[command, &["--listen", "0.0.0.0:0"]].concat()).expect(2);
@@ -141,7 +141,7 @@ fn another_address_needs_passwords_which_name_the_operator() {
 }
 
 #[test]
-fn service_mounts_it_under_its_own_path_and_authentication() {
+fn router_mounts_under_a_service_path_and_its_authentication() {
     let ((home, url), runtime) = (home(), tokio::runtime::Runtime::new().unwrap());
     let origin = runtime.block_on(async {
         let store = SqliteInbox::open(home.path("shop.db"), Default::default()).await.unwrap();

@@ -119,12 +119,12 @@ fn with_bodies(home: &Home, bodies: &[Vec<u8>]) -> (Console, Vec<String>) {
         let store = SqliteInbox::open(home.path("shop.db"), Default::default()).await.unwrap();
         store.migrate().await.unwrap();
         let scope = Scope::of(&Subscription::new("billing", MARKUP).unwrap());
-        let letters = Vec::from_iter(bodies.iter().enumerate().map(|(index, body)| {
+        let dead_letters = Vec::from_iter(bodies.iter().enumerate().map(|(index, body)| {
             let mut message = Message::new(body.clone()).with_type(MARKUP).with_key(vec![0xff, 0]);
             message.headers.set(MARKUP, MARKUP.repeat(1000).as_str());
             message.headers.set("X-Api-Key", "hunter2");
-            let mut letter = Letter::of(&message);
-            (letter.error, letter.class) =
+            let mut dead_letter = Letter::of(&message);
+            (dead_letter.error, dead_letter.class) =
                 (Some(format!("{MARKUP}{}", "w".repeat(900))), Some(FailureClass::Poison));
             (
                 Record::new(
@@ -132,10 +132,10 @@ fn with_bodies(home: &Home, bodies: &[Vec<u8>]) -> (Console, Vec<String>) {
                     Arc::new(message),
                     MessageId::new(format!("{index}<img src=x>&#{}", "i".repeat(200))).ok(),
                 ),
-                letter,
+                dead_letter,
             )
         }));
-        store.failure_admin().unwrap().import(&scope, &letters).await.unwrap();
+        store.failure_admin().unwrap().import(&scope, &dead_letters).await.unwrap();
         store.pool().close().await;
     });
     let console = Console::start(home, &["console", DATABASE[0], DATABASE[1]]);

@@ -60,7 +60,7 @@ fn operator_replays_a_group_and_pauses_and_resumes() {
 }
 
 #[test]
-fn open_page_is_marked_stale_during_an_outage_and_recovers_by_itself() {
+fn open_page_is_marked_stale_during_an_outage_and_recovers() {
     let node = Node::start(NodeOptions { extra_config: "" }).unwrap();
     let job = ledger(Some(node.url()), "database");
     let (_consumer, (console, browser)) = (job.start(&[]), open(&job));
@@ -77,7 +77,7 @@ fn open_page_is_marked_stale_during_an_outage_and_recovers_by_itself() {
     assert_eq!(
         browser.run("return document.activeElement.matches('details[open] summary')"),
         true,
-        "a refresh lost the reader's place"
+        "a refresh lost the focus"
     );
 
     node.stop(Shutdown::Fast).unwrap();

@@ -27,7 +27,7 @@ macro_rules! on_every_database {
 }
 
 on_every_database!(
-    confirmation_covers_its_group_and_nothing_that_arrives_later,
+    confirmation_excludes_dead_letters_that_arrive_later,
     outbox_changes_cover_exactly_the_counted_events,
     empty_unmatched_and_unreadable_pages_differ
 );
@@ -42,7 +42,7 @@ fn audit(job: &Job) -> Vec<String> {
     job.rows("SELECT origin || ' ' || action || ' ' || status || ' ' || changed FROM inbox_audit ORDER BY id")
 }
 
-fn confirmation_covers_its_group_and_nothing_that_arrives_later(database: Option<String>) {
+fn confirmation_excludes_dead_letters_that_arrive_later(database: Option<String>) {
     let job = ledger(database, "database");
     publish(&job, Some("new"), &["a1", "a2", "a3"]);
     publish(&job, None, &["b1"]);
@@ -156,7 +156,7 @@ fn empty_unmatched_and_unreadable_pages_differ(database: Option<String>) {
 
 #[cfg(feature = "postgres")]
 #[test]
-fn documented_privileges_suffice_and_are_no_error_for_the_doctor() {
+fn documented_privileges_suffice_and_pass_the_doctor() {
     let database = crate::database::Database::new();
     let (job, role) = (ledger(Some(database.url()), "database"), database.name());
     publish(&job, Some("new"), &["a1", "a2"]);
@@ -195,7 +195,7 @@ fn documented_privileges_suffice_and_are_no_error_for_the_doctor() {
 }
 
 #[test]
-fn broker_storage_is_named_with_its_command_and_never_counted_as_zero() {
+fn broker_storage_shows_its_command_instead_of_a_zero_count() {
     let job = ledger(None, "broker");
     publish(&job, Some("new"), &["a1", "a2"]);
     let consumer = job.start(&[]);
@@ -256,7 +256,7 @@ fn overview_names_each_condition_and_puts_the_urgent_first() {
 }
 
 #[test]
-fn every_change_of_the_cli_is_recorded_and_no_dry_run() {
+fn audit_log_records_every_cli_change_except_dry_runs() {
     let job = ledger(None, "broker");
     publish(&job, Some("new"), &["a1", "a2", "a3", "a4"]);
     publish(&job, Some("open"), &["b1"]);
@@ -304,7 +304,7 @@ fn every_change_of_the_cli_is_recorded_and_no_dry_run() {
 }
 
 #[test]
-fn long_change_shows_its_progress_and_can_be_stopped_from_another_process() {
+fn long_change_shows_progress_and_can_be_stopped_by_another_process() {
     let job = ledger(None, "database");
     let ids = Vec::from_iter((0..120).map(|n| format!("m{n}")));
     publish(&job, Some("new"), &Vec::from_iter(ids.iter().map(String::as_str)));

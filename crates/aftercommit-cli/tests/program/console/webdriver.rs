@@ -73,13 +73,13 @@ impl Browser {
         self.until(text, |page| page.contains(text));
     }
 
-    pub(super) fn until(&self, what: &str, holds: impl Fn(&str) -> bool) {
+    pub(super) fn until(&self, what: &str, condition: impl Fn(&str) -> bool) {
         let (page, script) =
             (RefCell::new(Value::Null), json!({ "script": "return document.body.innerText", "args": [] }));
         let is_shown = || {
             // A script fails while the browser navigates.
             page.replace(self.post("execute/sync", &script).unwrap_or_default());
-            page.borrow().as_str().is_some_and(&holds)
+            page.borrow().as_str().is_some_and(&condition)
         };
         assert!(eventually_within(60, is_shown), "timed out waiting for {what}: {}", page.borrow());
     }

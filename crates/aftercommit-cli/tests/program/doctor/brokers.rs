@@ -25,7 +25,7 @@ fn check(url: &str, source: &str, code: i32) -> Vec<String> {
 }
 
 #[test]
-fn rabbitmq_delivery_limits_and_overflow() {
+fn rabbitmq_delivery_limits_and_overflow_are_reported() {
     let (operator, queue, plain) = (rabbitmq::operator().unwrap(), unique(), rabbitmq::url().unwrap());
     let management =
         rabbitmq::management_url().unwrap().replace(':', "%3A").replace('/', "%2F").replace('@', "%40");
@@ -46,7 +46,7 @@ fn rabbitmq_delivery_limits_and_overflow() {
 }
 
 #[test]
-fn kafka_replication_retention_size_start_and_checksums() {
+fn kafka_replication_retention_size_start_and_checksums_are_checked() {
     let cluster = kafka::Cluster::start().unwrap();
     let (url, operator) = (
         format!("kafka://{}", cluster.bootstrap()),
@@ -92,7 +92,7 @@ fn kafka_replication_retention_size_start_and_checksums() {
 }
 
 #[test]
-fn pulsar_expiry_and_batch_acknowledgements() {
+fn pulsar_expiry_and_batch_acknowledgements_are_reported() {
     let (url, topic, operator) = (pulsar::url().unwrap(), unique(), pulsar::operator().unwrap());
     declare(&url, &topic);
     assert_named(&check(&url, &topic, 0), "unchecked", &["batch index acknowledgements"]);
@@ -104,19 +104,20 @@ fn pulsar_expiry_and_batch_acknowledgements() {
 }
 
 #[test]
-fn rocketmq_is_checked_without_creating_a_group() {
+fn rocketmq_check_reports_missing_topics_and_creates_no_group() {
     let (url, topic, operator) = (rocketmq::url().unwrap(), unique(), rocketmq::operator().unwrap());
     operator.mqadmin(&format!("updateTopic -c DefaultCluster -t {topic} -a +message.type=NORMAL")).unwrap();
     let found = check(&url, &topic, 1);
     assert_named(&found, "error", &["--c--dead", "does not exist"]);
     assert_named(&found, "risk", &["fileReservedTime"]);
-    let ours: Vec<_> = operator.names().unwrap().into_iter().filter(|name| name.contains(&topic)).collect();
-    assert_eq!(ours, [&*topic]);
+    let created: Vec<_> =
+        operator.names().unwrap().into_iter().filter(|name| name.contains(&topic)).collect();
+    assert_eq!(created, [&*topic]);
     operator.delete_topic(&topic).unwrap();
 }
 
 #[test]
-fn rocketmq_is_checked_without_creating_a_group_when_only_the_topics_exist() {
+fn rocketmq_check_creates_no_group_when_only_the_topics_exist() {
     // A proxy in its own process asks the broker for a group's settings, which creates the group.
     let options =
         rocketmq::NodeOptions { proxy_config: json!({"proxyMode": "cluster"}), ..Default::default() };
@@ -131,10 +132,10 @@ fn rocketmq_is_checked_without_creating_a_group_when_only_the_topics_exist() {
     });
     let proxy_only = url.split_once('?').unwrap().0;
     let found = [check(&url, &topic, 1), check(proxy_only, &topic, 0)];
-    let mut ours = operator.names().unwrap();
-    ours.retain(|name| name.contains(&topic));
-    ours.sort();
-    assert_eq!(ours, topics);
+    let mut created = operator.names().unwrap();
+    created.retain(|name| name.contains(&topic));
+    created.sort();
+    assert_eq!(created, topics);
     for found in found {
         assert_named(&found, "unchecked", &[&format!("consumer group {topic}--c:"), "retryMaxTimes"]);
     }

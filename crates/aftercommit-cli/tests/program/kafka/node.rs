@@ -18,26 +18,26 @@ fn node() -> &'static Node {
     })
 }
 
-pub(super) fn place() -> String {
+pub(super) fn address() -> String {
     node().bootstrap()
 }
 
 /// Without any setting.
 pub(super) fn plain_url() -> String {
-    format!("kafka://{}", place())
+    format!("kafka://{}", address())
 }
 
 /// The session timeout is short enough for a quick cleanup, and long enough for live members on a busy machine.
 pub(super) fn url() -> String {
-    format!("kafka://{}?session_timeout=5000", place())
+    format!("kafka://{}?session_timeout=5000", address())
 }
 
 /// For runs whose figures are not checked, because a live member may time out.
-pub(super) const SHORT: &str = "session_timeout=1500";
+pub(super) const SHORT_SESSION: &str = "session_timeout=1500";
 
 pub(super) fn with_login(password: &str) -> String {
-    let place = node().secured(Security::Sasl).unwrap();
-    format!("kafka://{}:{password}@{place}?sasl=scram-sha-256&session_timeout=5000", USER.name)
+    let address = node().secured(Security::Sasl).unwrap();
+    format!("kafka://{}:{password}@{address}?sasl=scram-sha-256&session_timeout=5000", USER.name)
 }
 
 /// A listener for a proxy, by number.
@@ -58,7 +58,7 @@ pub(super) fn run_printed(command: &str) -> Result<String, String> {
 }
 
 /// The run's topic, dead-letter topic and group, where they exist.
-pub(super) fn left(topic: &str, run: &str) -> Vec<String> {
+pub(super) fn resources(topic: &str, run: &str) -> Vec<String> {
     let topic = format!("{topic}.{run}");
     let group = format!("{topic}.inventory-service");
     let dead = format!("{group}.dead");

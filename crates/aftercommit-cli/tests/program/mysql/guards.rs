@@ -6,12 +6,11 @@ use super::{name_of, on_both_servers};
 use crate::doctor::{assert_named, findings};
 use crate::errors::fails;
 use crate::job::Job;
-use crate::outbox::prints;
-use crate::run::Home;
+use crate::run::{Home, assert_prints};
 use crate::service::query;
 
 on_both_servers!(
-    check_refuses_what_could_not_roll_back: super::statements,
+    check_refuses_statements_that_cannot_roll_back: super::statements,
     procedure_cannot_commit: super::procedure,
     connection_errors_have_advice: super::connection_errors,
     doctor_names_tables_without_transactions: super::doctor,
@@ -42,10 +41,10 @@ fn statements(url: &str) {
         ("INSERT INTO missing VALUES (:n)", "missing"),
         ("UPDATE t SET m = :n", "'m'"),
     ] {
-        prints(&check(sql).expect(2), &["c.toml:6: ", expected]);
+        assert_prints(&check(sql).expect(2), &["c.toml:6: ", expected]);
     }
     let local = format!("{url}?timezone=%2B02:00");
-    prints(
+    assert_prints(
         &job.home.run(&["consume", "--config", "c.toml", "--check", "--database", &local]).expect(2),
         &["remove timezone"],
     );
@@ -102,7 +101,7 @@ fn lax_server_is_refused_and_still_truncates_nothing() {
     let config = "id = '/s'\n[on.'*']\nsql = 'INSERT INTO t VALUES (:s)'\nparams.s.text = '/s'";
     let job = Job::new(Some(node.url()), "CREATE TABLE t (s varchar(3))", config);
     assert_named(&findings(&["--database", &node.url()], 1), "error", &["innodb_flush_log_at_trx_commit"]);
-    prints(
+    assert_prints(
         &job.home.run(&["consume", "--config", "c.toml"]).expect(3),
         &["innodb_flush_log_at_trx_commit", "--allow-unsafe-commit"],
     );

@@ -9,11 +9,11 @@ use crate::init::{init_and_try, try_samples};
 use crate::job::Job;
 
 on_both_servers!(
-    are_exact_and_misfits_are_named: |url| crate::consume::values_are_exact_and_misfits_are_named(url, ["decimal(30, 2)", "char(36)", "text"]),
-    are_stored_exactly_or_dead_lettered: super::columns,
-    text_that_is_no_number_selects_no_row: super::conditions,
+    values_are_exact_and_invalid_ones_are_named: |url| crate::consume::values_are_exact_and_invalid_ones_are_named(url, ["decimal(30, 2)", "char(36)", "text"]),
+    values_are_stored_exactly_or_dead_lettered: super::columns,
+    non_numeric_text_selects_no_row: super::conditions,
     decimal_acts_like_its_literal: super::decimals,
-    init_knows_the_column_types: super::init,
+    init_maps_the_column_types: super::init,
 );
 
 /// A column's type, the parameter's type, the message's JSON, and what is stored; `None` if the message is dead-lettered.
@@ -111,12 +111,12 @@ fn decimals(url: &str) {
     let names = Vec::from_iter((0..expressions.len()).map(|index| format!("v{index}")));
     let schema = format!(
         "CREATE TABLE operands (i int, d decimal(12, 2)); INSERT INTO operands VALUES (5, 0.1); \
-         CREATE TABLE ours (n int, {} decimal(60, 25)); CREATE TABLE literal LIKE ours",
+         CREATE TABLE bound (n int, {} decimal(60, 25)); CREATE TABLE literal LIKE bound",
         names.join(" decimal(60, 25), ")
     );
     let config = format!(
         "id = '/n'\n[on.'*']\nsql = '{}'\nparams = {{ n.integer = '/n', x.decimal = '/x' }}",
-        insert("ours", ":n", ":x")
+        insert("bound", ":n", ":x")
     );
     let job = Job::new(Some(url.to_owned()), &schema, &config);
     let values = ["5", "5.4", "-0.2", "12345678901234567890.123456789", "5.0000000000000000001"];
@@ -127,8 +127,8 @@ fn decimals(url: &str) {
     let rows =
         |table| job.rows(&format!("SELECT concat_ws(' ', n, {}) FROM {table} ORDER BY n", names.join(", ")));
     job.start(&[])
-        .until("all messages", |it| it.log().contains("ERROR") || rows("ours").len() == values.len());
-    assert_eq!(rows("ours"), rows("literal"));
+        .until("all messages", |it| it.log().contains("ERROR") || rows("bound").len() == values.len());
+    assert_eq!(rows("bound"), rows("literal"));
 }
 
 fn init(url: &str) {

@@ -39,7 +39,7 @@ pub(super) fn plain_url() -> String {
 }
 
 /// `127.0.0.1:PORT` of Pulsar's own protocol.
-pub(super) fn place() -> String {
+pub(super) fn address() -> String {
     format!("127.0.0.1:{}", node().port())
 }
 
@@ -62,7 +62,7 @@ pub(super) fn url() -> String {
 }
 
 /// The run's topics that exist.
-pub(super) fn left(topic: &str, run: &str) -> Vec<String> {
+pub(super) fn resources(topic: &str, run: &str) -> Vec<String> {
     let topic = format!("persistent://public/default/{topic}.{run}");
     let mut topics = operator().topics("public/default").unwrap();
     topics.iter_mut().for_each(|name| {

@@ -13,10 +13,10 @@ use async_trait::async_trait;
 
 /// When the reader closes, acknowledgements after the first unsettled dead letter are lost.
 #[derive(Clone)]
-pub(crate) struct Positions(pub(crate) Arc<dyn Broker>);
+pub(crate) struct OffsetBroker(pub(crate) Arc<dyn Broker>);
 
 #[async_trait]
-impl Broker for Positions {
+impl Broker for OffsetBroker {
     fn product(&self) -> &'static str {
         self.0.product()
     }
@@ -47,11 +47,11 @@ impl Broker for Positions {
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let inner = self.0.dead_letters(subscription).await?;
-        Ok(Box::new(InOrder { inner, next: 0, settled: Arc::default() }))
+        Ok(Box::new(OffsetSource { inner, next: 0, settled: Arc::default() }))
     }
 }
 
-struct InOrder {
+struct OffsetSource {
     inner: Box<dyn Source>,
     next: u64,
     settled: Arc<Mutex<Offsets>>,
@@ -76,7 +76,7 @@ impl Offsets {
 }
 
 #[async_trait]
-impl Source for InOrder {
+impl Source for OffsetSource {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = self.inner.capabilities();
         capabilities.settlement = Settlement::UpTo;
@@ -92,7 +92,7 @@ impl Source for InOrder {
         let counted = batch.into_iter().map(|delivery| {
             let (number, settled) = (self.next, Arc::clone(&self.settled));
             self.next += 1;
-            delivery.map_acker(|inner| Box::new(Counted { inner, number, settled }))
+            delivery.map_acker(|inner| Box::new(OffsetAcker { inner, number, settled }))
         });
         Ok(Batch::new(counted.collect()).expect("the batch is not empty"))
     }
@@ -102,14 +102,14 @@ impl Source for InOrder {
     }
 }
 
-struct Counted {
+struct OffsetAcker {
     inner: Box<dyn Acker>,
     number: u64,
     settled: Arc<Mutex<Offsets>>,
 }
 
 #[async_trait]
-impl Acker for Counted {
+impl Acker for OffsetAcker {
     #[expect(clippy::disallowed_methods, reason = "this decorator forwards the caller's ack")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { inner, number, settled } = *self;

@@ -14,7 +14,9 @@ use aftercommit::{
 };
 use tempfile::TempDir;
 
-use crate::stage::{DEAD, QUEUE, broker, keyed, letters, park_all, parked, subscription};
+use crate::fixture::{
+    DEAD, QUEUE, broker, dead_letter_all, dead_letter_of, dead_letters, keyed, subscription,
+};
 
 struct Shop {
     broker: MemoryBroker,
@@ -50,8 +52,8 @@ impl Shop {
         Consumer::new(self.inbox.clone(), handler).start(broker, subscription()).await.unwrap()
     }
 
-    fn letters(&self) -> DeadLetters {
-        letters(&self.broker).inbox(self.inbox.clone()).idle_timeout(Duration::from_millis(200))
+    fn dead_letters(&self) -> DeadLetters {
+        dead_letters(&self.broker).inbox(self.inbox.clone()).idle_timeout(Duration::from_millis(200))
     }
 
     async fn effects(&self) -> i64 {
@@ -68,21 +70,24 @@ impl Shop {
     }
 }
 
-/// H27: a message is applied once however often it is replayed, and a redundant replay is reported.
+/// A message is applied once however often it is replayed, and a redundant replay is reported.
 #[tokio::test]
-async fn what_failed_is_applied_once_however_often_it_is_replayed() {
+async fn dead_letter_is_applied_once_however_often_it_is_replayed() {
     let (shop, fixed) = (Shop::new().await, Arc::new(AtomicBool::new(false)));
     let consumer = shop.consumer(&fixed).await;
     let message = Message::new("{}").with_id("evt-1");
     let publisher = shop.broker.publisher().await.unwrap();
-    publisher.publish(shop.broker.again(&subscription(), message, Duration::ZERO).unwrap()).await.unwrap();
+    publisher
+        .publish(shop.broker.retry_copy(&subscription(), message, Duration::ZERO).unwrap())
+        .await
+        .unwrap();
     let depth = async |queue| shop.broker.depth(queue).unwrap().total();
     shop.until("dead-lettered", async || depth(DEAD).await == 1 && depth(QUEUE).await == 0).await;
     fixed.store(true, Ordering::SeqCst);
-    let mut taking = shop.letters().take(&Filter::new()).await.unwrap();
-    let letter = taking.next().await.unwrap().unwrap();
-    let copy = (*letter.message).clone();
-    assert!(matches!(letter.replay().await.unwrap(), Replayed::Sent(_)));
+    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
+    let taken = taking.next().await.unwrap().unwrap();
+    let copy = (*taken.message).clone();
+    assert!(matches!(taken.replay().await.unwrap(), Replayed::Sent(_)));
     taking.close().await.unwrap();
     shop.until("applied", async || shop.effects().await == 1 && depth(QUEUE).await == 0).await;
 
@@ -91,12 +96,12 @@ async fn what_failed_is_applied_once_however_often_it_is_replayed() {
         .publish(aftercommit::Outgoing::new(shop.broker.dead_letter(&subscription()), copy))
         .await
         .unwrap();
-    let mut taking = shop.letters().take(&Filter::new()).await.unwrap();
-    let letter = taking.next().await.unwrap().unwrap();
-    assert_eq!(letter.replay().await.unwrap(), Replayed::Kept(Objection::Applied));
+    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
+    let taken = taking.next().await.unwrap().unwrap();
+    assert_eq!(taken.replay().await.unwrap(), Replayed::Kept(Objection::Applied));
     taking.close().await.unwrap();
     assert_eq!(depth(DEAD).await, 1);
-    let mut taking = shop.letters().take(&Filter::new()).await.unwrap();
+    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
     assert!(matches!(
         taking.next().await.unwrap().unwrap().replay_anyway().await.unwrap(),
         Replayed::Sent(_)
@@ -107,42 +112,46 @@ async fn what_failed_is_applied_once_however_often_it_is_replayed() {
     consumer.until(async {}).await.unwrap();
 }
 
-/// H27: the message was applied after it failed, the inbox was pruned, and its dead letter remains.
+/// The message was applied after it failed, the inbox was pruned, and its dead letter remains.
 #[tokio::test]
-async fn a_letter_older_than_the_inbox_remembers_is_not_replayed_unasked() {
+async fn dead_letter_older_than_the_retention_is_kept() {
     let shop = Shop::new().await;
     let message = Message::new("{}").with_id("old");
     let publisher = shop.broker.publisher().await.unwrap();
-    publisher.publish(parked(&message, FailureClass::Crash, Duration::from_secs(3600))).await.unwrap();
-    let mut taking = shop.letters().retention(Duration::from_secs(600)).take(&Filter::new()).await.unwrap();
-    let letter = taking.next().await.unwrap().unwrap();
-    assert_eq!(letter.replay().await.unwrap(), Replayed::Kept(Objection::Forgotten));
+    publisher
+        .publish(dead_letter_of(&message, FailureClass::Crash, Duration::from_secs(3600)))
+        .await
+        .unwrap();
+    let mut taking =
+        shop.dead_letters().retention(Duration::from_secs(600)).take(&Filter::new()).await.unwrap();
+    let taken = taking.next().await.unwrap().unwrap();
+    assert_eq!(taken.replay().await.unwrap(), Replayed::Kept(Objection::Forgotten));
     taking.close().await.unwrap();
-    let mut taking = shop.letters().take(&Filter::new()).await.unwrap();
+    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
     assert!(matches!(taking.next().await.unwrap().unwrap().replay().await.unwrap(), Replayed::Sent(_)));
     taking.close().await.unwrap();
 }
 
 /// Attempt counts left over from dead-lettering would end the replay at its first failure.
 #[tokio::test]
-async fn a_replay_begins_with_no_attempt_spent() {
+async fn replay_resets_the_attempt_count() {
     let shop = Shop::new().await;
-    park_all(&shop.broker, &["a"]).await;
+    dead_letter_all(&shop.broker, &["a"]).await;
     let (consumer, id) = (subscription().consumer, aftercommit::core::MessageId::new("a").unwrap());
     let mut session = shop.inbox.open().await.unwrap();
     for count in 1..=3 {
-        assert_eq!(session.record_failure(&consumer, &id, "away").await.unwrap().count, count);
+        assert_eq!(session.record_failure(&consumer, &id, "unavailable").await.unwrap().count, count);
     }
-    let mut taking = shop.letters().take(&Filter::new()).await.unwrap();
-    let mut letter = taking.next().await.unwrap().unwrap();
-    assert_eq!(letter.objection().await.unwrap(), None);
-    letter.replay().await.unwrap();
+    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
+    let mut taken = taking.next().await.unwrap().unwrap();
+    assert_eq!(taken.objection().await.unwrap(), None);
+    taken.replay().await.unwrap();
     taking.close().await.unwrap();
-    assert_eq!(session.record_failure(&consumer, &id, "away").await.unwrap().count, 1);
+    assert_eq!(session.record_failure(&consumer, &id, "unavailable").await.unwrap().count, 1);
 }
 
 #[tokio::test]
-async fn a_kept_dead_letter_blocks_only_the_later_ones_of_its_key() {
+async fn kept_dead_letter_blocks_only_the_later_ones_of_its_key() {
     kept_dead_letter_blocks_its_key(false).await;
     kept_dead_letter_blocks_its_key(true).await;
 }
@@ -152,10 +161,13 @@ async fn kept_dead_letter_blocks_its_key(is_derived: bool) {
     let publisher = shop.broker.publisher().await.unwrap();
     for (id, age) in [("a1", 3600), ("a2", 0), ("b1", 0)] {
         let message = keyed(id, is_derived);
-        publisher.publish(parked(&message, FailureClass::Crash, Duration::from_secs(age))).await.unwrap();
+        publisher
+            .publish(dead_letter_of(&message, FailureClass::Crash, Duration::from_secs(age)))
+            .await
+            .unwrap();
     }
-    let (letters, mut outcomes) = (shop.letters().retention(Duration::from_secs(600)), Vec::new());
-    letters.run(&Filter::new(), &Bulk::replay(), |_, outcome, _| outcomes.push(outcome)).await.unwrap();
+    let (dead_letters, mut outcomes) = (shop.dead_letters().retention(Duration::from_secs(600)), Vec::new());
+    dead_letters.run(&Filter::new(), &Bulk::replay(), |_, outcome, _| outcomes.push(outcome)).await.unwrap();
     let is_expected = matches!(
         outcomes[..],
         [Outcome::Kept(Objection::Forgotten), Outcome::Kept(Objection::Blocked), Outcome::Replayed]

@@ -23,7 +23,7 @@ pub(crate) async fn broker(time: Time) -> MemoryBroker {
     broker
 }
 
-pub(crate) fn letters(broker: &MemoryBroker) -> DeadLetters {
+pub(crate) fn dead_letters(broker: &MemoryBroker) -> DeadLetters {
     DeadLetters::new(Arc::new(broker.connect()), subscription())
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn keyed(id: &'static str, is_derived: bool) -> Message {
 }
 
 /// The dead letter of a message that failed this long ago.
-pub(crate) fn parked(message: &Message, class: FailureClass, ago: Duration) -> Outgoing {
+pub(crate) fn dead_letter_of(message: &Message, class: FailureClass, ago: Duration) -> Outgoing {
     let mut diagnostics = Diagnostics::new(subscription().consumer, class, "broken");
     let id = message.id.as_deref().map(|id| String::from_utf8_lossy(id).into_owned());
     diagnostics.message_id = id;
@@ -48,16 +48,16 @@ pub(crate) fn parked(message: &Message, class: FailureClass, ago: Duration) -> O
     diagnostics.park(message, Destination::new("").with_routing_key(DEAD))
 }
 
-pub(crate) async fn park(broker: &dyn Broker, message: &Message, class: FailureClass) {
-    let letter = parked(message, class, Duration::from_secs(60));
-    broker.publisher().await.unwrap().publish(letter).await.unwrap();
+pub(crate) async fn dead_letter(broker: &dyn Broker, message: &Message, class: FailureClass) {
+    let outgoing = dead_letter_of(message, class, Duration::from_secs(60));
+    broker.publisher().await.unwrap().publish(outgoing).await.unwrap();
 }
 
 /// Dead letters with these ids, of class invariant if the id contains `keep` and poison otherwise.
-pub(crate) async fn park_all(broker: &dyn Broker, ids: &[&str]) {
+pub(crate) async fn dead_letter_all(broker: &dyn Broker, ids: &[&str]) {
     for id in ids {
         let class = if id.starts_with("keep") { FailureClass::Invariant } else { FailureClass::Poison };
-        park(broker, &Message::new(format!("body of {id}")).with_id((*id).to_owned()), class).await;
+        dead_letter(broker, &Message::new(format!("body of {id}")).with_id((*id).to_owned()), class).await;
     }
 }
 
@@ -86,7 +86,7 @@ pub(crate) async fn ids(broker: &MemoryBroker, queue: &str) -> Vec<String> {
 }
 
 /// The ids of the remaining dead letters.
-pub(crate) async fn rest(taking: &mut Taking) -> Vec<String> {
+pub(crate) async fn remaining_ids(taking: &mut Taking) -> Vec<String> {
     let mut ids = Vec::new();
     while let Some(taken) = taking.next().await.unwrap() {
         ids.push(taken.letter.message_id.as_ref().map_or("-", |id| id.as_str()).to_owned());

@@ -10,13 +10,13 @@ use aftercommit::core::Diagnostics;
 use aftercommit::{Broker, Destination, FailureClass, Message, Outgoing, Subscription, connect, product_of};
 use tokio::runtime::Runtime;
 
-use crate::run::{Ended, Home};
+use crate::run::{Home, Output};
 
 /// The timeout for an expected delivery.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A consumer, and a second one that receives the same events.
-pub(crate) struct Letters {
+/// A broker with a consumer, and a second one that receives the same events.
+pub(crate) struct Fixture {
     url: String,
     billing: Subscription,
     audit: Subscription,
@@ -25,7 +25,7 @@ pub(crate) struct Letters {
     runtime: Runtime,
 }
 
-impl Letters {
+impl Fixture {
     /// Declares both subscriptions.
     pub(crate) fn new(url: &str) -> Self {
         let runtime = Runtime::new().unwrap();
@@ -54,7 +54,7 @@ impl Letters {
     }
 
     /// Dead-letters a message as the consumer would.
-    pub(crate) fn park(&self, message: &Message, class: FailureClass) {
+    pub(crate) fn dead_letter(&self, message: &Message, class: FailureClass) {
         let mut diagnostics =
             Diagnostics::new(self.billing.consumer.clone(), class, "missing field \"amount\"");
         diagnostics.message_id = message.id.as_deref().map(|id| String::from_utf8_lossy(id).into_owned());
@@ -70,19 +70,19 @@ impl Letters {
     }
 
     /// Runs a `dlq` command for this consumer.
-    pub(crate) fn dlq(&self, home: &Home, what: &str, more: &[&str]) -> Ended {
-        home.run(&[&self.words(what)[..], more].concat())
+    pub(crate) fn dlq(&self, home: &Home, command: &str, more: &[&str]) -> Output {
+        home.run(&[&self.words(command)[..], more].concat())
     }
 
-    pub(crate) fn words<'a>(&'a self, what: &'a str) -> [&'a str; 8] {
-        ["dlq", what, "--broker", &self.url, "--source", &self.billing.source, "--consumer", "billing"]
+    pub(crate) fn words<'a>(&'a self, command: &'a str) -> [&'a str; 8] {
+        ["dlq", command, "--broker", &self.url, "--source", &self.billing.source, "--consumer", "billing"]
     }
 
     /// The ids that the program lists.
     pub(crate) fn listed(&self, home: &Home, more: &[&str]) -> BTreeSet<String> {
         let listed = self.dlq(home, "list", &[&["--json"], more].concat()).expect(0).json();
-        let letters = listed.at("/letters").as_array().unwrap().clone();
-        letters.iter().map(|letter| letter["messageId"].as_str().unwrap_or("-").to_owned()).collect()
+        let items = listed.at("/letters").as_array().unwrap().clone();
+        items.iter().map(|item| item["messageId"].as_str().unwrap_or("-").to_owned()).collect()
     }
 
     /// Receives messages without acknowledging them.
@@ -93,16 +93,16 @@ impl Letters {
     ) -> Vec<Arc<Message>> {
         self.runtime.block_on(async {
             let mut source = self.broker.source(subscription).await.unwrap();
-            let mut got = Vec::new();
-            while !is_last(&got) {
+            let mut messages = Vec::new();
+            while !is_last(&messages) {
                 let batch = tokio::time::timeout(TIMEOUT, source.recv(100)).await;
                 let batch = batch.unwrap_or_else(|_| {
-                    panic!("timed out with health {:?}; received {got:?}", source.health())
+                    panic!("timed out with health {:?}; received {messages:?}", source.health())
                 });
-                got.extend(batch.unwrap().into_iter().map(|delivery| Arc::clone(&delivery.message)));
+                messages.extend(batch.unwrap().into_iter().map(|delivery| Arc::clone(&delivery.message)));
             }
             source.close().await.unwrap();
-            got
+            messages
         })
     }
 }
@@ -113,33 +113,36 @@ fn id(message: &Message) -> &[u8] {
 
 /// Lists, shows, replays and discards dead letters. The replay must reach only their own consumer.
 pub(crate) fn scenario(home: &Home, url: &str) {
-    let letters = Letters::new(url);
+    let fixture = Fixture::new(url);
     let body = b"{\"order\":\xff\x00}";
     let mut tombstone = Message::default().with_id("gone").with_key("order-7");
     tombstone.body = None;
-    letters.park(&Message::new("{}").with_id("stays"), FailureClass::Invariant);
-    letters.park(&Message::new(&body[..]).with_id("evt-1").with_type("order.created"), FailureClass::Poison);
-    letters.park(&tombstone, FailureClass::Poison);
-    letters.park(&Message::new("{}").with_id("stays too"), FailureClass::Invariant);
+    fixture.dead_letter(&Message::new("{}").with_id("stays"), FailureClass::Invariant);
+    fixture.dead_letter(
+        &Message::new(&body[..]).with_id("evt-1").with_type("order.created"),
+        FailureClass::Poison,
+    );
+    fixture.dead_letter(&tombstone, FailureClass::Poison);
+    fixture.dead_letter(&Message::new("{}").with_id("stays too"), FailureClass::Invariant);
 
     let set = |ids: &[&str]| ids.iter().map(ToString::to_string).collect::<BTreeSet<_>>();
     // Generous, for a busy machine.
     let wait = ["--wait", "3s"];
-    assert_eq!(letters.listed(home, &wait), set(&["stays", "evt-1", "gone", "stays too"]));
+    assert_eq!(fixture.listed(home, &wait), set(&["stays", "evt-1", "gone", "stays too"]));
     // `show` returns at the first match, so the long wait costs nothing.
     let raw = home
-        .command(&[&letters.words("show")[..], &["--id", "evt-1", "--raw", "--wait", "30s"]].concat())
+        .command(&[&fixture.words("show")[..], &["--id", "evt-1", "--raw", "--wait", "30s"]].concat())
         .output()
         .unwrap();
     assert_eq!(raw.stdout, body, "{}", String::from_utf8_lossy(&raw.stderr));
 
     let poison = [&["--class", "poison", "--json"], &wait[..]].concat();
-    let would = letters.dlq(home, "replay", &[&poison[..], &["--dry-run"]].concat()).expect(0).json();
+    let would = fixture.dlq(home, "replay", &[&poison[..], &["--dry-run"]].concat()).expect(0).json();
     assert_eq!((would.number("replayed"), would.at("/dryRun")), (2, &true.into()));
-    assert_eq!(letters.dlq(home, "replay", &poison).expect(0).json().number("replayed"), 2);
-    assert_eq!(letters.listed(home, &wait), set(&["stays", "stays too"]));
+    assert_eq!(fixture.dlq(home, "replay", &poison).expect(0).json().number("replayed"), 2);
+    assert_eq!(fixture.listed(home, &wait), set(&["stays", "stays too"]));
 
-    let mut replayed = letters.received(&letters.billing, |got| got.len() == 2);
+    let mut replayed = fixture.received(&fixture.billing, |messages| messages.len() == 2);
     replayed.sort_by_key(|message| id(message).to_vec());
     assert_eq!((id(&replayed[0]), replayed[0].body.as_deref()), (&b"evt-1"[..], Some(&body[..])));
     assert_eq!(
@@ -152,30 +155,31 @@ pub(crate) fn scenario(home: &Home, url: &str) {
             .all(|message| message.headers.iter().all(|(name, _)| !name.starts_with("aftercommit-")))
     );
     // A replay that wrongly reached the other consumer would arrive before this marker.
-    letters.publish(Outgoing::new(letters.events.clone(), Message::new("").with_id("last")));
-    let others = letters.received(&letters.audit, |got| got.iter().any(|message| id(message) == b"last"));
+    fixture.publish(Outgoing::new(fixture.events.clone(), Message::new("").with_id("last")));
+    let others =
+        fixture.received(&fixture.audit, |messages| messages.iter().any(|message| id(message) == b"last"));
     assert_eq!(others.len(), 1, "{others:?}");
 
     let discarded =
-        letters.dlq(home, "discard", &[&["--all", "--json"], &wait[..]].concat()).expect(0).json();
+        fixture.dlq(home, "discard", &[&["--all", "--json"], &wait[..]].concat()).expect(0).json();
     assert_eq!(discarded.number("discarded"), 2);
-    assert!(letters.listed(home, &wait).is_empty());
+    assert!(fixture.listed(home, &wait).is_empty());
 }
 
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
-fn on_rabbitmq() {
+fn commands_work_on_rabbitmq_with_a_postgres_inbox() {
     let (home, servers) = (Home::new(), crate::servers::Servers::new());
     scenario(&home, &servers.broker());
 
     // The inbox may be in PostgreSQL, in a schema of its own.
-    let (letters, database) = (Letters::new(&servers.broker()), servers.database());
-    letters.park(&Message::new("{}").with_id("done"), FailureClass::Invariant);
+    let (fixture, database) = (Fixture::new(&servers.broker()), servers.database());
+    fixture.dead_letter(&Message::new("{}").with_id("done"), FailureClass::Invariant);
     let replay = ["--all", "--json", "--wait", "3s", "--schema", "shop", "--database", &database];
-    assert!(letters.dlq(&home, "replay", &replay).expect(3).json().text("remedy").contains("--schema NAME"));
+    assert!(fixture.dlq(&home, "replay", &replay).expect(3).json().text("remedy").contains("--schema NAME"));
     home.run(&["migrate", "--schema", "shop", "--database", &database]).expect(0);
     let handled = "INSERT INTO shop.inbox_messages (consumer_name, message_id) VALUES ('billing', 'done') RETURNING message_id";
     crate::database::sql(&database, handled);
-    let kept = letters.dlq(&home, "replay", &replay).expect(1).json();
+    let kept = fixture.dlq(&home, "replay", &replay).expect(1).json();
     assert_eq!((kept.number("left"), kept.at("/letters/0/kept")), (1, &"applied".into()));
 }

@@ -1,8 +1,8 @@
-//! On every broker, the commands keep the order of each key and report only what they know.
+//! On every broker, the commands keep the order of each key and do not report a partial scan as complete.
 
 use aftercommit::{FailureClass, Message};
 
-use super::{Letters, id};
+use super::{Fixture, id};
 use crate::run::Home;
 
 /// Groups ids by their key, which is their first character.
@@ -13,33 +13,35 @@ fn by_key(ids: impl IntoIterator<Item = String>) -> Vec<String> {
 }
 
 fn commands_keep_the_order(home: &Home, url: &str) {
-    let letters = Letters::new(url);
+    let fixture = Fixture::new(url);
     let mut ids: Vec<_> = (0..20).flat_map(|number| ["a", "b"].map(|key| format!("{key}{number}"))).collect();
     for id in &ids {
-        letters
-            .park(&Message::new("{}").with_id(id.clone()).with_key(id[..1].to_owned()), FailureClass::Poison);
+        fixture.dead_letter(
+            &Message::new("{}").with_id(id.clone()).with_key(id[..1].to_owned()),
+            FailureClass::Poison,
+        );
     }
-    letters.dlq(home, "replay", &["--all", "--dry-run"]).expect(0);
-    letters.dlq(home, "list", &["--limit", "3"]).expect(0);
-    let partial = letters.dlq(home, "show", &["--id", "c0", "--look-at", "5"]).expect(1).all();
+    fixture.dlq(home, "replay", &["--all", "--dry-run"]).expect(0);
+    fixture.dlq(home, "list", &["--limit", "3"]).expect(0);
+    let partial = fixture.dlq(home, "show", &["--id", "c0", "--look-at", "5"]).expect(1).all();
     assert!(!partial.contains("not found") && partial.contains("--look-at"), "{partial}");
-    let limited = letters.dlq(home, "discard", &["--id", "b9", "--limit", "1"]).expect(0);
+    let limited = fixture.dlq(home, "discard", &["--id", "b9", "--limit", "1"]).expect(0);
     assert_eq!(limited.out.trim(), "discarded 1");
     ids.retain(|id| id != "b9");
 
-    let replay = || letters.dlq(home, "replay", &["--all", "--json"]).expect(0).json();
+    let replay = || fixture.dlq(home, "replay", &["--all", "--json"]).expect(0).json();
     let results =
         std::thread::scope(|scope| [scope.spawn(replay), scope.spawn(replay)].map(|it| it.join().unwrap()));
     assert_eq!(results[0].number("replayed") + results[1].number("replayed"), 39);
     assert!(results.iter().all(|result| result.at("/complete") == true && result.number("left") == 0));
-    let received = letters.received(&letters.billing, |got| got.len() >= ids.len());
+    let received = fixture.received(&fixture.billing, |messages| messages.len() >= ids.len());
     let received = received.iter().map(|message| String::from_utf8_lossy(id(message)).into_owned());
     assert_eq!(by_key(received), by_key(ids));
 }
 
 #[cfg(feature = "sqlqueue")]
 #[test]
-fn order_on_sqlqueue() {
+fn commands_keep_the_order_on_sqlqueue() {
     let home = Home::new();
     commands_keep_the_order(&home, &format!("sqlqueue:{}", home.path("orders.db").display()));
 }
@@ -47,7 +49,7 @@ fn order_on_sqlqueue() {
 /// Dead letters are republished if the delivery limit is unknown, and requeued otherwise.
 #[cfg(all(feature = "rabbitmq", feature = "postgres"))]
 #[test]
-fn order_on_rabbitmq() {
+fn commands_keep_the_order_on_rabbitmq() {
     let servers = crate::servers::Servers::new();
     for query in ["", "?assume_no_delivery_limit=true"] {
         commands_keep_the_order(
@@ -59,19 +61,19 @@ fn order_on_rabbitmq() {
 
 #[cfg(feature = "kafka")]
 #[test]
-fn order_on_kafka() {
+fn commands_keep_the_order_on_kafka() {
     commands_keep_the_order(&Home::new(), &xtask::services::kafka::url().unwrap());
 }
 
 #[cfg(feature = "pulsar")]
 #[test]
-fn order_on_pulsar() {
+fn commands_keep_the_order_on_pulsar() {
     commands_keep_the_order(&Home::new(), &xtask::services::pulsar::url().unwrap());
 }
 
 #[cfg(feature = "rocketmq")]
 #[test]
-fn order_on_rocketmq() {
+fn commands_keep_the_order_on_rocketmq() {
     commands_keep_the_order(&Home::new(), &xtask::services::rocketmq::url().unwrap());
 }
 
@@ -87,17 +89,17 @@ fn expired_dead_letters_are_reported_on_rocketmq() {
         hours.join(";")
     );
     let node = Node::start(NodeOptions { broker_config, ..NodeOptions::default() }).unwrap();
-    let letters = Letters::new(&node.url());
+    let fixture = Fixture::new(&node.url());
     // One message fills most of a file, and the last file is kept.
     for id in ["1", "2", "3"] {
-        letters.park(&Message::new(vec![b'x'; 600_000]).with_id(id), FailureClass::Poison);
+        fixture.dead_letter(&Message::new(vec![b'x'; 600_000]).with_id(id), FailureClass::Poison);
     }
     let expected = "deleted 2 messages before they were read";
     let expiry = async {
         let mut interval = tokio::time::interval(std::time::Duration::from_secs(1));
-        while !letters
+        while !fixture
             .broker
-            .diagnose(&letters.billing)
+            .diagnose(&fixture.billing)
             .await
             .unwrap()
             .iter()
@@ -106,7 +108,7 @@ fn expired_dead_letters_are_reported_on_rocketmq() {
             interval.tick().await;
         }
     };
-    letters.runtime.block_on(async { tokio::time::timeout(2 * super::TIMEOUT, expiry).await }).unwrap();
-    let listed = letters.dlq(&Home::new(), "list", &[]).expect(0).all();
+    fixture.runtime.block_on(async { tokio::time::timeout(2 * super::TIMEOUT, expiry).await }).unwrap();
+    let listed = fixture.dlq(&Home::new(), "list", &[]).expect(0).all();
     assert!(listed.contains(expected) && listed.contains("1 dead letter;"), "{listed}");
 }

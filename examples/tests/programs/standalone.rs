@@ -11,7 +11,7 @@ use crate::process::{Process, until};
 use crate::scenarios::{block_on, send_webhooks};
 use crate::servers::Database;
 
-struct Reader {
+struct StandaloneProject {
     folder: tempfile::TempDir,
     manifest: String,
     code: String,
@@ -26,7 +26,7 @@ fn target() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap()
 }
 
-impl Reader {
+impl StandaloneProject {
     /// Takes the page's manifest with this package name, and the blocks of Rust up to the next manifest.
     fn new(page: &str, package: &str) -> Self {
         let text = std::fs::read_to_string(root().join("docs").join(page)).unwrap();
@@ -46,7 +46,7 @@ impl Reader {
             .unwrap();
         std::fs::write(folder.join("src/main.rs"), &self.code).unwrap();
         std::fs::copy(root().join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
-        // Other tests have timeouts.
+        // At low priority, because concurrent tests have timeouts.
         let mut cargo = Command::new("nice");
         cargo.args([env!("CARGO"), "build", "--quiet", "--config", "profile.dev.debug=false"]);
         cargo.env("CARGO_TARGET_DIR", target()).env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
@@ -64,14 +64,14 @@ impl Reader {
 
 #[test]
 fn webhook_page_records_each_payment_once() {
-    let reader = Reader::new("webhooks.md", "payments-webhook");
-    send_webhooks(&mut reader.build(), reader.folder.path());
+    let project = StandaloneProject::new("webhooks.md", "payments-webhook");
+    send_webhooks(&mut project.build(), project.folder.path());
 }
 
 #[test]
 fn sea_orm_page_ships_each_order_once() {
-    let (reader, database) = (Reader::new("sea-orm.md", "shipping-sea-orm"), Database::new());
-    let mut program = reader.build();
+    let (project, database) = (StandaloneProject::new("sea-orm.md", "shipping-sea-orm"), Database::new());
+    let mut program = project.build();
     let process = Process::start(program.env("DATABASE_URL", database.url()).args(["7", "8"]));
     process.line();
     until("both parcels", || database.count("parcels") == 2);
@@ -80,10 +80,10 @@ fn sea_orm_page_ships_each_order_once() {
 }
 
 #[test]
-fn console_page_mounts_it_behind_the_authentication() {
-    let (reader, database) = (Reader::new("console.md", "shop-console"), Database::new());
+fn console_page_mounts_the_console_behind_authentication() {
+    let (project, database) = (StandaloneProject::new("console.md", "shop-console"), Database::new());
     let process =
-        Process::start(reader.build().env("DATABASE_URL", database.url()).env("LISTEN", "127.0.0.1:0"));
+        Process::start(project.build().env("DATABASE_URL", database.url()).env("LISTEN", "127.0.0.1:0"));
     let link = process.line();
     let request = || ureq::get(link.trim()).config().proxy(None).build();
     assert!(matches!(request().call(), Err(ureq::Error::StatusCode(401))));
@@ -95,8 +95,8 @@ fn console_page_mounts_it_behind_the_authentication() {
 #[test]
 fn driver_pages_append_and_schedule_in_their_transaction() {
     for package in ["orders-tokio-postgres", "orders-diesel"] {
-        let (reader, database) = (Reader::new("other-drivers.md", package), Database::new());
-        let mut program = reader.build();
+        let (project, database) = (StandaloneProject::new("other-drivers.md", package), Database::new());
+        let mut program = project.build();
         block_on(async {
             let outbox = PgOutbox::connect(&database.url()).await.unwrap();
             outbox.migrate().await.unwrap();
@@ -116,12 +116,13 @@ fn driver_pages_append_and_schedule_in_their_transaction() {
 /// The tutorial is the project for the two mistakes below.
 #[test]
 fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
-    let mut reader = Reader::new("getting-started.md", "shipping");
-    let stderr =
-        |reader: &Reader| String::from_utf8(reader.build().arg("1001").output().unwrap().stderr).unwrap();
-    assert_eq!(stderr(&reader), "");
+    let mut project = StandaloneProject::new("getting-started.md", "shipping");
+    let stderr = |project: &StandaloneProject| {
+        String::from_utf8(project.build().arg("1001").output().unwrap().stderr).unwrap()
+    };
+    assert_eq!(stderr(&project), "");
 
-    let correct = reader.code.clone();
+    let correct = project.code.clone();
     for (right, wrong) in [
         ("typed_fn(ship).with_state(inbox.outbox())", "typed_fn(ship)"),
         ("typed_fn(notify)", "typed_fn(notify).with_state(7)"),
@@ -129,17 +130,17 @@ fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
         ("_db: &mut sqlx::SqliteConnection, ", ""),
     ] {
         assert!(correct.contains(right), "{right}");
-        reader.code = correct.replace(right, wrong);
-        let errors = String::from_utf8(reader.compile().stderr).unwrap();
+        project.code = correct.replace(right, wrong);
+        let errors = String::from_utf8(project.compile().stderr).unwrap();
         assert!(
             errors.contains("does not have the signature of an aftercommit handler"),
             "{wrong}: {errors}"
         );
     }
 
-    reader.code = correct;
-    reader.manifest = reader
+    project.code = correct;
+    project.manifest = project
         .manifest
         .replace("[dependencies]\n", "[dependencies]\nold = { package = \"sqlx\", version = \"0.8\" }\n");
-    assert!(stderr(&reader).contains("SQLite 3.46.0: before 3.51.3"));
+    assert!(stderr(&project).contains("SQLite 3.46.0: before 3.51.3"));
 }

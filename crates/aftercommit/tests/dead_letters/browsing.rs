@@ -1,8 +1,10 @@
+//! Reading dead letters without changing them.
+
 use aftercommit::inbox::letters::{Browsing, End, Filter};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, FailureClass};
 
-use crate::stage::{DEAD, broker, content, ids, letters, park_all, rest};
+use crate::fixture::{DEAD, broker, content, dead_letter_all, dead_letters, ids, remaining_ids};
 
 async fn seen(browsing: &mut Browsing) -> Vec<String> {
     let mut ids = Vec::new();
@@ -12,15 +14,15 @@ async fn seen(browsing: &mut Browsing) -> Vec<String> {
     ids
 }
 
-async fn three() -> MemoryBroker {
+async fn with_three_dead_letters() -> MemoryBroker {
     let broker = broker(Time::Virtual).await;
-    park_all(&broker, &["a", "keep", "b"]).await;
+    dead_letter_all(&broker, &["a", "keep", "b"]).await;
     broker
 }
 
 #[tokio::test(start_paused = true)]
-async fn looking_changes_nothing() {
-    let broker = three().await;
+async fn reading_changes_nothing() {
+    let broker = with_three_dead_letters().await;
     let before = content(&broker, DEAD).await;
     for (filter, expected, end) in [
         (Filter::new(), &["a", "keep", "b"][..], End::Silence),
@@ -29,15 +31,15 @@ async fn looking_changes_nothing() {
         (Filter::new().message_id("b"), &["b"], End::Silence),
         (Filter::new().message_id("c"), &[], End::Silence),
     ] {
-        let mut browsing = letters(&broker).browse(&filter).await.unwrap();
+        let mut browsing = dead_letters(&broker).browse(&filter).await.unwrap();
         assert_eq!(
             (seen(&mut browsing).await, browsing.end()),
             (expected.iter().map(ToString::to_string).collect(), Some(end))
         );
         browsing.close().await.unwrap();
-        let mut taking = letters(&broker).take(&filter).await.unwrap();
+        let mut taking = dead_letters(&broker).take(&filter).await.unwrap();
         assert_eq!(
-            (rest(&mut taking).await, taking.end()),
+            (remaining_ids(&mut taking).await, taking.end()),
             (expected.iter().map(ToString::to_string).collect(), Some(end))
         );
         taking.close().await.unwrap();
@@ -48,27 +50,27 @@ async fn looking_changes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_says_that_there_may_be_more_than_may_be_looked_at() {
-    let broker = three().await;
-    let letters = letters(&broker).max_skipped(2);
-    let mut browsing = letters.browse(&Filter::new().message_id("b")).await.unwrap();
+async fn reaching_max_skipped_reports_an_incomplete_scan() {
+    let broker = with_three_dead_letters().await;
+    let dead_letters = dead_letters(&broker).max_skipped(2);
+    let mut browsing = dead_letters.browse(&Filter::new().message_id("b")).await.unwrap();
     assert_eq!((seen(&mut browsing).await, browsing.end()), (vec![], Some(End::Full)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_there_is_an_error() {
+async fn missing_queue_is_a_permanent_error_and_an_outage_is_retryable() {
     let broker = MemoryBroker::new();
-    let error = letters(&broker).browse(&Filter::new()).await.unwrap_err();
+    let error = dead_letters(&broker).browse(&Filter::new()).await.unwrap_err();
     assert!(!error.is_retryable(), "{error:?}");
     broker.take_down();
-    assert!(letters(&broker).browse(&Filter::new()).await.unwrap_err().is_retryable());
+    assert!(dead_letters(&broker).browse(&Filter::new()).await.unwrap_err().is_retryable());
 }
 
 /// An outage must not be mistaken for the end of the dead letters.
 #[tokio::test(start_paused = true)]
-async fn a_source_that_is_away_is_waited_for_and_given_up() {
-    let broker = three().await;
-    let mut browsing = letters(&broker).browse(&Filter::new()).await.unwrap();
+async fn outage_returns_a_retryable_error_and_browsing_resumes() {
+    let broker = with_three_dead_letters().await;
+    let mut browsing = dead_letters(&broker).browse(&Filter::new()).await.unwrap();
     broker.take_down();
     let error = browsing.next().await.unwrap_err();
     assert!(error.is_retryable(), "{error:?}");
