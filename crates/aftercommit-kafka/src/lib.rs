@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod acker;
 mod broker;
 mod client;
 mod config;

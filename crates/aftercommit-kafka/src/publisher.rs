@@ -67,14 +67,14 @@ impl Publisher for KafkaPublisher {
         let is_copy = is_retry_or_dead_letter(&prepared.topic);
         let fits = prepared.len() <= self.config.max_message_size;
         let first = if fits { &self.shared } else { &self.single };
-        let mut answer = first.send(&prepared, deadline).await;
-        if fits && answer.as_ref().is_err_and(Failure::is_batch_error) {
-            answer = self.single.send(&prepared, deadline).await;
+        let mut result = first.send(&prepared, deadline).await;
+        if fits && result.as_ref().is_err_and(Failure::is_batch_error) {
+            result = self.single.send(&prepared, deadline).await;
         }
-        if is_copy && answer.as_ref().is_err_and(Failure::is_too_large) {
-            answer = self.densest.send(&prepared, deadline).await;
+        if is_copy && result.as_ref().is_err_and(Failure::is_too_large) {
+            result = self.densest.send(&prepared, deadline).await;
         }
-        match answer {
+        match result {
             Ok(sent) => Ok(Receipt::new(destination, Some(format!("{}/{}", sent.partition, sent.offset)))),
             Err(failure) => Err(failure.into_error(destination)),
         }

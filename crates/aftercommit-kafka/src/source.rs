@@ -1,11 +1,10 @@
 //! The Kafka source: a group member that replaces its client when that becomes unusable.
 
-mod acker;
-mod buffer;
+pub(crate) mod buffer;
 mod fetch;
 mod group;
 mod health;
-mod partition;
+pub(crate) mod partition;
 mod settings;
 pub(crate) mod topics;
 mod unparker;

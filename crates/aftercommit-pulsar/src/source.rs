@@ -1,9 +1,8 @@
 //! A topic subscription that reconnects automatically.
 
-mod acker;
 mod arrival;
 mod barrier;
-mod buffer;
+pub(crate) mod buffer;
 mod chunk_recovery;
 mod chunks;
 mod entries;

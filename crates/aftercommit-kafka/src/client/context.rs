@@ -186,26 +186,26 @@ impl ConsumerContext for ClientEvents {}
 mod tests {
     use super::*;
 
-    fn knowing(sources: &[&str]) -> Statistics {
+    fn with_sources(sources: &[&str]) -> Statistics {
         let broker = |source: &&str| Broker { source: (*source).to_owned(), ..Broker::default() };
         let brokers = sources.iter().map(|source| ((*source).to_owned(), broker(source))).collect();
         Statistics { brokers, ..Statistics::default() }
     }
 
     #[test]
-    fn a_client_without_brokers_for_some_time_has_forgotten_them() {
-        let (known_brokers, none) = (KnownBrokers::default(), knowing(&["logical", "internal"]));
+    fn broker_list_is_lost_after_repeated_statistics_without_brokers() {
+        let (known_brokers, none) = (KnownBrokers::default(), with_sources(&["logical", "internal"]));
         assert!(!known_brokers.note(&none) && !known_brokers.note(&none));
-        assert!(!known_brokers.note(&knowing(&["configured"])), "they are back");
+        assert!(!known_brokers.note(&with_sources(&["configured"])), "the brokers are known again");
         assert!(!known_brokers.note(&none) && !known_brokers.note(&none) && !known_brokers.is_lost());
         assert!(known_brokers.note(&none) && known_brokers.is_lost());
         assert!(!known_brokers.note(&none), "reported once");
-        assert!(!known_brokers.note(&knowing(&["learned", "logical"])) && !known_brokers.is_lost());
+        assert!(!known_brokers.note(&with_sources(&["learned", "logical"])) && !known_brokers.is_lost());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_waits_for_an_answer_hears_that_none_will_come() {
-        let (events, none) = (ClientEvents::default(), knowing(&["internal"]));
+    async fn waiters_are_notified_when_the_broker_list_is_lost() {
+        let (events, none) = (ClientEvents::default(), with_sources(&["internal"]));
         let waiting = tokio::spawn({
             let events = events.clone();
             async move { events.brokers_lost().await }

@@ -102,7 +102,7 @@ pub(crate) async fn with_link<T: Send + 'static>(
     operation: impl FnOnce(&Link) -> Result<T, BrokerError> + Send + 'static,
 ) -> Result<T, BrokerError> {
     let config = config.clone();
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     let task = spawn_blocking(move || match Link::open(&config) {
         Ok(link) => {
             // The caller may have been cancelled.
@@ -112,8 +112,8 @@ pub(crate) async fn with_link<T: Send + 'static>(
             let _ = reply.send(Err(error));
         }
     });
-    match answer.await {
-        Ok(answer) => answer,
+    match response.await {
+        Ok(response) => response,
         // The sender was dropped: `operation` panicked, or the runtime is shutting down.
         Err(ended) => {
             let source = match task.await {

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_renewed_after_half_its_lifetime_and_outlasts_a_failure() {
+    fn token_is_renewed_at_half_its_lifetime_and_used_until_it_expires() {
         let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
         let results = Mutex::new(vec![None, None, Some(("second", 200)), Some(("first", 100))]);
         let fetch = move || {

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_property_with_a_setting_changes_that_setting() {
+    fn property_with_an_equivalent_setting_changes_that_setting() {
         let config =
             Config::new("kafka://h?group.id=g&message.timeout.ms=700&bootstrap.servers=a:1").unwrap();
         assert_eq!(config.group.as_deref(), Some("g"));
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejected_property_is_named_without_its_value() {
+    fn rejected_property_is_named_without_its_value() {
         for name in ["sasl.pasword", "linger.ms", "ssl.ca.locaton"] {
             let error = Config::new(&format!("kafka://h?{name}=hunter2")).unwrap_err();
             let shown = format!("{error} {error:?}");

@@ -27,7 +27,7 @@ fn user_and_password_are_decoded() {
 }
 
 #[test]
-fn query_keys_are_known_or_refused() {
+fn known_query_keys_are_applied_and_invalid_ones_refused() {
     let url = "kafkas://u:p@h?sasl=SCRAM-SHA-512&cacertfile=/ca%20.pem&certfile=/c.pem&keyfile=/k.pem&client_id=x\
                &group=g&group_instance_id=i&assignor=range&start=latest&compression=lz4&session_timeout=7000\
                &max_poll_interval=60000&drain=5000&close_within=6000&longest_hold=8000&metadata_refresh=900\
@@ -77,15 +77,15 @@ fn query_keys_are_known_or_refused() {
         "partitions=99999999999",
         "partitions=2000000",
     ] {
-        let tried = Config::new(&format!("kafka://h?{bad}")).and_then(|config| config.check());
-        assert!(tried.is_err(), "{bad}");
+        let result = Config::new(&format!("kafka://h?{bad}")).and_then(|config| config.check());
+        assert!(result.is_err(), "{bad}");
     }
     let unknown = Config::new("kafka://h?gruop=g").unwrap_err().to_string();
     assert!(unknown.contains("gruop"), "{unknown}");
 }
 
 #[test]
-fn what_is_no_kafka_url_is_refused() {
+fn malformed_urls_are_refused() {
     for bad in [
         "",
         "h:9092",
@@ -111,7 +111,7 @@ fn what_is_no_kafka_url_is_refused() {
 }
 
 #[test]
-fn a_password_that_is_not_encoded_is_named_and_not_shown() {
+fn unencoded_password_error_explains_encoding_and_hides_the_password() {
     for password in [
         "hun/ter2",
         "hun@ter2",
@@ -131,10 +131,10 @@ fn a_password_that_is_not_encoded_is_named_and_not_shown() {
 }
 
 #[test]
-fn zero_is_no_limit_and_refused() {
+fn zero_and_too_small_limits_are_refused() {
     let config = || Config::new("kafka://h").unwrap();
     let zero = Duration::ZERO;
-    for tried in [
+    for result in [
         config().with_session_timeout(zero),
         config().with_max_poll_interval(zero),
         config().with_drain(zero),
@@ -150,7 +150,7 @@ fn zero_is_no_limit_and_refused() {
         config().with_partitions(0),
         config().with_replication(0),
     ] {
-        assert!(matches!(tried, Err(ConfigError::Zero { .. })), "{tried:?}");
+        assert!(matches!(result, Err(ConfigError::Zero { .. })), "{result:?}");
     }
     assert!(config().with_fetch_buffer(1023).is_err());
     assert!(config().with_max_message_size(999).is_err());
@@ -158,7 +158,7 @@ fn zero_is_no_limit_and_refused() {
 }
 
 #[test]
-fn settings_that_contradict_each_other_are_refused_in_whatever_order_they_came() {
+fn conflicting_settings_are_refused() {
     assert!(Config::new("kafka://h?session_timeout=400000").is_err());
     assert!(Config::new("kafka://h?session_timeout=400000&max_poll_interval=400001").is_ok());
     assert!(Config::new("kafka://h?drain=300000").is_err());
@@ -200,7 +200,7 @@ fn settings_that_would_be_ignored_are_refused_by_name() {
 }
 
 #[test]
-fn settings_that_agree_are_accepted() {
+fn consistent_settings_are_accepted() {
     for url in [
         "kafka://h?ssl.ca.location=/a&cacertfile=/a&security.protocol=ssl",
         "kafka://h?sasl.username=u&sasl.password=p&sasl.mechanism=PLAIN&security.protocol=SASL_PLAINTEXT",
@@ -221,7 +221,7 @@ fn secrets_are_not_shown() {
 
 proptest! {
     #[test]
-    fn any_password_comes_back_when_it_is_encoded(user in ".{1,12}", password in ".{0,20}") {
+    fn encoded_credentials_round_trip(user in ".{1,12}", password in ".{0,20}") {
         prop_assume!(!user.contains('\0') && !password.contains('\0'));
         let encoded = |text: &str| percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string();
         let config = Config::new(&format!("kafka://{}:{}@a,b:1?group=g", encoded(&user), encoded(&password))).unwrap();
@@ -231,7 +231,7 @@ proptest! {
     }
 
     #[test]
-    fn no_url_makes_it_panic(text in "(kafkas?://)?.{0,40}") {
+    fn url_parsing_never_panics(text in "(kafkas?://)?.{0,40}") {
         let _ = Config::new(&text);
     }
 }

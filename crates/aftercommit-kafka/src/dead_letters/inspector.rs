@@ -109,8 +109,8 @@ impl Inspector {
         action: &'static str,
         request: impl FnOnce(&BaseConsumer<ClientEvents>) -> KafkaResult<T>,
     ) -> Result<T, BrokerError> {
-        let answer = self.client.as_ref().ok_or(KafkaError::Canceled).and_then(request);
-        answer.map_err(|error| broker_error(&self.address, &format!("topic {}", self.topic), action, error))
+        let result = self.client.as_ref().ok_or(KafkaError::Canceled).and_then(request);
+        result.map_err(|error| broker_error(&self.address, &format!("topic {}", self.topic), action, error))
     }
 }
 

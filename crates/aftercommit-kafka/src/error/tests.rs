@@ -4,7 +4,7 @@ use rdkafka::consumer::BaseConsumer;
 use super::*;
 
 #[test]
-fn codes_have_their_meaning_whatever_error_brought_them() {
+fn error_codes_are_classified_alike_in_every_error_variant() {
     for (code, kind) in [
         (Code::AllBrokersDown, Kind::Unreachable),
         (Code::Authentication, Kind::Denied),
@@ -14,7 +14,7 @@ fn codes_have_their_meaning_whatever_error_brought_them() {
         let errors: [KafkaError; 3] =
             [KafkaError::AdminOp(code), KafkaError::MetadataFetch(code), KafkaError::Global(code)];
         for error in errors {
-            let mapped = broker_error("h:9092", "topic orders", "look", error);
+            let mapped = broker_error("h:9092", "topic orders", "inspect", error);
             let found = match mapped {
                 BrokerError::Unreachable { .. } => Kind::Unreachable,
                 BrokerError::Denied { .. } => Kind::Denied,
@@ -27,7 +27,7 @@ fn codes_have_their_meaning_whatever_error_brought_them() {
 }
 
 #[test]
-fn a_reason_is_the_brokers_words() {
+fn reason_is_the_text_of_the_error_code() {
     assert_eq!(
         reason(&KafkaError::AdminOp(Code::TopicAuthorizationFailed)),
         "Broker: Topic authorization failed"
@@ -36,9 +36,9 @@ fn a_reason_is_the_brokers_words() {
 }
 
 #[test]
-fn the_value_of_a_setting_is_not_shown() {
-    let made = ClientConfig::new().set("sasl.mechanism", "hunter2").create::<BaseConsumer>();
-    let mut errors = vec![made.err()];
+fn configuration_errors_hide_the_value() {
+    let created = ClientConfig::new().set("sasl.mechanism", "hunter2").create::<BaseConsumer>();
+    let mut errors = vec![created.err()];
     errors.push(ClientConfig::new().set("acks", "hunter2").create::<BaseConsumer>().err());
     errors.push(ClientConfig::new().set("sasl.password", "hunter2\0").create::<BaseConsumer>().err());
     for error in errors.into_iter().flatten() {

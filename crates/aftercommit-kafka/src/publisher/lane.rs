@@ -59,20 +59,20 @@ impl Lane {
         loop {
             let (producer, enqueued) = self.enqueue(record, deadline).await?;
             let error = match enqueued {
-                Ok(answer) => {
-                    let answered = tokio::select! {
+                Ok(report) => {
+                    let reported = tokio::select! {
                         biased;
-                        answered = timeout_at(deadline, answer) => answered,
+                        reported = timeout_at(deadline, report) => reported,
                         () = producer.events.brokers_lost() => {
                             // Dropping the producer keeps it from sending the record later.
                             self.discard(&producer).await;
                             return Err(Failure::BrokersLost);
                         }
                     };
-                    if !matches!(answered, Ok(Ok(Ok(_)))) {
+                    if !matches!(reported, Ok(Ok(Ok(_)))) {
                         self.discard_if_fatal(&producer).await;
                     }
-                    return match answered {
+                    return match reported {
                         Ok(Ok(Ok(sent))) => Ok(sent),
                         Ok(Ok(Err((error, _)))) => {
                             Err(Failure::sent(error, producer.events.error_since(since)))

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn the_socket_timeout_allows_for_a_pending_fetch() {
+    fn socket_timeout_allows_for_a_pending_fetch() {
         for (query, expected) in [
             ("", "5000"),
             ("fetch.wait.max.ms=5000", "10000"),

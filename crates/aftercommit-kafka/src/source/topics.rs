@@ -143,30 +143,30 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_brings_those_of_its_number_along() {
+    fn source_partition_is_paired_with_the_same_partition_of_each_tier() {
         let topics = topics();
-        let mut given = TopicPartitionList::new();
-        given.add_partition("t", 4);
-        let all = topics.with_retries(&given);
+        let mut assigned = TopicPartitionList::new();
+        assigned.add_partition("t", 4);
+        let all = topics.with_retries(&assigned);
         assert_eq!(all, [0, 1, 2].map(|topic| Partition { topic, number: 4 }));
         let list = topics.list(&all);
         let names: Vec<_> =
-            list.elements().iter().map(|one| (one.topic().to_owned(), one.partition())).collect();
+            list.elements().iter().map(|element| (element.topic().to_owned(), element.partition())).collect();
         assert_eq!(names, ["t", "t.c.retry", "t.c.retry.30s"].map(|name| (name.to_owned(), 4)));
         assert_eq!(topics.find("t.c.retry.30s", 4), Some(all[2]));
         assert_eq!(topics.find("other", 4), None);
     }
 
     #[test]
-    fn a_message_waits_from_its_timestamp_on_and_never_longer_than_the_delay() {
+    fn wait_starts_at_the_timestamp_and_never_exceeds_the_delay() {
         let (topics, tier) = (topics(), Partition { topic: 2, number: 0 });
         let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
         let wait = |timestamp| topics.wait(tier, timestamp);
         let half = wait(Some(now - 15_000));
         assert!(half <= Duration::from_secs(16) && half > Duration::from_secs(1), "{half:?}");
         assert_eq!(wait(Some(now - 31_000)), Duration::ZERO);
-        for odd in [None, Some(-1), Some(i64::MIN), Some(now + 86_400_000), Some(i64::MAX)] {
-            assert_eq!(wait(odd), DELAY, "{odd:?}");
+        for invalid in [None, Some(-1), Some(i64::MIN), Some(now + 86_400_000), Some(i64::MAX)] {
+            assert_eq!(wait(invalid), DELAY, "{invalid:?}");
         }
         assert_eq!(topics.wait(Partition { topic: 1, number: 0 }, Some(now)), Duration::ZERO);
         assert_eq!(topics.wait(Partition::source(0), None), Duration::ZERO);

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn the_factor_is_inherited_and_checked_without_access_to_settings() {
+    fn replication_factor_is_inherited_and_checked_without_settings() {
         let needed = Replication::of(3, None).inherited(None);
         assert_eq!(needed, Replication::configured(Some(3)));
         assert!(Replication::of(1, None).shortfall("t.c.dead", needed).is_some());
@@ -104,7 +104,7 @@ mod tests {
         ] {
             let finding = own.shortfall("t.c.dead", needed).unwrap();
             assert_eq!(finding.severity, Severity::Warn);
-            assert!(finding.what.contains(what) && finding.mend.contains(command), "{finding}");
+            assert!(finding.what.contains(what) && finding.fix().contains(command), "{finding}");
         }
         assert_eq!(topic(5, "3").shortfall("t.c.dead", needed), None);
         assert_eq!(

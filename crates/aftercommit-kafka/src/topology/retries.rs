@@ -87,12 +87,12 @@ mod tests {
         let suffix = ["", ".1500ms", ".30s", ".90s", ".5min", ".30min", ".1h", ".90min"];
         assert_eq!(topics, suffix.map(|suffix| format!("orders.billing.retry{suffix}")));
         let almost = retries(&subscription(&[Duration::from_micros(1500), millis(2)]));
-        assert_eq!(almost.len(), 2, "less than a millisecond apart, they are one");
+        assert_eq!(almost.len(), 2, "delays that round to the same millisecond share a tier");
         assert_eq!(almost[1], Retry { topic: "orders.billing.retry.2ms".to_owned(), delay: millis(2) });
     }
 
     #[test]
-    fn topics_of_others_are_no_former_ones() {
+    fn unrelated_topics_are_not_former_tiers() {
         let subscription = subscription(&[]);
         let known = |topic: &str| former(&subscription, topic).map(|retry| retry.delay);
         assert_eq!(known("orders.billing.retry.5min"), Some(Duration::from_secs(300)));
@@ -114,7 +114,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_delay_is_read_from_its_name(millis in 1_u64..u64::MAX) {
+        fn delay_round_trips_through_the_topic_suffix(millis in 1_u64..u64::MAX) {
             let (suffix, delay) = format_delay(Duration::from_millis(millis));
             prop_assert_eq!(delay, Duration::from_millis(millis));
             prop_assert_eq!(parse_delay(&suffix), Some(delay));

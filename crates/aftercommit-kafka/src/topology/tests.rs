@@ -14,7 +14,7 @@ fn subscription(consumer: &str, topic: &str) -> Subscription {
 }
 
 #[test]
-fn names_are_readable_and_never_shared() {
+fn topic_and_group_names_include_the_escaped_consumer_name() {
     let config = Config::new("kafka://h").unwrap();
     let billing = subscription("billing", "orders.events");
     assert_eq!(group(&config, &billing), "orders.events.billing");
@@ -46,14 +46,14 @@ fn retry_and_dead_letter_topics_are_recognised_by_name() {
 }
 
 #[test]
-fn a_size_limit_below_the_sources_comes_with_the_command_that_raises_it() {
-    let findings = dead_letters("topic d", 1, &by_default(&[("retention.ms", "-1")]), Some(8_000_000));
+fn size_limit_finding_includes_the_command_that_raises_it() {
+    let findings = dead_letters("topic d", 1, &settings_with(&[("retention.ms", "-1")]), Some(8_000_000));
     let [finding] = &findings[..] else { panic!("{findings:?}") };
-    assert!(finding.mend.contains("--entity-name d --add-config max.message.bytes=8016384"), "{finding}");
+    assert!(finding.fix().contains("--entity-name d --add-config max.message.bytes=8016384"), "{finding}");
 }
 
 #[test]
-fn what_cannot_be_is_found_before_anything_is_asked() {
+fn invalid_names_and_bindings_are_refused_locally() {
     assert!(check_names(&subscription("billing", "orders")).is_ok());
     for topic in ["or ders", "orders/1", ".", "..", "ö", &"x".repeat(250)] {
         assert!(matches!(check_names(&subscription("c", topic)), Err(BrokerError::Config(_))), "{topic}");
@@ -67,7 +67,7 @@ fn what_cannot_be_is_found_before_anything_is_asked() {
 #[test]
 fn retention_must_outlast_the_delay_and_a_restart() {
     let is_refused = |policy, millis, delay| {
-        let settings = by_default(&[("cleanup.policy", policy), ("retention.ms", millis)]);
+        let settings = settings_with(&[("cleanup.policy", policy), ("retention.ms", millis)]);
         findings::short_retention("topic t", &settings, Duration::from_secs(delay)).is_some()
     };
     assert!(
@@ -83,7 +83,7 @@ fn retention_must_outlast_the_delay_and_a_restart() {
 }
 
 /// A topic with Kafka's default settings, except for `changed`.
-fn by_default(changed: &[(&str, &str)]) -> Settings {
+fn settings_with(changed: &[(&str, &str)]) -> Settings {
     let mut all = vec![
         ("cleanup.policy", "delete"),
         ("retention.ms", "604800000"),
@@ -97,22 +97,22 @@ fn by_default(changed: &[(&str, &str)]) -> Settings {
     Settings::of(&all)
 }
 
-fn found(findings: &[Finding]) -> Vec<(Severity, &str)> {
+fn summary(findings: &[Finding]) -> Vec<(Severity, &str)> {
     findings.iter().map(|finding| (finding.severity, finding.what.as_str())).collect()
 }
 
 #[test]
-fn a_topic_by_default_has_nothing_to_find() {
-    assert_eq!(source("topic t", 1, &by_default(&[]), WEEK), []);
+fn default_topic_settings_have_no_findings() {
+    assert_eq!(source("topic t", 1, &settings_with(&[]), WEEK), []);
     let broker = Settings::of(&[("offsets.retention.minutes", "10080")]);
-    assert_eq!(offsets("topic t", &by_default(&[]), &broker), None);
-    let letters = by_default(&[("retention.ms", "-1"), ("max.message.bytes", "1064972")]);
-    assert_eq!(dead_letters("topic d", 1, &letters, Some(1_048_588)), []);
-    assert_eq!(source("topic t", 3, &by_default(&[("min.insync.replicas", "2")]), WEEK), []);
+    assert_eq!(offsets("topic t", &settings_with(&[]), &broker), None);
+    let unlimited = settings_with(&[("retention.ms", "-1"), ("max.message.bytes", "1064972")]);
+    assert_eq!(dead_letters("topic d", 1, &unlimited, Some(1_048_588)), []);
+    assert_eq!(source("topic t", 3, &settings_with(&[("min.insync.replicas", "2")]), WEEK), []);
 }
 
 #[test]
-fn each_threat_to_a_source_is_found() {
+fn each_unsafe_source_setting_is_reported() {
     for (changed, what) in [
         (&[("cleanup.policy", "compact")][..], "compacted"),
         (&[("cleanup.policy", "compact,delete")], "compacted"),
@@ -121,34 +121,38 @@ fn each_threat_to_a_source_is_found() {
         (&[("retention.ms", "-1")], "indefinitely"),
         (&[("retention.ms", "604800001")], "inbox deduplicates them for 7 d"),
     ] {
-        let findings = source("topic t", 1, &by_default(changed), WEEK);
-        let [(Severity::Warn, text)] = found(&findings)[..] else { panic!("{changed:?}: {findings:?}") };
+        let findings = source("topic t", 1, &settings_with(changed), WEEK);
+        let [(Severity::Warn, text)] = summary(&findings)[..] else { panic!("{changed:?}: {findings:?}") };
         assert!(text.contains(what), "{changed:?}: {text}");
     }
-    let replicated = by_default(&[("unclean.leader.election.enable", "true")]);
+    let replicated = settings_with(&[("unclean.leader.election.enable", "true")]);
     assert_eq!(
         source("topic t", 3, &replicated, WEEK).len(),
         2,
-        "one in sync is enough, and who lacks them may lead"
+        "min.insync.replicas is 1, and unclean election is enabled"
     );
-    assert_eq!(source("topic t", 1, &replicated, WEEK), [], "there is no other copy to lead");
+    assert_eq!(source("topic t", 1, &replicated, WEEK), [], "there is no other replica to elect");
 }
 
 #[test]
-fn offsets_that_are_forgotten_before_the_messages_are_found() {
+fn offsets_that_expire_before_the_messages_are_reported() {
     let broker = Settings::of(&[("offsets.retention.minutes", "60")]);
-    let finding = offsets("topic t", &by_default(&[]), &broker).unwrap();
+    let finding = offsets("topic t", &settings_with(&[]), &broker).unwrap();
     assert!(finding.what.contains("inactive for 1 h"), "{finding}");
-    let endless = by_default(&[("retention.ms", "-1")]);
+    let endless = settings_with(&[("retention.ms", "-1")]);
     assert!(offsets("topic t", &endless, &Settings::of(&[("offsets.retention.minutes", "10080")])).is_some());
-    assert_eq!(offsets("topic t", &endless, &Settings::default()), None, "unseen is not found");
+    assert_eq!(
+        offsets("topic t", &endless, &Settings::default()),
+        None,
+        "an unreadable setting is not reported"
+    );
 }
 
 #[test]
-fn an_inbox_retention_that_expired_offsets_would_defeat_is_refused() {
+fn inbox_retention_that_expired_offsets_would_defeat_is_refused() {
     let broker = Settings::of(&[("offsets.retention.minutes", "10080")]);
     let severity = |changed| {
-        super::findings::replay("topic t", &by_default(changed), &broker, WEEK)
+        super::findings::replay("topic t", &settings_with(changed), &broker, WEEK)
             .map(|finding| finding.severity)
     };
     assert_eq!([severity(&[]), severity(&[("retention.ms", "1209600000")])], [None, None]);
@@ -160,17 +164,17 @@ fn an_inbox_retention_that_expired_offsets_would_defeat_is_refused() {
 }
 
 #[test]
-fn each_threat_to_dead_letters_is_found() {
-    let kept = |changed: (&'static str, &'static str)| by_default(&[("retention.ms", "-1"), changed]);
+fn each_unsafe_dead_letter_setting_is_reported() {
+    let kept = |changed: (&'static str, &'static str)| settings_with(&[("retention.ms", "-1"), changed]);
     let compacted = dead_letters("topic d", 1, &kept(("cleanup.policy", "compact")), None);
-    assert_eq!(found(&compacted)[0].0, Severity::Refuse);
+    assert_eq!(summary(&compacted)[0].0, Severity::Refuse);
     for (settings, what) in [
-        (by_default(&[]), "deleted after 7 d"),
+        (settings_with(&[]), "deleted after 7 d"),
         (kept(("retention.bytes", "5")), "retention.bytes is 5"),
         (kept(("max.message.bytes", "1000")), "up to 1000 bytes"),
     ] {
         let findings = dead_letters("topic d", 1, &settings, Some(1_048_588));
-        let [(Severity::Warn, text)] = found(&findings)[..] else { panic!("{what}: {findings:?}") };
+        let [(Severity::Warn, text)] = summary(&findings)[..] else { panic!("{what}: {findings:?}") };
         assert!(text.contains(what), "{text}");
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use xtask::services::kafka::Operator;
 
 use crate::server::{Server, Way, with_time};
-use crate::support::{PATIENCE, unique};
+use crate::support::{TIMEOUT, unique};
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
@@ -26,26 +26,26 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(90);
 type AckTask = JoinHandle<Result<Settled, SettleError>>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_was_made_and_not_answered_is_confirmed() {
-    let setup = Setup::new().await;
-    let (source, delivery) = setup.source_and_delivery().await;
-    let lost = setup.way.proxy().swallow_answers_after(commit());
+async fn close_confirms_an_applied_commit_whose_response_was_lost() {
+    let fixture = Fixture::new().await;
+    let (source, delivery) = fixture.source_and_delivery().await;
+    let lost = fixture.route.proxy().swallow_answers_after(commit_request());
     let settled = ack(delivery);
-    timeout(PATIENCE, lost.fired()).await.expect("no commit was sent");
-    setup.until_committed().await;
-    closed(source).await.expect("close should confirm the commit");
+    timeout(TIMEOUT, lost.fired()).await.expect("no commit was sent");
+    fixture.until_committed().await;
+    close(source).await.expect("close should confirm the commit");
     assert_eq!(settled.await.unwrap().unwrap(), Settled::Confirmed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_that_nobody_speaks_of_is_told_with_its_position() {
-    let setup = Setup::new().await;
-    let (source, delivery) = setup.source_and_delivery().await;
-    let lost = setup.way.proxy().cut_before(Direction::ToServer, commit());
-    setup.way.proxy().refuse();
+async fn close_reports_the_position_of_an_unconfirmed_commit() {
+    let fixture = Fixture::new().await;
+    let (source, delivery) = fixture.source_and_delivery().await;
+    let lost = fixture.route.proxy().cut_before(Direction::ToServer, commit_request());
+    fixture.route.proxy().refuse();
     let settled = ack(delivery);
-    timeout(PATIENCE, lost.fired()).await.expect("no commit was sent");
-    let Err(SourceError::Backend { what, .. }) = closed(source).await else { panic!("close should fail") };
+    timeout(TIMEOUT, lost.fired()).await.expect("no commit was sent");
+    let Err(SourceError::Backend { what, .. }) = close(source).await else { panic!("close should fail") };
     assert!(
         what.contains("could not be committed within 1s: partition 0 up to 1; a commit has had"),
         "{what}"
@@ -54,7 +54,7 @@ async fn a_commit_that_nobody_speaks_of_is_told_with_its_position() {
 }
 
 /// Recognises our commit request by its API key, version, correlation id and client id.
-fn commit() -> Pattern {
+fn commit_request() -> Pattern {
     const NAME: &[u8] = b"\0\x0baftercommit";
     Pattern::predicate(8 + NAME.len(), |seen| {
         let is_commit = |window: &[u8]| window.starts_with(&[0, 8, 0]) && window.ends_with(NAME);
@@ -68,33 +68,33 @@ fn ack(delivery: Delivery) -> AckTask {
     tokio::spawn(async { delivery.into_acker().ack().await })
 }
 
-async fn closed(source: Box<dyn Source>) -> Result<(), SourceError> {
-    let begun = Instant::now();
-    let closed = source.close().await;
-    assert!(begun.elapsed() < CLOSE_WITHIN + MARGIN, "took {:?}", begun.elapsed());
-    closed
+async fn close(source: Box<dyn Source>) -> Result<(), SourceError> {
+    let started = Instant::now();
+    let result = source.close().await;
+    assert!(started.elapsed() < CLOSE_WITHIN + MARGIN, "took {:?}", started.elapsed());
+    result
 }
 
 /// A private topic and group, behind a proxy.
-struct Setup {
-    way: Way,
+struct Fixture {
+    route: Way,
     server: Arc<Server>,
     subscription: Subscription,
 }
 
-impl Setup {
+impl Fixture {
     async fn new() -> Self {
         let server = Server::shared().await.unwrap();
         let config = with_time(Config::new(&format!("kafka://{}", server.bootstrap())).unwrap());
         let config = config.with_partitions(1).unwrap();
         let subscription = Subscription::new("billing", unique("closing")).unwrap();
         connect(config).await.unwrap().declare(&subscription).await.unwrap();
-        Self { way: server.way().unwrap(), server, subscription }
+        Self { route: server.way().unwrap(), server, subscription }
     }
 
     /// A member, and its only in-flight message.
     async fn source_and_delivery(&self) -> (Box<dyn Source>, Delivery) {
-        let config = with_time(Config::new(&format!("kafka://{}", self.way.bootstrap())).unwrap());
+        let config = with_time(Config::new(&format!("kafka://{}", self.route.bootstrap())).unwrap());
         let config = config.with_close_within(CLOSE_WITHIN).unwrap();
         let config = config.with_request_timeout(CLIENT_TIMEOUT).unwrap();
         let broker = connect(config.with_session_timeout(CLIENT_TIMEOUT).unwrap()).await.unwrap();
@@ -103,17 +103,17 @@ impl Setup {
         let to = Destination::new(&self.subscription.source);
         let sent = Outgoing::new(to, Message::new("m").with_id("m"));
         publisher.publish(sent).await.unwrap();
-        let batch = timeout(PATIENCE, source.recv(1)).await.expect("no delivery").unwrap();
+        let batch = timeout(TIMEOUT, source.recv(1)).await.expect("no delivery").unwrap();
         let delivery = batch.into_iter().next().unwrap();
         (source, delivery)
     }
 
     async fn until_committed(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let committed = || {
             let topic = self.subscription.source.clone();
-            let ask = move |operator: &Operator| operator.committed(&format!("{topic}.billing"), &topic);
-            self.server.operate(ask)
+            let query = move |operator: &Operator| operator.committed(&format!("{topic}.billing"), &topic);
+            self.server.operate(query)
         };
         while committed().await.unwrap().get(&0) != Some(&1) {
             assert!(Instant::now() < deadline, "the offset was not committed");

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use aftercommit_core::{Broker, Delivery, Destination, Message, Source, Subscription};
 use futures_util::future::try_join_all;
 
-use crate::read_ahead::position;
-use crate::support::{ack, broker, clean_up, config, operate, send, subscription, take, until};
+use crate::support::{
+    ack, broker, clean_up, config, operate, position, send, subscription, take, take_one, until,
+};
 
 const PREFETCH: u16 = 8;
 
@@ -47,13 +48,13 @@ impl Fixture {
         }
     }
 
-    /// Receives until each of `partitions` has delivered `count` records. Never settles those of `stuck`.
-    async fn consume(&mut self, partitions: Range<u32>, count: u32, stuck: Range<u32>) {
+    /// Receives until each of `partitions` has delivered `count` records. Never settles those of `stalled`.
+    async fn consume(&mut self, partitions: Range<u32>, count: u32, stalled: Range<u32>) {
         while partitions.clone().any(|partition| self.next.get(&partition) < Some(&count)) {
-            let delivery = take(&mut self.source, 1).await.remove(0);
+            let delivery = take_one(&mut self.source).await;
             let (partition, offset) = position(&delivery);
             assert_eq!(self.next.insert(partition, offset + 1).unwrap_or(0), offset, "partition {partition}");
-            if stuck.contains(&partition) {
+            if stalled.contains(&partition) {
                 self.unsettled.push(delivery);
             } else {
                 tokio::spawn(ack(delivery));
@@ -61,17 +62,17 @@ impl Fixture {
         }
     }
 
-    /// Checks that the stuck partitions continue where they stopped.
-    async fn finish(mut self, stuck: Range<u32>, count: u32) {
+    /// Checks that the stalled partitions continue where they stopped.
+    async fn finish(mut self, stalled: Range<u32>, count: u32) {
         try_join_all(self.unsettled.drain(..).map(ack)).await.unwrap();
-        self.consume(stuck, count, 0..0).await;
+        self.consume(stalled, count, 0..0).await;
         self.source.close().await.unwrap();
         clean_up(&self.subscription).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn later_records_pass_a_key_that_fills_the_prefetch_and_the_read_ahead() {
+async fn key_that_fills_prefetch_and_read_ahead_blocks_no_other_partition() {
     let mut fixture = Fixture::new(3).await;
     fixture.publish(0..1, 400, 2000).await;
     fixture.consume(0..1, PREFETCH.into(), 0..1).await;
@@ -82,7 +83,7 @@ async fn later_records_pass_a_key_that_fills_the_prefetch_and_the_read_ahead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn later_records_pass_ordered_keyless_records_that_fill_the_prefetch() {
+async fn keyless_records_that_fill_the_prefetch_block_no_other_partition() {
     let mut fixture = Fixture::with(2, true).await;
     fixture.publish(0..1, 40, 2000).await;
     fixture.consume(0..1, PREFETCH.into(), 0..1).await;
@@ -92,7 +93,7 @@ async fn later_records_pass_ordered_keyless_records_that_fill_the_prefetch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn later_records_pass_a_message_that_fills_the_memory_budget() {
+async fn message_that_fills_the_memory_budget_blocks_no_other_partition() {
     let mut fixture = Fixture::new(4).await;
     fixture.publish(0..1, 3, 900_000).await;
     fixture.consume(0..1, 1, 0..1).await;
@@ -103,7 +104,7 @@ async fn later_records_pass_a_message_that_fills_the_memory_budget() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_passes_more_stuck_partitions_than_there_are_slots() {
+async fn partition_progresses_with_more_stalled_partitions_than_slots() {
     let mut fixture = Fixture::new(21).await;
     fixture.publish(0..20, 40, 2000).await;
     fixture.consume(0..20, 1, 0..20).await;
@@ -113,7 +114,7 @@ async fn a_partition_passes_more_stuck_partitions_than_there_are_slots() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_newly_assigned_partition_passes_a_key_that_fills_the_prefetch() {
+async fn new_partition_progresses_while_a_key_fills_the_prefetch() {
     let mut fixture = Fixture::new(2).await;
     let mut other = fixture.broker.source(&fixture.subscription).await.unwrap();
     let group = format!("{}.tester", fixture.subscription.source);
@@ -128,9 +129,9 @@ async fn a_newly_assigned_partition_passes_a_key_that_fills_the_prefetch() {
     .await;
     fixture.publish(0..2, 400, 2000).await;
     let (moved, _) = position(&take(&mut other, 1).await[0]);
-    let stuck = 1 - moved..2 - moved;
-    fixture.consume(stuck.clone(), PREFETCH.into(), stuck.clone()).await;
+    let stalled = 1 - moved..2 - moved;
+    fixture.consume(stalled.clone(), PREFETCH.into(), stalled.clone()).await;
     other.close().await.unwrap();
-    fixture.consume(moved..moved + 1, 400, stuck.clone()).await;
-    fixture.finish(stuck, 400).await;
+    fixture.consume(moved..moved + 1, 400, stalled.clone()).await;
+    fixture.finish(stalled, 400).await;
 }

@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::timeout;
 
 use crate::support::{
-    PATIENCE, Topic, broker, clean_up, config, count, operate, send, subscription, take, unique,
+    TIMEOUT, Topic, broker, clean_up, config, count, operate, send, subscription, take, unique,
 };
 
 async fn publisher() -> Box<dyn Publisher> {
@@ -34,14 +34,14 @@ fn refused(result: Result<aftercommit_core::Receipt, PublishError>) -> (bool, St
 }
 
 #[tokio::test]
-async fn a_receipt_says_where_the_record_is() {
+async fn receipt_contains_the_partition_and_offset() {
     let topic = Topic::new("receipt", 1, &[]).await;
     let publisher = publisher().await;
     for offset in 0..3 {
         let receipt = send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
         assert_eq!((receipt.destination, receipt.position), (topic.to(), Some(format!("0/{offset}"))));
     }
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
@@ -49,16 +49,16 @@ async fn publishes_keep_their_order_while_the_client_queue_is_full() {
     let topic = Topic::new("full", 1, &[]).await;
     let small_queue = config().with_property("queue.buffering.max.messages", "2").unwrap();
     let publisher = broker(small_queue).await.publisher().await.unwrap();
-    // Each confirmation frees a place in the queue and starts a new publish, while earlier ones are still waiting for a place.
+    // Each confirmation frees a queue slot and starts a new publish, while earlier ones are still waiting for a slot.
     let publishes = stream::iter(0..60).map(|_| send(&*publisher, topic.to(), Message::new("x")));
     let positions: Vec<_> =
         publishes.buffered(20).map(|receipt| receipt.unwrap().position.unwrap()).collect().await;
     assert_eq!(positions, Vec::from_iter((0..60).map(|offset| format!("0/{offset}"))));
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn keys_choose_the_partition_that_java_clients_choose() {
+async fn keys_select_the_same_partition_as_in_java_clients() {
     // From the tests of Kafka's own Java client.
     const MURMUR2: [(&str, i32); 6] = [
         ("21", -973_932_308),
@@ -76,11 +76,11 @@ async fn keys_choose_the_partition_that_java_clients_choose() {
         let position = receipt.position.unwrap();
         assert!(position.starts_with(&format!("{partition}/")), "{key}: {position}, not {partition}");
     }
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn a_routing_key_names_the_partition() {
+async fn routing_key_selects_the_partition() {
     let topic = Topic::new("routed", 3, &[]).await;
     let publisher = publisher().await;
     let to = |key: &str| topic.to().with_routing_key(key);
@@ -95,11 +95,11 @@ async fn a_routing_key_names_the_partition() {
     operate(move |operator| operator.add_partitions(&name, 4)).await;
     let receipt = send(&*publisher, to("3"), Message::new("x")).await.unwrap();
     assert_eq!(receipt.position.as_deref(), Some("3/0"));
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn a_missing_topic_is_refused_for_now_and_found_when_it_is_made() {
+async fn missing_topic_is_a_retryable_refusal_until_it_is_created() {
     let name = unique("missing");
     let publisher = publisher().await;
     for _ in 0..2 {
@@ -110,11 +110,11 @@ async fn a_missing_topic_is_refused_for_now_and_found_when_it_is_made() {
     operate(move |operator| operator.create_topic(&topic, 1, &[])).await;
     let receipt = send(&*publisher, Destination::new(&name), Message::new("x")).await.unwrap();
     assert_eq!(receipt.position.as_deref(), Some("0/0"));
-    Topic(name).end().await;
+    Topic(name).delete().await;
 }
 
 #[tokio::test]
-async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
+async fn publishing_resumes_on_a_recreated_topic() {
     let topic = Topic::new("again", 1, &[]).await;
     // A publish in flight when the topic is deleted may take that long.
     let config = config().with_publish_deadline(Duration::from_secs(10)).unwrap();
@@ -125,7 +125,7 @@ async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
         }
     };
     for _ in 0..3 {
-        timeout(PATIENCE, until_stored()).await.expect("publishing should succeed");
+        timeout(TIMEOUT, until_stored()).await.expect("publishing should succeed");
     }
     let name = topic.0.clone();
     operate(move |operator| operator.delete_topic(&name)).await;
@@ -135,13 +135,13 @@ async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
     assert!(not_stored, "{result:?}");
     let name = topic.0.clone();
     operate(move |operator| operator.create_topic(&name, 1, &[])).await;
-    timeout(PATIENCE, until_stored()).await.expect("the publisher should recover");
+    timeout(TIMEOUT, until_stored()).await.expect("the publisher should recover");
     assert!(count(&topic.0).await >= 1);
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn h25_a_message_over_the_topics_limit_is_too_large_and_harms_no_other() {
+async fn message_over_the_topic_limit_is_too_large_and_others_are_stored() {
     let topic = Topic::new("limit", 1, &[("max.message.bytes", "2000")]).await;
     let publisher = publisher().await;
     let large = incompressible(5000);
@@ -155,19 +155,19 @@ async fn h25_a_message_over_the_topics_limit_is_too_large_and_harms_no_other() {
         }
     }
     assert_eq!(count(&topic.0).await, 90, "every other message should be stored once");
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn what_fits_only_when_it_is_compressed_is_kept() {
+async fn message_that_fits_only_when_compressed_is_stored() {
     let topic = Topic::new("squeezed", 1, &[("max.message.bytes", "2000")]).await;
     let publisher = publisher().await;
     send(&*publisher, topic.to(), Message::new(vec![7; 100_000])).await.unwrap();
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn what_is_over_our_own_limit_is_not_sent() {
+async fn message_over_the_client_limit_is_too_large() {
     let topic = Topic::new("large", 1, &[]).await;
     let broker = broker(config().with_max_message_size(1000).unwrap()).await;
     let publisher = broker.publisher().await.unwrap();
@@ -176,7 +176,7 @@ async fn what_is_over_our_own_limit_is_not_sent() {
     let result = send(&*publisher, topic.to(), key_and_body(1001)).await;
     let Err(PublishError::TooLarge { reason, .. }) = result else { panic!("{result:?}") };
     assert!(reason.contains("1001") && reason.contains("1000"), "{reason}");
-    topic.end().await;
+    topic.delete().await;
 }
 
 /// Publishes `body` to the source topic as another client would, then as a retry and a dead letter with default settings.
@@ -191,44 +191,44 @@ async fn assert_copied(limit: &'static str, compression: Compression, body: Vec<
     let broker = broker(config()).await;
     broker.declare(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    let retry = broker.again(&subscription, message.clone(), Duration::from_secs(30)).unwrap();
+    let retry = broker.retry_copy(&subscription, message.clone(), Duration::from_secs(30)).unwrap();
     for to in [retry.destination, broker.dead_letter(&subscription)] {
         send(&*publisher, to, message.clone()).await.unwrap();
     }
-    let mut letters = broker.dead_letters(&subscription).await.unwrap();
-    assert!(take(&mut letters, 1).await[0].message.body == message.body);
-    letters.close().await.unwrap();
+    let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();
+    assert!(take(&mut dead_letters, 1).await[0].message.body == message.body);
+    dead_letters.close().await.unwrap();
     clean_up(&subscription).await;
 }
 
 #[tokio::test]
-async fn a_record_above_the_default_size_becomes_a_retry_and_a_dead_letter() {
+async fn record_above_the_default_size_can_be_retried_and_dead_lettered() {
     assert_copied("8000000", Compression::None, incompressible(7_999_000)).await;
 }
 
 #[tokio::test]
-async fn a_record_that_only_zstd_fits_into_its_topic_becomes_a_retry_and_a_dead_letter() {
+async fn record_that_fits_only_with_zstd_can_be_retried_and_dead_lettered() {
     // The repetitions are further apart than gzip's window.
     assert_copied("1000000", Compression::Zstd, incompressible(100_000).repeat(50)).await;
 }
 
 #[tokio::test]
-async fn h25_a_message_of_exactly_the_brokers_limit_is_named_too_large_or_kept() {
+async fn message_near_the_broker_limit_is_either_stored_or_too_large() {
     let topic = Topic::new("edge", 1, &[]).await;
     let publisher = publisher().await;
-    for less in [0_usize, 20, 60, 70, 80, 90, 200] {
+    for margin in [0_usize, 20, 60, 70, 80, 90, 200] {
         let before = count(&topic.0).await;
-        match send(&*publisher, topic.to(), Message::new(incompressible(1_048_588 - less))).await {
+        match send(&*publisher, topic.to(), Message::new(incompressible(1_048_588 - margin))).await {
             Ok(_) => assert_eq!(count(&topic.0).await, before + 1),
-            Err(PublishError::TooLarge { .. }) if less < 200 => assert_eq!(count(&topic.0).await, before),
-            result => panic!("{less} bytes under the limit: {result:?}"),
+            Err(PublishError::TooLarge { .. }) if margin < 200 => assert_eq!(count(&topic.0).await, before),
+            result => panic!("{margin} bytes under the limit: {result:?}"),
         }
     }
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn h24_a_compacted_topic_refuses_what_has_no_key_and_harms_no_other() {
+async fn compacted_topic_refuses_only_the_keyless_messages() {
     let topic = Topic::new("compacted", 1, &[("cleanup.policy", "compact")]).await;
     let publisher = publisher().await;
     let message = |number: u32| {
@@ -249,11 +249,11 @@ async fn h24_a_compacted_topic_refuses_what_has_no_key_and_harms_no_other() {
         }
     }
     assert_eq!(count(&topic.0).await, 45);
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn many_at_once_have_each_their_own_answer() {
+async fn concurrent_publishes_get_distinct_receipts() {
     let topic = Topic::new("many", 3, &[]).await;
     let publisher = publisher().await;
     let sent = join_all((0..2000).map(|number| {
@@ -265,11 +265,11 @@ async fn many_at_once_have_each_their_own_answer() {
     positions.dedup();
     assert_eq!(positions.len(), 2000, "positions should be unique");
     assert_eq!(count(&topic.0).await, 2000);
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn every_compression_is_read_back() {
+async fn every_compression_codec_round_trips() {
     let topic = Topic::new("compressed", 1, &[]).await;
     let all =
         [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
@@ -282,5 +282,5 @@ async fn every_compression_is_read_back() {
         use rdkafka::Message as _;
         assert_eq!(record.payload(), Some("compressible ".repeat(1000).as_bytes()));
     }
-    topic.end().await;
+    topic.delete().await;
 }

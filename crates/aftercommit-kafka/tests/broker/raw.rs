@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use tokio::task::spawn_blocking;
 
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 
 /// Name and value, as bytes.
 pub(crate) type Header<'a> = (&'a [u8], Option<&'a [u8]>);
@@ -22,7 +22,7 @@ pub(crate) async fn produce(topic: &str, headers: &[Header<'_>], body: &[u8]) {
 
 fn exchange(request: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(xtask::services::kafka::bootstrap().unwrap()).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(request).unwrap();
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use aftercommit_core::{Broker, Delivery, Destination, Message, Source, Subscription};
 use futures_util::future::try_join_all;
 
-use crate::support::{ack, broker, clean_up, config, operate, send, subscription, take, until};
+use crate::support::{ack, broker, clean_up, config, operate, position, send, subscription, take, until};
 
 const RECORDS: u32 = 400;
 
@@ -27,14 +27,9 @@ async fn with_backlog(partitions: u32) -> (Arc<dyn Broker>, Subscription) {
     (broker, subscription)
 }
 
-pub(crate) fn position(delivery: &Delivery) -> (u32, u32) {
-    let (partition, offset) = delivery.message.origin.position.as_ref().unwrap().split_once('/').unwrap();
-    (partition.parse().unwrap(), offset.parse().unwrap())
-}
-
 type Offsets = BTreeMap<u32, Vec<u32>>;
 
-fn whole(partitions: Range<u32>) -> Offsets {
+fn all_offsets(partitions: Range<u32>) -> Offsets {
     partitions.map(|partition| (partition, (0..RECORDS).collect())).collect()
 }
 
@@ -69,7 +64,7 @@ fn have_ended(partitions: Range<u32>) -> impl Fn(&Offsets) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn blocked_partitions_leave_room_and_every_record_arrives_once_in_order() {
+async fn blocked_partitions_block_no_others_and_records_arrive_once_in_order() {
     let (broker, subscription) = with_backlog(10).await;
     let (mut source, mut seen) = (broker.source(&subscription).await.unwrap(), Offsets::new());
 
@@ -93,13 +88,13 @@ async fn blocked_partitions_leave_room_and_every_record_arrives_once_in_order() 
 
     kept.into_iter().for_each(|delivery| drop(tokio::spawn(ack(delivery))));
     consume(&mut source, &mut seen, |_| false, have_ended(0..10)).await;
-    assert_eq!(seen, whole(0..10));
+    assert_eq!(seen, all_offsets(0..10));
     source.close().await.unwrap();
     clean_up(&subscription).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn paused_partitions_are_read_after_they_were_revoked_and_assigned_again() {
+async fn paused_partitions_resume_after_they_are_reassigned() {
     let (broker, subscription) = with_backlog(6).await;
     let (mut first, mut seen) = (broker.source(&subscription).await.unwrap(), Offsets::new());
     consume(&mut first, &mut seen, |_| false, |seen| !seen.is_empty()).await;
@@ -113,7 +108,7 @@ async fn paused_partitions_are_read_after_they_were_revoked_and_assigned_again()
         offsets.sort_unstable();
         offsets.dedup();
     }
-    assert_eq!(seen, whole(0..6), "no commit may pass a record that was dropped");
+    assert_eq!(seen, all_offsets(0..6), "no commit may pass a record that was dropped");
     first.close().await.unwrap();
     clean_up(&subscription).await;
 }

@@ -13,17 +13,17 @@ fn headers(record: &OwnedMessage) -> Vec<(String, Option<Vec<u8>>)> {
     headers.unwrap_or_default()
 }
 
-async fn sent(message: Message) -> OwnedMessage {
+async fn stored_record(message: Message) -> OwnedMessage {
     let topic = Topic::new("record", 1, &[]).await;
     let publisher = broker(config()).await.publisher().await.unwrap();
     send(&*publisher, topic.to(), message).await.unwrap();
     let record = records(&topic.0, 0, 1).await.remove(0);
-    topic.end().await;
+    topic.delete().await;
     record
 }
 
 #[tokio::test]
-async fn fields_travel_under_the_names_of_the_readme() {
+async fn message_fields_use_the_documented_header_names() {
     let mut message = Message::new("{}").with_id("evt-1").with_type("order.created").with_key("order-1");
     message.schema_version = Some("2".to_owned());
     message.aggregate_id = Some("order-1".to_owned());
@@ -33,7 +33,7 @@ async fn fields_travel_under_the_names_of_the_readme() {
     message.native.append("content_type", HeaderValue::ShortText("application/json".into()));
     message.headers.append("tenant", "blue");
     message.headers.append("tenant", HeaderValue::Null);
-    let record = sent(message).await;
+    let record = stored_record(message).await;
     assert_eq!((record.key(), record.payload()), (Some(&b"order-1"[..]), Some(&b"{}"[..])));
     let expected = [
         ("tenant", Some("blue")),
@@ -53,13 +53,13 @@ async fn fields_travel_under_the_names_of_the_readme() {
 }
 
 #[tokio::test]
-async fn h24_null_and_empty_are_told_apart_on_the_wire() {
+async fn null_and_empty_keys_and_bodies_stay_distinct() {
     for (key, body) in
         [(None, None), (None, Some("")), (Some(""), None), (Some(""), Some("")), (Some("k"), None)]
     {
         let mut message = Message::default();
         (message.key, message.body) = (key.map(Into::into), body.map(Into::into));
-        let record = sent(message).await;
+        let record = stored_record(message).await;
         assert_eq!((record.key(), record.payload()), (key.map(str::as_bytes), body.map(str::as_bytes)));
         assert_eq!(headers(&record), []);
     }
@@ -67,12 +67,12 @@ async fn h24_null_and_empty_are_told_apart_on_the_wire() {
 
 /// Retention counts from the record's timestamp, so the broker could delete a record with an old one before it is read.
 #[tokio::test]
-async fn a_message_of_long_ago_has_the_time_of_its_sending() {
+async fn record_timestamp_is_the_publish_time() {
     let before = OffsetDateTime::now_utc().unix_timestamp() * 1000;
     let mut message = Message::new("old");
     message.occurred_at = Some(OffsetDateTime::UNIX_EPOCH);
     message.native.append("timestamp", HeaderValue::I64(1));
-    let record = sent(message).await;
+    let record = stored_record(message).await;
     let at = record.timestamp().to_millis().unwrap();
     assert!(at >= before && at < before + 60_000, "timestamp {at}, test started at {before}");
 }

@@ -3,16 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use aftercommit_core::{Broker, Source, Subscription};
+use aftercommit_core::{Broker, Subscription};
 use metrics::atomics::AtomicU64;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
-use crate::logged;
-use crate::support::{
-    PATIENCE, ack, body, broker, clean_up, config, operate, publish_to, subscription, take, until,
-};
+use crate::logs;
+use crate::support::{TIMEOUT, broker, clean_up, config, consume, operate, publish_to, subscription, until};
 
 /// The sum of `aftercommit_deleted_unread_total`.
 #[derive(Default)]
@@ -45,7 +43,7 @@ impl Recorder for Deleted {
 
 /// A group that has committed offset 1 and is stopped.
 async fn stopped_group() -> (Arc<dyn Broker>, Subscription) {
-    logged::listen();
+    logs::capture();
     let (broker, subscription) =
         (broker(config().with_partitions(1).unwrap()).await, subscription("retention"));
     broker.declare(&subscription).await.unwrap();
@@ -54,12 +52,6 @@ async fn stopped_group() -> (Arc<dyn Broker>, Subscription) {
     consume(&mut source, "first").await;
     source.close().await.unwrap();
     (broker, subscription)
-}
-
-async fn consume(source: &mut Box<dyn Source>, expected: &str) {
-    let delivery = take(source, 1).await.remove(0);
-    assert_eq!(body(&delivery), expected);
-    ack(delivery).await.unwrap();
 }
 
 async fn delete_before(subscription: &Subscription, offset: i64) {
@@ -80,20 +72,20 @@ fn transact(topic: &str) {
     let mut settings = ClientConfig::new();
     settings.set("bootstrap.servers", xtask::services::kafka::bootstrap().unwrap());
     let producer: BaseProducer = settings.set("transactional.id", topic).create().unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
     for body in ["committed", "aborted", "committed"] {
         producer.begin_transaction().unwrap();
         producer.send(BaseRecord::<(), _>::to(topic).payload(body)).unwrap();
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(TIMEOUT).unwrap();
         match body {
-            "aborted" => producer.abort_transaction(PATIENCE).unwrap(),
-            _ => producer.commit_transaction(PATIENCE).unwrap(),
+            "aborted" => producer.abort_transaction(TIMEOUT).unwrap(),
+            _ => producer.commit_transaction(TIMEOUT).unwrap(),
         }
     }
 }
 
 #[tokio::test]
-async fn deleted_records_are_counted_and_holes_left_by_transactions_are_not() {
+async fn deleted_records_are_counted_and_transaction_gaps_are_not() {
     let (broker, subscription) = stopped_group().await;
     publish_to(&*broker, &subscription.source, 0, &["deleted"; 9]).await;
     let name = subscription.source.clone();
@@ -104,7 +96,7 @@ async fn deleted_records_are_counted_and_holes_left_by_transactions_are_not() {
     let mut source = broker.source(&subscription).await.unwrap();
     consume(&mut source, "committed").await;
     consume(&mut source, "committed").await;
-    logged::wait_for(&[&subscription.source, "before they were consumed", "first=1 last=9 count=9"]).await;
+    logs::wait_for(&[&subscription.source, "before they were consumed", "first=1 last=9 count=9"]).await;
     // The statistics that advance the commit past the last marker also drive the check for deleted records.
     until_committed(&subscription, 16).await;
     source.close().await.unwrap();
@@ -113,7 +105,7 @@ async fn deleted_records_are_counted_and_holes_left_by_transactions_are_not() {
 }
 
 #[tokio::test]
-async fn an_emptied_partition_is_counted_without_a_new_record_and_only_once() {
+async fn emptied_partition_is_counted_without_a_new_record_and_only_once() {
     let (broker, subscription) = stopped_group().await;
     publish_to(&*broker, &subscription.source, 0, &["deleted"; 4]).await;
     delete_before(&subscription, 5).await;

@@ -1,11 +1,11 @@
-//! A setting works, or is named where it fails.
+//! Each setting takes effect, or is named in the error that it causes.
 
 use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Severity, Subscription};
 use aftercommit_kafka::{Assignor, connect};
 
-use crate::logged;
+use crate::logs;
 use crate::support::{
     Topic, body, broker, clean_up, config, publish_to, subscription, take, until_not_ready, until_ready,
 };
@@ -26,7 +26,7 @@ async fn properties_that_prevent_publishing_are_refused_when_connecting() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fetch_may_wait_longer_than_the_request_timeout() {
+async fn fetch_may_wait_longer_than_the_request_timeout() {
     let (plain, subscription) = (broker(config().with_partitions(4).unwrap()).await, subscription("wait"));
     plain.declare(&subscription).await.unwrap();
     for partition in 0..4 {
@@ -42,8 +42,8 @@ async fn a_fetch_may_wait_longer_than_the_request_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_assignor_is_reported_until_its_members_have_left() {
-    logged::listen();
+async fn conflicting_assignor_is_reported_until_its_members_have_left() {
+    logs::capture();
     let (old, subscription) =
         (broker(config().with_assignor(Assignor::Range)).await, subscription("assignor"));
     old.declare(&subscription).await.unwrap();
@@ -52,7 +52,7 @@ async fn another_assignor_is_reported_until_its_members_have_left() {
 
     let second = broker(config()).await.source(&subscription).await.unwrap();
     until_not_ready(&second.health(), "assignor cooperative-sticky").await;
-    logged::wait_for(&[&subscription.source, "Inconsistent group protocol"]).await;
+    logs::wait_for(&[&subscription.source, "Inconsistent group protocol"]).await;
 
     first.close().await.unwrap();
     until_ready(&second.health()).await;
@@ -61,7 +61,7 @@ async fn another_assignor_is_reported_until_its_members_have_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_timeout_that_the_broker_rejects_is_reported() {
+async fn session_timeout_that_the_broker_rejects_is_reported() {
     let config = config().with_max_poll_interval(Duration::from_secs(7200)).unwrap();
     let broker = broker(config.with_session_timeout(Duration::from_secs(3600)).unwrap()).await;
     let subscription = subscription("session");
@@ -81,7 +81,7 @@ async fn retention_shorter_than_a_restart_is_refused_unless_accepted() {
         broker.declare(&subscription).await.unwrap();
         let findings = broker.check(&subscription).await.unwrap();
         let refusal = findings.iter().find(|finding| finding.severity == Severity::Refuse);
-        let names_override = refusal.map(|finding| finding.mend.contains("accept_short_retention=true"));
+        let names_override = refusal.map(|finding| finding.fix().contains("accept_short_retention=true"));
         assert_eq!(names_override, (!accept).then_some(true), "{findings:?}");
     }
     clean_up(&subscription).await;

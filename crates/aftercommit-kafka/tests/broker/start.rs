@@ -44,7 +44,7 @@ async fn consume(source: &mut Box<dyn Source>, count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn start_positions_are_committed_before_the_source_is_ready_and_survive_a_restart() {
+async fn start_positions_are_committed_before_readiness_and_survive_a_restart() {
     let (broker, subscription) = topic(3).await;
     let source = ready(&*broker, &subscription).await;
     // Checked while the source runs, so a crash from here on loses nothing either.
@@ -80,7 +80,7 @@ async fn partitions_added_later_are_read_from_their_beginning() {
 }
 
 #[tokio::test]
-async fn a_group_with_foreign_commits_keeps_them_and_starts_the_other_partitions_at_the_end() {
+async fn existing_commits_are_kept_and_other_partitions_start_at_the_end() {
     let (broker, subscription) = topic(2).await;
     let name = subscription.source.clone();
     operate(move |operator| operator.commit(&format!("{name}.tester"), &name, 0, 0)).await;
@@ -92,7 +92,7 @@ async fn a_group_with_foreign_commits_keeps_them_and_starts_the_other_partitions
 }
 
 #[tokio::test]
-async fn an_offset_out_of_range_continues_at_the_oldest_record() {
+async fn offset_out_of_range_continues_at_the_oldest_record() {
     let (broker, subscription) = topic(1).await;
     ready(&*broker, &subscription).await.close().await.unwrap();
     publish_to(&*broker, &subscription.source, 0, &["deleted", "kept"]).await;

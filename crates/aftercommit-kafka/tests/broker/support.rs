@@ -16,15 +16,15 @@ use rdkafka::{Offset, TopicPartitionList};
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::Operator;
 
-use crate::server::with_time;
+use crate::server::{Way, with_time};
 
 /// How long anything may take before a test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Long enough that a busy machine does not expire a member. Members notice each other within a quarter of it.
 const SESSION: Duration = Duration::from_secs(20);
 
-const START: &str = "The tests need Kafka: start it with `cargo xtask services up kafka`";
+const SETUP_HINT: &str = "The tests need Kafka: start it with `cargo xtask services up kafka`";
 
 pub(crate) fn config() -> Config {
     let url = xtask::services::kafka::url().expect("AFTERCOMMIT_PORT_BASE");
@@ -33,37 +33,37 @@ pub(crate) fn config() -> Config {
 }
 
 pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
-    aftercommit_kafka::connect(config).await.unwrap_or_else(|error| panic!("{error}\n{START}"))
+    aftercommit_kafka::connect(config).await.unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
 }
 
-pub(crate) fn unique(what: &str) -> String {
-    format!("test.{what}.{}", uuid::Uuid::new_v4().simple())
+pub(crate) fn unique(label: &str) -> String {
+    format!("test.{label}.{}", uuid::Uuid::new_v4().simple())
 }
 
 /// Runs a blocking operation with the operator.
 pub(crate) async fn operate<T: Send + 'static>(
-    act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
+    operation: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
 ) -> T {
     static OPERATOR: OnceLock<Operator> = OnceLock::new();
     spawn_blocking(move || {
         let bootstrap = xtask::services::kafka::bootstrap().expect("AFTERCOMMIT_PORT_BASE");
-        act(OPERATOR.get_or_init(|| Operator::at(&bootstrap, PATIENCE).expect(START)))
+        operation(OPERATOR.get_or_init(|| Operator::at(&bootstrap, TIMEOUT).expect(SETUP_HINT)))
     })
     .await
     .unwrap()
-    .unwrap_or_else(|error| panic!("{error}\n{START}"))
+    .unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
 }
 
-/// A topic created by the operator, and deleted on drop.
+/// A topic created by the operator, and deleted at the end of the test.
 pub(crate) struct Topic(pub(crate) String);
 
 impl Topic {
     pub(crate) async fn new(
-        what: &str,
+        label: &str,
         partitions: i32,
         settings: &'static [(&'static str, &'static str)],
     ) -> Self {
-        let name = unique(what);
+        let name = unique(label);
         let topic = name.clone();
         operate(move |operator| operator.create_topic(&topic, partitions, settings)).await;
         Self(name)
@@ -73,14 +73,14 @@ impl Topic {
         Destination::new(&self.0)
     }
 
-    pub(crate) async fn end(self) {
+    pub(crate) async fn delete(self) {
         operate(move |operator| operator.delete_topic(&self.0)).await;
     }
 }
 
 /// A subscription whose topics are deleted at the end of the test.
-pub(crate) fn subscription(what: &str) -> Subscription {
-    Subscription::new("tester", unique(what)).unwrap()
+pub(crate) fn subscription(label: &str) -> Subscription {
+    Subscription::new("tester", unique(label)).unwrap()
 }
 
 pub(crate) fn dead(subscription: &Subscription) -> String {
@@ -89,14 +89,18 @@ pub(crate) fn dead(subscription: &Subscription) -> String {
 
 /// The retry topics of a subscription with the default policy.
 pub(crate) fn retries(subscription: &Subscription) -> Vec<String> {
-    let words = ["", ".30s", ".5min", ".30min"];
-    words.map(|words| format!("{}.tester.retry{words}", subscription.source)).to_vec()
+    let suffixes = ["", ".30s", ".5min", ".30min"];
+    suffixes.map(|suffix| format!("{}.tester.retry{suffix}", subscription.source)).to_vec()
 }
 
 /// Deletes what was declared.
 pub(crate) async fn clean_up(subscription: &Subscription) {
     let mut topics = retries(subscription);
     topics.extend([subscription.source.clone(), dead(subscription)]);
+    delete_topics(topics).await;
+}
+
+pub(crate) async fn delete_topics(topics: Vec<String>) {
     operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
 }
 
@@ -105,7 +109,7 @@ pub(crate) async fn send(
     to: Destination,
     message: Message,
 ) -> Result<Receipt, PublishError> {
-    tokio::time::timeout(PATIENCE, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
+    tokio::time::timeout(TIMEOUT, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
 }
 
 /// The records of a partition from its beginning, as rdkafka returns them.
@@ -119,7 +123,7 @@ pub(crate) async fn records(topic: &str, partition: i32, count: usize) -> Vec<Ow
         let mut assignment = TopicPartitionList::new();
         assignment.add_partition_offset(&topic, partition, Offset::Beginning).unwrap();
         consumer.assign(&assignment).unwrap();
-        let read = || consumer.poll(PATIENCE).expect("too few records").unwrap().detach();
+        let read = || consumer.poll(TIMEOUT).expect("too few records").unwrap().detach();
         (0..count).map(|_| read()).collect()
     })
     .await
@@ -137,10 +141,21 @@ pub(crate) async fn count(topic: &str) -> i64 {
 pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
     let mut taken = Vec::new();
     while taken.len() < count {
-        let batch = tokio::time::timeout(PATIENCE, source.recv(count - taken.len())).await;
+        let batch = tokio::time::timeout(TIMEOUT, source.recv(count - taken.len())).await;
         taken.extend(batch.unwrap_or_else(|_| panic!("received {} of {count}", taken.len())).unwrap());
     }
     taken
+}
+
+pub(crate) async fn take_one(source: &mut Box<dyn Source>) -> Delivery {
+    take(source, 1).await.remove(0)
+}
+
+/// Receives the next delivery, checks its body and acknowledges it.
+pub(crate) async fn consume(source: &mut Box<dyn Source>, expected: &str) {
+    let delivery = take_one(source).await;
+    assert_eq!(body(&delivery), expected);
+    ack(delivery).await.unwrap();
 }
 
 #[expect(clippy::disallowed_methods, reason = "the broker's part is tested without an inbox")]
@@ -152,6 +167,12 @@ pub(crate) fn body(delivery: &Delivery) -> String {
     String::from_utf8(delivery.message.body.clone().unwrap_or_default().to_vec()).unwrap()
 }
 
+/// The partition and offset.
+pub(crate) fn position(delivery: &Delivery) -> (u32, u32) {
+    let (partition, offset) = delivery.message.origin.position.as_ref().unwrap().split_once('/').unwrap();
+    (partition.parse().unwrap(), offset.parse().unwrap())
+}
+
 /// Publishes each body in a batch of its own.
 pub(crate) async fn publish_to(broker: &dyn Broker, topic: &str, partition: u16, bodies: &[&'static str]) {
     let publisher = broker.publisher().await.unwrap();
@@ -161,18 +182,18 @@ pub(crate) async fn publish_to(broker: &dyn Broker, topic: &str, partition: u16,
     }
 }
 
-/// Returns whether the condition came to hold in time.
+/// Returns whether the condition became true before the timeout.
 async fn eventually(condition: impl AsyncFn() -> bool) -> bool {
     let waiting = async {
         while !condition().await {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting).await.is_ok()
+    tokio::time::timeout(TIMEOUT, waiting).await.is_ok()
 }
 
-pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    assert!(eventually(condition).await, "timed out waiting until {what}");
+pub(crate) async fn until(expected: &str, condition: impl AsyncFn() -> bool) {
+    assert!(eventually(condition).await, "timed out waiting until {expected}");
 }
 
 pub(crate) async fn until_ready(health: &Signal) {
@@ -182,4 +203,10 @@ pub(crate) async fn until_ready(health: &Signal) {
 pub(crate) async fn until_not_ready(health: &Signal, reason: &str) {
     let has_reason = async || health.reason().is_some_and(|found| found.contains(reason));
     assert!(eventually(has_reason).await, "expected {reason:?}, found {:?}", health.reason());
+}
+
+/// Cuts a client off from the broker, as a crash would.
+pub(crate) fn disconnect(route: &Way) {
+    route.proxy().refuse();
+    route.proxy().cut();
 }

@@ -11,9 +11,12 @@ use aftercommit_core::{
 use aftercommit_kafka::{Assignor, Config, Start, connect};
 use tokio::time::{Instant, timeout};
 
-use crate::logged;
+use crate::logs;
 use crate::server::{Server, with_time};
-use crate::support::{ack, body, broker, config, operate, publish_to, send, take, unique};
+use crate::support::{
+    ack, body, broker, config, consume, delete_topics, disconnect, operate, publish_to, send, take, take_one,
+    unique,
+};
 
 const SHORT: Duration = Duration::from_millis(1500);
 const LONG: Duration = Duration::from_secs(8);
@@ -29,25 +32,25 @@ fn subscription(consumer: &str, topic: &str) -> Subscription {
     Subscription::new(consumer, topic).unwrap().with_retry(policy(&[SHORT, LONG]))
 }
 
-async fn clean_up(topics: &[&Subscription]) {
+async fn clean_up(subscriptions: &[&Subscription]) {
     let mut all = BTreeSet::new();
-    for Subscription { source, consumer, .. } in topics {
+    for Subscription { source, consumer, .. } in subscriptions {
         all.insert(source.clone());
         let parts = ["dead", "retry", "retry.1500ms", "retry.8s"];
         all.extend(parts.map(|part| format!("{source}.{consumer}.{part}")));
     }
-    operate(move |operator| all.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
+    delete_topics(Vec::from_iter(all)).await;
 }
 
 /// Publishes a retry and settles its original. Returns when it was published.
 async fn defer(
     broker: &dyn Broker,
     publisher: &dyn Publisher,
-    of: &Subscription,
+    subscription: &Subscription,
     delivery: Delivery,
     after: Duration,
 ) -> Instant {
-    let copy = broker.again(of, (*delivery.message).clone(), after).expect("no retry tier");
+    let copy = broker.retry_copy(subscription, (*delivery.message).clone(), after).expect("no retry tier");
     let since = Instant::now();
     publisher.publish(copy).await.unwrap();
     ack(delivery).await.unwrap();
@@ -55,70 +58,70 @@ async fn defer(
 }
 
 #[tokio::test]
-async fn a_message_comes_again_at_its_time_and_to_its_consumer_alone() {
+async fn retry_is_delivered_when_due_and_only_to_its_consumer() {
     let broker = broker(config().with_partitions(2).unwrap()).await;
     let topic = unique("again");
-    let (ours, theirs) = (subscription("tester", &topic), subscription("other", &topic));
-    broker.declare(&ours).await.unwrap();
-    broker.declare(&theirs).await.unwrap();
+    let (own, foreign) = (subscription("tester", &topic), subscription("other", &topic));
+    broker.declare(&own).await.unwrap();
+    broker.declare(&foreign).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     let (mut source, mut other) =
-        (broker.source(&ours).await.unwrap(), broker.source(&theirs).await.unwrap());
+        (broker.source(&own).await.unwrap(), broker.source(&foreign).await.unwrap());
     send(&*publisher, Destination::new(&topic), Message::new("m").with_id("m").with_key("k")).await.unwrap();
-    let mut delivery = take(&mut source, 1).await.remove(0);
+    let mut delivery = take_one(&mut source).await;
     for after in [SHORT, SHORT, LONG, Duration::ZERO] {
-        let since = defer(&*broker, &*publisher, &ours, delivery, after).await;
-        delivery = take(&mut source, 1).await.remove(0);
+        let since = defer(&*broker, &*publisher, &own, delivery, after).await;
+        delivery = take_one(&mut source).await;
         assert!(since.elapsed() >= after, "redelivered after {:?}, expected {after:?}", since.elapsed());
         assert_eq!((body(&delivery).as_str(), delivery.message.key.as_deref()), ("m", Some(&b"k"[..])));
     }
     ack(delivery).await.unwrap();
-    ack(take(&mut other, 1).await.remove(0)).await.unwrap();
+    ack(take_one(&mut other).await).await.unwrap();
     for source in [&mut source, &mut other] {
         assert!(timeout(QUIET, source.recv(1)).await.is_err(), "unexpected redelivery");
     }
     source.close().await.unwrap();
     other.close().await.unwrap();
     let broker = crate::support::broker(config()).await;
-    let mut again = broker.source(&ours).await.unwrap();
-    assert!(timeout(QUIET, again.recv(1)).await.is_err(), "retry tiers should be committed too");
-    again.close().await.unwrap();
-    clean_up(&[&ours, &theirs]).await;
+    let mut reopened = broker.source(&own).await.unwrap();
+    assert!(timeout(QUIET, reopened.recv(1)).await.is_err(), "retry tiers should be committed too");
+    reopened.close().await.unwrap();
+    clean_up(&[&own, &foreign]).await;
 }
 
 /// The prefetch is 1, and a waiting retry never uses that slot.
 #[tokio::test]
-async fn others_go_on_meanwhile() {
+async fn waiting_retry_blocks_no_other_message() {
     const HOUR: Duration = Duration::from_secs(3600);
     let broker = broker(config().with_partitions(1).unwrap()).await;
-    let ours = Subscription::new("tester", unique("meanwhile")).unwrap().with_prefetch(1).unwrap();
-    let ours = ours.with_retry(policy(&[SHORT, HOUR]));
-    broker.declare(&ours).await.unwrap();
+    let own = Subscription::new("tester", unique("meanwhile")).unwrap().with_prefetch(1).unwrap();
+    let own = own.with_retry(policy(&[SHORT, HOUR]));
+    broker.declare(&own).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    let mut source = broker.source(&ours).await.unwrap();
-    let to = Destination::new(&ours.source);
-    for number in ["long", "short"] {
-        send(&*publisher, to.clone(), Message::new(number)).await.unwrap();
+    let mut source = broker.source(&own).await.unwrap();
+    let to = Destination::new(&own.source);
+    for text in ["long", "short"] {
+        send(&*publisher, to.clone(), Message::new(text)).await.unwrap();
     }
-    let long = take(&mut source, 1).await.remove(0);
-    defer(&*broker, &*publisher, &ours, long, HOUR).await;
-    let short = take(&mut source, 1).await.remove(0);
-    let since = defer(&*broker, &*publisher, &ours, short, SHORT).await;
+    let long = take_one(&mut source).await;
+    defer(&*broker, &*publisher, &own, long, HOUR).await;
+    let short = take_one(&mut source).await;
+    let since = defer(&*broker, &*publisher, &own, short, SHORT).await;
     send(&*publisher, to, Message::new("new")).await.unwrap();
     // Their order depends on the machine's load.
     let mut received = BTreeSet::new();
     for _ in 0..2 {
-        let delivery = take(&mut source, 1).await.remove(0);
-        let what = body(&delivery);
-        assert!(what != "short" || since.elapsed() >= SHORT, "redelivered after only {:?}", since.elapsed());
-        received.insert(what);
+        let delivery = take_one(&mut source).await;
+        let text = body(&delivery);
+        assert!(text != "short" || since.elapsed() >= SHORT, "redelivered after only {:?}", since.elapsed());
+        received.insert(text);
         ack(delivery).await.unwrap();
     }
     assert_eq!(received, ["new", "short"].map(str::to_owned).into());
     source.close().await.unwrap();
     let topics = ["", ".tester.dead", ".tester.retry", ".tester.retry.1500ms", ".tester.retry.1h"];
-    let topics = topics.map(|part| format!("{}{part}", ours.source));
-    operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
+    let topics = topics.map(|part| format!("{}{part}", own.source));
+    delete_topics(topics.into()).await;
 }
 
 /// The session of the member that crashes and of its successor, which sends four heartbeats per session.
@@ -133,48 +136,47 @@ async fn member(bootstrap: &str, assignor: Assignor, session: Duration) -> Arc<d
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_come_and_die_while_messages_wait_cooperatively() {
+async fn waiting_retries_survive_a_member_crash_with_cooperative_assignor() {
     check_member_crash(Assignor::CooperativeSticky).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_come_and_die_while_messages_wait_by_range() {
+async fn waiting_retries_survive_a_member_crash_with_range_assignor() {
     check_member_crash(Assignor::Range).await;
 }
 
 async fn check_member_crash(assignor: Assignor) {
     let server = Server::shared().await.unwrap();
-    let way = server.way().unwrap();
-    let ours = subscription("tester", &unique("members"));
-    let first = member(&way.bootstrap(), assignor, SHORT_SESSION).await;
-    first.declare(&ours).await.unwrap();
+    let route = server.way().unwrap();
+    let own = subscription("tester", &unique("members"));
+    let first = member(&route.bootstrap(), assignor, SHORT_SESSION).await;
+    first.declare(&own).await.unwrap();
     let second = member(&server.bootstrap(), assignor, SHORT_SESSION).await;
     let publisher = second.publisher().await.unwrap();
-    let mut dying = first.source(&ours).await.unwrap();
+    let mut crashing = first.source(&own).await.unwrap();
     let since = Instant::now();
     let wait = LONG;
     let numbers: BTreeSet<_> = (0..40).map(|number| number.to_string()).collect();
     for number in &numbers {
         let message = Message::new(number.clone()).with_key(number.clone());
-        publisher.publish(first.again(&ours, message, wait).unwrap()).await.unwrap();
+        publisher.publish(first.retry_copy(&own, message, wait).unwrap()).await.unwrap();
     }
     // Publishing may have taken as long as the delay. Anything delivered is unsettled and will be redelivered.
-    if let Ok(early) = timeout(SHORT, dying.recv(1)).await {
+    if let Ok(early) = timeout(SHORT, crashing.recv(1)).await {
         assert!(since.elapsed() >= wait, "delivered early, after {:?}: {early:?}", since.elapsed());
     }
-    let mut source = second.source(&ours).await.unwrap();
+    let mut source = second.source(&own).await.unwrap();
     let joined = async {
-        while !is_balanced(&server, &ours).await {
+        while !is_balanced(&server, &own).await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     timeout(Duration::from_secs(60), joined).await.expect("two members should get two partitions each");
-    way.proxy().refuse();
-    way.proxy().cut();
-    drop(dying);
+    disconnect(&route);
+    drop(crashing);
     let mut received = BTreeSet::new();
     while received.len() < numbers.len() {
-        let delivery = take(&mut source, 1).await.remove(0);
+        let delivery = take_one(&mut source).await;
         assert!(since.elapsed() >= wait, "{} arrived after only {:?}", body(&delivery), since.elapsed());
         let number = body(&delivery);
         match ack(delivery).await {
@@ -189,52 +191,52 @@ async fn check_member_crash(assignor: Assignor) {
 }
 
 /// Whether two members have half of the topic each.
-async fn is_balanced(server: &Arc<Server>, of: &Subscription) -> bool {
-    let group = format!("{}.{}", of.source, of.consumer);
+async fn is_balanced(server: &Arc<Server>, subscription: &Subscription) -> bool {
+    let group = format!("{}.{}", subscription.source, subscription.consumer);
     let group = server.operate(move |operator| operator.group(&group)).await.unwrap();
     let members = group.map(|group| group.members).unwrap_or_default();
     members.len() == 2 && members.iter().all(|member| member.partitions.len() == 2)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tier_that_is_made_again_is_read_from_its_beginning_cooperatively() {
+async fn recreated_tier_is_read_from_its_start_with_cooperative_assignor() {
     check_recreated_tier(Assignor::CooperativeSticky).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tier_that_is_made_again_is_read_from_its_beginning_by_range() {
+async fn recreated_tier_is_read_from_its_start_with_range_assignor() {
     check_recreated_tier(Assignor::Range).await;
 }
 
 /// The old topic's offset must not apply to the new one, which immediately grows to the same length.
 async fn check_recreated_tier(assignor: Assignor) {
-    logged::listen();
+    logs::capture();
     let server = Server::shared().await.unwrap();
-    let ours = subscription("tester", &unique("made-again"));
+    let own = subscription("tester", &unique("recreated"));
     let broker = member(&server.bootstrap(), assignor, SESSION).await;
-    broker.declare(&ours).await.unwrap();
+    broker.declare(&own).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    let mut source = broker.source(&ours).await.unwrap();
+    let mut source = broker.source(&own).await.unwrap();
     let defer = async |range: std::ops::Range<u32>| {
         for number in range {
             let message = Message::new(number.to_string()).with_key("k");
-            publisher.publish(broker.again(&ours, message, SHORT).unwrap()).await.unwrap();
+            publisher.publish(broker.retry_copy(&own, message, SHORT).unwrap()).await.unwrap();
         }
     };
     defer(0..5).await;
     for delivery in take(&mut source, 5).await {
         ack(delivery).await.unwrap();
     }
-    let tier = broker.again(&ours, Message::default(), SHORT).unwrap().destination.name;
-    let gone = tier.clone();
-    server.operate(move |operator| operator.delete_topic(&gone)).await.unwrap();
+    let tier = broker.retry_copy(&own, Message::default(), SHORT).unwrap().destination.name;
+    let deleted = tier.clone();
+    server.operate(move |operator| operator.delete_topic(&deleted)).await.unwrap();
     // If it were recreated before the next refresh, the client could not tell it from the old one.
-    logged::wait_for(&[&tier, "retry topic does not exist"]).await;
-    send(&*publisher, Destination::new(&ours.source), Message::new("other")).await.unwrap();
-    let other = take(&mut source, 1).await.remove(0);
+    logs::wait_for(&[&tier, "retry topic does not exist"]).await;
+    send(&*publisher, Destination::new(&own.source), Message::new("other")).await.unwrap();
+    let other = take_one(&mut source).await;
     assert_eq!(body(&other), "other", "the main topic should still be consumed");
     ack(other).await.unwrap();
-    broker.declare(&ours).await.unwrap();
+    broker.declare(&own).await.unwrap();
     defer(10..20).await;
     let received: Vec<_> = take(&mut source, 10).await.iter().map(body).collect();
     assert_eq!(received, (10..20).map(|number| number.to_string()).collect::<Vec<_>>());
@@ -243,49 +245,49 @@ async fn check_recreated_tier(assignor: Assignor) {
 
 /// A retry tier of an earlier policy may still hold messages.
 #[tokio::test]
-async fn a_tier_that_the_policy_has_no_more_is_emptied() {
+async fn tier_removed_from_the_policy_is_drained() {
     let broker = broker(config().with_partitions(1).unwrap()).await;
     let before = subscription("tester", &unique("former"));
     broker.declare(&before).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    publisher.publish(broker.again(&before, Message::new("m"), LONG).unwrap()).await.unwrap();
+    publisher.publish(broker.retry_copy(&before, Message::new("m"), LONG).unwrap()).await.unwrap();
     let now = before.clone().with_retry(policy(&[SHORT]));
     let mut source = broker.source(&now).await.unwrap();
-    ack(take(&mut source, 1).await.remove(0)).await.unwrap();
+    ack(take_one(&mut source).await).await.unwrap();
     source.close().await.unwrap();
     clean_up(&[&before]).await;
 }
 
 /// `Start::Latest` applies to the source topic, not to waiting retries.
 #[tokio::test]
-async fn what_waits_is_not_left_out_by_who_begins_at_the_end() {
+async fn start_latest_does_not_skip_waiting_retries() {
     let config = config().with_partitions(1).unwrap().with_start(Start::Latest);
     let broker = broker(config).await;
-    let ours = subscription("tester", &unique("latest"));
-    broker.declare(&ours).await.unwrap();
+    let own = subscription("tester", &unique("latest"));
+    broker.declare(&own).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    publisher.publish(Outgoing::new(Destination::new(&ours.source), Message::new("old"))).await.unwrap();
-    publisher.publish(broker.again(&ours, Message::new("waits"), SHORT).unwrap()).await.unwrap();
+    publisher.publish(Outgoing::new(Destination::new(&own.source), Message::new("old"))).await.unwrap();
+    publisher.publish(broker.retry_copy(&own, Message::new("waits"), SHORT).unwrap()).await.unwrap();
     for _ in 0..2 {
-        let mut source: Box<dyn Source> = broker.source(&ours).await.unwrap();
-        let delivery = take(&mut source, 1).await.remove(0);
+        let mut source: Box<dyn Source> = broker.source(&own).await.unwrap();
+        let delivery = take_one(&mut source).await;
         assert_eq!(body(&delivery), "waits");
         // It is unsettled, so it is redelivered.
         drop(delivery);
         source.close().await.unwrap();
     }
-    clean_up(&[&ours]).await;
+    clean_up(&[&own]).await;
 }
 
 #[tokio::test]
-async fn with_failures_in_the_database_drained_tiers_can_be_deleted() {
-    logged::listen();
+async fn drained_tiers_can_be_deleted_with_failures_in_the_database() {
+    logs::capture();
     let config = config().with_partitions(1).unwrap().with_metadata_refresh(Duration::from_millis(500));
     let broker = broker(config.unwrap()).await;
     let old = subscription("tester", &unique("drained"));
     let new = old.clone().failures_in_database();
     broker.declare(&old).await.unwrap();
-    let retry = broker.again(&old, Message::new("retry"), SHORT).unwrap();
+    let retry = broker.retry_copy(&old, Message::new("retry"), SHORT).unwrap();
     let tier = retry.destination.name.clone();
     broker.publisher().await.unwrap().publish(retry).await.unwrap();
     let findings = broker.check(&new).await.unwrap();
@@ -294,17 +296,15 @@ async fn with_failures_in_the_database_drained_tiers_can_be_deleted() {
         "{findings:?}"
     );
     let mut source = broker.source(&new).await.unwrap();
-    ack(take(&mut source, 1).await.remove(0)).await.unwrap();
+    ack(take_one(&mut source).await).await.unwrap();
     assert_eq!(broker.check(&new).await.unwrap(), []);
 
     let topics =
         ["dead", "retry", "retry.1500ms", "retry.8s"].map(|part| format!("{}.tester.{part}", old.source));
-    operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
-    logged::wait_for(&[&old.source, "partitions revoked"]).await;
+    delete_topics(topics.into()).await;
+    logs::wait_for(&[&old.source, "partitions revoked"]).await;
     publish_to(&*broker, &new.source, 0, &["next"]).await;
-    let next = take(&mut source, 1).await.remove(0);
-    assert_eq!(body(&next), "next");
-    ack(next).await.unwrap();
+    consume(&mut source, "next").await;
     assert!(timeout(QUIET, source.recv(1)).await.is_err(), "unexpected redelivery");
     assert_eq!(source.health().reason(), None);
     assert_eq!(broker.check(&new).await.unwrap(), []);
@@ -313,30 +313,28 @@ async fn with_failures_in_the_database_drained_tiers_can_be_deleted() {
 }
 
 #[tokio::test]
-async fn after_a_policy_change_drained_tiers_can_be_deleted() {
-    logged::listen();
+async fn drained_tiers_can_be_deleted_after_a_policy_change() {
+    logs::capture();
     let config = config().with_partitions(1).unwrap().with_metadata_refresh(Duration::from_millis(500));
     let broker = broker(config.unwrap()).await;
     let old = subscription("tester", &unique("blocking")).with_retry(policy(&[SHORT]));
     let new = old.clone().with_retry(RetryPolicy::default().blocking_keys());
     broker.declare(&old).await.unwrap();
-    let retry = broker.again(&old, Message::new("retry"), SHORT).unwrap();
+    let retry = broker.retry_copy(&old, Message::new("retry"), SHORT).unwrap();
     let tier = retry.destination.name.clone();
     broker.publisher().await.unwrap().publish(retry).await.unwrap();
     let mut source = broker.source(&new).await.unwrap();
-    ack(take(&mut source, 1).await.remove(0)).await.unwrap();
+    ack(take_one(&mut source).await).await.unwrap();
 
     let deleted = tier.clone();
     operate(move |operator| operator.delete_topic(&deleted)).await;
-    logged::wait_for(&[&tier, "INFO", "it is not needed"]).await;
-    logged::wait_for(&[&old.source, "partitions revoked"]).await;
+    logs::wait_for(&[&tier, "INFO", "it is not needed"]).await;
+    logs::wait_for(&[&old.source, "partitions revoked"]).await;
     publish_to(&*broker, &new.source, 0, &["next"]).await;
-    let next = take(&mut source, 1).await.remove(0);
-    assert_eq!(body(&next), "next");
-    ack(next).await.unwrap();
+    consume(&mut source, "next").await;
     assert_eq!(source.health().reason(), None);
     assert_eq!(broker.check(&new).await.unwrap(), []);
     source.close().await.unwrap();
     let topics = ["", ".tester.dead", ".tester.retry"].map(|suffix| format!("{}{suffix}", new.source));
-    operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
+    delete_topics(topics.into()).await;
 }

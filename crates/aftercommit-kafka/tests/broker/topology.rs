@@ -19,7 +19,7 @@ async fn setting(topic: &str, name: &str) -> String {
 }
 
 #[tokio::test]
-async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
+async fn declared_topology_has_no_findings_and_is_usable_immediately() {
     let broker = broker(config().with_partitions(4).unwrap()).await;
     let subscription = subscription("clean");
     broker.declare(&subscription).await.unwrap();
@@ -28,7 +28,7 @@ async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
     assert_eq!(
         operate({
             let topic = subscription.source.clone();
-            move |o| o.ends(&topic)
+            move |operator| operator.ends(&topic)
         })
         .await
         .len(),
@@ -39,9 +39,9 @@ async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
     send(&*publisher, aftercommit_core::Destination::new(&subscription.source), Message::new("1"))
         .await
         .unwrap();
-    let letter = broker.dead_letter(&subscription);
-    assert_eq!(letter.name, dead(&subscription));
-    send(&*publisher, letter, Message::new("2")).await.unwrap();
+    let destination = broker.dead_letter(&subscription);
+    assert_eq!(destination.name, dead(&subscription));
+    send(&*publisher, destination, Message::new("2")).await.unwrap();
     assert_eq!((count(&subscription.source).await, count(&dead(&subscription)).await), (1, 1));
 
     let dead = dead(&subscription);
@@ -73,7 +73,7 @@ async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
 }
 
 #[tokio::test]
-async fn dead_letters_of_a_topic_with_large_messages_fit() {
+async fn retry_and_dead_letter_topics_inherit_the_source_size_limit() {
     let broker = broker(config()).await;
     let subscription = subscription("largest");
     let topic = subscription.source.clone();
@@ -87,7 +87,7 @@ async fn dead_letters_of_a_topic_with_large_messages_fit() {
 }
 
 #[tokio::test]
-async fn several_may_declare_at_once() {
+async fn concurrent_declarations_succeed() {
     let subscription = subscription("at-once");
     let broker = broker(config()).await;
     let declaring = (0..8).map(|_| broker.declare(&subscription));
@@ -98,7 +98,7 @@ async fn several_may_declare_at_once() {
 }
 
 #[tokio::test]
-async fn another_number_of_partitions_is_an_error_only_where_one_is_configured() {
+async fn partition_count_mismatch_is_an_error_only_if_configured() {
     let topic = Topic::new("counted", 2, &[]).await;
     let subscription = aftercommit_core::Subscription::new("tester", &topic.0).unwrap();
     let error = broker(config().with_partitions(3).unwrap()).await.declare(&subscription).await.unwrap_err();
@@ -109,7 +109,7 @@ async fn another_number_of_partitions_is_an_error_only_where_one_is_configured()
 }
 
 #[tokio::test]
-async fn more_copies_than_brokers_are_an_error_with_the_brokers_words() {
+async fn replication_above_the_broker_count_is_a_topology_error() {
     let subscription = subscription("copies");
     let error = broker(config().with_replication(3).unwrap()).await.declare(&subscription).await.unwrap_err();
     let BrokerError::Topology { reason, .. } = &error else { panic!("{error:?}") };
@@ -117,7 +117,7 @@ async fn more_copies_than_brokers_are_an_error_with_the_brokers_words() {
 }
 
 #[tokio::test]
-async fn missing_parts_are_refused_and_named_and_not_made() {
+async fn check_reports_missing_topology_without_creating_it() {
     let broker = broker(config()).await;
     let subscription = subscription("missing");
     for _ in 0..2 {
@@ -132,7 +132,7 @@ async fn missing_parts_are_refused_and_named_and_not_made() {
 }
 
 #[tokio::test]
-async fn a_missing_topic_is_not_opened() {
+async fn opening_a_missing_topic_is_a_topology_error() {
     let broker = broker(config()).await;
     let subscription = subscription("unopened");
     for opened in [broker.source(&subscription).await, broker.dead_letters(&subscription).await] {
@@ -152,7 +152,7 @@ async fn only_finding(
 }
 
 #[tokio::test]
-async fn settings_that_lose_messages_are_found() {
+async fn settings_that_lose_messages_are_reported() {
     let broker = broker(config()).await;
     let subscription = subscription("losing");
     broker.declare(&subscription).await.unwrap();
@@ -224,7 +224,7 @@ async fn settings_that_lose_messages_are_found() {
 
 /// A member reads only the tier partitions that match its source partitions, so extra ones have no reader.
 #[tokio::test]
-async fn more_partitions_than_are_read_are_refused() {
+async fn tier_with_more_partitions_than_its_source_is_refused() {
     let broker = broker(config()).await;
     let subscription = subscription("beyond");
     let (topic, retry) = (subscription.source.clone(), retries(&subscription).remove(1));
@@ -238,7 +238,7 @@ async fn more_partitions_than_are_read_are_refused() {
 }
 
 #[tokio::test]
-async fn a_topic_that_outlives_the_inbox_and_the_offsets_is_found() {
+async fn retention_beyond_the_inbox_and_the_offsets_is_reported() {
     let broker = broker(config()).await;
     let subscription = subscription("endless");
     broker.declare(&subscription).await.unwrap();
@@ -253,7 +253,7 @@ async fn a_topic_that_outlives_the_inbox_and_the_offsets_is_found() {
 }
 
 #[tokio::test]
-async fn routes_and_impossible_names_are_settings_that_cannot_work() {
+async fn bindings_and_invalid_names_are_configuration_errors() {
     let broker = broker(config()).await;
     let routed = subscription("routed").with_binding("exchange", "key");
     let named = aftercommit_core::Subscription::new("tester", "no such/name").unwrap();

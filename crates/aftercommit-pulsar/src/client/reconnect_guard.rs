@@ -19,7 +19,7 @@ tokio::task_local! {
 /// would then be settled on a different subscription, and a deleted topic or subscription would be recreated.
 ///
 /// In the library's tasks, every request and connection attempt races against a delay from the executor. After
-/// [`arm`](Self::hold), those delays expire immediately, so the attempt times out and the consumer's stream reports
+/// [`arm`](Self::arm), those delays expire immediately, so the attempt times out and the consumer's stream reports
 /// the error. Delays in this crate's own tasks are unaffected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReconnectGuard {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_held_leash_lets_the_library_wait_for_nothing_and_us_for_everything() {
+    async fn armed_guard_expires_delays_only_in_library_tasks() {
         let guard = ReconnectGuard::default();
         assert!(!expires_immediately(&guard).await);
         guard.arm();

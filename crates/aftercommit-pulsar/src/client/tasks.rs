@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     /// Whether the runtime drops one task's future while another task runs for up to `timeout`.
-    fn is_dropped_beside_a_running_one(timeout: Duration, wrap: impl Fn(Task) -> Task) -> bool {
+    fn is_dropped_while_another_runs(timeout: Duration, wrap: impl Fn(Task) -> Task) -> bool {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
         let (mut sender, receiver) = oneshot::channel::<()>();
         let (report, reported) = mpsc::channel();
@@ -97,14 +97,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_task_holds_outlives_the_others() {
+    fn tracked_future_is_dropped_only_after_the_other_tasks_stop() {
         assert!(
-            is_dropped_beside_a_running_one(Duration::from_secs(60), |task| task),
+            is_dropped_while_another_runs(Duration::from_secs(60), |task| task),
             "without tracking, the runtime must drop the future, or this test proves nothing"
         );
         let tasks = Tasks::default();
         let timeout = Duration::from_millis(500);
-        assert!(!is_dropped_beside_a_running_one(timeout, |task| Box::pin(tasks.track(task))));
+        assert!(!is_dropped_while_another_runs(timeout, |task| Box::pin(tasks.track(task))));
         let state = tasks.lock();
         assert_eq!((state.running, state.dropped.len()), (0, 0));
     }

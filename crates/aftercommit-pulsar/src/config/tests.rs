@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn hosts_get_the_default_port_and_topics_a_namespace() {
-    for (url, urls, place, admin) in [
+    for (url, urls, namespace_path, admin) in [
         ("pulsar://", &["pulsar://localhost:6650"][..], "public/default", "http://localhost:8080"),
         ("pulsar:///", &["pulsar://localhost:6650"], "public/default", "http://localhost:8080"),
         ("pulsar+ssl://h", &["pulsar+ssl://h:6651"], "public/default", "https://h:8443"),
@@ -14,13 +14,13 @@ fn hosts_get_the_default_port_and_topics_a_namespace() {
     ] {
         let config = Config::new(url).unwrap();
         assert_eq!(config.urls().collect::<Vec<_>>(), urls, "{url}");
-        assert_eq!(format!("{}/{}", config.tenant, config.namespace), place, "{url}");
+        assert_eq!(format!("{}/{}", config.tenant, config.namespace), namespace_path, "{url}");
         assert_eq!(config.admin_base(), admin, "{url}");
     }
 }
 
 #[test]
-fn query_keys_are_known_or_refused() {
+fn known_query_keys_are_applied_and_invalid_ones_refused() {
     let url = "pulsar+ssl://h?admin=https://a:1/x/&tokenfile=/t%20.jwt&cacertfile=/ca.pem&name=x\
                &subscription_type=failover&subscription=s&compression=zstd&partitions=6&request_timeout=700\
                &connect_timeout=800&publish_deadline=1500&longest_hold=8000&close_within=6000\
@@ -70,7 +70,7 @@ fn query_keys_are_known_or_refused() {
 }
 
 #[test]
-fn what_is_no_pulsar_url_is_refused() {
+fn malformed_urls_are_refused() {
     for bad in [
         "",
         "h:6650",
@@ -91,10 +91,10 @@ fn what_is_no_pulsar_url_is_refused() {
 }
 
 #[test]
-fn zero_is_no_limit_and_refused() {
+fn zero_and_too_small_limits_are_refused() {
     let config = || Config::new("pulsar://h").unwrap();
     let zero = Duration::ZERO;
-    for tried in [
+    for result in [
         config().with_request_timeout(zero),
         config().with_connect_timeout(zero),
         config().with_publish_deadline(zero),
@@ -106,14 +106,14 @@ fn zero_is_no_limit_and_refused() {
         config().with_partitions(0),
         config().with_max_message_size(0),
     ] {
-        assert!(matches!(tried, Err(ConfigError::Zero { .. })), "{tried:?}");
+        assert!(matches!(result, Err(ConfigError::Zero { .. })), "{result:?}");
     }
     assert!(config().with_max_message_size(9999).is_err());
     assert!(config().with_request_timeout(Duration::from_micros(1)).is_err());
 }
 
 #[test]
-fn settings_that_contradict_each_other_are_refused_in_whatever_order_they_came() {
+fn conflicting_settings_are_refused() {
     let config = || Config::new("pulsar://h").unwrap();
     assert!(config().with_token("t").with_token_file("/t").check().is_err());
     assert!(config().with_authority("/ca.pem").check().is_err());
@@ -122,7 +122,7 @@ fn settings_that_contradict_each_other_are_refused_in_whatever_order_they_came()
 }
 
 #[test]
-fn a_refused_setting_is_named() {
+fn error_names_the_refused_setting() {
     for (query, key) in [
         ("cacertfile=/ca.pem", "cacertfile"),
         ("token=a&tokenfile=b", "tokenfile"),
@@ -148,7 +148,7 @@ fn secrets_are_not_shown() {
 
 proptest! {
     #[test]
-    fn any_token_comes_back_when_it_is_encoded(token in ".{0,20}") {
+    fn encoded_token_round_trips(token in ".{0,20}") {
         prop_assume!(!token.contains('\0'));
         let encoded = percent_encoding::utf8_percent_encode(&token, percent_encoding::NON_ALPHANUMERIC);
         let config = Config::new(&format!("pulsar://a,b:1?token={encoded}&name=n")).unwrap();
@@ -156,13 +156,13 @@ proptest! {
     }
 
     #[test]
-    fn no_url_makes_it_panic(text in "(pulsar(\\+ssl)?://)?.{0,40}") {
+    fn url_parsing_never_panics(text in "(pulsar(\\+ssl)?://)?.{0,40}") {
         let _ = Config::new(&text);
     }
 }
 
 #[test]
-fn a_token_is_read_without_its_lines_end() {
+fn token_is_trimmed_and_validated() {
     let config = || Config::new("pulsar://h").unwrap();
     let file = std::env::temp_dir().join(format!("aftercommit-token-{}", uuid::Uuid::new_v4()));
     std::fs::write(&file, "a.b.c\n").unwrap();
@@ -172,8 +172,8 @@ fn a_token_is_read_without_its_lines_end() {
     let error = config().with_token_file(&file).current_token().unwrap_err();
     assert!(!format!("{error} {error:?}").contains("hunter"), "{error}");
     std::fs::remove_file(&file).unwrap();
-    let gone = config().with_token_file(&file).current_token().unwrap_err().to_string();
-    assert!(gone.contains("aftercommit-token-"), "{gone}");
+    let missing = config().with_token_file(&file).current_token().unwrap_err().to_string();
+    assert!(missing.contains("aftercommit-token-"), "{missing}");
     assert_eq!(config().with_token(" a ").current_token().unwrap(), Some(Secret::new("a")));
     assert_eq!(config().current_token().unwrap(), None);
     assert!(config().with_token("").current_token().is_err());

@@ -5,7 +5,7 @@ fn server(code: Code) -> ConnectionError {
 }
 
 #[test]
-fn codes_have_their_meaning_whatever_error_brought_them() {
+fn error_codes_are_classified_alike_in_every_error_variant() {
     for (code, kind) in [
         (Code::AuthorizationError, Kind::Denied),
         (Code::TopicNotFound, Kind::Topology),
@@ -19,7 +19,7 @@ fn codes_have_their_meaning_whatever_error_brought_them() {
             Error::ServiceDiscovery(ServiceDiscoveryError::Query(Some(code), None)),
         ];
         for error in errors {
-            let mapped = operation_failed("h:6650", "topic orders", "look", error);
+            let mapped = operation_failed("h:6650", "topic orders", "inspect", error);
             let found = match mapped {
                 BrokerError::Unreachable { .. } => Kind::Unreachable,
                 BrokerError::Denied { .. } => Kind::Denied,
@@ -32,14 +32,14 @@ fn codes_have_their_meaning_whatever_error_brought_them() {
 }
 
 #[test]
-fn a_reason_is_the_brokers_words_without_its_stack() {
+fn reason_is_the_broker_message_without_its_stack_trace() {
     assert_eq!(reason(&Error::Connection(server(Code::TopicNotFound))), "words (TopicNotFound)");
     let gone = Error::Producer(ProducerError::Connection(ConnectionError::Disconnected));
     assert_eq!((reason(&gone).as_str(), kind(&gone)), ("the connection was closed", Kind::Unreachable));
 }
 
 #[test]
-fn what_the_rest_api_says_is_told_without_stack_traces() {
+fn rest_api_errors_omit_stack_traces() {
     let text = "\n --- An unexpected error occurred in the server ---\n\nMessage: closed\n\nStacktrace:\n\ta.b.C.d(E.java:1)";
     assert_eq!(
         without_stack_trace(text),

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn every_spelling_gives_one_id_and_recognises_the_released_ids() {
+    fn every_topic_spelling_gives_one_id_and_recognises_former_ids() {
         let config = Config::new("pulsar://h/shop/eu").unwrap();
         let id = MessageIdData { ledger_id: 7, entry_id: 42, ..Default::default() };
         let payload = || Payload { metadata: MessageMetadata::default(), data: b"body".to_vec() };

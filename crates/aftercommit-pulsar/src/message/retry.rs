@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_delay_is_a_time_that_differs_a_little_and_none_is_at_once() {
+    fn retry_delay_sets_a_jittered_delivery_time_and_zero_clears_it() {
         let second = Duration::from_secs(1);
         let at =
             |message: &Message| message.native.get(native::DELIVER_AT_TIME).and_then(HeaderValue::as_i64);

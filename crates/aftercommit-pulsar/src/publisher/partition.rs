@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_is_that_of_java() {
+    fn key_hash_matches_the_java_client() {
         // "…".hashCode() & Integer.MAX_VALUE
         for (key, hash) in [
             ("", 0),
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_stays_and_the_others_take_turns() {
+    fn keys_keep_their_partition_and_keyless_messages_go_round_robin() {
         let partitioner = Partitioner::default();
         assert_eq!(partitioner.choose(Some("a"), 0), None);
         assert_eq!((partitioner.choose(Some("a"), 4), partitioner.choose(Some("a"), 4)), (Some(1), Some(1)));

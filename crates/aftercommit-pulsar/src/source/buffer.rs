@@ -16,7 +16,7 @@ use super::arrival::Arrival;
 use super::generation::Generation;
 use crate::source::entries::Settling;
 
-pub(super) use item::{Item, Settlement};
+pub(crate) use item::{Item, Settlement};
 
 /// A snapshot of the buffer for one session.
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +104,7 @@ impl DeliveryBuffer {
     }
 
     /// Waits for items to deliver. Cancel safe: nothing is removed before it returns.
-    pub(super) async fn take_items(&self, max: usize) -> Vec<Item> {
+    pub(crate) async fn take_items(&self, max: usize) -> Vec<Item> {
         loop {
             let due = match self.lock().take(max, self.prefetch, self.budget.half(), Instant::now()) {
                 Ok(items) => return items,

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_settled_is_told_at_once_unless_there_is_too_much_on_the_shelf() {
+    async fn settlements_are_flushed_immediately_unless_the_buffer_is_overloaded() {
         let (schedule, now) = (FlushSchedule::new(PROBE, 100, 50), Instant::now());
         assert_eq!(schedule.due(&load(200, 1, now)), now);
         assert_eq!(schedule.due(&load(201, 1, now)), now + BATCH_DELAY);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn settlements_gather_where_there_are_many() {
+    async fn settlements_are_batched_while_many_are_in_flight() {
         let (mut schedule, began) = (FlushSchedule::new(PROBE, 100, 50), Instant::now());
         schedule.flushed(0, 2);
         assert_eq!(schedule.due(&load(0, 1, began)), began + MIN_FLUSH_INTERVAL);
@@ -100,7 +100,7 @@ mod tests {
 
     /// The figures in `docs/pulsar.md`.
     #[tokio::test(start_paused = true)]
-    async fn what_waits_beyond_the_prefetch_grows_ever_more_slowly() {
+    async fn excess_over_the_prefetch_grows_logarithmically() {
         let (prefetch, permits, began) = (200, 100, Instant::now());
         // What the library buffers, and therefore what each probe drains.
         let full = 2 * permits + 2;
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_broker_is_asked_ever_less_often_where_each_time_brings_more() {
+    async fn probe_interval_grows_while_the_buffer_is_overloaded() {
         let (mut schedule, now) = (FlushSchedule::new(PROBE, 10, 10), Instant::now());
         assert_eq!(schedule.due(&load(0, 0, now)), now + PROBE);
         schedule.flushed(1000, 0);

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 pub(crate) struct Generation {
     number: u64,
     /// The partition's name. The failure table stores its hash, so it must be the same in all instances.
-    pub(super) partition: String,
+    pub(crate) partition: String,
     ended: AtomicBool,
     /// Wakes the session when the buffer has room or there are settlements to flush.
     wake_up: Notify,

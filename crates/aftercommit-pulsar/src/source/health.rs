@@ -71,9 +71,9 @@ mod tests {
     use crate::config::Config;
 
     #[test]
-    fn it_is_up_when_all_are_and_down_for_good_once_closed() {
-        let home = Config::new("pulsar://localhost").unwrap();
-        let [a, b] = ["a", "b"].map(|name| Topic::parse(name, &home).unwrap());
+    fn health_is_up_when_all_partitions_are_and_stays_down_after_close() {
+        let config = Config::new("pulsar://localhost").unwrap();
+        let [a, b] = ["a", "b"].map(|name| Topic::parse(name, &config).unwrap());
         let health = SourceHealth::new(Signal::new("source", "subscribing"));
         health.set_up(&a);
         assert!(health.signal.is_up());

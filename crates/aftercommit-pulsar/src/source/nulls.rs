@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_batch_is_malformed() {
+    fn truncated_batch_is_malformed() {
         let whole: Vec<_> = (1..BATCH.len()).filter(|end| null_members(&BATCH[..*end]).is_some()).collect();
         assert_eq!(whole, [26, 52], "only where a member ends");
     }

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_gap_needs_a_rewind_or_an_unreadable_entry() {
+    async fn gap_is_accepted_only_after_a_rewind_or_an_unreadable_entry() {
         let accept = |order: &mut Order, entry| {
             let gap = order.take_gap();
             order.accept_with(Acknowledged::default(), EntryId { ledger: 0, entry }, gap)

@@ -1,6 +1,6 @@
 //! Detects batches that another client had partly acknowledged.
 //!
-//! The client library drops the `ack_set` that says which members these are, and delivers all of them. Their number still shows:
+//! The client library drops the `ack_set` that specifies which members these are, and delivers all of them. Their number still shows:
 //! the broker charges no permit for them, while the library counts one, so the broker is left with a surplus.
 
 /// Follows the library's count of the permits that it has granted.
@@ -44,21 +44,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_surplus_is_reported_once() {
+    fn surplus_is_reported_once() {
         let mut permits = Permits::new(100);
         permits.spend(Some(100));
         assert_eq!([160, 160].map(|available| permits.surplus(available)), [Some(60), None]);
     }
 
     #[test]
-    fn a_surplus_within_the_window_is_reported_when_idle() {
+    fn surplus_within_the_window_is_reported_when_idle() {
         let mut permits = Permits::new(100);
         permits.spend(Some(10));
         assert_eq!([96, 96].map(|available| permits.surplus(available)), [None, Some(6)]);
     }
 
     #[test]
-    fn refills_and_unreadable_entries_are_no_surplus() {
+    fn refills_and_unreadable_entries_are_not_a_surplus() {
         let mut permits = Permits::new(100);
         permits.spend(Some(40));
         assert_eq!(permits.surplus(100), None);

@@ -88,13 +88,13 @@ mod tests {
         EntryId { ledger, entry }
     }
 
-    fn begun_at(read: EntryId) -> Watermark {
+    fn starting_at(read: EntryId) -> Watermark {
         Watermark::default().next(Some(read), 2)
     }
 
     #[test]
-    fn what_the_broker_has_not_read_is_new_and_what_comes_late_is_suspected() {
-        let mut watermark = begun_at(entry(3, 10));
+    fn unread_entries_are_new_and_late_ones_are_possible_redeliveries() {
+        let mut watermark = starting_at(entry(3, 10));
         for (id, expected) in [
             (entry(3, 9), Unknown),
             (entry(3, 10), No),
@@ -110,19 +110,19 @@ mod tests {
     }
 
     #[test]
-    fn where_much_comes_late_a_few_are_suspected() {
-        let mut watermark = begun_at(entry(1, 0));
-        let mut suspected = 0;
+    fn few_entries_are_flagged_when_many_arrive_late() {
+        let mut watermark = starting_at(entry(1, 0));
+        let mut flagged = 0;
         for number in (0..10_000).map(|number| number * 10) {
             assert_eq!(watermark.classify(entry(1, number + 9), None), No);
-            suspected += u32::from(watermark.classify(entry(1, number), None) == Unknown);
+            flagged += u32::from(watermark.classify(entry(1, number), None) == Unknown);
         }
-        assert!((100..=203).contains(&suspected), "{suspected}");
+        assert!((100..=203).contains(&flagged), "{flagged}");
     }
 
     #[test]
-    fn what_came_before_counts_where_the_broker_has_forgotten_it() {
-        let mut watermark = begun_at(entry(3, 10));
+    fn watermark_survives_a_rewind_of_the_broker_read_position() {
+        let mut watermark = starting_at(entry(3, 10));
         watermark.classify(entry(3, 12), None);
         for _ in 0..2 {
             watermark = watermark.next(Some(entry(3, 4)), 2);
@@ -135,12 +135,12 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_waited_for_its_time_is_new_when_it_is_due_after_the_beginning() {
-        let mut watermark = begun_at(entry(3, 10));
+    fn delayed_message_is_new_if_it_is_due_after_the_session_start() {
+        let mut watermark = starting_at(entry(3, 10));
         let began = clock::now();
         assert_eq!(watermark.classify(entry(3, 1), Some(began - 1)), Unknown);
         assert_eq!(watermark.classify(entry(3, 2), Some(began + 60_000)), No);
-        // The broker did not delay that message, which is no reason to suspect others.
+        // The broker did not delay that message, which does not make others possible redeliveries.
         assert_eq!(watermark.classify(entry(3, 1), Some(began + 30_000)), No);
     }
 }

@@ -88,13 +88,13 @@ mod tests {
     }
 
     #[test]
-    fn small_messages_restore_them() {
+    fn small_messages_restore_the_permits() {
         assert_eq!(resized(1, std::iter::repeat(1000)), Some((GROW_AFTER, 100)));
         assert_eq!(resized(100, std::iter::repeat(1000)), None);
     }
 
     #[test]
-    fn an_occasional_large_message_changes_nothing() {
+    fn occasional_large_message_changes_nothing() {
         let sizes = (0..).map(|number| if number % 500 == 0 { 5 << 20 } else { 1000 });
         assert_eq!((resized(100, sizes.clone()), resized(8, sizes)), (None, None));
     }

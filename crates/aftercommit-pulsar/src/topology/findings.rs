@@ -21,11 +21,11 @@ pub(super) fn source(
     config: &Config,
     prefetch: Option<u16>,
 ) -> Vec<Finding> {
-    let overridable = |Finding { place, what, mend, .. }| {
+    let overridable = |Finding { place, what, mend: fix, .. }| {
         if config.accept_message_loss {
-            Finding::risk(place, what, mend)
+            Finding::risk(place, what, fix)
         } else {
-            Finding::refuse(place, what, format!("{mend}, or set accept_message_loss=true"))
+            Finding::refuse(place, what, format!("{fix}, or set accept_message_loss=true"))
         }
     };
     let mut found: Vec<_> = unread(place, settings).into_iter().map(overridable).collect();

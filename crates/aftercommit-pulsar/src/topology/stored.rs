@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_read_is_acknowledged_when_the_mark_has_passed_it() {
+    fn read_entries_are_acknowledged_once_the_mark_delete_position_passes() {
         for (mark, read, last, expected) in [
             ("7:-1", "7:1", "7:0", false),
             ("7:3", "7:5", "7:9", false),

@@ -20,7 +20,7 @@ fn subscription(consumer: &str, topic: &str) -> Subscription {
 }
 
 #[test]
-fn names_are_those_of_the_namespace_or_full() {
+fn topic_names_are_relative_to_the_namespace_or_fully_qualified() {
     let full = |name: &str| Topic::parse(name, &config()).map(|topic| topic.to_string());
     assert_eq!(full("orders").as_deref(), Some("persistent://sales/eu/orders"));
     assert_eq!(full("t/n/orders").as_deref(), Some("persistent://t/n/orders"));
@@ -46,13 +46,13 @@ fn names_are_those_of_the_namespace_or_full() {
 }
 
 #[test]
-fn each_consumer_has_its_own_place_and_dead_letters() {
+fn each_consumer_has_its_own_subscription_retry_and_dead_letter_topics() {
     let names_of = |consumer, topic| names(&config(), &subscription(consumer, topic)).unwrap();
     let billing = names_of("billing", "orders");
-    let places = [&billing.source, &billing.retry, &billing.dead];
-    assert_eq!(places.map(|place| place.subscription.as_str()), ["billing"; 3]);
+    let locations = [&billing.source, &billing.retry, &billing.dead];
+    assert_eq!(locations.map(|location| location.subscription.as_str()), ["billing"; 3]);
     assert_eq!(
-        places.map(|place| place.name.as_str()),
+        locations.map(|location| location.name.as_str()),
         ["orders", "orders.billing.retry", "orders.billing.dead"]
     );
     assert_eq!(billing.dead.topic.to_string(), "persistent://sales/eu/orders.billing.dead");
@@ -60,11 +60,11 @@ fn each_consumer_has_its_own_place_and_dead_letters() {
     assert_eq!(dead_letter(&subscription("c", "t/n/x")), Destination::new("t/n/x.c.dead"));
     assert_eq!(retry(&subscription("c", "t/n/x")), Destination::new("t/n/x.c.retry"));
     let own = names(&config().with_subscription("s"), &subscription("c", "t")).unwrap();
-    assert_eq!([own.source, own.retry, own.dead].map(|place| place.subscription), ["s", "c", "c"]);
+    assert_eq!([own.source, own.retry, own.dead].map(|location| location.subscription), ["s", "c", "c"]);
 }
 
 #[test]
-fn what_cannot_be_is_found_before_anything_is_asked() {
+fn invalid_names_and_bindings_are_refused_locally() {
     let refused = |config: &Config, subscription: &Subscription| names(config, subscription).unwrap_err();
     for topic in ["non-persistent://t/n/a", "a/b", &"x".repeat(256)] {
         let error = refused(&config(), &subscription("c", topic));
@@ -82,12 +82,12 @@ fn what_cannot_be_is_found_before_anything_is_asked() {
     assert!(names(&config().with_subscription("a/b"), &subscription("c", "t")).is_err());
 }
 
-fn found(findings: &[Finding]) -> Vec<(Severity, &str)> {
+fn summary(findings: &[Finding]) -> Vec<(Severity, &str)> {
     findings.iter().map(|finding| (finding.severity, finding.what.as_str())).collect()
 }
 
 #[test]
-fn a_topic_without_limits_has_nothing_to_find() {
+fn topic_without_limits_has_no_findings() {
     let week = Some(Duration::from_secs(7 * 24 * 3600));
     let settings = Settings { retention: week, unsettled_per_member: Some(20), ..Settings::default() };
     let settings = Settings { unsettled_of_all: Some(20), ..settings };
@@ -96,39 +96,46 @@ fn a_topic_without_limits_has_nothing_to_find() {
 }
 
 #[test]
-fn each_threat_to_a_source_is_found() {
+fn each_unsafe_source_setting_is_reported() {
     let hour = Some(Duration::from_secs(3600));
-    let one = |change: fn(&mut Settings)| {
+    let settings_with = |change: fn(&mut Settings)| {
         let mut settings = Settings::default();
         change(&mut settings);
         settings
     };
     for (settings, severity, what) in [
         (Settings { time_to_live: hour, ..Settings::default() }, Severity::Warn, "expire after 1 h"),
-        (one(|s| s.evicts_unread = true), Severity::Refuse, "consumer_backlog_eviction"),
-        (one(|s| s.retention = Some(Duration::MAX)), Severity::Warn, "indefinitely"),
-        (one(|s| s.retention = Some(Duration::from_secs(8 * 86_400))), Severity::Warn, "for 8 d"),
+        (settings_with(|s| s.evicts_unread = true), Severity::Refuse, "consumer_backlog_eviction"),
+        (settings_with(|s| s.retention = Some(Duration::MAX)), Severity::Warn, "indefinitely"),
+        (settings_with(|s| s.retention = Some(Duration::from_secs(8 * 86_400))), Severity::Warn, "for 8 d"),
         (Settings { subscription_expiry: hour, ..Settings::default() }, Severity::Warn, "after 1 h"),
-        (one(|s| s.deleted_when_read = true), Severity::Refuse, "deleted with its subscriptions"),
-        (one(|s| s.unsettled_per_member = Some(19)), Severity::Warn, "a consumer may have 19"),
-        (one(|s| s.unsettled_of_all = Some(19)), Severity::Warn, "all consumers together may have 19"),
-        (one(|s| s.types = Some(vec!["Failover".into()])), Severity::Refuse, "not enabled"),
+        (settings_with(|s| s.deleted_when_read = true), Severity::Refuse, "deleted with its subscriptions"),
+        (settings_with(|s| s.unsettled_per_member = Some(19)), Severity::Warn, "a consumer may have 19"),
         (
-            one(|s| s.type_in_use = Some("Failover".into())),
+            settings_with(|s| s.unsettled_of_all = Some(19)),
+            Severity::Warn,
+            "all consumers together may have 19",
+        ),
+        (settings_with(|s| s.types = Some(vec!["Failover".into()])), Severity::Refuse, "not enabled"),
+        (
+            settings_with(|s| s.type_in_use = Some("Failover".into())),
             Severity::Refuse,
             "consumers of the type Failover",
         ),
     ] {
         let findings = source("topic t", &settings, &config(), Some(20));
-        let [(found, text)] = found(&findings)[..] else { panic!("{what}: {findings:?}") };
+        let [(found, text)] = summary(&findings)[..] else { panic!("{what}: {findings:?}") };
         assert!(found == severity && text.contains(what), "{what}: {text}");
     }
     let failover = config().with_subscription_type(SubscriptionType::Failover);
-    assert_eq!(source("topic t", &one(|s| s.type_in_use = Some("Failover".into())), &failover, None), []);
+    assert_eq!(
+        source("topic t", &settings_with(|s| s.type_in_use = Some("Failover".into())), &failover, None),
+        []
+    );
 }
 
 #[test]
-fn an_inbox_retention_that_an_expired_subscription_would_defeat_is_refused() {
+fn inbox_retention_that_subscription_expiry_would_defeat_is_refused() {
     let day = Some(Duration::from_hours(24));
     let severity = |retention, applied_expiry| {
         let settings = Settings { retention, applied_expiry, ..Settings::default() };
@@ -139,34 +146,34 @@ fn an_inbox_retention_that_an_expired_subscription_would_defeat_is_refused() {
 }
 
 #[test]
-fn a_subscription_that_expires_takes_all_dead_letters_along() {
+fn expiring_dead_letter_subscription_is_refused() {
     let expiry = Some(Duration::from_secs(60));
     let findings = dead_letters("topic d", &Settings { subscription_expiry: expiry, ..Settings::default() });
-    let [(Severity::Refuse, text)] = found(&findings)[..] else { panic!("{findings:?}") };
+    let [(Severity::Refuse, text)] = summary(&findings)[..] else { panic!("{findings:?}") };
     assert!(text.contains("all dead letters"), "{text}");
 }
 
 #[test]
-fn an_expiry_by_the_brokers_default_is_reported() {
+fn default_subscription_expiry_of_the_broker_is_reported() {
     let settings = Settings { applied_expiry: Some(Duration::from_secs(60)), ..Settings::default() };
     let findings = dead_letters("topic d", &settings);
-    let [(Severity::Warn, text)] = found(&findings)[..] else { panic!("{findings:?}") };
+    let [(Severity::Warn, text)] = summary(&findings)[..] else { panic!("{findings:?}") };
     assert!(text.contains("after 1 min") && text.contains("discarded"), "{text}");
     assert_eq!(source("topic t", &settings, &config(), None).len(), 1);
 }
 
 #[test]
-fn each_threat_to_what_waits_for_its_next_attempt_is_found() {
+fn each_unsafe_retry_topic_setting_is_reported() {
     let (minute, hour) = (Duration::from_secs(60), Duration::from_secs(3600));
     let plain = Delays { enabled: true, longest: None };
-    let lives = |time| Settings { time_to_live: Some(time), ..Settings::default() };
-    let typed = |kind: &str| Settings { types: Some(vec![kind.to_owned()]), ..Settings::default() };
+    let with_ttl = |time| Settings { time_to_live: Some(time), ..Settings::default() };
+    let with_type = |kind: &str| Settings { types: Some(vec![kind.to_owned()]), ..Settings::default() };
     let off = Delays { enabled: false, ..plain };
     let short = Delays { longest: Some(minute), ..plain };
     for (settings, delays, severity, what) in [
-        (lives(hour), plain, Severity::Refuse, "expire after 1 h (messageTTL), but some wait up to 1 h"),
-        (lives(hour * 2), plain, Severity::Warn, "expire after 2 h"),
-        (typed("Failover"), plain, Severity::Refuse, "Shared are not enabled"),
+        (with_ttl(hour), plain, Severity::Refuse, "expire after 1 h (messageTTL), but some wait up to 1 h"),
+        (with_ttl(hour * 2), plain, Severity::Warn, "expire after 2 h"),
+        (with_type("Failover"), plain, Severity::Refuse, "Shared are not enabled"),
         (Settings { evicts_unread: true, ..Settings::default() }, plain, Severity::Refuse, "eviction"),
         (
             Settings { subscription_expiry: Some(hour), ..Settings::default() },
@@ -178,11 +185,11 @@ fn each_threat_to_what_waits_for_its_next_attempt_is_found() {
         (Settings::default(), short, Severity::Refuse, "longer than 1 min"),
     ] {
         let findings = findings::retry("topic t", &settings, delays, Some(hour));
-        let [(found, text)] = found(&findings)[..] else { panic!("{what}: {findings:?}") };
+        let [(found, text)] = summary(&findings)[..] else { panic!("{what}: {findings:?}") };
         assert!(found == severity && text.contains(what), "{what}: {text}");
     }
     for (delays, longest) in [(plain, Some(hour)), (short, Some(minute)), (short, None), (off, None)] {
-        assert_eq!(findings::retry("topic t", &typed("Shared"), delays, longest), []);
+        assert_eq!(findings::retry("topic t", &with_type("Shared"), delays, longest), []);
     }
     let read = |policy| Delays::read(&policy);
     assert_eq!(read(json!({"tickTime": 1000, "active": true, "maxDeliveryDelayInMillis": 0})), plain);
@@ -191,7 +198,7 @@ fn each_threat_to_what_waits_for_its_next_attempt_is_found() {
 }
 
 #[test]
-fn how_far_a_subscription_is_read_is_found_whatever_its_name() {
+fn read_position_is_found_for_any_subscription_name() {
     let stats = json!({"cursors": {
         "billing": {"readPosition": "12:30"},
         "a+b.%C3%A9*%7E": {"readPosition": "7:-1"},
@@ -204,7 +211,7 @@ fn how_far_a_subscription_is_read_is_found_whatever_its_name() {
 }
 
 #[test]
-fn policies_are_read_as_the_broker_writes_them() {
+fn policies_are_parsed_from_the_broker_format() {
     let quota = |policy: &str, limit: i64| {
         json!({"destination_storage": {"limit": -1, "limitSize": limit, "limitTime": -1, "policy": policy},
                "message_age": {"limit": -1, "limitSize": -1, "limitTime": -1, "policy": "producer_request_hold"}})
@@ -234,7 +241,7 @@ fn policies_are_read_as_the_broker_writes_them() {
 
 proptest! {
     #[test]
-    fn a_topic_is_the_same_by_its_short_and_its_full_name(name in "[^/\\x00-\\x1f\\x7f-\\u{9f}]{1,20}") {
+    fn short_and_full_names_parse_to_the_same_topic(name in "[^/\\x00-\\x1f\\x7f-\\u{9f}]{1,20}") {
         prop_assume!(!matches!(&*name, "." | ".."));
         let short = Topic::parse(&name, &config()).unwrap();
         let full = Topic::parse(&short.to_string(), &config()).unwrap();
@@ -242,13 +249,13 @@ proptest! {
     }
 
     #[test]
-    fn no_name_makes_it_panic(name in "((non-)?persistent://)?.{0,40}") {
+    fn topic_name_parsing_never_panics(name in "((non-)?persistent://)?.{0,40}") {
         let _ = Topic::parse(&name, &config());
     }
 }
 
 #[test]
-fn a_lossy_source_is_refused_unless_the_loss_is_accepted() {
+fn lossy_source_is_refused_unless_the_loss_is_accepted() {
     let accepting = config().with_accept_message_loss(true);
     let lossy = subscription("c", "non-persistent://t/n/a");
     assert!(names(&config(), &lossy).unwrap_err().to_string().contains("accept_message_loss"));
@@ -264,7 +271,7 @@ fn a_lossy_source_is_refused_unless_the_loss_is_accepted() {
 }
 
 #[tokio::test]
-async fn a_ca_file_without_certificates_is_refused() {
+async fn ca_file_without_certificates_is_refused() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let config = Config::new("pulsar+ssl://localhost").unwrap().with_authority(file.path());
     let error = admin::with_api(&config, |_| Ok(())).await.unwrap_err();

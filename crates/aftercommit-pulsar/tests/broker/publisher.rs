@@ -4,11 +4,11 @@ use aftercommit_core::{Destination, Message, Outgoing, PublishError, Subscriptio
 use futures_util::future::join_all;
 use serde_json::json;
 
-use crate::shared::{PATIENCE, Topic, broker, config, operate, publisher, refused, send, send_retry, unique};
-use crate::support::{ack, many};
+use crate::shared::{Topic, broker, config, operate, publisher, refused, send, send_retry, unique};
+use crate::support::{TIMEOUT, ack, take, take_one};
 
 #[tokio::test]
-async fn a_receipt_says_where_the_message_is() {
+async fn receipt_contains_the_message_position() {
     let topic = Topic::new("receipt", None).await;
     let publisher = publisher().await;
     for entry in 0..3 {
@@ -22,8 +22,8 @@ async fn a_receipt_says_where_the_message_is() {
     let to = partitioned.to().with_routing_key("1");
     let position = send(&*publisher, to, Message::new("x")).await.unwrap().position.unwrap();
     assert!(position.ends_with(":0:1"), "{position}");
-    topic.end().await;
-    partitioned.end().await;
+    topic.delete().await;
+    partitioned.delete().await;
 }
 
 fn partition(receipt: &aftercommit_core::Receipt) -> u32 {
@@ -31,7 +31,7 @@ fn partition(receipt: &aftercommit_core::Receipt) -> u32 {
 }
 
 #[tokio::test]
-async fn keys_choose_the_partition_that_java_clients_choose() {
+async fn keys_select_the_same_partition_as_in_java_clients() {
     // Java's `String.hashCode() & Integer.MAX_VALUE`.
     const HASHES: [(&[u8], u32); 5] = [
         (b"a", 97),
@@ -53,11 +53,11 @@ async fn keys_choose_the_partition_that_java_clients_choose() {
     }
     found.sort_unstable();
     assert_eq!(found, [0, 1, 2, 3, 4, 5, 6], "keyless messages should be sent round-robin");
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn a_routing_key_names_the_partition() {
+async fn routing_key_selects_the_partition() {
     let topic = Topic::new("routed", Some(3)).await;
     let refresh = Duration::from_millis(300);
     let broker = broker(config().with_partitions_refresh(refresh).unwrap()).await;
@@ -75,12 +75,12 @@ async fn a_routing_key_names_the_partition() {
     let plain = Topic::new("unrouted", None).await;
     send(&*publisher, plain.to().with_routing_key("0"), Message::new("x")).await.unwrap();
     assert!(refused(send(&*publisher, plain.to().with_routing_key("1"), Message::new("x")).await).0);
-    topic.end().await;
-    plain.end().await;
+    topic.delete().await;
+    plain.delete().await;
 }
 
 #[tokio::test]
-async fn a_missing_topic_is_refused_for_now_and_found_when_it_is_made() {
+async fn missing_topic_is_a_retryable_refusal_until_it_is_created() {
     let name = unique("missing");
     let publisher = publisher().await;
     for _ in 0..2 {
@@ -92,18 +92,18 @@ async fn a_missing_topic_is_refused_for_now_and_found_when_it_is_made() {
     let full = Destination::new(format!("persistent://public/default/{}", topic.0));
     send(&*publisher, full, Message::new("y")).await.unwrap();
     assert_eq!(topic.bodies().await, ["x", "y"]);
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
+async fn publishing_resumes_on_a_recreated_topic() {
     let topic = Topic::new("again", None).await;
     let publisher = publisher().await;
     for _ in 0..3 {
         send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
     }
     let (to, name) = (topic.to(), topic.0.clone());
-    topic.end().await;
+    topic.delete().await;
     let result = send(&*publisher, to.clone(), Message::new("gone")).await;
     let not_stored =
         matches!(result, Err(PublishError::Refused { later: true, .. } | PublishError::Unknown { .. }));
@@ -111,11 +111,11 @@ async fn a_topic_that_is_deleted_and_made_again_takes_messages_again() {
     let topic = Topic::named(name, None).await;
     send_retry(&*publisher, &to, "y").await;
     assert_eq!(topic.bodies().await, ["y"]);
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn a_terminated_topic_refuses_and_harms_no_other() {
+async fn terminated_topic_refuses_without_affecting_other_topics() {
     let (topic, other) = (Topic::new("terminated", None).await, Topic::new("other", None).await);
     let publisher = publisher().await;
     send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
@@ -127,19 +127,19 @@ async fn a_terminated_topic_refuses_and_harms_no_other() {
     assert!(later && reason.contains("terminated"), "{reason}");
     send(&*publisher, other.to(), Message::new("y")).await.unwrap();
     assert_eq!((topic.bodies().await, other.count().await), (vec!["x".to_owned()], 1));
-    topic.end().await;
-    other.end().await;
+    topic.delete().await;
+    other.delete().await;
 }
 
 #[tokio::test]
-async fn a_topic_that_wants_a_schema_refuses_and_harms_no_other() {
+async fn schema_enforcing_topic_refuses_without_affecting_other_topics() {
     let (namespace, name) = with_schema().await;
     let other = Topic::new("without", None).await;
     let publisher = publisher().await;
     let (later, reason) = refused(send(&*publisher, Destination::new(&name), Message::new("x")).await);
     assert!(later && reason.contains("schema"), "{reason}");
     send(&*publisher, other.to(), Message::new("y")).await.unwrap();
-    other.end().await;
+    other.delete().await;
     operate(move |operator| operator.delete_namespace(&namespace)).await;
 }
 
@@ -159,7 +159,7 @@ async fn with_schema() -> (String, String) {
 }
 
 #[tokio::test]
-async fn h30_where_schemas_are_enforced_messages_come_and_dead_letters_go() {
+async fn consuming_and_dead_lettering_work_when_schemas_are_enforced() {
     let (namespace, name) = with_schema().await;
     let broker = broker(config()).await;
     let subscription = Subscription::new("tester", &name).unwrap();
@@ -167,19 +167,19 @@ async fn h30_where_schemas_are_enforced_messages_come_and_dead_letters_go() {
     let topic = name.clone();
     operate(move |operator| operator.publish(&topic, &["by schema"])).await;
     let mut source = broker.source(&subscription).await.unwrap();
-    let delivery = many(&mut source, 1).await.remove(0);
+    let delivery = take_one(&mut source).await;
     let body = delivery.message.body.clone().unwrap();
-    let letter = Message::new(body.clone());
-    send(&*broker.publisher().await.unwrap(), broker.dead_letter(&subscription), letter).await.unwrap();
+    let dead_letter = Message::new(body.clone());
+    send(&*broker.publisher().await.unwrap(), broker.dead_letter(&subscription), dead_letter).await.unwrap();
     ack(delivery).await.unwrap();
-    let mut letters = broker.dead_letters(&subscription).await.unwrap();
-    assert_eq!(many(&mut letters, 1).await[0].message.body, Some(body));
-    drop((source, letters));
+    let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();
+    assert_eq!(take(&mut dead_letters, 1).await[0].message.body, Some(body));
+    drop((source, dead_letters));
     operate(move |operator| operator.delete_namespace(&namespace)).await;
 }
 
 #[tokio::test]
-async fn a_full_topic_refuses_for_now() {
+async fn exceeded_backlog_quota_is_a_retryable_refusal() {
     let topic = Topic::new("full", None).await;
     let publisher = publisher().await;
     let name = topic.0.clone();
@@ -199,7 +199,7 @@ async fn a_full_topic_refuses_for_now() {
             }
         }
     };
-    let (later, reason) = tokio::time::timeout(PATIENCE, full).await.expect("not full");
+    let (later, reason) = tokio::time::timeout(TIMEOUT, full).await.expect("not full");
     assert!(later && reason.contains("is full"), "{reason}");
     // The quota has room again.
     let name = topic.0.clone();
@@ -208,11 +208,11 @@ async fn a_full_topic_refuses_for_now() {
     let copies = send_retry(&*publisher, &topic.to(), "there is room").await;
     let more = topic.count().await - before;
     assert!((1..=copies).contains(&more), "{more} more stored: refused messages must not be stored");
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn h25_a_message_over_the_topics_limit_is_too_large_and_harms_no_other() {
+async fn message_over_the_topic_limit_is_too_large_and_others_are_stored() {
     let topic = Topic::new("limit", None).await;
     let name = topic.0.clone();
     operate(move |operator| operator.set_on_topic(&name, "maxMessageSize", &json!(2000))).await;
@@ -227,11 +227,11 @@ async fn h25_a_message_over_the_topics_limit_is_too_large_and_harms_no_other() {
         }
     }
     assert_eq!(topic.count().await, 90, "every other message should be stored once");
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn a_limit_that_comes_later_refuses_one_message_and_harms_no_other() {
+async fn lowered_size_limit_refuses_only_the_oversized_message() {
     let topic = Topic::new("later", None).await;
     let publisher = publisher().await;
     send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
@@ -251,11 +251,11 @@ async fn a_limit_that_comes_later_refuses_one_message_and_harms_no_other() {
     let result = send(&*publisher, topic.to(), Message::new(body(20))).await;
     assert!(matches!(result, Err(PublishError::TooLarge { .. })), "known limit: {result:?}");
     assert_eq!(topic.count().await, 50);
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn what_is_over_our_own_limit_is_not_sent_and_what_is_at_it_is_kept() {
+async fn client_size_limit_is_inclusive_and_counts_headers() {
     let topic = Topic::new("large", None).await;
     let publisher = publisher().await;
     // 1 KiB is reserved for broker overhead, and 256 bytes per message for metadata.
@@ -265,40 +265,40 @@ async fn what_is_over_our_own_limit_is_not_sent_and_what_is_at_it_is_kept() {
     let Err(PublishError::TooLarge { reason, .. }) = result else { panic!("{result:?}") };
     assert!(reason.contains("5241857") && reason.contains("5241856"), "{reason}");
     send(&*publisher, topic.to(), body(largest)).await.unwrap();
-    let mut crowded = body(1000);
-    crowded.headers.append("diagnostics", "x".repeat(5_300_000));
-    let result = send(&*publisher, topic.to(), crowded).await;
+    let mut oversized = body(1000);
+    oversized.headers.append("diagnostics", "x".repeat(5_300_000));
+    let result = send(&*publisher, topic.to(), oversized).await;
     assert!(matches!(result, Err(PublishError::TooLarge { .. })), "{result:?}");
     let mut properties = body(1000);
     properties.headers.append("diagnostics", "x".repeat(5_000_000));
     send(&*publisher, topic.to(), properties).await.unwrap();
     assert_eq!(topic.count().await, 2);
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn a_thousand_at_once_are_kept_once_and_in_order() {
+async fn concurrent_publishes_are_stored_once_and_in_order() {
     let topic = Topic::new("thousand", None).await;
     let publisher = publisher().await;
     let sending =
         (0..1000).map(|number: u32| send(&*publisher, topic.to(), Message::new(number.to_string())));
-    let mut places: Vec<(u64, u64)> = Vec::new();
+    let mut positions: Vec<(u64, u64)> = Vec::new();
     for result in join_all(sending).await {
         let position = result.unwrap().position.unwrap();
         let mut parts = position.split(':').map(|part| part.parse().unwrap_or_default());
-        places.push((parts.next().unwrap(), parts.next().unwrap()));
+        positions.push((parts.next().unwrap(), parts.next().unwrap()));
     }
-    assert!(places.is_sorted(), "receipts should be in publish order");
+    assert!(positions.is_sorted(), "receipts should be in publish order");
     assert_eq!(topic.count().await, 1000);
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn an_unloaded_topic_keeps_one_copy_at_most_of_what_was_in_flight() {
+async fn unloading_a_topic_does_not_duplicate_in_flight_publishes() {
     let topic = Topic::new("unloaded", None).await;
     let publisher = publisher().await;
     send(&*publisher, topic.to(), Message::new("x")).await.unwrap();
-    let (mut kept, mut open) = (1, 0);
+    let (mut confirmed, mut unknown) = (1, 0);
     for _ in 0..3 {
         let name = topic.0.clone();
         let unloading = operate(move |operator| operator.unload(&name));
@@ -306,45 +306,48 @@ async fn an_unloaded_topic_keeps_one_copy_at_most_of_what_was_in_flight() {
         let (results, ()) = futures_util::future::join(join_all(sending), unloading).await;
         for result in results {
             match result {
-                Ok(_) => kept += 1,
-                Err(PublishError::Unknown { .. }) => open += 1,
+                Ok(_) => confirmed += 1,
+                Err(PublishError::Unknown { .. }) => unknown += 1,
                 Err(error) => panic!("{error:?}"),
             }
         }
     }
     let count = topic.count().await;
-    assert!((kept..=kept + open).contains(&count), "{kept} confirmed, {open} unknown, {count} stored");
+    assert!(
+        (confirmed..=confirmed + unknown).contains(&count),
+        "{confirmed} confirmed, {unknown} unknown, {count} stored"
+    );
     send_retry(&*publisher, &topic.to(), "y").await;
-    topic.end().await;
+    topic.delete().await;
 }
 
 /// Pulsar would accept the message and retain it for no subscription.
 #[tokio::test]
-async fn what_is_moved_to_a_place_without_its_subscription_is_refused() {
+async fn retry_or_dead_letter_without_a_subscription_is_refused() {
     let broker = broker(config()).await;
     let subscription = Subscription::new("tester", unique("unread")).unwrap();
     broker.declare(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    let letter = || Outgoing::new(broker.dead_letter(&subscription), Message::new("letter"));
-    let again = || broker.again(&subscription, Message::new("again"), Duration::ZERO).unwrap();
-    for what in [&letter as &(dyn Fn() -> Outgoing + Sync), &again] {
-        publisher.publish(what()).await.unwrap();
-        let topic = what().destination.name;
+    let dead_letter = || Outgoing::new(broker.dead_letter(&subscription), Message::new("dead letter"));
+    let retry = || broker.retry_copy(&subscription, Message::new("again"), Duration::ZERO).unwrap();
+    for outgoing in [&dead_letter as &(dyn Fn() -> Outgoing + Sync), &retry] {
+        publisher.publish(outgoing()).await.unwrap();
+        let topic = outgoing().destination.name;
         operate(move |operator| {
             operator
                 .remove(&format!("admin/v2/persistent/public/default/{topic}/subscription/tester?force=true"))
         })
         .await;
         for _ in 0..3 {
-            let refused = publisher.publish(what()).await.unwrap_err();
+            let refused = publisher.publish(outgoing()).await.unwrap_err();
             assert!(matches!(&refused, PublishError::Refused { later: true, .. }), "{refused:?}");
             assert!(refused.to_string().contains("declare the subscription"), "{refused}");
         }
         broker.declare(&subscription).await.unwrap();
-        publisher.publish(what()).await.unwrap();
+        publisher.publish(outgoing()).await.unwrap();
     }
-    let mut letters = broker.dead_letters(&subscription).await.unwrap();
+    let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();
     // The first message was deleted with its subscription; the broker had accepted one of the refused ones.
-    let found = many(&mut letters, 1).await;
-    assert_eq!(found[0].message.body.as_deref(), Some(&b"letter"[..]));
+    let found = take(&mut dead_letters, 1).await;
+    assert_eq!(found[0].message.body.as_deref(), Some(&b"dead letter"[..]));
 }

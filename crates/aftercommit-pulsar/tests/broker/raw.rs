@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio_util::codec::{Encoder as _, FramedRead};
 
-use crate::support::{SUBSCRIPTION, Topic, timed};
+use crate::support::{SUBSCRIPTION, Topic, with_timeout};
 
 /// Publishes the bytes of `body` at these indexes, each as a chunk. The body is also the key.
 pub(crate) async fn publish_chunks(topic: &Topic, chunks: &[(&str, usize)]) {
@@ -87,7 +87,7 @@ impl Connection {
 
     async fn receive(&mut self, kind: Type) -> BaseCommand {
         loop {
-            let command = timed(self.0.next()).await.unwrap().unwrap().command;
+            let command = with_timeout(self.0.next()).await.unwrap().unwrap().command;
             if command.r#type() != Type::Ping {
                 assert_eq!(command.r#type(), kind, "{:?}", command.error);
                 return command;

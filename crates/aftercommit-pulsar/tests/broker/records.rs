@@ -8,7 +8,8 @@ use pulsar::proto::MessageMetadata;
 use pulsar::{Consumer, ConsumerOptions};
 use time::OffsetDateTime;
 
-use crate::shared::{PATIENCE, Topic, broker, client, config, send};
+use crate::shared::{Topic, broker, client, config, send};
+use crate::support::TIMEOUT;
 
 /// The messages of a topic from its beginning, as the client library has them.
 async fn read(topic: &Topic, count: usize) -> Vec<(MessageMetadata, Vec<u8>)> {
@@ -19,7 +20,7 @@ async fn read(topic: &Topic, count: usize) -> Vec<(MessageMetadata, Vec<u8>)> {
     let mut consumer: Consumer<Vec<u8>, _> = consumer.build().await.unwrap();
     let mut all = Vec::new();
     while all.len() < count {
-        let next = tokio::time::timeout(PATIENCE, consumer.next()).await.expect("too few messages");
+        let next = tokio::time::timeout(TIMEOUT, consumer.next()).await.expect("too few messages");
         let message = next.unwrap().unwrap();
         all.push((message.payload.metadata, message.payload.data));
     }
@@ -27,7 +28,7 @@ async fn read(topic: &Topic, count: usize) -> Vec<(MessageMetadata, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn fields_travel_where_the_readme_says() {
+async fn message_fields_use_the_documented_metadata() {
     let topic = Topic::new("fields", None).await;
     let publisher = broker(config()).await.publisher().await.unwrap();
     let mut message = Message::new("body").with_id("evt-1").with_type("order.created").with_key("order-1");
@@ -39,7 +40,7 @@ async fn fields_travel_where_the_readme_says() {
     tombstone.key = Some((&b"\x00\xff"[..]).into());
     send(&*publisher, topic.to(), tombstone).await.unwrap();
 
-    let [(first, body), (second, nothing)] = &read(&topic, 2).await[..] else { panic!("expected two") };
+    let [(first, body), (second, empty)] = &read(&topic, 2).await[..] else { panic!("expected two") };
     let mut properties: Vec<_> =
         first.properties.iter().map(|pair| (pair.key.as_str(), pair.value.as_str())).collect();
     properties.sort_unstable();
@@ -53,13 +54,13 @@ async fn fields_travel_where_the_readme_says() {
     assert_eq!((first.partition_key.as_deref(), first.partition_key_b64_encoded()), (Some("order-1"), false));
     assert_eq!((first.event_time, body.as_slice()), (Some(1_700_000_000_000), &b"body"[..]));
     assert_eq!((second.partition_key.as_deref(), second.partition_key_b64_encoded()), (Some("AP8="), true));
-    assert!(nothing.is_empty());
+    assert!(empty.is_empty());
     assert!(first.num_messages_in_batch.is_none(), "messages should not be batched");
-    topic.end().await;
+    topic.delete().await;
 }
 
 #[tokio::test]
-async fn each_compression_is_read_by_others() {
+async fn every_compression_codec_is_readable_by_other_clients() {
     let topic = Topic::new("compressed", None).await;
     let methods = [Compression::None, Compression::Lz4, Compression::Zlib, Compression::Zstd];
     for method in methods {
@@ -70,5 +71,5 @@ async fn each_compression_is_read_by_others() {
         assert_eq!(body, "compressible ".repeat(1000).into_bytes(), "{method:?}");
         assert_eq!(metadata.compression.unwrap_or(0) != 0, method != Compression::None, "{method:?}");
     }
-    topic.end().await;
+    topic.delete().await;
 }

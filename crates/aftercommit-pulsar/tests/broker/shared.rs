@@ -11,14 +11,12 @@ use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Operator, Start};
 
 use crate::server::with_time;
+use crate::support::TIMEOUT;
 
-/// How long anything may take before a test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
-
-const START: &str = "The tests need Pulsar: start it with `cargo xtask services up pulsar`";
+const SETUP_HINT: &str = "The tests need Pulsar: start it with `cargo xtask services up pulsar`";
 
 /// A subscription that keeps all that is published, for counting.
-pub(crate) const KEEPER: &str = "keeper";
+const KEEPER: &str = "keeper";
 
 pub(crate) fn config() -> Config {
     let url = xtask::services::pulsar::url().expect("AFTERCOMMIT_PORT_BASE");
@@ -26,7 +24,7 @@ pub(crate) fn config() -> Config {
 }
 
 pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {
-    aftercommit_pulsar::connect(config).await.unwrap_or_else(|error| panic!("{error}\n{START}"))
+    aftercommit_pulsar::connect(config).await.unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
 }
 
 pub(crate) async fn publisher() -> Box<dyn Publisher> {
@@ -37,28 +35,28 @@ pub(crate) async fn publisher() -> Box<dyn Publisher> {
 pub(crate) async fn client() -> pulsar::Pulsar<pulsar::TokioExecutor> {
     let url = xtask::services::pulsar::url().unwrap();
     let url = url.split('?').next().unwrap();
-    pulsar::Pulsar::builder(url, pulsar::TokioExecutor).build().await.expect(START)
+    pulsar::Pulsar::builder(url, pulsar::TokioExecutor).build().await.expect(SETUP_HINT)
 }
 
-pub(crate) fn unique(what: &str) -> String {
-    format!("test.{what}.{}", uuid::Uuid::new_v4().simple())
+pub(crate) fn unique(label: &str) -> String {
+    format!("test.{label}.{}", uuid::Uuid::new_v4().simple())
 }
 
 /// Runs a blocking administrative operation.
 pub(crate) async fn operate<T: Send + 'static>(
-    act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
+    operation: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
 ) -> T {
     let operator = xtask::services::pulsar::operator().expect("AFTERCOMMIT_PORT_BASE");
-    let acted = spawn_blocking(move || act(&operator)).await.unwrap();
-    acted.unwrap_or_else(|error| panic!("{error}\n{START}"))
+    let result = spawn_blocking(move || operation(&operator)).await.unwrap();
+    result.unwrap_or_else(|error| panic!("{error}\n{SETUP_HINT}"))
 }
 
 /// A topic created by the operator and deleted at the end of the test.
 pub(crate) struct Topic(pub(crate) String);
 
 impl Topic {
-    pub(crate) async fn new(what: &str, partitions: Option<u32>) -> Self {
-        Self::named(unique(what), partitions).await
+    pub(crate) async fn new(label: &str, partitions: Option<u32>) -> Self {
+        Self::named(unique(label), partitions).await
     }
 
     pub(crate) async fn named(name: String, partitions: Option<u32>) -> Self {
@@ -94,13 +92,13 @@ impl Topic {
         .await
     }
 
-    pub(crate) async fn end(self) {
+    pub(crate) async fn delete(self) {
         operate(move |operator| operator.delete_topic(&self.0)).await;
     }
 }
 
-pub(crate) fn subscription(what: &str) -> Subscription {
-    Subscription::new("tester", unique(what)).unwrap()
+pub(crate) fn subscription(label: &str) -> Subscription {
+    Subscription::new("tester", unique(label)).unwrap()
 }
 
 pub(crate) fn dead(subscription: &Subscription) -> String {
@@ -123,7 +121,7 @@ pub(crate) async fn send(
     to: Destination,
     message: Message,
 ) -> Result<Receipt, PublishError> {
-    tokio::time::timeout(PATIENCE, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
+    tokio::time::timeout(TIMEOUT, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
 }
 
 pub(crate) fn refused(result: Result<Receipt, PublishError>) -> (bool, String) {
@@ -135,7 +133,7 @@ pub(crate) fn refused(result: Result<Receipt, PublishError>) -> (bool, String) {
 
 /// Publishes until the message is accepted, allowing only transient failures. Returns the maximum number of copies.
 pub(crate) async fn send_retry(publisher: &dyn Publisher, to: &Destination, body: &'static str) -> u64 {
-    let again = async {
+    let retrying = async {
         let mut copies = 1;
         while let Err(error) = send(publisher, to.clone(), Message::new(body)).await {
             assert!(error.is_retryable(), "{error:?}");
@@ -144,5 +142,5 @@ pub(crate) async fn send_retry(publisher: &dyn Publisher, to: &Destination, body
         }
         copies
     };
-    tokio::time::timeout(PATIENCE, again).await.expect("the publisher should recover")
+    tokio::time::timeout(TIMEOUT, retrying).await.expect("the publisher should recover")
 }

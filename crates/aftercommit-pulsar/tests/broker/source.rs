@@ -1,17 +1,17 @@
 //! A source against a healthy node.
 
-mod again;
 mod batches;
 mod chunks;
+mod consumers;
 mod corruption;
 mod dead_letters;
 mod delayed;
 mod fairness;
 mod faults;
-mod first;
 mod foreign;
-mod members;
 mod non_persistent;
+mod redelivery;
+mod retries;
 mod topics;
 
 use std::collections::BTreeSet;
@@ -21,31 +21,32 @@ use aftercommit_core::{Redelivery, SettleError, Settled};
 use aftercommit_pulsar::SubscriptionType;
 use xtask::services::pulsar::Start;
 
-use crate::support::{KINDS, SUBSCRIPTION, Topic, ack, ack_all, all_within, many, number, numbers, timed};
-
-const QUIET: Duration = Duration::from_millis(700);
+use crate::support::{
+    QUIET, SUBSCRIPTION, SUBSCRIPTION_TYPES, Topic, ack, ack_all, number, numbers, take, take_until_idle,
+    with_timeout,
+};
 
 #[tokio::test]
-async fn what_is_acked_does_not_come_again() {
-    for kind in KINDS {
+async fn acknowledged_messages_are_not_redelivered() {
+    for kind in SUBSCRIPTION_TYPES {
         let topic = Topic::new("acked", None).await;
         topic.publish(0..20).await;
         let config = topic.config().with_subscription_type(kind);
         let mut source = topic.source_with(config.clone(), 50).await;
         assert!(source.health().is_up());
-        for result in ack_all(many(&mut source, 20).await).await {
+        for result in ack_all(take(&mut source, 20).await).await {
             assert_eq!(result.unwrap(), Settled::Confirmed);
         }
         // This flushes nothing, so the confirmed acknowledgements must already have been applied.
         drop(source);
         topic.until_entries(0).await;
         let mut source = topic.source_with(config, 50).await;
-        assert!(all_within(&mut source, QUIET).await.is_empty());
+        assert!(take_until_idle(&mut source, QUIET).await.is_empty());
     }
 }
 
 #[tokio::test]
-async fn a_subscription_created_at_latest_loses_nothing_across_restarts() {
+async fn subscription_created_at_latest_loses_nothing_across_restarts() {
     let topic = Topic::new("latest", Some(3)).await;
     topic.publish(100..106).await;
     topic.operate(|operator, name| operator.delete_subscription(name, SUBSCRIPTION)).await;
@@ -56,15 +57,15 @@ async fn a_subscription_created_at_latest_loses_nothing_across_restarts() {
     topic.operate(|operator, name| operator.unload(name)).await;
     topic.publish(15..30).await;
     let mut source = topic.source_with_retries(topic.config(), 50).await;
-    assert_eq!(numbers(&many(&mut source, 30).await), (0..30).collect());
+    assert_eq!(numbers(&take(&mut source, 30).await), (0..30).collect());
 }
 
 #[tokio::test]
-async fn settling_touches_no_neighbour() {
+async fn acknowledging_affects_only_that_delivery() {
     let topic = Topic::new("neighbours", None).await;
     topic.publish(0..5).await;
     let mut source = topic.source(10).await;
-    let mut deliveries = many(&mut source, 5).await;
+    let mut deliveries = take(&mut source, 5).await;
     for index in [4, 2, 0] {
         ack(deliveries.remove(index)).await.unwrap();
     }
@@ -75,17 +76,17 @@ async fn settling_touches_no_neighbour() {
         assert!(matches!(error, SettleError::Lost { .. }), "{error:?}");
     }
     let mut source = topic.source(10).await;
-    assert_eq!(numbers(&many(&mut source, 2).await), BTreeSet::from([1, 3]));
-    assert!(all_within(&mut source, QUIET).await.is_empty());
+    assert_eq!(numbers(&take(&mut source, 2).await), BTreeSet::from([1, 3]));
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
 }
 
 #[tokio::test]
-async fn a_batch_is_settled_with_its_last_member() {
+async fn batch_is_settled_with_its_last_member() {
     let topic = Topic::new("batch", None).await;
     topic.publish_batches(0..20, 10).await;
     assert_eq!(topic.entries().await, 2);
     let mut source = topic.source(50).await;
-    let mut deliveries = many(&mut source, 20).await;
+    let mut deliveries = take(&mut source, 20).await;
     deliveries.sort_by_key(number);
     let last = deliveries.remove(9);
     for result in ack_all(deliveries.drain(..9).collect()).await {
@@ -96,41 +97,41 @@ async fn a_batch_is_settled_with_its_last_member() {
     topic.until_entries(1).await;
     source.close().await.unwrap();
     let mut source = topic.source(50).await;
-    assert_eq!(numbers(&many(&mut source, 10).await), (10..20).collect());
-    assert!(all_within(&mut source, QUIET).await.is_empty());
+    assert_eq!(numbers(&take(&mut source, 10).await), (10..20).collect());
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
 }
 
 #[tokio::test]
-async fn no_more_than_the_prefetch_is_out_over_all_partitions() {
+async fn prefetch_limits_unsettled_deliveries_across_all_partitions() {
     let topic = Topic::new("prefetch", Some(3)).await;
     topic.publish(0..300).await;
     let mut source = topic.source(7).await;
-    let mut out = many(&mut source, 7).await;
-    assert!(all_within(&mut source, QUIET).await.is_empty());
-    ack(out.remove(0)).await.unwrap();
-    out.remove(0).give_back(Redelivery::After(Duration::from_secs(300))).await.unwrap();
-    out.extend(many(&mut source, 1).await);
-    assert!(all_within(&mut source, QUIET).await.is_empty(), "held messages use the prefetch");
-    out.remove(0).give_back(Redelivery::Now).await.unwrap();
-    out.extend(many(&mut source, 1).await);
-    assert!(all_within(&mut source, QUIET).await.is_empty());
+    let mut in_flight = take(&mut source, 7).await;
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
+    ack(in_flight.remove(0)).await.unwrap();
+    in_flight.remove(0).release(Redelivery::After(Duration::from_secs(300))).await.unwrap();
+    in_flight.extend(take(&mut source, 1).await);
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty(), "held messages use the prefetch");
+    in_flight.remove(0).release(Redelivery::Now).await.unwrap();
+    in_flight.extend(take(&mut source, 1).await);
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
     for _ in 0..2 {
-        ack(out.remove(0)).await.unwrap();
+        ack(in_flight.remove(0)).await.unwrap();
     }
-    out.extend(many(&mut source, 2).await);
-    assert!(all_within(&mut source, QUIET).await.is_empty());
+    in_flight.extend(take(&mut source, 2).await);
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
 }
 
 /// Settles one message at a time, waiting for each confirmation.
 #[tokio::test]
-async fn a_backlog_is_read_to_its_end_in_single_steps() {
+async fn backlog_is_drained_one_message_at_a_time() {
     for batch in [None, Some(1000)] {
         let topic = backlog("steps", 2000, batch).await;
         let mut source = topic.source(10).await;
         let mut seen = BTreeSet::new();
         let mut upper_bound = 0;
         while seen.len() < 2000 {
-            let mut delivery = many(&mut source, 1).await;
+            let mut delivery = take(&mut source, 1).await;
             assert!(seen.insert(number(&delivery[0])), "duplicate delivery");
             ack(delivery.remove(0)).await.unwrap();
             if batch.is_none() && seen.len() % 100 == 0 {
@@ -146,28 +147,28 @@ async fn a_backlog_is_read_to_its_end_in_single_steps() {
 }
 
 #[tokio::test]
-async fn a_backlog_is_read_to_its_end_whatever_the_prefetch() {
+async fn backlog_is_drained_with_any_prefetch() {
     for batch in [None, Some(1000)] {
         for prefetch in [10, 100, 1000] {
             let topic = backlog("backlog", 5000, batch).await;
             let mut source = topic.source(prefetch).await;
-            let (began, mut seen) = (Instant::now(), BTreeSet::new());
+            let (started_at, mut seen) = (Instant::now(), BTreeSet::new());
             while seen.len() < 5000 {
-                let some = timed(source.recv(prefetch.into())).await.unwrap().into_vec();
-                seen.extend(numbers(&some));
-                for result in ack_all(some).await {
+                let deliveries = with_timeout(source.recv(prefetch.into())).await.unwrap().into_vec();
+                seen.extend(numbers(&deliveries));
+                for result in ack_all(deliveries).await {
                     result.unwrap();
                 }
             }
-            println!("batches of {batch:?}, prefetch {prefetch}: {:?}", began.elapsed());
+            println!("batches of {batch:?}, prefetch {prefetch}: {:?}", started_at.elapsed());
             source.close().await.unwrap();
             topic.until_entries(0).await;
         }
     }
 }
 
-async fn backlog(what: &str, count: usize, batch: Option<u32>) -> Topic {
-    let topic = Topic::new(what, None).await;
+async fn backlog(label: &str, count: usize, batch: Option<u32>) -> Topic {
+    let topic = Topic::new(label, None).await;
     match batch {
         None => topic.publish(0..count).await,
         Some(size) => topic.publish_batches(0..count, size).await,
@@ -176,40 +177,40 @@ async fn backlog(what: &str, count: usize, batch: Option<u32>) -> Topic {
 }
 
 #[tokio::test]
-async fn what_is_given_back_comes_when_it_is_due() {
+async fn released_message_is_redelivered_when_due() {
     let topic = Topic::new("held", None).await;
     topic.publish(0..2).await;
     let config = topic.config().with_longest_hold(Duration::from_secs(5)).unwrap();
     let mut source = topic.source_with(config, 10).await;
-    let mut out = many(&mut source, 2).await;
-    let began = Instant::now();
-    let first = number(&out[0]);
+    let mut in_flight = take(&mut source, 2).await;
+    let started_at = Instant::now();
+    let first = number(&in_flight[0]);
     let later = Redelivery::After(Duration::from_millis(1500));
-    assert_eq!(out.remove(0).give_back(later).await.unwrap(), Settled::Staged);
-    let error = out.remove(0).give_back(Redelivery::After(Duration::from_secs(6))).await.unwrap_err();
+    assert_eq!(in_flight.remove(0).release(later).await.unwrap(), Settled::Staged);
+    let error = in_flight.remove(0).release(Redelivery::After(Duration::from_secs(6))).await.unwrap_err();
     assert!(matches!(error, SettleError::Unsupported { .. }), "{error:?}");
-    let again = many(&mut source, 1).await;
-    assert!(began.elapsed() >= Duration::from_millis(1500));
-    assert_eq!(number(&again[0]), first);
+    let redelivered = take(&mut source, 1).await;
+    assert!(started_at.elapsed() >= Duration::from_millis(1500));
+    assert_eq!(number(&redelivered[0]), first);
 }
 
 #[tokio::test]
-async fn what_a_closed_source_had_goes_to_another_at_once() {
+async fn close_hands_unsettled_messages_to_another_consumer() {
     let topic = Topic::new("handed", None).await;
     topic.publish(0..50).await;
     let mut first = topic.source(50).await;
-    let out = many(&mut first, 50).await;
+    let in_flight = take(&mut first, 50).await;
     let mut second = topic.source(50).await;
-    assert!(all_within(&mut second, QUIET).await.is_empty());
-    let began = Instant::now();
+    assert!(take_until_idle(&mut second, QUIET).await.is_empty());
+    let started_at = Instant::now();
     first.close().await.unwrap();
-    assert_eq!(numbers(&many(&mut second, 50).await), numbers(&out));
+    assert_eq!(numbers(&take(&mut second, 50).await), numbers(&in_flight));
     // Otherwise it would hold them for as long as its connection lives.
-    assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
+    assert!(started_at.elapsed() < Duration::from_secs(60), "{:?}", started_at.elapsed());
 }
 
 #[tokio::test]
-async fn a_second_member_of_an_exclusive_subscription_is_refused() {
+async fn second_consumer_of_an_exclusive_subscription_is_refused() {
     use aftercommit_core::{Broker as _, BrokerError};
 
     let topic = Topic::new("exclusive", None).await;

@@ -11,14 +11,17 @@ use pulsar::compression::{Compression, CompressionLz4};
 use pulsar::{ProducerOptions, TokioExecutor};
 use xtask::services::pulsar::{Operator, Start};
 
-use crate::server::{Server, with_time};
+use crate::server::{Server, Way, with_time};
 
 /// How long anything may take before a test fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// After this long without a message, no more are expected.
+pub(crate) const QUIET: Duration = Duration::from_millis(700);
 
 pub(crate) const SUBSCRIPTION: &str = "tester";
 
-pub(crate) const KINDS: [SubscriptionType; 4] = [
+pub(crate) const SUBSCRIPTION_TYPES: [SubscriptionType; 4] = [
     SubscriptionType::Shared,
     SubscriptionType::KeyShared,
     SubscriptionType::Failover,
@@ -33,28 +36,28 @@ pub(crate) struct Topic {
 
 impl Topic {
     /// On the shared node.
-    pub(crate) async fn new(what: &str, partitions: Option<u32>) -> Self {
-        Self::on(Server::shared().await.unwrap(), what, partitions).await
+    pub(crate) async fn new(label: &str, partitions: Option<u32>) -> Self {
+        Self::on(Server::shared().await.unwrap(), label, partitions).await
     }
 
-    pub(crate) async fn on(server: Arc<Server>, what: &str, partitions: Option<u32>) -> Self {
-        let topic = Self { server, name: format!("test.{what}.{}", uuid::Uuid::new_v4().simple()) };
-        topic.make(partitions).await;
+    pub(crate) async fn on(server: Arc<Server>, label: &str, partitions: Option<u32>) -> Self {
+        let topic = Self { server, name: format!("test.{label}.{}", uuid::Uuid::new_v4().simple()) };
+        topic.create(partitions).await;
         let retry = |name: &str| format!("{name}.{SUBSCRIPTION}.retry");
-        topic.operate(move |operator, name| make(operator, &retry(name), None)).await;
+        topic.operate(move |operator, name| create(operator, &retry(name), None)).await;
         topic
     }
 
-    pub(crate) async fn make(&self, partitions: Option<u32>) {
-        self.operate(move |operator, name| make(operator, name, partitions)).await;
+    pub(crate) async fn create(&self, partitions: Option<u32>) {
+        self.operate(move |operator, name| create(operator, name, partitions)).await;
     }
 
     pub(crate) async fn operate<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&Operator, &str) -> xtask::Result<T> + Send + 'static,
+        operation: impl FnOnce(&Operator, &str) -> xtask::Result<T> + Send + 'static,
     ) -> T {
         let name = self.name.clone();
-        self.server.operate(move |operator| act(operator, &name)).await.unwrap()
+        self.server.operate(move |operator| operation(operator, &name)).await.unwrap()
     }
 
     pub(crate) fn config(&self) -> Config {
@@ -86,7 +89,7 @@ impl Topic {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        timed(opening).await
+        with_timeout(opening).await
     }
 
     /// Publishes these numbers, each a message of its own.
@@ -134,7 +137,7 @@ impl Topic {
     }
 }
 
-fn make(operator: &Operator, topic: &str, partitions: Option<u32>) -> xtask::Result<()> {
+fn create(operator: &Operator, topic: &str, partitions: Option<u32>) -> xtask::Result<()> {
     operator.create_topic(topic, partitions)?;
     operator.create_subscription(topic, SUBSCRIPTION, Start::Earliest)
 }
@@ -149,36 +152,40 @@ client = pulsar.Client(url, authentication=pulsar.AuthenticationToken(token) if 
     let script = format!("{CONNECT}\n{script}\nclient.close()");
     let mut command = tokio::process::Command::from(python);
     command.args(["-B", "-c", &script, url.split('?').next().unwrap(), token, topic]).kill_on_drop(true);
-    assert!(timed(command.status()).await.unwrap().success(), "the Python client failed");
+    assert!(with_timeout(command.status()).await.unwrap().success(), "the Python client failed");
 }
 
 /// Fails the test unless the condition becomes true.
-pub(crate) async fn until(what: &str, is: impl AsyncFn() -> bool) {
+pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     let polling = async {
-        while !is().await {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, polling).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
+    tokio::time::timeout(TIMEOUT, polling).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }
 
-pub(crate) async fn timed<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(PATIENCE, future).await.expect("timed out")
+pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
+    tokio::time::timeout(TIMEOUT, future).await.expect("timed out")
 }
 
 /// Receives exactly this many deliveries.
-pub(crate) async fn many(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
+pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
     let mut all = Vec::new();
     while all.len() < count {
-        all.extend(timed(source.recv(count - all.len())).await.unwrap());
+        all.extend(with_timeout(source.recv(count - all.len())).await.unwrap());
     }
     all
 }
 
+pub(crate) async fn take_one(source: &mut Box<dyn Source>) -> Delivery {
+    take(source, 1).await.remove(0)
+}
+
 /// Receives until nothing arrives for this long.
-pub(crate) async fn all_within(source: &mut Box<dyn Source>, silence: Duration) -> Vec<Delivery> {
+pub(crate) async fn take_until_idle(source: &mut Box<dyn Source>, idle_timeout: Duration) -> Vec<Delivery> {
     let mut all = Vec::new();
-    while let Ok(batch) = tokio::time::timeout(silence, source.recv(1000)).await {
+    while let Ok(batch) = tokio::time::timeout(idle_timeout, source.recv(1000)).await {
         all.extend(batch.unwrap());
     }
     all
@@ -195,7 +202,7 @@ pub(crate) fn numbers(deliveries: &[Delivery]) -> BTreeSet<usize> {
 
 #[expect(clippy::disallowed_methods, reason = "these tests settle deliveries directly")]
 pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
-    timed(delivery.into_acker().ack()).await
+    with_timeout(delivery.into_acker().ack()).await
 }
 
 /// Settles concurrently, as the inbox consumer does for a batch.
@@ -209,4 +216,10 @@ pub(crate) async fn until_up(health: &Signal) {
 
 pub(crate) async fn until_down(health: &Signal) {
     until("health to go down", async || !health.is_up()).await;
+}
+
+/// Cuts a client off from the broker, as a crash would. The REST API stays reachable.
+pub(crate) fn disconnect(route: &Way) {
+    route.proxies()[0].refuse();
+    route.proxies()[0].cut();
 }

@@ -10,19 +10,19 @@ use crate::shared::{
 };
 
 #[tokio::test]
-async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
+async fn declared_topology_has_no_findings_and_is_usable_immediately() {
     let broker = broker(config().with_partitions(4).unwrap()).await;
     let subscription = subscription("clean");
     broker.declare(&subscription).await.unwrap();
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     let publisher = broker.publisher().await.unwrap();
-    let letters = broker.dead_letter(&subscription);
-    send(&*publisher, letters.clone(), Message::new("letter")).await.unwrap();
+    let destination = broker.dead_letter(&subscription);
+    send(&*publisher, destination.clone(), Message::new("dead letter")).await.unwrap();
     let to = aftercommit_core::Destination::new(&subscription.source);
     send(&*publisher, to, Message::new("order")).await.unwrap();
     let (source, dead, retry) = (subscription.source.clone(), dead(&subscription), retry(&subscription));
-    assert_eq!(letters.name, dead);
+    assert_eq!(destination.name, dead);
     let seen = operate(move |operator| {
         let backlog = |topic: &str| operator.backlog(topic, "tester").map(|backlog| backlog.entries);
         let partitions =
@@ -35,7 +35,7 @@ async fn what_we_declare_has_nothing_to_find_and_can_be_used_at_once() {
 }
 
 #[tokio::test]
-async fn a_subscription_begins_with_what_is_there_and_names_may_be_any() {
+async fn subscription_starts_at_the_earliest_message_and_accepts_any_name() {
     let broker = broker(config()).await;
     let subscription = Subscription::new("bil/ling é", format!("{}ö:+%# x", unique("named"))).unwrap();
     let source = subscription.source.clone();
@@ -49,18 +49,18 @@ async fn a_subscription_begins_with_what_is_there_and_names_may_be_any() {
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     let (source, dead) = (subscription.source.clone(), broker.dead_letter(&subscription).name);
-    let again = broker.again(&subscription, Message::default(), Duration::ZERO).unwrap();
+    let retry = broker.retry_copy(&subscription, Message::default(), Duration::ZERO).unwrap();
     assert!(dead.ends_with(".bil_2fling_20_c3_a9.dead"), "{dead}");
     let entries = operate(move |operator| {
         let backlog = operator.backlog(&source, "bil_2fling_20_c3_a9")?.entries;
-        let topics = [source, dead, again.destination.name];
+        let topics = [source, dead, retry.destination.name];
         topics.iter().try_for_each(|topic| operator.delete_topic(topic)).map(|()| backlog)
     });
     assert_eq!(entries.await, 1);
 }
 
 #[tokio::test]
-async fn several_may_declare_at_once() {
+async fn concurrent_declarations_succeed() {
     let subscription = subscription("at-once");
     let broker = broker(config().with_partitions(2).unwrap()).await;
     let declaring = (0..8).map(|_| broker.declare(&subscription));
@@ -72,7 +72,7 @@ async fn several_may_declare_at_once() {
 }
 
 #[tokio::test]
-async fn another_number_of_partitions_is_an_error_only_where_one_is_configured() {
+async fn partition_count_mismatch_is_an_error_only_if_configured() {
     for existing in [None, Some(2)] {
         let topic = Topic::new("counted", existing).await;
         let subscription = Subscription::new("tester", &topic.0).unwrap();
@@ -86,7 +86,7 @@ async fn another_number_of_partitions_is_an_error_only_where_one_is_configured()
 }
 
 #[tokio::test]
-async fn a_namespace_that_is_missing_is_an_error_with_the_brokers_words() {
+async fn missing_namespace_is_a_topology_error() {
     let subscription = Subscription::new("tester", format!("public/{}/orders", unique("no"))).unwrap();
     let broker = broker(config()).await;
     let error = broker.declare(&subscription).await.unwrap_err();
@@ -95,7 +95,7 @@ async fn a_namespace_that_is_missing_is_an_error_with_the_brokers_words() {
 }
 
 #[tokio::test]
-async fn missing_parts_are_refused_and_named_and_not_made() {
+async fn check_reports_missing_topology_without_creating_it() {
     let broker = broker(config()).await;
     let subscription = subscription("missing");
     let places = async || {
@@ -122,7 +122,7 @@ async fn missing_parts_are_refused_and_named_and_not_made() {
 }
 
 #[tokio::test]
-async fn a_missing_topic_or_subscription_is_not_opened() {
+async fn opening_a_missing_topic_or_subscription_is_a_topology_error() {
     let broker = broker(config()).await;
     let topic = Topic::new("unsubscribed", None).await;
     let unsubscribed = Subscription::new("tester", &topic.0).unwrap();
@@ -138,7 +138,7 @@ async fn a_missing_topic_or_subscription_is_not_opened() {
     let name = topic.0.clone();
     let subscribed = operate(move |operator| operator.subscriptions(&name)).await;
     assert_eq!(subscribed, ["keeper"], "opening should not create a subscription");
-    topic.end().await;
+    topic.delete().await;
 }
 
 async fn only_finding(broker: &dyn aftercommit_core::Broker, subscription: &Subscription) -> Finding {
@@ -148,7 +148,7 @@ async fn only_finding(broker: &dyn aftercommit_core::Broker, subscription: &Subs
 }
 
 #[tokio::test]
-async fn settings_that_lose_messages_are_found() {
+async fn settings_that_lose_messages_are_reported() {
     let broker = broker(config()).await;
     let subscription = subscription("losing").with_prefetch(20).unwrap();
     broker.declare(&subscription).await.unwrap();
@@ -192,7 +192,7 @@ async fn settings_that_lose_messages_are_found() {
 }
 
 #[tokio::test]
-async fn a_type_that_is_not_enabled_is_found() {
+async fn disabled_subscription_type_is_reported() {
     let broker = broker(config()).await;
     let subscription = subscription("types");
     broker.declare(&subscription).await.unwrap();
@@ -205,7 +205,7 @@ async fn a_type_that_is_not_enabled_is_found() {
 }
 
 #[tokio::test]
-async fn a_subscription_that_expires_is_found() {
+async fn subscription_expiry_is_reported() {
     let namespace = format!("public/{}", unique("expiring"));
     let created = namespace.clone();
     operate(move |operator| {
@@ -226,7 +226,7 @@ async fn a_subscription_that_expires_is_found() {
 }
 
 #[tokio::test]
-async fn members_of_another_type_are_found() {
+async fn consumers_of_another_subscription_type_are_reported() {
     let subscription = subscription("members");
     let own = broker(config()).await;
     own.declare(&subscription).await.unwrap();
@@ -243,12 +243,12 @@ async fn members_of_another_type_are_found() {
 }
 
 #[tokio::test]
-async fn routes_and_impossible_names_are_settings_that_cannot_work() {
+async fn bindings_and_invalid_names_are_configuration_errors() {
     let broker = broker(config()).await;
     let routed = subscription("routed").with_binding("exchange", "key");
     let named = Subscription::new("tester", "no such/name").unwrap();
-    let fleeting = Subscription::new("tester", "non-persistent://public/default/x").unwrap();
-    for subscription in [routed, named, fleeting] {
+    let non_persistent = Subscription::new("tester", "non-persistent://public/default/x").unwrap();
+    for subscription in [routed, named, non_persistent] {
         assert!(matches!(broker.declare(&subscription).await, Err(BrokerError::Config(_))));
         assert!(matches!(broker.check(&subscription).await, Err(BrokerError::Config(_))));
         assert!(matches!(broker.source(&subscription).await, Err(BrokerError::Config(_))));
@@ -257,7 +257,7 @@ async fn routes_and_impossible_names_are_settings_that_cannot_work() {
 }
 
 #[tokio::test]
-async fn a_partitioned_retry_topic_is_refused() {
+async fn partitioned_retry_topic_is_refused() {
     let topic = crate::support::Topic::new("retry", None).await;
     topic.operate(|operator, name| operator.create_topic(&format!("{name}.other.retry"), Some(2))).await;
     let (broker, subscription) =

@@ -5,7 +5,7 @@ use rdkafka::mocking::MockCluster;
 
 use super::*;
 
-/// Longer than [`DOWN_FOR`], so that a link that takes the broker for down gives up before the response.
+/// Longer than [`DOWN_FOR`], so that a link that wrongly considers the broker down fails before the response arrives.
 const SLOW: Duration = Duration::from_millis(1500);
 /// No test waits this long.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -16,7 +16,7 @@ fn link(address: impl std::fmt::Display) -> Link {
 }
 
 #[test]
-fn a_slow_broker_is_waited_for_after_it_reset_the_first_connection() {
+fn slow_broker_is_awaited_after_it_reset_the_first_connection() {
     let cluster = MockCluster::new(1).unwrap();
     cluster.broker_round_trip_time(1, SLOW).unwrap();
     let proxy = Proxy::start(cluster.bootstrap_servers().parse().unwrap()).unwrap();
@@ -26,7 +26,7 @@ fn a_slow_broker_is_waited_for_after_it_reset_the_first_connection() {
 }
 
 #[test]
-fn a_slow_broker_is_waited_for_after_it_restarted() {
+fn slow_broker_is_awaited_after_it_restarted() {
     let cluster = MockCluster::new(1).unwrap();
     let link = link(cluster.bootstrap_servers());
     link.metadata(None).unwrap();
@@ -37,7 +37,7 @@ fn a_slow_broker_is_waited_for_after_it_restarted() {
 }
 
 #[test]
-fn a_broker_that_closes_every_connection_is_not_reported_as_a_timeout() {
+fn broker_that_closes_every_connection_is_not_reported_as_a_timeout() {
     let unused = xtask::ports::reserve().unwrap();
     let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, unused.get()))).unwrap();
     match link(proxy.addr()).metadata(None).map(drop) {

@@ -1,6 +1,6 @@
 use super::*;
 
-fn answer(failure: Failure) -> PublishError {
+fn publish_error(failure: Failure) -> PublishError {
     failure.into_error(Destination::new("orders"))
 }
 
@@ -9,7 +9,7 @@ fn reported(code: Code) -> Failure {
 }
 
 #[test]
-fn only_what_is_surely_not_kept_is_refused() {
+fn outcome_is_unknown_unless_the_record_was_certainly_not_stored() {
     for code in [
         Code::MessageTimedOut,
         Code::BrokerTransportFailure,
@@ -22,16 +22,16 @@ fn only_what_is_surely_not_kept_is_refused() {
         Code::Authentication,
         Code::Unknown,
     ] {
-        assert!(matches!(answer(reported(code)), PublishError::Unknown { .. }), "{code:?}");
-        let refused = answer(Failure::NotSent(KafkaError::MessageProduction(code)));
+        assert!(matches!(publish_error(reported(code)), PublishError::Unknown { .. }), "{code:?}");
+        let refused = publish_error(Failure::NotSent(KafkaError::MessageProduction(code)));
         assert!(matches!(refused, PublishError::Refused { later: true, .. }), "{code:?} before it was sent");
     }
-    assert!(matches!(answer(Failure::TimedOut { cause: None }), PublishError::Unknown { .. }));
-    assert!(matches!(answer(Failure::sent(KafkaError::Canceled, None)), PublishError::Unknown { .. }));
+    assert!(matches!(publish_error(Failure::TimedOut { cause: None }), PublishError::Unknown { .. }));
+    assert!(matches!(publish_error(Failure::sent(KafkaError::Canceled, None)), PublishError::Unknown { .. }));
 }
 
 #[test]
-fn refusals_say_whether_later_may_help() {
+fn refusals_report_whether_they_are_retryable() {
     for (code, expected) in [
         (Code::UnknownTopic, true),
         (Code::UnknownPartition, true),
@@ -40,28 +40,30 @@ fn refusals_say_whether_later_may_help() {
         (Code::InvalidTopic, false),
         (Code::InvalidRecord, false),
     ] {
-        let PublishError::Refused { later, reason, .. } = answer(reported(code)) else { panic!("{code:?}") };
+        let PublishError::Refused { later, reason, .. } = publish_error(reported(code)) else {
+            panic!("{code:?}")
+        };
         assert_eq!(later, expected, "{code:?}");
         assert!(!reason.is_empty());
     }
-    assert!(matches!(answer(reported(Code::MessageSizeTooLarge)), PublishError::TooLarge { .. }));
+    assert!(matches!(publish_error(reported(Code::MessageSizeTooLarge)), PublishError::TooLarge { .. }));
 }
 
 #[test]
-fn what_a_batch_was_refused_for_is_tried_alone() {
+fn only_broker_refusals_of_a_batch_are_batch_errors() {
     assert!(reported(Code::MessageSizeTooLarge).is_batch_error());
     assert!(reported(Code::InvalidDifferentRecord).is_batch_error());
     assert!(!reported(Code::MessageTimedOut).is_batch_error());
     let local = Failure::NotSent(KafkaError::MessageProduction(Code::MessageSizeTooLarge));
-    assert!(!local.is_batch_error(), "the client looks at each record");
+    assert!(!local.is_batch_error(), "the client checks each record individually");
 }
 
 #[test]
-fn the_trouble_of_the_connection_is_named() {
+fn timeout_error_includes_the_connection_failure() {
     let failure = Failure::sent(
         KafkaError::MessageProduction(Code::MessageTimedOut),
         Some("Connection refused".to_owned()),
     );
-    let text = answer(failure).to_string();
+    let text = publish_error(failure).to_string();
     assert!(text.contains("timed out") && text.contains("Connection refused"), "{text}");
 }

@@ -14,8 +14,8 @@ use super::*;
 use partition::{ModelPartition, Status};
 
 const PREFETCH: usize = 4;
-const AHEAD: usize = 6;
-const LONGEST: Duration = Duration::from_secs(60);
+const RUN_AHEAD: usize = 6;
+const LONGEST_HOLD: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -35,11 +35,11 @@ enum Step {
     },
     Take(usize),
     Ack(Index),
-    GiveBack(Index, u64),
+    Release(Index, u64),
     /// Dropped unsettled, as when a handler's task is cancelled.
-    Forget(Index),
+    Drop(Index),
     Wait(u64),
-    Leave(i32),
+    Revoke(i32),
     End(i32),
     Commit,
 }
@@ -53,10 +53,10 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (number.clone(), 0..3_i64).prop_map(|(number, gap)| Step::Pass { number, gap }),
         6 => (1..4_usize).prop_map(Step::Take),
         8 => any::<Index>().prop_map(Step::Ack),
-        3 => (any::<Index>(), 0..60_u64).prop_map(|(at, seconds)| Step::GiveBack(at, seconds)),
-        1 => any::<Index>().prop_map(Step::Forget),
+        3 => (any::<Index>(), 0..60_u64).prop_map(|(at, seconds)| Step::Release(at, seconds)),
+        1 => any::<Index>().prop_map(Step::Drop),
         2 => (0..60_u64).prop_map(Step::Wait),
-        1 => number.clone().prop_map(Step::Leave),
+        1 => number.clone().prop_map(Step::Revoke),
         1 => number.prop_map(Step::End),
         4 => Just(Step::Commit),
     ]
@@ -69,7 +69,7 @@ struct InFlight {
     acker: Box<dyn Acker>,
 }
 
-struct World {
+struct Harness {
     buffer: Arc<DeliveryBuffer>,
     partitions: BTreeMap<i32, ModelPartition>,
     in_flight: Vec<InFlight>,
@@ -81,9 +81,10 @@ struct World {
     delivered: BTreeSet<(i32, i64)>,
 }
 
-impl World {
+impl Harness {
     fn new() -> Self {
-        let buffer = Arc::new(DeliveryBuffer::new(PREFETCH, LONGEST, AHEAD, None, Unparkers::default()));
+        let buffer =
+            Arc::new(DeliveryBuffer::new(PREFETCH, LONGEST_HOLD, RUN_AHEAD, None, Unparkers::default()));
         let (partitions, in_flight, revoked) = (BTreeMap::new(), Vec::new(), Vec::new());
         Self {
             buffer,
@@ -110,7 +111,7 @@ impl World {
         let (serial, committed, granted) = (self.serials, i64::MIN, before);
         let model = ModelPartition { serial, committed, before, granted, ..ModelPartition::default() };
         self.partitions.insert(number, model);
-        self.partitions.get_mut(&number).expect("it was inserted")
+        self.partitions.get_mut(&number).expect("the partition was just inserted")
     }
 
     fn put(&mut self, number: i32, offset: i64) {
@@ -126,7 +127,7 @@ impl World {
                 self.begin(number, before)
             }
             Some(model) => model,
-            None => unreachable!("what is not assigned may not run"),
+            None => unreachable!("an unassigned partition must not be read"),
         };
         if model.messages.is_empty() {
             model.committed = offset;
@@ -150,29 +151,29 @@ impl World {
             prop_assert_eq!(waiting, 0, "messages are lost");
             return Ok(());
         };
-        let taken = taken.expect("it neither failed nor was it closed");
+        let taken = taken.expect("the buffer should be open");
         prop_assert_eq!(taken.len(), max.min(waiting));
         for delivery in taken {
             let body =
                 String::from_utf8(delivery.message.body.clone().expect("a body").to_vec()).expect("text");
-            let (number, offset) = body.split_once('/').expect("a place");
+            let (number, offset) = body.split_once('/').expect("a position");
             let (number, offset) = (number.parse().expect("a number"), offset.parse().expect("an offset"));
             let model = self.partitions.get_mut(&number);
             let Some(model) = model.filter(|model| !model.revoked) else {
-                return Err(TestCaseError::fail(format!("{body} of a partition that is leaving")));
+                return Err(TestCaseError::fail(format!("{body} was delivered from a revoked partition")));
             };
             let earlier = model.messages.range(..offset).any(|(_, status)| *status == Status::Ready);
-            let status = model.messages.get_mut(&offset).expect("it was put");
-            prop_assert!(due(status), "{} is handed out and was {:?}", body, status);
-            prop_assert!(*status != Status::Ready || !earlier, "{} before an earlier one", body);
+            let status = model.messages.get_mut(&offset).expect("the message should be buffered");
+            prop_assert!(due(status), "{} was delivered with status {:?}", body, status);
+            prop_assert!(*status != Status::Ready || !earlier, "{} was delivered out of order", body);
             let expected = match *status {
                 Status::Held(_) => Redelivered::Yes,
                 _ if offset < model.before => Redelivered::Unknown,
                 _ => Redelivered::No,
             };
-            prop_assert_eq!(delivery.redelivered, expected, "of {}", body);
+            prop_assert_eq!(delivery.redelivered, expected, "redelivery flag of {}", body);
             let is_first = self.delivered.insert((number, offset));
-            prop_assert!(expected != Redelivered::No || is_first, "{} had been handed out before", body);
+            prop_assert!(expected != Redelivered::No || is_first, "{} had been delivered before", body);
             *status = Status::InFlight;
             let serial = model.serial;
             self.in_flight.push(InFlight { number, serial, offset, acker: delivery.into_acker() });
@@ -192,33 +193,34 @@ impl World {
     #[expect(clippy::disallowed_methods, reason = "ack itself is tested")]
     fn ack(&mut self, in_flight: InFlight) -> Result<(), TestCaseError> {
         let InFlight { number, serial, offset, acker } = in_flight;
-        let answer = acker.ack().now_or_never();
+        let result = acker.ack().now_or_never();
         let Some(model) = self.current(number, serial) else {
-            prop_assert!(matches!(answer, Some(Err(SettleError::Lost { .. }))), "{:?}", answer);
+            prop_assert!(matches!(result, Some(Err(SettleError::Lost { .. }))), "{:?}", result);
             return Ok(());
         };
         let is_lowest = model.lowest_open() == Some(offset);
         model.messages.insert(offset, Status::Settled);
-        match answer {
-            None => prop_assert!(is_lowest, "it waits for a commit that does not cover it"),
-            Some(answer) => prop_assert!(!is_lowest && matches!(answer, Ok(Settled::Staged)), "{:?}", answer),
+        match result {
+            None => prop_assert!(is_lowest, "the ack waits for a commit that does not cover it"),
+            Some(result) => prop_assert!(!is_lowest && matches!(result, Ok(Settled::Staged)), "{:?}", result),
         }
         Ok(())
     }
 
-    fn give_back(&mut self, in_flight: InFlight, seconds: u64) -> Result<(), TestCaseError> {
+    fn release(&mut self, in_flight: InFlight, seconds: u64) -> Result<(), TestCaseError> {
         let InFlight { number, serial, offset, acker } = in_flight;
         let delay = Duration::from_secs(seconds);
-        let answer = acker.give_back(Redelivery::After(delay)).now_or_never().expect("it does not wait");
+        let result =
+            acker.give_back(Redelivery::After(delay)).now_or_never().expect("a release should not wait");
         match self.current(number, serial) {
             Some(model) if !model.revoked => {
-                prop_assert!(matches!(answer, Ok(Settled::Staged)), "{:?}", answer);
+                prop_assert!(matches!(result, Ok(Settled::Staged)), "{:?}", result);
                 model.messages.insert(offset, Status::Held(Instant::now() + delay));
             }
             model => {
-                prop_assert!(matches!(answer, Err(SettleError::Lost { .. })), "{:?}", answer);
+                prop_assert!(matches!(result, Err(SettleError::Lost { .. })), "{:?}", result);
                 model.into_iter().for_each(|model| {
-                    model.messages.insert(offset, Status::Gone);
+                    model.messages.insert(offset, Status::Dropped);
                 });
             }
         }
@@ -226,16 +228,16 @@ impl World {
     }
 
     fn revoke(&mut self, number: i32) {
-        let left = self.buffer.revoke(&[Partition::source(number)]);
+        let assignments = self.buffer.revoke(&[Partition::source(number)]);
         if let Some(model) = self.partitions.get_mut(&number) {
             model.revoked = true;
-            let back = model.messages.iter().filter(|(_, status)| matches!(status, Status::Held(_)));
-            for (offset, _) in back {
+            let undelivered = model.messages.iter().filter(|(_, status)| matches!(status, Status::Held(_)));
+            for (offset, _) in undelivered {
                 self.delivered.remove(&(number, *offset));
             }
             model.drop_buffered();
             let serial = model.serial;
-            self.revoked.extend(left.into_iter().map(|assignment| (number, serial, assignment)));
+            self.revoked.extend(assignments.into_iter().map(|assignment| (number, serial, assignment)));
         }
     }
 
@@ -245,8 +247,8 @@ impl World {
         if assignment.in_flight() == 0
             && let Some(model) = self.partitions.get(&number).filter(|model| model.serial == serial)
         {
-            let back = model.messages.iter().filter(|(_, status)| **status == Status::Gone);
-            for (offset, _) in back {
+            let undelivered = model.messages.iter().filter(|(_, status)| **status == Status::Dropped);
+            for (offset, _) in undelivered {
                 self.delivered.remove(&(number, *offset));
             }
         }
@@ -254,11 +256,11 @@ impl World {
     }
 
     fn end(&mut self, number: i32) -> Result<(), TestCaseError> {
-        let (over, kept) =
-            std::mem::take(&mut self.revoked).into_iter().partition(|(left, ..)| *left == number);
+        let (ended, kept) =
+            std::mem::take(&mut self.revoked).into_iter().partition(|(revoked, ..)| *revoked == number);
         self.revoked = kept;
-        let over: Vec<(i32, u64, Arc<Assignment>)> = over;
-        for (number, serial, assignment) in over {
+        let ended: Vec<(i32, u64, Arc<Assignment>)> = ended;
+        for (number, serial, assignment) in ended {
             self.clear(number, serial, &assignment)?;
             self.buffer.end(&[assignment]);
             if self.current(number, serial).is_some() {
@@ -273,8 +275,8 @@ impl World {
             self.buffer.committed(&due);
             let number = due.assignment.partition().number;
             self.reservations.insert(number, due.reserved.max(due.position));
-            let model = self.partitions.get_mut(&number).expect("it is assigned");
-            prop_assert!(model.revoked || due.reserved >= model.next, "some still wait");
+            let model = self.partitions.get_mut(&number).expect("the partition should be assigned");
+            prop_assert!(model.revoked || due.reserved >= model.next, "some messages are not reserved");
             model.committed = due.position.max(model.committed);
             model.grant(due.reserved);
         }
@@ -306,20 +308,20 @@ impl World {
                     self.ack(in_flight)?;
                 }
             }
-            Step::GiveBack(at, seconds) => {
+            Step::Release(at, seconds) => {
                 if let Some(in_flight) = self.pick(at) {
-                    self.give_back(in_flight, seconds)?;
+                    self.release(in_flight, seconds)?;
                 }
             }
-            Step::Forget(at) => {
+            Step::Drop(at) => {
                 if let Some(in_flight) = self.pick(at)
                     && let Some(model) = self.current(in_flight.number, in_flight.serial)
                 {
-                    model.messages.insert(in_flight.offset, Status::Gone);
+                    model.messages.insert(in_flight.offset, Status::Dropped);
                 }
             }
             Step::Wait(seconds) => tokio::time::advance(Duration::from_secs(seconds)).await,
-            Step::Leave(number) => self.revoke(number),
+            Step::Revoke(number) => self.revoke(number),
             Step::End(number) => self.end(number)?,
             Step::Commit => self.commit()?,
         }
@@ -335,21 +337,21 @@ impl World {
             .collect();
         let positions = self.partitions.iter().filter(|(_, model)| !model.messages.is_empty());
         let positions = positions.map(|(number, model)| (*number, model.position(), model.committed));
-        let wanted: BTreeMap<_, _> = positions
+        let expected: BTreeMap<_, _> = positions
             .filter(|(_, position, committed)| position > committed)
             .map(|(number, position, _)| (number, position))
             .collect();
-        prop_assert_eq!(uncommitted, wanted, "what is committed next");
+        prop_assert_eq!(uncommitted, expected, "uncommitted positions");
         let open: usize = self.partitions.values().map(ModelPartition::open).sum();
-        prop_assert!(open <= PREFETCH, "{} are open", open);
+        prop_assert!(open <= PREFETCH, "{} messages are unsettled", open);
         prop_assert_eq!(self.buffer.shares().free_slots(), PREFETCH - open);
         for number in 0..3 {
             let model = self.partitions.get(&number);
-            let may = model.is_some_and(|model| !model.revoked && model.ahead() < AHEAD);
+            let may_read = model.is_some_and(|model| !model.revoked && model.ahead() < RUN_AHEAD);
             prop_assert_eq!(
                 self.buffer.may_read(Partition::source(number)),
-                may,
-                "whether {} may run",
+                may_read,
+                "whether partition {} may be read",
                 number
             );
         }
@@ -359,8 +361,11 @@ impl World {
             prop_assert_eq!(in_flight.acker.is_lost(), model.is_none_or(|model| model.revoked));
         }
         for (number, serial, assignment) in &self.revoked {
-            let in_flight =
-                self.in_flight.iter().filter(|one| (one.number, one.serial) == (*number, *serial)).count();
+            let in_flight = self
+                .in_flight
+                .iter()
+                .filter(|delivery| (delivery.number, delivery.serial) == (*number, *serial))
+                .count();
             prop_assert_eq!(assignment.in_flight(), in_flight, "deliveries in flight");
         }
         Ok(())
@@ -369,17 +374,17 @@ impl World {
 
 proptest! {
     #[test]
-    fn it_agrees_with_the_account_of_every_message(steps in vec(step(), 1..120)) {
+    fn buffer_matches_the_model(steps in vec(step(), 1..120)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         runtime.block_on(async {
-            let mut world = World::new();
+            let mut harness = Harness::new();
             for step in steps {
-                world.step(step).await?;
+                harness.step(step).await?;
             }
             // Everything unsettled that is neither in flight nor dropped is eventually delivered.
-            tokio::time::advance(LONGEST).await;
-            world.commit()?;
-            world.take(PREFETCH)
+            tokio::time::advance(LONGEST_HOLD).await;
+            harness.commit()?;
+            harness.take(PREFETCH)
         })?;
     }
 }

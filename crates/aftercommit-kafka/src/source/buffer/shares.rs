@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_reserve_closes_when_the_stalled_deliveries_are_settled() {
+    async fn reserve_closes_when_the_stalled_deliveries_are_settled() {
         let buffer = buffer(None);
         fill(&buffer, 0, &keyed(1));
         advance(STALL_TIMEOUT).await;
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_reserve_of_memory_is_a_quarter_of_the_budget() {
+    async fn memory_reserve_is_a_quarter_of_the_budget() {
         let message = keyed(1000);
         let buffer = buffer(Some(32 * message.size()));
         assert_eq!(fill(&buffer, 0, &message), 16);
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_revoked_partition_holds_only_the_slots_that_are_in_flight() {
+    async fn revoked_partition_holds_only_the_slots_that_are_in_flight() {
         let buffer = buffer(None);
         fill(&buffer, 0, &keyed(1));
         buffer.take_with(3, |mut item| item.deliver()).await.unwrap();

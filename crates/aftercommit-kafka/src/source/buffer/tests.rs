@@ -3,10 +3,10 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-const LONGEST: Duration = Duration::from_secs(60);
+const LONGEST_HOLD: Duration = Duration::from_secs(60);
 
 fn buffer(prefetch: usize, run_ahead: usize) -> Arc<DeliveryBuffer> {
-    Arc::new(DeliveryBuffer::new(prefetch, LONGEST, run_ahead, None, Unparkers::default()))
+    Arc::new(DeliveryBuffer::new(prefetch, LONGEST_HOLD, run_ahead, None, Unparkers::default()))
 }
 
 const ZERO: Partition = Partition::source(0);
@@ -64,7 +64,7 @@ fn reserve(buffer: &DeliveryBuffer) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn settled_messages_are_freed_as_new_ones_arrive_or_when_none_do() {
+async fn settled_messages_are_freed_on_arrivals_or_on_request() {
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, 0..3);
@@ -82,7 +82,7 @@ async fn settled_messages_are_freed_as_new_ones_arrive_or_when_none_do() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ack_waits_for_its_commit_and_one_behind_does_not() {
+async fn ack_of_the_lowest_offset_awaits_its_commit_and_others_are_staged() {
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [7, 8, 9]);
@@ -90,7 +90,7 @@ async fn an_ack_waits_for_its_commit_and_one_behind_does_not() {
     assert!(commit(&buffer).is_empty(), "nothing is settled");
     let last = in_flight.pop().unwrap();
     assert_eq!(ack(last).await.unwrap(), Settled::Staged);
-    assert!(commit(&buffer).is_empty(), "the lowest is open");
+    assert!(commit(&buffer).is_empty(), "the lowest offset is unsettled");
     let first = tokio::spawn(ack(in_flight.remove(0)));
     until_settled(&buffer).await;
     assert!(!first.is_finished());
@@ -103,7 +103,7 @@ async fn an_ack_waits_for_its_commit_and_one_behind_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_out_and_what_lies_here_take_room_until_settled() {
+async fn buffered_in_flight_and_held_messages_use_slots_until_settled() {
     let buffer = buffer(3, 10);
     assign(&buffer, ZERO);
     assign(&buffer, ONE);
@@ -113,8 +113,8 @@ async fn what_is_out_and_what_lies_here_take_room_until_settled() {
     let mut in_flight = take(&buffer, 2).await;
     assert_eq!(buffer.shares().free_slots(), 0);
     let held = in_flight.pop().unwrap();
-    held.give_back(Redelivery::After(LONGEST)).await.unwrap();
-    assert_eq!(buffer.shares().free_slots(), 0, "what is held is unsettled");
+    held.give_back(Redelivery::After(LONGEST_HOLD)).await.unwrap();
+    assert_eq!(buffer.shares().free_slots(), 0, "a held message keeps its slot");
     drop(tokio::spawn(ack(in_flight.remove(0))));
     while buffer.shares().free_slots() == 0 {
         tokio::task::yield_now().await;
@@ -123,7 +123,7 @@ async fn what_is_out_and_what_lies_here_take_room_until_settled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_does_not_run_far_ahead_of_an_open_message() {
+async fn run_ahead_limits_reading_past_an_unsettled_message() {
     let buffer = buffer(2, 3);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [0]);
@@ -133,7 +133,7 @@ async fn a_partition_does_not_run_far_ahead_of_an_open_message() {
         put(&buffer, ZERO, [offset]);
         assert_eq!(ack(take(&buffer, 1).await.remove(0)).await.unwrap(), Settled::Staged);
     }
-    assert!(!buffer.may_read(ZERO), "three are settled above an open one");
+    assert!(!buffer.may_read(ZERO), "three offsets are settled above an unsettled one");
     drop(tokio::spawn(ack(open.into_iter().next().unwrap())));
     while !buffer.may_read(ZERO) {
         tokio::task::yield_now().await;
@@ -142,14 +142,17 @@ async fn a_partition_does_not_run_far_ahead_of_an_open_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leaving_partition_lets_finish_what_is_out_and_hands_out_nothing() {
+async fn revoked_partition_delivers_nothing_but_commits_in_flight_acks() {
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [0, 1, 2]);
     let mut in_flight = take(&buffer, 2).await;
     let revoked = buffer.revoke(&[ZERO]);
-    assert!(in_flight.iter().all(|acker| acker.is_lost()), "what did not begin shall not");
-    assert!(tokio::time::timeout(LONGEST, buffer.take(1)).await.is_err(), "what lay here is gone");
+    assert!(in_flight.iter().all(|acker| acker.is_lost()), "unstarted deliveries must not start");
+    assert!(
+        tokio::time::timeout(LONGEST_HOLD, buffer.take(1)).await.is_err(),
+        "buffered messages are dropped"
+    );
     put(&buffer, ZERO, [3]);
     assert!(!DeliveryBuffer::is_idle(&revoked));
     let finished = tokio::spawn(ack(in_flight.remove(0)));
@@ -165,7 +168,7 @@ async fn a_leaving_partition_lets_finish_what_is_out_and_hands_out_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_settled_too_late_is_lost_and_moves_nothing() {
+async fn settlement_after_the_assignment_ended_is_lost_and_commits_nothing() {
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [0, 1, 2]);
@@ -173,18 +176,21 @@ async fn what_is_settled_too_late_is_lost_and_moves_nothing() {
     let waiting = tokio::spawn(ack(in_flight.remove(0)));
     until_settled(&buffer).await;
     buffer.end(&buffer.revoke(&[ZERO]));
-    assert!(matches!(waiting.await.unwrap(), Err(SettleError::Lost { .. })), "its commit was never answered");
-    // The same partition comes back, and is read from where it was committed.
+    assert!(
+        matches!(waiting.await.unwrap(), Err(SettleError::Lost { .. })),
+        "its commit was never confirmed"
+    );
+    // The same partition is assigned again, and is read from its committed offset.
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [0, 1]);
     assert!(matches!(ack(in_flight.remove(0)).await, Err(SettleError::Lost { .. })));
     assert!(matches!(in_flight.remove(0).give_back(Redelivery::Now).await, Err(SettleError::Lost { .. })));
-    assert!(commit(&buffer).is_empty(), "an acker of before moved the position");
+    assert!(commit(&buffer).is_empty(), "a stale acker moved the position");
     assert_eq!(buffer.shares().free_slots(), 8);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_is_read_anew_begins_a_new_account() {
+async fn rewinding_a_partition_invalidates_its_earlier_deliveries() {
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [100, 101]);
@@ -201,7 +207,7 @@ async fn a_partition_that_is_read_anew_begins_a_new_account() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_given_back_comes_when_due_and_first() {
+async fn released_messages_are_redelivered_when_due_and_in_order() {
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [0, 1]);
@@ -214,20 +220,20 @@ async fn what_is_given_back_comes_when_due_and_first() {
     };
     let both = buffer.take(10).await.unwrap();
     for delivery in both {
-        delivery.release(Redelivery::After(LONGEST)).await.unwrap();
+        delivery.release(Redelivery::After(LONGEST_HOLD)).await.unwrap();
     }
     let start = Instant::now();
     assert_eq!(bodies(buffer.take(10).await.unwrap()), ["0", "1"]);
-    assert!(start.elapsed() >= LONGEST);
+    assert!(start.elapsed() >= LONGEST_HOLD);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_source_hands_out_what_it_has_and_says_why_it_ends() {
+async fn failed_source_drains_its_buffer_then_returns_the_first_failure() {
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [0]);
     buffer.fail(End::Fenced("fenced".to_owned()));
-    buffer.fail(End::Failed("it is gone".to_owned()));
+    buffer.fail(End::Failed("unavailable".to_owned()));
     assert_eq!(buffer.take(10).await.unwrap().len(), 1);
     assert!(matches!(buffer.take(10).await, Err(End::Fenced(reason)) if reason == "fenced"));
     buffer.close();
@@ -235,7 +241,8 @@ async fn a_failed_source_hands_out_what_it_has_and_says_why_it_ends() {
 }
 
 /// Two deliveries: one is settled and waits for its commit, the other is in flight.
-async fn settled() -> (Arc<DeliveryBuffer>, Box<dyn Acker>, JoinHandle<Result<Settled, SettleError>>) {
+async fn with_pending_ack() -> (Arc<DeliveryBuffer>, Box<dyn Acker>, JoinHandle<Result<Settled, SettleError>>)
+{
     let buffer = buffer(10, 10);
     assign(&buffer, ZERO);
     put(&buffer, ZERO, [0, 1, 2]);
@@ -247,18 +254,21 @@ async fn settled() -> (Arc<DeliveryBuffer>, Box<dyn Acker>, JoinHandle<Result<Se
 
 /// Also when `recv` is no longer called, as during a shutdown.
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_for_the_answers_of_a_mute_client() {
-    let (buffer, open, waiting) = settled().await;
+async fn losing_the_broker_list_fails_pending_and_later_acks() {
+    let (buffer, open, waiting) = with_pending_ack().await;
     buffer.fail(End::BrokersLost("no brokers".to_owned()));
-    let answer = tokio::time::timeout(LONGEST, waiting).await.expect("it waits for good").unwrap();
-    assert!(matches!(answer, Err(SettleError::Lost { .. })), "{answer:?}");
+    let result = tokio::time::timeout(LONGEST_HOLD, waiting).await.expect("the ack should not hang").unwrap();
+    assert!(matches!(result, Err(SettleError::Lost { .. })), "{result:?}");
     assert!(matches!(ack(open).await, Err(SettleError::Lost { .. })));
-    assert!(matches!(buffer.take(1).await, Err(End::BrokersLost(_))), "what lay here could not be committed");
+    assert!(
+        matches!(buffer.take(1).await, Err(End::BrokersLost(_))),
+        "buffered messages could not be committed"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_falls_mute_while_it_is_closed_keeps_what_the_broker_is_asked_for() {
-    let (buffer, _open, waiting) = settled().await;
+async fn losing_the_broker_list_during_close_keeps_pending_commits() {
+    let (buffer, _open, waiting) = with_pending_ack().await;
     buffer.close();
     buffer.fail(End::BrokersLost("no brokers".to_owned()));
     assert_eq!(commit(&buffer), [(0, 1)]);
@@ -267,7 +277,7 @@ async fn a_client_that_falls_mute_while_it_is_closed_keeps_what_the_broker_is_as
 
 /// The group is not subscribed to retry tiers, so the broker would expire their offsets.
 #[tokio::test(start_paused = true)]
-async fn a_place_that_the_broker_would_forget_is_told_again() {
+async fn idle_retry_tier_offset_is_recommitted_before_it_expires() {
     let (buffer, retry) = (buffer(10, 10), Partition { topic: 1, number: 0 });
     for partition in [ZERO, retry, Partition { topic: 1, number: 1 }] {
         buffer.assign(partition);
@@ -281,20 +291,20 @@ async fn a_place_that_the_broker_would_forget_is_told_again() {
     let due = buffer.due(|all| all);
     let refreshed: Vec<_> =
         due.iter().map(|due| (due.assignment.partition(), due.position, due.reserved)).collect();
-    assert_eq!(refreshed, [(retry, 5, 8)], "of others there is nothing to tell");
+    assert_eq!(refreshed, [(retry, 5, 8)], "the other partitions need no refresh");
     buffer.committed(&due[0]);
     assert!(buffer.due(|all| all).is_empty());
     // Reading resumes at that offset.
     push(&buffer, retry, [5, 8]);
     assert!(buffer.uncommitted().is_empty());
-    assert_eq!(take(&buffer, 10).await.len(), 1, "an earlier owner may have had the first");
+    assert_eq!(take(&buffer, 10).await.len(), 1, "an earlier owner may have delivered the first");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_is_postponed_only_while_nothing_waits_for_it() {
+async fn commit_is_postponed_only_while_nothing_waits_for_it() {
     let buffer = buffer(20, 20);
     assign(&buffer, ZERO);
-    assert!(!buffer.can_postpone_commit(), "no settlement is to come");
+    assert!(!buffer.can_postpone_commit(), "no settlement is expected");
     push(&buffer, ZERO, 0..3);
     assert!(!buffer.can_postpone_commit(), "deliveries wait for their reservation");
     reserve(&buffer);

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_part_of_a_hole_below_the_log_start_counts_and_only_once() {
+    fn gap_counts_once_and_only_below_the_log_start() {
         let mut gaps = after_reset(&[8, 9, 52, 60]);
         assert_eq!(deleted(&mut gaps, 0, 10, 0), [], "outdated statistics");
         assert_eq!(deleted(&mut gaps, 50, 61, 0), [(10, 50)]);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_record_is_compared_with_the_committed_offset() {
+    fn first_record_is_compared_with_the_committed_offset() {
         let mut gaps = after_reset(&[910]);
         gaps.began_at(10);
         assert_eq!(deleted(&mut gaps, 910, 911, 0), [(10, 910)]);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_that_is_read_again_counts_once() {
+    fn gap_that_is_read_twice_counts_once() {
         let mut gaps = after_reset(&[1, 5, 6, 9]);
         gaps.rewind(6);
         [6, 9].into_iter().for_each(|offset| gaps.read(offset));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn an_emptied_partition_counts_once_its_queue_is_empty() {
+    fn emptied_partition_counts_once_its_queue_is_empty() {
         let mut gaps = after_reset(&[4]);
         assert_eq!(deleted(&mut gaps, 20, 20, 1), []);
         gaps.read(5);
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn holes_deleted_after_they_were_fetched_do_not_count() {
+    fn gaps_deleted_after_they_were_fetched_do_not_count() {
         let mut gaps = Gaps::default();
         [0, 2, 7].into_iter().for_each(|offset| gaps.read(offset));
         gaps.pass(9);

@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partition_that_does_not_exist_is_a_failure_unless_it_belongs_to_a_retry_tier() {
+    fn missing_partition_is_a_failure_except_in_a_retry_tier() {
         let after_a_minute = |partition| {
             let (mut observed, statistics, now) =
                 (Observed::default(), Statistics::default(), Instant::now());

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_record_still_holds_back_the_commit_and_keeps_its_due_time() {
+    fn dropped_record_still_holds_back_the_commit_and_keeps_its_due_time() {
         let (mut ahead, due) = (ReadAhead::default(), Instant::now() + Duration::from_secs(60));
         for (offset, due) in [(3, None), (5, Some(due)), (6, Some(due))] {
             ahead.push(Record::new(offset, content(), due));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_waits_until_it_is_due() {
+    fn record_waits_until_it_is_due() {
         let mut ahead = ReadAhead::default();
         ahead.push(Record::new(0, content(), Some(Instant::now() + Duration::from_secs(60))));
         ahead.push(Record::new(1, content(), None));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_with_a_backlog_share_what_the_others_leave() {
+    fn partitions_with_a_backlog_share_the_unused_capacity() {
         let share = |demands: &[usize]| Limits::new(1000, usize::MAX, demands.to_vec()).share;
         assert_eq!([share(&[]), share(&[5]), share(&[0, usize::MAX, 0])], [1000; 3]);
         assert_eq!(share(&[usize::MAX, 60, 900, 40]), 450);
@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_shares_fit_at_once(total in 1..1_usize << 24, buffer in 1024..1_usize << 24, demands in prop::collection::vec(0..1_usize << 20, 1..100)) {
+        fn shares_never_exceed_the_total(total in 1..1_usize << 24, buffer in 1024..1_usize << 24, demands in prop::collection::vec(0..1_usize << 20, 1..100)) {
             let limits = Limits::new(total, buffer, demands.clone());
             prop_assert!(demands.iter().map(|demand| limits.share.min(*demand)).sum::<usize>() <= total);
             prop_assert!(limits.share >= total / demands.len() && limits.target <= buffer);

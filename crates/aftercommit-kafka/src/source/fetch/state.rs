@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_without_an_error_counts_after_the_grace_period() {
+    fn fault_without_an_error_counts_after_the_grace_period() {
         let (mut state, now) = (FetchState::default(), Instant::now());
         assert_eq!(state.observe(Some("no leader"), now), None);
         assert_eq!(state.observe(Some("no leader"), now + GRACE).as_deref(), Some("no leader"));
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_reported_once_is_the_reason_until_fetches_succeed() {
+    fn error_reported_once_is_the_reason_until_fetches_succeed() {
         let (mut state, now) = (FetchState::default(), Instant::now());
         state.failed("denied".to_owned());
         assert_eq!(state.observe(None, now), None, "statistics older than the error");

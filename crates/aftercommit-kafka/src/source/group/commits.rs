@@ -147,7 +147,7 @@ fn commit(
 /// Reports a failed commit. Its positions stay settled and go into the next one.
 fn failed(error: &KafkaError, health: &SourceHealth) {
     let reason = reason(error);
-    // The outcome of the rebalance decides whether these partitions are still ours.
+    // The outcome of the rebalance decides whether these partitions are still assigned.
     let changing = [Code::RebalanceInProgress, Code::IllegalGeneration, Code::UnknownMemberId];
     if error.rdkafka_error_code().is_some_and(|code| changing.contains(&code)) {
         return tracing::debug!(error = %reason, "offset commit rejected during a rebalance");
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_take_turns_and_first_commits_go_alone() {
+    fn topics_are_committed_round_robin_and_first_commits_separately() {
         let due = assignments(&[(2, 0), (0, 0), (0, 1)], 1);
         assert_eq!(chosen(&due, 2), [(0, 0), (0, 1)]);
         assert_eq!(chosen(&due, 0), [(2, 0)]);

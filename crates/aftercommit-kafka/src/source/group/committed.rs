@@ -55,7 +55,7 @@ pub(super) fn verify(
     uncommitted: &Uncommitted,
     timeout: Duration,
 ) -> Result<bool, String> {
-    let (reply, answer) = mpsc::sync_channel(1);
+    let (reply, response) = mpsc::sync_channel(1);
     let partitions: Vec<_> = uncommitted.iter().map(|(assignment, _)| assignment.partition()).collect();
     let owned = settings.clone();
     let fetch = move || {
@@ -68,7 +68,7 @@ pub(super) fn verify(
     // Dropping a client that reaches no broker can take longer than the timeout.
     let builder = thread::Builder::new().name(format!("kafka {} verify", settings.topics.source()));
     builder.spawn(fetch).map_err(|error| error.to_string())?;
-    let offsets = answer.recv_timeout(timeout).map_err(|error| error.to_string())?;
+    let offsets = response.recv_timeout(timeout).map_err(|error| error.to_string())?;
     let offsets = offsets.map_err(|error| reason(&error))?;
     Ok(apply(&settings.topics, uncommitted, &offsets))
 }
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_that_the_group_has_reached_are_committed_and_no_others() {
+    fn only_positions_that_the_group_has_reached_count_as_committed() {
         let uncommitted = uncommitted(&[(0, 5), (1, 7), (2, 3), (3, 1)]);
         let offsets = offsets(&[(0, Offset::Offset(5)), (1, Offset::Offset(6)), (2, Offset::Invalid)]);
         assert!(!apply(&topics(), &uncommitted, &offsets));
@@ -141,15 +141,15 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_at_or_behind_all_positions_remembers_all() {
+    fn group_offsets_at_or_past_all_positions_confirm_all() {
         let uncommitted = uncommitted(&[(0, 5), (1, 7)]);
         assert!(apply(&topics(), &uncommitted, &offsets(&[(0, Offset::Offset(5)), (1, Offset::Offset(9))])));
         let committed: Vec<_> = uncommitted.iter().map(|(assignment, _)| assignment.committed()).collect();
-        assert_eq!(committed, [5, 7], "what lies behind is not this member's");
+        assert_eq!(committed, [5, 7], "later offsets belong to another member");
     }
 
     #[test]
-    fn what_was_answered_meanwhile_stays() {
+    fn commit_confirmed_concurrently_is_kept() {
         let uncommitted = uncommitted(&[(0, 5)]);
         uncommitted[0].0.set_committed(8);
         assert!(apply(&topics(), &uncommitted, &offsets(&[(0, Offset::Invalid)])));

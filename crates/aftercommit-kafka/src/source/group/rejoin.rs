@@ -144,11 +144,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_found_in_the_id_of_its_member_alone() {
+    fn instance_id_matches_only_its_own_member_id() {
         let id = |name: &str| format!("{name}-0b7a6f4e-5d0e-4c53-a9b1-3f1c8f0c5a11");
         assert!(has_instance_id(&id("one"), "one"));
         assert!(has_instance_id(&id("one-two"), "one-two"));
-        assert!(!has_instance_id(&id("one-two"), "one"), "another's name begins alike");
+        assert!(!has_instance_id(&id("one-two"), "one"), "another instance id has the same prefix");
         assert!(!has_instance_id(&id("one"), "one-two"));
         assert!(!has_instance_id(&id("someone"), "one"));
         assert!(!has_instance_id("one", "one") && !has_instance_id("", "one"));

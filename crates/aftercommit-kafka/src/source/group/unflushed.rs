@@ -46,14 +46,14 @@ mod tests {
     }
 
     #[test]
-    fn it_says_what_is_left_and_for_how_long_nobody_answered() {
+    fn message_lists_the_positions_and_the_age_of_the_pending_commit() {
         let waiting = Some(Duration::from_millis(9_870));
         let text = Unflushed { waiting, ..unflushed(&[(0, 5), (2, 17)]) }.to_string();
         assert_eq!(text, "partition 0 up to 5, partition 2 up to 17; a commit has had no response for 9.9 s");
     }
 
     #[test]
-    fn it_says_why_commits_failed() {
+    fn message_includes_the_last_commit_failure() {
         let failed = Some("Broker: Not coordinator".to_owned());
         let text = Unflushed { failed, has_lost_brokers: true, ..unflushed(&[(1, 3)]) }.to_string();
         assert_eq!(
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_left_meanwhile_are_not_invented() {
+    fn message_reports_when_no_partition_is_assigned() {
         assert_eq!(unflushed(&[]).to_string(), "no partition is still assigned; no commit is in flight");
     }
 }

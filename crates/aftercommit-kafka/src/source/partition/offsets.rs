@@ -120,12 +120,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_delivered_is_nothing_to_commit() {
+    fn position_is_none_before_the_first_delivery() {
         assert_eq!(Offsets::default().position(), None);
     }
 
     #[test]
-    fn the_lowest_unsettled_bounds_the_position() {
+    fn lowest_unsettled_offset_bounds_the_position() {
         let mut offsets = Offsets::default();
         for offset in 5..10 {
             offsets.deliver(offset).unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_is_one_that_is_settled_or_told_of() {
+    fn last_is_one_past_the_highest_settled_or_matching_offset() {
         let mut offsets = Offsets::default();
         assert_eq!(offsets.last(|_| true), None);
         (5..10).for_each(|offset| offsets.deliver(offset).unwrap());
@@ -149,12 +149,12 @@ mod tests {
         offsets.settle(6);
         assert_eq!(offsets.last(|_| false), Some(7));
         offsets.settle(5);
-        assert_eq!(offsets.last(|_| false), Some(7), "all up to there are settled");
+        assert_eq!(offsets.last(|_| false), Some(7), "all earlier offsets are settled");
     }
 
     /// Offset 4 was compacted away, and 6 and 7 are transaction markers: none of them is delivered.
     #[test]
-    fn gaps_are_passed() {
+    fn position_skips_gaps() {
         let mut offsets = Offsets::default();
         for offset in [3, 5, 8] {
             offsets.deliver(offset).unwrap();
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_never_handed_out_is_passed_once_all_before_is_settled() {
+    fn position_skips_undelivered_offsets_once_earlier_ones_are_settled() {
         let mut offsets = Offsets::default();
         offsets.pass(7);
         assert_eq!(offsets.position(), None);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_offset_is_a_rewind_and_changes_nothing() {
+    fn earlier_offset_is_a_rewind_and_changes_nothing() {
         let mut offsets = Offsets::default();
         offsets.deliver(10).unwrap();
         assert_eq!(offsets.deliver(10), Err(Rewound));
@@ -212,7 +212,7 @@ mod tests {
         ]
     }
 
-    /// Keeps every offset and recomputes each answer from scratch.
+    /// Keeps every offset and recomputes each result from scratch.
     #[derive(Debug, Default)]
     struct Model {
         delivered: BTreeMap<i64, bool>,
@@ -239,7 +239,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_does_what_the_model_does(start in 0..5_i64, steps in vec(step(), 0..200)) {
+        fn offsets_match_the_model(start in 0..5_i64, steps in vec(step(), 0..200)) {
             let (mut offsets, mut model, mut next) = (Offsets::default(), Model::default(), start);
             let mut committed = None;
             for step in steps {
@@ -272,7 +272,7 @@ mod tests {
                 }
                 let position = offsets.position();
                 prop_assert_eq!(position, model.position());
-                prop_assert!(position >= committed, "the position went back");
+                prop_assert!(position >= committed, "the position decreased");
                 committed = position;
                 let open = model.delivered.values().filter(|settled| !**settled).count();
                 prop_assert_eq!(offsets.open(), open);

@@ -1,8 +1,8 @@
 //! Tracks which records of a partition are certain to be first deliveries.
 //!
-//! Consumer groups store a metadata string with each committed offset. Ours holds a reservation: how many offsets from
-//! there on may have been delivered. A record is delivered only below a reservation that the broker has confirmed, so
-//! after a crash the next owner knows that all records beyond it are new.
+//! Consumer groups store a metadata string with each committed offset. This crate stores a reservation: how many
+//! offsets from there on may have been delivered. A record is delivered only below a reservation that the broker has
+//! confirmed, so after a crash the next owner knows that all records beyond it are new.
 //!
 //! Offset commits keep the reservation ahead of the deliveries, so only the first record of an assignment waits for it.
 //! A graceful handover shrinks it to the deliveries still in flight: a message that a surviving process released cannot

@@ -7,9 +7,9 @@ use aftercommit_kafka::{Assignor, Config, connect};
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
-use crate::logged;
+use crate::logs;
 use crate::server::with_time;
-use crate::support::{ack, body, publish_to, subscription, take, until_not_ready, until_ready};
+use crate::support::{ack, consume, publish_to, subscription, take, until_not_ready, until_ready};
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:ANONYMOUS;User:admin
@@ -44,7 +44,7 @@ async fn node() -> (Arc<Node>, Config) {
 }
 
 #[tokio::test]
-async fn health_has_the_brokers_reason_while_an_acl_is_revoked_and_recovers_on_an_idle_topic() {
+async fn health_reports_a_revoked_acl_and_recovers_on_an_idle_topic() {
     let (node, config) = node().await;
     let (broker, subscription) = (connect(config).await.unwrap(), subscription("acl"));
     broker.declare(&subscription).await.unwrap();
@@ -64,16 +64,14 @@ async fn health_has_the_brokers_reason_while_an_acl_is_revoked_and_recovers_on_a
         until_ready(&health).await;
     }
     publish_to(&*broker, topic, 0, &["allowed"]).await;
-    let delivery = take(&mut source, 1).await.remove(0);
-    assert_eq!(body(&delivery), "allowed");
-    ack(delivery).await.unwrap();
+    consume(&mut source, "allowed").await;
     source.close().await.unwrap();
     spawn_blocking(move || drop(node)).await.unwrap();
 }
 
 #[tokio::test]
-async fn with_failures_in_the_database_the_access_to_tiers_can_be_revoked() {
-    logged::listen();
+async fn tier_access_can_be_revoked_with_failures_in_the_database() {
+    logs::capture();
     let (node, config) = node().await;
     let (broker, old) =
         (connect(config.with_assignor(Assignor::Range)).await.unwrap(), subscription("revoked"));
@@ -86,7 +84,7 @@ async fn with_failures_in_the_database_the_access_to_tiers_can_be_revoked() {
     until_ready(&other.health()).await;
     let tiers = format!("--topic {topic}.tester --resource-pattern-type prefixed");
     acl(&node, format!("--add --deny-principal User:app --operation All {tiers}")).await;
-    logged::wait_for(&[topic, "partition cannot be read"]).await;
+    logs::wait_for(&[topic, "partition cannot be read"]).await;
 
     publish_to(&*broker, topic, 0, &["before the rebalance"]).await;
     let (mut first, is_owner) = tokio::select! {
@@ -103,14 +101,12 @@ async fn with_failures_in_the_database_the_access_to_tiers_can_be_revoked() {
     tokio::select! {
         unexpected = successor.recv(1) => panic!("{unexpected:?}"),
         () = async {
-            logged::wait_for(&[topic, "rejoining without"]).await;
+            logs::wait_for(&[topic, "rejoining without"]).await;
             until_ready(&health).await;
         } => {}
     }
     publish_to(&*broker, topic, 0, &["after the rebalance"]).await;
-    let next = take(&mut successor, 1).await.remove(0);
-    assert_eq!(body(&next), "after the rebalance");
-    ack(next).await.unwrap();
+    consume(&mut successor, "after the rebalance").await;
     until_ready(&health).await;
     let findings = broker.diagnose(&new).await.unwrap();
     assert!(matches!(&findings[..], [only] if only.place.ends_with(".tester.retry")), "{findings:?}");

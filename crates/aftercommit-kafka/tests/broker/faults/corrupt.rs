@@ -4,30 +4,21 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use aftercommit_core::Source;
 use aftercommit_kafka::{Assignor, Config, connect};
 use futures_util::FutureExt as _;
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::{Node, NodeOptions};
 
 use crate::server::with_time;
-use crate::support::{
-    ack, body, publish_to, subscription, take, unique, until, until_not_ready, until_ready,
-};
+use crate::support::{consume, publish_to, subscription, unique, until, until_not_ready, until_ready};
 
 fn overwrite(log: &Path, old: &str, new: &str) {
     let at = fs::read(log).unwrap().windows(old.len()).position(|bytes| bytes == old.as_bytes()).unwrap();
     OpenOptions::new().write(true).open(log).unwrap().write_all_at(new.as_bytes(), at as u64).unwrap();
 }
 
-async fn consume(source: &mut Box<dyn Source>, expected: &str) {
-    let delivery = take(source, 1).await.remove(0);
-    assert_eq!(body(&delivery), expected);
-    ack(delivery).await.unwrap();
-}
-
 #[tokio::test]
-async fn a_corrupt_record_stops_its_partition_until_it_is_intact_again() {
+async fn corrupt_record_stops_its_partition_until_it_is_intact_again() {
     let data = Path::new(env!("CARGO_TARGET_TMPDIR")).join(unique("corrupt"));
     let settings = format!("log.dirs={}\n", data.display());
     let start = move || Node::start(NodeOptions { extra_config: &settings, ..NodeOptions::default() });
@@ -56,10 +47,10 @@ async fn a_corrupt_record_stops_its_partition_until_it_is_intact_again() {
     let mut source = broker.source(&subscription).await.unwrap();
     until_not_ready(&source.health(), &stopped).await;
     // An eager rebalance revokes the stopped partition and returns it.
-    let visitor = broker.source(&subscription).await.unwrap();
-    let has_joined = async || visitor.health().reason().as_deref() != Some("joining the group");
+    let second = broker.source(&subscription).await.unwrap();
+    let has_joined = async || second.health().reason().as_deref() != Some("joining the group");
     until("a second member has joined", has_joined).await;
-    visitor.close().await.unwrap();
+    second.close().await.unwrap();
     until_not_ready(&source.health(), &stopped).await;
     overwrite(&log, "amount=900", "amount=100");
     consume(&mut source, "amount=100").await;

@@ -9,7 +9,7 @@ use rdkafka::mocking::{MockCluster, MockCoordinator};
 use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
 
-use crate::logged;
+use crate::logs;
 use crate::support::{body, dead, publish_to, retries, take, until_not_ready, until_ready};
 
 type Cluster = MockCluster<'static, DefaultProducerContext>;
@@ -33,7 +33,7 @@ async fn cluster(start: Start) -> (Cluster, Arc<dyn Broker>, Subscription) {
     (cluster, broker, subscription)
 }
 
-async fn health_follows(fail: impl FnOnce(&Cluster), reason: &str, restore: impl FnOnce(&Cluster)) {
+async fn assert_health_follows(fail: impl FnOnce(&Cluster), reason: &str, restore: impl FnOnce(&Cluster)) {
     let (cluster, broker, subscription) = cluster(Start::Earliest).await;
     let source = broker.source(&subscription).await.unwrap();
     until_ready(&source.health()).await;
@@ -47,21 +47,21 @@ async fn health_follows(fail: impl FnOnce(&Cluster), reason: &str, restore: impl
 }
 
 #[tokio::test]
-async fn a_partition_without_a_leader_makes_the_source_unready() {
+async fn partition_without_a_leader_makes_the_source_unready() {
     let lead = |leader| move |cluster: &Cluster| cluster.partition_leader(TOPIC, 1, leader).unwrap();
-    health_follows(lead(None), "it has no leader", lead(Some(1))).await;
+    assert_health_follows(lead(None), "it has no leader", lead(Some(1))).await;
 }
 
 #[tokio::test]
-async fn a_leader_that_does_not_respond_makes_the_source_unready() {
+async fn unresponsive_leader_makes_the_source_unready() {
     let delay = |seconds| {
         move |cluster: &Cluster| cluster.broker_round_trip_time(2, Duration::from_secs(seconds)).unwrap()
     };
-    health_follows(delay(600), "its leader is unreachable", delay(0)).await;
+    assert_health_follows(delay(600), "its leader is unreachable", delay(0)).await;
 }
 
 #[tokio::test]
-async fn a_start_position_that_cannot_be_determined_is_not_guessed() {
+async fn start_position_that_cannot_be_determined_is_not_guessed() {
     let (cluster, broker, subscription) = cluster(Start::Latest).await;
     publish_to(&*broker, TOPIC, 1, &["old"]).await;
     cluster.request_errors(Api::ListOffsets, &[Code::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED; 1000]);
@@ -81,13 +81,13 @@ async fn a_start_position_that_cannot_be_determined_is_not_guessed() {
 /// librdkafka does not repeat a denied request for the committed offsets, and never starts those partitions.
 #[tokio::test]
 async fn partitions_assigned_while_access_is_denied_are_read_once_it_is_restored() {
-    logged::listen();
+    logs::capture();
     let (cluster, broker, subscription) = cluster(Start::Earliest).await;
     publish_to(&*broker, TOPIC, 1, &["waiting"]).await;
     cluster.request_errors(Api::OffsetFetch, &[Code::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 1000]);
     let mut source = broker.source(&subscription).await.unwrap();
     until_not_ready(&source.health(), "Group authorization failed").await;
-    logged::wait_for(&["not authorised to read", TOPIC]).await;
+    logs::wait_for(&["not authorised to read", TOPIC]).await;
     cluster.clear_request_errors(Api::OffsetFetch);
     assert_eq!(body(&take(&mut source, 1).await[0]), "waiting");
     until_ready(&source.health()).await;

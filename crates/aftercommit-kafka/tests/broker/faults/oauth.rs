@@ -14,7 +14,7 @@ use xtask::services::Certificates;
 use xtask::services::kafka::{Node, NodeOptions, Security};
 
 use crate::server::with_time;
-use crate::support::{ack, body, send, take, until};
+use crate::support::{ack, consume, send, take_one, until};
 
 const LIFETIME: Duration = Duration::from_secs(4);
 
@@ -51,9 +51,7 @@ async fn every_client_authenticates_with_renewed_tokens() {
         (broker.publisher().await.unwrap(), broker.source(&subscription).await.unwrap());
     for text in ["with the first tokens", "after they have expired"] {
         send(&*publisher, Destination::new("orders"), Message::new(text)).await.unwrap();
-        let delivery = take(&mut source, 1).await.remove(0);
-        assert_eq!(body(&delivery), text);
-        ack(delivery).await.unwrap();
+        consume(&mut source, text).await;
         let before = issued.load(Ordering::Relaxed);
         until("two more tokens", async || issued.load(Ordering::Relaxed) >= before + 2).await;
     }
@@ -65,10 +63,10 @@ async fn every_client_authenticates_with_renewed_tokens() {
     until("the check sees the setting", async || !broker.check(&subscription).await.unwrap().is_empty())
         .await;
     send(&*publisher, broker.dead_letter(&subscription), Message::new("dead")).await.unwrap();
-    let mut letters = broker.dead_letters(&subscription).await.unwrap();
-    ack(take(&mut letters, 1).await.remove(0)).await.unwrap();
-    assert_eq!(letters.backlog().await.unwrap(), Backlog::Drained);
-    letters.close().await.unwrap();
+    let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();
+    ack(take_one(&mut dead_letters).await).await.unwrap();
+    assert_eq!(dead_letters.backlog().await.unwrap(), Backlog::Drained);
+    dead_letters.close().await.unwrap();
     assert_eq!(block_in_place(|| operator.ends("orders.tester.dead")).unwrap()[&0].first, 1);
 
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -43,7 +43,7 @@ async fn round_trip(config: Config) {
     source.close().await.unwrap();
 }
 
-async fn failed(config: Config) -> BrokerError {
+async fn connect_error(config: Config) -> BrokerError {
     let config = config.with_request_timeout(REFUSED_WITHIN).unwrap();
     let error = connect(config).await.err().expect("connecting should fail");
     let shown = format!("{error} {error:?}");
@@ -51,12 +51,12 @@ async fn failed(config: Config) -> BrokerError {
     error
 }
 
-fn denied(error: &BrokerError) {
+fn assert_denied(error: &BrokerError) {
     assert!(matches!(error, BrokerError::Denied { .. }) && !error.is_retryable(), "{error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_prove_who_they_are_and_so_do_clients() {
+async fn tls_and_authentication_accept_only_valid_credentials() {
     let node = node().await;
     let files = node.certificates().expect("TLS is enabled");
     let url = |scheme: &str, security| format!("{scheme}://{}", node.secured(security).unwrap());
@@ -69,14 +69,14 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     let encrypted =
         || trusting().with_client_certificate(files.client_certificate(), files.encrypted_client_key());
     round_trip(encrypted().with_key_password(Certificates::KEY_PASSWORD)).await;
-    assert!(matches!(failed(encrypted().with_key_password("hunter3")).await, BrokerError::Config(_)));
-    let untrusted = failed(Config::new(&tls).unwrap()).await;
+    assert!(matches!(connect_error(encrypted().with_key_password("hunter3")).await, BrokerError::Config(_)));
+    let untrusted = connect_error(Config::new(&tls).unwrap()).await;
     assert!(matches!(untrusted, BrokerError::Unreachable { .. }), "{untrusted:?}");
     assert!(untrusted.to_string().contains("certificate"), "{untrusted}");
     let other_name = tls.replace("localhost", "127.0.0.1");
-    let error = failed(Config::new(&other_name).unwrap().with_authority(files.authority())).await;
+    let error = connect_error(Config::new(&other_name).unwrap().with_authority(files.authority())).await;
     assert!(matches!(error, BrokerError::Unreachable { .. }), "a hostname mismatch should fail: {error:?}");
-    let plain = failed(Config::new(&tls.replace("kafkas", "kafka")).unwrap()).await;
+    let plain = connect_error(Config::new(&tls.replace("kafkas", "kafka")).unwrap()).await;
     assert!(matches!(plain, BrokerError::Unreachable { .. }), "{plain:?}");
 
     let sasl = url("kafka", Security::Sasl);
@@ -84,17 +84,17 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
         let login =
             |password| Config::new(&sasl).unwrap().with_sasl(mechanism).with_credentials("alice", password);
         round_trip(login(PASSWORD)).await;
-        denied(&failed(login("hunter3")).await);
+        assert_denied(&connect_error(login("hunter3")).await);
     }
     let at = |user: &str| sasl.replace("kafka://", &format!("kafka://{user}@"));
     round_trip(Config::new(&format!("{}?sasl=scram-sha-512", at(&format!("alice:{PASSWORD}")))).unwrap())
         .await;
-    denied(&failed(Config::new(&at("bob:hunter3")).unwrap()).await);
+    assert_denied(&connect_error(Config::new(&at("bob:hunter3")).unwrap()).await);
 
     let both = url("kafkas", Security::SaslTls);
     let both = Config::new(&both).unwrap().with_authority(files.authority()).with_sasl(Sasl::ScramSha256);
     round_trip(both.clone().with_credentials("alice", PASSWORD)).await;
-    denied(&failed(both.with_credentials("alice", "hunter3")).await);
+    assert_denied(&connect_error(both.with_credentials("alice", "hunter3")).await);
 
     // As in the client configuration that a provider hands out.
     let properties = format!(
@@ -111,7 +111,7 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
 async fn assert_no_auto_creation(node: &Node) {
     let config = with_time(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
     let broker = connect(config).await.unwrap();
-    let subscription = Subscription::new("tester", unique("made")).unwrap();
+    let subscription = Subscription::new("tester", unique("auto")).unwrap();
     let publisher = broker.publisher().await.unwrap();
     for _ in 0..2 {
         let result = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;

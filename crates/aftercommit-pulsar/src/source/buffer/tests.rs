@@ -34,7 +34,7 @@ fn fill(buffer: &DeliveryBuffer, generation: &Arc<Generation>, bodies: std::ops:
     }
 }
 
-fn now(buffer: &Arc<DeliveryBuffer>, max: usize) -> Option<Vec<Delivery>> {
+fn take_ready(buffer: &Arc<DeliveryBuffer>, max: usize) -> Option<Vec<Delivery>> {
     buffer.take(max).now_or_never().map(Result::unwrap)
 }
 
@@ -44,20 +44,20 @@ fn bodies(deliveries: &[Delivery]) -> Vec<&str> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_more_than_the_prefetch_is_out_whatever_lies_here() {
+async fn outstanding_deliveries_never_exceed_the_prefetch() {
     let (buffer, generation) = buffer(3);
     fill(&buffer, &generation, 0..9);
     assert!(!buffer.load(&generation).has_room);
-    let mut out = now(&buffer, 9).unwrap();
-    assert_eq!(bodies(&out), ["0", "1", "2"]);
-    assert!(now(&buffer, 9).is_none());
-    let held = out.remove(0).give_back(Redelivery::Now).await.unwrap();
+    let mut in_flight = take_ready(&buffer, 9).unwrap();
+    assert_eq!(bodies(&in_flight), ["0", "1", "2"]);
+    assert!(take_ready(&buffer, 9).is_none());
+    let held = in_flight.remove(0).release(Redelivery::Now).await.unwrap();
     assert_eq!(held, Settled::Staged);
-    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["0"], "a held delivery keeps its slot");
-    let ack = tokio::spawn(out.remove(0).into_acker().ack());
+    assert_eq!(bodies(&take_ready(&buffer, 9).unwrap()), ["0"], "a held delivery keeps its slot");
+    let ack = tokio::spawn(in_flight.remove(0).into_acker().ack());
     tokio::task::yield_now().await;
     assert_eq!(
-        bodies(&now(&buffer, 9).unwrap()),
+        bodies(&take_ready(&buffer, 9).unwrap()),
         ["3"],
         "a settled delivery frees its slot before the flush"
     );
@@ -67,15 +67,15 @@ async fn no_more_than_the_prefetch_is_out_whatever_lies_here() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_is_told_once_all_its_members_are_settled() {
+async fn entry_is_flushed_once_all_its_members_are_settled() {
     let (buffer, generation) = buffer(10);
     for index in 0..2 {
         buffer.put(&generation, arrival(member(7, index), 2, "m", None));
     }
-    let mut out = now(&buffer, 9).unwrap();
-    assert_eq!(out.remove(0).into_acker().ack().await.unwrap(), Settled::Staged);
+    let mut in_flight = take_ready(&buffer, 9).unwrap();
+    assert_eq!(in_flight.remove(0).into_acker().ack().await.unwrap(), Settled::Staged);
     assert_eq!(buffer.load(&generation).settled, 0);
-    let ack = tokio::spawn(out.remove(0).into_acker().ack());
+    let ack = tokio::spawn(in_flight.remove(0).into_acker().ack());
     tokio::task::yield_now().await;
     assert_eq!(buffer.load(&generation).settled, 2);
     buffer.stage(&generation);
@@ -84,66 +84,66 @@ async fn an_entry_is_told_once_all_its_members_are_settled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_in_hand_is_not_laid_down_again() {
+async fn duplicate_of_an_in_flight_message_is_ignored() {
     let (buffer, generation) = buffer(10);
     fill(&buffer, &generation, 0..1);
-    let out = now(&buffer, 9).unwrap();
+    let in_flight = take_ready(&buffer, 9).unwrap();
     fill(&buffer, &generation, 0..2);
-    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["1"]);
-    drop(out);
+    assert_eq!(bodies(&take_ready(&buffer, 9).unwrap()), ["1"]);
+    drop(in_flight);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_line_that_ends_takes_only_its_own_along() {
+async fn ending_a_generation_loses_only_its_own_deliveries() {
     let (buffer, generation) = buffer(4);
     let other = buffer.begin("orders-partition-1");
     fill(&buffer, &generation, 0..3);
-    let mut out = now(&buffer, 2).unwrap();
+    let mut in_flight = take_ready(&buffer, 2).unwrap();
     fill(&buffer, &other, 10..12);
-    let ack = tokio::spawn(out.remove(0).into_acker().ack());
+    let ack = tokio::spawn(in_flight.remove(0).into_acker().ack());
     tokio::task::yield_now().await;
     let flushed = buffer.settled(&generation);
     buffer.end(&generation);
     drop(flushed);
     assert!(ack.await.unwrap().is_err(), "the broker did not respond");
-    assert!(out[0].is_lost());
-    assert!(out.remove(0).give_back(Redelivery::Now).await.is_err());
-    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["10", "11"]);
+    assert!(in_flight[0].is_lost());
+    assert!(in_flight.remove(0).release(Redelivery::Now).await.is_err());
+    assert_eq!(bodies(&take_ready(&buffer, 9).unwrap()), ["10", "11"]);
     assert!(buffer.load(&other).has_room);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_without_room_is_woken_when_there_is_some() {
+async fn starved_session_is_woken_when_a_slot_is_freed() {
     let (buffer, generation) = buffer(1);
     fill(&buffer, &generation, 0..1);
-    let mut out = now(&buffer, 1).unwrap();
+    let mut in_flight = take_ready(&buffer, 1).unwrap();
     assert!(!buffer.load(&generation).has_room);
     assert!(generation.woken().now_or_never().is_none());
-    let ack = tokio::spawn(out.remove(0).into_acker().ack());
+    let ack = tokio::spawn(in_flight.remove(0).into_acker().ack());
     generation.woken().await;
     assert!(buffer.load(&generation).has_room);
     ack.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_given_back_for_later_comes_then() {
+async fn released_message_is_redelivered_after_its_delay() {
     let (buffer, generation) = buffer(2);
     fill(&buffer, &generation, 0..1);
-    let first = now(&buffer, 1).unwrap().remove(0);
+    let first = take_ready(&buffer, 1).unwrap().remove(0);
     assert_eq!(first.redelivered, Redelivered::No);
-    first.give_back(Redelivery::After(Duration::from_secs(5))).await.unwrap();
-    let began = Instant::now();
+    first.release(Redelivery::After(Duration::from_secs(5))).await.unwrap();
+    let started = Instant::now();
     assert_eq!(buffer.take(1).await.unwrap()[0].redelivered, Redelivered::Yes);
-    assert!(began.elapsed() >= Duration::from_secs(5));
+    assert!(started.elapsed() >= Duration::from_secs(5));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_is_woken_by_the_first_that_is_settled_and_by_the_last_in_hand() {
+async fn session_is_woken_by_the_first_and_the_last_settlement() {
     let (buffer, generation) = buffer(3);
     fill(&buffer, &generation, 0..3);
     let mut acks = Vec::new();
     let mut wakes = Vec::new();
-    for delivery in now(&buffer, 3).unwrap() {
+    for delivery in take_ready(&buffer, 3).unwrap() {
         acks.push(tokio::spawn(delivery.into_acker().ack()));
         tokio::task::yield_now().await;
         wakes.push((generation.woken().now_or_never().is_some(), buffer.load(&generation).has_others));
@@ -153,55 +153,59 @@ async fn a_session_is_woken_by_the_first_that_is_settled_and_by_the_last_in_hand
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_comes_before_its_time_waits_with_a_place_of_the_prefetch() {
+async fn message_that_is_not_due_occupies_a_prefetch_slot() {
     let (buffer, generation) = buffer(2);
-    let began = Instant::now();
-    let due = |seconds| Some(began + Duration::from_secs(seconds));
+    let started = Instant::now();
+    let due = |seconds| Some(started + Duration::from_secs(seconds));
     buffer.put(&generation, arrival(member(0, 0), 1, "later", due(5)));
     buffer.put(&generation, arrival(member(1, 0), 1, "soon", due(2)));
     fill(&buffer, &generation, 2..4);
-    assert!(now(&buffer, 9).is_none(), "both slots are taken");
+    assert!(take_ready(&buffer, 9).is_none(), "both slots are taken");
     assert!(!buffer.load(&generation).has_room);
     let soon = buffer.take(9).await.unwrap();
-    assert_eq!((bodies(&soon), began.elapsed().as_secs()), (vec!["soon"], 2));
+    assert_eq!((bodies(&soon), started.elapsed().as_secs()), (vec!["soon"], 2));
     let ack = tokio::spawn(soon.into_iter().next().unwrap().into_acker().ack());
     assert_eq!(bodies(&buffer.take(9).await.unwrap()), ["2"]);
-    assert_eq!((bodies(&buffer.take(9).await.unwrap()), began.elapsed().as_secs()), (vec!["later"], 5));
+    assert_eq!((bodies(&buffer.take(9).await.unwrap()), started.elapsed().as_secs()), (vec!["later"], 5));
     ack.abort();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_partition_leaves_slots_and_room_for_the_others() {
+async fn stalled_partition_leaves_slots_for_the_others() {
     let (buffer, stalled) = buffer(200);
     buffer.set_partitions(4);
     fill(&buffer, &stalled, 0..1000);
-    let mut held = now(&buffer, 1000).unwrap();
+    let mut held = take_ready(&buffer, 1000).unwrap();
     assert_eq!(held.len(), 170);
     let other = buffer.begin("orders-partition-1");
     assert!(!buffer.load(&stalled).has_room && buffer.load(&other).has_room);
     assert_eq!(buffer.load(&other).ready, 0, "its flushes are not postponed");
     fill(&buffer, &other, 2000..2040);
-    let beside = now(&buffer, 1000).unwrap();
-    assert_eq!(bodies(&beside), (2000..2030).map(|number| number.to_string()).collect::<Vec<_>>());
+    let others = take_ready(&buffer, 1000).unwrap();
+    assert_eq!(bodies(&others), (2000..2030).map(|number| number.to_string()).collect::<Vec<_>>());
     drop(held.remove(0).into_acker().ack().now_or_never());
-    assert_eq!(bodies(&now(&buffer, 9).unwrap()), ["2030"], "a freed slot goes to the partition with fewer");
+    assert_eq!(
+        bodies(&take_ready(&buffer, 9).unwrap()),
+        ["2030"],
+        "a freed slot goes to the partition with fewer"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_partition_leaves_memory_for_the_others() {
+async fn stalled_partition_leaves_memory_for_the_others() {
     let buffer = Arc::new(DeliveryBuffer::new(200, Duration::ZERO, Some(400_000)));
     buffer.set_partitions(4);
     let (stalled, other) = (buffer.begin("orders-partition-1"), buffer.begin("orders-partition-2"));
     for entry in 0..30 {
         buffer.put(&stalled, arrival(member(entry, 0), 1, &"x".repeat(10_000), None));
     }
-    let _held = now(&buffer, 99).unwrap();
+    let _held = take_ready(&buffer, 99).unwrap();
     fill(&buffer, &other, 50..52);
-    assert_eq!(bodies(&now(&buffer, 99).unwrap()), ["50", "51"]);
+    assert_eq!(bodies(&take_ready(&buffer, 99).unwrap()), ["50", "51"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_single_slot_serves_the_partitions_in_order_of_arrival() {
+async fn single_slot_serves_the_partitions_in_order_of_arrival() {
     let (buffer, first) = buffer(1);
     buffer.set_partitions(3);
     for (number, generation) in (0..9)
@@ -210,7 +214,7 @@ async fn a_single_slot_serves_the_partitions_in_order_of_arrival() {
         fill(&buffer, generation, number..number + 1);
     }
     for number in 0..9 {
-        let mut taken = now(&buffer, 9).unwrap();
+        let mut taken = take_ready(&buffer, 9).unwrap();
         assert_eq!(bodies(&taken), [number.to_string()]);
         drop(taken.remove(0).into_acker().ack().now_or_never());
     }
@@ -221,5 +225,5 @@ async fn one_partition_can_use_all_of_a_small_prefetch() {
     let (buffer, generation) = buffer(16);
     buffer.set_partitions(4);
     fill(&buffer, &generation, 0..30);
-    assert_eq!(now(&buffer, 99).unwrap().len(), 16);
+    assert_eq!(take_ready(&buffer, 99).unwrap().len(), 16);
 }

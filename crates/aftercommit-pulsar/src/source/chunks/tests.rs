@@ -58,7 +58,7 @@ fn resent_chunks_are_acknowledged_only_once_their_message_is_settled() {
 }
 
 #[test]
-fn a_second_message_with_the_same_metadata_is_delivered() {
+fn second_message_with_the_same_metadata_is_delivered() {
     let chunks = Chunks::default();
     for (entry, body) in [(0, "ab"), (2, "xy")] {
         assert_eq!(add(&chunks, entry, 0, body, 0), None);
@@ -67,7 +67,7 @@ fn a_second_message_with_the_same_metadata_is_delivered() {
 }
 
 #[test]
-fn a_message_shorter_than_its_stated_size_is_not_delivered() {
+fn message_shorter_than_its_stated_size_is_not_delivered() {
     let chunks = Chunks::default();
     assert_eq!((add(&chunks, 0, 0, "a ", 0), add(&chunks, 1, 0, "a ", 1)), (None, None));
     assert!(chunks.has_incomplete());

@@ -9,7 +9,7 @@ fn member(entry: u64, index: u32) -> Member {
 }
 
 #[test]
-fn a_message_alone_is_its_entry() {
+fn unbatched_message_completes_its_entry() {
     let mut entries = Entries::default();
     assert!(entries.arrive(member(1, 0), 1));
     assert_eq!(entries.settle(member(1, 0)), Settling::Complete(1));
@@ -17,19 +17,19 @@ fn a_message_alone_is_its_entry() {
 }
 
 #[test]
-fn an_entry_waits_for_all_its_members_and_for_those_that_are_still_to_come() {
+fn entry_stays_open_until_all_members_have_arrived_and_are_settled() {
     let mut entries = Entries::default();
     assert!(entries.arrive(member(1, 0), 3));
     assert_eq!(entries.settle(member(1, 0)), Settling::Open);
     assert!(entries.arrive(member(1, 1), 3));
     assert_eq!(entries.settle(member(1, 1)), Settling::Open);
-    assert_eq!(entries.settle(member(1, 2)), Settling::Unknown, "it has not come");
+    assert_eq!(entries.settle(member(1, 2)), Settling::Unknown, "the member has not arrived");
     assert!(entries.arrive(member(1, 2), 3));
     assert_eq!(entries.settle(member(1, 2)), Settling::Complete(3));
 }
 
 #[test]
-fn what_is_in_hand_or_settled_is_not_handed_out_again() {
+fn in_flight_and_settled_members_are_not_delivered_again() {
     let mut entries = Entries::default();
     assert!(entries.arrive(member(1, 0), 2));
     assert!(entries.arrive(member(1, 1), 2));
@@ -83,7 +83,7 @@ impl Model {
 
 proptest! {
     #[test]
-    fn entries_do_as_plain_sets_do(steps in prop::collection::vec(step(), 0..800)) {
+    fn entries_match_the_model(steps in prop::collection::vec(step(), 0..800)) {
         let (mut entries, mut model) = (Entries::default(), Model::default());
         for step in steps {
             match step {
@@ -97,7 +97,7 @@ proptest! {
     }
 
     #[test]
-    fn in_whatever_order_members_are_settled_the_last_one_completes_the_entry(
+    fn last_settled_member_completes_the_entry_in_any_order(
         order in Just((0..130u32).collect::<Vec<_>>()).prop_shuffle()
     ) {
         let mut entries = Entries::default();

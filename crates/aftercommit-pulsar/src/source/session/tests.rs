@@ -8,19 +8,24 @@ use xtask::services::pulsar::{Operator, Start};
 use super::*;
 use crate::topic::Topic;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SUBSCRIPTION: &str = "tester";
 
 /// Runs a blocking administrative operation.
-async fn operate<T: Send + 'static>(act: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static) -> T {
+async fn operate<T: Send + 'static>(
+    operation: impl FnOnce(&Operator) -> xtask::Result<T> + Send + 'static,
+) -> T {
     let operator = xtask::services::pulsar::operator().expect("AFTERCOMMIT_PORT_BASE");
-    let start = "The tests need Pulsar: start it with `cargo xtask services up pulsar`";
-    spawn_blocking(move || act(&operator)).await.unwrap().unwrap_or_else(|error| panic!("{error}\n{start}"))
+    let hint = "The tests need Pulsar: start it with `cargo xtask services up pulsar`";
+    spawn_blocking(move || operation(&operator))
+        .await
+        .unwrap()
+        .unwrap_or_else(|error| panic!("{error}\n{hint}"))
 }
 
 /// As on a busy machine, enough messages arrive before the first request to block the library.
 #[tokio::test]
-async fn it_opens_though_the_library_is_full_before_the_first_question() {
+async fn session_opens_when_the_library_buffer_is_already_full() {
     let name = format!("test.opening.{}", uuid::Uuid::new_v4().simple());
     let topic = name.clone();
     operate(move |operator| {
@@ -29,7 +34,7 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
     })
     .await;
     let mut config = Config::new(&xtask::services::pulsar::url().unwrap()).unwrap();
-    (config.connect_timeout, config.request_timeout) = (PATIENCE, PATIENCE);
+    (config.connect_timeout, config.request_timeout) = (TIMEOUT, TIMEOUT);
     let config = Arc::new(config);
     let client = client::open(&config, ReconnectGuard::default(), client::NEVER).await.unwrap();
     let mut producer = client.producer().with_topic(&name).build().await.unwrap();
@@ -56,7 +61,7 @@ async fn it_opens_though_the_library_is_full_before_the_first_question() {
     client.lookup_topic(spec.topic.to_string()).await.unwrap();
     let buffer = DeliveryBuffer::new(2, Duration::from_secs(1), None);
     let session = Session::from_consumer(&spec, consumer, &buffer, Watermark::default()).await.unwrap();
-    assert!(session.arrived >= 4, "{} messages came", session.arrived);
+    assert!(session.arrived >= 4, "{} messages arrived", session.arrived);
     operate(move |operator| operator.delete_topic(&name)).await;
 }
 
@@ -70,7 +75,7 @@ async fn until_written(topic: &str, count: u64) {
         if written >= count {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "the broker wrote {written} messages");
+        assert!(began.elapsed() < TIMEOUT, "the broker wrote {written} messages");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -13,13 +13,13 @@ const BELOW_DEFAULT_TIMEOUT: Duration = Duration::from_secs(14);
 const FAIL_FAST: Duration = Duration::from_secs(60);
 
 /// With these settings, every timeout is longer than [`FAIL_FAST`].
-fn slow(url: &str) -> Config {
+fn with_long_timeouts(url: &str) -> Config {
     const SLOW: Duration = Duration::from_secs(300);
     let config = Config::new(url).unwrap().with_connect_timeout(SLOW).unwrap();
     config.with_request_timeout(SLOW).unwrap()
 }
 
-async fn refused(config: Config, within: Duration) -> BrokerError {
+async fn connect_error(config: Config, within: Duration) -> BrokerError {
     let since = Instant::now();
     let error = connect(config).await.err().expect("connecting should fail");
     assert!(since.elapsed() < within, "took {:?}", since.elapsed());
@@ -29,10 +29,12 @@ async fn refused(config: Config, within: Duration) -> BrokerError {
 }
 
 #[tokio::test]
-async fn an_unreachable_host_is_named_quickly() {
+async fn unreachable_host_fails_fast_and_is_named() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
-    match refused(slow(&format!("pulsar://127.0.0.1:{port}?token=hunter2")), FAIL_FAST).await {
+    match connect_error(with_long_timeouts(&format!("pulsar://127.0.0.1:{port}?token=hunter2")), FAIL_FAST)
+        .await
+    {
         BrokerError::Unreachable { address, reason, .. } => {
             assert_eq!(address, format!("127.0.0.1:{port}"));
             assert!(reason.contains("refused"), "{reason}");
@@ -42,24 +44,24 @@ async fn an_unreachable_host_is_named_quickly() {
 }
 
 #[tokio::test]
-async fn a_host_that_never_answers_is_given_up() {
+async fn unresponsive_host_times_out_with_a_retryable_error() {
     // The listen backlog accepts the connection, and nothing responds.
     let unresponsive = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = unresponsive.local_addr().unwrap();
     let url = format!("pulsar://{address}?connect_timeout=300&request_timeout=300&admin=http://{address}");
-    let error = refused(Config::new(&url).unwrap(), BELOW_DEFAULT_TIMEOUT).await;
+    let error = connect_error(Config::new(&url).unwrap(), BELOW_DEFAULT_TIMEOUT).await;
     assert!(matches!(error, BrokerError::Unreachable { .. }) && error.is_retryable(), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_name_that_nobody_knows_is_unreachable() {
+async fn unresolvable_host_name_is_unreachable() {
     let url = "pulsar://no-such-host.invalid?connect_timeout=300&request_timeout=300";
-    let error = refused(Config::new(url).unwrap(), BELOW_DEFAULT_TIMEOUT).await;
+    let error = connect_error(Config::new(url).unwrap(), BELOW_DEFAULT_TIMEOUT).await;
     assert!(matches!(error, BrokerError::Unreachable { .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn the_second_host_is_asked_where_the_first_does_not_answer() {
+async fn second_host_is_tried_when_the_first_is_unreachable() {
     let running = xtask::services::pulsar::url().unwrap();
     let running = running.strip_prefix("pulsar://").unwrap();
     let unused = xtask::ports::reserve().unwrap();
@@ -68,12 +70,12 @@ async fn the_second_host_is_asked_where_the_first_does_not_answer() {
 }
 
 #[tokio::test]
-async fn a_rest_api_that_is_elsewhere_is_found_at_once() {
+async fn unreachable_rest_api_fails_fast_and_is_named() {
     let running = xtask::services::pulsar::url().unwrap();
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
     let admin = format!("http://127.0.0.1:{port}");
-    let error = refused(slow(&running).with_admin(&admin).unwrap(), FAIL_FAST).await;
+    let error = connect_error(with_long_timeouts(&running).with_admin(&admin).unwrap(), FAIL_FAST).await;
     let BrokerError::Unreachable { address, .. } = &error else { panic!("{error:?}") };
     assert_eq!(address, &admin, "the error should name the REST API, not the broker");
 }
@@ -100,7 +102,7 @@ fn mock_admin_without_owners() -> String {
 }
 
 #[tokio::test]
-async fn a_topic_that_no_broker_has_at_the_moment_is_unreachable_and_not_wrong() {
+async fn topic_without_an_owner_is_a_retryable_error() {
     let config = with_time(Config::new(&xtask::services::pulsar::url().unwrap()).unwrap());
     let broker = connect(config.with_admin(&mock_admin_without_owners()).unwrap()).await.unwrap();
     let subscription = Subscription::new("c", "t").unwrap();
@@ -111,7 +113,7 @@ async fn a_topic_that_no_broker_has_at_the_moment_is_unreachable_and_not_wrong()
 }
 
 #[tokio::test]
-async fn settings_that_contradict_each_other_are_found_before_connecting() {
+async fn invalid_settings_are_refused_before_connecting() {
     let config = || Config::new("pulsar+ssl://no-such-host.invalid").unwrap();
     for config in [
         config().with_authority("/no/such/file.pem"),
@@ -119,7 +121,7 @@ async fn settings_that_contradict_each_other_are_found_before_connecting() {
         config().with_token("hunter2").with_token_file("/no/such/file"),
         config().with_token("hunter2 with spaces"),
     ] {
-        let error = refused(config, FAIL_FAST).await;
+        let error = connect_error(config, FAIL_FAST).await;
         assert!(matches!(error, BrokerError::Config(_)), "{error:?}");
     }
 }

@@ -48,10 +48,10 @@ impl PrivateBroker {
 
     async fn on_node<T: Send + 'static>(
         &self,
-        act: impl FnOnce(&Node) -> xtask::Result<T> + Send + 'static,
+        operation: impl FnOnce(&Node) -> xtask::Result<T> + Send + 'static,
     ) -> T {
         let node = Arc::clone(&self.node);
-        spawn_blocking(move || act(&node)).await.unwrap().unwrap()
+        spawn_blocking(move || operation(&node)).await.unwrap().unwrap()
     }
 
     async fn count(&self) -> u64 {
@@ -60,20 +60,20 @@ impl PrivateBroker {
     }
 
     /// How many were confirmed, and how many may have been stored.
-    async fn send_many(&self, many: u32) -> (u64, u64) {
-        let (mut kept, mut open) = (0, 0);
-        let sending = (0..many).map(|_| send(&*self.publisher, self.to(), Message::new(vec![7; 1000])));
+    async fn send_many(&self, count: u32) -> (u64, u64) {
+        let (mut confirmed, mut unknown) = (0, 0);
+        let sending = (0..count).map(|_| send(&*self.publisher, self.to(), Message::new(vec![7; 1000])));
         for result in join_all(sending).await {
             match result {
-                Ok(_) => kept += 1,
-                Err(PublishError::Unknown { .. }) => open += 1,
+                Ok(_) => confirmed += 1,
+                Err(PublishError::Unknown { .. }) => unknown += 1,
                 Err(error) => panic!("{error:?}"),
             }
         }
-        (kept, open)
+        (confirmed, unknown)
     }
 
-    async fn end(self) {
+    async fn shut_down(self) {
         let Self { node, publisher, .. } = self;
         drop(publisher);
         drop(spawn_blocking(move || drop(node)).await);
@@ -81,57 +81,60 @@ impl PrivateBroker {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_confirmed_survives_a_kill_and_the_rest_is_unknown() {
+async fn confirmed_messages_survive_a_kill_and_the_rest_are_unknown() {
     let private = PrivateBroker::new("").await;
-    let (mut kept, mut open) = (private.first, 0);
+    let (mut confirmed, mut unknown) = (private.first, 0);
     // Continue until a publish fails, however late the kill happens.
     let sending = async {
-        while open == 0 {
-            let (more, hurt) = private.send_many(3000).await;
-            kept += more;
-            open += hurt;
+        while unknown == 0 {
+            let (more_confirmed, more_unknown) = private.send_many(3000).await;
+            confirmed += more_confirmed;
+            unknown += more_unknown;
         }
     };
     join(sending, private.on_node(Node::kill)).await;
     private.on_node(Node::start_again).await;
     let count = private.count().await;
-    assert!((kept..=kept + open).contains(&count), "{kept} confirmed, {open} unknown, {count} stored");
+    assert!(
+        (confirmed..=confirmed + unknown).contains(&count),
+        "{confirmed} confirmed, {unknown} unknown, {count} stored"
+    );
     send_retry(&*private.publisher, &private.to(), "after").await;
-    private.end().await;
+    private.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stands_still_leaves_it_open_by_the_deadline_and_sends_nothing_twice() {
+async fn frozen_node_yields_unknown_outcomes_and_no_duplicates() {
     let private = PrivateBroker::new("").await;
     private.on_node(Node::freeze).await;
     let since = Instant::now();
-    let (kept, open) = private.send_many(50).await;
-    assert_eq!((kept, open), (0, 50));
+    let (confirmed, unknown) = private.send_many(50).await;
+    assert_eq!((confirmed, unknown), (0, 50));
     // After this, the client library would ping the connection and close it.
     assert!(since.elapsed() < Duration::from_secs(30), "took {:?}", since.elapsed());
     private.on_node(Node::thaw).await;
     let after = send_retry(&*private.publisher, &private.to(), "after").await;
     let (count, limit) = (private.count().await, private.first + 50 + after);
     assert!((private.first + 1..=limit).contains(&count), "{count} stored, expected at most {limit}");
-    private.end().await;
+    private.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_away_is_waited_for_until_the_deadline() {
+async fn publish_waits_for_an_unavailable_node_until_the_deadline() {
     let private = PrivateBroker::new("").await;
     let config = with_time(Config::new(&private.node.url()).unwrap());
     let config = config.with_publish_deadline(STARTED_WITHIN).unwrap();
-    let patient = connect(config).await.unwrap().publisher().await.unwrap();
-    send(&*patient, private.to(), Message::new("second")).await.unwrap();
+    let long_deadline = connect(config).await.unwrap().publisher().await.unwrap();
+    send(&*long_deadline, private.to(), Message::new("second")).await.unwrap();
     private.on_node(Node::stop).await;
     // The first message may or may not have been written to the connection.
     let first = send(&*private.publisher, private.to(), Message::new("open")).await;
     assert!(matches!(first, Err(PublishError::Unknown { .. })), "{first:?}");
-    let away = send(&*private.publisher, private.to(), Message::new("away")).await;
-    let Err(PublishError::Unknown { reason, .. }) = &away else { panic!("{away:?}") };
+    let unavailable = send(&*private.publisher, private.to(), Message::new("unavailable")).await;
+    let Err(PublishError::Unknown { reason, .. }) = &unavailable else { panic!("{unavailable:?}") };
     assert!(reason.contains("by the deadline (") && reason.contains("refused"), "{reason}");
     let waiting = async {
-        let publish = || patient.publish(Outgoing::new(private.to(), Message::new("waited for")));
+        let publish = || long_deadline.publish(Outgoing::new(private.to(), Message::new("waited for")));
         match publish().await {
             Err(PublishError::Unknown { .. }) => publish().await,
             result => result,
@@ -142,15 +145,15 @@ async fn a_node_that_is_away_is_waited_for_until_the_deadline() {
     let after = send_retry(&*private.publisher, &private.to(), "after").await;
     let others = private.count().await - private.first - 2;
     assert!((1..=after).contains(&others), "{others} others: a failed publish was sent later");
-    private.end().await;
+    private.shut_down().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_made_by_using_its_name() {
+async fn topics_are_never_auto_created() {
     let private = PrivateBroker::new("allowAutoTopicCreation=true\n").await;
     let broker = connect(with_time(Config::new(&private.node.url()).unwrap())).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
-    let subscription = Subscription::new("tester", unique("made")).unwrap();
+    let subscription = Subscription::new("tester", unique("auto")).unwrap();
     for _ in 0..2 {
         let result = send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await;
         assert!(matches!(result, Err(PublishError::Refused { later: true, .. })), "{result:?}");
@@ -166,5 +169,5 @@ async fn nothing_is_made_by_using_its_name() {
     }
     let topics = private.on_node(|node| node.operator().topics("public/default")).await;
     assert!(topics.iter().all(|topic| !topic.ends_with(&private.topic)), "{topics:?}");
-    private.end().await;
+    private.shut_down().await;
 }

@@ -14,7 +14,7 @@ use xtask::services::pulsar::{Node, NodeOptions};
 
 use crate::server::{started, with_time};
 use crate::shared::{send, unique};
-use crate::support::{ack, many};
+use crate::support::{ack, take_one};
 
 const SECRET: &str = "hunter2";
 
@@ -90,12 +90,12 @@ async fn connections_and_the_rest_api_use_renewed_tokens() {
     let (publisher, mut source) =
         (broker.publisher().await.unwrap(), broker.source(&subscription).await.unwrap());
     send(&*publisher, Destination::new(&subscription.source), Message::new("x")).await.unwrap();
-    let first = many(&mut source, 1).await.remove(0);
+    let first = take_one(&mut source).await;
     // The client library cannot reauthenticate an open connection, so the broker closes it when the token expires.
     let before = issued.load(Ordering::Relaxed);
-    let again = many(&mut source, 1).await.remove(0);
+    let redelivered = take_one(&mut source).await;
     assert!(first.is_lost() && issued.load(Ordering::Relaxed) > before);
-    ack(again).await.unwrap();
+    ack(redelivered).await.unwrap();
     send(&*publisher, Destination::new(&subscription.source), Message::new("y")).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
     source.close().await.unwrap();

@@ -12,7 +12,7 @@ use xtask::services::pulsar::{Node, NodeOptions};
 
 use crate::server::{started, with_time};
 use crate::shared::{refused, send, unique};
-use crate::support::{ack, many, python};
+use crate::support::{ack, python, take, take_one};
 
 async fn round_trip(config: Config) {
     let broker = connect(config).await.unwrap();
@@ -25,19 +25,19 @@ async fn round_trip(config: Config) {
     send(&*publisher, Destination::new(&subscription.source), Message::new(body)).await.unwrap();
 }
 
-async fn failed(config: Config, secret: &str) -> BrokerError {
+async fn connect_error(config: Config, secret: &str) -> BrokerError {
     let error = connect(config).await.err().expect("connecting should fail");
     let shown = format!("{error} {error:?}");
     assert!(!shown.contains(secret), "{shown}");
     error
 }
 
-fn denied(error: &BrokerError) {
+fn assert_denied(error: &BrokerError) {
     assert!(matches!(error, BrokerError::Denied { .. }) && !error.is_retryable(), "{error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn servers_prove_who_they_are_and_so_do_clients() {
+async fn tls_and_authentication_accept_only_valid_credentials() {
     let start = || started(NodeOptions { tls: true, tokens: true, ..NodeOptions::default() });
     let node = spawn_blocking(start).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
     let token = |subject: &str| node.token(subject).expect("tokens are enabled");
@@ -55,24 +55,24 @@ async fn servers_prove_who_they_are_and_so_do_clients() {
     round_trip(with_time(Config::new(&by_url).unwrap())).await;
     std::fs::remove_file(&file).unwrap();
 
-    denied(&failed(insecure(), &operator).await);
+    assert_denied(&connect_error(insecure(), &operator).await);
     // An invalid signature.
     let (claims, signature) = operator.rsplit_once('.').unwrap();
     let first = if signature.starts_with('A') { 'B' } else { 'A' };
     let forged = format!("{claims}.{first}{}", &signature[1..]);
-    denied(&failed(insecure().with_token(&forged), &forged).await);
-    denied(&failed(trusting().with_token("hunter2"), "hunter2").await);
-    let untrusted = failed(Config::new(&tls).unwrap().with_token(&operator), &operator).await;
+    assert_denied(&connect_error(insecure().with_token(&forged), &forged).await);
+    assert_denied(&connect_error(trusting().with_token("hunter2"), "hunter2").await);
+    let untrusted = connect_error(Config::new(&tls).unwrap().with_token(&operator), &operator).await;
     assert!(matches!(untrusted, BrokerError::Unreachable { .. }), "{untrusted:?}");
     let other_name = tls.replace("localhost", "127.0.0.2");
     let other_name =
         Config::new(&other_name).unwrap().with_authority(files.authority()).with_token(&operator);
-    let other_name = failed(other_name, &operator).await;
+    let other_name = connect_error(other_name, &operator).await;
     assert!(matches!(other_name, BrokerError::Unreachable { .. }), "a hostname mismatch should fail");
 
-    permissions(&node, &plain).await;
-    roles(&node, &plain).await;
-    read_only(&node, &plain).await;
+    check_publish_permission(&node, &plain).await;
+    check_consumer_permissions(&node, &plain).await;
+    check_read_only_consumer(&node, &plain).await;
     drop(spawn_blocking(move || drop(node)).await);
 }
 
@@ -81,7 +81,7 @@ async fn as_subject(node: &Node, url: &str, subject: &str) -> Arc<dyn Broker> {
 }
 
 /// A role that may only consume cannot publish, and gets a clear error.
-async fn permissions(node: &Node, url: &str) {
+async fn check_publish_permission(node: &Node, url: &str) {
     let topic = unique("permitted");
     let (operator, name) = (node.operator(), topic.clone());
     spawn_blocking(move || {
@@ -100,12 +100,12 @@ async fn permissions(node: &Node, url: &str) {
     for publisher in [reader, stranger] {
         let (later, reason) = refused(send(&*publisher, to(), Message::new("x")).await);
         assert!(later, "{reason}");
-        let again = send(&*publisher, to(), Message::new("x")).await;
-        assert!(matches!(again, Err(PublishError::Refused { .. })), "{again:?}");
+        let repeated = send(&*publisher, to(), Message::new("x")).await;
+        assert!(matches!(repeated, Err(PublishError::Refused { .. })), "{repeated:?}");
     }
 }
 
-async fn only_policies_are_hidden(broker: &dyn Broker, subscription: &Subscription) {
+async fn assert_only_policies_are_hidden(broker: &dyn Broker, subscription: &Subscription) {
     let findings = broker.check(subscription).await.unwrap();
     assert!(
         matches!(&findings[..], [only] if only.what.contains("may not read all policies")),
@@ -114,12 +114,12 @@ async fn only_policies_are_hidden(broker: &dyn Broker, subscription: &Subscripti
 }
 
 /// A consumer needs exactly the permissions that docs/pulsar.md lists.
-async fn roles(node: &Node, url: &str) {
+async fn check_consumer_permissions(node: &Node, url: &str) {
     let subscription = Subscription::new("tester", unique("roles")).unwrap();
-    let operators = as_subject(node, url, "operator").await;
-    operators.declare(&subscription).await.unwrap();
-    let (source, dead) = (Destination::new(&subscription.source), operators.dead_letter(&subscription));
-    let retry = operators.again(&subscription, Message::default(), Duration::ZERO).unwrap().destination;
+    let admin = as_subject(node, url, "operator").await;
+    admin.declare(&subscription).await.unwrap();
+    let (source, dead) = (Destination::new(&subscription.source), admin.dead_letter(&subscription));
+    let retry = admin.retry_copy(&subscription, Message::default(), Duration::ZERO).unwrap().destination;
     let grants = [
         ("worker", &source, &["consume"][..]),
         ("worker", &retry, &["consume", "produce"]),
@@ -134,48 +134,48 @@ async fn roles(node: &Node, url: &str) {
         let granted = spawn_blocking(move || operator.grant_topic(&topic, subject, actions)).await.unwrap();
         granted.unwrap();
     }
-    send(&*operators.publisher().await.unwrap(), source, Message::new("x")).await.unwrap();
+    send(&*admin.publisher().await.unwrap(), source, Message::new("x")).await.unwrap();
 
     let worker = as_subject(node, url, "worker").await;
-    only_policies_are_hidden(&*worker, &subscription).await;
-    let mut taking = worker.source(&subscription).await.unwrap();
+    assert_only_policies_are_hidden(&*worker, &subscription).await;
+    let mut worker_source = worker.source(&subscription).await.unwrap();
     let publisher = worker.publisher().await.unwrap();
     for to in [&retry, &dead] {
-        let taken = many(&mut taking, 1).await.remove(0);
+        let delivery = take_one(&mut worker_source).await;
         send(&*publisher, to.clone(), Message::new("x")).await.unwrap();
-        assert_eq!(ack(taken).await.unwrap(), Settled::Confirmed);
+        assert_eq!(ack(delivery).await.unwrap(), Settled::Confirmed);
     }
     // Both of these need the REST API.
     let nulls = "producer = client.create_producer(topic, batching_enabled=True, batching_max_publish_delay_ms=60_000)
 for _ in range(2): producer.send_async(None, lambda *_: None)
 producer.flush()";
     python(&node.url(), &node.token("operator").unwrap(), &subscription.source, nulls).await;
-    assert!(many(&mut taking, 2).await.iter().all(|delivery| delivery.message.body.is_none()));
-    let mut letters = worker.dead_letters(&subscription).await.unwrap();
-    assert_eq!(letters.backlog().await.unwrap(), Backlog::Remaining);
-    taking.close().await.unwrap();
-    denied(&worker.declare(&Subscription::new("other", unique("roles")).unwrap()).await.unwrap_err());
+    assert!(take(&mut worker_source, 2).await.iter().all(|delivery| delivery.message.body.is_none()));
+    let mut dead_letters = worker.dead_letters(&subscription).await.unwrap();
+    assert_eq!(dead_letters.backlog().await.unwrap(), Backlog::Remaining);
+    worker_source.close().await.unwrap();
+    assert_denied(&worker.declare(&Subscription::new("other", unique("roles")).unwrap()).await.unwrap_err());
 
     let reading = as_subject(node, url, "reading").await;
-    only_policies_are_hidden(&*reading, &subscription).await;
+    assert_only_policies_are_hidden(&*reading, &subscription).await;
     let publisher = reading.publisher().await.unwrap();
     for to in [retry, dead] {
         refused(send(&*publisher, to, Message::new("x")).await);
     }
 
-    denied(&as_subject(node, url, "blind").await.check(&subscription).await.unwrap_err());
+    assert_denied(&as_subject(node, url, "blind").await.check(&subscription).await.unwrap_err());
 }
 
 /// With failures in the database, `consume` on the source is enough.
-async fn read_only(node: &Node, url: &str) {
+async fn check_read_only_consumer(node: &Node, url: &str) {
     for url in [url.to_owned(), format!("{url}&partitions=2")] {
         let subscription = Subscription::new("tester", unique("read-only")).unwrap().failures_in_database();
-        let operators = as_subject(node, &url, "operator").await;
-        operators.declare(&subscription).await.unwrap();
+        let admin = as_subject(node, &url, "operator").await;
+        admin.declare(&subscription).await.unwrap();
         let (operator, topic) = (node.operator(), subscription.source.clone());
         spawn_blocking(move || operator.grant_topic(&topic, "minimal", &["consume"])).await.unwrap().unwrap();
         let to = Destination::new(&subscription.source);
-        send(&*operators.publisher().await.unwrap(), to, Message::new("x")).await.unwrap();
+        send(&*admin.publisher().await.unwrap(), to, Message::new("x")).await.unwrap();
 
         let broker = as_subject(node, &url, "minimal").await;
         broker.declare(&subscription).await.unwrap();
@@ -184,7 +184,7 @@ async fn read_only(node: &Node, url: &str) {
         assert!(findings.iter().any(|finding| finding.place.ends_with(".tester.retry")), "{findings:?}");
         assert_eq!(broker.lag(&subscription).await.unwrap(), Some(1));
         let mut source = broker.source(&subscription).await.unwrap();
-        assert_eq!(ack(many(&mut source, 1).await.remove(0)).await.unwrap(), Settled::Confirmed);
+        assert_eq!(ack(take_one(&mut source).await).await.unwrap(), Settled::Confirmed);
         assert_eq!(source.health().reason(), None);
         source.close().await.unwrap();
     }

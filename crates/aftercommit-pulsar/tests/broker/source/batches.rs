@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_core::{Broker as _, Delivery, Diagnostics, FailureClass, HeaderValue, Message};
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 
-use crate::support::{Topic, ack_all, many, timed, until};
+use crate::support::{Topic, ack_all, take, until, with_timeout};
 
 /// Two compressed batches with a schema, ordering keys and event times; every second message has a key.
 const NULLS: &str = r#"
@@ -30,7 +30,7 @@ for _ in range(60): consumer.acknowledge(consumer.receive(60_000))
 consumer.close()"#;
 
 /// What a handler can see, without diagnostics and origin, in the order of the ids.
-fn seen(deliveries: &[Delivery]) -> Vec<String> {
+fn visible_fields(deliveries: &[Delivery]) -> Vec<String> {
     let describe = |message: &Message| {
         let Message { id, key, body, occurred_at, .. } = message;
         let own = |(name, _): &(&str, &HeaderValue)| !name.starts_with("aftercommit-");
@@ -52,7 +52,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
     topic.python(NULLS).await;
     assert_eq!(topic.entries().await, 2);
     let mut source = broker.source(&subscription).await.unwrap();
-    let first = many(&mut source, 6).await;
+    let first = take(&mut source, 6).await;
     let bodies: Vec<_> = first.iter().map(|delivery| delivery.message.body.as_deref()).collect();
     let (empty, full) = (Some(&b""[..]), Some(&b"full"[..]));
     assert_eq!(bodies, [None, empty, full, empty, full, None]);
@@ -64,35 +64,35 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
 
     let publisher = broker.publisher().await.unwrap();
     let diagnostics = Diagnostics::new(subscription.consumer.clone(), FailureClass::Poison, "failed");
-    let again = async |deliveries: &[Delivery]| {
+    let publish_retries = async |deliveries: &[Delivery]| {
         for delivery in deliveries {
-            let copy = broker.again(&subscription, diagnostics.mark(&delivery.message), Duration::ZERO);
-            timed(publisher.publish(copy.unwrap())).await.unwrap();
+            let copy = broker.retry_copy(&subscription, diagnostics.mark(&delivery.message), Duration::ZERO);
+            with_timeout(publisher.publish(copy.unwrap())).await.unwrap();
         }
     };
-    again(&first).await;
-    let retried = many(&mut source, 6).await;
-    assert_eq!(seen(&retried), seen(&first));
+    publish_retries(&first).await;
+    let retried = take(&mut source, 6).await;
+    assert_eq!(visible_fields(&retried), visible_fields(&first));
     for delivery in &retried {
-        let letter = diagnostics.park(&delivery.message, broker.dead_letter(&subscription));
-        timed(publisher.publish(letter)).await.unwrap();
+        let dead_letter = diagnostics.park(&delivery.message, broker.dead_letter(&subscription));
+        with_timeout(publisher.publish(dead_letter)).await.unwrap();
     }
-    let mut letters = broker.dead_letters(&subscription).await.unwrap();
-    again(&many(&mut letters, 6).await).await;
-    assert_eq!(seen(&many(&mut source, 6).await), seen(&first));
+    let mut dead_letters = broker.dead_letters(&subscription).await.unwrap();
+    publish_retries(&take(&mut dead_letters, 6).await).await;
+    assert_eq!(visible_fields(&take(&mut source, 6).await), visible_fields(&first));
 }
 
 #[tokio::test]
-async fn a_null_value_waits_while_the_rest_api_is_unavailable() {
+async fn null_value_waits_while_the_rest_api_is_unavailable() {
     let topic = Topic::new("nulls-wait", None).await;
-    let way = topic.server.way().unwrap();
-    let mut source = topic.source_with(way.config(), 20).await;
-    way.proxies()[1].refuse();
+    let route = topic.server.way().unwrap();
+    let mut source = topic.source_with(route.config(), 20).await;
+    route.proxies()[1].refuse();
     topic.python(NULLS).await;
     let health = source.health();
     until("health to go down", async || !health.is_up()).await;
-    way.proxies()[1].accept().unwrap();
-    let all = many(&mut source, 6).await;
+    route.proxies()[1].accept().unwrap();
+    let all = take(&mut source, 6).await;
     assert_eq!(all.iter().filter(|delivery| delivery.message.body.is_none()).count(), 2);
 }
 
@@ -111,7 +111,7 @@ impl Write for Log {
 
 /// The client library does not expose which batch members are acknowledged. Once it does, expect 40 deliveries.
 #[tokio::test]
-async fn a_partly_acknowledged_batch_is_delivered_whole_with_a_warning() {
+async fn partly_acknowledged_batch_is_delivered_whole_with_a_warning() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
@@ -119,7 +119,7 @@ async fn a_partly_acknowledged_batch_is_delivered_whole_with_a_warning() {
     let topic = Topic::new("partly", None).await;
     topic.python(ACKNOWLEDGE_60_OF_100).await;
     let mut source = topic.source(200).await;
-    ack_all(many(&mut source, 100).await).await;
+    ack_all(take(&mut source, 100).await).await;
     topic.until_entries(0).await;
     let is_logged = || String::from_utf8_lossy(&log.0.lock().unwrap()).contains("at_least=60");
     until("the warning", async || is_logged()).await;

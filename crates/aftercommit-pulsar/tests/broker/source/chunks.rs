@@ -7,19 +7,17 @@ use aftercommit_core::{Broker as _, Delivery, Outgoing, PublishError, Redelivery
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 
 use crate::raw::{abandon_first_of, publish_chunks};
-use crate::support::{KINDS, SUBSCRIPTION, Topic, ack, ack_all, many, number, until, until_up};
+use crate::support::{
+    SUBSCRIPTION, SUBSCRIPTION_TYPES, Topic, ack, ack_all, number, take, take_one, until, until_up,
+};
 
 async fn source(topic: &Topic, kind: SubscriptionType) -> Box<dyn Source> {
     let config = topic.config().with_chunk_timeout(Duration::from_millis(500)).unwrap();
     topic.source_with(config.with_subscription_type(kind), 50).await
 }
 
-async fn one(source: &mut Box<dyn Source>) -> Delivery {
-    many(source, 1).await.remove(0)
-}
-
 #[tokio::test]
-async fn chunks_of_the_python_client_are_reassembled_and_redelivered_until_acknowledged() {
+async fn python_client_chunks_are_reassembled_and_redelivered_until_acked() {
     let topic = Topic::new("chunks", None).await;
     let script = "producers = [client.create_producer(topic, chunking_enabled=True, compression_type=codec)
     for codec in [pulsar.CompressionType.NONE] * 2 + [pulsar.CompressionType.ZSTD]]
@@ -32,16 +30,16 @@ for producer in producers: producer.flush()";
     // Smaller than a chunk, so the chunks wait in files.
     subscription.memory_budget = Some(1 << 20);
     let mut crashing = topic.source(50).await;
-    let place =
+    let key_and_origin =
         |delivery: &Delivery| (delivery.message.key.clone().unwrap(), delivery.message.origin.clone());
-    let mut origins: BTreeMap<_, _> = many(&mut crashing, 3).await.iter().map(place).collect();
+    let mut origins: BTreeMap<_, _> = take(&mut crashing, 3).await.iter().map(key_and_origin).collect();
     assert_eq!(topic.entries().await, 5, "the compressed message fits into one entry");
     drop(crashing);
     let mut source = broker.source(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     while !origins.is_empty() {
-        let delivery = one(&mut source).await;
-        let (key, origin) = place(&delivery);
+        let delivery = take_one(&mut source).await;
+        let (key, origin) = key_and_origin(&delivery);
         assert!(
             delivery.message.body.as_ref().unwrap()[..] == [&key[..], b"123456"].concat().repeat(800_000)
         );
@@ -61,25 +59,25 @@ for producer in producers: producer.flush()";
 
 #[tokio::test]
 async fn interleaved_and_resent_chunks_are_acknowledged_with_their_message() {
-    for kind in KINDS {
+    for kind in SUBSCRIPTION_TYPES {
         let topic = Topic::new("interleaved", None).await;
         let chunks = [("123", 0), ("45", 0), ("123", 1), ("123", 1), ("123", 2), ("45", 1), ("45", 1)];
         publish_chunks(&topic, &chunks).await;
         let mut source = source(&topic, kind).await;
-        let (first, second) = (one(&mut source).await, one(&mut source).await);
+        let (first, second) = (take_one(&mut source).await, take_one(&mut source).await);
         assert_eq!((number(&first), number(&second), topic.entries().await), (123, 45, 7), "{kind:?}");
         ack(first).await.unwrap();
         topic.until_entries(3).await;
-        second.give_back(Redelivery::Now).await.unwrap();
-        let again = one(&mut source).await;
-        assert_eq!(number(&again), 45);
-        ack(again).await.unwrap();
+        second.release(Redelivery::Now).await.unwrap();
+        let redelivered = take_one(&mut source).await;
+        assert_eq!(number(&redelivered), 45);
+        ack(redelivered).await.unwrap();
         topic.until_entries(0).await;
     }
 }
 
 #[tokio::test]
-async fn a_message_is_recovered_after_a_consumer_left_between_its_chunks_or_acknowledgements() {
+async fn message_is_recovered_after_a_consumer_left_between_its_chunks() {
     for (received, kind) in
         [(1, SubscriptionType::Shared), (3, SubscriptionType::Shared), (3, SubscriptionType::Failover)]
     {
@@ -87,7 +85,7 @@ async fn a_message_is_recovered_after_a_consumer_left_between_its_chunks_or_ackn
         publish_chunks(&topic, &[("123", 0), ("123", 1), ("123", 2)]).await;
         abandon_first_of(&topic, received).await;
         let mut source = source(&topic, kind).await;
-        let delivery = one(&mut source).await;
+        let delivery = take_one(&mut source).await;
         assert_eq!(number(&delivery), 123);
         assert!(delivery.message.origin.position.as_ref().unwrap().ends_with(":0:-1"));
         ack(delivery).await.unwrap();
@@ -98,7 +96,7 @@ async fn a_message_is_recovered_after_a_consumer_left_between_its_chunks_or_ackn
 }
 
 #[tokio::test]
-async fn a_key_that_moves_between_two_chunks_is_delivered() {
+async fn message_is_delivered_when_its_key_moves_between_chunks() {
     let topic = Topic::new("moved", None).await;
     let bodies: Vec<_> = (10..22).map(|number| number.to_string()).collect();
     let chunks = |index| bodies.iter().map(|body| (body.as_str(), index)).collect::<Vec<_>>();
@@ -109,8 +107,8 @@ async fn a_key_that_moves_between_two_chunks_is_delivered() {
     let mut missing: Vec<_> = (10..22).collect();
     while !missing.is_empty() {
         let delivery = tokio::select! {
-            delivery = one(&mut first) => delivery,
-            delivery = one(&mut joined) => delivery,
+            delivery = take_one(&mut first) => delivery,
+            delivery = take_one(&mut joined) => delivery,
         };
         missing.retain(|missing| *missing != number(&delivery));
         ack(delivery).await.unwrap();
@@ -119,7 +117,7 @@ async fn a_key_that_moves_between_two_chunks_is_delivered() {
 }
 
 #[tokio::test]
-async fn an_orphaned_chunk_is_reported_until_it_is_completed_or_skipped() {
+async fn orphaned_chunk_is_reported_until_it_is_completed_or_skipped() {
     for kind in [SubscriptionType::Shared, SubscriptionType::Failover] {
         let topic = Topic::new("orphans", None).await;
         publish_chunks(&topic, &[("12", 0), ("34", 1)]).await;
@@ -127,11 +125,11 @@ async fn an_orphaned_chunk_is_reported_until_it_is_completed_or_skipped() {
         let mut source = source(&topic, kind).await;
         let health = source.health();
         let reports = |text| health.reason().is_some_and(|reason| reason.contains(text));
-        ack_all(many(&mut source, 3).await).await;
+        ack_all(take(&mut source, 3).await).await;
         until("a report of the first", async || reports(":0 is incomplete")).await;
         assert_eq!(topic.entries().await, 2);
         publish_chunks(&topic, &[("12", 1)]).await;
-        let completed = one(&mut source).await;
+        let completed = take_one(&mut source).await;
         assert_eq!(number(&completed), 12);
         ack(completed).await.unwrap();
         until("a report of the second", async || reports(":1 is incomplete")).await;

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::server::with_time;
-use crate::support::{Topic, many, number, until_down, until_up};
+use crate::support::{Topic, number, take, until_down, until_up};
 
 const SENT: usize = 100_200_300;
 
@@ -36,10 +36,10 @@ async fn forward(mut client: TcpStream, port: u16, corrupts: Arc<AtomicBool>) ->
 }
 
 #[tokio::test]
-async fn a_corrupted_message_is_not_delivered_and_health_is_down() {
+async fn corrupted_message_is_not_delivered_and_health_is_down() {
     let topic = Topic::new("corrupted", None).await;
-    let mut way = topic.server.way().unwrap();
-    let ports = way.vacate();
+    let mut route = topic.server.way().unwrap();
+    let ports = route.vacate();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, ports.advertised)).await.unwrap();
     let corrupts = Arc::new(AtomicBool::new(true));
     let flag = Arc::clone(&corrupts);
@@ -54,7 +54,7 @@ async fn a_corrupted_message_is_not_delivered_and_health_is_down() {
     topic.publish(SENT..SENT + 1).await;
     until_down(&source.health()).await;
     corrupts.store(false, Ordering::SeqCst);
-    assert_eq!(number(&many(&mut source, 1).await[0]), SENT);
+    assert_eq!(number(&take(&mut source, 1).await[0]), SENT);
     until_up(&source.health()).await;
     // The port must be free before the next test takes it.
     proxy.abort();

@@ -6,7 +6,7 @@ use aftercommit_core::{Broker as _, Destination, HeaderValue, Message, Outgoing}
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 use futures_util::future::join_all;
 
-use crate::support::{KINDS, Topic, ack, many, number};
+use crate::support::{SUBSCRIPTION_TYPES, Topic, ack, number, take_one};
 
 pub(super) fn now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap()
@@ -14,8 +14,8 @@ pub(super) fn now() -> i64 {
 
 /// The broker delays it on the first two types, sometimes by a second too little, and not at all on the others.
 #[tokio::test]
-async fn a_message_comes_at_its_time_to_every_kind_of_subscription() {
-    join_all(KINDS.map(check_delayed_delivery)).await;
+async fn delivery_time_is_honoured_on_every_subscription_type() {
+    join_all(SUBSCRIPTION_TYPES.map(check_delayed_delivery)).await;
 }
 
 async fn check_delayed_delivery(kind: SubscriptionType) {
@@ -29,7 +29,7 @@ async fn check_delayed_delivery(kind: SubscriptionType) {
         publisher.publish(Outgoing::new(Destination::new(&topic.name), message)).await.unwrap();
     }
     for _ in 0..2 {
-        let delivery = many(&mut source, 1).await.remove(0);
+        let delivery = take_one(&mut source).await;
         let is_delayed = number(&delivery) == 1;
         assert!(!is_delayed || now() >= at, "{kind:?}: {} ms too early", at - now());
         let shown = delivery.message.commands.get("deliver_at_time");

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
 
 use aftercommit_core::{Settled, Signal};
 use base64::Engine as _;
@@ -11,7 +10,9 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::support::{SUBSCRIPTION, Topic, ack_all, all_within, many, numbers, timed, until, until_up};
+use crate::support::{
+    QUIET, SUBSCRIPTION, Topic, ack_all, numbers, take, take_until_idle, until, until_up, with_timeout,
+};
 
 const STEPS: &str = "../../integration-tests/foreign/pulsar_steps.py";
 
@@ -35,12 +36,12 @@ async fn publish(topic: &Topic, numbers: std::ops::Range<usize>, compression: &s
     let mut input = child.stdin.take().unwrap();
     input.write_all(Value::from(vec![step]).to_string().as_bytes()).await.unwrap();
     drop(input);
-    assert!(timed(child.wait()).await.unwrap().success(), "the foreign client failed");
+    assert!(with_timeout(child.wait()).await.unwrap().success(), "the foreign client failed");
 }
 
 /// The library's Snappy framing differs from that of other clients.
 #[tokio::test]
-async fn what_others_compress_with_snappy_stays_at_the_broker_and_stops_nothing() {
+async fn foreign_snappy_messages_stay_at_the_broker_and_block_nothing() {
     let topic = Topic::new("snappy", None).await;
     publish(&topic, 0..3, "LZ4", None).await;
     publish(&topic, 100..110, "SNAPPY", Some(10)).await;
@@ -48,21 +49,21 @@ async fn what_others_compress_with_snappy_stays_at_the_broker_and_stops_nothing(
     publish(&topic, 3..6, "ZSTD", Some(3)).await;
     let mut source = topic.source(50).await;
     let health = source.health();
-    let read = many(&mut source, 6).await;
+    let read = take(&mut source, 6).await;
     assert_eq!(numbers(&read), (0..6).collect());
     let results = ack_all(read).await;
     assert!(results.iter().any(|result| matches!(result, Ok(Settled::Confirmed))), "{results:?}");
     // The unreadable batch, and two single messages.
     topic.until_entries(3).await;
-    assert!(all_within(&mut source, Duration::from_millis(700)).await.is_empty());
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
     until_unreadable(&health, "failed to decode").await;
     topic.publish(6..8).await;
-    assert_eq!(numbers(&many(&mut source, 2).await), (6..8).collect());
+    assert_eq!(numbers(&take(&mut source, 2).await), (6..8).collect());
     // A reconnect does not make them readable.
     topic.operate(|operator, name| operator.unload(name)).await;
-    let again = many(&mut source, 2).await;
+    let redelivered = take(&mut source, 2).await;
     assert!(!health.is_up());
-    ack_all(again).await;
+    ack_all(redelivered).await;
     topic.until_entries(3).await;
     topic.operate(|operator, name| operator.skip(name, SUBSCRIPTION, 3)).await;
     until_up(&health).await;
@@ -79,7 +80,7 @@ for codec in pulsar.CompressionType.LZ4, pulsar.CompressionType.ZLib, pulsar.Com
     producer.send(random.Random(1).randbytes(6_000_000))";
     topic.python(script).await;
     topic.publish(0..3).await;
-    let behind = many(&mut source, 3).await;
+    let behind = take(&mut source, 3).await;
     assert_eq!(numbers(&behind), (0..3).collect());
     ack_all(behind).await;
     topic.until_entries(6).await;

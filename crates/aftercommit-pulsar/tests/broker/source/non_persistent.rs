@@ -4,10 +4,10 @@ use aftercommit_core::{Broker as _, Outgoing, Severity};
 use aftercommit_pulsar::Pulsar;
 
 use crate::server::Server;
-use crate::support::{Topic, ack_all, many, numbers};
+use crate::support::{Topic, ack_all, numbers, take};
 
 #[tokio::test]
-async fn a_non_persistent_topic_is_consumed_with_a_warning_if_loss_is_accepted() {
+async fn non_persistent_topic_is_consumed_with_a_warning_if_loss_is_accepted() {
     for partitions in [None, Some(2)] {
         let name = format!("non-persistent://public/default/test.{}", uuid::Uuid::new_v4().simple());
         let topic = Topic { server: Server::shared().await.unwrap(), name };
@@ -23,7 +23,7 @@ async fn a_non_persistent_topic_is_consumed_with_a_warning_if_loss_is_accepted()
         assert!(!source.capabilities().has_positions);
         topic.publish(0..5).await;
         topic.publish_batches(5..15, 5).await;
-        let received = many(&mut source, 15).await;
+        let received = take(&mut source, 15).await;
         assert_eq!(numbers(&received), (0..15).collect());
         assert_eq!(received[0].message.origin.position, None);
         let copy = Outgoing::new(broker.dead_letter(&subscription), (*received[0].message).clone());

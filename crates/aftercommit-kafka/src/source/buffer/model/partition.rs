@@ -11,7 +11,7 @@ pub(super) enum Status {
     Held(Instant),
     InFlight,
     /// Dropped unsettled. Occupies a slot until its assignment is revoked.
-    Gone,
+    Dropped,
     Settled,
 }
 
@@ -41,7 +41,7 @@ impl ModelPartition {
     pub(super) fn open(&self) -> usize {
         let has_slot = |status: &&Status| match status {
             Status::Settled => false,
-            Status::Gone => !self.revoked,
+            Status::Dropped => !self.revoked,
             _ => true,
         };
         self.messages.values().filter(has_slot).count()
@@ -65,7 +65,7 @@ impl ModelPartition {
         let is_buffered =
             |status: &&mut Status| matches!(status, Status::Waiting | Status::Ready | Status::Held(_));
         for status in self.messages.values_mut().filter(is_buffered) {
-            *status = Status::Gone;
+            *status = Status::Dropped;
         }
     }
 }

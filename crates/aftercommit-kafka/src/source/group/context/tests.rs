@@ -34,7 +34,7 @@ fn count_events(client: &BaseConsumer<Context>) -> usize {
 
 /// `poll` returns `None` after each log event. Sleeping after every one would delay a rebalance queued behind them.
 #[test]
-fn one_turn_serves_all_queued_events() {
+fn one_poll_serves_all_queued_events() {
     assert!(count_events(&client_with_queued_events()) >= 3);
 
     let client = client_with_queued_events();

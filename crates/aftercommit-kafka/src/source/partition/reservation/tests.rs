@@ -15,23 +15,23 @@ fn fresh() -> Reservation {
 }
 
 #[test]
-fn the_first_message_waits_for_a_commit_and_those_after_it_do_not() {
+fn only_the_first_message_waits_for_a_commit() {
     let mut reservation = Reservation::new(PREFETCH);
     assert_eq!((reservation.redelivered(7), reservation.is_due(8)), (None, false), "not loaded yet");
     reservation.load(None);
     assert_eq!((reservation.redelivered(7), reservation.is_due(8)), (None, true));
     let reserved = reservation.request(8);
-    assert_eq!(reservation.redelivered(7), None, "it is not answered");
+    assert_eq!(reservation.redelivered(7), None, "the commit is unconfirmed");
     reservation.grant(reserved);
     for offset in 7..28 {
         assert_eq!(reservation.redelivered(offset), Some(Redelivered::No), "{offset}");
     }
     assert_eq!(reservation.redelivered(28), None);
-    assert!(!reservation.is_due(18) && reservation.is_due(19), "asked for long before it is used up");
+    assert!(!reservation.is_due(18) && reservation.is_due(19), "renewed long before it is exhausted");
 }
 
 #[test]
-fn what_an_earlier_owner_may_have_had_is_unknown_and_waits_for_nothing() {
+fn offsets_reserved_by_an_earlier_owner_are_possible_redeliveries() {
     let mut reservation = Reservation::new(PREFETCH);
     reservation.load(Some(100));
     assert_eq!(reservation.redelivered(99), Some(Redelivered::Unknown));
@@ -45,7 +45,7 @@ fn what_an_earlier_owner_may_have_had_is_unknown_and_waits_for_nothing() {
 }
 
 #[test]
-fn at_the_end_it_shrinks_to_what_was_handed_out() {
+fn reservation_shrinks_to_the_delivered_offsets_when_it_ends() {
     let mut reservation = fresh();
     reservation.grant(30);
     reservation.end(12);
@@ -57,30 +57,34 @@ fn at_the_end_it_shrinks_to_what_was_handed_out() {
     let mut unused = Reservation::new(PREFETCH);
     unused.load(Some(30));
     unused.end(12);
-    assert!(!unused.is_due(12), "up to 30 an earlier owner may have had them");
+    assert!(!unused.is_due(12), "an earlier owner may have delivered offsets below 30");
 }
 
 #[test]
-fn it_grows_while_messages_wait_and_shrinks_when_little_is_used() {
+fn reservation_grows_while_messages_wait_and_shrinks_when_unused() {
     let (mut reservation, mut next) = (fresh(), 0);
-    // Counts the records that wait when `many` arrive per round trip.
-    let mut waiting = |reservation: &mut Reservation, many: i64| {
+    // Counts the records that wait when `count` arrive per round trip.
+    let mut waiting = |reservation: &mut Reservation, count: i64| {
         let reserved = reservation.request(next);
-        let range = next..next + many;
+        let range = next..next + count;
         let waiting = range.filter(|offset| reservation.redelivered(*offset).is_none()).count();
         (0..waiting).for_each(|_| reservation.wait());
-        next += many;
+        next += count;
         reservation.grant(reserved);
         waiting
     };
     assert!((0..10).map(|_| waiting(&mut reservation, 1000)).sum::<usize>() > 0);
-    assert_eq!((0..10).map(|_| waiting(&mut reservation, 1000)).sum::<usize>(), 0, "it is far enough ahead");
+    assert_eq!(
+        (0..10).map(|_| waiting(&mut reservation, 1000)).sum::<usize>(),
+        0,
+        "the reservation is large enough"
+    );
     assert_eq!((0..20).map(|_| waiting(&mut reservation, 1)).sum::<usize>(), 0);
     assert_eq!(reservation.distance, reservation.min_distance);
 }
 
 #[test]
-fn a_steady_stream_stops_forcing_commits() {
+fn steady_stream_stops_forcing_commits() {
     let mut reservation = fresh();
     let step = i64::try_from(PREFETCH).unwrap() * 3 / 4;
     let forced = (0..10).filter(|commit| {
@@ -93,9 +97,9 @@ fn a_steady_stream_stops_forcing_commits() {
 }
 
 #[test]
-fn foreign_texts_reserve_nothing() {
+fn foreign_commit_metadata_reserves_nothing() {
     assert_eq!(reserved(5, &metadata(5, 9)), Some(9));
-    assert_eq!(reserved(5, &metadata(9, 5)), Some(5), "all that was handed out is settled");
+    assert_eq!(reserved(5, &metadata(9, 5)), Some(5), "everything delivered is settled");
     assert_eq!(reserved(5, &metadata(5, i64::MIN)), Some(5));
     for metadata in ["", "noted by hand", "aftercommit out=", "aftercommit out=-3", "aftercommit out=3 "] {
         assert_eq!(reserved(5, metadata), None, "{metadata:?}");
@@ -107,13 +111,13 @@ enum Step {
     /// The next record arrives, after a gap.
     Read { gap: i64 },
     /// Delivers everything that is reserved.
-    HandOut,
+    Deliver,
     /// A commit is sent.
     Send,
     /// The commit is confirmed.
-    Answer,
-    /// The member crashes; `landed`: its in-flight commit is applied.
-    Die { landed: bool },
+    Confirm,
+    /// The member crashes; `applied`: its in-flight commit is applied.
+    Crash { applied: bool },
     /// The member shuts down gracefully.
     Leave,
 }
@@ -121,17 +125,17 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (0..30_i64).prop_map(|gap| Step::Read { gap }),
-        8 => Just(Step::HandOut),
+        8 => Just(Step::Deliver),
         4 => Just(Step::Send),
-        4 => Just(Step::Answer),
-        1 => any::<bool>().prop_map(|landed| Step::Die { landed }),
+        4 => Just(Step::Confirm),
+        1 => any::<bool>().prop_map(|applied| Step::Crash { applied }),
         1 => Just(Step::Leave),
     ]
 }
 
 /// The broker's state, and every record that was ever delivered.
 #[derive(Debug, Default)]
-struct World {
+struct Model {
     /// Nothing is settled, so each member reads it from the start.
     log: Vec<i64>,
     stored: Option<i64>,
@@ -146,7 +150,7 @@ struct Member {
     sent: Option<i64>,
 }
 
-impl World {
+impl Model {
     fn member(&self) -> Member {
         let mut reservation = Reservation::new(1);
         reservation.load(self.stored);
@@ -155,11 +159,11 @@ impl World {
 
     fn deliver(&mut self, member: &mut Member) -> Result<(), TestCaseError> {
         while let Some(offset) = self.log[..member.read].get(member.in_flight)
-            && let Some(answer) = member.reservation.redelivered(*offset)
+            && let Some(flag) = member.reservation.redelivered(*offset)
         {
             prop_assert!(
-                answer == Redelivered::Unknown || !self.delivered.contains(offset),
-                "{} had been out",
+                flag == Redelivered::Unknown || !self.delivered.contains(offset),
+                "{} had been delivered",
                 offset
             );
             self.delivered.insert(*offset);
@@ -180,42 +184,42 @@ impl World {
 
 proptest! {
     #[test]
-    fn first_times_are_first_times_whoever_dies_when(steps in vec(step(), 0..200)) {
-        let mut world = World::default();
-        let mut member = world.member();
+    fn redelivery_is_never_reported_as_a_first_delivery(steps in vec(step(), 0..200)) {
+        let mut model = Model::default();
+        let mut member = model.member();
         for step in steps {
             match step {
                 Step::Read { gap } => {
-                    if member.read == world.log.len() {
-                        let next = world.log.last().map_or(0, |last| last + 1);
-                        world.log.push(next + gap);
+                    if member.read == model.log.len() {
+                        let next = model.log.last().map_or(0, |last| last + 1);
+                        model.log.push(next + gap);
                     }
                     member.read += 1;
-                    if member.reservation.redelivered(world.log[member.read - 1]).is_none() {
+                    if member.reservation.redelivered(model.log[member.read - 1]).is_none() {
                         member.reservation.wait();
                     }
                 }
-                Step::HandOut => world.deliver(&mut member)?,
+                Step::Deliver => model.deliver(&mut member)?,
                 Step::Send if member.sent.is_none() && member.read > 0 => {
-                    let next = world.log[member.read - 1] + 1;
+                    let next = model.log[member.read - 1] + 1;
                     member.sent = Some(member.reservation.request(next));
                 }
-                Step::Answer => if let Some(sent) = member.sent.take() {
-                    world.stored = Some(sent);
+                Step::Confirm => if let Some(sent) = member.sent.take() {
+                    model.stored = Some(sent);
                     member.reservation.grant(sent);
-                    world.deliver(&mut member)?;
-                    prop_assert!(sent <= world.log[member.read - 1] || member.in_flight == member.read, "it waits for ever");
+                    model.deliver(&mut member)?;
+                    prop_assert!(sent <= model.log[member.read - 1] || member.in_flight == member.read, "a record would wait forever");
                 },
-                Step::Die { landed } => {
-                    world.stored = member.sent.filter(|_| landed).or(world.stored);
-                    member = world.member();
+                Step::Crash { applied } => {
+                    model.stored = member.sent.filter(|_| applied).or(model.stored);
+                    member = model.member();
                 }
                 // A member never leaves with a commit in flight.
                 Step::Leave if member.sent.is_none() => {
-                    world.revoke(&mut member);
-                    member = world.member();
-                    let is_kept = |last: &i64| world.stored.is_some_and(|reserved| reserved > *last);
-                    prop_assert!(world.delivered.last().is_none_or(is_kept));
+                    model.revoke(&mut member);
+                    member = model.member();
+                    let is_kept = |last: &i64| model.stored.is_some_and(|reserved| reserved > *last);
+                    prop_assert!(model.delivered.last().is_none_or(is_kept));
                 }
                 Step::Send | Step::Leave => {}
             }
@@ -224,7 +228,7 @@ proptest! {
 }
 
 #[test]
-fn the_initial_partition_count_is_optional_and_leaves_the_reservation_readable() {
+fn initial_partition_count_is_optional_in_the_commit_metadata() {
     let plain = with_initial_partitions(metadata(10, 47), None);
     assert_eq!((plain.as_str(), initial_partitions(&plain)), ("aftercommit out=37", None));
     let counted = with_initial_partitions(plain, Some(6));

@@ -9,8 +9,8 @@ use aftercommit_core::{
 use aftercommit_kafka::{Config, connect};
 use futures_util::future::try_join_all;
 
-use crate::server::{Server, Way, with_time};
-use crate::support::{ack, body, broker, clean_up, config, subscription, take, unique};
+use crate::server::{Server, with_time};
+use crate::support::{ack, body, broker, clean_up, config, disconnect, subscription, take, take_one, unique};
 
 /// The session of the member that crashes. The next member waits it out, and the first must settle a message within it.
 const SHORT_SESSION: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ async fn publish(publisher: &dyn Publisher, topic: &str, numbers: std::ops::Rang
 }
 
 #[tokio::test]
-async fn what_is_new_after_a_clean_end_comes_for_the_first_time() {
+async fn new_messages_after_a_graceful_close_are_first_deliveries() {
     let broker = broker(config().with_partitions(1).unwrap()).await;
     let subscription = subscription("first");
     broker.declare(&subscription).await.unwrap();
@@ -45,23 +45,23 @@ async fn what_is_new_after_a_clean_end_comes_for_the_first_time() {
 
 /// Also when later messages were settled, and when buffered ones were never delivered.
 #[tokio::test]
-async fn after_a_clean_end_what_was_out_is_suspected_and_nothing_else() {
+async fn graceful_close_flags_only_in_flight_messages_as_possible_redeliveries() {
     let broker = broker(config().with_partitions(1).unwrap()).await;
     let subscription = subscription("out");
     broker.declare(&subscription).await.unwrap();
     publish(&*broker.publisher().await.unwrap(), &subscription.source, 0..10).await;
     let mut source = broker.source(&subscription).await.unwrap();
-    let mut out = take(&mut source, 4).await;
-    out.remove(0).give_back(Redelivery::Now).await.unwrap();
-    let again = take(&mut source, 1).await.remove(0);
-    assert_eq!((body(&again).as_str(), again.redelivered), ("0", Redelivered::Yes), "released locally");
+    let mut in_flight = take(&mut source, 4).await;
+    in_flight.remove(0).release(Redelivery::Now).await.unwrap();
+    let released = take_one(&mut source).await;
+    assert_eq!((body(&released).as_str(), released.redelivered), ("0", Redelivered::Yes), "released locally");
     // It was released by a process that survived.
-    out.remove(2).give_back(Redelivery::Now).await.unwrap();
+    in_flight.remove(2).release(Redelivery::Now).await.unwrap();
     source.close().await.unwrap();
     let mut source = broker.source(&subscription).await.unwrap();
     for delivery in take(&mut source, 10).await {
-        let was_out = body(&delivery).parse::<u32>().unwrap() < 3;
-        let flag = if was_out { Redelivered::Unknown } else { Redelivered::No };
+        let was_in_flight = body(&delivery).parse::<u32>().unwrap() < 3;
+        let flag = if was_in_flight { Redelivered::Unknown } else { Redelivered::No };
         assert_eq!(delivery.redelivered, flag, "{}", body(&delivery));
     }
     source.close().await.unwrap();
@@ -70,7 +70,7 @@ async fn after_a_clean_end_what_was_out_is_suspected_and_nothing_else() {
 
 /// A member that survives a revocation was not crashed by any of its messages.
 #[tokio::test]
-async fn what_moves_in_order_is_not_suspected() {
+async fn graceful_rebalance_flags_no_redeliveries() {
     let broker = broker(config().with_partitions(2).unwrap()).await;
     let subscription = subscription("moved");
     broker.declare(&subscription).await.unwrap();
@@ -93,47 +93,42 @@ async fn what_moves_in_order_is_not_suspected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_crash_what_may_have_been_out_is_suspected_and_what_came_later_is_not() {
+async fn crash_flags_only_reserved_offsets_as_possible_redeliveries() {
     let server = Server::shared().await.unwrap();
-    let (way, subscription) = (server.way().unwrap(), Subscription::new("tester", unique("crash")).unwrap());
+    let (route, subscription) =
+        (server.way().unwrap(), Subscription::new("tester", unique("crash")).unwrap());
     let subscription = subscription.with_prefetch(10).unwrap();
     let survivor = member(&server.bootstrap(), SESSION).await;
     survivor.declare(&subscription).await.unwrap();
     let publisher = survivor.publisher().await.unwrap();
     publish(&*publisher, &subscription.source, 0..5).await;
 
-    let dying = member(&way.bootstrap(), SHORT_SESSION).await;
-    let mut source = dying.source(&subscription).await.unwrap();
-    let mut out = take(&mut source, 5).await;
-    assert!(out.iter().all(|delivery| delivery.redelivered == Redelivered::No));
-    ack(out.remove(0)).await.unwrap();
-    disconnect(&way);
+    let crashing = member(&route.bootstrap(), SHORT_SESSION).await;
+    let mut source = crashing.source(&subscription).await.unwrap();
+    let mut in_flight = take(&mut source, 5).await;
+    assert!(in_flight.iter().all(|delivery| delivery.redelivered == Redelivered::No));
+    ack(in_flight.remove(0)).await.unwrap();
+    disconnect(&route);
     drop(source);
 
     publish(&*publisher, &subscription.source, 5..300).await;
     let mut source = survivor.source(&subscription).await.unwrap();
-    let mut suspected = Vec::new();
+    let mut flagged = Vec::new();
     for _ in 1..300 {
-        let delivery = take(&mut source, 1).await.remove(0);
+        let delivery = take_one(&mut source).await;
         match delivery.redelivered {
             Redelivered::No => {}
-            flag => suspected.push((body(&delivery).parse::<u32>().unwrap(), flag)),
+            flag => flagged.push((body(&delivery).parse::<u32>().unwrap(), flag)),
         }
         ack(delivery).await.unwrap();
     }
     let unknown = |number| (number, Redelivered::Unknown);
-    assert!(suspected.starts_with(&[1, 2, 3, 4].map(unknown)), "{suspected:?}");
-    assert!(suspected.len() < 100, "too many possible redeliveries: {suspected:?}");
+    assert!(flagged.starts_with(&[1, 2, 3, 4].map(unknown)), "{flagged:?}");
+    assert!(flagged.len() < 100, "too many possible redeliveries: {flagged:?}");
     source.close().await.unwrap();
 }
 
 async fn member(bootstrap: &str, session: Duration) -> Arc<dyn Broker> {
     let config = with_time(Config::new(&format!("kafka://{bootstrap}")).unwrap());
     connect(config.with_partitions(1).unwrap().with_session_timeout(session).unwrap()).await.unwrap()
-}
-
-/// The client's remaining requests reach no broker.
-fn disconnect(way: &Way) {
-    way.proxy().refuse();
-    way.proxy().cut();
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use aftercommit_core::{Acker, Delivery, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 
-use super::buffer::{DeliveryBuffer, End};
-use super::partition::Item;
-use super::partition::assignment::Assignment;
 use crate::error::PRODUCT;
+use crate::source::buffer::{DeliveryBuffer, End};
+use crate::source::partition::Item;
+use crate::source::partition::assignment::Assignment;
 
 struct KafkaAcker {
     item: Item,

@@ -13,8 +13,8 @@ use tokio::time::sleep;
 use xtask::services::pulsar::NodeOptions;
 
 use crate::server::{started, with_time};
-use crate::shared::{PATIENCE, send, send_retry, unique};
-use crate::support::{ack, many, number, until, until_down, until_up};
+use crate::shared::{send, send_retry, unique};
+use crate::support::{TIMEOUT, ack, number, take_one, until, until_down, until_up};
 
 /// Long enough to open a source and a publisher, even on a busy machine.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(30);
@@ -83,42 +83,42 @@ impl Endpoints {
     }
 
     async fn take(&mut self) -> Delivery {
-        many(&mut self.source, 1).await.remove(0)
+        take_one(&mut self.source).await
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_pauses_until_it_is_renewed() {
+async fn token_expiry_redelivers_and_pauses_clients_until_renewal() {
     let options = NodeOptions { tokens: true, extra_config: FAST_AUTH_REFRESH, ..NodeOptions::default() };
     let node =
         spawn_blocking(move || started(options)).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
     let url = node.url();
-    let forever = node.token("operator").unwrap();
-    let (first, second) = (declared(&url, &forever).await, declared(&url, &forever).await);
-    let end = SystemTime::now() + TOKEN_LIFETIME;
-    let expiring = node.token_until("operator", end).unwrap();
+    let permanent = node.token("operator").unwrap();
+    let (first, second) = (declared(&url, &permanent).await, declared(&url, &permanent).await);
+    let expiry = SystemTime::now() + TOKEN_LIFETIME;
+    let expiring = node.token_until("operator", expiry).unwrap();
     let (renewed, expired) = (TokenFile::new(&expiring), TokenFile::new(&expiring));
     let opening = join(Endpoints::open(&url, &renewed, first), Endpoints::open(&url, &expired, second));
     let (mut one, mut other) = opening.await;
     join(one.send(1), other.send(1)).await;
     let (kept, lost) = (one.take().await, other.take().await);
-    renewed.write(&forever);
+    renewed.write(&permanent);
 
     // The client library cannot reauthenticate an open connection, so the broker closes it when the token expires.
     until_down(&other.source.health()).await;
-    let again = one.take().await;
+    let redelivered = one.take().await;
     assert!(kept.is_lost());
     // Token expiry has a resolution of one second.
-    assert!(SystemTime::now() + Duration::from_secs(1) >= end, "lost before the token expired");
-    assert_eq!(number(&again), 1);
-    assert_eq!(ack(again).await.unwrap(), Settled::Confirmed);
+    assert!(SystemTime::now() + Duration::from_secs(1) >= expiry, "lost before the token expired");
+    assert_eq!(number(&redelivered), 1);
+    assert_eq!(ack(redelivered).await.unwrap(), Settled::Confirmed);
     until_up(&one.source.health()).await;
     send_retry(&*one.publisher, &one.to(), "2").await;
     assert_eq!(number(&one.take().await), 2);
 
     // The REST API's response to the first attempt to resubscribe.
-    let clear = async || other.source.health().reason().is_some_and(|reason| reason.contains("401"));
-    until("health to report the expired token", clear).await;
+    let is_reported = async || other.source.health().reason().is_some_and(|reason| reason.contains("401"));
+    until("health to report the expired token", is_reported).await;
     let config = with_time(Config::new(&url).unwrap()).with_token_file(expired.path());
     let error = connect(config).await.err().unwrap();
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");
@@ -134,14 +134,14 @@ async fn a_token_that_is_renewed_in_time_costs_a_generation_and_an_expired_one_p
             }
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, refused).await.unwrap(), "the refusal should be retryable");
+    assert!(tokio::time::timeout(TIMEOUT, refused).await.unwrap(), "the refusal should be retryable");
 
-    expired.write(&forever);
+    expired.write(&permanent);
     until_up(&other.source.health()).await;
     assert!(lost.is_lost());
-    let again = other.take().await;
-    assert_eq!(number(&again), 1);
-    assert_eq!(ack(again).await.unwrap(), Settled::Confirmed);
+    let redelivered = other.take().await;
+    assert_eq!(number(&redelivered), 1);
+    assert_eq!(ack(redelivered).await.unwrap(), Settled::Confirmed);
     send_retry(&*other.publisher, &other.to(), "3").await;
     assert_eq!(number(&other.take().await), 3);
     drop((one, other));

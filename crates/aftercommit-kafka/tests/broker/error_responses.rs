@@ -11,7 +11,7 @@ use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
 use tokio::time::timeout;
 
 use crate::server::with_time;
-use crate::support::{PATIENCE, send};
+use crate::support::{TIMEOUT, send};
 
 const TOPIC: &str = "orders";
 /// The deadline where no response is expected. Covers a reconnect, which takes up to a second.
@@ -39,9 +39,9 @@ impl MockBroker {
     /// Returns the result of a publish to which the broker responds with this error.
     async fn send_with_errors(&self, code: Code, times: usize) -> Result<Receipt, PublishError> {
         self.cluster.request_errors(Api::Produce, &vec![code; times]);
-        let found = self.send().await;
+        let result = self.send().await;
         self.cluster.clear_request_errors(Api::Produce);
-        found
+        result
     }
 
     async fn send(&self) -> Result<Receipt, PublishError> {
@@ -55,12 +55,12 @@ impl MockBroker {
                 assert!(matches!(error, PublishError::Unknown { .. }), "{error:?}");
             }
         };
-        timeout(PATIENCE, sending).await.expect("the publisher should recover");
+        timeout(TIMEOUT, sending).await.expect("the publisher should recover");
     }
 }
 
 #[tokio::test]
-async fn an_answer_that_takes_long_is_waited_for() {
+async fn connect_waits_for_a_slow_broker() {
     let cluster = MockCluster::new(1).unwrap();
     // Responses are sequential. Three are needed, and the client's own requests may precede them.
     cluster.broker_round_trip_time(1, Duration::from_secs(7)).unwrap();
@@ -69,63 +69,63 @@ async fn an_answer_that_takes_long_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_producer_that_is_beyond_repair_is_replaced() {
+async fn producer_is_replaced_after_a_fatal_error() {
     let mock = MockBroker::new(LONG_DEADLINE).await;
     for _ in 0..2 {
-        let found = mock.send_with_errors(Code::RD_KAFKA_RESP_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER, 1).await;
-        assert!(matches!(found, Err(PublishError::Unknown { .. })), "{found:?}");
+        let result = mock.send_with_errors(Code::RD_KAFKA_RESP_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER, 1).await;
+        assert!(matches!(result, Err(PublishError::Unknown { .. })), "{result:?}");
         mock.send().await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn refusals_are_told_from_what_may_have_been_kept() {
+async fn refusals_are_distinguished_from_unknown_outcomes() {
     let (long, short) = (MockBroker::new(LONG_DEADLINE).await, MockBroker::new(DEADLINE).await);
-    let many = 1000;
+    let persistent = 1000;
     for (code, times, retryable) in [
         (Code::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED, 1, Some(true)),
         (Code::RD_KAFKA_RESP_ERR_INVALID_RECORD, 2, Some(false)),
-        (Code::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND, many, None),
-        (Code::RD_KAFKA_RESP_ERR_REQUEST_TIMED_OUT, many, None),
-        (Code::RD_KAFKA_RESP_ERR__TRANSPORT, many, None),
+        (Code::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND, persistent, None),
+        (Code::RD_KAFKA_RESP_ERR_REQUEST_TIMED_OUT, persistent, None),
+        (Code::RD_KAFKA_RESP_ERR__TRANSPORT, persistent, None),
     ] {
-        let mock = if times < many { &long } else { &short };
-        let found = mock.send_with_errors(code, times).await;
-        match (&found, retryable) {
+        let mock = if times < persistent { &long } else { &short };
+        let result = mock.send_with_errors(code, times).await;
+        match (&result, retryable) {
             (Err(PublishError::Refused { later, .. }), Some(expected)) if *later == expected => {}
             (Err(PublishError::Unknown { .. }), None) => {}
-            _ => panic!("{code:?}: {found:?}"),
+            _ => panic!("{code:?}: {result:?}"),
         }
         mock.until_recovered().await;
     }
 }
 
 #[tokio::test]
-async fn too_few_copies_in_sync_are_waited_for() {
+async fn not_enough_replicas_is_retried_until_the_deadline() {
     let long = MockBroker::new(LONG_DEADLINE).await;
     long.send_with_errors(Code::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS, 2).await.unwrap();
     let mock = MockBroker::new(DEADLINE).await;
-    let found = mock.send_with_errors(Code::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS, 1000).await;
-    eprintln!("{found:?}");
-    assert!(found.is_err_and(|error| error.is_retryable()));
+    let result = mock.send_with_errors(Code::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS, 1000).await;
+    eprintln!("{result:?}");
+    assert!(result.is_err_and(|error| error.is_retryable()));
     mock.until_recovered().await;
 }
 
 #[tokio::test]
-async fn what_is_too_large_with_others_is_sent_alone() {
+async fn record_of_an_oversized_batch_is_resent_individually() {
     let mock = MockBroker::new(LONG_DEADLINE).await;
     mock.send_with_errors(Code::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE, 1).await.unwrap();
-    let found = mock.send_with_errors(Code::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE, 2).await;
-    assert!(matches!(found, Err(PublishError::TooLarge { .. })), "{found:?}");
+    let result = mock.send_with_errors(Code::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE, 2).await;
+    assert!(matches!(result, Err(PublishError::TooLarge { .. })), "{result:?}");
 }
 
 #[tokio::test]
-async fn a_broker_that_is_gone_leaves_it_open_by_the_deadline() {
+async fn unavailable_broker_yields_an_unknown_outcome_at_the_deadline() {
     let mock = MockBroker::new(DEADLINE).await;
     mock.cluster.broker_down(1).unwrap();
     let since = std::time::Instant::now();
-    let found = mock.send().await;
-    let Err(PublishError::Unknown { reason, .. }) = &found else { panic!("{found:?}") };
+    let result = mock.send().await;
+    let Err(PublishError::Unknown { reason, .. }) = &result else { panic!("{result:?}") };
     // By default the client retries for five minutes.
     assert!(since.elapsed() < DEADLINE * 10, "{:?}", since.elapsed());
     assert!(reason.contains('('), "the cause should be included: {reason}");
@@ -134,16 +134,16 @@ async fn a_broker_that_is_gone_leaves_it_open_by_the_deadline() {
 }
 
 #[tokio::test]
-async fn a_queue_that_stays_full_refuses_what_was_not_sent() {
+async fn full_client_queue_refuses_unsent_messages() {
     let mock = MockBroker::new(DEADLINE).await;
     mock.cluster.broker_down(1).unwrap();
     let body = bytes::Bytes::from(vec![0; 1_000_000]);
     let publish = |_| send(&*mock.publisher, Destination::new(TOPIC), Message::new(body.clone()));
-    let (mut open, mut refused) = (0, 0);
+    let (mut unknown, mut refused) = (0, 0);
     // The queue holds 67, and as many again if those expire just before the others time out.
     for result in futures_util::future::join_all((0..200).map(publish)).await {
         match result {
-            Err(PublishError::Unknown { .. }) => open += 1,
+            Err(PublishError::Unknown { .. }) => unknown += 1,
             Err(PublishError::Refused { later: true, reason, .. }) => {
                 assert!(reason.contains("queue is full"), "{reason}");
                 refused += 1;
@@ -151,5 +151,5 @@ async fn a_queue_that_stays_full_refuses_what_was_not_sent() {
             result => panic!("{result:?}"),
         }
     }
-    assert!(open > 50 && refused > 10, "{open} unknown, {refused} refused");
+    assert!(unknown > 50 && refused > 10, "{unknown} unknown, {refused} refused");
 }

@@ -4,26 +4,26 @@ use aftercommit_core::HeaderValue;
 use tokio::time::timeout;
 
 use crate::raw::{self, Header};
-use crate::support::{PATIENCE, broker, clean_up, config, subscription};
+use crate::support::{TIMEOUT, broker, clean_up, config, subscription};
 
 #[tokio::test]
-async fn header_names_that_are_not_text_stop_nothing() {
+async fn malformed_header_names_do_not_block_the_partition() {
     let broker = broker(config().with_partitions(1).unwrap()).await;
     let subscription = subscription("odd");
     broker.declare(&subscription).await.unwrap();
-    let odd: &[Header<'_>] = &[
+    let malformed: &[Header<'_>] = &[
         (b"before", Some(b"1")),
         (b"\xff\xfe", Some(b"2")),
         (b"", Some(b"3")),
         (b"cut\0here", Some(b"4")),
         (b"after", None),
     ];
-    raw::produce(&subscription.source, odd, b"odd").await;
+    raw::produce(&subscription.source, malformed, b"odd").await;
     raw::produce(&subscription.source, &[], b"next").await;
     let mut source = broker.source(&subscription).await.unwrap();
     let mut messages = Vec::new();
     while messages.len() < 2 {
-        let batch = timeout(PATIENCE, source.recv(2)).await.expect("too few deliveries").unwrap();
+        let batch = timeout(TIMEOUT, source.recv(2)).await.expect("too few deliveries").unwrap();
         messages.extend(batch.into_iter().map(|delivery| delivery.message));
     }
     assert_eq!(messages[0].body.as_deref(), Some(&b"odd"[..]));

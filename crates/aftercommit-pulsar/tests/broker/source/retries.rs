@@ -11,13 +11,13 @@ use futures_util::future::join_all;
 
 use super::delayed::now;
 use crate::support::{
-    KINDS, Topic, ack, ack_all, all_within, many, number, numbers, timed, until, until_down, until_up,
+    QUIET, SUBSCRIPTION_TYPES, Topic, ack, ack_all, disconnect, number, numbers, take, take_one,
+    take_until_idle, until, until_down, until_up, with_timeout,
 };
 
 const DELAY: Duration = Duration::from_secs(3);
 const MIN_DELAY_MS: i64 = 3000;
 const LONG_DELAY: Duration = Duration::from_secs(600);
-const QUIET: Duration = Duration::from_millis(700);
 
 /// One of several consumers of a topic.
 struct Consumer {
@@ -41,12 +41,12 @@ impl Consumer {
 
     async fn publish(&self, message: Message) {
         let to = Destination::new(&self.subscription.source);
-        timed(self.publisher.publish(Outgoing::new(to, message))).await.unwrap();
+        with_timeout(self.publisher.publish(Outgoing::new(to, message))).await.unwrap();
     }
 
     async fn publish_retry(&self, message: Message, after: Duration) {
-        let outgoing = self.broker.again(&self.subscription, message, after).expect("no retry tier");
-        timed(self.publisher.publish(outgoing)).await.unwrap();
+        let outgoing = self.broker.retry_copy(&self.subscription, message, after).expect("no retry tier");
+        with_timeout(self.publisher.publish(outgoing)).await.unwrap();
     }
 
     /// Retries a message as the inbox consumer does.
@@ -56,19 +56,15 @@ impl Consumer {
     }
 }
 
-async fn take(source: &mut Box<dyn Source>) -> Delivery {
-    many(source, 1).await.remove(0)
-}
-
 /// Independent of the order in which the client library sends properties.
 fn properties(message: &Message) -> BTreeMap<&str, &HeaderValue> {
     message.headers.iter().collect()
 }
 
-/// Also covers H26: on every subscription type, and never early.
+/// On every subscription type, and never early.
 #[tokio::test]
-async fn a_message_comes_again_at_its_time_to_its_consumer_alone() {
-    join_all(KINDS.map(check_retry)).await;
+async fn retry_is_delivered_when_due_and_only_to_its_consumer() {
+    join_all(SUBSCRIPTION_TYPES.map(check_retry)).await;
 }
 
 async fn check_retry(kind: SubscriptionType) {
@@ -79,7 +75,7 @@ async fn check_retry(kind: SubscriptionType) {
     let mut sent = Message::new("1").with_id("evt-1").with_type("order.created").with_key("order-1");
     sent.headers.append("foreign", "größe");
     consumer.publish(sent).await;
-    let first = take(&mut source).await;
+    let first = take_one(&mut source).await;
     let message = (*first.message).clone();
     assert_eq!(message.origin.destination, topic.name);
 
@@ -87,87 +83,91 @@ async fn check_retry(kind: SubscriptionType) {
     consumer.publish_retry(Message::new("99"), LONG_DELAY).await;
     for other in [10, 12] {
         consumer.publish(Message::new(other.to_string())).await;
-        let next = take(&mut source).await;
+        let next = take_one(&mut source).await;
         assert_eq!(number(&next), other, "{kind:?}");
         ack(next).await.unwrap();
     }
 
     let mut failing = first;
     for delay in [DELAY, Duration::ZERO, DELAY] {
-        let began = now();
+        let started_at = now();
         consumer.defer(failing, delay).await;
-        failing = take(&mut source).await;
-        assert!(delay.is_zero() || now() - began >= MIN_DELAY_MS, "{kind:?}: after {} ms", now() - began);
-        let again = &failing.message;
-        assert_eq!((&again.body, &again.key, &again.id), (&message.body, &message.key, &message.id));
-        assert_eq!((properties(again), &again.event_type), (properties(&message), &message.event_type));
-        assert_eq!(again.origin.destination, format!("{}.tester.retry", topic.name));
+        failing = take_one(&mut source).await;
+        assert!(
+            delay.is_zero() || now() - started_at >= MIN_DELAY_MS,
+            "{kind:?}: after {} ms",
+            now() - started_at
+        );
+        let retried = &failing.message;
+        assert_eq!((&retried.body, &retried.key, &retried.id), (&message.body, &message.key, &message.id));
+        assert_eq!((properties(retried), &retried.event_type), (properties(&message), &message.event_type));
+        assert_eq!(retried.origin.destination, format!("{}.tester.retry", topic.name));
     }
     ack(failing).await.unwrap();
-    assert_eq!(numbers(&many(&mut others, 3).await), [1, 10, 12].into());
-    assert!(all_within(&mut others, QUIET).await.is_empty());
-    assert!(all_within(&mut source, QUIET).await.is_empty());
+    assert_eq!(numbers(&take(&mut others, 3).await), [1, 10, 12].into());
+    assert!(take_until_idle(&mut others, QUIET).await.is_empty());
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
     source.close().await.unwrap();
     topic.until_entries(0).await;
 }
 
 #[tokio::test]
-async fn what_waits_when_a_member_dies_comes_to_another_or_to_the_next_one() {
+async fn waiting_retries_survive_a_consumer_crash() {
     futures_util::future::join(check_member_crash(true), check_member_crash(false)).await;
 }
 
 async fn check_member_crash(has_other_member: bool) {
     let topic = Topic::new("waiting", None).await;
-    let way = topic.server.way().unwrap();
-    let dying = Consumer::new(&topic, "tester", way.config()).await;
-    let source = dying.source().await;
+    let route = topic.server.way().unwrap();
+    let crashing = Consumer::new(&topic, "tester", route.config()).await;
+    let source = crashing.source().await;
     let another = if has_other_member { Some(topic.source(50).await) } else { None };
-    let began = now();
-    join_all((0..20).map(|number| dying.publish_retry(Message::new(number.to_string()), DELAY))).await;
-    way.proxies()[0].refuse();
-    way.proxies()[0].cut();
-    drop((dying, source));
+    let started_at = now();
+    join_all((0..20).map(|number| crashing.publish_retry(Message::new(number.to_string()), DELAY))).await;
+    disconnect(&route);
+    drop((crashing, source));
     let mut source = match another {
         Some(source) => source,
         None => topic.source(50).await,
     };
-    let received = many(&mut source, 20).await;
-    assert!(now() - began >= MIN_DELAY_MS, "redelivered after only {} ms", now() - began);
+    let received = take(&mut source, 20).await;
+    assert!(now() - started_at >= MIN_DELAY_MS, "redelivered after only {} ms", now() - started_at);
     assert_eq!(numbers(&received), (0..20).collect());
     for result in ack_all(received).await {
         result.unwrap();
     }
     source.close().await.unwrap();
-    assert!(all_within(&mut topic.source(50).await, QUIET).await.is_empty(), "unexpected redelivery");
+    assert!(take_until_idle(&mut topic.source(50).await, QUIET).await.is_empty(), "unexpected redelivery");
 }
 
 #[tokio::test]
-async fn the_prefetch_is_one_for_both_topics_and_closing_tells_both_what_is_settled() {
+async fn source_and_retry_topics_share_the_prefetch_and_close_flushes_both() {
     let topic = Topic::new("both", None).await;
     let consumer = Consumer::new(&topic, "tester", topic.config()).await;
     topic.publish(0..10).await;
-    let again = |number: usize| consumer.publish_retry(Message::new(number.to_string()), Duration::ZERO);
-    join_all((10..20).map(again)).await;
+    let publish_retry =
+        |number: usize| consumer.publish_retry(Message::new(number.to_string()), Duration::ZERO);
+    join_all((10..20).map(publish_retry)).await;
     let mut source = topic.source(7).await;
-    let mut out = many(&mut source, 7).await;
-    assert!(all_within(&mut source, QUIET).await.is_empty());
-    let mut seen = numbers(&out);
+    let mut in_flight = take(&mut source, 7).await;
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
+    let mut seen = numbers(&in_flight);
     while seen.len() < 20 {
-        ack(out.remove(0)).await.unwrap();
-        out.extend(many(&mut source, 1).await);
-        seen.extend(numbers(&out));
+        ack(in_flight.remove(0)).await.unwrap();
+        in_flight.extend(take(&mut source, 1).await);
+        seen.extend(numbers(&in_flight));
     }
-    let acks = tokio::spawn(ack_all(out));
+    let acks = tokio::spawn(ack_all(in_flight));
     tokio::task::yield_now().await;
     source.close().await.unwrap();
     for result in acks.await.unwrap() {
         result.unwrap();
     }
-    assert!(all_within(&mut topic.source(7).await, QUIET).await.is_empty());
+    assert!(take_until_idle(&mut topic.source(7).await, QUIET).await.is_empty());
 }
 
 #[tokio::test]
-async fn a_retry_topic_that_is_missing_is_named_and_the_other_is_read_on() {
+async fn missing_retry_topic_is_reported_while_the_source_is_still_read() {
     let topic = Topic::new("unretried", None).await;
     let mut source = topic.source(10).await;
     let health = source.health();
@@ -180,7 +180,7 @@ async fn a_retry_topic_that_is_missing_is_named_and_the_other_is_read_on() {
     })
     .await;
     topic.publish(0..3).await;
-    assert_eq!(numbers(&many(&mut source, 3).await), (0..3).collect());
+    assert_eq!(numbers(&take(&mut source, 3).await), (0..3).collect());
     let broker = Pulsar::connect(topic.config()).await.unwrap();
     assert!(broker.source(&topic.subscription(10)).await.is_err(), "the topic was created");
     broker.declare(&topic.subscription(10)).await.unwrap();
@@ -188,7 +188,7 @@ async fn a_retry_topic_that_is_missing_is_named_and_the_other_is_read_on() {
 }
 
 #[tokio::test]
-async fn with_failures_in_the_database_the_retry_topic_is_read_while_it_exists() {
+async fn retry_topic_is_optional_with_failures_in_the_database() {
     let topic = Topic::new("optional", None).await;
     let config = topic.config().with_partitions_refresh(Duration::from_millis(200)).unwrap();
     let old = Consumer::new(&topic, "tester", config).await;
@@ -197,18 +197,18 @@ async fn with_failures_in_the_database_the_retry_topic_is_read_while_it_exists()
     let findings = old.broker.diagnose(&subscription).await.unwrap();
     assert!(findings.iter().any(|finding| finding.what.contains("its backlog is 1")), "{findings:?}");
     let mut source = old.broker.source(&subscription).await.unwrap();
-    ack(many(&mut source, 1).await.remove(0)).await.unwrap();
+    ack(take_one(&mut source).await).await.unwrap();
     drop(old.publisher);
 
     topic.operate(|operator, name| operator.delete_topic(&format!("{name}.tester.retry"))).await;
-    assert!(all_within(&mut source, QUIET).await.is_empty());
+    assert!(take_until_idle(&mut source, QUIET).await.is_empty());
     topic.publish(1..2).await;
-    ack(many(&mut source, 1).await.remove(0)).await.unwrap();
+    ack(take_one(&mut source).await).await.unwrap();
     assert_eq!(source.health().reason(), None);
     assert_eq!(old.broker.check(&subscription).await.unwrap(), []);
 
     let rolled_back = Consumer::new(&topic, "tester", topic.config()).await;
     rolled_back.publish_retry(Message::new("2"), Duration::ZERO).await;
-    assert_eq!(number(&many(&mut source, 1).await[0]), 2);
+    assert_eq!(number(&take(&mut source, 1).await[0]), 2);
     source.close().await.unwrap();
 }

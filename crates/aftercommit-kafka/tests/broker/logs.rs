@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 
 static LOG: Mutex<String> = Mutex::new(String::new());
 
@@ -29,7 +29,7 @@ impl Write for LogWriter {
 }
 
 /// Call before anything relevant is logged.
-pub(crate) fn listen() {
+pub(crate) fn capture() {
     let log = tracing_subscriber::fmt().with_ansi(false).with_max_level(Level::INFO);
     // Another test may have installed the subscriber.
     let _ = tracing::subscriber::set_global_default(log.with_writer(|| LogWriter).finish());
@@ -43,5 +43,5 @@ pub(crate) async fn wait_for(words: &[&str]) {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("no log line contains {words:?}"));
+    timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("no log line contains {words:?}"));
 }

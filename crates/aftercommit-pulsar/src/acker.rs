@@ -5,8 +5,8 @@ use std::sync::Arc;
 use aftercommit_core::{Acker, Delivery, Redelivery, SettleError, Settled, SourceError};
 use async_trait::async_trait;
 
-use super::buffer::{DeliveryBuffer, Item};
 use crate::error::PRODUCT;
+use crate::source::buffer::{DeliveryBuffer, Item};
 
 const LOST: &str = "its subscription was lost";
 
@@ -17,7 +17,7 @@ struct PulsarAcker {
 
 impl DeliveryBuffer {
     /// Waits for up to `max` deliveries, each with an acker that settles it in this buffer. Cancel safe.
-    pub(super) async fn take(self: &Arc<Self>, max: usize) -> Result<Vec<Delivery>, SourceError> {
+    pub(crate) async fn take(self: &Arc<Self>, max: usize) -> Result<Vec<Delivery>, SourceError> {
         let deliver = |mut item: Item| {
             let (message, redelivered) = item.load()?;
             let generation = Arc::clone(item.generation());

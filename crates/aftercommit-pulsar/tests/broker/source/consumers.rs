@@ -6,26 +6,26 @@ use aftercommit_core::{Delivery, Settled, Source};
 use aftercommit_pulsar::SubscriptionType;
 
 use crate::server::Way;
-use crate::support::{Topic, ack, ack_all, all_within, many, number, timed};
+use crate::support::{Topic, ack, ack_all, number, take, take_one, take_until_idle, with_timeout};
 
 /// The broker waits a second before it gives a new active consumer messages that the old one may still be handling.
 const QUIET: Duration = Duration::from_millis(2500);
 
-struct Member {
+struct FailoverConsumer {
     source: Box<dyn Source>,
-    way: Way,
+    route: Way,
 }
 
-impl Member {
+impl FailoverConsumer {
     async fn new(topic: &Topic) -> Self {
-        let way = topic.server.way().unwrap();
-        let config = way.config().with_subscription_type(SubscriptionType::Failover);
-        Self { source: topic.source_with(config, 200).await, way }
+        let route = topic.server.way().unwrap();
+        let config = route.config().with_subscription_type(SubscriptionType::Failover);
+        Self { source: topic.source_with(config, 200).await, route }
     }
 
     /// Blocks its traffic in both directions.
     fn kill(&self) {
-        for proxy in self.way.proxies() {
+        for proxy in self.route.proxies() {
             proxy.refuse();
             proxy.cut();
         }
@@ -33,27 +33,28 @@ impl Member {
 }
 
 #[tokio::test]
-async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_was() {
+async fn failover_consumer_resumes_in_order_after_the_active_one_crashes() {
     let topic = Topic::new("failover", None).await;
-    let (mut crashing, mut survivor) = (Member::new(&topic).await, Member::new(&topic).await);
+    let (mut crashing, mut survivor) =
+        (FailoverConsumer::new(&topic).await, FailoverConsumer::new(&topic).await);
     topic.publish(0..100).await;
     let (mut held, mut idle) = (Vec::new(), Vec::new());
     let reading = async {
         while held.len() + idle.len() < 100 {
             tokio::select! {
-                some = crashing.source.recv(100) => held.extend(some.unwrap()),
-                some = survivor.source.recv(100) => idle.extend(some.unwrap()),
+                batch = crashing.source.recv(100) => held.extend(batch.unwrap()),
+                batch = survivor.source.recv(100) => idle.extend(batch.unwrap()),
             }
         }
     };
-    timed(reading).await;
+    with_timeout(reading).await;
     // The broker chooses the active consumer.
     if held.is_empty() {
         std::mem::swap(&mut crashing, &mut survivor);
         std::mem::swap(&mut held, &mut idle);
     }
     assert_eq!(held.iter().map(number).collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
-    idle.extend(all_within(&mut survivor.source, QUIET).await);
+    idle.extend(take_until_idle(&mut survivor.source, QUIET).await);
     assert!(idle.is_empty(), "both consumers received from the same partition");
     for result in ack_all(held.drain(..40).collect()).await {
         assert_eq!(result.unwrap(), Settled::Confirmed);
@@ -63,7 +64,7 @@ async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_w
     // Settled messages are not redelivered; the others are, in order.
     topic.publish(100..120).await;
     for expected in 40..120 {
-        let delivery = many(&mut survivor.source, 1).await.remove(0);
+        let delivery = take_one(&mut survivor.source).await;
         assert_eq!(number(&delivery), expected);
         assert_eq!(ack(delivery).await.unwrap(), Settled::Confirmed);
     }
@@ -72,24 +73,25 @@ async fn a_member_of_a_failover_subscription_goes_on_in_order_where_a_dead_one_w
     for delivery in held {
         ack(delivery).await.unwrap_err();
     }
-    assert!(all_within(&mut survivor.source, QUIET).await.is_empty(), "unexpected redelivery");
+    assert!(take_until_idle(&mut survivor.source, QUIET).await.is_empty(), "unexpected redelivery");
 }
 
 #[tokio::test]
-async fn a_successor_receives_nothing_ahead_of_the_unacknowledged_messages() {
+async fn successor_receives_nothing_ahead_of_the_unacknowledged_messages() {
     let topic = Topic::new("rewind", None).await;
     // A throttled read is retried within the delay of the rewind, so the broker's race always occurs.
     let rate = serde_json::json!({
         "dispatchThrottlingRateInMsg": 5, "dispatchThrottlingRateInByte": -1, "ratePeriodInSecond": 1, "relativeToPublishRate": false,
     });
     topic.operate(move |operator, name| operator.set_on_topic(name, "subscriptionDispatchRate", &rate)).await;
-    let (mut first, mut successor) = (Member::new(&topic).await, Member::new(&topic).await);
+    let (mut first, mut successor) =
+        (FailoverConsumer::new(&topic).await, FailoverConsumer::new(&topic).await);
     // Until the rewind that follows the second subscription, either member could receive messages.
-    assert!(all_within(&mut first.source, QUIET).await.is_empty());
+    assert!(take_until_idle(&mut first.source, QUIET).await.is_empty());
     topic.publish(0..200).await;
     let (mut held, is_first_active) = tokio::select! {
-        held = many(&mut first.source, 20) => (held, true),
-        held = many(&mut successor.source, 20) => (held, false),
+        held = take(&mut first.source, 20) => (held, true),
+        held = take(&mut successor.source, 20) => (held, false),
     };
     if !is_first_active {
         std::mem::swap(&mut first, &mut successor);
@@ -98,7 +100,7 @@ async fn a_successor_receives_nothing_ahead_of_the_unacknowledged_messages() {
         assert_eq!(result.unwrap(), Settled::Confirmed);
     }
     first.kill();
-    let received = many(&mut successor.source, 26).await;
+    let received = take(&mut successor.source, 26).await;
     assert_eq!(Vec::from_iter(received.iter().map(number)), Vec::from_iter((0..2).chain(6..30)));
     assert!(!received[0].is_lost(), "it resubscribed");
 }
@@ -106,22 +108,22 @@ async fn a_successor_receives_nothing_ahead_of_the_unacknowledged_messages() {
 #[tokio::test]
 async fn superseded_failover_consumer_loses_its_unsettled_deliveries() {
     let topic = Topic::new("superseded", Some(1)).await;
-    let way = topic.server.way().unwrap();
+    let route = topic.server.way().unwrap();
     // The first partition goes to the consumer whose name sorts first.
-    let config = |name| way.config().with_subscription_type(SubscriptionType::Failover).with_name(name);
+    let config = |name| route.config().with_subscription_type(SubscriptionType::Failover).with_name(name);
     let mut previous = topic.source_with(config("z"), 200).await;
     topic.publish(0..10).await;
-    let held = many(&mut previous, 10).await;
+    let held = take(&mut previous, 10).await;
 
     let mut successor = topic.source_with(config("a"), 200).await;
-    let received = many(&mut successor, 10).await;
-    timed(async {
+    let received = take(&mut successor, 10).await;
+    with_timeout(async {
         while !held.iter().all(Delivery::is_lost) {
-            assert!(all_within(&mut previous, Duration::from_millis(100)).await.is_empty());
+            assert!(take_until_idle(&mut previous, Duration::from_millis(100)).await.is_empty());
         }
     })
     .await;
-    assert!(all_within(&mut previous, QUIET).await.is_empty(), "the standby consumer received messages");
+    assert!(take_until_idle(&mut previous, QUIET).await.is_empty(), "the standby consumer received messages");
     assert_eq!(Vec::from_iter(received.iter().map(number)), Vec::from_iter(0..10));
     for result in ack_all(received).await {
         assert_eq!(result.unwrap(), Settled::Confirmed);
@@ -129,11 +131,11 @@ async fn superseded_failover_consumer_loses_its_unsettled_deliveries() {
 }
 
 #[tokio::test]
-async fn a_partition_keeps_its_hash_in_a_new_session() {
+async fn partition_keeps_its_hash_in_a_new_session() {
     let topic = Topic::new("hash", None).await;
     let mut source = topic.source(10).await;
     topic.publish(0..1).await;
-    let before = many(&mut source, 1).await;
+    let before = take(&mut source, 1).await;
     topic.operate(|operator, name| operator.unload(name)).await;
-    assert_eq!(many(&mut source, 1).await[0].partition_hash(), before[0].partition_hash());
+    assert_eq!(take(&mut source, 1).await[0].partition_hash(), before[0].partition_hash());
 }
