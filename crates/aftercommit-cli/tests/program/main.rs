@@ -95,6 +95,7 @@ mod pulsar;
 mod read_only;
 mod reconcile;
 mod relay;
+mod relay_crash;
 #[cfg(all(feature = "rocketmq", feature = "rabbitmq", feature = "postgres", feature = "sqlite"))]
 mod rocketmq;
 mod role;
@@ -120,4 +121,15 @@ mod stored;
 mod suite;
 #[cfg(all(feature = "config", feature = "otel", feature = "sqlqueue", feature = "sqlite"))]
 mod telemetry;
+#[cfg(all(
+    feature = "config",
+    feature = "kafka",
+    feature = "postgres",
+    feature = "pulsar",
+    feature = "rabbitmq",
+    feature = "rocketmq",
+    feature = "sqlite",
+    feature = "sqlqueue"
+))]
+mod upgrade;
 mod variables;
