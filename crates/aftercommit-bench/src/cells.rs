@@ -31,7 +31,7 @@ use crate::target::{DELAY, Target};
 ///
 /// # Cancel safety
 /// Dropping the future leaves behind schemas, queues and topics named `bench_…`.
-pub async fn run(target: &Target, options: &Options) -> Result<Report> {
+pub(crate) async fn run(target: &Target, options: &Options) -> Result<Report> {
     let settings = target.settings().await?;
     eprintln!("measuring on {}", target.product.name());
     let mut rows = Vec::new();

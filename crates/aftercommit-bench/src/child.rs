@@ -19,7 +19,7 @@ pub(crate) const KAFKA_QUERY: &str = "partitions=100&session_timeout=6000";
 
 /// What the child's handler does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Work {
+pub(crate) enum Work {
     /// Inserts one row.
     Insert,
     /// Waits 20 ms for each megabyte of the body.
@@ -85,7 +85,7 @@ impl Drop for ChildConsumer {
 ///
 /// # Cancel safety
 /// Dropping the future begins a graceful shutdown in the background.
-pub async fn consume(broker: Product, queue: &str, work: Work) -> Result<()> {
+pub(crate) async fn consume(broker: Product, queue: &str, work: Work) -> Result<()> {
     let mut target = Target::from_env(broker, 0)?.with_query(Product::Kafka, KAFKA_QUERY);
     // The parent finds this process's sessions by that name.
     target.postgres = target.postgres.application_name(queue);

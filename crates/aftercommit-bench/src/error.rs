@@ -2,10 +2,10 @@ use std::fmt;
 
 /// The message of the error that stopped a benchmark.
 #[derive(Debug)]
-pub struct Error(String);
+pub(crate) struct Error(String);
 
 /// The result type of this crate.
-pub type Result<T, E = Error> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     pub(crate) fn new(text: impl Into<String>) -> Self {

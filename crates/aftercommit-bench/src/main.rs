@@ -1,8 +1,35 @@
-//! The program `aftercommit-bench`.
+//! Benchmarks of aftercommit against hand-written loops.
+//!
+//! Every figure is a **ratio within one run**: aftercommit and its baseline alternate on the same servers, and the
+//! result is the median of the rounds' ratios. The baselines ([`plain`]) use only the broker and database clients.
+
+mod app;
+mod cells;
+mod child;
+mod error;
+mod fixture;
+mod ledger;
+mod meter;
+mod metered;
+mod mysql;
+mod options;
+mod payload;
+mod plain;
+mod process;
+mod progress;
+mod proxy;
+mod queue;
+mod relay;
+mod report;
+mod rounds;
+mod target;
 
 use std::process::ExitCode;
 
-use aftercommit_bench::{Invocation, Options, Report, Result, Target};
+use error::Result;
+use options::{Invocation, Options};
+use report::Report;
+use target::Target;
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -19,11 +46,11 @@ async fn call() -> Result<ExitCode> {
     let options = match Options::parse(std::env::args().skip(1))? {
         Invocation::Measure(options) => options,
         Invocation::Consume { broker, queue, work } => {
-            aftercommit_bench::consume(broker, &queue, work).await?;
+            child::consume(broker, &queue, work).await?;
             return Ok(ExitCode::SUCCESS);
         }
         Invocation::Report(page) => {
-            aftercommit_bench::regenerate(&page)?;
+            report::regenerate(&page)?;
             return Ok(ExitCode::SUCCESS);
         }
         Invocation::Help(text) => {
@@ -34,7 +61,7 @@ async fn call() -> Result<ExitCode> {
     let mut reports = Vec::with_capacity(options.products.len());
     for product in &options.products {
         let target = Target::from_env(*product, options.keys)?;
-        let report = aftercommit_bench::run(&target, &options).await?;
+        let report = cells::run(&target, &options).await?;
         if let Some(file) = &options.write {
             report.write(file)?;
         }

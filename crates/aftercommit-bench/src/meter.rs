@@ -10,7 +10,7 @@ use crate::process::cpu;
 
 /// Measures from the first delivery or publish to the last confirmation.
 #[derive(Debug)]
-pub struct Meter {
+pub(crate) struct Meter {
     messages: usize,
     first: OnceLock<Reading>,
     last: OnceLock<Reading>,
@@ -34,7 +34,7 @@ impl Reading {
 impl Meter {
     /// A meter for this many messages.
     #[must_use]
-    pub fn new(messages: usize) -> Self {
+    pub(crate) fn new(messages: usize) -> Self {
         Self {
             messages,
             first: OnceLock::new(),
@@ -47,17 +47,17 @@ impl Meter {
 
     /// A meter that also records when each message was confirmed.
     #[must_use]
-    pub fn with_moments(messages: usize) -> Self {
+    pub(crate) fn with_moments(messages: usize) -> Self {
         Self { moments: Some(Mutex::new(Vec::with_capacity(messages))), ..Self::new(messages) }
     }
 
     /// Records a delivery or the start of a publish.
-    pub fn received(&self) {
+    pub(crate) fn received(&self) {
         self.first.get_or_init(Reading::now);
     }
 
     /// Records an acknowledgement or a publish confirm. `sent_at` is the timestamp in the message's body.
-    pub fn confirmed(&self, sent_at: u64) {
+    pub(crate) fn confirmed(&self, sent_at: u64) {
         if let Some(moments) = &self.moments {
             let now = Instant::now();
             moments.lock().unwrap_or_else(PoisonError::into_inner).push((sent_at, now));
@@ -70,7 +70,7 @@ impl Meter {
 
     /// Cancelled once the last message is confirmed.
     #[must_use]
-    pub const fn done(&self) -> &CancellationToken {
+    pub(crate) const fn done(&self) -> &CancellationToken {
         &self.done
     }
 

@@ -12,7 +12,7 @@ use clap::{ArgAction, Args, CommandFactory as _, FromArgMatches as _, Parser, Va
 use crate::child::{self, Work};
 use crate::error::{Error, Result};
 use crate::target::Product;
-pub use cell::{Cell, Subject};
+pub(crate) use cell::{Cell, Subject};
 
 const SERVERS: &str = "\
 The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_MYSQL_URL, AFTERCOMMIT_RABBITMQ_URL, AFTERCOMMIT_KAFKA_URL,
@@ -61,7 +61,7 @@ enum Cli {
 
 /// What a command line requests.
 #[derive(Clone, Debug)]
-pub enum Invocation {
+pub(crate) enum Invocation {
     /// Run a benchmark.
     Measure(Options),
     /// Run as the child process of a cell.
@@ -81,54 +81,54 @@ pub enum Invocation {
 
 /// The settings of a benchmark.
 #[derive(Clone, Debug, Args)]
-pub struct Options {
+pub(crate) struct Options {
     /// The benchmark to run.
     #[arg(skip = Subject::Inbox)]
-    pub subject: Subject,
+    pub(crate) subject: Subject,
     /// Brokers to measure in turn, separated by commas
     #[arg(long = "broker", value_name = "BROKER", value_delimiter = ',', action = ArgAction::Set)]
     #[arg(value_enum, default_values_t = Product::ALL)]
-    pub products: Vec<Product>,
+    pub(crate) products: Vec<Product>,
     /// Comparisons to run, separated by commas (default: all that are not opt-in)
     #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
-    pub cells: Vec<Cell>,
+    pub(crate) cells: Vec<Cell>,
     /// Rounds, in which aftercommit and the baseline alternate
     #[arg(long, default_value_t = 5, value_parser = at_least::<usize>(1))]
-    pub rounds: usize,
+    pub(crate) rounds: usize,
     /// Messages per unbatched inbox run; other runs scale with it (other benchmarks: three times as many)
     #[arg(long, default_value_t = 6_000, value_parser = at_least::<u32>(100))]
-    pub messages: u32,
+    pub(crate) messages: u32,
     /// Distinct message keys on Kafka; 0 for no keys
     #[arg(long, default_value_t = 1_000)]
-    pub keys: u32,
+    pub(crate) keys: u32,
     /// Maximum of unsettled messages, except in the recovery, instances, slow-key and fifo cells (default: 3 × lanes × max_batch, at least 400)
     #[arg(long, value_parser = at_least::<u16>(1))]
-    pub prefetch: Option<u16>,
+    pub(crate) prefetch: Option<u16>,
     /// Pending events at the start of a run (backlog cells: 1.5 times and a tenth as many)
     #[arg(long, default_value_t = 100_000, value_parser = at_least::<u32>(100))]
-    pub events: u32,
+    pub(crate) events: u32,
     /// Rows in the large table. Relay: published events (the default takes about 4 GB, and minutes to fill).
     /// Retention: inbox records, plus a tenth as many expired ones (2 GB)
     #[arg(long, default_value_t = 10_000_000)]
-    pub rows: u32,
+    pub(crate) rows: u32,
     /// Concurrent claims per relay
     #[arg(long, default_value_t = 2, value_parser = at_least::<usize>(1))]
-    pub lanes: usize,
+    pub(crate) lanes: usize,
     /// Events per claim
     #[arg(long, default_value_t = 1000, value_parser = at_least::<usize>(1))]
-    pub batch: usize,
+    pub(crate) batch: usize,
     /// Publishes in flight, for both the relay and the baseline
     #[arg(long, default_value_t = 200, value_parser = at_least::<usize>(1))]
-    pub in_flight: usize,
+    pub(crate) in_flight: usize,
     /// Print the report as JSON
     #[arg(long)]
-    pub json: bool,
+    pub(crate) json: bool,
     /// Merge the results into this Markdown file's data file (.csv), and regenerate its table and chart (.svg)
     #[arg(long, value_name = "FILE")]
-    pub write: Option<PathBuf>,
+    pub(crate) write: Option<PathBuf>,
     /// Exit with 0 even if a cell misses its threshold
     #[arg(long)]
-    pub no_bar: bool,
+    pub(crate) no_bar: bool,
 }
 
 impl Options {
@@ -136,7 +136,7 @@ impl Options {
     ///
     /// # Errors
     /// If an argument is unknown, invalid, or belongs to another benchmark.
-    pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Invocation> {
+    pub(crate) fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Invocation> {
         let command = Subject::ALL.into_iter().fold(Cli::command(), restrict);
         let program = command.get_name().to_owned();
         let matches = match command.try_get_matches_from(std::iter::once(program).chain(arguments)) {

@@ -31,7 +31,7 @@ use crate::target::{Product, Target};
 use client::{Client, Delivery};
 
 /// The consumer's name in the inbox.
-pub const CONSUMER: &str = "bench";
+pub(crate) const CONSUMER: &str = "bench";
 
 /// The header or property with the message's id.
 pub(crate) const ID: &str = "messageId";
@@ -43,19 +43,19 @@ pub(crate) fn group(topic: &str) -> String {
 
 /// The concurrency of a consumer.
 #[derive(Clone, Copy, Debug)]
-pub struct Shape {
+pub(crate) struct Shape {
     /// Database connections, each with one transaction at a time.
-    pub connections: usize,
+    pub(crate) connections: usize,
     /// The maximum number of unsettled messages.
-    pub prefetch: u16,
+    pub(crate) prefetch: u16,
     /// The maximum number of messages per transaction.
-    pub batch: usize,
+    pub(crate) batch: usize,
 }
 
 /// How a batch writes its business rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Writes {
+pub(crate) enum Writes {
     /// One statement per batch.
     SetBased,
     /// One statement per message, as a per-message handler does.
@@ -63,7 +63,7 @@ pub enum Writes {
 }
 
 /// A running baseline.
-pub struct Loop {
+pub(crate) struct Loop {
     workers: JoinSet<Result<()>>,
     closing: futures_util::future::BoxFuture<'static, Result<()>>,
 }
@@ -86,7 +86,7 @@ struct Worker<D> {
 ///
 /// # Cancel safety
 /// If the future is dropped, nothing has been consumed.
-pub async fn start(
+pub(crate) async fn start(
     target: &Target,
     queue: &str,
     shape: Shape,
@@ -160,7 +160,7 @@ impl Loop {
     ///
     /// # Cancel safety
     /// Cancel safe: the workers keep running.
-    pub async fn ended(&mut self) -> Result<()> {
+    pub(crate) async fn ended(&mut self) -> Result<()> {
         while let Some(ended) = self.workers.join_next().await {
             ended??;
         }
@@ -174,7 +174,7 @@ impl Loop {
     ///
     /// # Cancel safety
     /// Dropping the future aborts the workers.
-    pub async fn close(self) -> Result<()> {
+    pub(crate) async fn close(self) -> Result<()> {
         self.closing.await
     }
 }

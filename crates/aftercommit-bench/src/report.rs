@@ -11,26 +11,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::options::{Cell, Subject};
 use crate::target::{Product, Settings, Target};
-pub use page::regenerate;
+pub(crate) use page::regenerate;
 use threshold::Threshold;
 
 /// A median with the smallest and the largest value.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Figure {
+pub(crate) struct Figure {
     /// The median.
-    pub median: f64,
+    pub(crate) median: f64,
     /// The minimum.
     #[serde(rename = "least")]
-    pub min: f64,
+    pub(crate) min: f64,
     /// The maximum.
     #[serde(rename = "most")]
-    pub max: f64,
+    pub(crate) max: f64,
 }
 
 /// How a row compares with its threshold and goal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub(crate) enum Verdict {
     /// It meets both.
     Goal,
     /// It meets the threshold, if any, but not the goal.
@@ -43,7 +43,7 @@ pub enum Verdict {
 
 /// What a row's figures measure. Rates should be high, and the others low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Unit {
+pub(crate) enum Unit {
     /// Messages or events per second.
     #[serde(rename = "1/s")]
     PerSecond,
@@ -60,48 +60,48 @@ pub enum Unit {
 
 /// The result of one comparison.
 #[derive(Clone, Debug, Serialize)]
-pub struct Row {
+pub(crate) struct Row {
     /// The cell's name, with a suffix if the cell has several rows. It identifies the row in the data file.
-    pub name: String,
+    pub(crate) name: String,
     /// What was compared.
-    pub title: String,
+    pub(crate) title: String,
     /// aftercommit's median.
     #[serde(rename = "ours")]
-    pub aftercommit: f64,
+    pub(crate) aftercommit: f64,
     /// The baseline's median.
-    pub baseline: f64,
+    pub(crate) baseline: f64,
     /// The unit of both.
-    pub unit: Unit,
+    pub(crate) unit: Unit,
     /// aftercommit ÷ baseline, across the rounds.
-    pub ratio: Figure,
+    pub(crate) ratio: Figure,
     /// The threshold, which the median ratio must meet.
     #[serde(rename = "bar")]
-    pub required: Option<f64>,
+    pub(crate) required: Option<f64>,
     /// The goal, which is only reported.
-    pub goal: Option<f64>,
+    pub(crate) goal: Option<f64>,
     /// The median round trip to the database, if it was delayed.
-    pub round_trip_ms: Option<f64>,
+    pub(crate) round_trip_ms: Option<f64>,
     /// The database and its settings, if they are not those of the report.
-    pub setup: Option<String>,
+    pub(crate) setup: Option<String>,
     /// Further observations.
-    pub note: String,
+    pub(crate) note: String,
 }
 
 /// The results for one broker.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     /// The benchmark.
-    pub subject: Subject,
+    pub(crate) subject: Subject,
     /// The broker.
-    pub product: Product,
+    pub(crate) product: Product,
     /// The day, UTC.
-    pub date: String,
+    pub(crate) date: String,
     /// Rounds of each comparison.
-    pub rounds: usize,
+    pub(crate) rounds: usize,
     /// The database's settings.
-    pub settings: Settings,
+    pub(crate) settings: Settings,
     /// The table.
-    pub rows: Vec<Row>,
+    pub(crate) rows: Vec<Row>,
 }
 
 impl Figure {
@@ -196,7 +196,7 @@ impl Row {
 
     /// How the row compares with its threshold and goal.
     #[must_use]
-    pub fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> Verdict {
         let misses = |limit| Threshold::new(limit, self.unit).is_missed_by(self.ratio.median);
         match (self.required, self.goal) {
             (required, _) if misses(required) => Verdict::Failed,
@@ -210,7 +210,7 @@ impl Row {
 impl Report {
     /// Whether no row misses its threshold.
     #[must_use]
-    pub fn passed(&self) -> bool {
+    pub(crate) fn passed(&self) -> bool {
         self.rows.iter().all(|row| row.verdict() != Verdict::Failed)
     }
 }

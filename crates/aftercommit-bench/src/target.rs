@@ -22,7 +22,7 @@ pub(crate) const DELAY: Duration = Duration::from_millis(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 #[value(rename_all = "lower")]
-pub enum Product {
+pub(crate) enum Product {
     /// A durable RabbitMQ quorum queue.
     RabbitMq,
     /// A Kafka topic with one partition.
@@ -35,11 +35,11 @@ pub enum Product {
 
 impl Product {
     /// All brokers.
-    pub const ALL: [Self; 4] = [Self::RabbitMq, Self::Kafka, Self::Pulsar, Self::RocketMq];
+    pub(crate) const ALL: [Self; 4] = [Self::RabbitMq, Self::Kafka, Self::Pulsar, Self::RocketMq];
 
     /// The name on the command line.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::RabbitMq => "rabbitmq",
             Self::Kafka => "kafka",
@@ -70,7 +70,7 @@ impl Product {
 
 /// Where the servers are.
 #[derive(Clone)]
-pub struct Target {
+pub(crate) struct Target {
     pub(crate) postgres: PgConnectOptions,
     /// If set, runs use this server instead of PostgreSQL.
     pub(crate) mysql: Option<mysql::Server>,
@@ -88,7 +88,7 @@ pub struct Target {
 
 /// The environment of a run, for the report.
 #[derive(Clone, Debug, Default, serde::Serialize)]
-pub struct Settings {
+pub(crate) struct Settings {
     pub(crate) postgres: String,
     pub(crate) fsync: String,
     pub(crate) synchronous_commit: String,
@@ -112,7 +112,7 @@ impl Target {
     ///
     /// # Errors
     /// If a variable is missing or its URL is unsupported.
-    pub fn from_env(product: Product, keys: u32) -> Result<Self> {
+    pub(crate) fn from_env(product: Product, keys: u32) -> Result<Self> {
         let postgres = PgConnectOptions::from_str(&variable(POSTGRES_URL)?)
             .map_err(|_| Error::new("AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL"))?;
         let url = variable(product.variable())?;

@@ -1,7 +1,7 @@
 /// A benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Subject {
+pub(crate) enum Subject {
     /// The consumer.
     Inbox,
     /// The outbox relay.
@@ -20,7 +20,7 @@ pub enum Subject {
 
 /// One comparison within a benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Cell {
+pub(crate) enum Cell {
     /// One message per transaction, 16 connections ÷ plain
     One,
     /// The same on MySQL
@@ -116,12 +116,12 @@ impl Cell {
 
 impl Subject {
     /// All benchmarks.
-    pub const ALL: [Self; 7] =
+    pub(crate) const ALL: [Self; 7] =
         [Self::Inbox, Self::Relay, Self::Lease, Self::Retention, Self::Memory, Self::Cli, Self::Failures];
 
     /// The name on the command line.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Inbox => "inbox",
             Self::Relay => "relay",

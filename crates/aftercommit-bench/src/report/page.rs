@@ -15,7 +15,7 @@ impl Report {
     ///
     /// # Errors
     /// If a file cannot be read or written, the data file is invalid, or the page has no markers.
-    pub fn write(&self, page: &Path) -> Result<()> {
+    pub(crate) fn write(&self, page: &Path) -> Result<()> {
         let file = page.with_extension("csv");
         let mut data = if file.exists() { load(&file)? } else { Data::default() };
         data.merge(self);
@@ -28,7 +28,7 @@ impl Report {
 ///
 /// # Errors
 /// If a file cannot be read or written, the data file is invalid, or the page has no markers.
-pub fn regenerate(page: &Path) -> Result<()> {
+pub(crate) fn regenerate(page: &Path) -> Result<()> {
     let data = load(&page.with_extension("csv"))?;
     let text = with_table(&read(page)?, &data)
         .ok_or_else(|| Error::new(format!("{} lacks the line {BEGIN} or {END}", page.display())))?;

@@ -34,7 +34,7 @@ impl Row {
 impl Report {
     /// The report as plain text.
     #[must_use]
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text =
             format!("{}; {}; {} rounds; {}", self.date, self.product.name(), self.rounds, self.settings);
         for row in &self.rows {
