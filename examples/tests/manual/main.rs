@@ -60,13 +60,20 @@ fn documented_metrics_match_the_code() {
 }
 
 #[test]
-fn every_decision_record_is_listed() {
-    let list = Page::read("docs/adr/README.md");
-    let records = pages().into_iter().filter(|page| page.path.starts_with("docs/adr/0"));
-    for record in records {
-        let name = record.path.rsplit('/').next().unwrap();
-        assert!(list.text.contains(&format!("({name})")), "docs/adr/README.md does not list {name}");
-    }
+fn readme_links_to_every_page() {
+    let readme = Page::read("README.md").text;
+    let mut unlisted = Vec::from_iter(pages().into_iter().map(|page| page.path));
+    unlisted.retain(|path| path != "README.md" && !readme.contains(&format!("({path}")));
+    assert!(unlisted.is_empty(), "{unlisted:#?}");
+}
+
+/// A code span that ends in `.rs` is a path, or the end of one, in the checkout.
+#[test]
+fn cited_source_files_exist() {
+    let pages = pages();
+    let (found, missing) = names::source_files(&pages);
+    assert!(found > 10, "only {found} source files: are they still written like this?");
+    assert!(missing.is_empty(), "{missing:#?}");
 }
 
 /// Without features, the examples need only a C compiler.

@@ -1,4 +1,4 @@
-//! Checks the test and metric names that the manual cites.
+//! Checks the test, metric and file names that the manual cites.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -40,6 +40,17 @@ pub(crate) fn metrics(page: &Page) -> (BTreeSet<String>, BTreeSet<String>) {
     let rows = page.text.lines().filter_map(|line| line.strip_prefix("| `aftercommit_"));
     let rows = rows.filter_map(|row| Some(format!("aftercommit_{}", row.split('`').next()?)));
     (quoted.map(str::to_owned).collect(), rows.collect())
+}
+
+/// The number of cited Rust files, and those that do not exist. `<name>` in a path stands for the reader's own.
+pub(crate) fn source_files(pages: &[Page]) -> (usize, Vec<&str>) {
+    let folders = ["crates", "examples", "integration-tests", "xtask"];
+    let files: Vec<_> = folders.iter().flat_map(|folder| sources(&root().join(folder))).collect();
+    let mut cited: Vec<_> = pages.iter().flat_map(Page::spans).collect();
+    cited.retain(|span| span.ends_with(".rs") && !span.contains([' ', '<', '*']));
+    let found = cited.len();
+    cited.retain(|span| !files.iter().any(|file| file.ends_with(span)));
+    (found, cited)
 }
 
 fn sources(folder: &Path) -> Vec<PathBuf> {

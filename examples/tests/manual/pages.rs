@@ -16,11 +16,9 @@ pub(crate) fn root() -> PathBuf {
 /// The top-level pages and everything under docs/.
 pub(crate) fn pages() -> Vec<Page> {
     let mut paths = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(str::to_owned).to_vec();
-    for folder in ["docs", "docs/adr", "docs/internals"] {
-        for entry in fs::read_dir(root().join(folder)).unwrap() {
-            let name = entry.unwrap().file_name().into_string().unwrap();
-            paths.extend(name.ends_with(".md").then(|| format!("{folder}/{name}")));
-        }
+    for entry in fs::read_dir(root().join("docs")).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        paths.extend(name.ends_with(".md").then(|| format!("docs/{name}")));
     }
     paths.iter().map(|path| Page::read(path)).collect()
 }

@@ -65,9 +65,8 @@ fn no_help_text_refers_to_the_repository() {
 #[test]
 fn documented_commands_parse() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let folders = ["docs", "docs/internals"].map(|folder| std::fs::read_dir(root.join(folder)).unwrap());
-    let files =
-        folders.into_iter().flatten().map(|entry| entry.unwrap().path()).chain([root.join("README.md")]);
+    let docs = std::fs::read_dir(root.join("docs")).unwrap();
+    let files = docs.map(|entry| entry.unwrap().path()).chain([root.join("README.md")]);
     let pages = files.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     let pages: Vec<_> =
         pages.map(|path| std::fs::read_to_string(path).unwrap().replace("\\\n", " ")).collect();
