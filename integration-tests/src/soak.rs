@@ -7,12 +7,12 @@
 //! The seed determines the sequence of faults, but not their timing relative to the consumers.
 
 mod chaos;
+mod checks;
 pub mod consumer;
 mod dead_letters;
 mod environment;
 mod fleet;
 mod foreign;
-mod history;
 mod kafka;
 mod load;
 pub mod operations;

@@ -47,10 +47,10 @@ where
 /// Skips the tests in which a handler's COMMIT or ROLLBACK must have an effect.
 fn skip_if_it_ends_the_transaction(trial: Trial) -> Trial {
     const TESTS: [&str; 4] = [
-        "::a_raw_commit_is_never_confirmed_as_applied",
-        "::a_raw_rollback_is_never_confirmed_as_applied",
-        "::a_handler_that_ends_the_transaction_harms_no_other_message",
-        "::a_batch_handler_that_ends_the_transaction_harms_no_other_message",
+        "::raw_commit_is_never_acknowledged_as_applied",
+        "::raw_rollback_is_never_acknowledged_as_applied",
+        "::handler_ending_the_transaction_affects_no_other_message",
+        "::batch_handler_ending_the_transaction_affects_no_other_message",
     ];
     if !TESTS.iter().any(|test| trial.name().ends_with(test)) {
         return trial;

@@ -14,7 +14,6 @@ use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
 use crate::config::Config;
 use crate::topic::{NOT_A_TOPIC, Topic};
 
-pub(crate) use crate::config::is_part;
 pub(crate) use acknowledged::{Acknowledged, acknowledged};
 pub(crate) use check::{check, undrained};
 pub(crate) use declare::declare;

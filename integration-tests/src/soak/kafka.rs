@@ -9,7 +9,6 @@
 //! **Committed offset.** At all times, every message below it has an effect. It never decreases, and finally reaches
 //! the end.
 
-mod checker;
 mod producer;
 pub(super) mod server;
 mod watch;
@@ -27,14 +26,14 @@ use tokio_util::sync::CancellationToken;
 use xtask::services::postgres::Shutdown;
 
 use super::chaos::Fault;
+use super::checks::history::{self, Finding};
+use super::checks::offsets::OffsetChecker;
 use super::foreign::Producer;
-use super::history::{self, Finding};
 use super::servers::Server;
 use super::subject::{FaultSchedule, Member, Pace, Subject};
 use super::{CONSUMER, dead_letters, load, verdict};
 use crate::database::Database;
 use crate::until::{TIMEOUT, until};
-use checker::OffsetChecker;
 use server::KafkaServer;
 
 const TOPIC: &str = "soak.orders";

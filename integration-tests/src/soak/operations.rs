@@ -20,7 +20,7 @@ use aftercommit_core::{ConsumerName, FailureStorage};
 use futures_util::StreamExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::history::summary;
+use super::checks::history::summary;
 use super::{CONSUMER, Product};
 use crate::until::until;
 use backlog::Backlog;

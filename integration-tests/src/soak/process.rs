@@ -10,7 +10,7 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use super::pulsar::arrivals::START_MARKER;
+use super::checks::arrivals::START_MARKER;
 
 /// Warnings, and Pulsar's deliveries, which its ordering check reads.
 const LOGGED: &str = "warn,aftercommit_pulsar::source::session=trace";

@@ -25,7 +25,6 @@
 //! A killed broker loses acknowledgements and redelivers those messages, so the subscription's position is not checked
 //! during the run. At the end its backlog must be empty, before and after the members stop.
 
-pub(super) mod arrivals;
 mod producer;
 mod server;
 
@@ -42,14 +41,14 @@ use xtask::services::postgres::Shutdown;
 use xtask::services::pulsar::Backlog;
 
 use super::chaos::Fault;
+use super::checks::arrivals::Arrivals;
+use super::checks::history::Finding;
 use super::foreign::Producer;
-use super::history::Finding;
 use super::servers::Server;
 use super::subject::{FaultSchedule, Member, Pace, Subject};
 use super::{CONSUMER, dead_letters, load, verdict};
 use crate::database::Database;
 use crate::until::{TIMEOUT, until};
-use arrivals::Arrivals;
 use producer::Reported;
 use server::PulsarServer;
 

@@ -16,7 +16,6 @@
 mod consumers;
 mod environment;
 mod events;
-mod final_state;
 mod kafka;
 pub mod outage;
 mod producer;

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 
 use super::chaos::Fault;
-use super::history::Finding;
+use super::checks::history::Finding;
 use super::servers::Server;
 use crate::database::Database;
 

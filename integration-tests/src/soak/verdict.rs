@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::checks::history::{self, Finding};
 use super::environment::Environment;
 use super::fleet::Fleet;
-use super::history::{self, Finding};
 use super::load::{self, Load};
 use crate::database::Database;
 use crate::until::until;

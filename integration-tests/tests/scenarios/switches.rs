@@ -19,8 +19,8 @@ use broken_store::{BrokenBooks, Defect};
 
 /// Uses a shorter timeout if the broker is broken, or the store (`other`), since tests then wait until it expires.
 fn fixture(broken: Option<Broken>, other: bool) -> stage::Fixture {
-    let patience = if broken.is_some() || other { Duration::from_secs(30) } else { TIMEOUT };
-    stage::Fixture { broken, patience, ..stage::Fixture::default() }
+    let timeout = if broken.is_some() || other { Duration::from_secs(30) } else { TIMEOUT };
+    stage::Fixture { broken, timeout, ..stage::Fixture::default() }
 }
 
 fn failing(broken: Option<Broken>, defect: Option<Defect>, names: &[&str]) -> Vec<String> {
@@ -56,126 +56,142 @@ fn all_fail(broken: Option<Broken>, defect: Option<Defect>, names: &[&str]) {
 #[test]
 fn claim_that_always_succeeds_is_detected() {
     let names = [
-        "once::delivered_three_times_applied_once",
-        "once::h11_the_same_id_at_the_end_of_a_batch_and_the_start_of_the_next",
-        "once::h11_the_same_id_in_batches_of_two_instances",
-        "parallel::h04_two_instances_share_one_identity",
+        "once::message_delivered_three_times_is_applied_once",
+        "once::duplicate_in_the_next_batch_is_skipped",
+        "once::duplicate_across_two_instances_is_skipped",
+        "parallel::instances_of_one_consumer_share_an_inbox",
     ];
     all_fail(None, Some(Defect::ClaimAlwaysSucceeds), &names);
 }
 
 #[test]
 fn claim_that_never_succeeds_is_detected() {
-    all_fail(None, Some(Defect::ClaimNeverSucceeds), &["once::applied_once_and_confirmed"]);
+    all_fail(None, Some(Defect::ClaimNeverSucceeds), &["once::message_is_applied_once_and_acknowledged"]);
 }
 
 #[test]
 fn proof_that_always_succeeds_is_detected() {
     let names = [
-        "failure::a_swallowed_sql_error_is_never_confirmed_as_applied",
-        "failure::a_raw_rollback_is_never_confirmed_as_applied",
+        "failure::swallowed_sql_error_is_never_acknowledged_as_applied",
+        "failure::raw_rollback_is_never_acknowledged_as_applied",
     ];
     all_fail(None, Some(Defect::ProofAlwaysHolds), &names);
 }
 
 #[test]
 fn commit_that_rolls_back_is_detected() {
-    all_fail(None, Some(Defect::CommitDidNotHappen), &["once::applied_once_and_confirmed"]);
+    all_fail(None, Some(Defect::CommitDidNotHappen), &["once::message_is_applied_once_and_acknowledged"]);
 }
 
 #[test]
 fn commit_reported_as_refused_is_detected() {
     // A successful commit reported as refused counts an attempt for an applied message.
-    all_fail(None, Some(Defect::CommitReportsRefused), &["once::applied_once_and_confirmed"]);
+    all_fail(None, Some(Defect::CommitReportsRefused), &["once::message_is_applied_once_and_acknowledged"]);
 }
 
 #[test]
 fn claim_kept_for_an_unhandled_message_is_detected() {
-    all_fail(None, Some(Defect::UnclaimIsNoOp), &["batch::a_slow_batch_commits_in_parts"]);
+    all_fail(None, Some(Defect::UnclaimIsNoOp), &["batch::slow_batch_commits_in_parts"]);
 }
 
 #[test]
 fn uncleared_failure_count_is_detected() {
-    all_fail(None, Some(Defect::ForgetIsNoOp), &["failure::attempts_used_up_are_parked_with_diagnostics"]);
+    all_fail(
+        None,
+        Some(Defect::ForgetIsNoOp),
+        &["failure::exhausted_message_is_dead_lettered_with_diagnostics"],
+    );
 }
 
 #[test]
 fn cumulative_acknowledgement_is_detected() {
-    let names = ["parallel::h23_settling_out_of_order_returns_only_the_open_one"];
+    let names = ["parallel::out_of_order_acks_leave_the_unsettled_message_for_redelivery"];
     all_fail(Some(Broken::AckTakesAllBefore), None, &names);
 }
 
 #[test]
 fn confirmed_unroutable_dead_letter_is_detected() {
-    let names = ["outage::a_missing_dead_letter_destination_keeps_the_original"];
+    let names = ["outage::missing_dead_letter_destination_keeps_the_original"];
     all_fail(Some(Broken::UnroutableSaysOk), None, &names);
 }
 
 #[test]
 fn ignored_redelivery_delay_is_detected() {
-    all_fail(Some(Broken::AfterComesAtOnce), None, &["once::a_failure_comes_again_and_is_applied_once"]);
+    all_fail(
+        Some(Broken::AfterComesAtOnce),
+        None,
+        &["once::failed_message_is_retried_after_its_delay_and_applied_once"],
+    );
 }
 
 #[test]
 fn uncleared_start_count_is_detected() {
-    all_fail(None, Some(Defect::StartsAreNeverForgotten), &["crash::an_orderly_end_forgets_the_starts"]);
+    all_fail(
+        None,
+        Some(Defect::StartsAreNeverForgotten),
+        &["crash::ordinary_failures_do_not_count_towards_the_crash_limit"],
+    );
 }
 
 #[test]
 fn uncounted_starts_are_detected() {
-    let names = ["crash::a_message_with_too_many_starts_is_parked_and_its_neighbours_are_applied"];
+    let names = ["crash::crash_limit_dead_letters_only_the_crashing_message"];
     all_fail(None, Some(Defect::StartsAreNotCounted), &names);
 }
 
 #[test]
 fn first_delivery_flagged_as_redelivered_is_detected() {
-    all_fail(Some(Broken::FirstSaysAgain), None, &["crash::the_clean_path_counts_no_start"]);
+    all_fail(Some(Broken::FirstSaysAgain), None, &["crash::first_deliveries_record_no_start"]);
 }
 
 #[test]
 fn retry_tier_without_delay_is_detected() {
-    let names = ["retry::it_comes_again_in_time_and_as_it_was_until_it_is_parked"];
+    let names = ["retry::message_is_retried_unchanged_after_each_delay_then_dead_lettered"];
     all_fail(Some(Broken::TierComesAtOnce), None, &names);
 }
 
 #[test]
 fn retry_routed_to_every_consumer_is_detected() {
-    all_fail(Some(Broken::AgainToEverybody), None, &["retry::it_comes_again_to_its_own_consumer_alone"]);
+    all_fail(Some(Broken::AgainToEverybody), None, &["retry::retry_reaches_only_its_own_consumer"]);
 }
 
 #[test]
 fn ignored_acknowledgement_is_detected() {
-    let names = ["retry::what_waits_at_the_broker_takes_no_place_of_the_prefetch"];
+    let names = ["retry::retries_delayed_by_the_broker_use_no_prefetch_slot"];
     all_fail(Some(Broken::AckForgets), None, &names);
 }
 
 #[test]
 fn loss_of_released_messages_is_detected() {
     let names = [
-        "retry::a_class_with_delays_is_tried_again_and_others_are_not",
-        "keys::a_blocked_key_is_given_back_at_a_shutdown",
+        "retry::only_failure_classes_with_delays_are_retried",
+        "keys::shutdown_releases_the_messages_of_a_blocked_key",
     ];
     all_fail(Some(Broken::GiveBackLoses), None, &names);
 }
 
 #[test]
 fn loss_of_dead_letters_is_detected() {
-    let names = ["retry::whoever_wants_to_know_is_told_once_of_each_letter"];
+    let names = ["retry::on_dead_letter_runs_once_per_confirmed_dead_letter"];
     all_fail(Some(Broken::DeadLettersVanish), None, &names);
 }
 
 #[test]
 fn loss_of_keys_is_detected() {
     let names = [
-        "keys::their_order_holds_over_failures",
-        "keys::their_order_holds_where_batches_are_halved",
-        "keys::a_blocked_key_holds_up_no_other_or_it_says_so",
-        "keys::a_blocked_key_goes_on_when_its_message_is_parked",
+        "keys::key_order_is_kept_across_retries",
+        "keys::key_order_is_kept_when_batches_are_bisected",
+        "keys::blocked_key_delays_no_other_key_or_fails_readiness",
+        "keys::blocked_key_resumes_when_its_dead_letter_is_confirmed",
     ];
     all_fail(Some(Broken::KeyLost), None, &names);
 }
 
 #[test]
 fn reversed_delivery_order_is_detected() {
-    all_fail(Some(Broken::OrderReversed), None, &["keys::a_blocked_key_comes_again_with_its_connection"]);
+    all_fail(
+        Some(Broken::OrderReversed),
+        None,
+        &["keys::blocked_key_keeps_its_order_after_a_connection_loss"],
+    );
 }

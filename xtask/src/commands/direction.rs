@@ -69,8 +69,8 @@ pub(crate) fn violations(packages: &[Package]) -> Vec<String> {
 fn violations_of(package: &Package) -> Vec<String> {
     let name = &package.name;
     let Some(this) = short(name) else {
-        let ours = package.needs.iter().filter(|need| short(need).is_some());
-        return ours.map(|need| format!("{name} must not depend on {need}")).collect();
+        let internal = package.needs.iter().filter(|need| short(need).is_some());
+        return internal.map(|need| format!("{name} must not depend on {need}")).collect();
     };
     let Some(allowed) = allowed(this) else {
         return vec![format!(

@@ -78,7 +78,7 @@ fn missing(full: bool) -> Vec<Need> {
     let need = |what, packages, is_there| Need { what, packages, is_there };
     let tools = ["make", "pkg-config", "c++"].iter().all(|program| on_path(program));
     let headers = Command::new("pkg-config").args(["--exists", "openssl", "zlib"]).status();
-    let ours = [
+    let tools = [
         need("C compiler", &["gcc", "libc6-dev"], on_path("cc")),
         need(
             "make, pkg-config, a C++ compiler, OpenSSL and zlib headers",
@@ -106,7 +106,7 @@ fn missing(full: bool) -> Vec<Need> {
         packages: s.packages(),
         is_there: s.is_installed(),
     });
-    ours.into_iter().chain(servers).filter(|need| !need.is_there).collect()
+    tools.into_iter().chain(servers).filter(|need| !need.is_there).collect()
 }
 
 fn packages(needs: &[Need]) -> Vec<&'static str> {

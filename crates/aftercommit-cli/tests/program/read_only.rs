@@ -5,9 +5,9 @@ use crate::service::{example_home, files};
 #[test]
 fn no_file_is_changed_or_created() {
     let (home, _) = example_home();
-    home.run(&["migrate", "--database", "sqlite:ours.db"]).expect(0);
+    home.run(&["migrate", "--database", "sqlite:migrated.db"]).expect(0);
     let before = files(&home);
-    for (file, code) in [("stock.db", 3), ("ours.db", 0)] {
+    for (file, code) in [("stock.db", 3), ("migrated.db", 0)] {
         let url = format!("sqlite:{file}");
         for (command, code) in [
             (vec!["outbox", "list"], code),

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use xtask::services::kafka::Operator;
 
-use crate::server::{Server, Way, with_time};
+use crate::server::{ProxiedRoute, Server, with_long_timeouts};
 use crate::support::{TIMEOUT, unique};
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ async fn close(source: Box<dyn Source>) -> Result<(), SourceError> {
 
 /// A private topic and group, behind a proxy.
 struct Fixture {
-    route: Way,
+    route: ProxiedRoute,
     server: Arc<Server>,
     subscription: Subscription,
 }
@@ -85,16 +85,16 @@ struct Fixture {
 impl Fixture {
     async fn new() -> Self {
         let server = Server::shared().await.unwrap();
-        let config = with_time(Config::new(&format!("kafka://{}", server.bootstrap())).unwrap());
+        let config = with_long_timeouts(Config::new(&format!("kafka://{}", server.bootstrap())).unwrap());
         let config = config.with_partitions(1).unwrap();
         let subscription = Subscription::new("billing", unique("closing")).unwrap();
         connect(config).await.unwrap().declare(&subscription).await.unwrap();
-        Self { route: server.way().unwrap(), server, subscription }
+        Self { route: server.route().unwrap(), server, subscription }
     }
 
     /// A member, and its only in-flight message.
     async fn source_and_delivery(&self) -> (Box<dyn Source>, Delivery) {
-        let config = with_time(Config::new(&format!("kafka://{}", self.route.bootstrap())).unwrap());
+        let config = with_long_timeouts(Config::new(&format!("kafka://{}", self.route.bootstrap())).unwrap());
         let config = config.with_close_within(CLOSE_WITHIN).unwrap();
         let config = config.with_request_timeout(CLIENT_TIMEOUT).unwrap();
         let broker = connect(config.with_session_timeout(CLIENT_TIMEOUT).unwrap()).await.unwrap();

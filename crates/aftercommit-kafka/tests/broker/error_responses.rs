@@ -10,7 +10,7 @@ use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
 use tokio::time::timeout;
 
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 use crate::support::{TIMEOUT, send};
 
 const TOPIC: &str = "orders";
@@ -28,7 +28,8 @@ impl MockBroker {
     async fn new(deadline: Duration) -> Self {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic(TOPIC, 1, 1).unwrap();
-        let config = with_time(Config::new(&format!("kafka://{}", cluster.bootstrap_servers())).unwrap());
+        let config =
+            with_long_timeouts(Config::new(&format!("kafka://{}", cluster.bootstrap_servers())).unwrap());
         let broker = connect(config.with_publish_deadline(deadline).unwrap()).await.unwrap();
         let publisher = Arc::from(broker.publisher().await.unwrap());
         let new = Self { cluster, publisher };

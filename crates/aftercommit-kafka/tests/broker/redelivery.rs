@@ -9,7 +9,7 @@ use aftercommit_core::{
 use aftercommit_kafka::{Config, connect};
 use futures_util::future::try_join_all;
 
-use crate::server::{Server, with_time};
+use crate::server::{Server, with_long_timeouts};
 use crate::support::{ack, body, broker, clean_up, config, disconnect, subscription, take, take_one, unique};
 
 /// The session of the member that crashes. The next member waits it out, and the first must settle a message within it.
@@ -96,7 +96,7 @@ async fn graceful_rebalance_flags_no_redeliveries() {
 async fn crash_flags_only_reserved_offsets_as_possible_redeliveries() {
     let server = Server::shared().await.unwrap();
     let (route, subscription) =
-        (server.way().unwrap(), Subscription::new("tester", unique("crash")).unwrap());
+        (server.route().unwrap(), Subscription::new("tester", unique("crash")).unwrap());
     let subscription = subscription.with_prefetch(10).unwrap();
     let survivor = member(&server.bootstrap(), SESSION).await;
     survivor.declare(&subscription).await.unwrap();
@@ -129,6 +129,6 @@ async fn crash_flags_only_reserved_offsets_as_possible_redeliveries() {
 }
 
 async fn member(bootstrap: &str, session: Duration) -> Arc<dyn Broker> {
-    let config = with_time(Config::new(&format!("kafka://{bootstrap}")).unwrap());
+    let config = with_long_timeouts(Config::new(&format!("kafka://{bootstrap}")).unwrap());
     connect(config.with_partitions(1).unwrap().with_session_timeout(session).unwrap()).await.unwrap()
 }

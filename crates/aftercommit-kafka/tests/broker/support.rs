@@ -16,7 +16,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::Operator;
 
-use crate::server::{Way, with_time};
+use crate::server::{ProxiedRoute, with_long_timeouts};
 
 /// How long anything may take before a test fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -28,7 +28,7 @@ const SETUP_HINT: &str = "The tests need Kafka: start it with `cargo xtask servi
 
 pub(crate) fn config() -> Config {
     let url = xtask::services::kafka::url().expect("AFTERCOMMIT_PORT_BASE");
-    let config = with_time(Config::new(&url).expect("invalid shared server URL"));
+    let config = with_long_timeouts(Config::new(&url).expect("invalid shared server URL"));
     config.with_session_timeout(SESSION).expect("the session timeout should be valid")
 }
 
@@ -206,7 +206,7 @@ pub(crate) async fn until_not_ready(health: &Signal, reason: &str) {
 }
 
 /// Cuts a client off from the broker, as a crash would.
-pub(crate) fn disconnect(route: &Way) {
+pub(crate) fn disconnect(route: &ProxiedRoute) {
     route.proxy().refuse();
     route.proxy().cut();
 }

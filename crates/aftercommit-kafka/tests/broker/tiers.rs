@@ -12,7 +12,7 @@ use aftercommit_kafka::{Assignor, Config, Start, connect};
 use tokio::time::{Instant, timeout};
 
 use crate::logs;
-use crate::server::{Server, with_time};
+use crate::server::{Server, with_long_timeouts};
 use crate::support::{
     ack, body, broker, config, consume, delete_topics, disconnect, operate, publish_to, send, take, take_one,
     unique,
@@ -130,7 +130,8 @@ const SHORT_SESSION: Duration = Duration::from_millis(1500);
 const SESSION: Duration = Duration::from_secs(30);
 
 async fn member(bootstrap: &str, assignor: Assignor, session: Duration) -> Arc<dyn Broker> {
-    let config = with_time(Config::new(&format!("kafka://{bootstrap}")).unwrap()).with_assignor(assignor);
+    let config =
+        with_long_timeouts(Config::new(&format!("kafka://{bootstrap}")).unwrap()).with_assignor(assignor);
     let config = config.with_partitions(4).unwrap().with_session_timeout(session).unwrap();
     connect(config.with_metadata_refresh(Duration::from_millis(500)).unwrap()).await.unwrap()
 }
@@ -147,7 +148,7 @@ async fn waiting_retries_survive_a_member_crash_with_range_assignor() {
 
 async fn check_member_crash(assignor: Assignor) {
     let server = Server::shared().await.unwrap();
-    let route = server.way().unwrap();
+    let route = server.route().unwrap();
     let own = subscription("tester", &unique("members"));
     let first = member(&route.bootstrap(), assignor, SHORT_SESSION).await;
     first.declare(&own).await.unwrap();

@@ -33,7 +33,7 @@ impl Server {
     }
 
     /// A private node that may be stopped, killed or frozen.
-    pub(crate) async fn own() -> Result<Arc<Self>, BoxError> {
+    pub(crate) async fn private() -> Result<Arc<Self>, BoxError> {
         Ok(Arc::new(spawn_blocking(|| Self::start(2)).await??))
     }
 
@@ -60,7 +60,7 @@ impl Server {
     }
 
     /// Runs an operation on the node itself.
-    pub(crate) async fn does(
+    pub(crate) async fn control(
         self: &Arc<Self>,
         operation: impl FnOnce(&Node) -> xtask::Result<()> + Send + 'static,
     ) -> Result<(), BoxError> {
@@ -69,15 +69,18 @@ impl Server {
     }
 
     /// A route to the node through a private proxy.
-    pub(crate) fn way(self: &Arc<Self>) -> Result<Way, BoxError> {
-        let door = self.door()?;
-        Ok(Way { proxy: Proxy::start_on(door.listener.advertised, door.behind())?, door })
+    pub(crate) fn route(self: &Arc<Self>) -> Result<ProxiedRoute, BoxError> {
+        let listener = self.listener()?;
+        Ok(ProxiedRoute {
+            proxy: Proxy::start_on(listener.ports.advertised, listener.bound_address())?,
+            listener,
+        })
     }
 
     /// A route to the node through a proxy that the caller provides.
-    pub(crate) fn door(self: &Arc<Self>) -> Result<Door, BoxError> {
-        let listener = self.free().pop_front().ok_or("more concurrent tests than listeners")?;
-        Ok(Door { server: Arc::clone(self), listener })
+    pub(crate) fn listener(self: &Arc<Self>) -> Result<Listener, BoxError> {
+        let ports = self.free().pop_front().ok_or("more concurrent tests than listeners")?;
+        Ok(Listener { server: Arc::clone(self), ports })
     }
 
     fn free(&self) -> MutexGuard<'_, VecDeque<Proxied>> {
@@ -86,7 +89,7 @@ impl Server {
 }
 
 /// Raises the timeouts for a busy machine. Not for clients whose broker is stopped, which would wait as long.
-pub(crate) fn with_time(config: Config) -> Config {
+pub(crate) fn with_long_timeouts(config: Config) -> Config {
     config
         .with_request_timeout(REQUEST_TIMEOUT)
         .and_then(|config| config.with_publish_deadline(REQUEST_TIMEOUT))
@@ -94,46 +97,46 @@ pub(crate) fn with_time(config: Config) -> Config {
 }
 
 /// A listener of the node, behind a proxy.
-pub(crate) struct Way {
+pub(crate) struct ProxiedRoute {
     // Its port is released before another test gets the listener.
     proxy: Proxy,
-    door: Door,
+    listener: Listener,
 }
 
-impl Way {
+impl ProxiedRoute {
     pub(crate) const fn proxy(&self) -> &Proxy {
         &self.proxy
     }
 
     pub(crate) fn bootstrap(&self) -> String {
-        self.door.bootstrap()
+        self.listener.bootstrap()
     }
 }
 
 /// A listener of the node that advertises another port.
-pub(crate) struct Door {
+pub(crate) struct Listener {
     server: Arc<Server>,
-    listener: Proxied,
+    ports: Proxied,
 }
 
-impl Door {
+impl Listener {
     /// The address that clients connect to.
-    pub(crate) fn before(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.listener.advertised))
+    pub(crate) fn advertised_address(&self) -> SocketAddr {
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports.advertised))
     }
 
     /// Where the node listens.
-    pub(crate) fn behind(&self) -> SocketAddr {
-        SocketAddr::from((Ipv4Addr::LOCALHOST, self.listener.port))
+    pub(crate) fn bound_address(&self) -> SocketAddr {
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports.port))
     }
 
     pub(crate) fn bootstrap(&self) -> String {
-        self.before().to_string()
+        self.advertised_address().to_string()
     }
 }
 
-impl Drop for Door {
+impl Drop for Listener {
     fn drop(&mut self) {
-        self.server.free().push_back(self.listener);
+        self.server.free().push_back(self.ports);
     }
 }

@@ -10,7 +10,7 @@ use aftercommit_kafka::Config;
 use async_trait::async_trait;
 use time::format_description::well_known::Rfc3339;
 
-use super::server::{Server, Way};
+use super::server::{ProxiedRoute, Server};
 
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(40);
@@ -43,7 +43,7 @@ impl BrokerFixture for Fixture {
     async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let server = Server::shared().await?;
-        let route = server.way()?;
+        let route = server.route()?;
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
         let config = Config::new(&format!("kafka://{}", route.bootstrap()))?
             .with_partitions(3)?
@@ -67,7 +67,7 @@ impl BrokerFixture for Fixture {
 
 struct KafkaStage {
     server: Arc<Server>,
-    route: Way,
+    route: ProxiedRoute,
     config: Config,
     name: String,
     deadline: Duration,
@@ -177,7 +177,7 @@ impl Stage for KafkaStage {
     }
 
     async fn restart(&self) -> Result<(), BoxError> {
-        self.server.does(|node| node.stop().and_then(|()| node.start_again())).await
+        self.server.control(|node| node.stop().and_then(|()| node.start_again())).await
     }
 
     async fn stall(&self) -> Result<(), BoxError> {

@@ -17,14 +17,14 @@ pub(crate) struct Fixture {
     /// Whether calls pass through the fault decorators, with no fault enabled.
     pub(crate) decorated: bool,
     /// How long tests wait for an expected result. A database on a busy machine is slow, however fast this broker is.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// Enough in virtual time, and short because tests time out when a switch is on.
 impl Default for Fixture {
     fn default() -> Self {
-        let patience = Duration::from_secs(3);
-        Self { settings: Settings::default(), broken: None, decorated: false, patience }
+        let timeout = Duration::from_secs(3);
+        Self { settings: Settings::default(), broken: None, decorated: false, timeout }
     }
 }
 
@@ -94,7 +94,7 @@ impl Stage for MemoryStage {
     }
 
     fn patience(&self) -> Duration {
-        self.fixture.patience
+        self.fixture.timeout
     }
 
     /// With a real database, the broker's clock runs several times faster than real time.

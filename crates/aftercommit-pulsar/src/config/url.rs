@@ -7,8 +7,8 @@ use aftercommit_core::ConfigError;
 use aftercommit_core::settings::{self, millis, number, unknown_key};
 use url::Url;
 
+use super::namespace::is_part;
 use super::{Compression, Config, SubscriptionType};
-use crate::topology::is_part;
 
 const WHAT: &str = "the Pulsar URL";
 const FORM: &str = "it must look like pulsar://host:6650,host2:6650/tenant/namespace?key=value";

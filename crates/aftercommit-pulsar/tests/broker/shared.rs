@@ -10,7 +10,7 @@ use aftercommit_pulsar::Config;
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Operator, Start};
 
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 use crate::support::TIMEOUT;
 
 const SETUP_HINT: &str = "The tests need Pulsar: start it with `cargo xtask services up pulsar`";
@@ -20,7 +20,7 @@ const KEEPER: &str = "keeper";
 
 pub(crate) fn config() -> Config {
     let url = xtask::services::pulsar::url().expect("AFTERCOMMIT_PORT_BASE");
-    with_time(Config::new(&url).expect("invalid shared server URL"))
+    with_long_timeouts(Config::new(&url).expect("invalid shared server URL"))
 }
 
 pub(crate) async fn broker(config: Config) -> Arc<dyn Broker> {

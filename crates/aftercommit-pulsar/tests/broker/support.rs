@@ -11,7 +11,7 @@ use pulsar::compression::{Compression, CompressionLz4};
 use pulsar::{ProducerOptions, TokioExecutor};
 use xtask::services::pulsar::{Operator, Start};
 
-use crate::server::{Server, Way, with_time};
+use crate::server::{ProxiedRoute, Server, with_long_timeouts};
 
 /// How long anything may take before a test fails.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -61,7 +61,7 @@ impl Topic {
     }
 
     pub(crate) fn config(&self) -> Config {
-        with_time(Config::new(&self.server.url()).unwrap())
+        with_long_timeouts(Config::new(&self.server.url()).unwrap())
     }
 
     pub(crate) fn subscription(&self, prefetch: u16) -> Subscription {
@@ -219,7 +219,7 @@ pub(crate) async fn until_down(health: &Signal) {
 }
 
 /// Cuts a client off from the broker, as a crash would. The REST API stays reachable.
-pub(crate) fn disconnect(route: &Way) {
+pub(crate) fn disconnect(route: &ProxiedRoute) {
     route.proxies()[0].refuse();
     route.proxies()[0].cut();
 }

@@ -40,7 +40,7 @@ impl Server {
     }
 
     /// A private node that may be stopped, killed and frozen.
-    pub(crate) async fn own() -> Result<Arc<Self>, BoxError> {
+    pub(crate) async fn private() -> Result<Arc<Self>, BoxError> {
         Ok(Arc::new(spawn_blocking(|| Self::start(2)).await??))
     }
 
@@ -65,7 +65,7 @@ impl Server {
     }
 
     /// Runs an operation on the node's process.
-    pub(crate) async fn does(
+    pub(crate) async fn control(
         self: &Arc<Self>,
         operation: impl FnOnce(&Node) -> xtask::Result<()> + Send + 'static,
     ) -> Result<(), BoxError> {
@@ -74,14 +74,14 @@ impl Server {
     }
 
     /// A route to the node through private proxies.
-    pub(crate) fn way(self: &Arc<Self>) -> Result<Way, BoxError> {
+    pub(crate) fn route(self: &Arc<Self>) -> Result<ProxiedRoute, BoxError> {
         let listener = self.free().pop_front().ok_or("more concurrent tests than listeners")?;
         let local = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let proxies = [
             Proxy::start_on(listener.advertised, local(listener.port))?,
             Proxy::start(self.node.admin_url().trim_start_matches("http://").parse()?)?,
         ];
-        Ok(Way { server: Arc::clone(self), listener, proxies: Some(proxies) })
+        Ok(ProxiedRoute { server: Arc::clone(self), listener, proxies: Some(proxies) })
     }
 
     fn free(&self) -> MutexGuard<'_, VecDeque<Proxied>> {
@@ -90,7 +90,7 @@ impl Server {
 }
 
 /// Longer timeouts. With the defaults, a busy machine would cause unknown publishes, reconnects and redeliveries.
-pub(crate) fn with_time(config: Config) -> Config {
+pub(crate) fn with_long_timeouts(config: Config) -> Config {
     config
         .with_connect_timeout(REQUEST_TIMEOUT)
         .and_then(|config| config.with_request_timeout(REQUEST_TIMEOUT))
@@ -128,19 +128,19 @@ fn warm_up(node: &Node) -> Result<(), BoxError> {
 }
 
 /// A node's listener and its REST API, each behind a proxy.
-pub(crate) struct Way {
+pub(crate) struct ProxiedRoute {
     server: Arc<Server>,
     listener: Proxied,
     proxies: Option<[Proxy; 2]>,
 }
 
-impl Way {
+impl ProxiedRoute {
     pub(crate) fn proxies(&self) -> &[Proxy; 2] {
         self.proxies.as_ref().expect("the proxies have been stopped")
     }
 
     /// Stops the proxies, so that the caller can put its own in front of the listener.
-    pub(crate) fn vacate(&mut self) -> Proxied {
+    pub(crate) fn stop_proxies(&mut self) -> Proxied {
         self.proxies = None;
         self.listener
     }
@@ -151,11 +151,11 @@ impl Way {
     }
 
     pub(crate) fn config(&self) -> Config {
-        with_time(Config::new(&self.url()).expect("invalid node URL"))
+        with_long_timeouts(Config::new(&self.url()).expect("invalid node URL"))
     }
 }
 
-impl Drop for Way {
+impl Drop for ProxiedRoute {
     fn drop(&mut self) {
         // The port must be free before another test takes it.
         self.proxies = None;

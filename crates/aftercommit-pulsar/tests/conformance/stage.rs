@@ -18,7 +18,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use xtask::services::pulsar::{Operator, Start};
 
-use super::server::{Server, Way};
+use super::server::{ProxiedRoute, Server};
 
 /// Long enough for a busy broker that loads the topic first.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -41,7 +41,7 @@ impl BrokerFixture for Fixture {
     async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let server = Server::shared().await?;
-        let route = server.way()?;
+        let route = server.route()?;
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
         let config = route
             .config()
@@ -91,7 +91,7 @@ impl BrokerFixture for Fixture {
 
 struct PulsarStage {
     server: Arc<Server>,
-    route: Way,
+    route: ProxiedRoute,
     config: Config,
     name: String,
     deadline: Duration,
@@ -291,7 +291,7 @@ impl Stage for PulsarStage {
     }
 
     async fn restart(&self) -> Result<(), BoxError> {
-        self.server.does(|node| node.stop().and_then(|()| node.start_again())).await
+        self.server.control(|node| node.stop().and_then(|()| node.start_again())).await
     }
 
     async fn stall(&self) -> Result<(), BoxError> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::super::foreign::Producer;
 use super::super::load;
-use super::checker::OffsetChecker;
+use crate::soak::checks::offsets::OffsetChecker;
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(120);
 

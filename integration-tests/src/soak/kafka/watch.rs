@@ -9,11 +9,11 @@ use sqlx::postgres::PgConnection;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::super::history::Finding;
 use super::super::load;
-use super::checker::Due;
 use super::{Kafka, assert_no_findings};
 use crate::database::Database;
+use crate::soak::checks::history::Finding;
+use crate::soak::checks::offsets::Due;
 
 const EVERY: Duration = Duration::from_millis(50);
 /// The timeout of a database query.

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use super::broker::OrderedBroker;
 use super::database::PrivateDatabase;
 use super::instance::SLOW_KEY;
-use crate::soak::history::{self, Finding};
+use crate::soak::checks::history::{self, Finding};
 use crate::soak::load;
 
 /// Several times the prefetch of all instances.

@@ -5,9 +5,9 @@ use tokio::time::Instant;
 use super::super::fleet::Fleet;
 use super::super::verdict::{STEP_TIMEOUT, assert_no_deadlocks, wait_until_drained};
 use super::environment::Environment;
-use super::final_state::{Decided, FinalState, Outbox, Sent};
 use super::producer::PRODUCERS;
 use crate::database::Database;
+use crate::soak::checks::final_state::{Decided, FinalState, Outbox, Sent};
 use crate::until::until;
 
 pub(super) async fn check(environment: &Environment, fleet: &Fleet) {

@@ -21,47 +21,55 @@ fn all_fail(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str]
 
 #[test]
 fn confirmed_unroutable_event_is_detected() {
-    let names = ["refusal::h17_without_a_route_nothing_is_published_and_after_the_repair_it_leaves"];
+    let names = ["refusal::unroutable_events_are_published_once_the_route_is_restored"];
     all_fail(Some(Broken::UnroutableSaysOk), None, &names);
 }
 
 #[test]
 fn confirmed_oversized_event_is_detected() {
-    all_fail(Some(Broken::TooLargeSaysOk), None, &["refusal::h15_what_is_too_large_fails_at_once"]);
+    all_fail(Some(Broken::TooLargeSaysOk), None, &["refusal::oversized_event_fails_without_a_retry"]);
 }
 
 #[test]
 fn duplicated_publish_is_detected() {
-    all_fail(Some(Broken::PublishTwice), None, &["leaving::what_is_published_is_in_the_queue"]);
+    all_fail(Some(Broken::PublishTwice), None, &["order::published_events_reach_the_queue_once"]);
 }
 
 #[test]
 fn lease_that_never_expires_is_detected() {
-    all_fail(None, Some(BrokenOutbox::HoldsForEver), &["crash::killed_at_any_step_another_relay_finishes"]);
+    all_fail(
+        None,
+        Some(BrokenOutbox::HoldsForEver),
+        &["crash::successor_publishes_everything_after_a_crash_at_any_step"],
+    );
 }
 
 #[test]
 fn completion_without_the_lease_is_detected() {
-    let names = ["crash::a_relay_that_stood_still_past_its_lease_changes_nothing"];
+    let names = ["crash::relay_frozen_past_its_lease_changes_nothing"];
     all_fail(None, Some(BrokenOutbox::CompletesAnything), &names);
 }
 
 #[test]
 fn unordered_claims_are_detected() {
     let names = [
-        "leaving::h14_two_relays_keep_each_aggregates_order",
-        "leaving::h14_a_relay_that_stands_still_is_refused_or_dies_breaks_no_order",
+        "order::two_relays_keep_the_order_of_each_aggregate",
+        "order::aggregate_order_survives_a_freeze_a_refusal_and_a_crash",
     ];
     all_fail(None, Some(BrokenOutbox::ForgetsOrder), &names);
 }
 
 #[test]
 fn lost_response_counted_as_an_attempt_is_detected() {
-    let names = ["outage::h17_a_lost_answer_is_sent_again_under_the_same_id"];
+    let names = ["outage::lost_confirmation_causes_a_resend_with_the_same_id"];
     all_fail(None, Some(BrokenOutbox::CountsSilence), &names);
 }
 
 #[test]
 fn retry_of_failed_events_is_detected() {
-    all_fail(None, Some(BrokenOutbox::RetriesFailed), &["refusal::h15_a_missing_destination_harms_no_other"]);
+    all_fail(
+        None,
+        Some(BrokenOutbox::RetriesFailed),
+        &["refusal::missing_destination_fails_only_its_own_event"],
+    );
 }

@@ -78,7 +78,7 @@ pub(crate) fn in_memory<B: Books>(books: &Arc<B>) -> Vec<Trial> {
 }
 
 fn memory() -> Arc<dyn BrokerFixture> {
-    Arc::new(memory::Fixture { patience: TIMEOUT, ..memory::Fixture::default() })
+    Arc::new(memory::Fixture { timeout: TIMEOUT, ..memory::Fixture::default() })
 }
 
 fn on<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>, moves: [Move; 2]) -> Vec<Trial> {

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::fixture::{QUIET, Setup, ack, ids, proxied_config, take};
 use super::threads;
-use crate::fixtures::kafka::server::{Server, Way};
+use crate::fixtures::kafka::server::{ProxiedRoute, Server};
 use crate::support::TestResult;
 
 trials! { "close":
@@ -101,7 +101,7 @@ async fn unsettled_deliveries_are_lost_and_redelivered() -> TestResult {
 
 async fn close_returns_with_an_unresponsive_broker() -> TestResult {
     let setup = Setup::new(2).await?;
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     closes_despite(&setup, proxied_config(&way).with_session_timeout(LONG_SESSION)?, async {
         way.proxy().blackhole();
         Ok(())
@@ -116,7 +116,7 @@ async fn close_returns_with_an_unresponsive_broker() -> TestResult {
 /// Does not wait for the source's threads, which may live until the broker responds.
 async fn close_returns_when_connections_are_refused() -> TestResult {
     let setup = Setup::new(2).await?;
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     closes_despite(&setup, proxied_config(&way).with_session_timeout(LONG_SESSION)?, async {
         disconnect(&way);
         Ok(())
@@ -125,22 +125,22 @@ async fn close_returns_when_connections_are_refused() -> TestResult {
 }
 
 async fn close_returns_with_a_frozen_killed_or_stopped_broker() -> TestResult {
-    let server = Server::own().await?;
+    let server = Server::private().await?;
     // One topic per case: threads are counted by topic, and earlier ones may still exist.
     let setup = || Setup::on(Arc::clone(&server), 2, &[]);
     // Stopping a broker is slow.
     let long_session = |setup: &Setup| setup.config().with_session_timeout(LONG_SESSION * 4);
     let first = setup().await?;
-    closes_despite(&first, long_session(&first)?, server.does(|node| node.freeze())).await?;
-    server.does(|node| node.thaw()).await?;
+    closes_despite(&first, long_session(&first)?, server.control(|node| node.freeze())).await?;
+    server.control(|node| node.thaw()).await?;
     let second = setup().await?;
-    closes_despite(&second, long_session(&second)?, server.does(|node| node.kill())).await?;
-    server.does(|node| node.start_again()).await?;
+    closes_despite(&second, long_session(&second)?, server.control(|node| node.kill())).await?;
+    server.control(|node| node.start_again()).await?;
     let third = setup().await?;
-    closes_despite(&third, long_session(&third)?, server.does(|node| node.stop())).await
+    closes_despite(&third, long_session(&third)?, server.control(|node| node.stop())).await
 }
 
-fn disconnect(way: &Way) {
+fn disconnect(way: &ProxiedRoute) {
     way.proxy().refuse();
     way.proxy().cut();
 }
@@ -222,7 +222,7 @@ async fn dropping_a_source_leaves_no_thread() -> TestResult {
 
 async fn dropping_a_source_without_a_broker_leaves_no_thread() -> TestResult {
     let setup = Setup::new(2).await?;
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     setup.send(0, ids(0..5)).await?;
     let config = proxied_config(&way).with_close_within(CLOSE_WITHIN)?;
     let mut source = setup.source(config).await?;
@@ -242,7 +242,7 @@ async fn dropping_a_source_without_a_broker_leaves_no_thread() -> TestResult {
 
 async fn close_succeeds_before_the_group_is_joined() -> TestResult {
     let setup = Setup::new(2).await?;
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     let config = proxied_config(&way).with_close_within(CLOSE_WITHIN)?;
     let source = setup.source(config).await?;
     disconnect(&way);

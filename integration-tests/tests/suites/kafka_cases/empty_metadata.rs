@@ -19,7 +19,7 @@ trials! { "empty_metadata":
 async fn source_recovers_from_metadata_without_brokers() -> TestResult {
     let setup = Setup::new(1).await?;
     let no_brokers = Arc::<NoBrokers>::default();
-    let proxy = KafkaProxy::start(setup.server.door()?, no_brokers.clone()).await?;
+    let proxy = KafkaProxy::start(setup.server.listener()?, no_brokers.clone()).await?;
     // A client without brokers cannot leave its group, so its replacement waits for the session timeout.
     let mut source = setup.source(config_at(&proxy.bootstrap()).with_session_timeout(SHORT_SESSION)?).await?;
     let settling = async {
@@ -54,7 +54,7 @@ async fn source_recovers_from_metadata_without_brokers() -> TestResult {
 async fn publisher_recovers_from_metadata_without_brokers() -> TestResult {
     let setup = Setup::new(1).await?;
     let no_brokers = Arc::<NoBrokers>::default();
-    let proxy = KafkaProxy::start(setup.server.door()?, no_brokers.clone()).await?;
+    let proxy = KafkaProxy::start(setup.server.listener()?, no_brokers.clone()).await?;
     // Recovery must not depend on a publish reaching its deadline.
     let config = config_at(&proxy.bootstrap()).with_publish_deadline(TIMEOUT * 2)?;
     let publisher = until("a publisher", TIMEOUT, || async {

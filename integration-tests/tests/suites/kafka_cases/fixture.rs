@@ -18,7 +18,7 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, timeout_at};
 use xtask::services::kafka::{Group, Lag, Operator};
 
-use crate::fixtures::kafka::server::{Server, Way, with_time};
+use crate::fixtures::kafka::server::{ProxiedRoute, Server, with_long_timeouts};
 
 /// Long enough to avoid evictions on a busy machine. Members learn of a rebalance within a quarter of it.
 const SESSION: Duration = Duration::from_secs(10);
@@ -63,13 +63,14 @@ impl Setup {
                 Err(_) => operator.create_topic(&name, partitions, settings),
             };
             server.operate(make).await.map_err(|error| error.to_string())?;
-            let observer =
-                broker(with_time(config_at(&server.bootstrap()))).await.map_err(|error| error.to_string())?;
+            let observer = broker(with_long_timeouts(config_at(&server.bootstrap())))
+                .await
+                .map_err(|error| error.to_string())?;
             // Also creates the dead-letter topic.
             observer.declare(&subscription).await.map_err(|error| error.to_string())
         })
         .await;
-        let observer = broker(with_time(config_at(&server.bootstrap()))).await?;
+        let observer = broker(with_long_timeouts(config_at(&server.bootstrap()))).await?;
         let retry = RetryPolicy::new([Duration::from_millis(100); 2])?;
         Ok(Self { publisher: observer.publisher().await?, server, topic, retry })
     }
@@ -112,7 +113,7 @@ impl Setup {
 
     /// Settings for one of several members.
     pub(crate) fn shared(&self) -> Config {
-        with_time(config_at(&self.server.bootstrap()))
+        with_long_timeouts(config_at(&self.server.bootstrap()))
     }
 
     /// Opens a source, retrying because the timeouts in `config` may be short.
@@ -221,7 +222,7 @@ impl Setup {
 }
 
 /// The settings of a member behind a proxy.
-pub(crate) fn proxied_config(way: &Way) -> Config {
+pub(crate) fn proxied_config(way: &ProxiedRoute) -> Config {
     config_at(&way.bootstrap())
 }
 
@@ -269,7 +270,7 @@ pub(crate) async fn start_killable(
     handler: &TestHandler,
     tune: Tune,
 ) -> Result<Killable, BoxError> {
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     let config = change(proxied_config(&way));
     let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
     let disconnect = move || {

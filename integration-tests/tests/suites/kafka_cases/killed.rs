@@ -112,7 +112,7 @@ async fn stays_behind_its_copy(setup: Setup, fails: fn() -> Step) -> TestResult 
     let handler = TestHandler::new(move |id| if id == "m005" { fails() } else { Step::Apply });
     setup.send(0, ids(0..20)).await?;
     let dropper = Arc::<DropProduce>::default();
-    let proxy = KafkaProxy::start(setup.server.door()?, dropper.clone()).await?;
+    let proxy = KafkaProxy::start(setup.server.listener()?, dropper.clone()).await?;
     let config = config_at(&proxy.bootstrap()).with_publish_deadline(Duration::from_secs(2))?;
     let member = start_killable(&setup, |_| config, &database, &handler, LANES).await?;
     until_true("a copy is in flight", TIMEOUT, || dropper.published.load(Ordering::SeqCst) > 0).await;

@@ -37,7 +37,7 @@ async fn offset_fetch_lost_during_a_rebalance_is_retried_cooperative() -> TestRe
 async fn refused_fetch(assignor: Assignor) -> TestResult {
     let setup = Setup::new(2).await?;
     let fault = FetchFault::with(Mode::NotCoordinator);
-    let proxy = KafkaProxy::start(setup.server.door()?, fault.clone()).await?;
+    let proxy = KafkaProxy::start(setup.server.listener()?, fault.clone()).await?;
     setup.send(0, ids(0..5)).await?;
     setup.send(1, ids(5..10)).await?;
     let mut source = setup.source(config_at(&proxy.bootstrap()).with_assignor(assignor)).await?;
@@ -53,7 +53,7 @@ async fn refused_fetch(assignor: Assignor) -> TestResult {
 async fn lost_fetch(assignor: Assignor) -> TestResult {
     let setup = Setup::new(2).await?;
     let fault = FetchFault::with(Mode::NoResponse);
-    let proxy = KafkaProxy::start(setup.server.door()?, fault.clone()).await?;
+    let proxy = KafkaProxy::start(setup.server.listener()?, fault.clone()).await?;
     setup.send(0, ids(0..5)).await?;
     setup.send(1, ids(5..10)).await?;
     let mut source = setup.source(config_at(&proxy.bootstrap()).with_assignor(assignor)).await?;

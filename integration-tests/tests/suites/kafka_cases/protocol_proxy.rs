@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::fixtures::kafka::server::Door;
+use crate::fixtures::kafka::server::Listener;
 use crate::support::TestResult;
 
 /// A request's API key and version.
@@ -55,7 +55,7 @@ pub(crate) trait Interceptor: Send + Sync + 'static {
 }
 
 pub(crate) struct KafkaProxy {
-    door: Door,
+    door: Listener,
     /// Closes the existing connections; later ones pass through unaltered.
     pub(crate) cut: CancellationToken,
     accepting: JoinHandle<()>,
@@ -68,8 +68,8 @@ impl Drop for KafkaProxy {
 }
 
 impl KafkaProxy {
-    pub(crate) async fn start(door: Door, hook: Arc<dyn Interceptor>) -> Result<Self, BoxError> {
-        let (listener, behind) = (TcpListener::bind(door.before()).await?, door.behind());
+    pub(crate) async fn start(door: Listener, hook: Arc<dyn Interceptor>) -> Result<Self, BoxError> {
+        let (listener, behind) = (TcpListener::bind(door.advertised_address()).await?, door.bound_address());
         let cut = CancellationToken::new();
         let end = cut.clone();
         let accepting = tokio::spawn(async move {

@@ -217,7 +217,7 @@ async fn connected(config: &Config) -> Arc<dyn Broker> {
 
 async fn unavailable_broker_at_startup_is_reported_as_unreachable() -> TestResult {
     let setup = Setup::new(1).await?;
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     let known = connected(&proxied_config(&way)).await;
     way.proxy().refuse();
     way.proxy().cut();
@@ -232,7 +232,7 @@ async fn unavailable_broker_at_startup_is_reported_as_unreachable() -> TestResul
 
 async fn unresponsive_broker_at_startup_is_reported_as_unreachable() -> TestResult {
     let setup = Setup::new(1).await?;
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     let config = proxied_config(&way).with_request_timeout(Duration::from_secs(2))?;
     let known = connected(&config).await;
     way.proxy().blackhole();
@@ -270,11 +270,11 @@ async fn consumer_recovers_from_a_broker_unavailable_past_its_session() -> TestR
 
 /// An outage that outlasts the session timeout and the commit retries. Handlers finish and more is published meanwhile.
 async fn outage(
-    begin: fn(&crate::fixtures::kafka::server::Way),
-    recover: fn(&crate::fixtures::kafka::server::Way) -> TestResult,
+    begin: fn(&crate::fixtures::kafka::server::ProxiedRoute),
+    recover: fn(&crate::fixtures::kafka::server::ProxiedRoute) -> TestResult,
 ) -> TestResult {
     let (setup, database) = (Setup::new(2).await?, database().await?);
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     let handler =
         TestHandler::new(|id| if id == "m007" { Step::Slow(Duration::from_secs(2)) } else { Step::Apply });
     for partition in 0..2 {

@@ -73,9 +73,9 @@ async fn unloading_the_topic_keeps_one_effect_each_in_order() -> TestResult {
 }
 
 async fn killing_the_broker_keeps_one_effect_each_in_order() -> TestResult {
-    let server = Server::own().await?;
+    let server = Server::private().await?;
     let setup = Setup::on(Arc::clone(&server), Some(3)).await?.blocking_keys();
-    let kill = || async { server.does(|node| node.kill().and_then(|()| node.start_again())).await };
+    let kill = || async { server.control(|node| node.kill().and_then(|()| node.start_again())).await };
     let database = database().await?;
     stream(&setup, SubscriptionType::KeyShared, &database, kill).await?;
     in_order(&database).await;

@@ -14,7 +14,7 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 use xtask::services::pulsar::{Backlog, Operator};
 
-use crate::fixtures::pulsar::server::{Server, Way, with_time};
+use crate::fixtures::pulsar::server::{ProxiedRoute, Server, with_long_timeouts};
 
 /// The delay between the three attempts.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(400);
@@ -143,13 +143,13 @@ pub(crate) fn id_of(key: usize, number: usize) -> String {
 }
 
 /// The settings of a member behind a proxy.
-pub(crate) fn proxied_config(way: &Way) -> Config {
+pub(crate) fn proxied_config(way: &ProxiedRoute) -> Config {
     config_at(&way.url())
 }
 
 fn config_at(url: &str) -> Config {
     Config::new(url)
-        .and_then(|config| with_time(config).with_partitions_refresh(Duration::from_millis(500)))
+        .and_then(|config| with_long_timeouts(config).with_partitions_refresh(Duration::from_millis(500)))
         .expect("valid settings")
 }
 
@@ -180,7 +180,7 @@ pub(crate) async fn start_killable(
     handler: &TestHandler,
     tune: Tune,
 ) -> Result<Killable, BoxError> {
-    let way = setup.server.way()?;
+    let way = setup.server.route()?;
     let config = change(proxied_config(&way));
     let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
     let disconnect = move || {

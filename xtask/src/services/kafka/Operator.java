@@ -105,7 +105,7 @@ public final class Operator {
             case "ends":
                 return ends(topic);
             case "committed":
-                return committed(group, topic, order.path("stable").asBoolean());
+                return committed(group, topic);
             case "commit":
                 TopicPartition of = new TopicPartition(topic, order.get("partition").asInt());
                 OffsetAndMetadata next = new OffsetAndMetadata(order.get("offset").asLong());
@@ -206,10 +206,9 @@ public final class Operator {
         return offsets;
     }
 
-    private ArrayNode committed(String group, String topic, boolean isStable) throws Exception {
+    private ArrayNode committed(String group, String topic) throws Exception {
         ArrayNode rows = JSON.createArrayNode();
-        ListConsumerGroupOffsetsOptions how = new ListConsumerGroupOffsetsOptions().requireStable(isStable);
-        admin.listConsumerGroupOffsets(group, how).partitionsToOffsetAndMetadata().get().forEach((p, offset) -> {
+        admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get().forEach((p, offset) -> {
             if (p.topic().equals(topic) && offset != null) {
                 rows.addArray().add(p.partition()).add(offset.offset());
             }

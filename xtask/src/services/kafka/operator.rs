@@ -131,17 +131,7 @@ impl Operator {
     /// The group's committed offsets by partition. Partitions without a commit are omitted, so an unknown group has
     /// none.
     pub fn committed(&self, group: &str, topic: &str) -> Result<BTreeMap<i32, i64>> {
-        self.offsets(json!({"do": "committed", "group": group, "topic": topic}))
-    }
-
-    /// Like [`committed`](Self::committed), but the broker waits until all commits it has written are stable, instead
-    /// of returning the last stable state.
-    pub fn committed_stable(&self, group: &str, topic: &str) -> Result<BTreeMap<i32, i64>> {
-        self.offsets(json!({"do": "committed", "group": group, "topic": topic, "stable": true}))
-    }
-
-    fn offsets(&self, request: Value) -> Result<BTreeMap<i32, i64>> {
-        let response = self.send(request)?;
+        let response = self.send(json!({"do": "committed", "group": group, "topic": topic}))?;
         let offsets = rows(&response).map(|row| match row[..] {
             [partition, offset] => Ok((number(partition)?, offset)),
             _ => Err(unexpected(&response)),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use aftercommit_core::BrokerError;
 use aftercommit_kafka::{Config, connect};
 
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 
 /// Longer than a busy machine needs to detect the failure, and shorter than the maximum request timeout.
 const FAIL_FAST: Duration = Duration::from_secs(45);
@@ -54,7 +54,7 @@ async fn second_host_is_tried_when_the_first_is_unreachable() {
     let unused = xtask::ports::reserve().unwrap();
     let running = xtask::services::kafka::bootstrap().unwrap();
     let config = Config::new(&format!("kafka://127.0.0.1:{},{running}", unused.get())).unwrap();
-    connect(with_time(config)).await.unwrap();
+    connect(with_long_timeouts(config)).await.unwrap();
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
 use crate::logs;
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 use crate::support::{ack, consume, publish_to, subscription, take, until_not_ready, until_ready};
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
@@ -38,7 +38,7 @@ async fn node() -> (Arc<Node>, Config) {
     let node = Arc::new(spawn_blocking(start).await.unwrap().unwrap());
     acl(&node, "--add --allow-principal User:app --operation All --topic * --group *".to_owned()).await;
     let config = Config::new(&format!("kafka://app:app@{}", node.secured(Security::Sasl).unwrap())).unwrap();
-    let config = with_time(config).with_metadata_refresh(Duration::from_secs(1)).unwrap();
+    let config = with_long_timeouts(config).with_metadata_refresh(Duration::from_secs(1)).unwrap();
     let config = config.with_session_timeout(Duration::from_secs(6)).unwrap().with_partitions(1).unwrap();
     (node, config)
 }

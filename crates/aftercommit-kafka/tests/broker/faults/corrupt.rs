@@ -9,7 +9,7 @@ use futures_util::FutureExt as _;
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::{Node, NodeOptions};
 
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 use crate::support::{consume, publish_to, subscription, unique, until, until_not_ready, until_ready};
 
 fn overwrite(log: &Path, old: &str, new: &str) {
@@ -23,7 +23,7 @@ async fn corrupt_record_stops_its_partition_until_it_is_intact_again() {
     let settings = format!("log.dirs={}\n", data.display());
     let start = move || Node::start(NodeOptions { extra_config: &settings, ..NodeOptions::default() });
     let node = spawn_blocking(start).await.unwrap().unwrap();
-    let config = with_time(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
+    let config = with_long_timeouts(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
     let (broker, subscription) = (
         connect(config.with_assignor(Assignor::Range).with_partitions(2).unwrap()).await.unwrap(),
         subscription("crc"),

@@ -13,7 +13,7 @@ use tokio::task::block_in_place;
 use xtask::services::Certificates;
 use xtask::services::kafka::{Node, NodeOptions, Security};
 
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 use crate::support::{ack, consume, send, take_one, until};
 
 const LIFETIME: Duration = Duration::from_secs(4);
@@ -33,7 +33,7 @@ async fn every_client_authenticates_with_renewed_tokens() {
     let node = block_in_place(|| Node::start(options)).unwrap();
     let files = node.certificates().unwrap();
     let url = format!("kafkas://{}", node.secured(Security::SaslTls).unwrap());
-    let config = || with_time(Config::new(&url).unwrap()).with_authority(files.authority());
+    let config = || with_long_timeouts(Config::new(&url).unwrap()).with_authority(files.authority());
     let issued = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&issued);
     let certified =
@@ -73,7 +73,7 @@ async fn every_client_authenticates_with_renewed_tokens() {
     std::fs::write(&file, jwt(SystemTime::now() + Duration::from_secs(600)) + "\r\n").unwrap();
     let plain =
         format!("kafka://{}?tokenfile={}", node.secured(Security::Sasl).unwrap(), file.path().display());
-    let broker = connect(with_time(Config::new(&plain).unwrap())).await.unwrap();
+    let broker = connect(with_long_timeouts(Config::new(&plain).unwrap())).await.unwrap();
     broker.declare(&Subscription::new("tester", "refunds").unwrap()).await.unwrap();
 
     let expired = jwt(SystemTime::UNIX_EPOCH);

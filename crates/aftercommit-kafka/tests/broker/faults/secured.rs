@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use xtask::services::Certificates;
 use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 use crate::support::{send, unique};
 
 const PASSWORD: &str = "hunter2";
@@ -31,7 +31,7 @@ async fn node() -> Node {
 }
 
 async fn round_trip(config: Config) {
-    let broker = connect(with_time(config)).await.unwrap();
+    let broker = connect(with_long_timeouts(config)).await.unwrap();
     let subscription = Subscription::new("tester", unique("secured")).unwrap();
     broker.declare(&subscription).await.unwrap();
     assert_eq!(broker.check(&subscription).await.unwrap(), []);
@@ -109,7 +109,7 @@ async fn tls_and_authentication_accept_only_valid_credentials() {
 
 /// The node would create any topic that a client with librdkafka's defaults requests.
 async fn assert_no_auto_creation(node: &Node) {
-    let config = with_time(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
+    let config = with_long_timeouts(Config::new(&format!("kafka://{}", node.bootstrap())).unwrap());
     let broker = connect(config).await.unwrap();
     let subscription = Subscription::new("tester", unique("auto")).unwrap();
     let publisher = broker.publisher().await.unwrap();

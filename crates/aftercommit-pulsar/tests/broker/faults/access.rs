@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{BrokerError, Subscription};
 use aftercommit_pulsar::{Config, connect};
 
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 
 /// Less than the default connect and request timeouts together.
 const BELOW_DEFAULT_TIMEOUT: Duration = Duration::from_secs(14);
@@ -13,7 +13,7 @@ const BELOW_DEFAULT_TIMEOUT: Duration = Duration::from_secs(14);
 const FAIL_FAST: Duration = Duration::from_secs(60);
 
 /// With these settings, every timeout is longer than [`FAIL_FAST`].
-fn with_long_timeouts(url: &str) -> Config {
+fn with_five_minute_timeouts(url: &str) -> Config {
     const SLOW: Duration = Duration::from_secs(300);
     let config = Config::new(url).unwrap().with_connect_timeout(SLOW).unwrap();
     config.with_request_timeout(SLOW).unwrap()
@@ -32,8 +32,11 @@ async fn connect_error(config: Config, within: Duration) -> BrokerError {
 async fn unreachable_host_fails_fast_and_is_named() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
-    match connect_error(with_long_timeouts(&format!("pulsar://127.0.0.1:{port}?token=hunter2")), FAIL_FAST)
-        .await
+    match connect_error(
+        with_five_minute_timeouts(&format!("pulsar://127.0.0.1:{port}?token=hunter2")),
+        FAIL_FAST,
+    )
+    .await
     {
         BrokerError::Unreachable { address, reason, .. } => {
             assert_eq!(address, format!("127.0.0.1:{port}"));
@@ -66,7 +69,7 @@ async fn second_host_is_tried_when_the_first_is_unreachable() {
     let running = running.strip_prefix("pulsar://").unwrap();
     let unused = xtask::ports::reserve().unwrap();
     let both = format!("pulsar://127.0.0.1:{},{running}", unused.get());
-    connect(with_time(Config::new(&both).unwrap())).await.unwrap();
+    connect(with_long_timeouts(Config::new(&both).unwrap())).await.unwrap();
 }
 
 #[tokio::test]
@@ -75,7 +78,8 @@ async fn unreachable_rest_api_fails_fast_and_is_named() {
     let unused = xtask::ports::reserve().unwrap();
     let port = unused.get();
     let admin = format!("http://127.0.0.1:{port}");
-    let error = connect_error(with_long_timeouts(&running).with_admin(&admin).unwrap(), FAIL_FAST).await;
+    let error =
+        connect_error(with_five_minute_timeouts(&running).with_admin(&admin).unwrap(), FAIL_FAST).await;
     let BrokerError::Unreachable { address, .. } = &error else { panic!("{error:?}") };
     assert_eq!(address, &admin, "the error should name the REST API, not the broker");
 }
@@ -103,7 +107,7 @@ fn mock_admin_without_owners() -> String {
 
 #[tokio::test]
 async fn topic_without_an_owner_is_a_retryable_error() {
-    let config = with_time(Config::new(&xtask::services::pulsar::url().unwrap()).unwrap());
+    let config = with_long_timeouts(Config::new(&xtask::services::pulsar::url().unwrap()).unwrap());
     let broker = connect(config.with_admin(&mock_admin_without_owners()).unwrap()).await.unwrap();
     let subscription = Subscription::new("c", "t").unwrap();
     for error in [broker.source(&subscription).await.err(), broker.declare(&subscription).await.err()] {

@@ -9,7 +9,7 @@ use futures_util::future::{join, join_all};
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Node, NodeOptions, Start};
 
-use crate::server::{started, with_time};
+use crate::server::{started, with_long_timeouts};
 use crate::shared::{send, send_retry, unique};
 
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -28,7 +28,8 @@ impl PrivateBroker {
     async fn new(extra_config: &'static str) -> Self {
         let start = move || started(NodeOptions { extra_config, ..NodeOptions::default() });
         let node = spawn_blocking(start).await.unwrap().unwrap_or_else(|error| panic!("{error}"));
-        let config = with_time(Config::new(&node.url()).unwrap()).with_publish_deadline(DEADLINE).unwrap();
+        let config =
+            with_long_timeouts(Config::new(&node.url()).unwrap()).with_publish_deadline(DEADLINE).unwrap();
         let publisher = connect(config).await.unwrap().publisher().await.unwrap();
         let mut new = Self { node: Arc::new(node), publisher, topic: unique("private"), first: 0 };
         let topic = new.topic.clone();
@@ -122,7 +123,7 @@ async fn frozen_node_yields_unknown_outcomes_and_no_duplicates() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn publish_waits_for_an_unavailable_node_until_the_deadline() {
     let private = PrivateBroker::new("").await;
-    let config = with_time(Config::new(&private.node.url()).unwrap());
+    let config = with_long_timeouts(Config::new(&private.node.url()).unwrap());
     let config = config.with_publish_deadline(STARTED_WITHIN).unwrap();
     let long_deadline = connect(config).await.unwrap().publisher().await.unwrap();
     send(&*long_deadline, private.to(), Message::new("second")).await.unwrap();
@@ -151,7 +152,7 @@ async fn publish_waits_for_an_unavailable_node_until_the_deadline() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_never_auto_created() {
     let private = PrivateBroker::new("allowAutoTopicCreation=true\n").await;
-    let broker = connect(with_time(Config::new(&private.node.url()).unwrap())).await.unwrap();
+    let broker = connect(with_long_timeouts(Config::new(&private.node.url()).unwrap())).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     let subscription = Subscription::new("tester", unique("auto")).unwrap();
     for _ in 0..2 {

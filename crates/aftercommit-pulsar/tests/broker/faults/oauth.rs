@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::task::block_in_place;
 use xtask::services::pulsar::{Node, NodeOptions};
 
-use crate::server::{started, with_time};
+use crate::server::{started, with_long_timeouts};
 use crate::shared::{send, unique};
 use crate::support::{ack, take_one};
 
@@ -81,7 +81,7 @@ async fn connections_and_the_rest_api_use_renewed_tokens() {
             "oauth2_issuer={issuer}&oauth2_credentials={}&oauth2_audience=orders",
             file.path().display()
         );
-        with_time(Config::new(&format!("{}&{keys}", node.url())).unwrap())
+        with_long_timeouts(Config::new(&format!("{}&{keys}", node.url())).unwrap())
     };
 
     let broker = connect(config(&issuer, SECRET)).await.unwrap();

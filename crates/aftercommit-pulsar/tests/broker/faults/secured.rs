@@ -10,7 +10,7 @@ use aftercommit_pulsar::{Config, connect};
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Node, NodeOptions};
 
-use crate::server::{started, with_time};
+use crate::server::{started, with_long_timeouts};
 use crate::shared::{refused, send, unique};
 use crate::support::{ack, python, take, take_one};
 
@@ -44,15 +44,15 @@ async fn tls_and_authentication_accept_only_valid_credentials() {
     let (plain, tls) = (node.url(), node.tls_url().expect("TLS is enabled"));
     let files = node.certificates().expect("TLS is enabled");
     let operator = token("operator");
-    let insecure = || with_time(Config::new(&plain).unwrap());
-    let trusting = || with_time(Config::new(&tls).unwrap()).with_authority(files.authority());
+    let insecure = || with_long_timeouts(Config::new(&plain).unwrap());
+    let trusting = || with_long_timeouts(Config::new(&tls).unwrap()).with_authority(files.authority());
 
     round_trip(insecure().with_token(&operator)).await;
     round_trip(trusting().with_token(&operator)).await;
     let file = std::env::temp_dir().join(unique("token"));
     std::fs::write(&file, format!("{operator}\n")).unwrap();
     let by_url = format!("{tls}&cacertfile={}&tokenfile={}", files.authority().display(), file.display());
-    round_trip(with_time(Config::new(&by_url).unwrap())).await;
+    round_trip(with_long_timeouts(Config::new(&by_url).unwrap())).await;
     std::fs::remove_file(&file).unwrap();
 
     assert_denied(&connect_error(insecure(), &operator).await);
@@ -77,7 +77,9 @@ async fn tls_and_authentication_accept_only_valid_credentials() {
 }
 
 async fn as_subject(node: &Node, url: &str, subject: &str) -> Arc<dyn Broker> {
-    connect(with_time(Config::new(url).unwrap()).with_token(node.token(subject).unwrap())).await.unwrap()
+    connect(with_long_timeouts(Config::new(url).unwrap()).with_token(node.token(subject).unwrap()))
+        .await
+        .unwrap()
 }
 
 /// A role that may only consume cannot publish, and gets a clear error.

@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use xtask::services::pulsar::NodeOptions;
 
-use crate::server::{started, with_time};
+use crate::server::{started, with_long_timeouts};
 use crate::shared::{send, send_retry, unique};
 use crate::support::{TIMEOUT, ack, number, take_one, until, until_down, until_up};
 
@@ -51,7 +51,7 @@ impl Drop for TokenFile {
 
 /// A private topic, created with a token that does not expire during the test.
 async fn declared(url: &str, token: &str) -> Subscription {
-    let broker = connect(with_time(Config::new(url).unwrap()).with_token(token)).await.unwrap();
+    let broker = connect(with_long_timeouts(Config::new(url).unwrap()).with_token(token)).await.unwrap();
     let subscription = Subscription::new("tester", unique("expiring")).unwrap();
     broker.declare(&subscription).await.unwrap();
     subscription
@@ -67,7 +67,7 @@ struct Endpoints {
 
 impl Endpoints {
     async fn open(url: &str, file: &TokenFile, subscription: Subscription) -> Self {
-        let config = with_time(Config::new(url).unwrap()).with_token_file(file.path());
+        let config = with_long_timeouts(Config::new(url).unwrap()).with_token_file(file.path());
         let broker = connect(config).await.unwrap();
         let source = broker.source(&subscription).await.unwrap();
         let publisher = broker.publisher().await.unwrap();
@@ -119,7 +119,7 @@ async fn token_expiry_redelivers_and_pauses_clients_until_renewal() {
     // The REST API's response to the first attempt to resubscribe.
     let is_reported = async || other.source.health().reason().is_some_and(|reason| reason.contains("401"));
     until("health to report the expired token", is_reported).await;
-    let config = with_time(Config::new(&url).unwrap()).with_token_file(expired.path());
+    let config = with_long_timeouts(Config::new(&url).unwrap()).with_token_file(expired.path());
     let error = connect(config).await.err().unwrap();
     assert!(matches!(error, BrokerError::Denied { .. }), "{error:?}");
     let error = other.broker.check(&other.subscription).await.unwrap_err();

@@ -85,7 +85,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
 #[tokio::test]
 async fn null_value_waits_while_the_rest_api_is_unavailable() {
     let topic = Topic::new("nulls-wait", None).await;
-    let route = topic.server.way().unwrap();
+    let route = topic.server.route().unwrap();
     let mut source = topic.source_with(route.config(), 20).await;
     route.proxies()[1].refuse();
     topic.python(NULLS).await;

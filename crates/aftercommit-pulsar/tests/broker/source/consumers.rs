@@ -5,7 +5,7 @@ use std::time::Duration;
 use aftercommit_core::{Delivery, Settled, Source};
 use aftercommit_pulsar::SubscriptionType;
 
-use crate::server::Way;
+use crate::server::ProxiedRoute;
 use crate::support::{Topic, ack, ack_all, number, take, take_one, take_until_idle, with_timeout};
 
 /// The broker waits a second before it gives a new active consumer messages that the old one may still be handling.
@@ -13,12 +13,12 @@ const QUIET: Duration = Duration::from_millis(2500);
 
 struct FailoverConsumer {
     source: Box<dyn Source>,
-    route: Way,
+    route: ProxiedRoute,
 }
 
 impl FailoverConsumer {
     async fn new(topic: &Topic) -> Self {
-        let route = topic.server.way().unwrap();
+        let route = topic.server.route().unwrap();
         let config = route.config().with_subscription_type(SubscriptionType::Failover);
         Self { source: topic.source_with(config, 200).await, route }
     }
@@ -108,7 +108,7 @@ async fn successor_receives_nothing_ahead_of_the_unacknowledged_messages() {
 #[tokio::test]
 async fn superseded_failover_consumer_loses_its_unsettled_deliveries() {
     let topic = Topic::new("superseded", Some(1)).await;
-    let route = topic.server.way().unwrap();
+    let route = topic.server.route().unwrap();
     // The first partition goes to the consumer whose name sorts first.
     let config = |name| route.config().with_subscription_type(SubscriptionType::Failover).with_name(name);
     let mut previous = topic.source_with(config("z"), 200).await;

@@ -8,7 +8,7 @@ use aftercommit_pulsar::Config;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::server::with_time;
+use crate::server::with_long_timeouts;
 use crate::support::{Topic, number, take, until_down, until_up};
 
 const SENT: usize = 100_200_300;
@@ -38,8 +38,8 @@ async fn forward(mut client: TcpStream, port: u16, corrupts: Arc<AtomicBool>) ->
 #[tokio::test]
 async fn corrupted_message_is_not_delivered_and_health_is_down() {
     let topic = Topic::new("corrupted", None).await;
-    let mut route = topic.server.way().unwrap();
-    let ports = route.vacate();
+    let mut route = topic.server.route().unwrap();
+    let ports = route.stop_proxies();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, ports.advertised)).await.unwrap();
     let corrupts = Arc::new(AtomicBool::new(true));
     let flag = Arc::clone(&corrupts);
@@ -50,7 +50,7 @@ async fn corrupted_message_is_not_delivered_and_health_is_down() {
     });
     let direct = topic.server.url();
     let url = format!("pulsar://127.0.0.1:{}?{}", ports.advertised, direct.split_once('?').unwrap().1);
-    let mut source = topic.source_with(with_time(Config::new(&url).unwrap()), 10).await;
+    let mut source = topic.source_with(with_long_timeouts(Config::new(&url).unwrap()), 10).await;
     topic.publish(SENT..SENT + 1).await;
     until_down(&source.health()).await;
     corrupts.store(false, Ordering::SeqCst);

@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{SettleError, Settled};
 use aftercommit_pulsar::Config;
 
-use crate::server::{Server, Way};
+use crate::server::{ProxiedRoute, Server};
 use crate::support::{QUIET, Topic, ack, number, numbers, take, take_until_idle, until_down, until_up};
 
 /// A source on the shared node, behind a proxy that can fail.
-async fn proxied_topic(label: &str) -> (Topic, Way) {
+async fn proxied_topic(label: &str) -> (Topic, ProxiedRoute) {
     let topic = Topic::new(label, None).await;
-    let route = topic.server.way().unwrap();
+    let route = topic.server.route().unwrap();
     (topic, route)
 }
 
 /// Makes a source detect an unresponsive broker quickly. On a busy machine this can cause false positives.
-fn short_timeouts(route: &Way) -> Config {
+fn short_timeouts(route: &ProxiedRoute) -> Config {
     const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
     let config = route.config().with_probe(Duration::from_millis(200)).unwrap();
     config.with_connect_timeout(SHORT_TIMEOUT).unwrap().with_request_timeout(SHORT_TIMEOUT).unwrap()
@@ -117,23 +117,23 @@ async fn messages_are_redelivered_once_the_broker_detects_a_dead_connection() {
 
 #[tokio::test]
 async fn source_resumes_after_a_broker_restart_or_crash() {
-    let topic = Topic::on(Server::own().await.unwrap(), "restart", None).await;
+    let topic = Topic::on(Server::private().await.unwrap(), "restart", None).await;
     topic.publish(0..10).await;
     let mut source = topic.source(20).await;
     let mut in_flight = take(&mut source, 10).await;
     assert_eq!(ack(in_flight.remove(0)).await.unwrap(), Settled::Confirmed);
     let health = source.health();
-    topic.server.does(|node| node.stop()).await.unwrap();
+    topic.server.control(|node| node.stop()).await.unwrap();
     until_down(&health).await;
-    topic.server.does(|node| node.start_again()).await.unwrap();
+    topic.server.control(|node| node.start_again()).await.unwrap();
     // A broker that shuts down gracefully persists its acknowledgements.
     let mut redelivered = take(&mut source, 9).await;
     assert_eq!(numbers(&redelivered), numbers(&in_flight));
     until_up(&health).await;
     assert_eq!(ack(redelivered.remove(0)).await.unwrap(), Settled::Confirmed);
-    topic.server.does(|node| node.kill()).await.unwrap();
+    topic.server.control(|node| node.kill()).await.unwrap();
     until_down(&health).await;
-    topic.server.does(|node| node.start_again()).await.unwrap();
+    topic.server.control(|node| node.start_again()).await.unwrap();
     let last = take(&mut source, 8).await;
     assert_eq!(numbers(&last).len(), 8, "duplicate delivery within one generation");
     until_up(&health).await;
@@ -141,7 +141,7 @@ async fn source_resumes_after_a_broker_restart_or_crash() {
 
 #[tokio::test]
 async fn close_is_bounded_when_the_broker_is_frozen_or_killed() {
-    let topic = Topic::on(Server::own().await.unwrap(), "frozen", None).await;
+    let topic = Topic::on(Server::private().await.unwrap(), "frozen", None).await;
     let within = Duration::from_secs(2);
     let config = topic.config().with_close_within(within).unwrap();
     // The time that it would take without any other timeout.
@@ -152,7 +152,7 @@ async fn close_is_bounded_when_the_broker_is_frozen_or_killed() {
         let mut in_flight = take(&mut source, 5).await;
         let disrupt =
             move |node: &xtask::services::pulsar::Node| if is_killed { node.kill() } else { node.freeze() };
-        topic.server.does(disrupt).await.unwrap();
+        topic.server.control(disrupt).await.unwrap();
         let acked = tokio::spawn(ack(in_flight.remove(0)));
         let started_at = Instant::now();
         let closed = source.close().await;
@@ -162,7 +162,7 @@ async fn close_is_bounded_when_the_broker_is_frozen_or_killed() {
         assert!(in_flight.iter().all(aftercommit_core::Delivery::is_lost));
         assert!(is_killed || closed.is_err(), "close should report the unconfirmed ack");
         if !is_killed {
-            topic.server.does(|node| node.thaw()).await.unwrap();
+            topic.server.control(|node| node.thaw()).await.unwrap();
         }
     }
 }

@@ -118,7 +118,7 @@ async fn waiting_retries_survive_a_consumer_crash() {
 
 async fn check_member_crash(has_other_member: bool) {
     let topic = Topic::new("waiting", None).await;
-    let route = topic.server.way().unwrap();
+    let route = topic.server.route().unwrap();
     let crashing = Consumer::new(&topic, "tester", route.config()).await;
     let source = crashing.source().await;
     let another = if has_other_member { Some(topic.source(50).await) } else { None };

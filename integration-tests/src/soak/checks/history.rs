@@ -5,7 +5,7 @@ use std::fmt;
 
 /// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(crate) enum Finding {
     /// It was published and has no effect.
     Lost(usize),
     /// It has more than one effect.
@@ -45,13 +45,13 @@ impl fmt::Display for Finding {
 }
 
 /// The number of findings, and the first few.
-pub(super) fn summary(findings: &[Finding]) -> String {
+pub(crate) fn summary(findings: &[Finding]) -> String {
     let first: Vec<_> = findings.iter().take(8).map(ToString::to_string).collect();
     format!("{} findings: {}", findings.len(), first.join("; "))
 }
 
 /// Each wanted message has one effect, and no other has any.
-pub(super) fn once(wanted: &BTreeSet<usize>, effects: &[usize]) -> Vec<Finding> {
+pub(crate) fn once(wanted: &BTreeSet<usize>, effects: &[usize]) -> Vec<Finding> {
     let mut found: BTreeMap<usize, usize> = BTreeMap::new();
     for number in effects {
         *found.entry(*number).or_default() += 1;
@@ -66,7 +66,7 @@ pub(super) fn once(wanted: &BTreeSet<usize>, effects: &[usize]) -> Vec<Finding> 
 }
 
 /// Checks that the messages of each sequence are in ascending order.
-pub(super) fn in_order(effects: impl IntoIterator<Item = (usize, String)>) -> Vec<Finding> {
+pub(crate) fn in_order(effects: impl IntoIterator<Item = (usize, String)>) -> Vec<Finding> {
     let mut last: BTreeMap<String, usize> = BTreeMap::new();
     let mut findings = Vec::new();
     for (number, sequence) in effects {

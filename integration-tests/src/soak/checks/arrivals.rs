@@ -11,11 +11,11 @@ pub(crate) const START_MARKER: &str = "process ";
 
 /// Positions in delivery order, by process and session.
 #[derive(Debug, Default)]
-pub(super) struct Arrivals(BTreeMap<(u32, u64), Vec<String>>);
+pub(crate) struct Arrivals(BTreeMap<(u32, u64), Vec<String>>);
 
 impl Arrivals {
     /// Reads all logs in a folder.
-    pub(super) fn read(logs: &Path) -> Self {
+    pub(crate) fn read(logs: &Path) -> Self {
         let mut arrivals = Self::default();
         for entry in std::fs::read_dir(logs).expect("a folder of logs") {
             let log = std::fs::read(entry.expect("an entry").path()).expect("a log");
@@ -38,7 +38,7 @@ impl Arrivals {
     }
 
     /// Whether one of the process's sessions received `later` before `earlier`.
-    pub(super) fn overtook(&self, process: u32, later: &str, earlier: &str) -> bool {
+    pub(crate) fn overtook(&self, process: u32, later: &str, earlier: &str) -> bool {
         let of_process = self.0.iter().filter(|((id, _), _)| *id == process);
         of_process.into_iter().any(|(_, received)| {
             let first = received.iter().find(|position| *position == later || *position == earlier);

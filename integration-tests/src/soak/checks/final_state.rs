@@ -2,50 +2,50 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::history::{in_order, once};
+use super::history::{in_order, once};
 
 #[derive(Clone, Debug)]
-pub(super) struct FinalState {
+pub(crate) struct FinalState {
     /// The committed orders: number and recorded answer.
-    pub(super) orders: Vec<(usize, Option<bool>)>,
+    pub(crate) orders: Vec<(usize, Option<bool>)>,
     /// What the inventory service decided, in the order in which it was written.
-    pub(super) decisions: Vec<Decided>,
+    pub(crate) decisions: Vec<Decided>,
     /// The answers that the order service received.
-    pub(super) answers: Vec<(usize, bool)>,
-    pub(super) outboxes: [Outbox; 2],
+    pub(crate) answers: Vec<(usize, bool)>,
+    pub(crate) outboxes: [Outbox; 2],
     /// Whether a customer's events have to be decided in their sequence.
-    pub(super) keeps_order: bool,
+    pub(crate) keeps_order: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Decided {
-    pub(super) order: usize,
-    pub(super) customer: usize,
-    pub(super) sequence: usize,
-    pub(super) is_reserved: bool,
+pub(crate) struct Decided {
+    pub(crate) order: usize,
+    pub(crate) customer: usize,
+    pub(crate) sequence: usize,
+    pub(crate) is_reserved: bool,
 }
 
 /// The events of one service, and the other's inbox records.
 #[derive(Clone, Debug)]
-pub(super) struct Outbox {
-    pub(super) name: &'static str,
+pub(crate) struct Outbox {
+    pub(crate) name: &'static str,
     /// In the order in which they were marked as published.
-    pub(super) events: Vec<Sent>,
+    pub(crate) events: Vec<Sent>,
     /// The ids in the other service's inbox.
-    pub(super) handled: BTreeSet<String>,
+    pub(crate) handled: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Sent {
-    pub(super) id: String,
-    pub(super) status: String,
+pub(crate) struct Sent {
+    pub(crate) id: String,
+    pub(crate) status: String,
     /// The aggregate and sequence number, if any.
-    pub(super) position: Option<(String, usize)>,
+    pub(crate) position: Option<(String, usize)>,
 }
 
 impl FinalState {
     /// All violations, one message each.
-    pub(super) fn findings(&self) -> Vec<String> {
+    pub(crate) fn findings(&self) -> Vec<String> {
         let orders: Vec<_> = self.orders.iter().map(|(number, _)| *number).collect();
         let wanted: BTreeSet<_> = orders.iter().copied().collect();
         let decided: Vec<_> = self.decisions.iter().map(|decided| decided.order).collect();

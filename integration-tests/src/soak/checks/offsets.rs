@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::history::Finding;
+use super::history::Finding;
 
 /// The reported positions and the last committed offsets.
 #[derive(Debug, Default)]
-pub(super) struct OffsetChecker {
+pub(crate) struct OffsetChecker {
     reported: BTreeSet<usize>,
     /// Unverified messages by partition and offset.
     open: BTreeMap<i32, BTreeMap<i64, usize>>,
@@ -19,8 +19,8 @@ pub(super) struct OffsetChecker {
 
 /// A message below the committed offset: it must have an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Due {
-    pub(super) number: usize,
+pub(crate) struct Due {
+    pub(crate) number: usize,
     partition: i32,
     offset: i64,
     committed: i64,
@@ -28,7 +28,7 @@ pub(super) struct Due {
 
 impl OffsetChecker {
     /// Records a message's position. With `must_apply`, it needs an effect once its offset is committed.
-    pub(super) fn report(&mut self, number: usize, partition: i32, offset: i64, must_apply: bool) {
+    pub(crate) fn report(&mut self, number: usize, partition: i32, offset: i64, must_apply: bool) {
         self.reported.insert(number);
         if must_apply {
             self.open.entry(partition).or_default().insert(offset, number);
@@ -36,7 +36,7 @@ impl OffsetChecker {
     }
 
     /// Records the group's committed offsets.
-    pub(super) fn note(&mut self, committed: &BTreeMap<i32, i64>) -> Vec<Finding> {
+    pub(crate) fn note(&mut self, committed: &BTreeMap<i32, i64>) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (&partition, &to) in committed {
             match self.committed.insert(partition, to) {
@@ -48,7 +48,7 @@ impl OffsetChecker {
     }
 
     /// The unchecked messages below the committed offsets.
-    pub(super) fn due(&self) -> Vec<Due> {
+    pub(crate) fn due(&self) -> Vec<Due> {
         let passed = self.open.iter().filter_map(|(partition, messages)| {
             let committed = *self.committed.get(partition)?;
             Some(messages.range(..committed).map(move |(&offset, &number)| Due {
@@ -62,7 +62,7 @@ impl OffsetChecker {
     }
 
     /// Checks them against effects that were read *after* the offsets.
-    pub(super) fn verify(&mut self, due: &[Due], applied: &BTreeSet<usize>) -> Vec<Finding> {
+    pub(crate) fn verify(&mut self, due: &[Due], applied: &BTreeSet<usize>) -> Vec<Finding> {
         let mut findings = Vec::new();
         for &Due { number, partition, offset, committed } in due {
             if applied.contains(&number) {
@@ -75,7 +75,7 @@ impl OffsetChecker {
     }
 
     /// The messages that are still unreported or unchecked.
-    pub(super) fn left(&self, published: usize) -> Vec<Finding> {
+    pub(crate) fn left(&self, published: usize) -> Vec<Finding> {
         let unreported = (0..published).filter(|number| !self.reported.contains(number));
         let open = self.open.values().flat_map(|messages| messages.values().copied());
         unreported.chain(open).map(Finding::Unchecked).collect()
