@@ -1,4 +1,8 @@
 //! The schema that holds the tables, and the SQL for it.
+//!
+//! Without a configured schema, the search path at first use decides. New tables go to its first existing schema, or else to the
+//! first one that it names. Existing tables on the path or in `public` stay in use; if both have them, the path's are used only if
+//! they were created first.
 
 use std::sync::{Arc, OnceLock};
 
