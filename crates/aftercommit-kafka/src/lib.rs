@@ -1,4 +1,14 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Design
+//!
+//! Kafka acknowledges positions, not messages, so the source does the bookkeeping that librdkafka leaves to its caller. Under
+//! `src/source/`:
+//!
+//! - `buffer.rs` holds unsettled deliveries between the client's threads and `recv`.
+//! - `partition/` tracks one assignment's offsets and reservation. It does no I/O, and is tested against models.
+//! - `fetch/` has the per-partition queues and read-ahead, and detects unreadable partitions and deleted records.
+//! - `group/` has the membership, threads, rebalances and commits.
 
 mod broker;
 mod client;

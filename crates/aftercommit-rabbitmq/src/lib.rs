@@ -1,4 +1,18 @@
 #![doc = include_str!("../README.md")]
+//!
+//! # Design
+//!
+//! Under `src/`:
+//!
+//! - `source/` and `publisher/` each have a supervisor task and their own connection, so a resource alarm does not block
+//!   acknowledgements.
+//! - `source/delivery_limit/` republishes messages that a quorum queue is about to drop.
+//! - `client/wire/` rewrites the frames that lapin cannot parse.
+//! - `topology/` declares queues, and checks them over AMQP and the management API.
+//!
+//! Dead letters are confirmed, mandatory publishes through the default exchange, which cannot be deleted or unbound. The
+//! broker's own dead-lettering is not used for them: a rejection is unconfirmed and records no reason, a missing binding loses
+//! the message, its `x-death` header can make later routing drop it, and all consumers of a queue share one target.
 
 mod broker;
 mod client;

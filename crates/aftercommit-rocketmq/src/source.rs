@@ -1,4 +1,7 @@
 //! The source: receives from every broker of its topics, and keeps the messages invisible until they are settled.
+//!
+//! Closing ends the polls, releases the leases and unregisters, in that order, because changing an invisible time needs a
+//! registered member. Dropping the source stops every task and releases nothing.
 
 mod acker;
 mod acks;

@@ -1,3 +1,6 @@
+//! Converts a message for publishing. A record is always stamped with the send time, because retention would delete one with an
+//! old timestamp early.
+
 use aftercommit_core::headers::TooDeep;
 use aftercommit_core::{HeaderValue, Headers, Outgoing, dead_letter, origin};
 use bytes::Bytes;

@@ -1,3 +1,6 @@
+//! Stops implicit reconnects without forking the library, and so depends on its implementation. After upgrading it, run the
+//! tests for cut connections, unloaded topics and broker restarts.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,7 +22,7 @@ tokio::task_local! {
 /// would then be settled on a different subscription, and a deleted topic or subscription would be recreated.
 ///
 /// In the library's tasks, every request and connection attempt races against a delay from the executor. After
-/// [`arm`](Self::hold), those delays expire immediately, so the attempt times out and the consumer's stream reports
+/// [`arm`](Self::arm), those delays expire immediately, so the attempt times out and the consumer's stream reports
 /// the error. Delays in this crate's own tasks are unaffected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReconnectGuard {

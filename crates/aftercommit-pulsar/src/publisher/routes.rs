@@ -1,4 +1,7 @@
 //! Caches the partition count and size limit of each destination topic.
+//!
+//! The library hides the code of a rejected message, so permanent and temporary rejections look alike. The size is therefore
+//! checked before sending, and the limit is fetched again after each rejection.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

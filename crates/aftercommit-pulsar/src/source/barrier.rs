@@ -1,4 +1,7 @@
 //! Confirms acknowledgements. The broker has read them once it responds to a later request on the same connection.
+//!
+//! The request is for the consumer's statistics. If the address or connection time in the response has changed, the library has
+//! resubscribed despite the guard, and the session ends.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,4 +1,7 @@
 //! Reassembles chunked messages, which the client library delivers entry by entry.
+//!
+//! An incomplete message is never acknowledged, because a timeout does not prove that its producer has stopped. Chunks cannot
+//! be published, because the library's messages have no fields for their metadata.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};

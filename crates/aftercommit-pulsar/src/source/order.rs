@@ -3,6 +3,9 @@
 //! The broker rewinds to the first unacknowledged entry only after a delay. A read that it starts meanwhile continues from the previous
 //! consumer's position. The client library hides the notification of the rewind, so an entry is accepted only if each earlier one
 //! was received in this session or is acknowledged. The rewind delivers the others again.
+//!
+//! The reordering on Key_Shared cannot be detected in this way. `integration-tests/foreign/pulsar_key_order.py` reproduces it
+//! with Apache's own client.
 
 use std::time::Duration;
 

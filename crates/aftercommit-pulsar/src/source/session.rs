@@ -1,4 +1,7 @@
 //! One generation of the subscription to one partition, with its own client and consumer.
+//!
+//! Any failure of the subscription ends the session, and its acks return `Lost`. The library's retry topics, dead-letter policy
+//! and negative acknowledgements are unused; the last would redeliver a whole batch within milliseconds.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

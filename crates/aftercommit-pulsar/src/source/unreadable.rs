@@ -1,4 +1,8 @@
 //! Keeps health down while the subscription has entries that the client library cannot read.
+//!
+//! They stay at the broker, because a dead letter would lack the data needed to decode them. Version 6.9.1 expects Snappy's
+//! framed format, which Apache's clients do not write, and decompresses each chunk although producers compress the whole
+//! message.
 
 use std::convert::Infallible;
 use std::sync::{Mutex, PoisonError};

@@ -1,4 +1,7 @@
 //! One connection, its confirm-mode channel, and the publishes in flight on it.
+//!
+//! lapin attaches a returned message to whichever confirm comes next. Each publish therefore has an `aftercommit-nonce` header,
+//! by which returns are matched.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::Pin;

@@ -1,4 +1,6 @@
 //! Buffers deliveries for `recv`, both new ones and those released for redelivery.
+//!
+//! Released deliveries stay here, because requeueing counts against a quorum queue's delivery limit.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,3 +1,9 @@
+//! Reconnects a source. lapin's automatic recovery is not used, because a consumer must know exactly when old deliveries become
+//! invalid, notice cancellations by the broker, and be able to abort an unresponsive connection.
+//!
+//! Any failure ends the whole generation before the next one opens. That costs more round trips than reopening a channel, but
+//! is rare.
+
 use std::sync::Arc;
 
 use aftercommit_core::Signal;

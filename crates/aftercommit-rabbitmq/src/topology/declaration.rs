@@ -2,6 +2,9 @@
 //!
 //! No method returns them. But the broker refuses a declaration that differs from the queue's with reply code 406, and names
 //! the first difference. Correcting one difference at a time arrives at the queue's own declaration.
+//!
+//! A reply in another format leaves the arguments unknown, which the check reports. `tests/broker/declaration.rs` verifies the
+//! format.
 
 use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable, ShortString};

@@ -1,4 +1,6 @@
 //! An HTTP/2 connection to one of several equivalent proxies, and signed calls over it.
+//!
+//! The proxy limits HTTP/2 pings, so heartbeats detect an unresponsive connection instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -2,6 +2,12 @@
 //!
 //! Each renewal replaces the receipt handle, and the broker confirms an acknowledgement with an old handle without
 //! applying it. The task owns the handle, so a renewal and an acknowledgement never overlap.
+//!
+//! A handle does not depend on the connection, so a lease outlives its feed's registration.
+//!
+//! The broker's release takes 2 to 5 s and counts as a delivery, so a released message is held in the client, and long delays
+//! use a DELAY topic. Forwarding to the broker's dead-letter queue succeeds even with an expired handle, so dead letters have
+//! their own topic.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Polls one topic on one broker.
+//!
+//! A poll returns at most 32 messages, waits at least 5 s for one, and cannot be cancelled. A feed therefore polls only while
+//! `recv` waits.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! Each broker stores its own settings, and creates a missing group as not orderly, with 16 retries. A proxy in cluster mode
 //! reads them from a random broker of the cluster, even from one that does not store the topic.
+//!
+//! The proxy applies the retry limit before the client sees a message, so a copy could not protect it from crashes. The limit
+//! is raised instead.
 
 use aftercommit_core::Finding;
 use serde_json::{Value, json};

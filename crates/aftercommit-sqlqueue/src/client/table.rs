@@ -3,6 +3,7 @@
 //! A message is ready when `visible_at` is 0. A lease or delay sets it to the expiry time, and each claim resets
 //! expired rows to 0 before it takes the oldest ready ones. The index on `(queue, visible_at)` therefore serves every
 //! query in publish order. The envelope and body are in a separate table that is written once.
+//! Otherwise a claim would rewrite the body, which fails on a full disk.
 
 mod claim;
 mod declare;

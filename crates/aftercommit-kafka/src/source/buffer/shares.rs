@@ -2,6 +2,9 @@
 //!
 //! Any one partition may use the whole prefetch and memory budget. A delivery cannot be taken back, so while deliveries are
 //! *stalled*, the partitions that have less than an equal share get theirs from a bounded reserve.
+//!
+//! The reserve of slots is in addition to the prefetch, because slots kept free would slow a single busy partition and shrink
+//! batches.
 
 use std::collections::BTreeMap;
 

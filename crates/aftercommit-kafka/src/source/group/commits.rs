@@ -1,3 +1,5 @@
+//! Commits offsets with blocking calls. An asynchronous commit would get no response, because rdkafka sets no callback.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 

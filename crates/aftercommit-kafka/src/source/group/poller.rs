@@ -1,5 +1,9 @@
 //! A source's two threads. The polling thread never waits for a handler; the commit thread blocks on the broker's
 //! responses.
+//!
+//! A blocking commit cannot be cancelled, and dropping a consumer blocks until it has left the group. Closing therefore waits
+//! for both threads with a timeout. They can outlive it, for good if the client has lost its broker list, but do not keep the
+//! process from exiting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,6 +3,9 @@
 //! Kafka stores one offset per group and partition: the next to read. It may only move past settled messages, which
 //! settle in any order. Compaction and transaction markers leave gaps, so only *delivered* offsets count and adjacency
 //! means nothing.
+//!
+//! Past the last delivery, the client's own position is trusted, to pass trailing markers. Before an assignment's first
+//! delivery it may be stale, and is ignored.
 
 use std::collections::VecDeque;
 

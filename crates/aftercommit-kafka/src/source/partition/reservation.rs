@@ -7,6 +7,9 @@
 //! Offset commits keep the reservation ahead of the deliveries, so only the first record of an assignment waits for it.
 //! A graceful handover shrinks it to the deliveries still in flight: a message that a surviving process released cannot
 //! have caused a crash.
+//!
+//! The metadata is `aftercommit out=37`: no record at or beyond the committed offset plus 37 was ever delivered. A group that
+//! started at the end of its topic appends the partition count at that time, as in `aftercommit out=37 partitions=6`.
 
 use aftercommit_core::Redelivered;
 

@@ -1,6 +1,8 @@
 //! Administrative requests without rdkafka, whose admin client never asks for an OAuth token (up to 0.40 at least).
 //!
 //! The request versions are supported from Kafka 2.4 to 4.
+//!
+//! This module can be removed once that client refreshes tokens.
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
