@@ -1,4 +1,12 @@
 //! The queue and schema of one run. Separate clients fill them beforehand and verify them afterwards.
+//!
+//! Each run has a new durable quorum queue (RabbitMQ), single-partition topic (Kafka), non-partitioned topic with a shared
+//! subscription (Pulsar), or NORMAL topic with four queues and asynchronous flush (RocketMQ). Messages are persistent and
+//! confirmed.
+//!
+//! A run that drains its queue must leave one effect per message and no lag or backlog. RabbitMQ can lose the
+//! acknowledgements in flight when the connection closes; losing more than one prefetch, or never delivering a message,
+//! fails the run.
 
 mod schema;
 

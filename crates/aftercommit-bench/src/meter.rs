@@ -1,4 +1,8 @@
 //! Times one run, in the same way for aftercommit and the baseline.
+//!
+//! A message counts when its acknowledgement is written (RabbitMQ, whose protocol has no reply), when the offset commit
+//! that covers it returns (Kafka), when a later request on the same connection returns (Pulsar), or when the request with
+//! its acknowledgement returns (RocketMQ). A staged acknowledgement does not count yet.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};

@@ -1,4 +1,9 @@
 //! The MySQL server, for the cells that run on it.
+//!
+//! The server has its default isolation level and binary log, and `innodb_flush_log_at_trx_commit` and `sync_binlog` must
+//! be 1. Its tables share one file, and the performance schema is off. Both sides use TLS, which is sqlx's default where
+//! the server offers it. Commits and redo log bytes come from the server's status counters, so they include those of any
+//! other client.
 
 use std::str::FromStr as _;
 

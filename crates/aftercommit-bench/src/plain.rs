@@ -3,6 +3,9 @@
 //!
 //! They are written for speed only: any error ends them, and they have no reconnects, retries, dead
 //! letters or health reporting.
+//!
+//! They set no timeouts and do not prove the transaction, so they would acknowledge a message whose handler ignored a
+//! database error. They also ignore keys, which only Kafka messages have, while aftercommit handles each key in order.
 
 mod batch;
 mod client;

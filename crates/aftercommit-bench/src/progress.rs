@@ -1,4 +1,6 @@
 //! Times a backlog from inside the handler, for consumers whose start and end are not representative.
+//!
+//! The clock runs from 10% to 80% of the messages. A run that is unfinished after 15 s reports its average so far.
 
 use std::collections::HashMap;
 use std::hash::Hash;

@@ -2,6 +2,9 @@
 //!
 //! It uses threads, because tokio's timers round up to whole milliseconds. The whole delay is in the direction of the
 //! server, so a round trip costs one sleep.
+//!
+//! It runs in the benchmark's process and shares its CPUs. Filling and verification connect directly, and the broker stays
+//! local. The reported round trip is the median of 101 `SELECT 1`.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};

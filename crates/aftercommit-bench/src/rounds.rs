@@ -1,4 +1,6 @@
 //! Single runs, and rounds in which two sides alternate.
+//!
+//! Keep the machine otherwise idle: under load, the unbatched cells compare only the clients' CPU time.
 
 use std::sync::Arc;
 use std::time::Duration;

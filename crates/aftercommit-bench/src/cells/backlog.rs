@@ -1,4 +1,13 @@
 //! A relay with a long backlog of sequenced events, against one with a short backlog.
+//!
+//! The backlogs have 150,000 and 10,000 events. The clock runs from the relay's start to the 10,000th confirmation, or for
+//! 4 s if that is shorter. The broker must then hold the events that are marked as published, without gaps and, except on
+//! RocketMQ, in each aggregate's order.
+//!
+//! While one lane has the first event of every aggregate, the other reads the whole backlog for other events. Such scans
+//! are limited to a tenth of the time, but the first falls entirely within the measurement, so medians of five rounds can
+//! miss. On MySQL the scan costs more, because its rows are sent to the relay, and claims and completions are synced to
+//! disk.
 
 use std::sync::Arc;
 use std::time::Duration;

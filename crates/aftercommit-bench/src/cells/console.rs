@@ -1,4 +1,11 @@
 //! The console on a large database: its pages against those of a small one, and a consumer with it open against without.
+//!
+//! Eleven pages are requested over HTTP with 10 million inbox records and a million dead letters, against 10,000 of each.
+//! Each round starts a new console, and times its first response, the first that has all its counts, and later ones. The
+//! page with the highest ratio is reported.
+//!
+//! Then a consumer handles ten times `--messages` on the large inbox, with and without a request for the overview every
+//! second, as from five tabs. Single rounds of that range from 0.75 to 1.24, so it needs 15.
 
 use std::time::{Duration, Instant};
 

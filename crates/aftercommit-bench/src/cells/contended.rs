@@ -1,4 +1,7 @@
 //! Batches whose messages update the same few rows, so that lanes block or deadlock each other.
+//!
+//! Four lanes handle 6,000 messages for at most 10 s, with batches of 50 against none. Each message increments one of 100
+//! rows, chosen by a hash of its id. The rows' sum must equal the number of inbox records.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! A slow handler on a RocketMQ FIFO topic, against the same on a NORMAL topic.
+//!
+//! Eight lanes handle 600 messages of 200 keys, and the handler waits 50 ms before its insert. On the FIFO topic, the order
+//! of each key is verified.
 
 use std::sync::Arc;
 use std::time::Duration;

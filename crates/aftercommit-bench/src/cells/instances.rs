@@ -1,4 +1,8 @@
 //! One, two and four consumers with default settings that share a queue and a remote database.
+//!
+//! The instances share a process, each with its own pool and broker connection, and handle 750 messages each. Kafka has 12
+//! partitions, and the queue is filled once the members have equal shares. Handlers wait until it is full. With the
+//! database 2 ms away, four instances can saturate two cores; `instances-far` avoids that with 10 ms.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

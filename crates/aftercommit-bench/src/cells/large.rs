@@ -1,4 +1,7 @@
 //! A consumer whose inbox has millions of records, against one whose inbox is empty.
+//!
+//! It handles 18,000 messages as in the cell `one`. The large inbox has 11 million records with random ids, of which the
+//! oldest million are expired. Pruning runs on the consumer's pool, at its normal pace.
 
 use std::time::Instant;
 

@@ -1,4 +1,7 @@
 //! Latency of a stream that leaves the consumer idle most of the time.
+//!
+//! A consumer with default settings, against 4 plain connections, receives 1,200 messages at 100 a second after 50 to warm
+//! up. Each is timed from before its publish to its acknowledgement.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Slow handlers in lease mode, against the rate at which they would run without any overhead.
+//!
+//! 200 lanes on a pool of 10 handle 18,000 messages. Each handler sleeps for 100 ms, and its completion inserts one row.
+//! The baseline is a fixed rate and the run is CPU-bound, so the ratio depends on the host.
 
 use std::time::Duration;
 

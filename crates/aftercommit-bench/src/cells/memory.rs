@@ -1,4 +1,13 @@
 //! The peak memory of a consumer with default settings that works on a backlog.
+//!
+//! The consumer runs in a new process, whose `VmHWM` is read once the queue is drained, or after 20 s. The handler waits 20
+//! ms for each megabyte and writes nothing. Each round runs a backlog and one a tenth as long, and the higher peak counts.
+//!
+//! - `bodies`: 300 messages of 10 MB; 4 MB on Pulsar and RocketMQ, which accept no more by default.
+//! - `partitions`: 600,000 messages of 1 kB in 100 partitions, on Kafka and Pulsar.
+//!
+//! The ratio of the two peaks has no threshold, because it depends on the allocator: glibc keeps more freed bodies in the
+//! longer run. With `MALLOC_MMAP_THRESHOLD_=131072 MALLOC_ARENA_MAX=1`, the two runs on RabbitMQ peak at 113 and 112 MiB.
 
 use std::time::{Duration, Instant};
 

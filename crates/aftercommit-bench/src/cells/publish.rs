@@ -1,4 +1,8 @@
 //! The peak memory and the duration of `aftercommit publish` to a queue file, for a long file and one a tenth as long.
+//!
+//! Each run publishes 1,000,000 or 100,000 JSON lines of about 35 bytes, with a new process to a new queue file in
+//! `TMPDIR`. The clock covers the whole process, including its check of the file. The cell uses no broker, and is recorded
+//! under the first one.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};

@@ -1,4 +1,8 @@
 //! The rate of a consumer that replaces a killed one, measured from the database.
+//!
+//! A child process with default settings and a backlog of 60,000 warms up for 1 s, is measured for 3 s and gets SIGKILL.
+//! Its replacement is measured for 10 s from its first commit, which excludes the wait for the group. No id may occur
+//! twice. Kafka has 100 partitions and a session timeout of 6 s.
 
 use std::time::{Duration, Instant};
 

@@ -1,3 +1,25 @@
+//! The cells in which a relay with its defaults publishes 100,000 pending events.
+//!
+//! Events are appended after a checkpoint, and except in `stale` the table is then vacuumed and analysed. The clock runs
+//! from the first publish to the last confirmation, which omits about 0.1% of the work. Afterwards every row must be
+//! `published`, and the broker must hold as many distinct ids. A round runs both sides in both orders.
+//!
+//! - `bare`: against the client alone, with the same body size and publishes in flight. Its thresholds only detect
+//!   regressions.
+//! - `alone`: against a relay whose publishes are confirmed immediately, without a broker.
+//! - `halves`: against those two baselines in sequence. It has the common threshold, because relay, broker and database
+//!   share the CPUs. With separate machines, the slower of broker and database sets the rate.
+//! - `two`: two relays, each with its own pool and connection. It has no threshold, because one relay can fill two CPUs.
+//! - `published`, `scheduled`: the table also has 10 million published events, or a million are scheduled for tomorrow.
+//! - `held`: an open transaction blocks vacuum.
+//! - `stuck`: 20,000 aggregates each have four events behind one that awaits a retry.
+//! - `stale`: the table was last analysed with 20,000 published events and no backlog.
+//!
+//! Each event costs one update to claim it and one to mark it as published. Saving one would mean holding a transaction
+//! open during the publish, or marking events before they are published. A claim changes no indexed column and pages are
+//! kept half empty, so its update stays within the page, at the price of a larger table. The default `event_id` starts with
+//! the time, which keeps index inserts local; random ids lose that benefit.
+
 use super::throughput::row;
 use crate::error::Result;
 use crate::fixture::Fixture;

@@ -1,4 +1,7 @@
 //! Queries among a million dead letters, against the same among a thousand.
+//!
+//! They are library calls on an open connection, after `VACUUM ANALYZE`. Both tables return the same number of dead
+//! letters; rare values occur only in the newest ten. The cell uses no broker, and is recorded under the first one.
 
 use std::time::{Duration, Instant};
 

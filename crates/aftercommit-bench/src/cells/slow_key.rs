@@ -1,4 +1,7 @@
 //! The rate of three Kafka partitions while a slow key has a backlog in the fourth.
+//!
+//! The slow key has 500 messages of 500 ms each, and occupies one of the four lanes. Two seconds later, 6,000 keyless
+//! messages are published to the other partitions, and only those are timed.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,13 @@
 //! A consumer with failures in the database: when nothing fails, beside waiting messages, and during a replay.
+//!
+//! It handles three times `--messages` as in the cell `one`. On Kafka, whose messages have keys, it also sets
+//! `blocking_keys`.
+//!
+//! - `healthy`: no message fails, and the baseline keeps its failures at the broker. The extra work is two polls a second
+//!   and, with `blocking_keys`, about one query for each prefetch. That is less than the spread of five rounds.
+//! - `waiting`: the table also holds 1,000 messages for each of 100 other keys, which are due in an hour.
+//! - `replay`: every message is dead-lettered first. The clock runs from the start of the replay to the last handler's
+//!   write. A replayed message also costs an update, a lease and a deletion.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,18 @@
 //! Cells that compare the rates at which two sides drain a backlog.
+//!
+//! Unless noted, the queue is filled first, the handler is one `INSERT` into a table without a unique key, and the clock
+//! runs from the first delivery to the last acknowledgement. Both sides prefetch 3 × lanes × batch size messages, at least
+//! 400.
+//!
+//! - `one`, `one-mysql`: 16 lanes against 16 plain connections, with 6,000 messages. `remote` has 4,000, with the database
+//!   2 ms away.
+//! - `batch`: 4 lanes with batches of 50 and a per-message handler (18,000 messages), against 16 plain connections (6,000).
+//!   Batching removes neither the handler's round trip nor the broker's work; `ceiling` shows the same limit for
+//!   hand-written batches.
+//! - `batch-loop`: the same against 4 connections with hand-written batches of 50 and one write per message. A run takes
+//!   about two seconds, so it needs 15 rounds: medians of fewer fall on either side of the threshold.
+//! - `set`: 4 lanes with batches of 100 and set-based statements on both sides, with 30,000 messages (120,000 on Kafka).
+//! - `duplicates`, `growth`: batches of 100, with 18,000 and 12,000 messages.
 
 use crate::app::Workload;
 use crate::error::{Error, Result};

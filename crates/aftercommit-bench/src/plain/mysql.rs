@@ -1,4 +1,7 @@
 //! The baseline's transaction on MySQL.
+//!
+//! It runs `BEGIN`, an `INSERT` whose duplicate-key error detects a duplicate, the business write and `COMMIT`. The pool
+//! has the same settings as aftercommit's, and each worker keeps its connection.
 
 use futures_util::future::try_join_all;
 use sqlx::Connection as _;

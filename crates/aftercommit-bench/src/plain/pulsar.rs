@@ -1,6 +1,9 @@
 //! One task owns the consumer. It acknowledges all settled messages as a group, then sends a request on the same
 //! connection, whose response shows that the broker has read the acknowledgements. Workers do not wait for it; the
 //! meter counts a message when the response arrives.
+//!
+//! The client does not set `TCP_NODELAY`, which can delay that exchange by 40 ms. aftercommit avoids the delay with an
+//! extra request; this baseline does not.
 
 use std::sync::Arc;
 use std::time::Duration;

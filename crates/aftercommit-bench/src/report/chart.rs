@@ -1,4 +1,7 @@
 //! The SVG chart of messages per second with a remote database: one panel for each broker, on a common scale.
+//!
+//! It takes plain and 16 lanes from the cell `remote`, the defaults and the instances from `instances`, and `consume` from
+//! `ordered`.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,7 @@
 //! The data file: the latest result of each cell on each broker, as CSV.
+//!
+//! A record has both sides' medians, and the median, minimum and maximum of the rounds' ratios. `required` and `goal` bound
+//! the ratio, from below for rates and from above for times and sizes.
 
 use serde::{Deserialize, Serialize};
 

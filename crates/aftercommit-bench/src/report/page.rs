@@ -1,4 +1,6 @@
 //! Updates a Markdown page, and the data file and chart that share its name.
+//!
+//! To regenerate them without measuring, run `cargo run -p aftercommit-bench -- report docs/benchmarks.md`.
 
 use std::fs;
 use std::path::Path;
