@@ -2,6 +2,9 @@
 //!
 //! The spans are `tracing` spans at level INFO. With the feature `otel` and a `tracing-opentelemetry` layer, they continue
 //! the W3C trace context in a message's `traceparent` and `tracestate` headers. Without it, those headers pass unchanged.
+//!
+//! The attributes are `messaging.system`, `messaging.operation.name` and `.type`, `messaging.destination.name`,
+//! `messaging.consumer.group.name`, `messaging.message.id` and `.conversation_id`, `messaging.batch.message_count` and `error.type`.
 
 #[cfg(feature = "otel")]
 mod w3c;

@@ -1,4 +1,6 @@
 //! The current batch size of a consumer: the configured maximum, or less while batches contend for locks.
+//!
+//! A handler failure after the batch lock timeout or longer also counts as contention, because its error may hide that timeout.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
