@@ -1,3 +1,6 @@
+//! Stops implicit reconnects without forking the library, and so depends on its implementation. After upgrading it, run the
+//! tests for cut connections, unloaded topics and broker restarts.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
