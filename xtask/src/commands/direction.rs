@@ -33,6 +33,7 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
         // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
         "diagnostics" => Some(vec![""]),
+        "test-support" => Some(vec!["core", "conformance", "xtask"]),
         "examples" => with(&[]),
         "bench" => with(&["xtask"]),
         "lab" => with(&["diagnostics"]),

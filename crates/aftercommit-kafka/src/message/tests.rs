@@ -3,6 +3,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use rdkafka::Timestamp;
 use rdkafka::message::{Header, OwnedHeaders, OwnedMessage};
+use test_support::message::{check_envelope, envelope, header_list, optional_bytes, value};
 use time::OffsetDateTime;
 
 use super::*;
@@ -30,62 +31,14 @@ fn round_trip(message: &Message) -> Message {
     ))
 }
 
-fn value() -> impl Strategy<Value = HeaderValue> {
-    let bytes = || prop::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from);
-    let leaf = prop_oneof![
-        Just(HeaderValue::Null),
-        any::<bool>().prop_map(HeaderValue::Bool),
-        any::<i8>().prop_map(HeaderValue::I8),
-        any::<u64>().prop_map(HeaderValue::Timestamp),
-        any::<i64>().prop_map(HeaderValue::I64),
-        any::<f32>().prop_map(HeaderValue::F32),
-        any::<f64>().prop_map(HeaderValue::F64),
-        (any::<u8>(), any::<u32>()).prop_map(|(scale, value)| HeaderValue::Decimal { scale, value }),
-        bytes().prop_map(HeaderValue::Text),
-        bytes().prop_map(HeaderValue::Bytes),
-        ".{0,10}".prop_map(HeaderValue::ShortText),
-    ];
-    leaf.prop_recursive(4, 24, 4, |inner| {
-        prop_oneof![
-            prop::collection::vec(inner.clone(), 0..4).prop_map(HeaderValue::List),
-            header_list(inner).prop_map(HeaderValue::Table),
-        ]
-    })
-}
-
-fn header_list(value: impl Strategy<Value = HeaderValue>) -> impl Strategy<Value = Headers> {
-    prop::collection::vec(("h-[^\0]{0,3}", value), 0..5).prop_map(|all| all.into_iter().collect())
-}
-
-fn text() -> impl Strategy<Value = Option<String>> {
-    prop::option::of(".{0,20}")
-}
-
-fn bytes() -> impl Strategy<Value = Option<Bytes>> {
-    prop::option::of(prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from))
-}
-
 prop_compose! {
     fn message()(
-        raw in (bytes(), bytes(), bytes()),
-        fields in [text(), text(), text(), text(), text()],
+        mut message in envelope(".{0,20}"),
         nanos in prop::option::of(0_i128..4_000_000_000_000_000_000),
         headers in header_list(value()),
-        content_type in text(),
     ) -> Message {
-        let mut message = Message::default();
-        (message.id, message.key, message.body) = raw;
-        let [event_type, schema_version, aggregate_id, trace_id, correlation_id] = fields;
-        message.event_type = event_type;
-        message.schema_version = schema_version;
-        message.aggregate_id = aggregate_id;
-        message.trace_id = trace_id;
-        message.correlation_id = correlation_id;
         message.occurred_at = nanos.map(|nanos| OffsetDateTime::from_unix_timestamp_nanos(nanos).unwrap());
         message.headers = headers;
-        if let Some(text) = content_type {
-            message.native.append("content_type", HeaderValue::ShortText(text));
-        }
         message
     }
 }
@@ -94,18 +47,7 @@ proptest! {
     #[test]
     fn round_trip_preserves_the_message(message in message()) {
         let decoded = round_trip(&message);
-        prop_assert_eq!(&decoded.id, &message.id);
-        prop_assert_eq!(&decoded.key, &message.key);
-        prop_assert_eq!(&decoded.body, &message.body);
-        prop_assert_eq!(&decoded.event_type, &message.event_type);
-        prop_assert_eq!(&decoded.schema_version, &message.schema_version);
-        prop_assert_eq!(&decoded.aggregate_id, &message.aggregate_id);
-        prop_assert_eq!(&decoded.trace_id, &message.trace_id);
-        prop_assert_eq!(&decoded.correlation_id, &message.correlation_id);
-        prop_assert_eq!(decoded.occurred_at, message.occurred_at);
-        for (name, value) in message.native.iter() {
-            prop_assert_eq!(decoded.native.get(name), Some(value));
-        }
+        check_envelope(&decoded, &message)?;
         let names = |headers: &Headers| -> Vec<String> {
             headers.iter().map(|(name, _)| name.to_owned()).filter(|name| name.starts_with("h-")).collect()
         };
@@ -119,25 +61,26 @@ proptest! {
 
     #[test]
     fn arbitrary_record_is_read_byte_for_byte(
-        key in bytes(),
-        body in bytes(),
+        key in optional_bytes(),
+        body in optional_bytes(),
         headers in prop::collection::vec(
-            (prop_oneof!["messageId", "occurredAt", "traceparent", "content-type", "[^\0]{0,5}"], bytes()), 0..6),
+            (prop_oneof!["messageId", "occurredAt", "traceparent", "content-type", "[^\0]{0,5}"],
+            optional_bytes()), 0..6),
         millis in any::<i64>(),
     ) {
         let owned = headers.iter().fold(OwnedHeaders::new(), |owned, (key, value)| {
             owned.insert(Header { key, value: value.as_deref() })
         });
-        let vec = |bytes: &Option<Bytes>| bytes.as_ref().map(|bytes| bytes.to_vec());
         let record = OwnedMessage::new(
-            vec(&body), vec(&key), "orders".to_owned(), Timestamp::CreateTime(millis), 0, 0, Some(owned));
+            body.clone(), key.clone(), "orders".to_owned(), Timestamp::CreateTime(millis), 0, 0, Some(owned));
+        let (key, body) = (key.map(Bytes::from), body.map(Bytes::from));
         let message = incoming(&record);
         prop_assert_eq!(&message.body, &body);
         prop_assert_eq!(&message.key, &key);
         prop_assert_eq!(message.headers.len(), headers.len());
         for ((name, value), (sent, bytes)) in message.headers.iter().zip(&headers) {
             prop_assert_eq!(name, sent);
-            let expected = bytes.clone().map_or(HeaderValue::Null, HeaderValue::Text);
+            let expected = bytes.clone().map(Bytes::from).map_or(HeaderValue::Null, HeaderValue::Text);
             prop_assert_eq!(value, &expected);
         }
         let republished = prepare(&outgoing(message)).unwrap();

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use xtask::services::kafka::Operator;
 
-use crate::server::{ProxiedRoute, Server, with_long_timeouts};
+use crate::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 use crate::support::{TIMEOUT, unique};
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
-        let server = Server::shared().await.unwrap();
+        let server = NODES.shared().await.unwrap();
         let config = with_long_timeouts(Config::new(&format!("kafka://{}", server.bootstrap())).unwrap());
         let config = config.with_partitions(1).unwrap();
         let subscription = Subscription::new("billing", unique("closing")).unwrap();

@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::timeout;
 
 use crate::support::{
-    TIMEOUT, Topic, broker, clean_up, config, count, operate, send, subscription, take, unique,
+    TIMEOUT, Topic, broker, clean_up, config, count, operate, refused, send, subscription, take, unique,
 };
 
 async fn publisher() -> Box<dyn Publisher> {
@@ -24,13 +24,6 @@ fn incompressible(bytes: usize) -> Vec<u8> {
         state.to_le_bytes()[7]
     };
     std::iter::repeat_with(next).take(bytes).collect()
-}
-
-fn refused(result: Result<aftercommit_core::Receipt, PublishError>) -> (bool, String) {
-    match result {
-        Err(PublishError::Refused { later, reason, .. }) => (later, reason),
-        result => panic!("{result:?}"),
-    }
 }
 
 #[tokio::test]

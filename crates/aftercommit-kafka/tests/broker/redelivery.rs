@@ -9,8 +9,8 @@ use aftercommit_core::{
 use aftercommit_kafka::{Config, connect};
 use futures_util::future::try_join_all;
 
-use crate::server::{Server, with_long_timeouts};
-use crate::support::{ack, body, broker, clean_up, config, disconnect, subscription, take, take_one, unique};
+use crate::server::{NODES, with_long_timeouts};
+use crate::support::{ack, body, broker, clean_up, config, subscription, take, take_one, unique};
 
 /// The session of the member that crashes. The next member waits it out, and the first must settle a message within it.
 const SHORT_SESSION: Duration = Duration::from_secs(5);
@@ -94,7 +94,7 @@ async fn graceful_rebalance_flags_no_redeliveries() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crash_flags_only_reserved_offsets_as_possible_redeliveries() {
-    let server = Server::shared().await.unwrap();
+    let server = NODES.shared().await.unwrap();
     let (route, subscription) =
         (server.route().unwrap(), Subscription::new("tester", unique("crash")).unwrap());
     let subscription = subscription.with_prefetch(10).unwrap();
@@ -108,7 +108,7 @@ async fn crash_flags_only_reserved_offsets_as_possible_redeliveries() {
     let mut in_flight = take(&mut source, 5).await;
     assert!(in_flight.iter().all(|delivery| delivery.redelivered == Redelivered::No));
     ack(in_flight.remove(0)).await.unwrap();
-    disconnect(&route);
+    route.disconnect();
     drop(source);
 
     publish(&*publisher, &subscription.source, 5..300).await;

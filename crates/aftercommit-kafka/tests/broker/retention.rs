@@ -1,11 +1,9 @@
 //! Records that the broker deleted before they were consumed are logged and counted.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use aftercommit_core::{Broker, Subscription};
-use metrics::atomics::AtomicU64;
-use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer as _};
 
@@ -13,32 +11,14 @@ use crate::logs;
 use crate::support::{TIMEOUT, broker, clean_up, config, consume, operate, publish_to, subscription, until};
 
 /// The sum of `aftercommit_deleted_unread_total`.
-#[derive(Default)]
-struct Deleted(Arc<AtomicU64>);
-
-impl Deleted {
-    fn count(&self) -> u64 {
-        self.0.load(Ordering::SeqCst)
-    }
-}
-
-impl Recorder for Deleted {
-    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        assert_eq!(key.name(), "aftercommit_deleted_unread_total");
-        Counter::from_arc(Arc::clone(&self.0))
-    }
-
-    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::noop()
-    }
-
-    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::noop()
-    }
+fn deleted(recorder: &PrometheusRecorder) -> u64 {
+    let text = recorder.handle().render();
+    let samples = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let count = |sample: &str| {
+        assert!(sample.starts_with("aftercommit_deleted_unread_total{"), "{sample}");
+        sample.rsplit_once(' ').unwrap().1.parse::<u64>().unwrap()
+    };
+    samples.map(count).sum()
 }
 
 /// A group that has committed offset 1 and is stopped.
@@ -91,8 +71,8 @@ async fn deleted_records_are_counted_and_transaction_gaps_are_not() {
     let name = subscription.source.clone();
     tokio::task::spawn_blocking(move || transact(&name)).await.unwrap();
     delete_before(&subscription, 10).await;
-    let deleted = Deleted::default();
-    let _recording = metrics::set_default_local_recorder(&deleted);
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _recording = metrics::set_default_local_recorder(&recorder);
     let mut source = broker.source(&subscription).await.unwrap();
     consume(&mut source, "committed").await;
     consume(&mut source, "committed").await;
@@ -100,7 +80,7 @@ async fn deleted_records_are_counted_and_transaction_gaps_are_not() {
     // The statistics that advance the commit past the last marker also drive the check for deleted records.
     until_committed(&subscription, 16).await;
     source.close().await.unwrap();
-    assert_eq!(deleted.count(), 9);
+    assert_eq!(deleted(&recorder), 9);
     clean_up(&subscription).await;
 }
 
@@ -109,13 +89,13 @@ async fn emptied_partition_is_counted_without_a_new_record_and_only_once() {
     let (broker, subscription) = stopped_group().await;
     publish_to(&*broker, &subscription.source, 0, &["deleted"; 4]).await;
     delete_before(&subscription, 5).await;
-    let deleted = Deleted::default();
-    let _recording = metrics::set_default_local_recorder(&deleted);
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _recording = metrics::set_default_local_recorder(&recorder);
     let mut source = broker.source(&subscription).await.unwrap();
     until_committed(&subscription, 5).await;
     publish_to(&*broker, &subscription.source, 0, &["next"]).await;
     consume(&mut source, "next").await;
     source.close().await.unwrap();
-    assert_eq!(deleted.count(), 4);
+    assert_eq!(deleted(&recorder), 4);
     clean_up(&subscription).await;
 }

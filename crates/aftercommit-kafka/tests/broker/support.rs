@@ -4,22 +4,17 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use aftercommit_core::{
-    Broker, Delivery, Destination, Message, Outgoing, PublishError, Publisher, Receipt, SettleError, Settled,
-    Signal, Source, Subscription,
-};
+use aftercommit_core::{Broker, Delivery, Destination, Message, Signal, Source, Subscription};
 use aftercommit_kafka::Config;
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::OwnedMessage;
 use rdkafka::{Offset, TopicPartitionList};
+pub(crate) use test_support::broker::{TIMEOUT, ack, only_finding, refused, send, take, take_one};
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::Operator;
 
-use crate::server::{ProxiedRoute, with_long_timeouts};
-
-/// How long anything may take before a test fails.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::server::with_long_timeouts;
 
 /// Long enough that a busy machine does not expire a member. Members notice each other within a quarter of it.
 const SESSION: Duration = Duration::from_secs(20);
@@ -104,14 +99,6 @@ pub(crate) async fn delete_topics(topics: Vec<String>) {
     operate(move |operator| topics.iter().try_for_each(|topic| operator.delete_topic(topic))).await;
 }
 
-pub(crate) async fn send(
-    publisher: &dyn Publisher,
-    to: Destination,
-    message: Message,
-) -> Result<Receipt, PublishError> {
-    tokio::time::timeout(TIMEOUT, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
-}
-
 /// The records of a partition from its beginning, as rdkafka returns them.
 pub(crate) async fn records(topic: &str, partition: i32, count: usize) -> Vec<OwnedMessage> {
     let bootstrap = xtask::services::kafka::bootstrap().unwrap();
@@ -137,30 +124,11 @@ pub(crate) async fn count(topic: &str) -> i64 {
     ends.values().map(|ends| ends.end - ends.first).sum()
 }
 
-/// Receives exactly this many deliveries.
-pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
-    let mut taken = Vec::new();
-    while taken.len() < count {
-        let batch = tokio::time::timeout(TIMEOUT, source.recv(count - taken.len())).await;
-        taken.extend(batch.unwrap_or_else(|_| panic!("received {} of {count}", taken.len())).unwrap());
-    }
-    taken
-}
-
-pub(crate) async fn take_one(source: &mut Box<dyn Source>) -> Delivery {
-    take(source, 1).await.remove(0)
-}
-
 /// Receives the next delivery, checks its body and acknowledges it.
 pub(crate) async fn consume(source: &mut Box<dyn Source>, expected: &str) {
     let delivery = take_one(source).await;
     assert_eq!(body(&delivery), expected);
     ack(delivery).await.unwrap();
-}
-
-#[expect(clippy::disallowed_methods, reason = "the broker's part is tested without an inbox")]
-pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
-    delivery.into_acker().ack().await
 }
 
 pub(crate) fn body(delivery: &Delivery) -> String {
@@ -203,10 +171,4 @@ pub(crate) async fn until_ready(health: &Signal) {
 pub(crate) async fn until_not_ready(health: &Signal, reason: &str) {
     let has_reason = async || health.reason().is_some_and(|found| found.contains(reason));
     assert!(eventually(has_reason).await, "expected {reason:?}, found {:?}", health.reason());
-}
-
-/// Cuts a client off from the broker, as a crash would.
-pub(crate) fn disconnect(route: &ProxiedRoute) {
-    route.proxy().refuse();
-    route.proxy().cut();
 }

@@ -12,10 +12,9 @@ use aftercommit_kafka::{Assignor, Config, Start, connect};
 use tokio::time::{Instant, timeout};
 
 use crate::logs;
-use crate::server::{Server, with_long_timeouts};
+use crate::server::{NODES, Server, with_long_timeouts};
 use crate::support::{
-    ack, body, broker, config, consume, delete_topics, disconnect, operate, publish_to, send, take, take_one,
-    unique,
+    ack, body, broker, config, consume, delete_topics, operate, publish_to, send, take, take_one, unique,
 };
 
 const SHORT: Duration = Duration::from_millis(1500);
@@ -147,7 +146,7 @@ async fn waiting_retries_survive_a_member_crash_with_range_assignor() {
 }
 
 async fn check_member_crash(assignor: Assignor) {
-    let server = Server::shared().await.unwrap();
+    let server = NODES.shared().await.unwrap();
     let route = server.route().unwrap();
     let own = subscription("tester", &unique("members"));
     let first = member(&route.bootstrap(), assignor, SHORT_SESSION).await;
@@ -173,7 +172,7 @@ async fn check_member_crash(assignor: Assignor) {
         }
     };
     timeout(Duration::from_secs(60), joined).await.expect("two members should get two partitions each");
-    disconnect(&route);
+    route.disconnect();
     drop(crashing);
     let mut received = BTreeSet::new();
     while received.len() < numbers.len() {
@@ -212,7 +211,7 @@ async fn recreated_tier_is_read_from_its_start_with_range_assignor() {
 /// The old topic's offset must not apply to the new one, which immediately grows to the same length.
 async fn check_recreated_tier(assignor: Assignor) {
     logs::capture();
-    let server = Server::shared().await.unwrap();
+    let server = NODES.shared().await.unwrap();
     let own = subscription("tester", &unique("recreated"));
     let broker = member(&server.bootstrap(), assignor, SESSION).await;
     broker.declare(&own).await.unwrap();

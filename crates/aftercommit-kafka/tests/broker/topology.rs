@@ -1,11 +1,13 @@
 mod dead_letters;
 
-use aftercommit_core::{BrokerError, Finding, Message, Severity};
+use aftercommit_core::{BrokerError, Message, Severity};
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
 
-use crate::support::{Topic, broker, clean_up, config, count, dead, operate, retries, send, subscription};
+use crate::support::{
+    Topic, broker, clean_up, config, count, dead, only_finding, operate, retries, send, subscription,
+};
 
 /// Reads a topic's settings with rdkafka.
 async fn setting(topic: &str, name: &str) -> String {
@@ -140,15 +142,6 @@ async fn opening_a_missing_topic_is_a_topology_error() {
         let BrokerError::Topology { place, reason, .. } = &error else { panic!("{error:?}") };
         assert!(place.contains(&subscription.source) && reason.contains("does not exist"), "{error}");
     }
-}
-
-async fn only_finding(
-    broker: &dyn aftercommit_core::Broker,
-    subscription: &aftercommit_core::Subscription,
-) -> Finding {
-    let findings = broker.check(subscription).await.unwrap();
-    let [finding] = &findings[..] else { panic!("{findings:?}") };
-    finding.clone()
 }
 
 #[tokio::test]

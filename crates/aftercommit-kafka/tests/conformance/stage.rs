@@ -8,9 +8,10 @@ use aftercommit_core::{
 };
 use aftercommit_kafka::Config;
 use async_trait::async_trait;
+use test_support::message::set_envelope_headers;
 use time::format_description::well_known::Rfc3339;
 
-use super::server::{ProxiedRoute, Server};
+use super::server::{NODES, ProxiedRoute, Server};
 
 /// Longer than a busy machine takes for an ordinary publish.
 const DEADLINE: Duration = Duration::from_secs(40);
@@ -42,7 +43,7 @@ impl BrokerFixture for Fixture {
 
     async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let server = Server::shared().await?;
+        let server = NODES.shared().await?;
         let route = server.route()?;
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
         let config = Config::new(&format!("kafka://{}", route.bootstrap()))?
@@ -126,20 +127,8 @@ impl Stage for KafkaStage {
         let mut expected = sent.clone();
         let headers = std::mem::take(&mut expected.headers);
         expected.headers = headers.into_iter().map(|(name, value)| (name, as_text(value))).collect();
-        if let Some(id) = &sent.id {
-            expected.headers.set("messageId", HeaderValue::Text(id.clone()));
-        }
-        for (name, field) in [
-            ("eventType", sent.event_type.as_deref()),
-            ("schemaVersion", sent.schema_version.as_deref()),
-            ("aggregateId", sent.aggregate_id.as_deref()),
-            ("traceId", sent.trace_id.as_deref()),
-            ("correlationId", sent.correlation_id.as_deref()),
-            ("occurredAt", sent.occurred_at.map(|at| at.format(&Rfc3339).unwrap()).as_deref()),
-            ("content-type", sent.native.get("content_type").and_then(HeaderValue::as_str)),
-        ] {
-            field.into_iter().for_each(|text| expected.headers.set(name, text));
-        }
+        let occurred_at = sent.occurred_at.map(|at| at.format(&Rfc3339).unwrap());
+        set_envelope_headers(&mut expected.headers, sent, occurred_at.as_deref());
         expected
     }
 
@@ -167,8 +156,7 @@ impl Stage for KafkaStage {
     }
 
     async fn take_down(&self) -> Result<(), BoxError> {
-        self.route.proxy().refuse();
-        self.route.proxy().cut();
+        self.route.disconnect();
         Ok(())
     }
 

@@ -3,6 +3,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use pulsar::Payload;
 use pulsar::proto::{EncryptionKeys, KeyValue, MessageIdData, MessageMetadata};
+use test_support::message::{check_envelope, envelope, optional_bytes, value};
 use time::{OffsetDateTime, UtcOffset};
 
 use super::*;
@@ -59,28 +60,6 @@ fn with_properties(pairs: &[(&str, &str)]) -> Message {
     received(MessageMetadata { properties, ..MessageMetadata::default() }, b"")
 }
 
-fn value() -> impl Strategy<Value = HeaderValue> {
-    let bytes = || prop::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from);
-    let leaf = prop_oneof![
-        Just(HeaderValue::Null),
-        any::<bool>().prop_map(HeaderValue::Bool),
-        any::<i64>().prop_map(HeaderValue::I64),
-        any::<f64>().prop_map(HeaderValue::F64),
-        bytes().prop_map(HeaderValue::Text),
-        bytes().prop_map(HeaderValue::Bytes),
-        ".{0,10}".prop_map(HeaderValue::ShortText),
-    ];
-    leaf.prop_recursive(3, 12, 4, |inner| prop::collection::vec(inner, 0..4).prop_map(HeaderValue::List))
-}
-
-fn text() -> impl Strategy<Value = Option<String>> {
-    prop::option::of(".{0,20}")
-}
-
-fn bytes() -> impl Strategy<Value = Option<Bytes>> {
-    prop::option::of(prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from))
-}
-
 fn time() -> impl Strategy<Value = Option<OffsetDateTime>> {
     let nanos = prop_oneof![
         -4_000_000_000_000_000_000_i128..4_000_000_000_000_000_000,
@@ -94,27 +73,15 @@ fn time() -> impl Strategy<Value = Option<OffsetDateTime>> {
 
 prop_compose! {
     fn message()(
-        raw in (bytes(), bytes(), bytes(), bytes(), any::<bool>()),
-        fields in [text(), text(), text(), text(), text(), text()],
+        mut message in envelope(".{0,20}"),
+        (ordering_key, is_base64) in (optional_bytes(), any::<bool>()),
         occurred_at in time(),
         headers in prop::collection::btree_map("h-.{0,3}", value(), 0..5),
     ) -> Message {
-        let mut message = Message::default();
-        let (ordering_key, is_base64);
-        (message.id, message.key, message.body, ordering_key, is_base64) = raw;
-        let [event_type, schema_version, aggregate_id, trace_id, correlation_id, content_type] = fields;
-        message.event_type = event_type;
-        message.schema_version = schema_version;
-        message.aggregate_id = aggregate_id;
-        message.trace_id = trace_id;
-        message.correlation_id = correlation_id;
         message.occurred_at = occurred_at;
         message.headers = headers.into_iter().collect();
-        if let Some(text) = content_type {
-            message.native.append("content_type", HeaderValue::ShortText(text));
-        }
         if let Some(key) = ordering_key.filter(|_| message.key.is_some()) {
-            message.native.append("ordering_key", HeaderValue::Bytes(key));
+            message.native.append("ordering_key", HeaderValue::Bytes(key.into()));
             let is_base64 = is_base64 || std::str::from_utf8(message.key.as_ref().unwrap()).is_err();
             message.native.append("partition_key_b64_encoded", HeaderValue::Bool(is_base64));
         }
@@ -132,20 +99,9 @@ proptest! {
     #[test]
     fn round_trip_preserves_the_message(message in message()) {
         let decoded = round_trip(&message);
-        prop_assert_eq!(&decoded.id, &message.id);
-        prop_assert_eq!(&decoded.key, &message.key);
-        prop_assert_eq!(&decoded.body, &message.body);
-        prop_assert_eq!(&decoded.event_type, &message.event_type);
-        prop_assert_eq!(&decoded.schema_version, &message.schema_version);
-        prop_assert_eq!(&decoded.aggregate_id, &message.aggregate_id);
-        prop_assert_eq!(&decoded.trace_id, &message.trace_id);
-        prop_assert_eq!(&decoded.correlation_id, &message.correlation_id);
-        prop_assert_eq!(decoded.occurred_at, message.occurred_at);
+        check_envelope(&decoded, &message)?;
         let offset = |message: &Message| message.occurred_at.map(OffsetDateTime::offset);
         prop_assert_eq!(offset(&decoded), offset(&message));
-        for (name, value) in message.native.iter() {
-            prop_assert_eq!(decoded.native.get(name), Some(value));
-        }
         let names = |headers: &Headers| -> Vec<String> {
             sorted(headers).into_iter().map(|(name, _)| name).filter(|name| name.starts_with("h-")).collect()
         };
@@ -160,7 +116,7 @@ proptest! {
 
     #[test]
     fn arbitrary_received_message_can_be_republished(
-        keys in (prop::option::of(".{0,8}"), bytes(), any::<bool>(), any::<bool>()),
+        keys in (prop::option::of(".{0,8}"), optional_bytes(), any::<bool>(), any::<bool>()),
         numbers in any::<[u64; 3]>(),
         properties in prop::collection::vec(
             ("(messageId|occurredAt|aftercommit-.{0,4}|.{0,4})", ".{0,8}"), 0..5),
@@ -170,7 +126,7 @@ proptest! {
         let (partition_key, ordering_key, is_base64, null) = keys;
         let metadata = MessageMetadata {
             partition_key,
-            ordering_key: ordering_key.map(|key| key.to_vec()),
+            ordering_key,
             partition_key_b64_encoded: Some(is_base64),
             null_value: Some(null),
             event_time: Some(numbers[0]),

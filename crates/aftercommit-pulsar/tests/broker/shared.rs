@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{
-    Broker, Destination, Message, Outgoing, PublishError, Publisher, Receipt, Subscription,
-};
+use aftercommit_core::{Broker, Destination, Message, PublishError, Publisher, Subscription};
 use aftercommit_pulsar::Config;
+pub(crate) use test_support::broker::{only_finding, refused, send};
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Operator, Start};
 
@@ -113,21 +112,6 @@ pub(crate) fn retry(subscription: &Subscription) -> String {
 pub(crate) async fn clean_up(subscription: &Subscription) {
     for topic in [subscription.source.clone(), retry(subscription), dead(subscription)] {
         operate(move |operator| operator.delete_topic(&topic)).await;
-    }
-}
-
-pub(crate) async fn send(
-    publisher: &dyn Publisher,
-    to: Destination,
-    message: Message,
-) -> Result<Receipt, PublishError> {
-    tokio::time::timeout(TIMEOUT, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
-}
-
-pub(crate) fn refused(result: Result<Receipt, PublishError>) -> (bool, String) {
-    match result {
-        Err(PublishError::Refused { later, reason, .. }) => (later, reason),
-        result => panic!("{result:?}"),
     }
 }
 

@@ -9,12 +9,10 @@ use aftercommit_core::{Broker as _, Delivery, SettleError, Settled, Signal, Sour
 use aftercommit_pulsar::{Config, Pulsar, SubscriptionType};
 use pulsar::compression::{Compression, CompressionLz4};
 use pulsar::{ProducerOptions, TokioExecutor};
+pub(crate) use test_support::broker::{TIMEOUT, take, take_one};
 use xtask::services::pulsar::{Operator, Start};
 
-use crate::server::{ProxiedRoute, Server, with_long_timeouts};
-
-/// How long anything may take before a test fails.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 
 /// After this long without a message, no more are expected.
 pub(crate) const QUIET: Duration = Duration::from_millis(700);
@@ -37,7 +35,7 @@ pub(crate) struct Topic {
 impl Topic {
     /// On the shared node.
     pub(crate) async fn new(label: &str, partitions: Option<u32>) -> Self {
-        Self::on(Server::shared().await.unwrap(), label, partitions).await
+        Self::on(NODES.shared().await.unwrap(), label, partitions).await
     }
 
     pub(crate) async fn on(server: Arc<Server>, label: &str, partitions: Option<u32>) -> Self {
@@ -167,19 +165,6 @@ pub(crate) async fn until(what: &str, condition: impl AsyncFn() -> bool) {
 
 pub(crate) async fn with_timeout<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(TIMEOUT, future).await.expect("timed out")
-}
-
-/// Receives exactly this many deliveries.
-pub(crate) async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
-    let mut all = Vec::new();
-    while all.len() < count {
-        all.extend(with_timeout(source.recv(count - all.len())).await.unwrap());
-    }
-    all
-}
-
-pub(crate) async fn take_one(source: &mut Box<dyn Source>) -> Delivery {
-    take(source, 1).await.remove(0)
 }
 
 /// Receives until nothing arrives for this long.

@@ -1,12 +1,12 @@
 use std::time::Duration;
 
-use aftercommit_core::{BrokerError, Finding, Message, Severity, Subscription};
+use aftercommit_core::{BrokerError, Message, Severity, Subscription};
 use aftercommit_pulsar::SubscriptionType;
 use serde_json::{Value, json};
 use xtask::services::pulsar::Start;
 
 use crate::shared::{
-    Topic, broker, clean_up, client, config, dead, operate, retry, send, subscription, unique,
+    Topic, broker, clean_up, client, config, dead, only_finding, operate, retry, send, subscription, unique,
 };
 
 #[tokio::test]
@@ -139,12 +139,6 @@ async fn opening_a_missing_topic_or_subscription_is_a_topology_error() {
     let subscribed = operate(move |operator| operator.subscriptions(&name)).await;
     assert_eq!(subscribed, ["keeper"], "opening should not create a subscription");
     topic.delete().await;
-}
-
-async fn only_finding(broker: &dyn aftercommit_core::Broker, subscription: &Subscription) -> Finding {
-    let findings = broker.check(subscription).await.unwrap();
-    let [finding] = &findings[..] else { panic!("{findings:?}") };
-    finding.clone()
 }
 
 #[tokio::test]

@@ -14,11 +14,12 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
+use test_support::message::set_envelope_headers;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use xtask::services::pulsar::{Operator, Start};
 
-use super::server::{ProxiedRoute, Server};
+use super::server::{NODES, ProxiedRoute, Server, route_config};
 
 /// Long enough for a busy broker that loads the topic first.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -40,11 +41,10 @@ impl BrokerFixture for Fixture {
 
     async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let server = Server::shared().await?;
+        let server = NODES.shared().await?;
         let route = server.route()?;
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
-        let config = route
-            .config()
+        let config = route_config(&route)
             .with_partitions(PARTITIONS.try_into()?)?
             .with_subscription_type(self.subscription_type)
             .with_partitions_refresh(Duration::from_millis(500))?
@@ -192,23 +192,8 @@ impl Stage for PulsarStage {
             headers.set(name, to_utf8(as_text(value)));
         }
         expected.headers = headers;
-        if let Some(id) = &sent.id {
-            expected.headers.set("messageId", HeaderValue::Text(id.clone()));
-        }
-        for (name, field) in [
-            ("eventType", sent.event_type.as_deref()),
-            ("schemaVersion", sent.schema_version.as_deref()),
-            ("aggregateId", sent.aggregate_id.as_deref()),
-            ("traceId", sent.trace_id.as_deref()),
-            ("correlationId", sent.correlation_id.as_deref()),
-            (
-                "occurredAt",
-                sent.occurred_at.filter(needs_header).map(|at| at.format(&Rfc3339).unwrap()).as_deref(),
-            ),
-            ("content-type", sent.native.get("content_type").and_then(HeaderValue::as_str)),
-        ] {
-            field.into_iter().for_each(|text| expected.headers.set(name, text));
-        }
+        let occurred_at = sent.occurred_at.filter(needs_header).map(|at| at.format(&Rfc3339).unwrap());
+        set_envelope_headers(&mut expected.headers, sent, occurred_at.as_deref());
         expected
     }
 
@@ -275,10 +260,7 @@ impl Stage for PulsarStage {
 
     async fn take_down(&self) -> Result<(), BoxError> {
         self.is_down.store(true, Ordering::Relaxed);
-        for proxy in self.route.proxies() {
-            proxy.refuse();
-            proxy.cut();
-        }
+        self.route.disconnect();
         Ok(())
     }
 

@@ -4,72 +4,25 @@ use aftercommit_core::{Destination, HeaderValue, Headers, Message, Outgoing};
 use bytes::Bytes;
 use lapin::protocol::basic::gen_properties;
 use proptest::prelude::*;
+use test_support::message::{check_envelope, envelope, nested, scalar};
 use time::OffsetDateTime;
 
 use super::*;
 
-fn value() -> impl Strategy<Value = HeaderValue> {
-    let bytes = || prop::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from);
-    let leaf = prop_oneof![
-        Just(HeaderValue::Null),
-        any::<bool>().prop_map(HeaderValue::Bool),
-        any::<i8>().prop_map(HeaderValue::I8),
-        any::<u8>().prop_map(HeaderValue::U8),
-        any::<i16>().prop_map(HeaderValue::I16),
-        any::<u16>().prop_map(HeaderValue::U16),
-        any::<i32>().prop_map(HeaderValue::I32),
-        any::<u32>().prop_map(HeaderValue::U32),
-        any::<i64>().prop_map(HeaderValue::I64),
-        any::<f32>().prop_map(HeaderValue::F32),
-        any::<f64>().prop_map(HeaderValue::F64),
-        (any::<u8>(), any::<u32>()).prop_map(|(scale, value)| HeaderValue::Decimal { scale, value }),
-        bytes().prop_map(HeaderValue::Text),
-        bytes().prop_map(HeaderValue::Bytes),
-        any::<u64>().prop_map(HeaderValue::Timestamp),
-    ];
-    leaf.prop_recursive(4, 24, 4, |inner| {
-        prop_oneof![
-            prop::collection::vec(inner.clone(), 0..4).prop_map(HeaderValue::List),
-            table(inner).prop_map(HeaderValue::Table),
-        ]
-    })
-}
-
 /// Unique names, sorted as lapin sorts them on the wire.
-fn table(value: impl Strategy<Value = HeaderValue>) -> impl Strategy<Value = Headers> {
-    prop::collection::btree_map("h-.{0,8}", value, 0..4).prop_map(|map| map.into_iter().collect())
-}
-
-fn text() -> impl Strategy<Value = Option<String>> {
-    prop::option::of(".{1,20}")
+fn table(value: BoxedStrategy<HeaderValue>) -> BoxedStrategy<Headers> {
+    prop::collection::btree_map("h-.{0,8}", value, 0..4).prop_map(Headers::from_iter).boxed()
 }
 
 prop_compose! {
     fn message()(
-        id in prop::option::of(prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from)),
-        fields in [text(), text(), text(), text(), text()],
+        mut message in envelope(".{1,20}"),
         seconds in prop::option::of(0_i64..4_000_000_000),
-        key in prop::option::of(prop::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from)),
-        headers in table(value()),
-        native in (text(), prop::option::of(any::<u8>()), prop::option::of(any::<u64>())),
-        body in prop::option::of(prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from)),
+        headers in table(nested(scalar(), table)),
+        (priority, timestamp) in any::<(Option<u8>, Option<u64>)>(),
     ) -> Message {
-        let mut message = Message::default();
-        let [event_type, schema_version, aggregate_id, trace_id, correlation_id] = fields;
-        message.id = id;
-        message.event_type = event_type;
-        message.schema_version = schema_version;
-        message.aggregate_id = aggregate_id;
-        message.trace_id = trace_id;
-        message.correlation_id = correlation_id;
         message.occurred_at = seconds.map(|s| OffsetDateTime::from_unix_timestamp(s).unwrap());
-        message.key = key;
         message.headers = headers;
-        message.body = body;
-        let (content_type, priority, timestamp) = native;
-        if let Some(text) = content_type {
-            message.native.append("content_type", HeaderValue::ShortText(text));
-        }
         if let Some(priority) = priority {
             message.native.append("priority", HeaderValue::U8(priority));
         }
@@ -98,26 +51,16 @@ proptest! {
     #[test]
     fn round_trip_preserves_the_message(message in message()) {
         let (decoded, prepared) = round_trip(&message);
-        prop_assert_eq!(&decoded.id, &message.id);
-        prop_assert_eq!(&decoded.event_type, &message.event_type);
-        prop_assert_eq!(&decoded.schema_version, &message.schema_version);
-        prop_assert_eq!(&decoded.aggregate_id, &message.aggregate_id);
-        prop_assert_eq!(&decoded.trace_id, &message.trace_id);
-        prop_assert_eq!(&decoded.correlation_id, &message.correlation_id);
-        prop_assert_eq!(&decoded.body, &message.body);
-        if message.occurred_at.is_some() {
-            prop_assert_eq!(decoded.occurred_at, message.occurred_at);
-        }
-        let key = message.key.clone().or_else(|| message.aggregate_id.clone().map(Bytes::from));
-        prop_assert_eq!(&decoded.key, &key);
+        let mut expected = message.clone();
+        expected.key = message.key.clone().or_else(|| message.aggregate_id.clone().map(Bytes::from));
+        // A missing time may be taken from the timestamp property.
+        expected.occurred_at = message.occurred_at.or(decoded.occurred_at);
+        check_envelope(&decoded, &expected)?;
         let sent = by_name(&message.headers);
         let kept: BTreeMap<_, _> =
             by_name(&decoded.headers).into_iter().filter(|(name, _)| sent.contains_key(name)).collect();
         prop_assert_eq!(kept, sent);
         prop_assert!(!decoded.headers.iter().any(|(name, _)| name.starts_with("aftercommit-")));
-        for (name, value) in message.native.iter() {
-            prop_assert_eq!(decoded.native.get(name), Some(value));
-        }
         // A second hop adds nothing.
         let (republished, _) = round_trip(&decoded);
         prop_assert_eq!(by_name(&republished.headers), by_name(&decoded.headers));

@@ -9,6 +9,7 @@ use aftercommit_core::{
     Source, Subscription,
 };
 use aftercommit_rabbitmq::{Config, QueueType};
+pub(crate) use test_support::broker::ack;
 use tokio::time::timeout;
 
 use crate::management;
@@ -146,12 +147,6 @@ pub(crate) async fn assert_no_delivery(source: &mut Box<dyn Source>) {
 
 pub(crate) fn text(delivery: &Delivery) -> String {
     String::from_utf8(delivery.message.body.as_deref().unwrap_or_default().to_vec()).unwrap()
-}
-
-pub(crate) async fn ack(
-    delivery: Delivery,
-) -> Result<aftercommit_core::Settled, aftercommit_core::SettleError> {
-    delivery.into_acker().ack().await
 }
 
 /// A message with a binary key and body, properties, and headers of several types.

@@ -15,7 +15,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::task::spawn_blocking;
 use xtask::services::rabbitmq::Operator;
 
-use super::server::Server;
+use super::server::{NODES, Server};
 
 const KEY: &str = "key";
 /// Longer than a busy machine takes for an ordinary publish.
@@ -36,13 +36,13 @@ impl BrokerFixture for Fixture {
 
     async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let server = Server::get().await?;
-        let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, server.node.amqp_port())))?;
-        let mut url = url::Url::parse(&server.node.amqp_url())?;
+        let server = NODES.shared().await?;
+        let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, server.amqp_port())))?;
+        let mut url = url::Url::parse(&server.amqp_url())?;
         url.set_port(Some(proxy.addr().port())).unwrap();
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
         let config = Config::new(url.as_str())?
-            .with_management(&server.node.management_url())?
+            .with_management(&server.management_url())?
             .with_queue_type(self.queue_type)
             // Two missed heartbeats close a connection, so an unconfirmed publish times out first.
             .with_heartbeat(deadline)?
@@ -59,7 +59,7 @@ impl BrokerFixture for Fixture {
 }
 
 struct RabbitStage {
-    server: &'static Server,
+    server: Arc<Server>,
     proxy: Proxy,
     config: Config,
     name: String,
@@ -70,14 +70,14 @@ struct RabbitStage {
 impl RabbitStage {
     /// An administrative connection that bypasses the proxy.
     async fn admin_channel(&self) -> Result<(Connection, Channel), BoxError> {
-        let url = self.server.node.amqp_url();
+        let url = self.server.amqp_url();
         let connection = Connection::connect(&url, ConnectionProperties::default()).await?;
         let channel = connection.create_channel().await?;
         Ok((connection, channel))
     }
 
     async fn set_policy(&self, queue: String, key: &'static str, value: u32) -> Result<(), BoxError> {
-        let operator = Operator::at(&self.server.node.management_url());
+        let operator = Operator::at(&self.server.management_url());
         let applying = spawn_blocking(move || {
             operator.set_policy(&queue, &serde_json::json!({ key: value }))?;
             operator.await_policy(&queue, key)
@@ -106,8 +106,8 @@ impl Stage for RabbitStage {
     }
 
     async fn depth(&self, subscription: &Subscription) -> Result<Depth, BoxError> {
-        let (server, queue) = (self.server, subscription.source.clone());
-        let depth = spawn_blocking(move || server.depths.of(&queue)).await??;
+        let queue = subscription.source.clone();
+        let depth = self.server.operate(move |depths| depths.of(&queue)).await?;
         Ok(Depth { ready: depth.ready, unsettled: depth.unsettled })
     }
 
@@ -204,8 +204,7 @@ impl Stage for RabbitStage {
     }
 
     async fn restart(&self) -> Result<(), BoxError> {
-        let node = &self.server.node;
-        Ok(spawn_blocking(move || node.stop().and_then(|()| node.start_again())).await??)
+        self.server.control(|node| node.stop().and_then(|()| node.start_again())).await
     }
 
     async fn stall(&self) -> Result<(), BoxError> {

@@ -13,10 +13,11 @@ use aftercommit_core::{
 use aftercommit_rocketmq::Config;
 use aftercommit_rocketmq::internal::Names;
 use async_trait::async_trait;
+use test_support::message::set_envelope_headers;
 use time::format_description::well_known::Rfc3339;
 use xtask::services::rocketmq::Node;
 
-use super::server::{call, shared};
+use super::server::{CLUSTER_MODE, LOCAL_MODE, Server};
 
 /// RocketMQ's minimum. Tests wait for it after each simulated crash.
 const INVISIBLE_TIME: Duration = Duration::from_secs(10);
@@ -39,13 +40,14 @@ impl BrokerFixture for Fixture {
 
     async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let node = shared(self.is_cluster_mode).await?;
-        let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, node.port())))?;
+        let nodes = if self.is_cluster_mode { &CLUSTER_MODE } else { &LOCAL_MODE };
+        let server = nodes.shared().await?;
+        let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, server.port())))?;
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
         let config = Config::new(&format!(
             "rocketmq://{}?nameserver=127.0.0.1:{}",
             proxy.addr(),
-            node.name_server_port()
+            server.name_server_port()
         ))?
         .with_fifo(self.is_fifo)
         .with_queues(if self.is_fifo { 3 } else { 1 })?
@@ -54,7 +56,7 @@ impl BrokerFixture for Fixture {
         .with_request_timeout(DEADLINE)?
         .with_publish_deadline(deadline)?;
         let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        Ok(Arc::new(RocketMqStage { node, proxy, config, name, deadline, is_fifo: self.is_fifo }))
+        Ok(Arc::new(RocketMqStage { server, proxy, config, name, deadline, is_fifo: self.is_fifo }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -73,7 +75,7 @@ impl BrokerFixture for Fixture {
 }
 
 struct RocketMqStage {
-    node: &'static Node,
+    server: Arc<Server>,
     proxy: Proxy,
     config: Config,
     name: String,
@@ -83,7 +85,7 @@ struct RocketMqStage {
 
 impl RocketMqStage {
     async fn mqadmin(&self, command: String) -> Result<(), BoxError> {
-        call(self.node, move |node| node.operator().mqadmin(&command)).await
+        self.server.control(move |node| node.operator().mqadmin(&command)).await
     }
 }
 
@@ -114,21 +116,21 @@ impl Stage for RocketMqStage {
         // The crash-point tests ask for the depth of a retry tier.
         if subscription.source.ends_with(".retry") {
             let name = subscription.source.replace('.', "--");
-            let tier = call(self.node, move |node| node.operator().depth(&name, &name)).await?;
+            let tier = self.server.control(move |node| node.operator().depth(&name, &name)).await?;
             return Ok(Depth { ready: tier.ready + tier.delayed, unsettled: tier.unsettled });
         }
         let Names { source, retry, .. } = Names::new(&self.config, subscription)?;
         if !subscription.has_failures_at_broker() {
             let depth =
-                call(self.node, move |node| node.operator().depth(&source.topic, &source.group)).await?;
+                self.server.control(move |node| node.operator().depth(&source.topic, &source.group)).await?;
             return Ok(Depth { ready: depth.ready, unsettled: depth.unsettled });
         }
-        call(self.node, move |node| {
+        let both = move |node: &Node| {
             let [source, retry] = [source, retry].map(|it| node.operator().depth(&it.topic, &it.group));
             let (source, retry) = (source?, retry?);
             Ok(Depth { ready: source.ready + retry.ready, unsettled: source.unsettled + retry.unsettled })
-        })
-        .await
+        };
+        self.server.control(both).await
     }
 
     /// Just under one poll. A longer wait would start another, and closing would then wait for that as well.
@@ -146,20 +148,8 @@ impl Stage for RocketMqStage {
         for (name, value) in sent.headers.clone() {
             expected.headers.set(name, if value == HeaderValue::Null { "".into() } else { as_text(value) });
         }
-        if let Some(id) = &sent.id {
-            expected.headers.set("messageId", HeaderValue::Text(id.clone()));
-        }
-        for (name, field) in [
-            ("eventType", sent.event_type.as_deref()),
-            ("schemaVersion", sent.schema_version.as_deref()),
-            ("aggregateId", sent.aggregate_id.as_deref()),
-            ("traceId", sent.trace_id.as_deref()),
-            ("correlationId", sent.correlation_id.as_deref()),
-            ("occurredAt", sent.occurred_at.map(|at| at.format(&Rfc3339).unwrap()).as_deref()),
-            ("content-type", sent.native.get("content_type").and_then(HeaderValue::as_str)),
-        ] {
-            field.into_iter().for_each(|text| expected.headers.set(name, text));
-        }
+        let occurred_at = sent.occurred_at.map(|at| at.format(&Rfc3339).unwrap());
+        set_envelope_headers(&mut expected.headers, sent, occurred_at.as_deref());
         expected
     }
 
@@ -197,7 +187,7 @@ impl Stage for RocketMqStage {
     }
 
     async fn restart(&self) -> Result<(), BoxError> {
-        call(self.node, |node| node.stop().and_then(|()| node.start_again())).await
+        self.server.control(|node| node.stop().and_then(|()| node.start_again())).await
     }
 
     async fn stall(&self) -> Result<(), BoxError> {
@@ -217,7 +207,7 @@ impl Stage for RocketMqStage {
             Part::DeadLetter => dead.topic,
             Part::Route => return Err("RocketMQ has no routes".into()),
         };
-        call(self.node, move |node| node.operator().delete_topic(&topic)).await
+        self.server.control(move |node| node.operator().delete_topic(&topic)).await
     }
 
     /// A source of any type is accepted, so the conflict is in the retry topic.

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::fixture::{QUIET, Setup, ack, ids, proxied_config, take};
 use super::threads;
-use crate::fixtures::kafka::server::{ProxiedRoute, Server};
+use crate::fixtures::kafka::server::NODES;
 use crate::support::TestResult;
 
 trials! { "close":
@@ -118,14 +118,14 @@ async fn close_returns_when_connections_are_refused() -> TestResult {
     let setup = Setup::new(2).await?;
     let way = setup.server.route()?;
     closes_despite(&setup, proxied_config(&way).with_session_timeout(LONG_SESSION)?, async {
-        disconnect(&way);
+        way.disconnect();
         Ok(())
     })
     .await
 }
 
 async fn close_returns_with_a_frozen_killed_or_stopped_broker() -> TestResult {
-    let server = Server::private().await?;
+    let server = NODES.private().await?;
     // One topic per case: threads are counted by topic, and earlier ones may still exist.
     let setup = || Setup::on(Arc::clone(&server), 2, &[]);
     // Stopping a broker is slow.
@@ -138,11 +138,6 @@ async fn close_returns_with_a_frozen_killed_or_stopped_broker() -> TestResult {
     server.control(|node| node.start_again()).await?;
     let third = setup().await?;
     closes_despite(&third, long_session(&third)?, server.control(|node| node.stop())).await
-}
-
-fn disconnect(way: &ProxiedRoute) {
-    way.proxy().refuse();
-    way.proxy().cut();
 }
 
 /// Makes the broker unavailable between delivery and settlement, then closes the source.
@@ -245,7 +240,7 @@ async fn close_succeeds_before_the_group_is_joined() -> TestResult {
     let way = setup.server.route()?;
     let config = proxied_config(&way).with_close_within(CLOSE_WITHIN)?;
     let source = setup.source(config).await?;
-    disconnect(&way);
+    way.disconnect();
     let begun = Instant::now();
     let closed = source.close().await;
     let took = begun.elapsed();

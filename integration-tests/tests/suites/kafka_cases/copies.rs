@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::fixture::{Setup, broker, start};
 use super::python_client::{self, named, read, send};
-use crate::fixtures::kafka::server::Server;
+use crate::fixtures::kafka::server::NODES;
 use crate::support::TestResult;
 
 trials! { "copies":
@@ -75,7 +75,7 @@ fn broken(ids: &'static [&'static str], reason: &str) -> (TestHandler, Arc<Atomi
 }
 
 async fn tombstone_survives_retry_dead_lettering_and_replay() -> TestResult {
-    let setup = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
+    let setup = Setup::on(NODES.shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let (setup, database) = (setup.with_tiers(&[Duration::from_millis(300); 2]).await?, database().await?);
     let (handler, is_broken) = broken(&["gone"], "it fails");
     let records = [named("gone", 0, Some("k"), None), named("next", 0, Some("k2"), Some(""))];

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{
-    BoxError, Broker, BrokerError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy,
-    SettleError, Settled, Source, Subscription, chain,
+    BoxError, Broker, BrokerError, Delivery, Destination, Message, Outgoing, Publisher, RetryPolicy, Source,
+    Subscription, chain,
 };
 use aftercommit_inbox::Running;
 use aftercommit_integration_tests::database::Database;
@@ -15,10 +15,11 @@ use aftercommit_integration_tests::test_consumer::{Killable, TestHandler, Tune};
 use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_kafka::Config;
 use futures_util::future::try_join_all;
+pub(crate) use test_support::broker::ack;
 use tokio::time::{Instant, timeout_at};
 use xtask::services::kafka::{Group, Lag, Operator};
 
-use crate::fixtures::kafka::server::{ProxiedRoute, Server, with_long_timeouts};
+use crate::fixtures::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 
 /// Long enough to avoid evictions on a busy machine. Members learn of a rebalance within a quarter of it.
 const SESSION: Duration = Duration::from_secs(10);
@@ -42,7 +43,7 @@ pub(crate) struct Setup {
 impl Setup {
     /// On the shared node.
     pub(crate) async fn new(partitions: i32) -> Result<Self, BoxError> {
-        Self::on(Server::shared().await?, partitions, &[]).await
+        Self::on(NODES.shared().await?, partitions, &[]).await
     }
 
     pub(crate) async fn on(
@@ -273,10 +274,7 @@ pub(crate) async fn start_killable(
     let way = setup.server.route()?;
     let config = change(proxied_config(&way));
     let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
-    let disconnect = move || {
-        way.proxy().refuse();
-        way.proxy().cut();
-    };
+    let disconnect = move || way.disconnect();
     Killable::start(async move { start(&setup, config, &database, &handler, tune).await }, disconnect).await
 }
 
@@ -297,9 +295,4 @@ pub(crate) async fn take_all(source: &mut Box<dyn Source>) -> Result<Vec<Deliver
         taken.extend(batch?);
     }
     Ok(taken)
-}
-
-#[expect(clippy::disallowed_methods, reason = "these tests check the result of settling directly")]
-pub(crate) async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
-    delivery.into_acker().ack().await
 }

@@ -6,7 +6,7 @@ use aftercommit_integration_tests::until::{TIMEOUT, until};
 
 use super::fixture::{Setup, ack, ids, start, take, take_all};
 use super::python_client::{self, named, read, send, transaction};
-use crate::fixtures::kafka::server::Server;
+use crate::fixtures::kafka::server::NODES;
 use crate::support::TestResult;
 
 trials! { "offset_gaps":
@@ -25,7 +25,7 @@ const COMPACTED: &[(&str, &str)] = &[
 ];
 
 async fn commits_pass_compaction_gaps() -> TestResult {
-    let setup = Setup::on(Server::shared().await?, 1, COMPACTED).await?;
+    let setup = Setup::on(NODES.shared().await?, 1, COMPACTED).await?;
     let database = database().await?;
     let keyed =
         |number: usize| named(&format!("m{number:03}"), 0, Some(&format!("k{}", number % 7)), Some("v"));

@@ -97,7 +97,7 @@ impl KafkaProxy {
     }
 
     pub(crate) fn bootstrap(&self) -> String {
-        self.door.bootstrap()
+        self.door.advertised_address().to_string()
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::fixture::{Setup, ids, start};
 use super::python_client::{self, named, read, record, send};
-use crate::fixtures::kafka::server::Server;
+use crate::fixtures::kafka::server::NODES;
 use crate::support::TestResult;
 
 trials! { "records":
@@ -144,7 +144,7 @@ fn seen(handler: &TestHandler, of: &str) -> Message {
 /// Uses two topics, because a compacted topic rejects records without a key.
 async fn null_and_empty_keys_and_values_stay_distinct() -> TestResult {
     let (plain, database) = (Setup::new(1).await?, database().await?);
-    let compacted = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
+    let compacted = Setup::on(NODES.shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let cases = [("null", Some("k"), None), ("empty", Some("k2"), Some("")), ("both", Some(""), Some(""))];
     let keyless = [("no key", None, Some("v")), ("nothing", None, None)];
     let records = |cases: &[(&str, Option<&str>, Option<&str>)]| {
@@ -168,7 +168,7 @@ async fn null_and_empty_keys_and_values_stay_distinct() -> TestResult {
 }
 
 async fn tombstone_survives_dead_lettering_and_manual_replay() -> TestResult {
-    let setup = Setup::on(Server::shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
+    let setup = Setup::on(NODES.shared().await?, 1, &[("cleanup.policy", "compact")]).await?;
     let database = database().await?;
     let broken = Arc::new(AtomicBool::new(true));
     let fails = Arc::clone(&broken);

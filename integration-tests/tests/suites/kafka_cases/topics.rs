@@ -219,8 +219,7 @@ async fn unavailable_broker_at_startup_is_reported_as_unreachable() -> TestResul
     let setup = Setup::new(1).await?;
     let way = setup.server.route()?;
     let known = connected(&proxied_config(&way)).await;
-    way.proxy().refuse();
-    way.proxy().cut();
+    way.disconnect();
     let begun = Instant::now();
     let connected = aftercommit_kafka::connect(proxied_config(&way)).await;
     assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
@@ -258,14 +257,7 @@ async fn consumer_recovers_from_a_broker_unresponsive_past_its_session() -> Test
 }
 
 async fn consumer_recovers_from_a_broker_unavailable_past_its_session() -> TestResult {
-    outage(
-        |way| {
-            way.proxy().refuse();
-            way.proxy().cut();
-        },
-        |way| Ok(way.proxy().accept()?),
-    )
-    .await
+    outage(|way| way.disconnect(), |way| Ok(way.proxy().accept()?)).await
 }
 
 /// An outage that outlasts the session timeout and the commit retries. Handlers finish and more is published meanwhile.

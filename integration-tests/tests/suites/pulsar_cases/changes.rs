@@ -9,7 +9,7 @@ use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_pulsar::{Config, SubscriptionType};
 
 use super::fixture::{Setup, id_of, start, start_killable};
-use crate::fixtures::pulsar::server::Server;
+use crate::fixtures::pulsar::server::NODES;
 use crate::support::TestResult;
 
 trials! { "changes":
@@ -73,7 +73,7 @@ async fn unloading_the_topic_keeps_one_effect_each_in_order() -> TestResult {
 }
 
 async fn killing_the_broker_keeps_one_effect_each_in_order() -> TestResult {
-    let server = Server::private().await?;
+    let server = NODES.private().await?;
     let setup = Setup::on(Arc::clone(&server), Some(3)).await?.blocking_keys();
     let kill = || async { server.control(|node| node.kill().and_then(|()| node.start_again())).await };
     let database = database().await?;

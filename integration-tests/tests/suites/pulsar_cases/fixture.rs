@@ -14,7 +14,7 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 use xtask::services::pulsar::{Backlog, Operator};
 
-use crate::fixtures::pulsar::server::{ProxiedRoute, Server, with_long_timeouts};
+use crate::fixtures::pulsar::server::{NODES, ProxiedRoute, Server, route_url, with_long_timeouts};
 
 /// The delay between the three attempts.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(400);
@@ -28,7 +28,7 @@ pub(crate) struct Setup {
 impl Setup {
     /// On the shared node.
     pub(crate) async fn new(partitions: Option<u32>) -> Result<Self, BoxError> {
-        Self::on(Server::shared().await?, partitions).await
+        Self::on(NODES.shared().await?, partitions).await
     }
 
     pub(crate) async fn on(server: Arc<Server>, partitions: Option<u32>) -> Result<Self, BoxError> {
@@ -144,7 +144,7 @@ pub(crate) fn id_of(key: usize, number: usize) -> String {
 
 /// The settings of a member behind a proxy.
 pub(crate) fn proxied_config(way: &ProxiedRoute) -> Config {
-    config_at(&way.url())
+    config_at(&route_url(way))
 }
 
 fn config_at(url: &str) -> Config {
@@ -183,11 +183,6 @@ pub(crate) async fn start_killable(
     let way = setup.server.route()?;
     let config = change(proxied_config(&way));
     let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
-    let disconnect = move || {
-        for proxy in way.proxies() {
-            proxy.refuse();
-            proxy.cut();
-        }
-    };
+    let disconnect = move || way.disconnect();
     Killable::start(async move { start(&setup, config, &database, &handler, tune).await }, disconnect).await
 }

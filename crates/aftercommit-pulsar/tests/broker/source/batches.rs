@@ -7,6 +7,7 @@ use std::time::Duration;
 use aftercommit_core::{Broker as _, Delivery, Diagnostics, FailureClass, HeaderValue, Message};
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 
+use crate::server::route_config;
 use crate::support::{Topic, ack_all, take, until, with_timeout};
 
 /// Two compressed batches with a schema, ordering keys and event times; every second message has a key.
@@ -86,7 +87,7 @@ async fn null_values_and_metadata_survive_a_batch_a_retry_and_a_replay() {
 async fn null_value_waits_while_the_rest_api_is_unavailable() {
     let topic = Topic::new("nulls-wait", None).await;
     let route = topic.server.route().unwrap();
-    let mut source = topic.source_with(route.config(), 20).await;
+    let mut source = topic.source_with(route_config(&route), 20).await;
     route.proxies()[1].refuse();
     topic.python(NULLS).await;
     let health = source.health();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aftercommit_core::{Delivery, Settled, Source};
 use aftercommit_pulsar::SubscriptionType;
 
-use crate::server::ProxiedRoute;
+use crate::server::{ProxiedRoute, route_config};
 use crate::support::{Topic, ack, ack_all, number, take, take_one, take_until_idle, with_timeout};
 
 /// The broker waits a second before it gives a new active consumer messages that the old one may still be handling.
@@ -19,16 +19,13 @@ struct FailoverConsumer {
 impl FailoverConsumer {
     async fn new(topic: &Topic) -> Self {
         let route = topic.server.route().unwrap();
-        let config = route.config().with_subscription_type(SubscriptionType::Failover);
+        let config = route_config(&route).with_subscription_type(SubscriptionType::Failover);
         Self { source: topic.source_with(config, 200).await, route }
     }
 
     /// Blocks its traffic in both directions.
     fn kill(&self) {
-        for proxy in self.route.proxies() {
-            proxy.refuse();
-            proxy.cut();
-        }
+        self.route.disconnect();
     }
 }
 
@@ -110,7 +107,8 @@ async fn superseded_failover_consumer_loses_its_unsettled_deliveries() {
     let topic = Topic::new("superseded", Some(1)).await;
     let route = topic.server.route().unwrap();
     // The first partition goes to the consumer whose name sorts first.
-    let config = |name| route.config().with_subscription_type(SubscriptionType::Failover).with_name(name);
+    let config =
+        |name| route_config(&route).with_subscription_type(SubscriptionType::Failover).with_name(name);
     let mut previous = topic.source_with(config("z"), 200).await;
     topic.publish(0..10).await;
     let held = take(&mut previous, 10).await;

@@ -38,18 +38,18 @@ async fn forward(mut client: TcpStream, port: u16, corrupts: Arc<AtomicBool>) ->
 #[tokio::test]
 async fn corrupted_message_is_not_delivered_and_health_is_down() {
     let topic = Topic::new("corrupted", None).await;
-    let mut route = topic.server.route().unwrap();
-    let ports = route.stop_proxies();
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, ports.advertised)).await.unwrap();
+    let route = topic.server.listener().unwrap();
+    let (advertised, port) = (route.advertised_address(), route.bound_address().port());
+    let listener = TcpListener::bind(advertised).await.unwrap();
     let corrupts = Arc::new(AtomicBool::new(true));
     let flag = Arc::clone(&corrupts);
     let proxy = tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(forward(client, ports.port, Arc::clone(&flag)));
+            tokio::spawn(forward(client, port, Arc::clone(&flag)));
         }
     });
     let direct = topic.server.url();
-    let url = format!("pulsar://127.0.0.1:{}?{}", ports.advertised, direct.split_once('?').unwrap().1);
+    let url = format!("pulsar://{advertised}?{}", direct.split_once('?').unwrap().1);
     let mut source = topic.source_with(with_long_timeouts(Config::new(&url).unwrap()), 10).await;
     topic.publish(SENT..SENT + 1).await;
     until_down(&source.health()).await;

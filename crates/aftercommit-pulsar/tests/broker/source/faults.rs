@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{SettleError, Settled};
 use aftercommit_pulsar::Config;
 
-use crate::server::{ProxiedRoute, Server};
+use crate::server::{NODES, ProxiedRoute, route_config};
 use crate::support::{QUIET, Topic, ack, number, numbers, take, take_until_idle, until_down, until_up};
 
 /// A source on the shared node, behind a proxy that can fail.
@@ -19,7 +19,7 @@ async fn proxied_topic(label: &str) -> (Topic, ProxiedRoute) {
 /// Makes a source detect an unresponsive broker quickly. On a busy machine this can cause false positives.
 fn short_timeouts(route: &ProxiedRoute) -> Config {
     const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
-    let config = route.config().with_probe(Duration::from_millis(200)).unwrap();
+    let config = route_config(route).with_probe(Duration::from_millis(200)).unwrap();
     config.with_connect_timeout(SHORT_TIMEOUT).unwrap().with_request_timeout(SHORT_TIMEOUT).unwrap()
 }
 
@@ -27,7 +27,7 @@ fn short_timeouts(route: &ProxiedRoute) -> Config {
 async fn connection_loss_redelivers_unsettled_messages() {
     let (topic, route) = proxied_topic("cut").await;
     topic.publish(0..10).await;
-    let mut source = topic.source_with(route.config(), 20).await;
+    let mut source = topic.source_with(route_config(&route), 20).await;
     let mut in_flight = take(&mut source, 10).await;
     let confirmed = number(&in_flight[0]);
     assert_eq!(ack(in_flight.remove(0)).await.unwrap(), Settled::Confirmed);
@@ -44,7 +44,7 @@ async fn connection_loss_redelivers_unsettled_messages() {
 async fn batch_with_an_unsettled_member_is_redelivered_whole() {
     let (topic, route) = proxied_topic("entry").await;
     topic.publish_batches(0..100, 100).await;
-    let mut source = topic.source_with(route.config(), 200).await;
+    let mut source = topic.source_with(route_config(&route), 200).await;
     let mut in_flight = take(&mut source, 100).await;
     assert_eq!(ack(in_flight.remove(0)).await.unwrap(), Settled::Staged);
     route.proxies()[0].cut();
@@ -62,7 +62,7 @@ async fn batch_with_an_unsettled_member_is_redelivered_whole() {
 async fn ack_is_confirmed_only_by_a_broker_response() {
     let (topic, route) = proxied_topic("confirm").await;
     topic.publish(0..2).await;
-    let mut source = topic.source_with(route.config(), 10).await;
+    let mut source = topic.source_with(route_config(&route), 10).await;
     let mut in_flight = take(&mut source, 2).await;
     route.proxies()[0].blackhole();
     let mut waiting = tokio::spawn(ack(in_flight.remove(0)));
@@ -117,7 +117,7 @@ async fn messages_are_redelivered_once_the_broker_detects_a_dead_connection() {
 
 #[tokio::test]
 async fn source_resumes_after_a_broker_restart_or_crash() {
-    let topic = Topic::on(Server::private().await.unwrap(), "restart", None).await;
+    let topic = Topic::on(NODES.private().await.unwrap(), "restart", None).await;
     topic.publish(0..10).await;
     let mut source = topic.source(20).await;
     let mut in_flight = take(&mut source, 10).await;
@@ -141,7 +141,7 @@ async fn source_resumes_after_a_broker_restart_or_crash() {
 
 #[tokio::test]
 async fn close_is_bounded_when_the_broker_is_frozen_or_killed() {
-    let topic = Topic::on(Server::private().await.unwrap(), "frozen", None).await;
+    let topic = Topic::on(NODES.private().await.unwrap(), "frozen", None).await;
     let within = Duration::from_secs(2);
     let config = topic.config().with_close_within(within).unwrap();
     // The time that it would take without any other timeout.

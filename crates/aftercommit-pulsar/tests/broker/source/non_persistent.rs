@@ -3,14 +3,14 @@
 use aftercommit_core::{Broker as _, Outgoing, Severity};
 use aftercommit_pulsar::Pulsar;
 
-use crate::server::Server;
+use crate::server::NODES;
 use crate::support::{Topic, ack_all, numbers, take};
 
 #[tokio::test]
 async fn non_persistent_topic_is_consumed_with_a_warning_if_loss_is_accepted() {
     for partitions in [None, Some(2)] {
         let name = format!("non-persistent://public/default/test.{}", uuid::Uuid::new_v4().simple());
-        let topic = Topic { server: Server::shared().await.unwrap(), name };
+        let topic = Topic { server: NODES.shared().await.unwrap(), name };
         let mut config = topic.config().with_accept_message_loss(true);
         if let Some(count) = partitions {
             config = config.with_partitions(count).unwrap();

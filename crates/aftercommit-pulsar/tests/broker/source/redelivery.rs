@@ -7,7 +7,7 @@ use aftercommit_core::{Broker as _, Delivery, Message, Redelivered, Redelivery, 
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 use futures_util::future::join_all;
 
-use crate::server::ProxiedRoute;
+use crate::server::{ProxiedRoute, route_config};
 use crate::support::{
     QUIET, SUBSCRIPTION_TYPES, Topic, ack_all, disconnect, number, numbers, take, take_until_idle,
 };
@@ -36,7 +36,7 @@ async fn check_redelivery_flags(kind: SubscriptionType) {
     let topic = Topic::new("first", Some(2)).await;
     let route = topic.server.route().unwrap();
     topic.publish(0..10).await;
-    let proxied = route.config().with_subscription_type(kind);
+    let proxied = route_config(&route).with_subscription_type(kind);
     let mut source = topic.source_with(proxied, 50).await;
     let mut in_flight = take(&mut source, 10).await;
     topic.publish(10..20).await;
@@ -66,7 +66,7 @@ async fn batch_members_share_their_redelivery_flag() {
     let topic = Topic::new("first-batch", None).await;
     let route = topic.server.route().unwrap();
     topic.publish_batches(0..20, 10).await;
-    let mut source = topic.source_with(route.config(), 50).await;
+    let mut source = topic.source_with(route_config(&route), 50).await;
     assert_eq!(redelivery_flags(&take(&mut source, 20).await), [No; 20]);
     kill(&route, source);
     let mut source = topic.source(50).await;
@@ -78,7 +78,7 @@ async fn batch_members_share_their_redelivery_flag() {
 async fn late_messages_of_a_crashed_consumer_are_possible_redeliveries() {
     let topic = Topic::new("first-late", None).await;
     let route = topic.server.route().unwrap();
-    let mut crashing = topic.source_with(route.config(), 1000).await;
+    let mut crashing = topic.source_with(route_config(&route), 1000).await;
     let mut survivor = topic.source(1000).await;
     let (mut lost, mut kept) = (Vec::new(), Vec::new());
     // The broker distributes them arbitrarily.

@@ -10,6 +10,7 @@ use aftercommit_pulsar::{Config, Pulsar, SubscriptionType};
 use futures_util::future::join_all;
 
 use super::delayed::now;
+use crate::server::route_config;
 use crate::support::{
     QUIET, SUBSCRIPTION_TYPES, Topic, ack, ack_all, disconnect, number, numbers, take, take_one,
     take_until_idle, until, until_down, until_up, with_timeout,
@@ -119,7 +120,7 @@ async fn waiting_retries_survive_a_consumer_crash() {
 async fn check_member_crash(has_other_member: bool) {
     let topic = Topic::new("waiting", None).await;
     let route = topic.server.route().unwrap();
-    let crashing = Consumer::new(&topic, "tester", route.config()).await;
+    let crashing = Consumer::new(&topic, "tester", route_config(&route)).await;
     let source = crashing.source().await;
     let another = if has_other_member { Some(topic.source(50).await) } else { None };
     let started_at = now();

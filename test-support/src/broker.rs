@@ -1,0 +1,58 @@
+//! Publishing, receiving and settling without an inbox.
+
+use std::time::Duration;
+
+use aftercommit_core::{
+    Broker, Delivery, Destination, Finding, Message, Outgoing, PublishError, Publisher, Receipt, SettleError,
+    Settled, Source, Subscription,
+};
+use tokio::time::timeout;
+
+/// How long anything may take before a test fails.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Publishes one message.
+pub async fn send(
+    publisher: &dyn Publisher,
+    to: Destination,
+    message: Message,
+) -> Result<Receipt, PublishError> {
+    timeout(TIMEOUT, publisher.publish(Outgoing::new(to, message))).await.expect("timed out")
+}
+
+/// Asserts that a publish was refused. Returns whether it may succeed later, and the reason.
+#[allow(clippy::must_use_candidate, reason = "also used as a plain assertion")]
+pub fn refused(result: Result<Receipt, PublishError>) -> (bool, String) {
+    match result {
+        Err(PublishError::Refused { later, reason, .. }) => (later, reason),
+        result => panic!("{result:?}"),
+    }
+}
+
+/// Receives exactly this many deliveries.
+pub async fn take(source: &mut Box<dyn Source>, count: usize) -> Vec<Delivery> {
+    let mut taken = Vec::new();
+    while taken.len() < count {
+        let batch = timeout(TIMEOUT, source.recv(count - taken.len())).await;
+        taken.extend(batch.unwrap_or_else(|_| panic!("received {} of {count}", taken.len())).unwrap());
+    }
+    taken
+}
+
+/// Receives the next delivery.
+pub async fn take_one(source: &mut Box<dyn Source>) -> Delivery {
+    take(source, 1).await.remove(0)
+}
+
+/// Acknowledges a delivery.
+#[expect(clippy::disallowed_methods, reason = "brokers are tested without an inbox")]
+pub async fn ack(delivery: Delivery) -> Result<Settled, SettleError> {
+    delivery.into_acker().ack().await
+}
+
+/// Asserts that the startup check has exactly one finding, and returns it.
+pub async fn only_finding(broker: &dyn Broker, subscription: &Subscription) -> Finding {
+    let findings = broker.check(subscription).await.unwrap();
+    let [finding] = &findings[..] else { panic!("{findings:?}") };
+    finding.clone()
+}
