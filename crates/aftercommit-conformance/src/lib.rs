@@ -29,22 +29,25 @@
 //!
 //! Every module except [`faults`] needs the default feature `suites`.
 
+// The suites without unit tests are left out of that build, because they take most of the time to compile.
+#![cfg_attr(test, allow(unused, reason = "the omitted suites use the rest"))]
+
 #[cfg(feature = "suites")]
 pub mod broker;
 #[cfg(feature = "suites")]
 mod case;
 pub mod faults;
-#[cfg(feature = "suites")]
+#[cfg(all(feature = "suites", not(test)))]
 pub mod inbox;
-#[cfg(feature = "suites")]
+#[cfg(all(feature = "suites", not(test)))]
 pub mod outbox;
 #[cfg(feature = "suites")]
 pub mod poll;
 #[cfg(feature = "suites")]
 pub mod proxy;
-#[cfg(feature = "suites")]
+#[cfg(all(feature = "suites", not(test)))]
 pub mod relay;
-#[cfg(feature = "suites")]
+#[cfg(all(feature = "suites", not(test)))]
 pub mod store;
 #[cfg(feature = "suites")]
 mod support;

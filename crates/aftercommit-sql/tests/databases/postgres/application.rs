@@ -12,7 +12,7 @@ use sqlx::{AssertSqlSafe, Row};
 use super::{billing, claimed, expect_new, handle, id, shared_stage, store, store_at};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn migrations_leave_those_of_the_application_almigrate_both() {
+async fn migrations_do_not_affect_those_of_the_application() {
     let stage = shared_stage().await;
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("0001_orders.sql"), "CREATE TABLE orders (id integer PRIMARY KEY);")
