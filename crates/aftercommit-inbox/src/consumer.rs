@@ -36,7 +36,7 @@ use crate::store::InboxStore;
 /// was committed.
 ///
 /// ```no_run
-/// # use aftercommit_core::Failure;
+/// # use aftercommit_core::{Broker, Failure, Subscription};
 /// # use aftercommit_inbox::Handled;
 /// # struct PgConnection;
 /// # #[derive(serde::Deserialize)]
@@ -88,7 +88,7 @@ impl<S: InboxStore> Consumer<S> {
     /// handler runs at least once, for one instance at a time, and holds no transaction or connection.
     ///
     /// ```no_run
-    /// # use aftercommit_core::Failure;
+    /// # use aftercommit_core::{Broker, Failure, Subscription};
     /// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(
     /// #     store: impl aftercommit_inbox::LeaseStore,

@@ -42,12 +42,12 @@ pub(crate) fn metrics(page: &Page) -> (BTreeSet<String>, BTreeSet<String>) {
     (quoted.map(str::to_owned).collect(), rows.collect())
 }
 
-/// The number of cited Rust files, and those that do not exist. `<name>` in a path stands for the reader's own.
+/// The number of cited Rust files, and those that do not exist. Patterns are not checked.
 pub(crate) fn source_files(pages: &[Page]) -> (usize, Vec<&str>) {
     let folders = ["crates", "examples", "integration-tests", "test-support", "xtask"];
     let files: Vec<_> = folders.iter().flat_map(|folder| sources(&root().join(folder))).collect();
     let mut cited: Vec<_> = pages.iter().flat_map(Page::spans).collect();
-    cited.retain(|span| span.ends_with(".rs") && !span.contains([' ', '<', '*']));
+    cited.retain(|span| span.ends_with(".rs") && !span.contains([' ', '<', '*', '{']));
     let found = cited.len();
     cited.retain(|span| !files.iter().any(|file| file.ends_with(span)));
     (found, cited)
