@@ -32,6 +32,7 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
+    #[cfg(feature = "_database")]
     pub(crate) fn new(schema: Option<&str>, prefix: &Name) -> Self {
         Self::quoted_by(quoted, schema, prefix)
     }
