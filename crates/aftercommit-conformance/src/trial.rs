@@ -155,10 +155,12 @@ const PER_PROCESSOR: usize = 3;
 /// Tests that need an absent ability are listed as ignored, with the reason. `--test-threads` defaults to three per
 /// processor. A failure shows the log lines captured during the test. If `RUST_LOG` is set, logs go to stderr instead;
 /// level `info` includes each test's duration.
-pub fn main(trials: Vec<Trial>, runtime: fn() -> std::io::Result<Runtime>) -> ExitCode {
+pub fn main(mut trials: Vec<Trial>, runtime: fn() -> std::io::Result<Runtime>) -> ExitCode {
     let mut arguments = libtest_mimic::Arguments::from_args();
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
     arguments.test_threads.get_or_insert(PER_PROCESSOR * processors);
+    // Last, because each would otherwise leave the other threads idle until the slowest running test has ended.
+    trials.sort_by_key(Trial::is_alone);
     let (server, log) = (Arc::new(RwLock::new(())), Log::begin());
     let tests =
         trials.into_iter().map(|trial| as_test(trial, runtime, Arc::clone(&server), log.clone())).collect();
