@@ -98,6 +98,7 @@ impl Experiment {
     }
 
     async fn components(&self, harness: &Harness<'_>) -> Result<Components, LabError> {
+        harness.set_activity("reading versions");
         let program = Component {
             version: concat!("aftercommit ", env!("CARGO_PKG_VERSION")).to_owned(),
             sha256: Some(self.program.digest()?),

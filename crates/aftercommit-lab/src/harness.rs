@@ -118,6 +118,11 @@ impl<'a> Harness<'a> {
         timeout(SETUP_TIMEOUT, creating).await.unwrap_or_else(|_| Err(LabError::doing(late)(timed_out())))
     }
 
+    /// Names the current step in progress messages.
+    pub(crate) fn set_activity(&self, what: &'static str) {
+        self.progress.set_activity(what);
+    }
+
     pub(crate) fn admin(&self) -> Result<&dyn BrokerAdmin, LabError> {
         self.admin.as_deref().ok_or_else(|| LabError::failed("the run was not set up"))
     }

@@ -17,7 +17,7 @@ impl Acker for LabAcker {
     #[expect(clippy::disallowed_methods, reason = "a decorator that forwards its caller's acknowledgement")]
     async fn ack(self: Box<Self>) -> Result<Settled, SettleError> {
         let Self { inner, receipt, journal, script } = *self;
-        let _guard = journal.settle_lock().await;
+        let _guard = journal.broker_lock().await;
         // Only a message that this process committed is a crash point; a duplicate has no effect to lose.
         let inner: Box<dyn Acker> =
             if journal.settling(&receipt) { Box::new(FaultyAcker::new(inner, script)) } else { inner };

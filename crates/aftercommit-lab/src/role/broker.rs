@@ -64,6 +64,8 @@ struct LabPublisher {
 #[async_trait]
 impl Publisher for LabPublisher {
     async fn publish(&self, outgoing: Outgoing) -> Result<Receipt, PublishError> {
+        // A relay publishes several batches at once. The crash would leave an unknown number of them at the broker.
+        let _one_at_a_time = self.journal.broker_lock().await;
         let (message, since) = (outgoing.message.clone(), Instant::now());
         let receipt = self.inner.publish(outgoing).await?;
         self.journal.sent(Sender::Relay, &message, since, "confirmed");

@@ -38,8 +38,8 @@ struct Shared {
     /// The delivery to name in the crash line.
     current: Mutex<Option<Receipt>>,
     /// Held while acknowledging and while logging new deliveries, so that an acknowledgement is logged before the
-    /// delivery that it made room for.
-    settle_lock: tokio::sync::Mutex<()>,
+    /// delivery that it made room for. A relay holds it while it publishes.
+    broker_lock: tokio::sync::Mutex<()>,
 }
 
 /// The fields of one delivery's log lines.
@@ -59,12 +59,12 @@ impl Journal {
             open: Mutex::default(),
             handled: Mutex::default(),
             current: Mutex::default(),
-            settle_lock: tokio::sync::Mutex::default(),
+            broker_lock: tokio::sync::Mutex::default(),
         }))
     }
 
-    pub(crate) async fn settle_lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        self.0.settle_lock.lock().await
+    pub(crate) async fn broker_lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.broker_lock.lock().await
     }
 
     /// Logs a step of a message on its way to the broker.

@@ -36,7 +36,7 @@ pub(super) async fn run(ctx: &RunContext, crashes: bool) -> Result<(), LabError>
     running.ended().await.map_err(LabError::doing("relaying"))
 }
 
-/// One event at a time, so that the crash leaves exactly one published but not recorded.
+/// One event per claim, so that the first relay publishes the first event.
 #[cfg_attr(not(feature = "_database"), expect(dead_code, reason = "needs a database"))]
 pub(crate) fn relay<S: OutboxStore>(outbox: S) -> Relay<S> {
     Relay::new(outbox).lanes(1).batch(1).publish_within(PUBLISH_TIMEOUT).lease(LEASE)

@@ -45,7 +45,7 @@ impl Source for LabSource {
             receipts.push(self.journal.receipt(&delivery.message, delivery.redelivered, hint).await);
         }
         let journal = self.journal.clone();
-        let _guard = journal.settle_lock().await;
+        let _guard = journal.broker_lock().await;
         let deliveries = self.pending.take().unwrap_or_default();
         let both = deliveries.into_iter().zip(receipts);
         let instrumented = both.map(|(delivery, receipt)| self.instrument(delivery, receipt));
