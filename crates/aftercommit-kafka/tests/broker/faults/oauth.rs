@@ -16,7 +16,9 @@ use xtask::services::kafka::{Node, NodeOptions, Security};
 use crate::server::with_long_timeouts;
 use crate::support::{ack, consume, send, take_one, until};
 
-const LIFETIME: Duration = Duration::from_secs(4);
+/// A short-lived client keeps its first token, of whose lifetime at least half is left. That must outlast a check on a busy
+/// machine: near the expiry the client reauthenticates twice within a second, which Kafka refuses.
+const LIFETIME: Duration = Duration::from_secs(20);
 
 fn jwt(expires_at: SystemTime) -> String {
     let claims = json!({ "sub": "alice", "exp": expires_at.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs_f64() });
