@@ -19,10 +19,9 @@ mod lane;
 mod poller;
 pub(crate) mod record;
 mod schedule;
+mod storage;
 mod store;
 mod window;
-
-use std::sync::Arc;
 
 pub use admin::{FailureAdmin, Query, StoredFailures};
 pub use cause::{cause, may_contain};
@@ -30,21 +29,7 @@ pub(crate) use delivery::{StoredRow, stored_rows};
 pub(crate) use gauges::monitor_totals;
 pub(crate) use poller::Poller;
 pub use record::{Attempt, Gap, KeyId, Record, Scope, State, Transition};
-use schedule::Schedule;
+pub(crate) use storage::Storage;
 pub use store::{
     DueRow, FailureSession, FailureStore, LeaseRequest, Leased, LeasedKey, Limits, Pending, Totals,
 };
-
-/// The state that one subscription's lanes and poller share.
-pub(crate) struct Storage {
-    pub(crate) store: Arc<dyn FailureStore>,
-    pub(crate) scope: Scope,
-    pub(crate) schedule: Schedule,
-    blocked_keys: blocked_keys::BlockedKeys,
-}
-
-impl Storage {
-    pub(crate) fn new(store: Arc<dyn FailureStore>, scope: Scope) -> Arc<Self> {
-        Arc::new(Self { store, scope, schedule: Schedule::default(), blocked_keys: Default::default() })
-    }
-}

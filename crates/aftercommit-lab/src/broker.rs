@@ -11,9 +11,6 @@ mod rocketmq;
 #[cfg(feature = "sqlqueue")]
 mod sqlqueue;
 
-#[cfg(feature = "pulsar")]
-pub(crate) use pulsar::Error as PulsarError;
-
 use async_trait::async_trait;
 
 use crate::LabError;

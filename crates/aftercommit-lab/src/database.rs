@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use aftercommit::inbox::{ConsumerError, InboxAdmin};
 use aftercommit::outbox::{self, Event, RelayError};
-use aftercommit::{Broker, Message, Running, Subscription};
+use aftercommit::{Broker, Failure, Lease, Message, Running, Subscription};
 use aftercommit_conformance::faults::Script;
 use aftercommit_diagnostics::DatabaseKind;
 use async_trait::async_trait;
@@ -23,7 +23,23 @@ use async_trait::async_trait;
 use crate::LabError;
 use crate::context::RunContext;
 use crate::resource::Resource;
-use crate::role::{Holder, Journal};
+
+/// Observes the consumer's handler.
+pub(crate) trait HandlerLog: Send + Sync {
+    /// Called before the effect is written.
+    fn handling(&self, message: &Message);
+
+    /// Called after the effect is written, before the commit.
+    fn handled(&self, message: &Message);
+}
+
+/// The part of a lease handler that does not depend on the database.
+#[cfg_attr(not(feature = "_database"), expect(dead_code, reason = "needs a database"))]
+#[async_trait]
+pub(crate) trait ExternalCall: Send + Sync {
+    /// Returns whether the completion is to write the result.
+    async fn call(&self, lease: &Lease) -> Result<bool, Failure>;
+}
 
 /// A run's inbox, outbox, `orders` and `effects`. The last has no unique key, which would hide a broken inbox.
 #[async_trait]
@@ -54,7 +70,7 @@ pub(crate) trait RunDatabase: Send + Sync {
         &self,
         broker: Arc<dyn Broker>,
         subscription: Subscription,
-        journal: Journal,
+        log: Box<dyn HandlerLog>,
         script: Script,
     ) -> Result<Running, ConsumerError>;
 
@@ -63,7 +79,7 @@ pub(crate) trait RunDatabase: Send + Sync {
         &self,
         broker: Arc<dyn Broker>,
         subscription: Subscription,
-        holder: Holder,
+        call: Box<dyn ExternalCall>,
     ) -> Result<Running, ConsumerError>;
 
     /// Starts the real relay.

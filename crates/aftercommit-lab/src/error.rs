@@ -1,3 +1,6 @@
+#[cfg(feature = "pulsar")]
+pub(crate) mod pulsar;
+
 use std::borrow::Cow;
 use std::io;
 
@@ -76,7 +79,7 @@ impl LabError {
     fn advice(&self) -> Option<Advice> {
         let source = std::error::Error::source(self);
         #[cfg(feature = "pulsar")]
-        if let Some(error) = source.and_then(|source| source.downcast_ref::<crate::broker::PulsarError>()) {
+        if let Some(error) = source.and_then(|source| source.downcast_ref::<pulsar::Error>()) {
             return Some(error.advice());
         }
         match self {

@@ -4,7 +4,6 @@ mod acker;
 mod assignment;
 mod broker;
 mod consumer;
-#[cfg_attr(not(feature = "_database"), expect(dead_code, reason = "needs a database"))]
 mod holder;
 mod journal;
 mod naive;
@@ -23,10 +22,7 @@ use tokio::sync::oneshot;
 use crate::LabError;
 
 pub(crate) use assignment::{Assignment, Consume, Method, Placing, Role};
-pub(crate) use holder::Holder;
-pub(crate) use journal::{CRASH_EXIT_CODE, Journal, now, snapshot};
-#[cfg(feature = "_database")]
-pub(crate) use relay::relay;
+pub(crate) use journal::{CRASH_EXIT_CODE, now, snapshot};
 
 const FAILURE_EXIT_CODE: u8 = 3;
 

@@ -140,7 +140,7 @@ impl State {
         let when = match when {
             Redelivery::After(wait) if wait > longest && !self.is(Broken::LongDelayShortened) => {
                 return Err(SettleError::Unsupported {
-                    product: crate::broker::PRODUCT,
+                    product: crate::server::PRODUCT,
                     request: format!("delay a redelivery by {wait:?}; the maximum is {longest:?}"),
                 });
             }

@@ -13,14 +13,12 @@ use aftercommit_core::{
 
 use crate::config::Settings;
 use crate::publisher::MemoryPublisher;
-use crate::server::Server;
 use crate::server::broken::Broken;
 use crate::server::queue::Queue;
 use crate::server::state::State;
+use crate::server::{PRODUCT, Server};
 use crate::source::MemorySource;
 use crate::topology::{dead_letters, tier};
-
-pub(crate) const PRODUCT: &str = "memory";
 
 /// Creates an in-memory broker and connects to it.
 ///

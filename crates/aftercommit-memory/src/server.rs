@@ -17,6 +17,8 @@ use tokio::time::timeout;
 
 use crate::server::state::State;
 
+pub(crate) const PRODUCT: &str = "memory";
+
 pub(crate) struct Server {
     state: Mutex<State>,
     changed: Notify,

@@ -53,7 +53,7 @@ impl Source for MemorySource {
     fn capabilities(&self) -> Capabilities {
         let state = self.server.lock();
         let wrong = usize::from(state.is(Broken::PrefetchFigureWrong));
-        let product = if state.is(Broken::NamesDiffer) { "in-memory" } else { crate::broker::PRODUCT };
+        let product = if state.is(Broken::NamesDiffer) { "in-memory" } else { crate::server::PRODUCT };
         let mut capabilities = Capabilities::new(product, self.prefetch + wrong);
         capabilities.settled =
             if state.is(Broken::AckClaimsMore) { Settled::Sent } else { Settled::Confirmed };

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use aftercommit_core::settings::{millis, number};
 use aftercommit_core::{ConfigError, Secret};
 use rdkafka::ClientConfig;
 
-use super::{Config, url};
+use super::{Compression, Config};
 
 /// Other names of a property, and the one that this crate uses. The client applies its settings in no defined order.
 const ALIASES: [(&str, &str); 10] = [
@@ -22,15 +23,25 @@ const ALIASES: [(&str, &str); 10] = [
     ("auto.commit.enable", "enable.auto.commit"),
 ];
 
-/// Properties that this crate's own logic depends on, and the URL key that sets both.
-const SETTINGS: [(&str, &str); 7] = [
-    ("group.id", "group"),
-    ("group.instance.id", "group_instance_id"),
-    ("session.timeout.ms", "session_timeout"),
-    ("max.poll.interval.ms", "max_poll_interval"),
-    ("compression.type", "compression"),
-    ("message.max.bytes", "max_message_size"),
-    ("delivery.timeout.ms", "publish_deadline"),
+type Setter = fn(Config, &str) -> Result<Config, ConfigError>;
+
+/// Properties that this crate's own logic depends on, the equivalent URL key, and what applies either.
+const SETTINGS: [(&str, &str, Setter); 7] = [
+    ("group.id", "group", |config, value| Ok(config.with_group(value))),
+    ("group.instance.id", "group_instance_id", |config, value| Ok(config.with_group_instance_id(value))),
+    ("session.timeout.ms", "session_timeout", |config, value| {
+        config.with_session_timeout(millis("session_timeout", value)?)
+    }),
+    ("max.poll.interval.ms", "max_poll_interval", |config, value| {
+        config.with_max_poll_interval(millis("max_poll_interval", value)?)
+    }),
+    ("compression.type", "compression", |config, value| Ok(config.with_compression(compression(value)?))),
+    ("message.max.bytes", "max_message_size", |config, value| {
+        config.with_max_message_size(number("max_message_size", value)?)
+    }),
+    ("delivery.timeout.ms", "publish_deadline", |config, value| {
+        config.with_publish_deadline(millis("publish_deadline", value)?)
+    }),
 ];
 
 /// Properties that replace the value of a URL key.
@@ -125,8 +136,8 @@ impl Config {
                 "{name:?} is unknown, is not supported by this build of librdkafka, or has an invalid value; see librdkafka's CONFIGURATION.md"
             ));
         }
-        if let Some((_, key)) = SETTINGS.iter().find(|(property, _)| *property == known) {
-            return url::set(self, key, value);
+        if let Some((.., set)) = SETTINGS.iter().find(|(property, ..)| *property == known) {
+            return set(self, value);
         }
         match known {
             "bootstrap.servers" => self.bootstrap = value.to_owned(),
@@ -144,7 +155,27 @@ impl Config {
 /// One name for all query keys that set the same value.
 pub(super) fn setting(name: &str) -> &str {
     let name = canonical(name);
-    SETTINGS.iter().chain(&OVERRIDES).find(|(property, _)| *property == name).map_or(name, |(_, key)| key)
+    let mut keys = SETTINGS.iter().map(|&(property, key, _)| (property, key)).chain(OVERRIDES);
+    keys.find(|(property, _)| *property == name).map_or(name, |(_, key)| key)
+}
+
+/// What applies a URL key, if a property is equivalent to it.
+pub(super) fn setter(key: &str) -> Option<Setter> {
+    SETTINGS.iter().find(|(_, known, _)| *known == key).map(|&(.., set)| set)
+}
+
+fn compression(value: &str) -> Result<Compression, ConfigError> {
+    match value {
+        "none" => Ok(Compression::None),
+        "gzip" => Ok(Compression::Gzip),
+        "snappy" => Ok(Compression::Snappy),
+        "lz4" => Ok(Compression::Lz4),
+        "zstd" => Ok(Compression::Zstd),
+        _ => Err(ConfigError::Invalid {
+            what: "compression",
+            reason: "expected none, gzip, snappy, lz4 or zstd".to_owned(),
+        }),
+    }
 }
 
 /// Whether all values that are accepted for a setting mean the same.

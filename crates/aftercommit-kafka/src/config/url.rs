@@ -6,8 +6,8 @@ use std::time::Duration;
 use aftercommit_core::settings::{self, millis, number};
 use aftercommit_core::{ConfigError, Secret};
 
-use super::properties::{is_fixed, setting};
-use super::{Assignor, Compression, Config, Sasl, Start, check_timeouts};
+use super::properties::{is_fixed, setter, setting};
+use super::{Assignor, Config, Sasl, Start, check_timeouts};
 
 const PORT: u16 = 9092;
 const WHAT: &str = "the Kafka URL";
@@ -106,7 +106,10 @@ fn apply_query(mut config: Config, query: &str) -> Result<Config, ConfigError> {
     }
 }
 
-pub(super) fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
+fn set(config: Config, name: &str, value: &str) -> Result<Config, ConfigError> {
+    if let Some(set) = setter(name) {
+        return set(config, value);
+    }
     Ok(match name {
         "sasl" => config.with_sasl(sasl(value)?),
         "cacertfile" => config.with_authority(value),
@@ -116,18 +119,12 @@ pub(super) fn set(config: Config, name: &str, value: &str) -> Result<Config, Con
         #[cfg(not(feature = "oauth"))]
         "tokenfile" => return Err(invalid("tokenfile needs the feature kafka-oauth; enable it and rebuild")),
         "client_id" => config.with_client_id(value),
-        "group" => config.with_group(value),
-        "group_instance_id" => config.with_group_instance_id(value),
         "assignor" => config.with_assignor(assignor(value)?),
         "start" => config.with_start(start(value)?),
-        "compression" => config.with_compression(compression(value)?),
-        "session_timeout" => config.with_session_timeout(millis("session_timeout", value)?)?,
-        "max_poll_interval" => config.with_max_poll_interval(millis("max_poll_interval", value)?)?,
         "drain" => config.with_drain(millis("drain", value)?)?,
         "close_within" => config.with_close_within(millis("close_within", value)?)?,
         "longest_hold" => config.with_longest_hold(millis("longest_hold", value)?)?,
         "metadata_refresh" => config.with_metadata_refresh(millis("metadata_refresh", value)?)?,
-        "publish_deadline" => config.with_publish_deadline(millis("publish_deadline", value)?)?,
         "request_timeout" => config.with_request_timeout(millis("request_timeout", value)?)?,
         "dedup_window" => config.with_dedup_window(Duration::from_secs(number("dedup_window", value)?))?,
         "accept_short_retention" => config.with_accept_short_retention(
@@ -135,7 +132,6 @@ pub(super) fn set(config: Config, name: &str, value: &str) -> Result<Config, Con
         ),
         "run_ahead" => config.with_run_ahead(number("run_ahead", value)?)?,
         "fetch_buffer" => config.with_fetch_buffer(number("fetch_buffer", value)?)?,
-        "max_message_size" => config.with_max_message_size(number("max_message_size", value)?)?,
         "partitions" => config.with_partitions(number("partitions", value)?)?,
         "replication" => config.with_replication(number("replication", value)?)?,
         // Without a value, it may be the end of a password with an unencoded `&`.
@@ -177,16 +173,5 @@ fn start(value: &str) -> Result<Start, ConfigError> {
         "earliest" => Ok(Start::Earliest),
         "latest" => Ok(Start::Latest),
         _ => Err(invalid_value("start", "expected earliest or latest")),
-    }
-}
-
-fn compression(value: &str) -> Result<Compression, ConfigError> {
-    match value {
-        "none" => Ok(Compression::None),
-        "gzip" => Ok(Compression::Gzip),
-        "snappy" => Ok(Compression::Snappy),
-        "lz4" => Ok(Compression::Lz4),
-        "zstd" => Ok(Compression::Zstd),
-        _ => Err(invalid_value("compression", "expected none, gzip, snappy, lz4 or zstd")),
     }
 }

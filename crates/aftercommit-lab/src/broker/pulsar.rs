@@ -10,11 +10,11 @@ use async_trait::async_trait;
 use serde_json::Value;
 use tokio::task::spawn_blocking;
 
-pub(crate) use self::server::Error;
 use self::server::Server;
 use super::{BrokerAdmin, QueueState};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
+use crate::error::pulsar::Error;
 use crate::resource::{Resource, word};
 
 /// The timeout for one request.
@@ -46,7 +46,7 @@ impl Pulsar {
     async fn call<T: Send + 'static>(
         &self,
         what: String,
-        call: impl FnOnce(&Server) -> Result<T, server::Error> + Send + 'static,
+        call: impl FnOnce(&Server) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, LabError> {
         let server = Arc::clone(&self.server);
         let result = spawn_blocking(move || call(&server));

@@ -1,4 +1,19 @@
-//! The SQL that the databases share.
+//! The SQL and the settings that the databases share.
+
+use std::time::Duration;
+
+use aftercommit::outbox::{OutboxStore, Relay};
+
+pub(super) const HOLDER_LEASE: Duration = Duration::from_secs(2);
+/// Long enough for a first publish on a busy machine: a timeout would publish the event once more.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest lease that the relay accepts with that timeout, because the run waits for it after the crash.
+const RELAY_LEASE: Duration = Duration::from_secs(20);
+
+/// One event per claim, so that the first relay publishes the first event.
+pub(super) fn relay<S: OutboxStore>(outbox: S) -> Relay<S> {
+    Relay::new(outbox).lanes(1).batch(1).publish_within(PUBLISH_TIMEOUT).lease(RELAY_LEASE)
+}
 
 /// On PostgreSQL and SQLite, inserts an inbox record unless it exists.
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
@@ -73,10 +88,10 @@ macro_rules! impl_run_database {
                 &self,
                 broker: std::sync::Arc<dyn aftercommit::Broker>,
                 subscription: aftercommit::Subscription,
-                journal: Journal,
+                log: Box<dyn super::HandlerLog>,
                 script: Script,
             ) -> Result<aftercommit::Running, aftercommit::ConsumerError> {
-                let business = FaultyHandler::new(Business(journal), script);
+                let business = FaultyHandler::new(Business(log), script);
                 let consumer = Consumer::new(self.store.clone(), business).lanes(1).max_batch(1);
                 consumer.start(broker, subscription).await
             }
@@ -85,16 +100,17 @@ macro_rules! impl_run_database {
                 &self,
                 broker: std::sync::Arc<dyn aftercommit::Broker>,
                 subscription: aftercommit::Subscription,
-                holder: crate::role::Holder,
+                call: Box<dyn super::ExternalCall>,
             ) -> Result<aftercommit::Running, aftercommit::ConsumerError> {
-                holder.consumer(self.store.clone()).start(broker, subscription).await
+                let consumer = Consumer::leased(self.store.clone(), call).lanes(1).deadline(None);
+                consumer.lease_duration(super::common::HOLDER_LEASE).start(broker, subscription).await
             }
 
             async fn start_relay(
                 &self,
                 broker: std::sync::Arc<dyn aftercommit::Broker>,
             ) -> Result<aftercommit::outbox::Running, aftercommit::outbox::RelayError> {
-                crate::role::relay(self.store.outbox()).start(broker).await
+                super::common::relay(self.store.outbox()).start(broker).await
             }
 
             async fn place(
@@ -174,7 +190,7 @@ macro_rules! impl_run_database {
         }
 
         /// The handler of `inventory-service`, which inserts one row.
-        struct Business(Journal);
+        struct Business(Box<dyn super::HandlerLog>);
 
         #[async_trait::async_trait]
         impl Handler<$store> for Business {
@@ -187,7 +203,7 @@ macro_rules! impl_run_database {
         }
 
         #[async_trait::async_trait]
-        impl aftercommit::LeaseHandler<$store> for crate::role::Holder {
+        impl aftercommit::LeaseHandler<$store> for Box<dyn super::ExternalCall> {
             type Output = bool;
 
             async fn handle(&self, lease: &aftercommit::Lease) -> Result<bool, Failure> {

@@ -12,7 +12,6 @@ use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::order::id_of;
 use crate::resource::{Resource, word};
-use crate::role::Journal;
 
 /// `ON DUPLICATE KEY UPDATE` would report a row for a duplicate too. The run's ids are too short for `IGNORE` to truncate them.
 const RECORD: &str = "INSERT IGNORE INTO inbox_messages (consumer_name, message_id) VALUES (?, ?)";

@@ -12,7 +12,6 @@ use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::order::id_of;
 use crate::resource::{Resource, word};
-use crate::role::Journal;
 
 pub(super) struct Postgres {
     store: PgInbox,

@@ -9,7 +9,6 @@ use super::common::{RECORD, impl_run_database};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
 use crate::order::id_of;
-use crate::role::Journal;
 
 pub(super) struct Sqlite {
     store: SqliteInbox,

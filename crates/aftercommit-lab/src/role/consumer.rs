@@ -35,7 +35,7 @@ pub(super) async fn run(
         script: script.clone(),
         crashes_after_publish: false,
     });
-    let starting = db.start(broker, subscription, journal.clone(), script.clone());
+    let starting = db.start(broker, subscription, Box::new(journal.clone()), script.clone());
     let running = starting.await.map_err(LabError::doing("starting the consumer"))?;
     tokio::select! {
         ended = running.until(stop) => ended.map_err(LabError::doing("consuming")),

@@ -1,18 +1,15 @@
 //! A consumer in lease mode, whose simulated external call returns when the process is stopped.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use aftercommit::inbox::LeaseStore;
-use aftercommit::{Consumer, Failure, Lease, LeaseHandler, connect};
+use aftercommit::{Failure, Lease, connect};
+use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::journal::Journal;
 use crate::LabError;
 use crate::context::RunContext;
-use crate::database::{self, RunDatabase};
-
-const LEASE: Duration = Duration::from_secs(2);
+use crate::database::{self, ExternalCall, RunDatabase};
 
 pub(super) async fn run(
     ctx: &RunContext,
@@ -25,7 +22,7 @@ pub(super) async fn run(
     let (respond, response) = watch::channel(false);
     let holder = Holder { journal: Journal::new(ctx, None), db: Arc::clone(&db), response, is_fenced };
     let running = db
-        .start_holder(broker, subscription, holder)
+        .start_holder(broker, subscription, Box::new(holder))
         .await
         .map_err(LabError::doing("starting the consumer"))?;
     stop.await;
@@ -35,25 +32,17 @@ pub(super) async fn run(
     running.ended().await.map_err(LabError::doing("consuming"))
 }
 
-/// The handler's part that does not depend on the database.
-pub(crate) struct Holder {
+struct Holder {
     journal: Journal,
     db: Arc<dyn RunDatabase>,
     response: watch::Receiver<bool>,
     is_fenced: bool,
 }
 
-impl Holder {
-    pub(crate) fn consumer<S: LeaseStore>(self, store: S) -> Consumer<S>
-    where
-        Self: LeaseHandler<S>,
-    {
-        Consumer::leased(store, self).lanes(1).lease_duration(LEASE).deadline(None)
-    }
-
-    /// Returns whether the completion is to write the result. It succeeds even after the loss of its lease, as a call does
-    /// whose response arrived while the process was frozen.
-    pub(crate) async fn call(&self, lease: &Lease) -> Result<bool, Failure> {
+#[async_trait]
+impl ExternalCall for Holder {
+    /// Succeeds even after the loss of its lease, as a call does whose response arrived while the process was frozen.
+    async fn call(&self, lease: &Lease) -> Result<bool, Failure> {
         self.journal.leased(
             lease,
             "info",

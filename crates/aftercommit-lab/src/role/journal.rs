@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 
 use crate::LogLine;
 use crate::context::{CONSUMER, PRODUCER, RunContext};
-use crate::database::RunDatabase;
+use crate::database::{HandlerLog, RunDatabase};
 use crate::order::id_of;
 
 /// The code that a shell reports for SIGKILL.
@@ -113,17 +113,6 @@ impl Journal {
         self.log(receipt, "info", "received");
     }
 
-    /// Marks the start of the handler.
-    pub(crate) fn handling(&self, message: &Message) {
-        let receipt = lock(&self.0.open).get(&id_of(message)).cloned();
-        *lock(&self.0.current) = receipt;
-    }
-
-    /// Marks the end of the handler, before the commit.
-    pub(crate) fn handled(&self, message: &Message) {
-        lock(&self.0.handled).insert(id_of(message));
-    }
-
     /// Logs why a delivery is about to be acknowledged. Returns whether this process ran its handler.
     pub(crate) fn settling(&self, receipt: &Receipt) -> bool {
         *lock(&self.0.current) = Some(receipt.clone());
@@ -167,6 +156,17 @@ impl Journal {
             .with("service", service)
             .with("durationMs", since.elapsed().as_millis().to_string())
             .with("status", status)
+    }
+}
+
+impl HandlerLog for Journal {
+    fn handling(&self, message: &Message) {
+        let receipt = lock(&self.0.open).get(&id_of(message)).cloned();
+        *lock(&self.0.current) = receipt;
+    }
+
+    fn handled(&self, message: &Message) {
+        lock(&self.0.handled).insert(id_of(message));
     }
 }
 

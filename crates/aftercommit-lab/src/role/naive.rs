@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::assignment::Method;
 use super::journal::{Journal, Receipt};
 use crate::LabError;
-use crate::database::RunDatabase;
+use crate::database::{HandlerLog as _, RunDatabase};
 use crate::order::{Order, id_of};
 use crate::plan::Crash;
 
