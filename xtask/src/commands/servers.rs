@@ -36,9 +36,7 @@ pub(crate) fn start(full: bool) -> Result<Vec<(&'static str, String)>> {
 
 /// Like [`start`], for the servers with these names.
 pub(crate) fn start_named(names: &[String]) -> Result<Vec<(&'static str, String)>> {
-    let mut needed = services::for_tier(true);
-    needed.retain(|service| names.iter().any(|name| name == service.name()));
-    start_unless_given(&needed)
+    if names.is_empty() { Ok(Vec::new()) } else { start_unless_given(&services::named(names)?) }
 }
 
 /// Starts every server that a tier installs, for one command.

@@ -53,8 +53,8 @@ pub(crate) fn print_shards() -> bool {
 pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
     let catalog = Catalog::build(selection)?;
     let start = Instant::now();
-    let variables = match selection.shard_servers() {
-        Some(names) => servers::start_named(names)?,
+    let variables = match selection.shard {
+        Some(shard) => servers::start_named(&shard.servers)?,
         None => servers::start(selection.full)?,
     };
     let mut jobs = plan::jobs(&catalog.binaries, selection);

@@ -13,9 +13,15 @@ pub(super) const DOCTESTS: &str = "workspace/doctests";
 /// Tests at a time in a job on the standard harness. They mostly wait for servers and processes.
 const THREADS: &str = "4";
 
-/// Binaries with a job per top-level module, so that a module's private servers stop when it is done. The suites of a broker
-/// are a job per database, so that a shard can run two of them at once.
-const SPLIT: [&str; 2] = ["integration-tests/suites", "integration-tests/scenarios"];
+/// Prefixes of ids, and how many levels of modules name their job. The first that matches decides.
+///
+/// With a job per module, its private servers stop when it is done. The suites of a broker are a job per database, so that a
+/// shard can run two of them at once.
+const SPLIT: [(&str, usize); 3] = [
+    ("integration-tests/suites::on_", 2),
+    ("integration-tests/suites::", 1),
+    ("integration-tests/scenarios::", 1),
+];
 
 /// The longest jobs start first, or one of them would run alone at the end.
 const LONG: &[&str] = &[
@@ -43,11 +49,9 @@ pub(super) fn jobs(binaries: &[Binary], selection: &Selection) -> Vec<Job> {
 fn jobs_of(binary: &Binary, selection: &Selection) -> impl Iterator<Item = Job> {
     let mut groups = BTreeMap::<String, Vec<&str>>::new();
     for test in binary.tests.iter().filter(|test| selection.includes(&binary.id(test))) {
-        let depth = usize::from(test.starts_with("on_"));
-        let name = match test.match_indices("::").nth(depth) {
-            Some((end, _)) if SPLIT.contains(&binary.name.as_str()) => binary.id(&test[..end]),
-            _ => binary.name.clone(),
-        };
+        let id = binary.id(test);
+        let depth = SPLIT.iter().find(|(prefix, _)| id.starts_with(prefix)).map_or(0, |(_, depth)| *depth);
+        let name = id.match_indices("::").nth(depth).map_or(&*binary.name, |(end, _)| &id[..end]).to_owned();
         groups.entry(name).or_default().push(test);
     }
     groups.into_iter().map(|(name, tests)| {

@@ -1,5 +1,8 @@
 //! Divides the tests that only the full tier runs into the shards of `xtask/shards.txt`.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use xtask::{Error, Result};
 
 use super::patterns::{lines, matches};
@@ -18,8 +21,9 @@ pub(crate) struct Shard {
 }
 
 impl Shards {
-    pub(crate) fn listed() -> Self {
-        Self::parse(LIST)
+    pub(crate) fn listed() -> &'static Self {
+        static LISTED: LazyLock<Shards> = LazyLock::new(|| Shards::parse(LIST));
+        &LISTED
     }
 
     fn parse(text: &'static str) -> Self {
@@ -45,25 +49,28 @@ impl Shards {
         })
     }
 
-    /// The name of the shard that runs a test, and its pattern that decides so.
-    pub(super) fn assign(&self, id: &str) -> Option<(&'static str, &'static str)> {
-        let mut rules = self.0.iter().flat_map(|shard| shard.patterns.iter().map(|rule| (shard.name, *rule)));
-        rules.find(|(_, pattern)| matches(pattern, id))
+    /// Every pattern with its shard, in the order in which they apply.
+    fn rules(&self) -> impl Iterator<Item = (&Shard, &'static str)> {
+        self.0.iter().flat_map(|shard| shard.patterns.iter().map(move |pattern| (shard, *pattern)))
+    }
+
+    /// The name of the shard that runs a test, and the index of the rule that decides so.
+    pub(super) fn assign(&self, id: &str) -> Option<(&'static str, usize)> {
+        self.rules()
+            .enumerate()
+            .find_map(|(at, (shard, pattern))| matches(pattern, id).then_some((shard.name, at)))
     }
 
     /// Refuses a test without a shard, which no nightly run would include, and a pattern that assigns no test.
     pub(super) fn check<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Result<()> {
-        let mut unused: Vec<_> = self.0.iter().flat_map(|shard| &shard.patterns).collect();
+        let mut unused: BTreeMap<_, _> = self.rules().enumerate().collect();
         for id in ids {
-            let (_, pattern) = self
+            let (_, rule) = self
                 .assign(id)
                 .ok_or_else(|| Error::new(format!("xtask/shards.txt: no shard has {id}: add it to one")))?;
-            // A repeated pattern stays unused once.
-            if let Some(at) = unused.iter().position(|other| std::ptr::eq(**other, pattern)) {
-                unused.remove(at);
-            }
+            unused.remove(&rule);
         }
-        unused.first().map_or(Ok(()), |stale| {
+        unused.values().next().map_or(Ok(()), |(_, stale)| {
             Err(Error::new(format!("xtask/shards.txt: {stale} assigns no test: correct or remove the line")))
         })
     }

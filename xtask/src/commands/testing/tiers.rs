@@ -6,7 +6,7 @@
 use xtask::{Error, Result};
 
 use super::patterns::{lines, matches, passes};
-use super::shards::Shards;
+use super::shards::{Shard, Shards};
 
 const FULL_TIER: &str = include_str!("../../../full-tier.txt");
 const USAGE: &str = "usage: cargo xtask test [--full | --shard NAME] [--list] [FILTER...]";
@@ -19,14 +19,12 @@ pub(crate) struct Selection {
     /// Print the ids instead of running the tests.
     pub(crate) list: bool,
     filters: Vec<String>,
-    shard: Option<&'static str>,
-    shards: Shards,
+    pub(super) shard: Option<&'static Shard>,
 }
 
 impl Selection {
     pub(crate) fn parse(args: &[String]) -> Result<Self> {
-        let mut selection =
-            Self { full: false, list: false, filters: Vec::new(), shard: None, shards: Shards::listed() };
+        let mut selection = Self { full: false, list: false, filters: Vec::new(), shard: None };
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             match arg.as_str() {
@@ -36,7 +34,7 @@ impl Selection {
                     let name = args
                         .next()
                         .ok_or_else(|| Error::new("--shard needs a name: `cargo xtask shards` lists them"))?;
-                    selection.shard = Some(selection.shards.named(name)?.name);
+                    selection.shard = Some(Shards::listed().named(name)?);
                     selection.full = true;
                 }
                 option if option.starts_with('-') => {
@@ -46,11 +44,6 @@ impl Selection {
             }
         }
         Ok(selection)
-    }
-
-    /// The names of the shared servers that the shard needs, if one is selected.
-    pub(super) fn shard_servers(&self) -> Option<&[String]> {
-        Some(&self.shards.named(self.shard?).ok()?.servers)
     }
 
     pub(super) fn includes(&self, id: &str) -> bool {
@@ -64,7 +57,8 @@ impl Selection {
     fn is_in_tier(&self, id: &str) -> bool {
         match self.shard {
             Some(shard) => {
-                !is_quick(FULL_TIER, id) && self.shards.assign(id).is_some_and(|(of, _)| of == shard)
+                !is_quick(FULL_TIER, id)
+                    && Shards::listed().assign(id).is_some_and(|(of, _)| of == shard.name)
             }
             None => self.full || is_quick(FULL_TIER, id),
         }
@@ -82,7 +76,7 @@ impl Selection {
             if !found.iter().any(|id| self.is_in_tier(id)) {
                 return Err(Error::new(match self.shard {
                     Some(shard) => {
-                        format!("no test of the shard {shard} matches {filter}: use --full instead")
+                        format!("no test of the shard {} matches {filter}: use --full instead", shard.name)
                     }
                     None => format!("only tests of the full tier match {filter}: add --full"),
                 }));
