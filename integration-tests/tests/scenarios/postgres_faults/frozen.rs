@@ -45,17 +45,22 @@ async fn frozen_process_loses_its_claim_after_the_idle_timeout() {
     signal(&child, Signal::STOP);
     let successor = fixture.start(fixture.consumer(inserting_handler())).await;
     proxy.cut();
-    let waits = format!(
-        "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",
+    // Only the session that blocks the claim counts: a heartbeat of either process can be in a transaction too.
+    let blockers = format!(
+        "SELECT count(*) FROM pg_stat_activity waiting \
+         JOIN pg_stat_activity holder ON holder.pid = ANY (pg_blocking_pids(waiting.pid)) \
+         JOIN pg_locks held ON held.pid = holder.pid AND held.relation = 'effects'::regclass \
+         WHERE waiting.application_name = '{}' AND holder.state = 'idle in transaction' \
+         AND held.mode = 'RowExclusiveLock'",
         fixture.db.schema()
     );
-    until("the successor waits", TIMEOUT, || async {
-        if fixture.db.number(&waits).await == 1 { Ok(()) } else { Err("no lock wait".to_owned()) }
+    until("the successor waits for the frozen handler's transaction", TIMEOUT, || async {
+        match fixture.db.number(&blockers).await {
+            1 => Ok(()),
+            other => Err(format!("{other} sessions wait for it")),
+        }
     })
     .await;
-    let idle =
-        "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction' AND application_name = ";
-    assert_eq!(fixture.db.number(&format!("{idle}'{}'", fixture.db.schema())).await, 1, "no open session");
     let one = ["X".to_owned()];
     fixture.db.expect_one_effect_each(&one, TIMEOUT).await;
 
