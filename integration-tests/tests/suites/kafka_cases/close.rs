@@ -101,14 +101,14 @@ async fn unsettled_deliveries_are_lost_and_redelivered() -> TestResult {
 
 async fn close_returns_with_an_unresponsive_broker() -> TestResult {
     let setup = Setup::new(2).await?;
-    let way = setup.server.route()?;
-    closes_despite(&setup, proxied_config(&way).with_session_timeout(LONG_SESSION)?, async {
-        way.proxy().blackhole();
+    let route = setup.server.route()?;
+    closes_despite(&setup, proxied_config(&route).with_session_timeout(LONG_SESSION)?, async {
+        route.proxy().blackhole();
         Ok(())
     })
     .await?;
     // The client waits for its commit response as long as connections are accepted.
-    way.proxy().end_blackhole();
+    route.proxy().end_blackhole();
     threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     Ok(())
 }
@@ -116,9 +116,9 @@ async fn close_returns_with_an_unresponsive_broker() -> TestResult {
 /// Does not wait for the source's threads, which may live until the broker responds.
 async fn close_returns_when_connections_are_refused() -> TestResult {
     let setup = Setup::new(2).await?;
-    let way = setup.server.route()?;
-    closes_despite(&setup, proxied_config(&way).with_session_timeout(LONG_SESSION)?, async {
-        way.disconnect();
+    let route = setup.server.route()?;
+    closes_despite(&setup, proxied_config(&route).with_session_timeout(LONG_SESSION)?, async {
+        route.disconnect();
         Ok(())
     })
     .await
@@ -217,12 +217,12 @@ async fn dropping_a_source_leaves_no_thread() -> TestResult {
 
 async fn dropping_a_source_without_a_broker_leaves_no_thread() -> TestResult {
     let setup = Setup::new(2).await?;
-    let way = setup.server.route()?;
+    let route = setup.server.route()?;
     setup.send(0, ids(0..5)).await?;
-    let config = proxied_config(&way).with_close_within(CLOSE_WITHIN)?;
+    let config = proxied_config(&route).with_close_within(CLOSE_WITHIN)?;
     let mut source = setup.source(config).await?;
     let taken = take(&mut source, 5).await?;
-    way.proxy().blackhole();
+    route.proxy().blackhole();
     let acks: Vec<_> = taken.into_iter().map(|delivery| tokio::spawn(ack(delivery))).collect();
     tokio::time::sleep(Duration::from_millis(200)).await;
     drop(source);
@@ -230,17 +230,17 @@ async fn dropping_a_source_without_a_broker_leaves_no_thread() -> TestResult {
         let settled = ack.await?;
         assert!(!matches!(settled, Ok(Settled::Confirmed)), "unexpected ack result: {settled:?}");
     }
-    way.proxy().end_blackhole();
+    route.proxy().end_blackhole();
     threads::until_gone(&setup.topic, EXIT_WITHIN).await;
     Ok(())
 }
 
 async fn close_succeeds_before_the_group_is_joined() -> TestResult {
     let setup = Setup::new(2).await?;
-    let way = setup.server.route()?;
-    let config = proxied_config(&way).with_close_within(CLOSE_WITHIN)?;
+    let route = setup.server.route()?;
+    let config = proxied_config(&route).with_close_within(CLOSE_WITHIN)?;
     let source = setup.source(config).await?;
-    way.disconnect();
+    route.disconnect();
     let begun = Instant::now();
     let closed = source.close().await;
     let took = begun.elapsed();

@@ -223,8 +223,8 @@ impl Setup {
 }
 
 /// The settings of a member behind a proxy.
-pub(crate) fn proxied_config(way: &ProxiedRoute) -> Config {
-    config_at(&way.bootstrap())
+pub(crate) fn proxied_config(route: &ProxiedRoute) -> Config {
+    config_at(&route.bootstrap())
 }
 
 pub(crate) fn config_at(bootstrap: &str) -> Config {
@@ -271,10 +271,10 @@ pub(crate) async fn start_killable(
     handler: &TestHandler,
     tune: Tune,
 ) -> Result<Killable, BoxError> {
-    let way = setup.server.route()?;
-    let config = change(proxied_config(&way));
+    let route = setup.server.route()?;
+    let config = change(proxied_config(&route));
     let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
-    let disconnect = move || way.disconnect();
+    let disconnect = move || route.disconnect();
     Killable::start(async move { start(&setup, config, &database, &handler, tune).await }, disconnect).await
 }
 

@@ -217,11 +217,11 @@ async fn connected(config: &Config) -> Arc<dyn Broker> {
 
 async fn unavailable_broker_at_startup_is_reported_as_unreachable() -> TestResult {
     let setup = Setup::new(1).await?;
-    let way = setup.server.route()?;
-    let known = connected(&proxied_config(&way)).await;
-    way.disconnect();
+    let route = setup.server.route()?;
+    let known = connected(&proxied_config(&route)).await;
+    route.disconnect();
     let begun = Instant::now();
-    let connected = aftercommit_kafka::connect(proxied_config(&way)).await;
+    let connected = aftercommit_kafka::connect(proxied_config(&route)).await;
     assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
     let source = known.source(&setup.subscription()).await;
     assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
@@ -231,25 +231,25 @@ async fn unavailable_broker_at_startup_is_reported_as_unreachable() -> TestResul
 
 async fn unresponsive_broker_at_startup_is_reported_as_unreachable() -> TestResult {
     let setup = Setup::new(1).await?;
-    let way = setup.server.route()?;
-    let config = proxied_config(&way).with_request_timeout(Duration::from_secs(2))?;
+    let route = setup.server.route()?;
+    let config = proxied_config(&route).with_request_timeout(Duration::from_secs(2))?;
     let known = connected(&config).await;
-    way.proxy().blackhole();
+    route.proxy().blackhole();
     let begun = Instant::now();
     let connected = aftercommit_kafka::connect(config).await;
     assert!(matches!(connected, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
     let source = known.source(&setup.subscription()).await;
     assert!(matches!(source, Err(BrokerError::Unreachable { .. })), "expected Unreachable");
     assert!(begun.elapsed() < BOUND, "took {:?}", begun.elapsed());
-    way.proxy().end_blackhole();
+    route.proxy().end_blackhole();
     Ok(())
 }
 
 async fn consumer_recovers_from_a_broker_unresponsive_past_its_session() -> TestResult {
     outage(
-        |way| way.proxy().blackhole(),
-        |way| {
-            way.proxy().end_blackhole();
+        |route| route.proxy().blackhole(),
+        |route| {
+            route.proxy().end_blackhole();
             Ok(())
         },
     )
@@ -257,7 +257,7 @@ async fn consumer_recovers_from_a_broker_unresponsive_past_its_session() -> Test
 }
 
 async fn consumer_recovers_from_a_broker_unavailable_past_its_session() -> TestResult {
-    outage(|way| way.disconnect(), |way| Ok(way.proxy().accept()?)).await
+    outage(|route| route.disconnect(), |route| Ok(route.proxy().accept()?)).await
 }
 
 /// An outage that outlasts the session timeout and the commit retries. Handlers finish and more is published meanwhile.
@@ -266,23 +266,23 @@ async fn outage(
     recover: fn(&crate::fixtures::kafka::server::ProxiedRoute) -> TestResult,
 ) -> TestResult {
     let (setup, database) = (Setup::new(2).await?, database().await?);
-    let way = setup.server.route()?;
+    let route = setup.server.route()?;
     let handler =
         TestHandler::new(|id| if id == "m007" { Step::Slow(Duration::from_secs(2)) } else { Step::Apply });
     for partition in 0..2 {
         setup.send(partition, ids(partition as usize * 5..partition as usize * 5 + 5)).await?;
     }
-    let config = proxied_config(&way)
+    let config = proxied_config(&route)
         .with_session_timeout(SHORT_SESSION)?
         .with_request_timeout(Duration::from_secs(3))?;
     let tune = |consumer: aftercommit_inbox::Consumer<_>| consumer.max_batch(1);
     let member = start(&setup, config, &database, &handler, tune).await?;
     handler.until_called_for("m007").await;
-    begin(&way);
+    begin(&route);
     setup.send(0, ids(10..15)).await?;
     tokio::time::sleep(SHORT_SESSION * 7).await;
     until_true("health reports the outage", TIMEOUT, || !member.health().not_ready().is_empty()).await;
-    recover(&way)?;
+    recover(&route)?;
     database.expect_one_effect_each(&ids(0..15), TIMEOUT).await;
     setup.until_no_lag().await;
     let health = member.health();

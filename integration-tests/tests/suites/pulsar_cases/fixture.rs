@@ -143,8 +143,8 @@ pub(crate) fn id_of(key: usize, number: usize) -> String {
 }
 
 /// The settings of a member behind a proxy.
-pub(crate) fn proxied_config(way: &ProxiedRoute) -> Config {
-    config_at(&route_url(way))
+pub(crate) fn proxied_config(route: &ProxiedRoute) -> Config {
+    config_at(&route_url(route))
 }
 
 fn config_at(url: &str) -> Config {
@@ -180,9 +180,9 @@ pub(crate) async fn start_killable(
     handler: &TestHandler,
     tune: Tune,
 ) -> Result<Killable, BoxError> {
-    let way = setup.server.route()?;
-    let config = change(proxied_config(&way));
+    let route = setup.server.route()?;
+    let config = change(proxied_config(&route));
     let (setup, database, handler) = (Arc::clone(setup), database.clone(), handler.clone());
-    let disconnect = move || way.disconnect();
+    let disconnect = move || route.disconnect();
     Killable::start(async move { start(&setup, config, &database, &handler, tune).await }, disconnect).await
 }
