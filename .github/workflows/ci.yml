@@ -24,7 +24,8 @@ jobs:
         # RocketMQ's own tests run once more on its latest release.
         run: |
           jobs="$(jq -Rnc --argjson full "$FULL_TIER" '[{}] + if $full then
-            [inputs | capture("^\\[(?<shard>[^]]+)\\]")] + [{shard: "rocketmq-broker", rocketmq: "5.5.1"}] else [] end
+            [inputs | capture("^\\[(?<shard>[^]]+)\\]")]
+            + [{shard: ("rocketmq-contract", "rocketmq-broker"), rocketmq: "5.5.1"}] else [] end
             | map({shard: "", rocketmq: ""} + .)' xtask/shards.txt)"
           echo "jobs=$jobs" >> "$GITHUB_OUTPUT"
 
