@@ -1,4 +1,5 @@
 use std::process::Command;
+use std::thread;
 use std::time::Instant;
 
 use xtask::programs::on_path;
@@ -10,15 +11,21 @@ use super::testing::Selection;
 use super::totals::Totals;
 use super::{direction, facade, lints, metadata, python_checks, setup, testing};
 
-/// `cargo xtask ci [--full]`: the static checks, quickest first, then `cargo xtask test`.
+/// `cargo xtask ci [--full]`: setup, the static checks, quickest first, then `cargo xtask test`.
 ///
-/// It continues after a failed step and lists all failures at the end. Lints, docs and tests share one build.
+/// It continues after a failed check and lists all failures at the end. Lints, docs and tests share one build.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     if !args.is_empty() && args != ["--full"] {
         return Err(Error::new("usage: cargo xtask ci [--full]"));
     }
     let selection = Selection::parse(args)?;
     let mut steps = Steps::default();
+    steps.step("packages and tools", || {
+        setup::install_packages(selection.full).and_then(|()| setup::install_tools())
+    });
+    if !steps.totals.is_success() {
+        return Ok(steps.close());
+    }
     steps.command("fmt", &mut cargo(&["fmt", "--all", "--check"]));
     let packages = metadata::packages()?;
     steps.step("direction of dependencies", || fail_if_any(&direction::violations(&packages)));
@@ -37,11 +44,13 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         "alert rules",
         &mut tool("promtool", &["test", "rules", "docker/prometheus/alerts.test.yml"]),
     );
+    // On a new machine, the downloads take minutes, mostly waiting for the network.
+    let downloads = thread::spawn(move || setup::fetch(selection.full));
     steps.step("build and clippy", lints::check);
     steps.step("doc", check_docs);
-    if selection.full {
-        steps.step("servers of the full tier", || setup::install(true));
-    }
+    steps.step("server downloads", || {
+        downloads.join().unwrap_or_else(|_| Err(Error::new("the thread that downloads the servers panicked")))
+    });
     steps.tests(&selection);
     Ok(steps.close())
 }

@@ -27,7 +27,11 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "setup, services up, then cargo test with these arguments, regardless of tiers",
         "cargo xtask test -p aftercommit-sql -- claim --nocapture",
     ),
-    ("ci [--full]", "formatting, lints, docs and dependency checks, then the tests", "cargo xtask ci"),
+    (
+        "ci [--full]",
+        "setup, then formatting, lints, docs and dependency checks, then the tests",
+        "cargo xtask ci",
+    ),
     (
         "matrix [FILTER...]",
         "the guarantees' tests and the crash lab by broker and database; writes docs/matrix.md once every part has run",

@@ -30,6 +30,12 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
 
 /// Installs what the quick tier needs, or the full one, and prints the server versions.
 pub(crate) fn install(full: bool) -> Result<()> {
+    install_packages(full)?;
+    fetch(full)
+}
+
+/// Installs what conda-forge and Debian provide, which includes all that the build needs.
+pub(crate) fn install_packages(full: bool) -> Result<()> {
     if !cfg!(target_os = "linux") {
         return Err(Error::new(format!(
             "the test servers need Linux: use a Debian 12 container or VM\n{NO_SETUP}"
@@ -42,14 +48,10 @@ pub(crate) fn install(full: bool) -> Result<()> {
     }
     let needs = missing(full);
     if !needs.is_empty() {
-        install_packages(&needs)?;
+        install_with_apt(&needs)?;
         if let Some(still) = missing(full).first() {
             return Err(Error::new(format!("{} was installed and is still not usable", still.what)));
         }
-    }
-    fetch()?;
-    for service in services::for_tier(full) {
-        println!("setup: {} {}", service.name(), service.version()?);
     }
     Ok(())
 }
@@ -58,12 +60,16 @@ fn progress(text: &str) {
     println!("setup: {text}");
 }
 
-/// Downloads what is not available as a package.
-fn fetch() -> Result<()> {
+/// Downloads what is not available as a package, and prints the server versions.
+pub(crate) fn fetch(full: bool) -> Result<()> {
     python::fetch_pulsar_client(&progress)?;
     services::in_parallel(services::ALL, |service| {
         service.finish_install(&|progress| println!("setup: {}: {progress}", service.name()))
-    })
+    })?;
+    for service in services::for_tier(full) {
+        println!("setup: {} {}", service.name(), service.version()?);
+    }
+    Ok(())
 }
 
 #[derive(Clone, Copy)]
@@ -135,7 +141,7 @@ fn instructions(needs: &[Need], has_apt: bool) -> String {
     )
 }
 
-fn install_packages(needs: &[Need]) -> Result<()> {
+fn install_with_apt(needs: &[Need]) -> Result<()> {
     let has_apt = on_path("apt-get");
     if !has_apt || !is_root() {
         return Err(Error::new(instructions(needs, has_apt)));
@@ -150,7 +156,7 @@ fn install_packages(needs: &[Need]) -> Result<()> {
     }
 }
 
-fn install_tools() -> Result<()> {
+pub(crate) fn install_tools() -> Result<()> {
     python_checks::install()?;
     if conda::TOOLS.is_available() { conda::TOOLS.install(&progress) } else { install_cargo_deny() }
 }
