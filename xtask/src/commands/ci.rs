@@ -108,12 +108,6 @@ impl Steps {
     /// The advisory database is not on the crate registry. If it is unreachable, that is reported and counts as neither
     /// passed nor failed.
     fn deny(&mut self) {
-        if output(&mut tool("cargo-deny", &["--version"])).is_err() {
-            self.step("deny", || {
-                Err(Error::new("cargo-deny is not installed: run `cargo xtask setup --ci`"))
-            });
-            return;
-        }
         self.command(
             "deny: bans, licences, sources",
             &mut tool("cargo-deny", &["check", "bans", "licenses", "sources"]),
