@@ -77,7 +77,7 @@ async fn ten_thousand_orders_are_applied_once_across_two_broker_restarts() {
     let dead = queue.broker.dead_letter(&queue.subscription).routing_key;
     let about = ["--manifest", &file("all.json"), "--origin", ORDERS, "--consumer", CONSUMER];
     let dead_letters =
-        Script::start("check_letters.py", &[&["--url", &url, "--queue", &dead][..], &about].concat());
+        Script::start("check_dead_letters.py", &[&["--url", &url, "--queue", &dead][..], &about].concat());
     println!("{:?}, {} duplicates", dead_letters.finish(LONG).await, outcome("duplicate"));
 }
 

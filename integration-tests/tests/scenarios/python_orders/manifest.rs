@@ -15,8 +15,8 @@ pub(crate) struct Manifest {
 pub(crate) struct Entry {
     seq: u64,
     pub(crate) id: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    id_hex: Option<String>,
+    #[serde(skip_serializing)]
+    pub(crate) id_hex: Option<String>,
     kind: String,
     pub(crate) order_id: Option<String>,
     pub(crate) sha256: String,
@@ -28,8 +28,14 @@ pub(crate) struct Entry {
 
 impl Manifest {
     pub(crate) fn read(file: &str) -> Self {
-        let read: Self = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+        let mut read: Self = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
         assert!(read.messages.iter().all(|entry| entry.confirmed > 0));
+        // A binary id is valid, and has this form in the inbox.
+        for entry in &mut read.messages {
+            if let Some(digits) = &entry.id_hex {
+                entry.id = Some(format!("hex:{digits}"));
+            }
+        }
         read
     }
 
@@ -44,6 +50,6 @@ impl Manifest {
 
     /// Messages that have an id and a body.
     pub(crate) fn applicable(&self) -> impl Iterator<Item = &Entry> {
-        self.messages.iter().filter(|entry| entry.kind == "order" && entry.id_hex.is_none())
+        self.messages.iter().filter(|entry| entry.kind == "order")
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use aftercommit_core::Message;
+use aftercommit_core::{Message, MessageId};
 use aftercommit_inbox::{Handled, Handler, typed};
 use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::until::{TIMEOUT, until};
@@ -32,7 +32,7 @@ pub(crate) fn handler() -> impl Handler<PgInbox> {
             sqlx::query(
                 "INSERT INTO reservations SELECT $1, $2, $3, encode(sha256($4), 'hex'), octet_length($4)",
             )
-            .bind(std::str::from_utf8(message.id.as_deref().unwrap_or_default())?)
+            .bind(MessageId::from_bytes(message.id.as_deref().unwrap_or_default())?.as_str())
             .bind(&order.event_id)
             .bind(&order.order_id)
             .bind(message.body.as_deref())
@@ -61,7 +61,9 @@ pub(crate) async fn expect_each_once(db: &Database, wanted: &Manifest) {
     for (id, event_id, order_id, sha256, bytes) in &rows {
         let order = wanted.get(id.as_str()).unwrap_or_else(|| panic!("{id:?} was never sent"));
         assert!(seen.insert(id), "{id:?} was applied twice");
-        assert_eq!((event_id, Some(order_id)), (id, order.order_id.as_ref()));
+        assert_eq!(Some(order_id), order.order_id.as_ref());
+        // JSON cannot repeat a binary id.
+        assert!(event_id == id || order.id_hex.is_some(), "{id:?} has the body of {event_id:?}");
         assert_eq!((sha256, *bytes), (&order.sha256, order.bytes), "{id:?}: the body differs");
     }
     assert_eq!(rows.len(), wanted.len());
