@@ -59,20 +59,21 @@ impl Place {
 /// Divides a feed's polls into batches.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
-    /// When each queue last delivered to this feed.
-    received_at: HashMap<i32, Instant>,
+    /// When the poll was sent that last returned each queue's messages. Their invisible time began after that, but before the
+    /// response arrived.
+    polled_at: HashMap<i32, Instant>,
 }
 
 impl Batches {
-    /// Returns the place of each message of a poll, given their queues.
-    pub(super) fn places(&mut self, queues: &[i32]) -> Vec<Place> {
+    /// Returns the place of each message of a poll, given their queues and when the poll was sent.
+    pub(super) fn places(&mut self, queues: &[i32], sent_at: Instant) -> Vec<Place> {
         let now = Instant::now();
         let mut places = Vec::with_capacity(queues.len());
         // A poll lists each queue's messages together and in order.
         for messages in
             queues.chunk_by(|a, b| a == b).flat_map(|messages| messages.chunks(u64::BITS as usize))
         {
-            let previous = self.received_at.insert(messages[0], now);
+            let previous = self.polled_at.insert(messages[0], sent_at);
             // A consumer that crashed since then would still be blocking the queue.
             let is_recent = previous.is_some_and(|at| now - at < MIN_INVISIBLE_TIME);
             let may_be_redelivery = messages.len() > 1 && !is_recent;
@@ -95,7 +96,7 @@ mod tests {
 
     #[tokio::test]
     async fn message_depends_on_the_earlier_ones_of_its_queue() {
-        let places = Batches::default().places(&[0, 0, 0, 1]);
+        let places = Batches::default().places(&[0, 0, 0, 1], Instant::now());
         places[1].lose();
         assert_eq!(Vec::from_iter(places.iter().map(Place::is_behind_lost)), [false, false, true, false]);
         assert_eq!([2, 0].map(|index| places[index].acknowledge()), [false, false]);
@@ -106,11 +107,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn batch_may_hide_a_redelivery_only_after_an_invisible_time() {
         let mut batches = Batches::default();
-        let mut poll =
-            |queues: &[i32]| Vec::from_iter(batches.places(queues).iter().map(|it| it.may_be_redelivery));
+        let mut poll = |queues: &[i32]| {
+            Vec::from_iter(batches.places(queues, Instant::now()).iter().map(|it| it.may_be_redelivery))
+        };
         assert_eq!(poll(&[0, 0, 1]), [true, true, false]);
         assert_eq!(poll(&[0, 0]), [false, false]);
         tokio::time::advance(MIN_INVISIBLE_TIME).await;
         assert_eq!(poll(&[0, 0]), [true, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_response_counts_towards_the_invisible_time() {
+        let (mut batches, sent_at) = (Batches::default(), Instant::now());
+        let latency = MIN_INVISIBLE_TIME / 10;
+        tokio::time::advance(latency).await;
+        batches.places(&[0, 0], sent_at);
+        tokio::time::sleep_until(sent_at + MIN_INVISIBLE_TIME).await;
+        assert!(batches.places(&[0, 0], Instant::now())[0].may_be_redelivery);
     }
 }

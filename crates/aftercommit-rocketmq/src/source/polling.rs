@@ -6,7 +6,6 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use aftercommit_core::dead_letter::order;
 use aftercommit_core::{Diagnostics, FailureClass, Outgoing, Redelivered};
@@ -49,16 +48,16 @@ impl Feed {
             tokio::select! {
                 biased;
                 Some(polled) = polls.next() => {
-                    let (received, took): (Vec<_>, Duration) = polled?;
+                    let (received, sent_at): (Vec<_>, Instant) = polled?;
                     health.set_up(&self.place);
                     // Concurrent polls would reorder replays and dead letters.
                     has_backlog = received.len() == MAX_BATCH && self.name == names.source.name && !session.is_orderly;
                     self.acks.has_backlog.store(has_backlog, Ordering::Relaxed);
                     // An early empty response means only that the proxy filtered out what it found.
-                    if received.is_empty() && took > LONG_POLL / 2 {
+                    if received.is_empty() && sent_at.elapsed() > LONG_POLL / 2 {
                         buffer.set_drained(&self.place, true);
                     }
-                    let places = if session.is_orderly { batches.places(&queues_of(&received)) } else { Vec::new() };
+                    let places = if session.is_orderly { batches.places(&queues_of(&received), sent_at) } else { Vec::new() };
                     let mut places = places.into_iter();
                     received.into_iter().for_each(|message| self.admit(&mut positions, message, places.next()));
                     buffer.admitted();
@@ -134,7 +133,7 @@ fn queues_of(messages: &[proto::Message]) -> Vec<i32> {
     )
 }
 
-async fn poll(session: &Session, max: usize) -> Result<(Vec<proto::Message>, Duration), ClientError> {
-    let start = Instant::now();
-    Ok((session.receive(max).await?, start.elapsed()))
+async fn poll(session: &Session, max: usize) -> Result<(Vec<proto::Message>, Instant), ClientError> {
+    let sent_at = Instant::now();
+    Ok((session.receive(max).await?, sent_at))
 }
