@@ -25,18 +25,20 @@ pub(crate) struct Group {
     pub(crate) jobs: Vec<Job>,
     pub(crate) reruns: u32,
     outages: u32,
+    /// Outages that a handler reported explicitly. They split a batch, but never count towards a message's failure.
+    reported_outages: u32,
     /// A COMMIT of these jobs had an unknown outcome, so a duplicate found now counts as applied by this consumer.
     unknown: bool,
 }
 
 impl Group {
     const fn new(jobs: Vec<Job>) -> Self {
-        Self { jobs, reruns: 0, outages: 0, unknown: false }
+        Self { jobs, reruns: 0, outages: 0, reported_outages: 0, unknown: false }
     }
 
-    /// Creates a subgroup that inherits the outage count and the unknown commit.
+    /// Creates a subgroup that inherits the outage counts and the unknown commit.
     const fn part(&self, jobs: Vec<Job>) -> Self {
-        Self { jobs, reruns: 0, outages: self.outages, unknown: self.unknown }
+        Self { jobs, reruns: 0, ..*self }
     }
 
     pub(crate) fn after_unknown_commit(&mut self) {
@@ -134,8 +136,9 @@ impl BatchPlan {
     ///
     /// A database that accepts connections but commits nothing costs no attempt, because recording one needs a commit.
     pub(crate) fn after_outage(&mut self, mut group: Group, explicit: bool, error: &StoreError) {
-        group.outages += 1;
-        if group.outages <= MAX_OUTAGES {
+        let count = if explicit { &mut group.reported_outages } else { &mut group.outages };
+        *count += 1;
+        if *count <= MAX_OUTAGES {
             self.rerun(group);
         } else if group.jobs.len() > 1 {
             group.outages = 0;

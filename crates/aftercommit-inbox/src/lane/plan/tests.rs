@@ -94,6 +94,22 @@ fn explicit_outage_spends_no_attempt() {
 }
 
 #[test]
+fn explicit_outages_leave_three_reruns_for_lost_connections() {
+    for (size, reported) in [(1, 10), (2, 3), (2, 10)] {
+        let mut plan = BatchPlan::new(jobs(size, true));
+        for _ in 0..reported {
+            let group = plan.next(usize::MAX).unwrap();
+            plan.after_outage(group, true, &outage());
+        }
+        for failed in [0, 0, 0, 1] {
+            let group = plan.next(1).unwrap();
+            plan.after_outage(group, false, &outage());
+            assert_eq!(plan.take_done().len(), failed, "{size} jobs, {reported} reported outages");
+        }
+    }
+}
+
+#[test]
 fn message_that_fails_in_a_batch_runs_again_alone() {
     let mut plan = BatchPlan::new(jobs(120, true));
     let group = plan.next(usize::MAX).unwrap();
