@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit::outbox::{Event, EventError, OutboxStore, Relay};
 use aftercommit::sql::{SqliteInbox, SqliteOutbox, sqlx};
-use aftercommit::{Consumer, Destination, Failure, Handled, Message, Subscription, typed_fn};
+use aftercommit::{Consumer, Deduplicator, Destination, Failure, Handled, Message, Subscription, typed_fn};
 use anyhow::Context;
 use clap::Parser;
 use serde::Deserialize;
@@ -45,12 +45,18 @@ impl Events {
 }
 
 /// Order service: the order and its event commit together.
-async fn create_order(pool: &sqlx::SqlitePool, events: &Events) -> anyhow::Result<()> {
+///
+/// `once` queues with this process's consumer and relay for SQLite's write lock. A transaction from `pool.begin()` polls
+/// for that lock, and can time out while they have a backlog.
+async fn create_order(checkout: &Deduplicator<SqliteInbox>, events: &Events) -> anyhow::Result<()> {
     let id = uuid::Uuid::new_v4().to_string();
-    let mut tx = pool.begin().await?;
-    sqlx::query("INSERT INTO orders VALUES ($1, 'created')").bind(&id).execute(&mut *tx).await?;
-    events.outbox.append(&mut tx, &[events.event(&id, "created")?]).await?;
-    Ok(tx.commit().await?)
+    let created = checkout.once(&id, async |db| {
+        sqlx::query("INSERT INTO orders VALUES ($1, 'created')").bind(&id).execute(&mut *db).await?;
+        events.outbox.append(db, &[events.event(&id, "created")?]).await?;
+        Ok(())
+    });
+    created.await?;
+    Ok(())
 }
 
 /// Inventory service: the inbox record, the new stock level and the reply commit together.
@@ -130,8 +136,9 @@ async fn main() -> anyhow::Result<()> {
     ];
 
     let events = Events { outbox: orders.outbox(), destination: to_inventory };
+    let checkout = Deduplicator::builder(orders.clone(), "checkout").start().await?;
     for _ in 0..args.orders {
-        create_order(orders.pool(), &events).await?;
+        create_order(&checkout, &events).await?;
     }
     let replied = tokio::time::timeout(Duration::from_mins(2), async {
         while count(orders.pool(), "created").await? > 0 {

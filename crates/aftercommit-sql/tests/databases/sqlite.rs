@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_conformance::store::{Act, StoreStage};
 use aftercommit_core::MessageId;
-use aftercommit_inbox::{Fault, InboxStore, Session};
+use aftercommit_inbox::{Deduplicator, Fault, InboxStore, Session};
 use aftercommit_outbox::admin::{Filter, Status};
 use aftercommit_outbox::{ClaimRequest, Claimed, Orders, OutboxAdmin as _, OutboxStore as _, Token};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions, SqliteSession};
@@ -119,6 +119,41 @@ async fn begin_takes_the_write_lock() {
     let id = claim(&mut session, "1").await;
     finish(&mut session, &id).await;
     sqlx::raw_sql(write).execute(&mut other).await.unwrap();
+}
+
+#[tokio::test]
+async fn deduplicator_commits_while_a_consumer_holds_the_write_lock_continuously() {
+    let stage = new_stage().await;
+    let options = SqliteInboxOptions::default().busy_timeout(Duration::ZERO);
+    let store = SqliteInbox::open(stage.file(), options).await.unwrap();
+    store.migrate().await.unwrap();
+    let checkout = Deduplicator::builder(store.clone(), "checkout").start().await.unwrap();
+    let mut session = store.open().await.unwrap();
+    session.begin().await.unwrap();
+
+    let write = "INSERT INTO effects (value) VALUES ('order')";
+    let refused = sqlx::query(write).execute(store.pool()).await.unwrap_err();
+    assert_eq!(store.classify(&refused), Some(Fault::Conflict), "{refused}");
+
+    let done = std::cell::Cell::new(false);
+    let produce = async {
+        let written = checkout
+            .once("order-1", async |db| Ok(sqlx::query(write).execute(db).await?.rows_affected()))
+            .await;
+        done.set(true);
+        written
+    };
+    // Without a busy timeout, `begin` would fail if the deduplicator took the lock outside the queue.
+    let consume = async {
+        for number in (0..u32::MAX).take_while(|_| !done.get()) {
+            let id = claim(&mut session, &number.to_string()).await;
+            finish(&mut session, &id).await;
+            session.begin().await.unwrap();
+        }
+        session.rollback().await.unwrap();
+    };
+    let (written, ()) = tokio::join!(produce, consume);
+    assert_eq!(written.unwrap(), Some(1));
 }
 
 /// A connection outside the store stands in for another process.
