@@ -15,6 +15,7 @@ pub(crate) struct Manifest {
 pub(crate) struct Entry {
     seq: u64,
     pub(crate) id: Option<String>,
+    /// Not serialized, because `check_letters.py` would expect a dead letter for a binary id.
     #[serde(skip_serializing)]
     pub(crate) id_hex: Option<String>,
     kind: String,
