@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use aftercommit::core::BoxError;
+use aftercommit::inbox::{Fault, InboxStore as _};
 use aftercommit::outbox::{Event, OutboxStore as _, Relay};
 use aftercommit::sql::{SqliteInbox, sqlx};
 use aftercommit::{
@@ -119,8 +120,18 @@ async fn handle(
     Ok(Handled::Applied)
 }
 
+/// Retries after the busy timeout, because consumers with a backlog hold the write lock almost continuously.
+async fn begin(store: &SqliteInbox) -> sqlx::Result<sqlx::SqliteTransaction<'static>> {
+    loop {
+        match store.pool().begin_with("BEGIN IMMEDIATE").await {
+            Err(error) if store.classify(&error) == Some(Fault::Conflict) => {}
+            result => return result,
+        }
+    }
+}
+
 async fn place_orders(store: &SqliteInbox, orders: std::ops::Range<u32>) -> Result<(), BoxError> {
-    let (outbox, mut transaction) = (store.outbox(), store.pool().begin_with("BEGIN IMMEDIATE").await?);
+    let (outbox, mut transaction) = (store.outbox(), begin(store).await?);
     for number in orders.map(|index| 1001 + index) {
         let country =
             if number.is_multiple_of(13) { "NO" } else { COUNTRIES[number as usize % COUNTRIES.len()] };
@@ -160,4 +171,27 @@ async fn place_orders(store: &SqliteInbox, orders: std::ops::Range<u32>) -> Resu
         }
     }
     Ok(transaction.commit().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use aftercommit::sql::SqliteInboxOptions;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn order_is_placed_after_a_lock_that_outlasts_the_busy_timeout() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = SqliteInboxOptions::default().busy_timeout(Duration::from_millis(1));
+        let store = SqliteInbox::open(folder.path().join("shop.db"), options).await.unwrap();
+        store.migrate().await.unwrap();
+        let holder = begin(&store).await.unwrap();
+        let mut placing = std::pin::pin!(place_orders(&store, 0..1));
+        tokio::time::timeout(Duration::from_millis(200), &mut placing).await.unwrap_err();
+        holder.rollback().await.unwrap();
+        placing.await.unwrap();
+        let ids =
+            sqlx::query_scalar::<_, String>("SELECT event_id FROM outbox_events").fetch_all(store.pool());
+        assert_eq!(ids.await.unwrap(), ["order-1001"]);
+    }
 }
