@@ -83,8 +83,8 @@ impl PulsarPublisher {
         loop {
             message = match self.lane(&topic).send(message, deadline).await {
                 Ok(response) => {
-                    if matches!(response, Err(Failure::Rejected(_))) {
-                        // The cached limits may be stale.
+                    if matches!(response, Err(Failure::Rejected(_) | Failure::Missing(_))) {
+                        // The cached limits or partitions may be stale.
                         self.routes.invalidate(&parent);
                     }
                     return response.map(|id| outcome::position(id, number));

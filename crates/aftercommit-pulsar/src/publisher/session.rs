@@ -34,17 +34,17 @@ pub(super) struct Sent {
 }
 
 impl Session {
-    /// Checks that the topic exists first, because the broker would create it for a producer.
+    /// Checks that the topic exists just before opening the producer, for which the broker would create it.
     pub(super) async fn open(config: &Config, topic: &Topic, deadline: Instant) -> Result<Self, Failure> {
         let opening = async {
-            if topology::partitions(config, topic).await.map_err(Failure::Connect)?.is_none() {
-                return Err(Failure::missing());
-            }
             let guard = ResendGuard::default();
             let extended =
                 Config { request_timeout: config.publish_deadline + TIMEOUT_MARGIN, ..config.clone() };
             let client = client::open(&extended, guard.clone(), KEEP_ALIVE).await;
             let client = client.map_err(Failure::Connect)?;
+            if topology::partitions(config, topic).await.map_err(Failure::Connect)?.is_none() {
+                return Err(Failure::missing());
+            }
             let producer = client.producer().with_topic(topic.to_string()).with_options(options(config));
             let producer = producer.build().await.map_err(Failure::OpenProducer)?;
             guard.arm();

@@ -87,19 +87,19 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Subscribes without creating the topic or subscription. `before` is the previous session's watermark.
+    /// Subscribes if the topic and the subscription exist. `before` is the previous session's watermark.
     pub(super) async fn open(
         spec: &SubscriptionSpec,
         buffer: &DeliveryBuffer,
         before: Watermark,
     ) -> Result<Self, BrokerError> {
         let SubscriptionSpec { config, topic, subscription, .. } = spec;
-        // Read before subscribing, because the broker rewinds to the unacknowledged messages when the first consumer
-        // connects.
-        let read_up_to = topology::read_up_to(config, topic, subscription).await?;
-        let watermark = before.next(read_up_to, buffer.prefetch());
         let guard = ReconnectGuard::default();
         let client = client::open(config, guard.clone(), client::NEVER).await?;
+        // Read before subscribing, because the broker rewinds to the unacknowledged messages when the first consumer
+        // connects. Read as late as possible, because subscribing recreates whatever is deleted after this.
+        let read_up_to = topology::read_up_to(config, topic, subscription).await?;
+        let watermark = before.next(read_up_to, buffer.prefetch());
         let failed = |error| error::operation_failed(&config.address(), &topic.place(), "subscribe", error);
         let opening = async {
             let consumer = subscribe(spec, &client).await?;

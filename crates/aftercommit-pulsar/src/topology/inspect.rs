@@ -46,7 +46,11 @@ pub(crate) async fn read_up_to(
     with_api(config, move |api| {
         both_exist(api, &topic, &subscription)?;
         match api.get(&format!("{}/internalStats", topic.path()))? {
-            ApiResponse::Done(stats) => Ok(read_position(&stats, &subscription)),
+            ApiResponse::Done(stats) => match read_position(&stats, &subscription) {
+                // A deletion in progress may have removed the cursor since the check.
+                None => both_exist(api, &topic, &subscription).map(|_| None),
+                position => Ok(position),
+            },
             ApiResponse::Missing(_) => Err(missing(topic.place())),
             ApiResponse::Invalid(reason) => Err(api.unreachable(reason, None)),
             response @ ApiResponse::Exists => Err(unexpected(&topic, response)),

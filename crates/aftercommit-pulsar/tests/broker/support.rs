@@ -39,7 +39,11 @@ impl Topic {
     }
 
     pub(crate) async fn on(server: Arc<Server>, label: &str, partitions: Option<u32>) -> Self {
-        let topic = Self { server, name: format!("test.{label}.{}", uuid::Uuid::new_v4().simple()) };
+        Self::named(server, format!("test.{label}.{}", uuid::Uuid::new_v4().simple()), partitions).await
+    }
+
+    pub(crate) async fn named(server: Arc<Server>, name: String, partitions: Option<u32>) -> Self {
+        let topic = Self { server, name };
         topic.create(partitions).await;
         let retry = |name: &str| format!("{name}.{SUBSCRIPTION}.retry");
         topic.operate(move |operator, name| create(operator, &retry(name), None)).await;
