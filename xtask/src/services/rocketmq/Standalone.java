@@ -188,21 +188,18 @@ public final class Standalone extends ProxyStartup {
             if (now.equals(before) || attempt == 20) {
                 return now;
             }
-            before = isPopping(group) ? null : now;
+            before = now;
             Thread.sleep(5);
         }
     }
 
     /** A pop advances the offset before it counts its messages as invisible, and holds the queue's lock during both. */
-    private static boolean isPopping(String group) throws IllegalAccessException {
+    private static void awaitPop(String topic, String group, int queue) throws Exception {
         Object manager = broker.getPopMessageProcessor().getQueueLockManager();
-        for (var entry : ((Map<?, ?>) field(manager, "expiredLocalCache").get(manager)).entrySet()) {
-            if (entry.getKey().toString().contains("@" + group + "@")
-                    && ((AtomicBoolean) field(entry.getValue(), "lock").get(entry.getValue())).get()) {
-                return true;
-            }
+        Object lock = ((Map<?, ?>) field(manager, "expiredLocalCache").get(manager)).get(KeyBuilder.buildPollingKey(topic, group, queue));
+        while (lock != null && ((AtomicBoolean) field(lock, "lock").get(lock)).get()) {
+            Thread.sleep(1);
         }
-        return false;
     }
 
     private static Map<String, Long> count(String topic, String group) throws Exception {
@@ -228,6 +225,7 @@ public final class Standalone extends ProxyStartup {
             long stored = broker.getMessageStore().getMaxOffsetInQueue(topic, queue);
             sums[0] += stored;
             sums[1] += Math.max(0, stored - Math.max(committed, popped));
+            awaitPop(topic, group, queue);
             sums[2] += broker.getPopInflightMessageCounter().getGroupPopInFlightMessageNum(topic, group, queue);
         }
         return sums;
