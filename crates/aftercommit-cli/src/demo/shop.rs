@@ -13,6 +13,7 @@ use aftercommit::{
     handler_fn,
 };
 use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
 
 use crate::console::{Server, credentials};
 use crate::database::Database;
@@ -37,14 +38,14 @@ pub(super) async fn run(listen: Option<&str>) -> Result<u8, CliError> {
     stoppable("stopping the shop and removing its files", async |stop| {
         let store = SqliteInbox::open(folder.path().join("shop.db"), Default::default()).await.map_err(|error| failed(error.into()))?;
         let queue = aftercommit::sqlqueue::Config::at(folder.path().join("queue.db"))?;
-        let (consumers, relay) = start(&store, queue).await.map_err(failed)?;
+        let (consumers, relay) = start(&store, queue, stop).await.map_err(failed)?;
         output::err("orders are arriving, and some fail: replay those that lack a tax rate, which has since been added");
         let database = Database::Sqlite(store.clone());
         let serve = server.serve(database.admin()?, |console| console.name("demo shop"), stop);
         let produce = async {
             let mut placed = FIRST_ORDERS;
             while stop.run_until_cancelled(tokio::time::sleep(ORDER_INTERVAL)).await.is_some() {
-                place_orders(&store, placed..placed + 1).await.inspect_err(|_| stop.cancel())?;
+                place_orders(&store, placed..placed + 1, stop).await.inspect_err(|_| stop.cancel())?;
                 placed += 1;
             }
             Ok(())
@@ -61,6 +62,7 @@ pub(super) async fn run(listen: Option<&str>) -> Result<u8, CliError> {
 async fn start(
     store: &SqliteInbox,
     queue: aftercommit::sqlqueue::Config,
+    stop: &CancellationToken,
 ) -> Result<(Running, aftercommit::outbox::Running), BoxError> {
     store.migrate().await?;
     sqlx::raw_sql("CREATE TABLE effects (consumer TEXT NOT NULL, order_number INTEGER NOT NULL)")
@@ -87,7 +89,7 @@ async fn start(
         .await?
         .join(consumer("shipping", true).await?)
         .join(consumer("statistics", false).await?);
-    place_orders(store, 0..FIRST_ORDERS).await?;
+    place_orders(store, 0..FIRST_ORDERS, stop).await?;
     Ok((consumers, Relay::new(store.outbox()).attempts(1).start(broker).await?))
 }
 
@@ -121,17 +123,27 @@ async fn handle(
 }
 
 /// Retries after the busy timeout, because consumers with a backlog hold the write lock almost continuously.
-async fn begin(store: &SqliteInbox) -> sqlx::Result<sqlx::SqliteTransaction<'static>> {
-    loop {
+/// Returns `None` on shutdown.
+async fn begin(
+    store: &SqliteInbox,
+    stop: &CancellationToken,
+) -> sqlx::Result<Option<sqlx::SqliteTransaction<'static>>> {
+    while !stop.is_cancelled() {
         match store.pool().begin_with("BEGIN IMMEDIATE").await {
             Err(error) if store.classify(&error) == Some(Fault::Conflict) => {}
-            result => return result,
+            result => return result.map(Some),
         }
     }
+    Ok(None)
 }
 
-async fn place_orders(store: &SqliteInbox, orders: std::ops::Range<u32>) -> Result<(), BoxError> {
-    let (outbox, mut transaction) = (store.outbox(), begin(store).await?);
+async fn place_orders(
+    store: &SqliteInbox,
+    orders: std::ops::Range<u32>,
+    stop: &CancellationToken,
+) -> Result<(), BoxError> {
+    let Some(mut transaction) = begin(store, stop).await? else { return Ok(()) };
+    let outbox = store.outbox();
     for number in orders.map(|index| 1001 + index) {
         let country =
             if number.is_multiple_of(13) { "NO" } else { COUNTRIES[number as usize % COUNTRIES.len()] };
@@ -180,13 +192,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn order_is_placed_after_a_lock_that_outlasts_the_busy_timeout() {
+    async fn order_waits_beyond_the_busy_timeout_until_the_lock_is_released_or_shutdown() {
         let folder = tempfile::tempdir().unwrap();
         let options = SqliteInboxOptions::default().busy_timeout(Duration::from_millis(1));
         let store = SqliteInbox::open(folder.path().join("shop.db"), options).await.unwrap();
         store.migrate().await.unwrap();
-        let holder = begin(&store).await.unwrap();
-        let mut placing = std::pin::pin!(place_orders(&store, 0..1));
+        let (running, stop) = (CancellationToken::new(), CancellationToken::new());
+        let holder = begin(&store, &running).await.unwrap().unwrap();
+        let stopped = tokio::time::timeout(Duration::from_secs(60), place_orders(&store, 1..2, &stop));
+        tokio::join!(biased; stopped, async { stop.cancel() }).0.unwrap().unwrap();
+        let mut placing = std::pin::pin!(place_orders(&store, 0..1, &running));
         tokio::time::timeout(Duration::from_millis(200), &mut placing).await.unwrap_err();
         holder.rollback().await.unwrap();
         placing.await.unwrap();
