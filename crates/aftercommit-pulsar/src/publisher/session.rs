@@ -41,10 +41,11 @@ impl Session {
             let extended =
                 Config { request_timeout: config.publish_deadline + TIMEOUT_MARGIN, ..config.clone() };
             let client = client::open(&extended, guard.clone(), KEEP_ALIVE).await;
-            let client = client.map_err(Failure::Connect)?;
             if topology::partitions(config, topic).await.map_err(Failure::Connect)?.is_none() {
                 return Err(Failure::missing());
             }
+            // The REST API's error comes first, because only it says why a token is rejected.
+            let client = client.map_err(Failure::Connect)?;
             let producer = client.producer().with_topic(topic.to_string()).with_options(options(config));
             let producer = producer.build().await.map_err(Failure::OpenProducer)?;
             guard.arm();

@@ -95,10 +95,12 @@ impl Session {
     ) -> Result<Self, BrokerError> {
         let SubscriptionSpec { config, topic, subscription, .. } = spec;
         let guard = ReconnectGuard::default();
-        let client = client::open(config, guard.clone(), client::NEVER).await?;
+        let client = client::open(config, guard.clone(), client::NEVER).await;
         // Read before subscribing, because the broker rewinds to the unacknowledged messages when the first consumer
         // connects. Read as late as possible, because subscribing recreates whatever is deleted after this.
         let read_up_to = topology::read_up_to(config, topic, subscription).await?;
+        // The REST API's error comes first, because only it says why a token is rejected.
+        let client = client?;
         let watermark = before.next(read_up_to, buffer.prefetch());
         let failed = |error| error::operation_failed(&config.address(), &topic.place(), "subscribe", error);
         let opening = async {
