@@ -1,5 +1,7 @@
 //! Private MySQL and MariaDB nodes. They must be installed (`cargo xtask setup --full`), but need not run.
 
+use std::path::Path;
+
 use xtask::services::mysql::{Flavor, Node, NodeOptions};
 
 use crate::lifetime::check_drop;
@@ -24,6 +26,18 @@ fn committed_rows_survive_restart_and_kill() {
         assert_eq!(node.sql("SELECT n, @@GLOBAL.wait_timeout FROM t").unwrap(), "7\t78\n");
         let port = node.port();
         check_drop(node, port);
+    }
+}
+
+#[test]
+fn starting_a_node_keeps_the_temporary_tables_of_another() {
+    for flavor in FLAVORS {
+        let options = NodeOptions { flavor, extra_config: "" };
+        let running = Node::start(options).unwrap();
+        let table = Path::new(running.sql("SELECT @@tmpdir").unwrap().trim()).join("#sql-temptable-1.MAI");
+        std::fs::write(&table, "").unwrap();
+        let _started = Node::start(options).unwrap();
+        assert!(table.exists(), "{flavor:?} deleted {}", table.display());
     }
 }
 

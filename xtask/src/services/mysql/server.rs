@@ -98,7 +98,7 @@ impl MySqlServer {
 
     /// Writes the option file, and returns the arguments that select it and the data directory.
     fn arguments(&self, flavor: Flavor, data: &Path, extra: &str) -> Result<[String; 2]> {
-        let file = self.write("my.cnf", &full_config(flavor, self.port, extra))?;
+        let file = self.write("my.cnf", &full_config(flavor, self.port, &self.folder, extra))?;
         Ok([format!("--defaults-file={file}"), format!("--datadir={}", data.display())])
     }
 
@@ -120,9 +120,11 @@ impl MySqlServer {
     }
 }
 
-fn full_config(flavor: Flavor, port: u16, extra: &str) -> String {
+fn full_config(flavor: Flavor, port: u16, folder: &Path, extra: &str) -> String {
     let own = if flavor == Flavor::MySql { MYSQL_SETTINGS } else { "" };
     // Both servers run as root only when asked to.
     let user = if rustix::process::geteuid().is_root() { "user = root\n" } else { "" };
-    format!("[mysqld]\nport = {port}\n{user}{SETTINGS}{own}{extra}\n")
+    // A starting server deletes all temporary tables in its `tmpdir`, including those of other servers.
+    let tmpdir = folder.display();
+    format!("[mysqld]\nport = {port}\ntmpdir = \"{tmpdir}\"\n{user}{SETTINGS}{own}{extra}\n")
 }
