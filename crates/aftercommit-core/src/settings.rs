@@ -64,6 +64,20 @@ pub fn millis(what: &'static str, value: &str) -> Result<Duration, ConfigError> 
     Ok(Duration::from_millis(number(what, value)?))
 }
 
+/// Splits `scheme://address?query` into whether the scheme is `tls`, the address and the query, without decoding them.
+/// Returns `None` if the scheme is neither `plain` nor `tls`. Unlike URL parsers, it accepts a list of hosts.
+#[must_use]
+pub fn split_url<'a>(url: &'a str, plain: &str, tls: &str) -> Option<(bool, &'a str, &'a str)> {
+    let (scheme, rest) = url.split_once("://").filter(|(scheme, _)| [plain, tls].contains(scheme))?;
+    let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+    Some((scheme == tls, address, query))
+}
+
+/// The keys and values of a query in order, without decoding them. A key without `=` has an empty value.
+pub fn query_pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    query.split('&').filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
 /// Percent-decodes part of a URL.
 ///
 /// # Errors
@@ -153,6 +167,15 @@ mod tests {
             ["s://u:p,q@a:1/v,w?k=,", "s://u:p,q@[::1]/v,w?k=,"]
         );
         assert_eq!(url_per_host("s:a,b"), ["s:a,b"]);
+    }
+
+    #[test]
+    fn url_is_split_at_the_first_separators() {
+        let split = |url| split_url(url, "s", "ss");
+        assert_eq!(split("ss://u@a,b/p?k=s://c?d"), Some((true, "u@a,b/p", "k=s://c?d")));
+        assert_eq!(split("s://"), Some((false, "", "")));
+        assert_eq!([split("sss://a"), split("s:a")], [None; 2]);
+        assert_eq!(Vec::from_iter(query_pairs("a=b=%20&&c&")), [("a", "b=%20"), ("c", "")]);
     }
 
     #[test]

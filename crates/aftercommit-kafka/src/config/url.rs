@@ -19,19 +19,12 @@ fn invalid(reason: impl Into<String>) -> ConfigError {
     ConfigError::Invalid { what: WHAT, reason: reason.into() }
 }
 
-/// Parsed by hand, because a list of hosts is not valid URL syntax.
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
-    let (tls, rest) = if let Some(rest) = text.strip_prefix("kafka://") {
-        (false, rest)
-    } else if let Some(rest) = text.strip_prefix("kafkas://") {
-        (true, rest)
-    } else {
-        return Err(invalid("it must start with kafka:// or kafkas://"));
-    };
-    if rest.contains('#') {
+    let (tls, authority, query) = settings::split_url(text, "kafka", "kafkas")
+        .ok_or_else(|| invalid("it must start with kafka:// or kafkas://"))?;
+    if text.contains('#') {
         return Err(invalid(format!("unexpected #; {ENCODE}")));
     }
-    let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
     // An unencoded `?` in the password would start the query too early.
     if query.contains('@') {
         return Err(invalid(format!("unexpected @ after the ?; {ENCODE}")));
@@ -83,8 +76,7 @@ fn bootstrap(hosts: &str) -> Result<String, ConfigError> {
 fn apply_query(mut config: Config, query: &str) -> Result<Config, ConfigError> {
     let (mut certificate, mut key) = (None, None);
     let mut seen = BTreeMap::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+    for (name, value) in settings::query_pairs(query) {
         let value = decoded(value)?;
         if let Some((other, earlier)) = seen.insert(setting(name), (name, value.clone()))
             && other != name

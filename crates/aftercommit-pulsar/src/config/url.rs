@@ -17,19 +17,12 @@ fn invalid(reason: impl Into<String>) -> ConfigError {
     ConfigError::Invalid { what: WHAT, reason: reason.into() }
 }
 
-/// Parsed by hand, because a list of hosts is not a valid URL.
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
-    let (tls, rest) = if let Some(rest) = text.strip_prefix("pulsar://") {
-        (false, rest)
-    } else if let Some(rest) = text.strip_prefix("pulsar+ssl://") {
-        (true, rest)
-    } else {
-        return Err(invalid("it must start with pulsar:// or pulsar+ssl://"));
-    };
-    if rest.contains('#') {
+    let (tls, address, query) = settings::split_url(text, "pulsar", "pulsar+ssl")
+        .ok_or_else(|| invalid("it must start with pulsar:// or pulsar+ssl://"))?;
+    if text.contains('#') {
         return Err(invalid("it contains a #, which must be written as %23 in a value"));
     }
-    let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
     if address.contains('@') {
         return Err(invalid(format!("it must have neither user nor password, only a token; {FORM}")));
     }
@@ -86,8 +79,7 @@ pub(super) fn default_admin(host: Option<&String>, tls: bool) -> String {
 
 fn apply_query(mut config: Config, url: &str, query: &str) -> Result<Config, ConfigError> {
     let mut oauth = HashMap::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+    for (name, value) in settings::query_pairs(query) {
         match name.strip_prefix("oauth2_") {
             Some(key @ ("issuer" | "credentials" | "audience" | "scope")) => {
                 drop(oauth.insert(key, decoded(value)?))

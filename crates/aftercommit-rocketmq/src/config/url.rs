@@ -8,17 +8,12 @@ use super::{Config, IdFrom, invalid};
 const WHAT: &str = "the RocketMQ URL";
 const FORM: &str = "it must look like rocketmq://access_key:secret_key@host:8081,host2:8081?key=value";
 
-/// Parsed by hand, because a list of hosts is not a valid URL.
 pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
     let malformed = |reason: &str| invalid(WHAT, format!("{reason}; {FORM}"));
-    let (tls, rest) = match text.split_once("://") {
-        Some(("rocketmq", rest)) => (false, rest),
-        Some(("rocketmqs", rest)) => (true, rest),
-        _ => return Err(invalid(WHAT, "it must start with rocketmq:// or rocketmqs://")),
-    };
-    let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (tls, authority, query) = settings::split_url(text, "rocketmq", "rocketmqs")
+        .ok_or_else(|| invalid(WHAT, "it must start with rocketmq:// or rocketmqs://"))?;
     // Checked first, because part of a secret key could otherwise be reported as an unknown query key.
-    if rest.contains('#') || query.contains('@') {
+    if text.contains('#') || query.contains('@') {
         return Err(malformed("write # as %23, and ? and @ in a key or value as %3F and %40"));
     }
     let authority = authority.strip_suffix('/').unwrap_or(authority);
@@ -31,8 +26,7 @@ pub(super) fn parse(text: &str) -> Result<Config, ConfigError> {
         let (access_key, secret_key) = login.split_once(':').unwrap_or((login, ""));
         config = config.with_access_keys(decoded(access_key)?, decoded(secret_key)?)?;
     }
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+    for (name, value) in settings::query_pairs(query) {
         config = set(config, name, &decoded(value)?)?;
     }
     Ok(config)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::ConfigError;
-use aftercommit_core::settings::{millis, number};
+use aftercommit_core::settings::{millis, number, query_pairs};
 use percent_encoding::percent_decode_str;
 
 use super::Config;
@@ -38,8 +38,7 @@ fn parse(text: &str) -> Result<Config, ConfigError> {
         None => path,
     };
     let mut config = Config::at(decoded(path)?)?;
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+    for (key, value) in query_pairs(query) {
         config = set(config, key, &decoded(value)?)?;
     }
     Ok(config)
