@@ -1,6 +1,7 @@
 //! Validates URLs for a run, without connecting.
 
 use aftercommit::PRODUCTS;
+use aftercommit::core::settings::query_pairs;
 use aftercommit_diagnostics::{DatabaseKind, check_broker_url, check_database_url, database_kind};
 
 use crate::LabError;
@@ -30,7 +31,7 @@ pub fn lasting_broker_of(url: &str) -> Result<&'static str, LabError> {
 /// The URL keys that a run sets itself, because it has its own topic and group or subscription.
 fn reserved_keys(product: &str) -> &'static [&'static str] {
     match product {
-        "kafka" => &["group", "group_instance_id", "partitions", "start"],
+        "kafka" => &["group", "group.id", "group_instance_id", "group.instance.id", "partitions", "start"],
         "pulsar" => &["subscription", "partitions"],
         "rocketmq" => &["group", "fifo", "queues", "tags"],
         _ => &[],
@@ -46,13 +47,14 @@ fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), LabError> {
 
 fn has_key(url: &str, name: &str) -> bool {
     let query = url.split_once('?').map_or("", |(_, query)| query);
-    query.split('&').any(|pair| pair.split('=').next() == Some(name))
+    query_pairs(query).any(|(key, _)| key == name)
 }
 
 /// The default session timeout is the shortest that brokers accept, because a group cannot be deleted before it passes.
 pub(crate) fn kafka_run_url(url: &str, partitions: u32) -> String {
     let first = if url.contains('?') { '&' } else { '?' };
-    let session = if has_key(url, "session_timeout") { "" } else { "session_timeout=6000&" };
+    let is_set = has_key(url, "session_timeout") || has_key(url, "session.timeout.ms");
+    let session = if is_set { "" } else { "session_timeout=6000&" };
     format!("{url}{first}{session}partitions={partitions}")
 }
 
@@ -119,6 +121,7 @@ mod tests {
             ("kafka://a,b", "kafka://a,b?session_timeout=6000&"),
             ("kafka://a/?drain=5", "kafka://a/?drain=5&session_timeout=6000&"),
             ("kafka://a?session_timeout=9", "kafka://a?session_timeout=9&"),
+            ("kafka://a?session.timeout.ms=9", "kafka://a?session.timeout.ms=9&"),
         ] {
             let added = "partitions=3&group_instance_id=aftercommit-lab";
             assert_eq!(kafka_run_url(url, 3) + STATIC_MEMBER, format!("{sent}{added}"));
@@ -130,7 +133,7 @@ mod tests {
     #[cfg(feature = "kafka")]
     #[test]
     fn reserved_kafka_keys_are_rejected_by_name() {
-        for name in reserved_keys("kafka") {
+        for name in ["group", "group.id", "group_instance_id", "group.instance.id", "partitions", "start"] {
             let text = broker_of(&format!("kafka://u:secret@h?drain=5&{name}=1")).unwrap_err().to_string();
             assert!(text.contains(name) && !text.contains("secret"), "{text}");
         }
