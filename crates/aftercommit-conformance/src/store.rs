@@ -13,7 +13,7 @@ mod sequences;
 mod stage;
 mod trials;
 
-pub use broken::{Broken, BrokenFixture, BrokenSession, BrokenStore};
+pub use broken::{Broken, BrokenFixture, BrokenSession, BrokenStore, Defect};
 pub use fixture::{Ability, StoreFixture};
 pub use sequences::sequence_trials;
 pub use stage::{Act, Attempts, Lost, StoreStage};

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::inbox;
+use aftercommit_conformance::store::{self, Defect};
 use aftercommit_conformance::trial::{self, Outcome, Trial};
 use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_memory::Broken;
 
-use broken_store::{BrokenBooks, Defect};
+use broken_store::BrokenBooks;
 
 /// Uses a shorter timeout if the broker is broken, or the store (`other`), since tests then wait until it expires.
 fn fixture(broken: Option<Broken>, other: bool) -> stage::Fixture {
@@ -25,7 +26,10 @@ fn fixture(broken: Option<Broken>, other: bool) -> stage::Fixture {
 
 fn failing(broken: Option<Broken>, defect: Option<Defect>, names: &[&str]) -> Vec<String> {
     let broker: Arc<dyn BrokerFixture> = Arc::new(fixture(broken, defect.is_some()));
-    failing_of(&inbox::trials(&broker, &Arc::new(BrokenBooks { defect })), names)
+    failing_of(
+        &inbox::trials(&broker, &Arc::new(BrokenBooks { defect: defect.unwrap_or(Defect::None) })),
+        names,
+    )
 }
 
 /// Runs the named tests, prints each failure and returns the names of those that failed.
@@ -80,7 +84,8 @@ fn proof_that_always_succeeds_is_detected() {
 
 #[test]
 fn commit_that_rolls_back_is_detected() {
-    all_fail(None, Some(Defect::CommitDidNotHappen), &["once::message_is_applied_once_and_acknowledged"]);
+    let defect = Defect::Store(store::Broken::CommitsNothing);
+    all_fail(None, Some(defect), &["once::message_is_applied_once_and_acknowledged"]);
 }
 
 #[test]

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
 
-pub use defect::Broken;
+use defect::Defect::Store;
+pub use defect::{Broken, Defect};
 pub use fixture::BrokenFixture;
 pub use session::BrokenSession;
 
@@ -19,7 +20,7 @@ pub use session::BrokenSession;
 #[derive(Debug)]
 pub struct BrokenStore<S: InboxStore> {
     inner: S,
-    broken: Broken,
+    defect: Defect,
     kept: Arc<Mutex<Vec<S::Session>>>,
     open: Arc<AtomicUsize>,
 }
@@ -28,7 +29,14 @@ impl<S: InboxStore> BrokenStore<S> {
     /// Introduces `broken` into `inner`.
     #[must_use]
     pub fn new(inner: S, broken: Broken) -> Self {
-        Self { inner, broken, kept: Arc::default(), open: Arc::default() }
+        Self::with_defect(inner, Store(broken))
+    }
+
+    /// Introduces `defect` into `inner`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_defect(inner: S, defect: Defect) -> Self {
+        Self { inner, defect, kept: Arc::default(), open: Arc::default() }
     }
 }
 
@@ -42,32 +50,32 @@ impl<S: InboxStore> InboxStore for BrokenStore<S> {
     }
 
     fn max_sessions(&self) -> usize {
-        match self.broken {
-            Broken::HoldsAll => usize::MAX,
+        match self.defect {
+            Store(Broken::HoldsAll) => usize::MAX,
             _ => self.inner.max_sessions(),
         }
     }
 
     async fn check(&self) -> Result<(), StoreError> {
-        match self.broken {
-            Broken::ChecksNothing => Ok(()),
-            Broken::RefusesAll => Err(StoreError::new(Fault::Unsafe, "refused")),
+        match self.defect {
+            Store(Broken::ChecksNothing) => Ok(()),
+            Store(Broken::RefusesAll) => Err(StoreError::new(Fault::Unsafe, "refused")),
             _ => self.inner.check().await,
         }
     }
 
     async fn open(&self) -> Result<Self::Session, StoreError> {
-        let session = self.inner.open().await.map_err(|error| match self.broken {
-            Broken::MistakesEmptyPools => StoreError::new(Fault::Refused, "no connection"),
+        let session = self.inner.open().await.map_err(|error| match self.defect {
+            Store(Broken::MistakesEmptyPools) => StoreError::new(Fault::Refused, "no connection"),
             _ => error,
         })?;
-        Ok(BrokenSession::new(session, self.broken, Arc::clone(&self.kept), Arc::clone(&self.open)))
+        Ok(BrokenSession::new(session, self.defect, Arc::clone(&self.kept), Arc::clone(&self.open)))
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        match self.broken {
-            Broken::JudgesNothing => None,
-            Broken::JudgesByText => {
+        match self.defect {
+            Store(Broken::JudgesNothing) => None,
+            Store(Broken::JudgesByText) => {
                 let text = aftercommit_core::chain(error);
                 let conflict = ["deadlock", "locked", "serialize"].iter().any(|word| text.contains(word));
                 let unavailable = ["connection", "timed out"].iter().any(|word| text.contains(word));

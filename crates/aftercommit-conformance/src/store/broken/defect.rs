@@ -1,5 +1,33 @@
 //! The defects that a broken inbox store can have.
 
+/// The defects that test aftercommit's own inbox suite. They are not part of the stable API, unlike [`Broken`], which is
+/// exhaustive.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Defect {
+    /// The store is correct, as a control.
+    None,
+    /// A defect that also tests the store suite.
+    Store(Broken),
+    /// Every claim succeeds, and the proof does not detect it.
+    ClaimAlwaysSucceeds,
+    /// Every message is reported as a duplicate.
+    ClaimNeverSucceeds,
+    /// Like PostgreSQL's driver without the proof: committing an aborted transaction returns `Ok`.
+    ProofAlwaysHolds,
+    /// A successful commit is reported as refused.
+    CommitReportsRefused,
+    /// Claims of unhandled messages are kept, and the proof does not detect it.
+    UnclaimIsNoOp,
+    /// The failure count is never cleared.
+    ForgetIsNoOp,
+    /// The start count is never cleared.
+    StartsAreNeverForgotten,
+    /// The start count never exceeds 1.
+    StartsAreNotCounted,
+}
+
 /// The defect to introduce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Broken {

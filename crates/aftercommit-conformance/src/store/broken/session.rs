@@ -7,12 +7,13 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use super::defect::Broken;
+use super::defect::Defect::{self, Store};
 
 /// A session of a [`BrokenStore`](super::BrokenStore).
 #[derive(Debug)]
 pub struct BrokenSession<X: Session> {
     inner: Option<X>,
-    broken: Broken,
+    defect: Defect,
     kept: Arc<Mutex<Vec<X>>>,
     /// How many sessions of the store are in a transaction.
     open: Arc<AtomicUsize>,
@@ -23,11 +24,11 @@ pub struct BrokenSession<X: Session> {
 impl<X: Session> BrokenSession<X> {
     pub(super) const fn new(
         inner: X,
-        broken: Broken,
+        defect: Defect,
         kept: Arc<Mutex<Vec<X>>>,
         open: Arc<AtomicUsize>,
     ) -> Self {
-        Self { inner: Some(inner), broken, kept, open, is_open: false, held: None }
+        Self { inner: Some(inner), defect, kept, open, is_open: false, held: None }
     }
 
     #[expect(clippy::expect_used, reason = "taken only at the end")]
@@ -36,22 +37,22 @@ impl<X: Session> BrokenSession<X> {
     }
 
     fn is(&self, broken: Broken) -> bool {
-        self.broken == broken
+        self.defect == Store(broken)
     }
 
     fn consumer(&self, consumer: &ConsumerName) -> ConsumerName {
-        let name = match self.broken {
-            Broken::FoldsCase => consumer.as_str().to_lowercase(),
-            Broken::ForgetsConsumers => "billing".to_owned(),
+        let name = match self.defect {
+            Store(Broken::FoldsCase) => consumer.as_str().to_lowercase(),
+            Store(Broken::ForgetsConsumers) => "billing".to_owned(),
             _ => return consumer.clone(),
         };
         ConsumerName::new(name).unwrap_or_else(|_| consumer.clone())
     }
 
     fn id(&self, id: &MessageId) -> MessageId {
-        let text = match self.broken {
-            Broken::FoldsCase => id.as_str().to_lowercase(),
-            Broken::CutsIds => id.as_str().chars().take(100).collect(),
+        let text = match self.defect {
+            Store(Broken::FoldsCase) => id.as_str().to_lowercase(),
+            Store(Broken::CutsIds) => id.as_str().chars().take(100).collect(),
             _ => return id.clone(),
         };
         MessageId::new(text).unwrap_or_else(|_| id.clone())
@@ -102,10 +103,11 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
         let held =
             ids.iter().zip(&results).filter(|(_, is_new)| **is_new).map(|(id, _)| id.clone()).collect();
         self.held = Some((consumer, held));
-        match self.broken {
-            Broken::ClaimsTwice => results.fill(true),
-            Broken::TurnsAnswersRound => results.reverse(),
-            Broken::ChokesOnDuplicates if results.contains(&false) => {
+        match self.defect {
+            Store(Broken::ClaimsTwice) | Defect::ClaimAlwaysSucceeds => results.fill(true),
+            Defect::ClaimNeverSucceeds => results.fill(false),
+            Store(Broken::TurnsAnswersRound) => results.reverse(),
+            Store(Broken::ChokesOnDuplicates) if results.contains(&false) => {
                 return Err(StoreError::new(Fault::Refused, "duplicate key"));
             }
             _ => {}
@@ -132,9 +134,9 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
     }
 
     async fn rollback_to(&mut self) -> Result<(), StoreError> {
-        match self.broken {
-            Broken::SetsNoSavepoints => Ok(()),
-            Broken::RollsBackAll => {
+        match self.defect {
+            Store(Broken::SetsNoSavepoints) => Ok(()),
+            Store(Broken::RollsBackAll) => {
                 self.inner().rollback().await?;
                 self.inner().begin().await
             }
@@ -143,7 +145,7 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
     }
 
     async fn unclaim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
-        if self.is(Broken::UnclaimsNothing) {
+        if matches!(self.defect, Store(Broken::UnclaimsNothing) | Defect::UnclaimIsNoOp) {
             return Ok(());
         }
         let (consumer, ids) = (self.consumer(consumer), self.ids(ids));
@@ -156,25 +158,32 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
 
     async fn prove(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         let (mut consumer, mut ids) = (self.consumer(consumer), self.ids(ids));
-        if let (Broken::ProvesTheWrongIds, Some((owner, held))) = (self.broken, &self.held) {
+        if let Store(Broken::ProvesTheWrongIds) | Defect::ClaimAlwaysSucceeds | Defect::UnclaimIsNoOp =
+            self.defect
+            && let Some((owner, held)) = &self.held
+        {
             (consumer, ids) = (owner.clone(), held.clone());
         }
         let proved = self.inner().prove(&consumer, &ids.iter().collect::<Vec<_>>()).await;
-        if self.is(Broken::ProvesAlways) { Ok(()) } else { proved }
+        match self.defect {
+            Store(Broken::ProvesAlways) | Defect::ProofAlwaysHolds => Ok(()),
+            _ => proved,
+        }
     }
 
     async fn commit(&mut self) -> Result<(), StoreError> {
-        let committed = match self.broken {
-            Broken::CommitsUnproved => self.commit_anyway().await,
-            Broken::CommitsNothing => self.inner().rollback().await,
+        let committed = match self.defect {
+            Store(Broken::CommitsUnproved) => self.commit_anyway().await,
+            Store(Broken::CommitsNothing) => self.inner().rollback().await,
             _ => self.inner().commit().await,
         };
         if committed.is_ok() {
             self.ended();
         }
-        match (self.broken, committed) {
-            (Broken::SwallowsCommitErrors, Err(_)) => Ok(()),
-            (Broken::MistakesRefusals, Err(error)) if error.fault() == Fault::Refused => {
+        match (self.defect, committed) {
+            (Store(Broken::SwallowsCommitErrors) | Defect::ProofAlwaysHolds, Err(_)) => Ok(()),
+            (Defect::CommitReportsRefused, Ok(())) => Err(StoreError::new(Fault::Refused, "not committed")),
+            (Store(Broken::MistakesRefusals), Err(error)) if error.fault() == Fault::Refused => {
                 Err(StoreError::new(Fault::Unknown, "no response"))
             }
             (_, committed) => committed,
@@ -183,12 +192,12 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
 
     async fn rollback(&mut self) -> Result<(), StoreError> {
         self.ended();
-        match self.broken {
-            Broken::RollbackCommits => match self.commit_anyway().await {
+        match self.defect {
+            Store(Broken::RollbackCommits) => match self.commit_anyway().await {
                 Ok(()) => Ok(()),
                 Err(_) => self.inner().rollback().await,
             },
-            Broken::RollsBackAnything => self.inner().rollback().await.or(Ok(())),
+            Store(Broken::RollsBackAnything) => self.inner().rollback().await.or(Ok(())),
             _ => self.inner().rollback().await,
         }
     }
@@ -200,15 +209,15 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
         error: &str,
     ) -> Result<Failures, StoreError> {
         let (consumer, id) = (self.consumer(consumer), self.id(id));
-        match self.broken {
-            Broken::CountsNothing => {
+        match self.defect {
+            Store(Broken::CountsNothing) => {
                 let now = OffsetDateTime::now_utc();
                 return Ok(Failures { count: 1, first_at: now, last_at: now });
             }
-            Broken::ChokesOnNul if error.contains('\0') => {
+            Store(Broken::ChokesOnNul) if error.contains('\0') => {
                 return Err(StoreError::new(Fault::Refused, "invalid byte"));
             }
-            Broken::CountsTwice => drop(self.inner().record_failure(&consumer, &id, error).await?),
+            Store(Broken::CountsTwice) => drop(self.inner().record_failure(&consumer, &id, error).await?),
             _ => {}
         }
         let error = if self.is(Broken::LosesTexts) { "" } else { error };
@@ -228,11 +237,15 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
             self.inner().record_start(&consumer, &id).await?;
         }
         let starts = self.inner().record_start(&consumer, &id).await?;
-        Ok(if self.is(Broken::StartsHandled) { starts.max(1) } else { starts })
+        Ok(match self.defect {
+            Store(Broken::StartsHandled) => starts.max(1),
+            Defect::StartsAreNotCounted => starts.min(1),
+            _ => starts,
+        })
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        if self.is(Broken::ForgetsNothing) {
+        if matches!(self.defect, Store(Broken::ForgetsNothing) | Defect::StartsAreNeverForgotten) {
             return Ok(());
         }
         let (consumer, id) = (self.consumer(consumer), self.id(id));
@@ -240,7 +253,7 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        if self.is(Broken::ForgetsNothing) {
+        if matches!(self.defect, Store(Broken::ForgetsNothing) | Defect::ForgetIsNoOp) {
             return Ok(());
         }
         let (consumer, id) = (self.consumer(consumer), self.id(id));
@@ -248,7 +261,7 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
     }
 
     fn discard(mut self) {
-        if let Some(inner) = self.inner.take_if(|_| self.broken != Broken::KeepsDropped) {
+        if let Some(inner) = self.inner.take_if(|_| self.defect != Store(Broken::KeepsDropped)) {
             inner.discard();
         }
     }
@@ -257,7 +270,7 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
 impl<X: Session> Drop for BrokenSession<X> {
     fn drop(&mut self) {
         self.ended();
-        if self.broken == Broken::KeepsDropped {
+        if self.defect == Store(Broken::KeepsDropped) {
             self.kept.lock().unwrap_or_else(PoisonError::into_inner).extend(self.inner.take());
         }
     }
