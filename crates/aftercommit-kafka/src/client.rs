@@ -15,7 +15,9 @@ use crate::config::{Config, Sasl};
 /// Long-lived clients emit statistics, which drive health and `KnownBrokers`.
 pub(crate) const STATISTICS: (&str, &str) = ("statistics.interval.ms", "1000");
 
-pub(crate) fn base(config: &Config) -> ClientConfig {
+/// The settings that reach and authenticate with the cluster. They contain its passwords.
+#[must_use]
+pub fn base(config: &Config) -> ClientConfig {
     // If librdkafka initialised OpenSSL, it would register an exit handler that crashes a client that is still
     // connecting.
     openssl_sys::init();

@@ -25,3 +25,9 @@ pub use broker::{Kafka, connect};
 #[cfg(feature = "oauth")]
 pub use config::oauth::OAuthToken;
 pub use config::{Assignor, Compression, Config, Sasl, Start};
+
+/// The client settings, for aftercommit's own lab. They are not part of the stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::client::base as client_config;
+}

@@ -20,6 +20,8 @@ mod client;
 mod config;
 mod entry_id;
 mod error;
+#[doc(hidden)]
+pub mod internal;
 mod message;
 mod publisher;
 mod source;

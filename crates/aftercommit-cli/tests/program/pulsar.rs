@@ -49,6 +49,19 @@ fn replay_reaches_only_the_original_consumer() {
     crate::dead_letters::scenario(&Home::new(), &node::url());
 }
 
+#[cfg(feature = "pulsar-oauth")]
+#[test]
+fn lab_authenticates_with_oauth() {
+    let issuer = xtask::services::pulsar::start_issuer(|| Some(node::token())).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, r#"{"client_id": "lab", "client_secret": "hunter2"}"#).unwrap();
+    let (url, path) = (node::plain_url(), file.path().display());
+    let url = format!("{url}&oauth2_issuer={issuer}&oauth2_credentials={path}&oauth2_audience=orders");
+    let output = Home::new().run(&["demo", "--json", "--broker", &url]).expect(0);
+    crate::demo::check(&output, 1);
+    assert!(!output.all().contains("hunter2") && !output.all().contains(&node::token()));
+}
+
 #[cfg(feature = "config")]
 #[test]
 fn ten_thousand_orders_leave_the_stock_exact() {

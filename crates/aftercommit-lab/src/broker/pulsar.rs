@@ -2,26 +2,23 @@
 
 mod server;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::Value;
-use tokio::task::spawn_blocking;
 
 use self::server::Server;
 use super::{BrokerAdmin, QueueState};
 use crate::LabError;
 use crate::context::{CONSUMER, RunContext};
-use crate::error::pulsar::Error;
 use crate::resource::{Resource, word};
 
 /// The timeout for one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Pulsar {
-    server: Arc<Server>,
+    server: Server,
     topic: String,
     /// Partitioned topics use different endpoints.
     partitioned: bool,
@@ -34,23 +31,13 @@ impl Pulsar {
         let server = Server::of_url(&ctx.broker)?;
         let pulsar = Self {
             partitioned: server.is_partitioned(),
-            server: Arc::new(server),
+            server,
             topic: ctx.queue(),
             is_removed: Default::default(),
         };
         let what = format!("reading the version of Pulsar at {}", pulsar.server.admin());
-        pulsar.call(what, Server::version).await?;
+        pulsar.server.version().await.map_err(LabError::doing(what))?;
         Ok(pulsar)
-    }
-
-    async fn call<T: Send + 'static>(
-        &self,
-        what: String,
-        call: impl FnOnce(&Server) -> Result<T, Error> + Send + 'static,
-    ) -> Result<T, LabError> {
-        let server = Arc::clone(&self.server);
-        let result = spawn_blocking(move || call(&server));
-        result.await.map_err(LabError::doing(what.clone()))?.map_err(LabError::doing(what))
     }
 
     /// The main, retry and dead-letter topics, each with whether it is partitioned.
@@ -63,8 +50,7 @@ impl Pulsar {
 #[async_trait]
 impl BrokerAdmin for Pulsar {
     async fn version(&self) -> String {
-        let what = "reading Pulsar's version".to_owned();
-        self.call(what, Server::version).await.unwrap_or_else(|_| "unknown".to_owned())
+        self.server.version().await.unwrap_or_else(|_| "unknown".to_owned())
     }
 
     async fn inspect(&self) -> Result<QueueState, LabError> {
@@ -72,7 +58,7 @@ impl BrokerAdmin for Pulsar {
         let stats = if self.partitioned { "partitioned-stats" } else { "stats" };
         let path =
             format!("{}/{stats}?getPreciseBacklog=true&perPartition=false", self.server.path(&self.topic));
-        let text = self.call(what.clone(), move |server| server.get(&path)).await?;
+        let text = self.server.get(&path).await.map_err(LabError::doing(what.clone()))?;
         let stats: Value = serde_json::from_str(&text).map_err(LabError::doing(what.clone()))?;
         let subscription = &stats["subscriptions"][CONSUMER];
         let number = |name: &str| subscription[name].as_u64();
@@ -90,7 +76,7 @@ impl BrokerAdmin for Pulsar {
         let mut removed = Ok(());
         for ((topic, partitioned), is_removed) in self.topics().into_iter().zip(&self.is_removed) {
             let what = format!("removing the topic {topic} from Pulsar at {}", self.server.admin());
-            let result = self.call(what, move |server| server.delete(&topic, partitioned)).await;
+            let result = self.server.delete(&topic, partitioned).await.map_err(LabError::doing(what));
             is_removed.store(result.is_ok(), Ordering::Relaxed);
             removed = removed.and(result);
         }

@@ -2,13 +2,16 @@
 
 use std::io::ErrorKind;
 
+use aftercommit::core::BrokerError;
 use aftercommit_diagnostics::Advice;
 
 /// A failed REST request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]
-    Http(#[from] ureq::Error),
+    Http(ureq::Error),
+    #[error(transparent)]
+    Client(BrokerError),
     #[error("HTTP status {status}{reason}")]
     Status {
         status: u16,
@@ -17,6 +20,19 @@ pub(crate) enum Error {
     },
     #[error("the response is not from Pulsar's REST API")]
     NotPulsar,
+}
+
+impl From<BrokerError> for Error {
+    /// Extracts an HTTP error, which has more specific advice than an unreachable Pulsar.
+    fn from(mut error: BrokerError) -> Self {
+        if let BrokerError::Unreachable { source, .. } = &mut error
+            && let Some(source) = source.take_if(|source| source.is::<ureq::Error>())
+            && let Ok(http) = source.downcast()
+        {
+            return Self::Http(*http);
+        }
+        Self::Client(error)
+    }
 }
 
 impl Error {
@@ -31,6 +47,7 @@ impl Error {
              TENANT`",
         );
         match self {
+            Self::Client(error) => Advice::of(Some(error), None),
             Self::Status { status: 401 | 403, .. } => DENIED,
             Self::Status { status: 500..=599, .. } => Advice::BUSY,
             Self::Http(ureq::Error::Io(error)) => match error.kind() {

@@ -15,7 +15,7 @@ use crate::error::{PRODUCT, without_stack_trace};
 /// Brokers redirect requests to the owner of the topic.
 const MAX_REDIRECTS: usize = 5;
 
-pub(super) struct Api {
+pub(crate) struct Api {
     base: String,
     agent: Agent,
     token: Option<Secret>,
@@ -36,7 +36,7 @@ pub(super) enum ApiResponse {
 }
 
 /// Runs requests on a blocking thread. If the future is dropped, they still run to completion.
-pub(super) async fn with_api<T: Send + 'static>(
+pub(crate) async fn with_api<T: Send + 'static>(
     config: &Config,
     requests: impl FnOnce(&Api) -> Result<T, BrokerError> + Send + 'static,
 ) -> Result<T, BrokerError> {
@@ -87,6 +87,14 @@ impl Api {
 
     pub(super) fn put(&self, path: &str, body: Option<&Value>) -> Result<ApiResponse, BrokerError> {
         self.request(&Method::PUT, path, body)
+    }
+
+    /// The status and body of any response.
+    pub(crate) fn text(&self, method: &Method, path: &str) -> Result<(u16, String), BrokerError> {
+        let mut response = self.follow(method, path, None)?;
+        let body = response.body_mut().read_to_string();
+        let body = body.map_err(|error| self.unreachable(error.to_string(), Some(Box::new(error))))?;
+        Ok((response.status().as_u16(), body))
     }
 
     /// A binary resource. `Ok(Err)`: why the API refuses it.

@@ -1,89 +1,42 @@
 use std::io;
 use std::time::Duration;
 
+use aftercommit::kafka::Config;
+use aftercommit::kafka::internal::client_config;
 use aftercommit_diagnostics::Advice;
 use futures_util::future::select_ok;
-use percent_encoding::percent_decode_str;
 use rdkafka::config::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::LabError;
 
-/// Kafka's address and credentials, from a URL that the facade has already validated.
+/// Kafka's address and credentials, as the run's consumers and publishers use them.
 pub(super) struct Server {
     /// Never empty.
     hosts: Vec<(String, u16)>,
-    tls: bool,
-    login: Option<(String, String)>,
-    query: Vec<(String, String)>,
+    /// `security.protocol`, in lower case.
+    protocol: String,
+    config: ClientConfig,
 }
 
 impl Server {
     pub(super) fn of_url(text: &str) -> Result<Self, LabError> {
-        let (scheme, rest) =
-            text.split_once("://").ok_or_else(|| LabError::Usage("the Kafka URL is not valid".to_owned()))?;
-        let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let (login, hosts) = match authority.rsplit_once('@') {
-            Some((login, hosts)) => (login.split_once(':'), hosts),
-            None => (None, authority),
-        };
-        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
-        Ok(Self {
-            hosts: hosts.trim_end_matches('/').split(',').map(host).collect(),
-            tls: scheme == "kafkas",
-            login: login.map(|(user, password)| (decoded(user), decoded(password))),
-            query: pairs.map(|(name, value)| (name.to_owned(), decoded(value))).collect(),
-        })
-    }
-
-    /// The last value of a query key.
-    fn value(&self, name: &str) -> Option<&str> {
-        let mut pairs = self.query.iter().rev();
-        pairs.find(|(found, _)| found == name).map(|(_, value)| value.as_str())
+        let config = client_config(&Config::new(text)?.with_client_id("aftercommit-lab"));
+        let hosts = config.get("bootstrap.servers").unwrap_or_default().split([',', ' ']);
+        let hosts: Vec<_> = hosts.filter(|text| !text.is_empty()).map(host).collect();
+        if hosts.is_empty() {
+            return Err(LabError::Usage(
+                "bootstrap.servers names no host; add one, or remove it from the URL".to_owned(),
+            ));
+        }
+        let protocol = config.get("security.protocol").unwrap_or_default().to_ascii_lowercase();
+        Ok(Self { hosts, protocol, config })
     }
 
     /// The settings that all clients share.
     pub(super) fn config(&self) -> ClientConfig {
-        // As in aftercommit-kafka: the first initialisation of OpenSSL applies to the whole process.
-        openssl_sys::init();
-        let mut config = ClientConfig::new();
-        config
-            .set("bootstrap.servers", self.address())
-            .set("client.id", "aftercommit-lab")
-            .set("allow.auto.create.topics", "false")
-            .set("reconnect.backoff.max.ms", "1000");
-        config.set(
-            "security.protocol",
-            match (self.tls, self.login.is_some()) {
-                (false, false) => "plaintext",
-                (false, true) => "sasl_plaintext",
-                (true, false) => "ssl",
-                (true, true) => "sasl_ssl",
-            },
-        );
-        if let Some((user, password)) = &self.login {
-            let mechanism = self.value("sasl").unwrap_or("plain").to_ascii_uppercase();
-            config.set("sasl.mechanism", mechanism).set("sasl.username", user).set("sasl.password", password);
-        }
-        if self.tls {
-            config.set("ssl.endpoint.identification.algorithm", "https");
-        }
-        for (name, key) in [
-            ("cacertfile", "ssl.ca.location"),
-            ("certfile", "ssl.certificate.location"),
-            ("keyfile", "ssl.key.location"),
-            ("keypassword", "ssl.key.password"),
-        ] {
-            if let Some(path) = self.value(name) {
-                config.set(key, path);
-            }
-        }
-        let is_access =
-            |name: &str| ["security.", "sasl.", "ssl."].iter().any(|prefix| name.starts_with(prefix));
-        config.extend(self.query.iter().filter(|(name, _)| is_access(name)).cloned());
-        config
+        self.config.clone()
     }
 
     /// Checks that some host accepts a TCP connection. librdkafka reports all connection problems as one generic
@@ -98,7 +51,7 @@ impl Server {
 
     /// The first host and port, unless TLS is in use.
     pub(super) fn plaintext_address(&self) -> Option<(&str, u16)> {
-        self.hosts.first().filter(|_| !self.tls).map(without_brackets)
+        self.hosts.first().filter(|_| !self.protocol.ends_with("ssl")).map(without_brackets)
     }
 
     /// The hosts in the format of `--bootstrap-server`.
@@ -108,12 +61,14 @@ impl Server {
     }
 
     /// The extra arguments that Kafka's command-line tools need for TLS or SASL.
-    pub(super) const fn cli_auth_args(&self) -> &'static str {
-        if self.tls || self.login.is_some() { " --command-config client.properties" } else { "" }
+    pub(super) fn cli_auth_args(&self) -> &'static str {
+        if self.protocol == "plaintext" { "" } else { " --command-config client.properties" }
     }
 }
 
+/// Parses librdkafka's `[protocol://]host[:port]`.
 fn host(text: &str) -> (String, u16) {
+    let text = text.split_once("://").map_or(text, |(_, address)| address);
     let (host, port) = match text.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, port.parse().unwrap_or(PORT)),
         _ => (text, PORT),
@@ -145,6 +100,20 @@ mod tests {
             assert_eq!(server.plaintext_address().is_some(), url.starts_with("kafka:"), "{url}");
         }
         assert_eq!(Server::of_url("kafka://[::1]:1").unwrap().plaintext_address(), Some(("::1", 1)));
+    }
+
+    #[test]
+    fn bootstrap_servers_property_replaces_the_hosts() {
+        let server = Server::of_url("kafka://?bootstrap.servers=PLAINTEXT://one:1,%20two,").unwrap();
+        assert_eq!(server.address(), "one:1,two:9092");
+        assert!(matches!(Server::of_url("kafka://?bootstrap.servers=,"), Err(LabError::Usage(_))));
+    }
+
+    #[test]
+    fn security_protocol_property_enables_tls() {
+        let server = Server::of_url("kafka://one?security.protocol=SSL").unwrap();
+        assert_eq!(server.plaintext_address(), None);
+        assert_eq!(server.cli_auth_args(), " --command-config client.properties");
     }
 
     #[test]

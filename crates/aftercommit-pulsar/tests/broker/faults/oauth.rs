@@ -1,7 +1,5 @@
 //! OAuth 2, on a private node with tokens, and with a minimal provider that issues them.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
@@ -10,45 +8,13 @@ use aftercommit_core::{BrokerError, Destination, Message, Subscription};
 use aftercommit_pulsar::{Config, connect};
 use serde_json::json;
 use tokio::task::block_in_place;
-use xtask::services::pulsar::{Node, NodeOptions};
+use xtask::services::pulsar::{Node, NodeOptions, start_issuer};
 
 use crate::server::{started, with_long_timeouts};
 use crate::shared::{send, unique};
 use crate::support::{ack, take_one};
 
 const SECRET: &str = "hunter2";
-
-/// Issues tokens that it declares valid for 2 s, so that the client renews them long before the broker would object.
-fn respond(
-    mut stream: TcpStream,
-    issuer: &str,
-    token: impl FnOnce() -> Option<String>,
-) -> std::io::Result<()> {
-    let mut reader = BufReader::new(&stream);
-    let head: Vec<_> =
-        reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-    let length =
-        head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
-    let mut form = String::new();
-    reader.take(length.unwrap_or(0)).read_to_string(&mut form)?;
-    let is_valid = ["grant_type=client_credentials", "client_secret=hunter2", "audience=orders"]
-        .iter()
-        .all(|pair| form.contains(pair));
-    let (status, body) = match head.first().and_then(|line| line.split(' ').nth(1)) {
-        Some("/.well-known/openid-configuration") => (
-            200,
-            json!({
-                "issuer": issuer, "authorization_endpoint": issuer, "token_endpoint": format!("{issuer}token"),
-                "jwks_uri": format!("{issuer}keys"), "response_types_supported": ["token"], "subject_types_supported": ["public"],
-                "id_token_signing_alg_values_supported": ["RS256"],
-            }),
-        ),
-        Some("/keys") => (200, json!({ "keys": [] })),
-        _ if is_valid => (200, json!({ "access_token": token(), "token_type": "Bearer", "expires_in": 2 })),
-        _ => (401, json!({ "error": "invalid_client" })),
-    };
-    write!(stream, "HTTP/1.1 {status} -\r\ncontent-type: application/json\r\nconnection: close\r\n\r\n{body}")
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_and_the_rest_api_use_renewed_tokens() {
@@ -58,18 +24,13 @@ async fn connections_and_the_rest_api_use_renewed_tokens() {
         ..NodeOptions::default()
     };
     let node: Arc<Node> = Arc::new(block_in_place(|| started(options)).unwrap());
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (issuer, issued) =
-        (format!("http://{}/", listener.local_addr().unwrap()), Arc::new(AtomicUsize::new(0)));
-    let (own_url, counter, signer) = (issuer.clone(), Arc::clone(&issued), Arc::downgrade(&node));
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let _ = respond(stream, &own_url, || {
-                counter.fetch_add(1, Ordering::Relaxed);
-                signer.upgrade()?.token_until("operator", SystemTime::now() + Duration::from_secs(20))
-            });
-        }
-    });
+    let issued = Arc::new(AtomicUsize::new(0));
+    let (counter, signer) = (Arc::clone(&issued), Arc::downgrade(&node));
+    let issuer = start_issuer(move || {
+        counter.fetch_add(1, Ordering::Relaxed);
+        signer.upgrade()?.token_until("operator", SystemTime::now() + Duration::from_secs(20))
+    })
+    .unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     let config = |issuer: &str, secret: &str| {
         std::fs::write(
