@@ -1,6 +1,7 @@
 use std::path::PathBuf;
 
 use aftercommit_core::ConfigError;
+use aftercommit_core::settings::query_pairs;
 use sqlx_core::percent_encoding::percent_decode_str;
 
 /// Returns the path in an `sqlite:path/to/file.db` or `sqlite:///absolute/path/file.db` URL.
@@ -12,8 +13,7 @@ use sqlx_core::percent_encoding::percent_decode_str;
 pub fn sqlite_file(url: &str) -> Result<PathBuf, ConfigError> {
     let rest = url.strip_prefix("sqlite:").ok_or_else(|| invalid("it must start with sqlite:"))?;
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-    if let Some(pair) = query.split('&').find(|pair| !pair.is_empty()) {
-        let key = pair.split('=').next().unwrap_or_default();
+    if let Some((key, _)) = query_pairs(query).next() {
         return Err(invalid(format!(
             "unknown query key {key:?}; none are supported, and a ? in the path is written %3f"
         )));
