@@ -178,3 +178,9 @@ fn token_is_trimmed_and_validated() {
     assert_eq!(config().current_token().unwrap(), None);
     assert!(config().with_token("").current_token().is_err());
 }
+
+#[test]
+fn token_is_percent_decoded() {
+    let config = Config::new("pulsar://h?token=se%25cret").unwrap();
+    assert_eq!(config.current_token().unwrap().unwrap().expose(), "se%cret");
+}
