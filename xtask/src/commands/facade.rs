@@ -22,7 +22,7 @@ fn clients_of(feature: &str) -> &'static [&'static str] {
         "pulsar" | "pulsar-oauth" => &["pulsar"],
         "rocketmq" => &["tonic"],
         "postgres" | "postgres-tls" => &["sqlx-postgres"],
-        "mysql" => &["sqlx-mysql"],
+        "mysql" | "mysql-rsa" => &["sqlx-mysql"],
         "sqlite" | "sqlqueue" => &["libsqlite3-sys"],
         "avro" => &["schemreg"],
         _ => &[],
