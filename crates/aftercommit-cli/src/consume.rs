@@ -31,7 +31,6 @@ use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::mapping::Mapping;
-use crate::relay::UNSAFE_ADVICE;
 use crate::service::Service;
 use crate::{exit, output};
 
@@ -54,7 +53,7 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
     };
     let url = required_database_url(args.database.as_deref(), Some(&config))?;
     let purpose = if is_service { Purpose::Service } else { Purpose::Check };
-    let store = args.store.for_statements(config.total_lanes());
+    let store = args.store.for_statements(&config);
     // Safe to abort at any point: the broker redelivers what is not acknowledged.
     stoppable(ON_INTERRUPT, async |stop| {
         let service = Service::start(&args.service).await?;
@@ -131,6 +130,14 @@ impl Job<'_> {
             return Ok(exit::OK);
         };
         let sources = Vec::from_iter(config.subscriptions.iter().map(|it| it.source.as_str()));
+        if let Some(call) =
+            args.store.for_statements(config).cause_of_xa().filter(|_| store.product() == "mysql")
+        {
+            output::err(format!(
+                "using XA transactions, because the procedure called at {} could commit; if it cannot, pass --mysql-transactions plain",
+                call.at
+            ));
+        }
         output::err(order::describe(config, running.delivery_order()));
         output::err(format!("consuming from {}; press Ctrl-C to stop", sources.join(", ")));
         service.watch_consumer(running.health());
@@ -202,9 +209,6 @@ impl Job<'_> {
 fn failed(error: ConsumerError) -> CliError {
     match error {
         ConsumerError::Config(error) => error.into(),
-        ConsumerError::Store(ref store) if store.fault() == Fault::Unsafe => {
-            CliError::new(error, Some(UNSAFE_ADVICE))
-        }
         ConsumerError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES_ADVICE)),
         ConsumerError::Topology(_) => CliError::new(error, Some(TOPOLOGY_ADVICE)),
         _ => CliError::new(error, None),

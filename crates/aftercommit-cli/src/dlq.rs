@@ -12,7 +12,7 @@ mod transfer;
 
 use std::time::Duration;
 
-use aftercommit::core::{BrokerError, Fault, StoreError};
+use aftercommit::core::{BrokerError, StoreError};
 use aftercommit::inbox::letters::LettersError;
 
 use self::target::Target;
@@ -20,7 +20,6 @@ use crate::args::DlqCommand;
 use crate::error::CliError;
 use crate::inbox::error::TABLES_ADVICE;
 use crate::interrupt::stoppable;
-use crate::relay::UNSAFE_ADVICE;
 
 const ON_INTERRUPT: &str = "finishing the current dead letters";
 const NOT_FOUND: &str = "dead letter not found";
@@ -52,7 +51,6 @@ const RETRY_ADVICE: &str = "nothing is lost; fix the cause, then run the command
 fn failed(error: LettersError) -> CliError {
     let advice = match &error {
         LettersError::Broker(BrokerError::Topology { .. }) => NAMES_ADVICE,
-        LettersError::Store(error) if error.fault() == Fault::Unsafe => UNSAFE_ADVICE,
         LettersError::Store(error) if !error.is_retryable() => TABLES_ADVICE,
         LettersError::Stalled { .. } => STALLED_ADVICE,
         _ => RETRY_ADVICE,

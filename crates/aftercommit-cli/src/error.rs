@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use aftercommit::ConnectError;
-use aftercommit::core::{BrokerError, ConfigError, StoreError};
+use aftercommit::core::{BrokerError, ConfigError, Fault, StoreError};
 use aftercommit_diagnostics::{Advice, UrlError, describe};
 
 pub(crate) const USAGE_ADVICE: &str = "run `aftercommit --help` for usage";
@@ -33,7 +33,8 @@ impl CliError {
     }
 
     fn caused_by(message: String, cause: &(dyn Error + 'static), fallback: Option<&'static str>) -> Self {
-        let advice = Advice::of(Some(cause), fallback).text.to_owned();
+        let advice =
+            unsafe_advice(cause).unwrap_or_else(|| Advice::of(Some(cause), fallback).text.to_owned());
         Self::Failed { message, advice, is_unavailable: is_unavailable(cause) }
     }
 
@@ -69,6 +70,24 @@ impl CliError {
             Self::Interrupted => None,
         }
     }
+}
+
+/// The advice for a setting that can lose commits. It names the flag that accepts only the refused ones.
+fn unsafe_advice(error: &(dyn Error + 'static)) -> Option<String> {
+    const CHANGE: &str = "change the setting named above";
+    let mut links = std::iter::successors(Some(error), |&link| link.source());
+    #[cfg(feature = "_database")]
+    if let Some(found) =
+        links.clone().find_map(|link| link.downcast_ref::<aftercommit::sql::UnsafeSettings>())
+    {
+        return Some(format!(
+            "{CHANGE}; if the storage makes it safe, pass --allow-unsafe-setting={}",
+            found.names.join(",")
+        ));
+    }
+    links
+        .any(|link| link.downcast_ref().map(StoreError::fault) == Some(Fault::Unsafe))
+        .then(|| CHANGE.to_owned())
 }
 
 /// Whether the cause is a server that is not up, as opposed to a wrong setting or password.

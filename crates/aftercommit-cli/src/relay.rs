@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit::Broker;
 use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
-use aftercommit::core::{Fault, Signal, inert, is_terminal_control};
+use aftercommit::core::{Signal, inert, is_terminal_control};
 use aftercommit::outbox::{OutboxStore, Relay, RelayError, Running};
 use aftercommit_diagnostics::shell_quote;
 
@@ -20,8 +20,6 @@ const ON_INTERRUPT: &str = "finishing the events in flight";
 /// The store's error names the fix in terms of the library's API; this adds the CLI's equivalent.
 pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are missing, check that this is the producer's \
     database and schema (--schema NAME), or create them with `aftercommit migrate`";
-pub(crate) const UNSAFE_ADVICE: &str =
-    "change the setting named above; if the storage makes it safe, pass --allow-unsafe-commit";
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
     let (broker, database) = (args.broker()?, args.database()?);
@@ -126,9 +124,6 @@ async fn report_health_changes(signals: &[Signal], suggests_database: bool) {
 fn failed(error: RelayError) -> CliError {
     match error {
         RelayError::Config(error) => error.into(),
-        RelayError::Store(ref store) if store.fault() == Fault::Unsafe => {
-            CliError::new(error, Some(UNSAFE_ADVICE))
-        }
         RelayError::Store(ref store) if !store.is_retryable() => CliError::new(error, Some(TABLES_ADVICE)),
         _ => CliError::new(error, None),
     }

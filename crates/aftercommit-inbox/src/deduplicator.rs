@@ -19,7 +19,7 @@ use crate::lane::sessions::Sessions;
 use crate::lane::transaction::claim;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
-use crate::store::{InboxStore, Session};
+use crate::store::{InboxStore, PartlyApplied, Session};
 
 const CONFLICT_BACKOFF: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(500));
 
@@ -111,10 +111,22 @@ impl<S: InboxStore> Shared<S> {
             }
             Err(failure) => {
                 let error = OnceError::of_effect(failure, &*self.store);
-                if error.is_connection_usable() && session.rollback().await.is_ok() {
-                    lane.put(Some(session), true);
+                if !error.is_connection_usable() {
+                    return Err(error);
                 }
-                Err(error)
+                match session.rollback().await {
+                    Ok(()) => {}
+                    Err(ended) if PartlyApplied::is_cause_of(&ended) => return Err(ended.into()),
+                    Err(_) => return Err(error),
+                }
+                let had_conflict = session.had_conflict();
+                lane.put(Some(session), true);
+                Err(match error {
+                    OnceError::Failed(failure) if had_conflict => {
+                        StoreError::new(Fault::Conflict, failure.chain()).into()
+                    }
+                    error => error,
+                })
             }
         }
     }

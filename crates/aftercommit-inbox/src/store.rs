@@ -21,6 +21,30 @@ pub type NextClaim<'a> = dyn FnMut() -> Option<MessageId> + Send + 'a;
 /// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
 pub const BATCH_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// The source of a [`Fault::Aborted`] error about a message whose claim a handler has committed, with only part of its writes.
+///
+/// A store that can tell such a claim from an inbox record returns this from every later claim of the message. The consumer then
+/// dead-letters the message without running its handler.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct PartlyApplied;
+
+impl PartlyApplied {
+    pub(crate) fn is_cause_of(error: &StoreError) -> bool {
+        error.source().is_some_and(<dyn Error>::is::<Self>)
+    }
+}
+
+impl std::fmt::Display for PartlyApplied {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(
+            "the message may be partly applied; to handle it again, undo its writes and delete its row from inbox_messages",
+        )
+    }
+}
+
+impl Error for PartlyApplied {}
+
 /// A database that records handled messages in the same transaction as the handler's writes.
 ///
 /// # What every implementation guarantees
@@ -145,7 +169,8 @@ pub trait Session: Send {
     /// two batches that claim the same ids in different orders would deadlock.
     ///
     /// # Errors
-    /// [`StoreError`] if the statement fails. A duplicate is not an error, and leaves the transaction usable.
+    /// [`StoreError`] if the statement fails. A duplicate is not an error, and leaves the transaction usable. For a claim that a
+    /// handler has committed, see [`PartlyApplied`].
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError>;
 
     /// [`begin`](Self::begin) and [`claim`](Self::claim), for a transaction in which handlers will run.
@@ -162,6 +187,12 @@ pub trait Session: Send {
     ) -> Result<Vec<bool>, StoreError> {
         self.begin().await?;
         self.claim(consumer, ids).await
+    }
+
+    /// Names the message whose handler runs next, unless one call handles several. A store that cannot refuse a handler's COMMIT
+    /// then knows which messages it has affected.
+    fn before_handler(&mut self, id: &MessageId) {
+        let _ = id;
     }
 
     /// Called between two handlers of a batch. If the first ended the transaction, the second's writes would commit
@@ -259,6 +290,12 @@ pub trait Session: Send {
     /// # Errors
     /// [`StoreError`]: discard the session. [`Fault::Aborted`] if a handler had already ended the transaction.
     async fn rollback(&mut self) -> Result<(), StoreError>;
+
+    /// Whether the last [`rollback`](Self::rollback) found that the database had already rolled back because of a conflict. The
+    /// handler's failure is then only a consequence, and spends no attempt. Default: `false`.
+    fn had_conflict(&self) -> bool {
+        false
+    }
 
     /// Returns, for each of `ids` (sorted, distinct), whether the inbox has its record. It is called outside a transaction.
     ///

@@ -6,7 +6,6 @@ use aftercommit_core::StoreError;
 use aftercommit_inbox::admin::{Entry, Filter, State, Summary};
 use time::OffsetDateTime;
 
-use crate::clock::Clock;
 use crate::executor::{Database, Dialect, Row};
 use crate::progress;
 
@@ -19,8 +18,8 @@ pub(crate) type SummaryRow =
     (String, OffsetDateTime, i64, i64, i64, i64, Time, Time, Option<f64>, Time, Time, Option<bool>);
 
 /// One row for each inbox record, unfinished message and archived record.
-fn states(clock: &Clock) -> String {
-    let now = clock.now;
+fn states(dialect: &Dialect) -> String {
+    let (now, record) = (dialect.clock.now, dialect.record());
     let lacks = |table: &str| {
         format!(
             "NOT EXISTS (SELECT 1 FROM {table} AS o WHERE o.consumer_name = t.consumer_name AND o.message_id = t.message_id)"
@@ -28,7 +27,8 @@ fn states(clock: &Clock) -> String {
     };
     let (is_not_done, has_no_lease) = (lacks("{messages}"), lacks("{leases}"));
     format!(
-        "SELECT consumer_name, message_id, 'done' AS state, processed_at AS at FROM {{messages}} \
+        "SELECT consumer_name, message_id, CASE WHEN {record} IS NULL THEN 'unfinished' ELSE 'done' END AS state, processed_at AS at \
+         FROM {{messages}} \
          UNION ALL SELECT consumer_name, message_id, \
          CASE WHEN token IS NOT NULL AND expires_at > {now} THEN 'processing' ELSE 'unfinished' END, acquired_at \
          FROM {{leases}} AS t WHERE {is_not_done} \
@@ -43,7 +43,8 @@ fn equals(column: &str, parameter: &str, value: Option<&str>) -> String {
     if value.is_some() { format!("{column} = {parameter}") } else { format!("{parameter} IS NULL") }
 }
 
-pub(crate) fn list(clock: &Clock, filter: &Filter, limit: usize) -> String {
+pub(crate) fn list(dialect: &Dialect, filter: &Filter, limit: usize) -> String {
+    let clock = &dialect.clock;
     let conditions = [
         Some(equals("consumer_name", "$1", filter.consumer.as_deref())),
         Some(equals("message_id", "$2", filter.id.as_deref())),
@@ -52,7 +53,7 @@ pub(crate) fn list(clock: &Clock, filter: &Filter, limit: usize) -> String {
         filter.newer_than.map(|age| format!("at >= {}", clock.ago(age))),
     ];
     let conditions = conditions.into_iter().flatten().collect::<Vec<_>>().join(" AND ");
-    let (states, limit) = (states(clock), i64::try_from(limit).unwrap_or(i64::MAX));
+    let (states, limit) = (states(dialect), i64::try_from(limit).unwrap_or(i64::MAX));
     let joins = [("{leases}", "l"), ("{attempts}", "a")].map(|(table, t)| {
         format!(
             "LEFT JOIN {table} AS {t} ON {t}.consumer_name = e.consumer_name AND {t}.message_id = e.message_id \
@@ -80,8 +81,9 @@ pub(crate) fn entry(row: EntryRow) -> Entry {
     entry
 }
 
-pub(crate) fn stats(clock: &Clock, consumer: Option<&str>) -> String {
-    let (now, states, condition) = (clock.now, states(clock), equals("consumer_name", "$1", consumer));
+pub(crate) fn stats(dialect: &Dialect, consumer: Option<&str>) -> String {
+    let (now, states, condition) =
+        (dialect.clock.now, states(dialect), equals("consumer_name", "$1", consumer));
     let counts = ["done", "processing", "unfinished", "archived"]
         .map(|state| format!("count(CASE WHEN state = '{state}' THEN 1 END) AS {state}"))
         .join(", ");

@@ -38,7 +38,7 @@ impl Statements {
                  token = excluded.token, acquired_at = {now}, expires_at = excluded.expires_at WHERE l.expires_at <= {now}",
                 lease("expires_at")
             ),
-            status: format!("{wanted} {}", status(clock)),
+            status: format!("{wanted} {}", status(clock, &record)),
             renew: update(&format!("expires_at = {end}")),
             release: update(&format!("token = NULL, expires_at = {end}")),
             delete_first: format!(
@@ -54,11 +54,11 @@ pub(crate) fn find(column: &str, table: &str) -> String {
     format!("(SELECT {column} FROM {{{table}}} WHERE consumer_name = w.consumer AND message_id = w.id)")
 }
 
-/// A query for the [`Status`] of each row of `w`.
-pub(crate) fn status(clock: &Clock) -> String {
+/// A query for the [`Status`] of each row of `w`. `record` finds its inbox record.
+pub(crate) fn status(clock: &Clock, record: &str) -> String {
     let lease = ["token", "attempts", "taken_from", &(clock.seconds_until)("expires_at")]
         .map(|column| find(column, "leases"));
-    format!("SELECT {} IS NOT NULL, {} FROM w ORDER BY n", find("1", "messages"), lease.join(", "))
+    format!("SELECT {record} IS NOT NULL, {} FROM w ORDER BY n", lease.join(", "))
 }
 
 /// Whether the message is done, and its lease: token, attempts, the token it was taken from, seconds until expiry.

@@ -23,9 +23,9 @@
 //! # Handlers and the transaction
 //! A handler may do anything on its connection except end the transaction; sqlx's nested `begin` creates a savepoint.
 //! The proof before COMMIT fails a handler that sent COMMIT or ROLLBACK, or ignored an error that aborted a PostgreSQL
-//! transaction. SQLite blocks a handler's COMMIT, and MySQL also every statement that commits implicitly. PostgreSQL commits a
-//! single message's writes up to that point. On MySQL and SQLite, a failed statement usually undoes only itself, so a handler
-//! that ignores its error commits the other writes. `SET` without `LOCAL` persists on the connection.
+//! transaction. SQLite blocks a handler's COMMIT, and MySQL with XA also every statement that commits implicitly. PostgreSQL, and MySQL
+//! with plain transactions, commit the message's writes up to that point. On MySQL and SQLite, a failed statement usually undoes only
+//! itself, so a handler that ignores its error commits the other writes. `SET` without `LOCAL` persists on the connection.
 //!
 //! # Startup checks
 //! `check` rejects:
@@ -54,6 +54,8 @@ mod control;
 mod counters;
 #[cfg(feature = "_database")]
 mod dialect;
+#[cfg(feature = "_database")]
+mod durability;
 mod encode;
 #[cfg(feature = "_database")]
 mod executor;
@@ -108,6 +110,8 @@ pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, 
 pub use dialect::sqlite::{
     SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteSession,
 };
+#[cfg(feature = "_database")]
+pub use durability::UnsafeSettings;
 pub use outbox_sql::{OutboxSql, Statement};
 /// The version of sqlx whose connections handlers receive.
 #[cfg(feature = "_database")]

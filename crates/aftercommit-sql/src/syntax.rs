@@ -18,6 +18,12 @@ pub(crate) struct Dialect {
 }
 
 impl Dialect {
+    /// An expression on a row of the inbox that is NULL unless the row is an inbox record. On MySQL, it may be the claim of a
+    /// [partly applied](aftercommit_inbox::store::PartlyApplied) message.
+    pub(crate) const fn record(&self) -> &'static str {
+        if self.is_mysql { "nullif(claim_token < 0, 1)" } else { "1" }
+    }
+
     /// Precedes the assignments to a row whose `key` an INSERT repeats. Its old values are `{table}.column`. MySQL assigns from
     /// left to right, so no assignment may depend on a column that an earlier one changes.
     pub(crate) fn on_duplicate(&self, key: &str) -> String {

@@ -10,6 +10,8 @@ use aftercommit::sql::PgInboxOptions;
 use aftercommit::sql::SqliteInboxOptions;
 
 use super::duration::parse_duration;
+use crate::config::Config;
+use crate::config::statement::Statement;
 use crate::database::Purpose;
 use crate::error::CliError;
 
@@ -31,9 +33,15 @@ pub(crate) struct StoreArgs {
     /// Prefix of the tables' names
     #[arg(long, value_name = "PREFIX", help_heading = HEADING)]
     pub(crate) table_prefix: Option<String>,
-    /// Accept settings such as `fsync = off` with a warning. A crash can then lose messages, unless the storage makes them safe
+    /// Accept this unsafe setting, such as `innodb_doublewrite`, with a warning. A crash can then lose messages, unless the storage makes it safe
+    #[arg(long, value_name = "NAME", value_delimiter = ',', help_heading = HEADING)]
+    allow_unsafe_setting: Vec<String>,
+    /// Accept every unsafe setting
     #[arg(long, help_heading = HEADING)]
     pub(crate) allow_unsafe_commit: bool,
+    /// MySQL: the kind of transaction in which `consume` runs a message's statements (default: `xa` if one is a CALL, else `plain`)
+    #[arg(long, value_name = "KIND", help_heading = HEADING)]
+    mysql_transactions: Option<MySqlTransactions>,
     /// PostgreSQL: do not name prepared statements, as behind PgBouncer before 1.21. Only `relay`, `consume`, `doctor` and `dlq import` name them
     #[arg(long, help_heading = HEADING)]
     no_named_statements: bool,
@@ -57,6 +65,15 @@ pub(crate) struct StoreArgs {
     #[arg(skip)]
     #[cfg_attr(not(any(feature = "postgres", feature = "mysql")), expect(dead_code))]
     pub(crate) runs_statements: bool,
+    /// Those statements, of all routes.
+    #[arg(skip)]
+    pub(crate) statements: Vec<Statement>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum MySqlTransactions {
+    Plain,
+    Xa,
 }
 
 /// The options that the database servers have in common. Their types share no trait.
@@ -67,6 +84,8 @@ macro_rules! server_options {
             return Err(CliError::Usage("--busy-timeout is for SQLite; use --lock-timeout".to_owned()));
         }
         let options = $options::default().allow_unsafe_commit($args.allows_unsafe_commit($purpose));
+        let options =
+            $args.allow_unsafe_setting.iter().try_fold(options, |it, name| it.allow_unsafe_setting(name))?;
         let options = $args.schema.iter().try_fold(options, $options::schema)?;
         let options = $args.table_prefix.iter().try_fold(options, $options::table_prefix)?;
         let timeout = $args.statement_timeout.or(($purpose == Purpose::Operator).then_some(OPERATOR_TIMEOUT));
@@ -80,10 +99,26 @@ macro_rules! server_options {
 }
 
 impl StoreArgs {
-    /// The options of a store that runs a config file's statements on this many lanes.
-    pub(crate) fn for_statements(&self, lanes: usize) -> Self {
+    /// The options of a store that runs a config file's statements.
+    pub(crate) fn for_statements(&self, config: &Config) -> Self {
+        let statements = config.mapping.routes.iter().flat_map(|route| route.statements.clone()).collect();
         // The consumer needs two connections beside its lanes.
-        Self { connections: Some(lanes + 2), runs_statements: true, ..self.clone() }
+        Self {
+            connections: Some(config.total_lanes() + 2),
+            runs_statements: true,
+            statements,
+            ..self.clone()
+        }
+    }
+
+    /// The statement because of which MySQL uses XA transactions, unless the flag has chosen.
+    pub(crate) fn cause_of_xa(&self) -> Option<&Statement> {
+        self.may_commit().filter(|_| self.mysql_transactions.is_none())
+    }
+
+    /// Of the statements that a config file may have, only a procedure can commit. MySQL refuses that in triggers and functions.
+    fn may_commit(&self) -> Option<&Statement> {
+        self.statements.iter().find(|statement| statement.is_call())
     }
 
     /// The options of a relay's store. The relay needs four connections beside its lanes.
@@ -97,6 +132,9 @@ impl StoreArgs {
 
     #[cfg(feature = "postgres")]
     pub(crate) fn postgres(&self, purpose: Purpose) -> Result<PgInboxOptions, CliError> {
+        if self.mysql_transactions.is_some() {
+            return Err(CliError::Usage("--mysql-transactions is for MySQL; omit it".to_owned()));
+        }
         let is_named = !self.no_named_statements && matches!(purpose, Purpose::Service | Purpose::Check);
         let options = server_options!(self, purpose, PgInboxOptions);
         Ok(options.named_statements(is_named).server_time_settings(self.runs_statements))
@@ -107,7 +145,10 @@ impl StoreArgs {
         if self.no_named_statements {
             return Err(CliError::Usage("--no-named-statements is for PostgreSQL; omit it".to_owned()));
         }
-        Ok(server_options!(self, purpose, MySqlInboxOptions))
+        let never_commits = self.runs_statements && self.may_commit().is_none();
+        let is_plain = self.mysql_transactions.map_or(never_commits, |kind| kind == MySqlTransactions::Plain);
+        let options = server_options!(self, purpose, MySqlInboxOptions).plain_transactions(is_plain);
+        Ok(if never_commits { options.handlers_never_commit() } else { options })
     }
 
     #[cfg(feature = "sqlite")]
@@ -117,6 +158,7 @@ impl StoreArgs {
         }
         let for_servers = [
             ("--no-named-statements", self.no_named_statements),
+            ("--mysql-transactions", self.mysql_transactions.is_some()),
             ("--statement-timeout", self.statement_timeout.is_some()),
             ("--lock-timeout", self.lock_timeout.is_some()),
             ("--idle-in-transaction-timeout", self.idle_in_transaction_timeout.is_some()),
@@ -125,6 +167,8 @@ impl StoreArgs {
             return Err(CliError::Usage(format!("{option} is for a database server; omit it")));
         }
         let options = SqliteInboxOptions::default().allow_unsafe_commit(self.allows_unsafe_commit(purpose));
+        let options =
+            self.allow_unsafe_setting.iter().try_fold(options, |it, name| it.allow_unsafe_setting(name))?;
         let options = self.busy_timeout.into_iter().fold(options, SqliteInboxOptions::busy_timeout);
         Ok(self.table_prefix.iter().try_fold(options, SqliteInboxOptions::table_prefix)?)
     }

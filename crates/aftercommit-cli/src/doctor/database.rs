@@ -10,7 +10,7 @@ use crate::error::CliError;
 
 pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, CliError> {
     let Subject { store, config, .. } = subject;
-    let for_config = config.as_ref().map(|config| store.for_statements(config.total_lanes()));
+    let for_config = config.as_ref().map(|config| store.for_statements(config));
     let database =
         Database::open_for(Purpose::Check, url, for_config.as_ref().unwrap_or(store), DatabaseLabel::ONLY)
             .await?;

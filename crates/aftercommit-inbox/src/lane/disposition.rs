@@ -11,7 +11,7 @@ use crate::failures::{StoredRow, stored_rows};
 use crate::lane::Lane;
 use crate::lane::execute::conflict_backoff;
 use crate::lane::job::{Failed, Job, Verdict};
-use crate::lane::transaction::has_record;
+use crate::lane::transaction::{Recorded, find_record};
 use crate::metrics::outcome::Outcome;
 use crate::settle::Action;
 use crate::store::{Fault, InboxStore, Session as _, StoreError};
@@ -23,6 +23,7 @@ impl<S: InboxStore> Lane<S> {
     /// Settles the jobs. Acknowledgements go first, because recording a failure may have to wait for the database.
     /// Failures are recorded on the lane's connection, after its transaction has ended.
     pub(crate) async fn settle_jobs(&mut self, decided: Vec<(Job, Verdict)>) {
+        let decided = self.remove_ambiguous(decided).await;
         let mut actions = Vec::with_capacity(decided.len());
         let mut failures = Vec::new();
         for (job, verdict) in decided {
@@ -86,8 +87,8 @@ impl<S: InboxStore> Lane<S> {
         }
         let known = if self.stop.is_cancelled() { None } else { self.is_recorded(&job).await };
         let verdict = match known {
-            Some(true) => Verdict::Duplicate,
-            Some(false) => Verdict::Failed(failed),
+            Some(Recorded::Yes) => Verdict::Duplicate,
+            Some(Recorded::No | Recorded::Partly) => Verdict::Failed(failed),
             None => Verdict::Stopped,
         };
         self.settle_jobs(vec![(job, verdict)]).await;
@@ -154,8 +155,8 @@ impl<S: InboxStore> Lane<S> {
     }
 
     /// Whether the inbox has a record of the message. Returns `None` on shutdown.
-    pub(super) async fn is_recorded(&mut self, job: &Job) -> Option<bool> {
-        self.call_with_retry(&job.id, |session, consumer, id| Box::pin(has_record(session, consumer, id)))
+    pub(super) async fn is_recorded(&mut self, job: &Job) -> Option<Recorded> {
+        self.call_with_retry(&job.id, |session, consumer, id| Box::pin(find_record(session, consumer, id)))
             .await
     }
 

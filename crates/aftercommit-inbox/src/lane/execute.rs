@@ -18,7 +18,7 @@ use crate::lane::claim_ahead::take_next;
 use crate::lane::job::{Failed, Job};
 use crate::lane::plan::{BatchPlan, Group};
 use crate::lane::transaction::{Transaction, TransactionEnd};
-use crate::store::{Fault, InboxStore, Session, StoreError};
+use crate::store::{Fault, InboxStore, PartlyApplied, Session, StoreError};
 
 impl<S: InboxStore> Lane<S> {
     /// Handles decoded jobs and settles them.
@@ -160,11 +160,14 @@ impl<S: InboxStore> Lane<S> {
             }
             Fault::Aborted | Fault::Refused => {
                 let broke_transaction = error.fault() == Fault::Aborted;
-                plan.after_failure(
-                    group,
-                    None,
-                    Failed { broke_transaction, ..Failed::transient(chain(&error)) },
-                );
+                let is_partly_applied = PartlyApplied::is_cause_of(&error);
+                if is_partly_applied && handled {
+                    // The handler has also committed the messages before its own.
+                    group.after_unknown_commit();
+                }
+                // The dead letter adds that source.
+                let cause = if is_partly_applied { error.to_string() } else { chain(&error) };
+                plan.after_failure(group, None, Failed { broke_transaction, ..Failed::transient(cause) });
             }
             Fault::Unavailable | Fault::Full | Fault::Unknown | Fault::Unsafe | Fault::Schema => {
                 if error.fault() == Fault::Unknown {

@@ -8,9 +8,10 @@ use time::OffsetDateTime;
 use crate::failures::{Attempt, Transition};
 use crate::lane::Lane;
 use crate::lane::job::{Failed, Job};
+use crate::lane::transaction::Recorded;
 use crate::metrics::outcome::Outcome;
 use crate::settle::Action;
-use crate::store::{Failures, InboxStore, Session as _};
+use crate::store::{Failures, InboxStore, PartlyApplied, Session as _};
 
 const PARTLY_APPLIED: &str =
     "its inbox record is committed, so the message may be partly applied and a replay will skip it";
@@ -32,16 +33,20 @@ impl<S: InboxStore> Lane<S> {
         if failed.broke_transaction || matches!(next, Next::Exhausted) {
             match self.is_recorded(&job).await {
                 // A retry would skip the message as a duplicate and hide what its handler left undone.
-                Some(true) if failed.broke_transaction => {
+                Some(Recorded::Yes) if failed.broke_transaction => {
                     let error = format!("{}; {PARTLY_APPLIED}", failed.error);
                     return self.dead_letter(job, Failed::new(failed.class, error), failures).await;
                 }
+                Some(Recorded::Partly) => {
+                    let error = format!("{}; {PartlyApplied}", failed.error);
+                    return self.dead_letter(job, Failed::new(failed.class, error), failures).await;
+                }
                 // Another instance applied it while our transaction failed, so it is not dead-lettered.
-                Some(true) => {
+                Some(Recorded::Yes) => {
                     return self
                         .settle_with(|lane, actions| lane.acknowledge(job, Outcome::Duplicate, actions));
                 }
-                Some(false) => {}
+                Some(Recorded::No) => {}
                 None => return self.release_at_shutdown(job),
             }
         }

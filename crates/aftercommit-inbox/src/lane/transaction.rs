@@ -13,7 +13,9 @@ use crate::handler::call::{AnyHandler, CallError, Spans, in_span};
 use crate::health::Busy;
 use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::job::{Failed, Job, Verdict};
-use crate::store::{BATCH_LOCK_TIMEOUT, Fault, InboxStore, NextClaim, Session, StoreError, failures_of};
+use crate::store::{
+    BATCH_LOCK_TIMEOUT, Fault, InboxStore, NextClaim, PartlyApplied, Session, StoreError, failures_of,
+};
 
 /// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
 /// is unknown.
@@ -130,6 +132,9 @@ impl<S: InboxStore> Transaction<'_, S> {
             if self.stop.is_cancelled() {
                 break;
             }
+            if messages.len() == 1 {
+                session.before_handler(&jobs[claimed[handled.len()]].id);
+            }
             self.busy.touch();
             let span = self.spans.map_or_else(Span::current, |spans| spans.process(messages));
             match in_span(&span, self.handler.call(session.connection(), messages, self.deadline)).await {
@@ -177,7 +182,17 @@ impl<S: InboxStore> Transaction<'_, S> {
             return ended;
         }
         match session.rollback().await {
-            Ok(()) => *slot = Some(session),
+            Ok(()) => {
+                if let (true, TransactionEnd::Failed { failed, .. }) = (session.had_conflict(), &ended) {
+                    let error = StoreError::new(Fault::Conflict, &failed.error);
+                    ended = TransactionEnd::Store { error, handled: true };
+                }
+                *slot = Some(session);
+            }
+            Err(error) if PartlyApplied::is_cause_of(&error) => {
+                session.discard();
+                ended = TransactionEnd::Store { error, handled: true };
+            }
             Err(error) => {
                 session.discard();
                 // The handler's own error may only be a consequence of ending the transaction.
@@ -244,16 +259,28 @@ async fn remove_rows(session: &mut impl Session, jobs: &[Job], handled: &[usize]
     Err(Abort::Claim(StoreError::new(Fault::Conflict, "another instance has taken over a stored message")))
 }
 
-/// Whether the inbox has a record of an id, tested with a claim that is rolled back. Waits for any other transaction
-/// that has claimed it.
-pub(crate) async fn has_record<S: Session>(
+/// What the inbox has for a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recorded {
+    No,
+    Yes,
+    /// See [`PartlyApplied`].
+    Partly,
+}
+
+/// Looks up an id with a claim that is rolled back. Waits for any other transaction that has claimed it.
+pub(crate) async fn find_record<S: Session>(
     session: &mut S,
     consumer: &ConsumerName,
     id: &MessageId,
-) -> Result<bool, StoreError> {
-    let claimed = claim(session, consumer, &[id]).await?;
-    session.rollback().await?;
-    Ok(claimed == [false])
+) -> Result<Recorded, StoreError> {
+    let recorded = match claim(session, consumer, &[id]).await {
+        Ok(claimed) if claimed == [false] => Recorded::Yes,
+        Ok(_) => Recorded::No,
+        Err(error) if PartlyApplied::is_cause_of(&error) => Recorded::Partly,
+        Err(error) => return Err(error),
+    };
+    session.rollback().await.map(|()| recorded)
 }
 
 /// Begins a transaction and claims the ids. No handler has run yet, so no message causes a refusal here: a missing
@@ -264,7 +291,7 @@ pub(crate) async fn claim<S: Session>(
     ids: &[&MessageId],
 ) -> Result<Vec<bool>, StoreError> {
     let claimed = session.begin_and_claim(consumer, ids).await.map_err(|error| match error.fault() {
-        Fault::Refused | Fault::Aborted => {
+        Fault::Refused | Fault::Aborted if !PartlyApplied::is_cause_of(&error) => {
             StoreError::new(Fault::Schema, "the database refused an inbox statement").with_source(error)
         }
         _ => error,

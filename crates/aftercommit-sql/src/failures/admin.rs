@@ -87,9 +87,10 @@ impl FailureAdmin for Admin {
 
     async fn handled(&self, ids: &[i64]) -> Result<Vec<i64>, StoreError> {
         let sql = format!(
-            "SELECT id FROM {{failures}} AS f WHERE id IN ({}) AND state || '' = 'dead' AND (SELECT 1 FROM {{messages}} AS m \
+            "SELECT id FROM {{failures}} AS f WHERE id IN ({}) AND state || '' = 'dead' AND (SELECT {} FROM {{messages}} AS m \
              WHERE m.consumer_name = f.consumer_name AND m.message_id = f.message_id) IS NOT NULL",
-            list(ids)
+            list(ids),
+            self.0.dialect().record()
         );
         Ok(rows::ids(&self.read(&sql).await?))
     }

@@ -199,11 +199,12 @@ pub(crate) async fn append(
     let ids = records.iter().filter_map(|record| record.message_id.as_ref());
     // A duplicate could otherwise wait until its inbox record is pruned.
     let sql = format!(
-        "{}; SELECT {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({})",
+        "{}; SELECT {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({}) AND {} IS NOT NULL",
         lock_key(dialect, scope, key, partition, None, None),
         is_blocked(dialect, scope, &format!("'{key}'")),
         (dialect.text)(scope.consumer.as_str()),
         list(ids.map(|id| (dialect.text)(id.as_str()))),
+        dialect.record(),
     );
     let found = db.write(CALL, &sql, &[]).await?;
     let Some((_, handled)) = found.split_first().filter(|(is_blocked, _)| is_blocked.is_true(0)) else {

@@ -79,6 +79,14 @@ impl<T: Session> Session for FaultySession<T> {
         self.script.across(Seam::Commit, self.inner.commit_and_claim(consumer, ids, next), unknown).await
     }
 
+    fn before_handler(&mut self, id: &MessageId) {
+        self.inner.before_handler(id);
+    }
+
+    fn had_conflict(&self) -> bool {
+        self.inner.had_conflict()
+    }
+
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
         self.inner.between_handlers().await
     }

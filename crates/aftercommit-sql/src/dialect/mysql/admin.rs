@@ -9,6 +9,7 @@ use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
+use super::check;
 use super::inbox::MySqlInbox;
 use super::syntax::{DIALECT, text};
 use crate::audit::AuditTable;
@@ -59,13 +60,13 @@ fn summary(row: &Row) -> Option<Summary> {
 #[async_trait]
 impl InboxAdmin for MySqlInbox {
     async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        let sql = inbox_admin::list(&DIALECT.clock, filter, limit);
+        let sql = inbox_admin::list(&DIALECT, filter, limit);
         let values = [filter.consumer.clone(), filter.id.clone()].map(Value::Text);
         Ok(self.select("listing the inbox", &sql, &values).await?.iter().map(entry).collect())
     }
 
     async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
-        let sql = inbox_admin::stats(&DIALECT.clock, consumer);
+        let sql = inbox_admin::stats(&DIALECT, consumer);
         let rows =
             self.select("counting the inbox", &sql, &[Value::Text(consumer.map(str::to_owned))]).await?;
         inbox_admin::with_sources(self, rows.iter().filter_map(summary).collect()).await
@@ -80,7 +81,7 @@ impl InboxAdmin for MySqlInbox {
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, StoreError> {
-        self.durability_findings().await
+        check::diagnose(self).await
     }
 
     fn audit_log(&self) -> Option<Arc<dyn AuditLog>> {

@@ -1,11 +1,12 @@
 //! Startup checks of durability settings, tables and privileges.
 
-use aftercommit_core::{BoxFuture, Finding, Severity};
+use aftercommit_core::{BoxFuture, Finding};
 use aftercommit_inbox::{Fault, StoreError};
 
 use super::inbox::MySqlInbox;
 use super::migrate;
 use super::settings::{self, Settings};
+use crate::durability::{Unsafe, describe};
 use crate::executor::{Database as _, READ_WRITE};
 use crate::names::backquoted;
 use crate::server::Feature;
@@ -35,33 +36,29 @@ pub(super) fn run(inbox: &MySqlInbox, feature: Feature) -> BoxFuture<'_, Result<
         for (table, privileges) in privileges(feature) {
             require(inbox, table, privileges).await?;
         }
-        let findings = settings.unsafe_settings().chain(non_transactional(inbox).await?);
-        let (refused, reported): (Vec<_>, Vec<_>) =
-            findings.partition(|finding| finding.severity == Severity::Refuse);
-        let describe = |findings: Vec<Finding>| {
-            Vec::from_iter(findings.iter().map(|it| format!("{}: {}; {}", it.place, it.what, it.fix())))
-                .join("; ")
-        };
-        if !reported.is_empty() && matches!(feature, Feature::Inbox | Feature::Outbox) {
-            tracing::warn!("{}", describe(reported));
+        let (own, others) = non_transactional(inbox).await?;
+        if !others.is_empty() && matches!(feature, Feature::Inbox | Feature::Outbox) {
+            tracing::warn!("{}", describe(&others));
         }
-        if refused.is_empty() {
-            return Ok(());
-        }
-        let what = format!("commits are not durable: {}", describe(refused));
-        if !inbox.0.options.allow_unsafe_commit {
-            return Err(StoreError::new(Fault::Unsafe, what));
-        }
-        tracing::warn!("{what}");
-        Ok(())
+        inbox.0.options.accepted.check(settings.unsafe_settings().chain(own))
     })
 }
 
 /// The settings and tables that can lose commits, whether or not the store's tables exist.
 pub(super) fn durability(inbox: &MySqlInbox) -> BoxFuture<'_, Result<Vec<Finding>, StoreError>> {
     Box::pin(async move {
-        Ok(read_settings(inbox).await?.unsafe_settings().chain(non_transactional(inbox).await?).collect())
+        let (settings, (own, others)) = (read_settings(inbox).await?, non_transactional(inbox).await?);
+        Ok([inbox.0.options.accepted.findings(settings.unsafe_settings().chain(own)), others].concat())
     })
+}
+
+/// [`durability`], and what this store's transactions do to other programs.
+pub(super) async fn diagnose(inbox: &MySqlInbox) -> Result<Vec<Finding>, StoreError> {
+    let mut findings = durability(inbox).await?;
+    if !inbox.0.options.is_plain {
+        findings.extend(read_settings(inbox).await?.xa_in_binlog());
+    }
+    Ok(findings)
 }
 
 async fn read_settings(inbox: &MySqlInbox) -> Result<Settings, StoreError> {
@@ -69,7 +66,7 @@ async fn read_settings(inbox: &MySqlInbox) -> Result<Settings, StoreError> {
     Ok(Settings(rows.iter().map(|row| (row.string(0), row.string(1))).collect()))
 }
 
-async fn require(inbox: &MySqlInbox, table: &str, privileges: &[&str]) -> Result<(), StoreError> {
+pub(super) async fn require(inbox: &MySqlInbox, table: &str, privileges: &[&str]) -> Result<(), StoreError> {
     if inbox.allows(table, privileges).await? {
         return Ok(());
     }
@@ -90,7 +87,7 @@ async fn require(inbox: &MySqlInbox, table: &str, privileges: &[&str]) -> Result
 
 /// Describes the tables that cannot roll back, in the store's database and the connection's. Those of the store are refused. Those of the
 /// application are only reported, because its handlers may never write them.
-async fn non_transactional(inbox: &MySqlInbox) -> Result<Vec<Finding>, StoreError> {
+async fn non_transactional(inbox: &MySqlInbox) -> Result<(Vec<Unsafe>, Vec<Finding>), StoreError> {
     let tables = |schema: &str| {
         format!(
             "SELECT table_schema, table_name, engine, table_comment = '{}' FROM information_schema.tables \
@@ -100,19 +97,18 @@ async fn non_transactional(inbox: &MySqlInbox) -> Result<Vec<Finding>, StoreErro
     };
     let sql = format!("{} UNION {} ORDER BY 1, 2", tables(&inbox.0.schema_sql()), tables("database()"));
     let rows = inbox.select("checking the tables' storage engines", &sql, &[]).await?;
-    let findings = rows.iter().map(|row| {
+    let (mut own, mut others) = (Vec::new(), Vec::new());
+    for row in rows {
         let table = [0, 1].map(|column| backquoted(&row.string(column))).join(".");
         let (place, fix) =
             (format!("{table} uses {}", row.string(2)), format!("run ALTER TABLE {table} ENGINE = InnoDB"));
         if row.is_true(3) && migrate::is_own(inbox, &row.string(1)) {
-            Finding::refuse(place, "its rows stay when their transaction rolls back", fix)
+            let what = "its rows stay when their transaction rolls back";
+            own.push(("non_transactional_tables", Finding::refuse(place, what, fix)));
         } else {
-            Finding::risk(
-                place,
-                "a write to it stays when its transaction rolls back, so a retry repeats it",
-                fix,
-            )
+            let what = "a write to it stays when its transaction rolls back, so a retry repeats it";
+            others.push(Finding::risk(place, what, fix));
         }
-    });
-    Ok(findings.collect())
+    }
+    Ok((own, others))
 }

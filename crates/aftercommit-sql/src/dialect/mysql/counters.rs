@@ -5,7 +5,7 @@ use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use aftercommit_inbox::Failures;
 
 use super::session::MySqlSession;
-use super::syntax::{NOW, delete_messages, of_messages, text};
+use super::syntax::{DIALECT, NOW, delete_messages, of_messages, text};
 use crate::executor::{Row, list};
 use crate::session::claim_results;
 
@@ -47,9 +47,9 @@ impl MySqlSession {
         consumer: &ConsumerName,
         id: &MessageId,
     ) -> Result<u32, StoreError> {
-        let (key, row) = (key(consumer, id), of_messages(consumer, &[id]));
+        let (key, row, record) = (key(consumer, id), of_messages(consumer, &[id]), DIALECT.record());
         let sql = format!(
-            "SELECT count(*) INTO @aftercommit FROM {{messages}} WHERE {row}; \
+            "SELECT count({record}) INTO @aftercommit FROM {{messages}} WHERE {row}; \
              INSERT INTO {{attempts}} (consumer_name, message_id, starts) SELECT {key}, 1 FROM DUAL WHERE @aftercommit = 0 \
              ON DUPLICATE KEY UPDATE starts = least(starts, 2147483646) + 1; \
              SELECT starts FROM {{attempts}} WHERE {row} AND @aftercommit = 0"

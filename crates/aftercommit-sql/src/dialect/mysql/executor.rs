@@ -10,6 +10,7 @@ use super::check;
 use super::driver::decode;
 use super::inbox::MySqlInbox;
 use super::session::MySqlSession;
+use super::statements::ROLLBACK;
 use super::syntax::{DIALECT, NO_OP, text};
 use super::{fault, packet};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
@@ -215,7 +216,11 @@ impl Database for MySqlInbox {
                 text(&self.0.tables.fill(&statement))
             )
         };
-        let sql = String::from_iter(privileges.iter().map(prepare)) + "DEALLOCATE PREPARE aftercommit";
+        // The script's transaction may be read-only, and could then not prepare a write.
+        let sql = format!(
+            "{ROLLBACK}; {}DEALLOCATE PREPARE aftercommit",
+            String::from_iter(privileges.iter().map(prepare))
+        );
         match self.open().await?.try_script(&sql).await {
             Ok(_) => Ok(true),
             Err(source) if fault::is_inaccessible(&source) => Ok(false),

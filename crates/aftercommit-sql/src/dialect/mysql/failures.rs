@@ -21,12 +21,14 @@ impl MySqlSession {
             format!("SELECT id {row} LIMIT 1 FOR UPDATE; DELETE {row}; ")
         };
         let sql = self.shared.tables.fill(&(String::from_iter(rows.iter().map(remove)) + NO_OP));
-        let removed =
-            self.send(sql).await.and_then(decode).map_err(|source| match fault::of_statement(&source) {
-                // A missing privilege affects every row, so it must not spend attempts.
-                Fault::Refused => fault::with_fault(Fault::Schema, CALL, source),
-                fault => fault::with_fault(fault, CALL, source),
-            });
-        Ok(self.phase.finish(removed, Phase::Open)?.iter().filter_map(|row| row.int(0)).collect())
+        let response = self.send(sql).await.and_then(decode);
+        let removed = match response {
+            // A missing privilege affects every row, so it must not spend attempts.
+            Err(source) if fault::of_statement(&source) == Fault::Refused => {
+                self.phase.finish(Err(fault::with_fault(Fault::Schema, CALL, source)), Phase::Open)
+            }
+            response => self.finish_in_transaction(CALL, response, Phase::Open).await,
+        };
+        Ok(removed?.iter().filter_map(|row| row.int(0)).collect())
     }
 }

@@ -10,6 +10,7 @@ pub(super) const OUT_OF_RANGE: u16 = 1690;
 pub(super) const WRONG_VALUE: u16 = 1231;
 pub(super) const NO_SUCH_SAVEPOINT: u16 = 1305;
 pub(super) const IN_TRANSACTION: u16 = 1568;
+pub(super) const READ_ONLY_TRANSACTION: u16 = 1792;
 const NO_DATABASE_SELECTED: u16 = 1046;
 const PACKET_TOO_LARGE: u16 = 1153;
 
@@ -28,14 +29,17 @@ const UNAVAILABLE: [u16; 13] = [1037, 1041, 1129, 1130, 1203, 1226, 1461, 1615, 
 /// The disk or a table is full.
 const FULL: [u16; 2] = [1021, 1114];
 
-/// The server or the transaction is read-only.
-const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
+/// The server is read-only. The first is also returned for other restrictions, such as `secure_file_priv`.
+const READ_ONLY_SERVER: [u16; 2] = [1290, 1836];
 
 /// The user has no access to the database, the table or a column.
 const DENIED: [u16; 3] = [1044, 1142, 1143];
 
 /// The database or the table does not exist.
 const MISSING: [u16; 2] = [1049, 1146];
+
+pub(super) const IGNORED_ERROR: &str = "a handler ignored a failed statement, for which the server rolled the transaction back; return the error";
+pub(super) const READ_ONLY: &str = "the server is read-only; connect to the primary, or set read_only = OFF";
 
 /// Classifies a handler's error. Unlisted errors count as a failed attempt, including a statement timeout.
 pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
@@ -46,21 +50,22 @@ pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
     } else if FULL.contains(&number) {
         Some(Fault::Full)
     } else {
-        (UNAVAILABLE.contains(&number) || state.starts_with("08") || state.starts_with("28"))
-            .then_some(Fault::Unavailable)
+        (UNAVAILABLE.contains(&number)
+            || READ_ONLY_SERVER.contains(&number)
+            || state.starts_with("08")
+            || state.starts_with("28"))
+        .then_some(Fault::Unavailable)
     }
 }
 
 /// Classifies an error of one of the store's statements.
 pub(super) fn of_statement(error: &sqlx::Error) -> Fault {
     match number(error) {
-        // After a protocol error or similar, the connection is unusable.
-        None => Fault::Unavailable,
+        // After a protocol error or similar, the connection is unusable. The store's transactions are read-only if the server is.
+        None | Some(READ_ONLY_TRANSACTION) => Fault::Unavailable,
         // The statement was interrupted or timed out, or a handler ignored an error that rolled the transaction back.
         Some(1317 | 1969 | 3024 | XA_STATE | NO_SUCH_SAVEPOINT) => Fault::Conflict,
         Some(WRONG_VALUE) => Fault::Unsafe,
-        // After a failover, the server may be a replica.
-        Some(number) if READ_ONLY.contains(&number) => Fault::Unavailable,
         Some(number) if MISSING.contains(&number) || matches!(number, NO_DATABASE_SELECTED | 1054) => {
             Fault::Schema
         }
@@ -86,26 +91,19 @@ pub(super) fn error(call: &str, source: sqlx::Error) -> StoreError {
 pub(super) fn with_fault(fault: Fault, call: &str, source: sqlx::Error) -> StoreError {
     let reason = match (number(&source), fault) {
         (Some(WRONG_VALUE), _) => {
-            ": commits are not durable; set innodb_flush_log_at_trx_commit = 1 and sync_binlog = 1 again"
+            "commits are not durable; set innodb_flush_log_at_trx_commit = 1 and sync_binlog = 1 again"
         }
-        (Some(XA_STATE | XA_DEADLOCK), _) => {
-            ": a handler ignored a failed statement, for which the server rolled the transaction back; return the error"
+        (Some(XA_STATE | XA_DEADLOCK), _) => IGNORED_ERROR,
+        (Some(PACKET_TOO_LARGE), _) => "the statement is too large for the server; raise max_allowed_packet",
+        (Some(NO_DATABASE_SELECTED), _) => "no database is selected; name one in the URL, or set the schema",
+        (Some(number), _) if number == READ_ONLY_TRANSACTION || READ_ONLY_SERVER.contains(&number) => {
+            READ_ONLY
         }
-        (Some(PACKET_TOO_LARGE), _) => {
-            ": the statement is too large for the server; raise max_allowed_packet"
-        }
-        (Some(NO_DATABASE_SELECTED), _) => {
-            ": no database is selected; name one in the URL, or set the schema"
-        }
-        (Some(number), _) if READ_ONLY.contains(&number) => {
-            ": the server is read-only; connect to the primary, or set read_only = OFF"
-        }
-        (_, Fault::Schema) => {
-            ": the inbox and outbox tables are missing or of another version; run migrate()"
-        }
+        (_, Fault::Schema) => "the inbox and outbox tables are missing or of another version; run migrate()",
         _ => "",
     };
-    StoreError::new(fault, format!("{call} failed{reason}")).with_source(source)
+    let separator = if reason.is_empty() { "" } else { ": " };
+    StoreError::new(fault, format!("{call} failed{separator}{reason}")).with_source(source)
 }
 
 pub(super) fn number(error: &sqlx::Error) -> Option<u16> {

@@ -11,15 +11,16 @@ use crate::names::Tables;
 
 /// A transactional inbox in MySQL or MariaDB. Cheap to clone.
 ///
-/// A handler runs in a one-phase XA transaction, in which the server refuses COMMIT, ROLLBACK and every statement that commits
-/// implicitly. A failed statement undoes only itself, unless the server rolls the transaction back, as it does after a deadlock. Then
-/// nothing commits, even if the handler ignores the error.
+/// A handler runs in a [plain](MySqlInboxOptions::plain_transactions) transaction, or by default in a one-phase XA transaction. A failed
+/// statement undoes only itself, unless the server rolls the transaction back, as it does after a deadlock. Then nothing commits, even
+/// if the handler ignores the error.
 ///
 /// ```no_run
-/// use aftercommit_sql::MySqlInbox;
+/// use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 ///
 /// # async fn example() -> Result<(), aftercommit_core::BoxError> {
-/// let inbox = MySqlInbox::connect("mysql://app@localhost/shop").await?;
+/// let options = MySqlInboxOptions::default().plain_transactions(true);
+/// let inbox = MySqlInbox::connect_with("mysql://app@localhost/shop", options).await?;
 /// inbox.migrate().await?;
 /// let outbox = inbox.outbox(); // for handlers that publish events
 /// # Ok(()) }

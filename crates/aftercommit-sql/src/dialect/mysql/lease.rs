@@ -63,7 +63,7 @@ impl LeaseStore for MySqlInbox {
         };
         let wanted =
             format!("WITH w (n, consumer, id, own) AS ({})", DIALECT.rows(keys.iter().enumerate().map(row)));
-        let end = DIALECT.clock.after(duration);
+        let (end, record) = (DIALECT.clock.after(duration), find(DIALECT.record(), "messages"));
         // Each assignment sees the earlier ones, so the expiry is last.
         let changes = [
             ("attempts", "attempts + 1"),
@@ -77,11 +77,10 @@ impl LeaseStore for MySqlInbox {
         // lease from locking its row.
         let sql = format!(
             "INSERT INTO {{leases}} (consumer_name, message_id, token, expires_at) {wanted} SELECT consumer, id, own, {end} FROM w \
-             WHERE {} IS NULL AND coalesce({} <= {NOW}, true) ORDER BY consumer, id ON DUPLICATE KEY UPDATE {}; {wanted} {}",
-            find("1", "messages"),
+             WHERE {record} IS NULL AND coalesce({} <= {NOW}, true) ORDER BY consumer, id ON DUPLICATE KEY UPDATE {}; {wanted} {}",
             find("expires_at", "leases"),
             list(changes),
-            status(&DIALECT.clock),
+            status(&DIALECT.clock, &record),
         );
         let rows = session.script("acquiring leases", &sql).await?;
         let results = acquisitions(rows.iter().map(decode_status).collect(), keys);

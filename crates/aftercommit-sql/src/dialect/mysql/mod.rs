@@ -4,6 +4,7 @@
 
 mod admin;
 mod check;
+mod claims;
 mod counters;
 mod driver;
 mod executor;
@@ -15,6 +16,7 @@ mod migrate;
 mod options;
 mod outbox;
 mod packet;
+mod plain;
 mod retention;
 mod sequences;
 mod session;
@@ -23,7 +25,6 @@ mod statements;
 mod store;
 mod syntax;
 mod transaction;
-mod xa;
 
 pub use inbox::MySqlInbox;
 pub use options::{MySqlInboxOptions, MySqlOutboxOptions};

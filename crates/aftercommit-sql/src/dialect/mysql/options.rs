@@ -2,6 +2,8 @@ use std::time::Duration;
 
 use aftercommit_core::ConfigError;
 
+use super::settings::UNSAFE_NAMES;
+use crate::durability::Accepted;
 use crate::names::Name;
 use crate::timeout::checked;
 use crate::url::server::MIN_POOL_SIZE;
@@ -17,7 +19,9 @@ pub struct MySqlInboxOptions {
     pub(super) statement_timeout: Duration,
     pub(super) lock_timeout: Duration,
     pub(super) idle_timeout: Duration,
-    pub(super) allow_unsafe_commit: bool,
+    pub(super) accepted: Accepted,
+    pub(super) is_plain: bool,
+    pub(super) handlers_may_commit: bool,
     pub(super) pool_size: Option<u32>,
 }
 
@@ -25,7 +29,7 @@ pub struct MySqlInboxOptions {
 pub type MySqlOutboxOptions = MySqlInboxOptions;
 
 impl Default for MySqlInboxOptions {
-    /// No schema or prefix; timeouts of 30 seconds for statements, 10 for locks and 60 for idle transactions.
+    /// No schema or prefix; XA transactions; timeouts of 30 seconds for statements, 10 for locks and 60 for idle transactions.
     fn default() -> Self {
         Self {
             schema: None,
@@ -33,7 +37,9 @@ impl Default for MySqlInboxOptions {
             statement_timeout: Duration::from_secs(30),
             lock_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(60),
-            allow_unsafe_commit: false,
+            accepted: Accepted::default(),
+            is_plain: false,
+            handlers_may_commit: true,
             pool_size: None,
         }
     }
@@ -87,8 +93,41 @@ impl MySqlInboxOptions {
     /// **Messages can be lost**: a crash can undo a commit after its message was acknowledged. Use it for tests, or
     /// where the storage makes the setting safe.
     #[must_use]
-    pub fn allow_unsafe_commit(self, allow: bool) -> Self {
-        Self { allow_unsafe_commit: allow, ..self }
+    pub fn allow_unsafe_commit(mut self, allow: bool) -> Self {
+        self.accepted.all = allow;
+        self
+    }
+
+    /// Like [`allow_unsafe_commit`](Self::allow_unsafe_commit), for one setting. The others are still checked. Call it once for each.
+    ///
+    /// The names are `innodb_flush_log_at_trx_commit`, `sync_binlog`, `innodb_flush_method`, `innodb_doublewrite`,
+    /// `innodb_redo_log_enabled`, `sql_log_bin`, `wsrep_on`, `group_replication_single_primary_mode` and `non_transactional_tables`.
+    ///
+    /// # Errors
+    /// [`ConfigError`] for any other name.
+    pub fn allow_unsafe_setting(mut self, name: &str) -> Result<Self, ConfigError> {
+        self.accepted.add(name, &UNSAFE_NAMES)?;
+        Ok(self)
+    }
+
+    /// Sets whether handlers run in plain transactions, which is recommended. The default is `false`, for one-phase XA transactions.
+    ///
+    /// XA statements in the binary log stop some change data capture tools, and MySQL does not support them with replication filters.
+    /// In exchange, XA lets the server refuse a handler's COMMIT and every statement that commits implicitly, such as DDL. In a plain
+    /// transaction, such a statement commits the handler's earlier writes, and its message is dead-lettered as partly applied.
+    ///
+    /// Instances of one consumer may differ in this option.
+    #[must_use]
+    pub fn plain_transactions(self, plain: bool) -> Self {
+        Self { is_plain: plain, ..self }
+    }
+
+    /// For the `consume` command, which has checked its statements. A batch then saves the round trip between two handlers, and
+    /// all of its messages count as partly applied if a handler does commit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn handlers_never_commit(self) -> Self {
+        Self { handlers_may_commit: false, ..self }
     }
 
     /// Sets the maximum number of connections in the pool that [`MySqlInbox::connect_with`](crate::MySqlInbox::connect_with)

@@ -10,11 +10,12 @@ use sqlx::mysql::{MySql, MySqlConnection, MySqlRow, MySqlTransactionManager};
 use sqlx::pool::PoolConnection;
 use sqlx_core::transaction::TransactionManager as _;
 
+use super::claims::Transaction;
 use super::driver::fetch;
 use super::fault;
 use super::inbox::Shared;
-use super::syntax::of_messages;
-use super::xa::Transaction;
+use super::plain::Plain;
+use super::syntax::{DIALECT, of_messages};
 use crate::server::session_expiry;
 use crate::session::{NestingChecks, Phase, claim_results, roll_back_to_savepoint};
 use crate::timeout::with_timeout;
@@ -31,6 +32,9 @@ pub struct MySqlSession {
     pub(super) phase: Phase,
     /// `None` while the session is idle or runs the store's own statements.
     pub(super) transaction: Option<Transaction>,
+    pub(super) plain: Plain,
+    /// Whether the server had already rolled back when the last rollback began.
+    pub(super) had_conflict: bool,
     /// The id that the last COMMIT's query has claimed, and whether it met a duplicate.
     pub(super) claimed_ahead: Option<(MessageId, bool)>,
     /// Whether its commit releases [`WRITER_LOCK`](super::executor::WRITER_LOCK).
@@ -46,6 +50,8 @@ impl MySqlSession {
             shared,
             phase: Phase::Idle,
             transaction: None,
+            plain: Plain::default(),
+            had_conflict: false,
             claimed_ahead: None,
             is_writer: false,
             expires_at,
@@ -122,8 +128,12 @@ impl Session for MySqlSession {
         self.start(Some((consumer, ids))).await
     }
 
+    fn before_handler(&mut self, id: &MessageId) {
+        self.plain.running = self.shared.options.is_plain.then(|| id.clone());
+    }
+
     async fn between_handlers(&mut self) -> Result<(), StoreError> {
-        self.current(&[Phase::Open], "checking the transaction").map(drop)
+        self.finish_running().await
     }
 
     fn connection(&mut self) -> &mut MySqlConnection {
@@ -165,7 +175,7 @@ impl Session for MySqlSession {
 
     async fn commit(&mut self) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Proved], "commit")?;
-        self.commit_after(Vec::new(), None).await
+        self.commit_after(Vec::new(), None, None).await
     }
 
     async fn prove_and_commit(
@@ -190,12 +200,17 @@ impl Session for MySqlSession {
         self.roll_back().await
     }
 
+    fn had_conflict(&self) -> bool {
+        self.had_conflict
+    }
+
     async fn has_records(
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        let sql = format!("SELECT message_id FROM {{messages}} WHERE {}", of_messages(consumer, ids));
+        let (rows, record) = (of_messages(consumer, ids), DIALECT.record());
+        let sql = format!("SELECT message_id FROM {{messages}} WHERE {rows} AND {record} IS NOT NULL");
         let found = self.script("looking up inbox records", &sql).await?;
         if !found.is_empty() {
             self.confirm_duplicate().await?;
@@ -275,7 +290,7 @@ impl Drop for MySqlSession {
         if self.phase != Phase::Idle || tokio::runtime::Handle::try_current().is_err() {
             self.detach();
         } else if let Some(conn) = &mut self.conn {
-            // sqlx does not notice the end of an XA transaction. This resets its depth.
+            // sqlx does not notice the end of a handler's transaction. This resets its depth.
             MySqlTransactionManager::start_rollback(conn);
         }
     }

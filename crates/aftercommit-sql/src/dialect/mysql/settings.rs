@@ -5,6 +5,8 @@ use std::collections::HashMap;
 use aftercommit_core::Finding;
 use aftercommit_inbox::{Fault, StoreError};
 
+use crate::durability::Unsafe;
+
 /// Returns names and values. A server omits those that it does not have.
 pub(super) const QUERY: &str = "SHOW VARIABLES WHERE Variable_name IN ('version', 'read_only', 'transaction_read_only', 'tx_read_only', \
     'innodb_flush_log_at_trx_commit', 'innodb_doublewrite', 'innodb_flush_method', 'log_bin', 'sql_log_bin', 'sync_binlog', \
@@ -13,6 +15,18 @@ pub(super) const QUERY: &str = "SHOW VARIABLES WHERE Variable_name IN ('version'
 /// Earlier versions of MySQL can lose an XA transaction from the binary log in a crash, and those of MariaDB lack `SKIP LOCKED`.
 const MIN_MYSQL: [u32; 3] = [8, 0, 30];
 const MIN_MARIADB: [u32; 3] = [10, 6, 0];
+
+pub(super) const UNSAFE_NAMES: [&str; 9] = [
+    "innodb_flush_log_at_trx_commit",
+    "sync_binlog",
+    "innodb_flush_method",
+    "innodb_doublewrite",
+    "innodb_redo_log_enabled",
+    "sql_log_bin",
+    "wsrep_on",
+    "group_replication_single_primary_mode",
+    "non_transactional_tables",
+];
 
 pub(super) struct Settings(pub(super) HashMap<String, String>);
 
@@ -62,7 +76,8 @@ impl Settings {
         Err(StoreError::new(fault, what))
     }
 
-    pub(super) fn unsafe_settings(&self) -> impl Iterator<Item = Finding> {
+    /// In the order of [`UNSAFE_NAMES`].
+    pub(super) fn unsafe_settings(&self) -> impl Iterator<Item = Unsafe> {
         const LOSES: &str = "a crash can lose recent commits";
         const PRIMARIES: &str =
             "row locks do not reach the other primaries, so two instances can process one message";
@@ -105,7 +120,20 @@ impl Settings {
             ),
         ]
         .into_iter()
-        .filter_map(|(setting, what, fix)| Some(Finding::refuse(setting?, what, fix)))
+        .zip(UNSAFE_NAMES)
+        .filter_map(|((setting, what, fix), name)| Some((name, Finding::refuse(setting?, what, fix))))
+    }
+
+    /// What XA transactions do to the readers of the server's binary log, if it has one.
+    pub(super) fn xa_in_binlog(&self) -> Option<Finding> {
+        self.is("log_bin", &["ON"]).map(|_| {
+            Finding::warn(
+                "XA transactions in the binary log",
+                "Rust consumers use them by default, and `consume` for a config with CALL; some change data capture tools, such as Maxwell, \
+                 stop at them even if they watch another database, and a replica with filters logs errors or stops",
+                "set plain_transactions(true) in MySqlInboxOptions, or pass --mysql-transactions plain",
+            )
+        })
     }
 }
 
@@ -141,7 +169,8 @@ mod tests {
 
     #[test]
     fn each_unsafe_setting_is_named() {
-        let named = |pairs| Vec::from_iter(settings(pairs).unsafe_settings().map(|finding| finding.place));
+        let named =
+            |pairs| Vec::from_iter(settings(pairs).unsafe_settings().map(|(_, finding)| finding.place));
         assert_eq!(
             named("innodb_flush_log_at_trx_commit=3 log_bin=OFF sync_binlog=0 sql_log_bin=OFF wsrep_on=OFF"),
             [""; 0]
@@ -160,5 +189,16 @@ mod tests {
         ] {
             assert_eq!(named(setting), [setting.replace('=', " = ")]);
         }
+    }
+
+    #[test]
+    fn each_unsafe_setting_is_accepted_by_its_own_name() {
+        let all = settings(
+            "log_bin=ON innodb_flush_log_at_trx_commit=0 sync_binlog=0 innodb_flush_method=nosync innodb_doublewrite=OFF \
+             Innodb_redo_log_enabled=OFF sql_log_bin=OFF wsrep_on=ON group_replication_single_primary_mode=OFF",
+        );
+        let is_own =
+            |(name, finding): &Unsafe| finding.place.to_lowercase().starts_with(&format!("{name} = "));
+        assert_eq!(all.unsafe_settings().filter(is_own).count(), 8);
     }
 }

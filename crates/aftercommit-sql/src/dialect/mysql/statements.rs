@@ -9,11 +9,16 @@ use super::options::MySqlInboxOptions;
 
 /// Without the clauses, `completion_type` could begin another transaction or close the connection.
 pub(super) const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
-const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
+pub(super) const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
 
-/// False if an operator has made commits unsafe since the startup check.
-const IS_DURABLE: &str =
-    "(@@innodb_flush_log_at_trx_commit IN (1, 3) AND (@@sync_binlog = 1 OR @@log_bin = 0))";
+/// Whether the server is read-only, which a privileged user's writes ignore. The setting is a number, but from MariaDB 12 a name.
+pub(super) const IS_READ_ONLY: &str = "(concat(@@read_only) NOT IN ('0', 'OFF'))";
+
+/// The settings that an operator can make unsafe after the startup check, each with the condition that it is safe.
+const SAFE_SETTINGS: [(&str, &str); 2] = [
+    ("innodb_flush_log_at_trx_commit", "@@innodb_flush_log_at_trx_commit IN (1, 3)"),
+    ("sync_binlog", "(@@sync_binlog = 1 OR @@log_bin = 0)"),
+];
 
 const MYSQL: &str = "/*!80000";
 const MARIADB: &str = "/*M!";
@@ -22,14 +27,15 @@ const MARIADB: &str = "/*M!";
 type Setting = (Option<&'static str>, &'static str, String);
 
 pub(super) struct Statements {
-    /// Precedes a handler's transaction. It leaves the settings that give the handler's SQL its meaning.
+    /// Precedes a handler's transaction. It leaves the settings that give the handler's SQL its meaning. Like `begin`, it makes the
+    /// transaction read-only if the server is.
     pub(super) before_handler: String,
     pub(super) after_handler: String,
     /// Begins a transaction of the store's own statements. READ COMMITTED locks no gaps, so it never blocks an insert.
     pub(super) begin: String,
     pub(super) commit: String,
     pub(super) rollback: String,
-    pub(super) is_durable: &'static str,
+    pub(super) is_durable: String,
     /// Fails with [`WRONG_VALUE`](super::fault::WRONG_VALUE) unless commits are durable, and changes nothing.
     pub(super) require_durable: String,
 }
@@ -44,7 +50,17 @@ impl Statements {
             (Some(MYSQL), "max_execution_time", options.statement_timeout.as_millis().to_string()),
             (Some(MARIADB), "max_statement_time", format!("{:.3}", options.statement_timeout.as_secs_f64())),
         ];
-        let (before_handler, after_handler) = change(&timeouts, &[]);
+        // Otherwise each write that follows an ignored deadlock would commit by itself.
+        let autocommit = options.is_plain.then(|| (None, "autocommit", "0".to_owned()));
+        let (before_handler, mut after_handler) = change(&timeouts, autocommit.as_slice());
+        if options.is_plain {
+            after_handler += "; SET SESSION TRANSACTION READ WRITE";
+        }
+        // Both forms apply only to the next transaction. MariaDB's variable has different names in different versions.
+        let access = format!(
+            "{MYSQL} SET @@transaction_read_only = (@@transaction_read_only OR {IS_READ_ONLY}) */ \
+             {MARIADB} EXECUTE IMMEDIATE if({IS_READ_ONLY}, 'SET TRANSACTION READ ONLY', 'DO 0') */"
+        );
         let own = [
             ("sql_mode", "'STRICT_ALL_TABLES,PIPES_AS_CONCAT,ANSI_QUOTES,NO_ENGINE_SUBSTITUTION'"),
             ("sql_safe_updates", "0"),
@@ -53,15 +69,19 @@ impl Statements {
             ("character_set_results", "NULL"),
         ];
         let (set, restore) = change(&timeouts, &own.map(|(name, value)| (None, name, value.to_owned())));
-        let is_durable = if options.allow_unsafe_commit { "true" } else { IS_DURABLE };
+        let conditions = SAFE_SETTINGS
+            .map(|(name, is_safe)| if options.accepted.includes(name) { "true" } else { is_safe });
+        let is_durable = format!("({})", conditions.join(" AND "));
         Self {
-            before_handler,
+            before_handler: format!("{before_handler}; {access}"),
             after_handler,
-            begin: format!("{set}; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; START TRANSACTION"),
+            begin: format!(
+                "{set}; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {access}; START TRANSACTION"
+            ),
             commit: format!("{COMMIT}; {restore}"),
             rollback: format!("{ROLLBACK}; {restore}"),
-            is_durable,
             require_durable: format!("SET sql_safe_updates = if({is_durable}, @@sql_safe_updates, 2)"),
+            is_durable,
         }
     }
 }

@@ -1,8 +1,9 @@
 //! A handler's transaction: its claims, its proof and its end.
 //!
-//! It is an XA transaction that commits in one phase, so it is never prepared and ends with its connection like any other. While it is
-//! active, the server refuses COMMIT, ROLLBACK and every statement that commits implicitly. Once the server has rolled it back, as after a
-//! deadlock, it refuses every write until the store ends it. Only the store knows its id, so a handler cannot.
+//! By default it is an XA transaction that commits in one phase, so it is never prepared and ends with its connection like any other. While
+//! it is active, the server refuses COMMIT, ROLLBACK and every statement that commits implicitly. Once the server has rolled it back, as after a
+//! deadlock, it refuses every write until the store ends it. Only the store knows its id, so a handler cannot. A [plain](super::plain)
+//! transaction detects what XA prevents.
 //!
 //! Each claim carries the transaction's random token. It tells new claims from duplicates whether or not the pool counts found rows, and
 //! the proof counts the claims that still have it. These statements run under the application's settings, so they depend on none.
@@ -15,11 +16,13 @@ use sqlx::mysql::MySqlTransactionManager;
 use sqlx::{AssertSqlSafe, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
+use super::claims::{SAVEPOINT, Transaction};
 use super::driver::decode;
 use super::fault;
+use super::plain::{Ended, Plain, rollback_error};
 use super::session::MySqlSession;
+use super::statements::IS_READ_ONLY;
 use super::syntax::NO_OP;
-use super::xa::Transaction;
 use crate::session::{IN_TRANSACTION, NestingChecks as _, Phase, claim_results};
 use crate::timeout::with_timeout;
 
@@ -28,22 +31,24 @@ const PROOF: &str = "the proof";
 const CLAIM_MISSING: &str =
     "the transaction does not hold exactly what it claimed; a handler must not write to the inbox tables";
 
+type Claims<'a> = (&'a ConsumerName, &'a [&'a MessageId]);
+
 /// The response to a query of several statements.
-struct Response {
+pub(super) struct Response {
     /// How many statements succeeded.
     completed: usize,
-    /// Whether the last statement was a claim that met a duplicate.
-    result: Result<bool, sqlx::Error>,
+    /// Whether a statement returned a row, as a claim does if it met a duplicate.
+    pub(super) result: Result<bool, sqlx::Error>,
 }
 
 impl MySqlSession {
-    async fn execute(&mut self, statements: &[String]) -> Response {
+    pub(super) async fn execute(&mut self, statements: &[String]) -> Response {
         let (sql, limit, mut completed) =
             (self.shared.tables.fill(&statements.join("; ")), self.start_call(), 0);
         let results =
-            sqlx::raw_sql(AssertSqlSafe(sql)).execute_many(self.conn()).try_fold(false, |_, done| {
-                completed += 1;
-                std::future::ready(Ok(done.last_insert_id() != 0))
+            sqlx::raw_sql(AssertSqlSafe(sql)).fetch_many(self.conn()).try_fold(false, |has_row, item| {
+                completed += usize::from(item.is_left());
+                std::future::ready(Ok(has_row || item.is_right()))
             });
         let result = with_timeout(limit, results).await;
         Response { completed, result }
@@ -62,15 +67,32 @@ impl MySqlSession {
         })
     }
 
+    /// [`finish_call`](Self::finish_call) for a statement that follows a handler, which may have ended the transaction.
+    pub(super) async fn finish_in_transaction<T: Send>(
+        &mut self,
+        call: &'static str,
+        response: Result<T, sqlx::Error>,
+        then: Phase,
+    ) -> Result<T, StoreError> {
+        if let Err(source) = &response
+            && let Some(error) = self.early_end(source).await
+        {
+            return self.phase.finish(Err(error), then);
+        }
+        self.finish_call(call, response, then)
+    }
+
+    fn set_transaction(&mut self, transaction: Option<Transaction>) {
+        (self.transaction, self.plain) = (transaction, Plain::default());
+    }
+
     /// Begins a transaction and claims the ids, in one round trip unless sqlx must count the transaction. Its depth stays at one
     /// afterwards, so that a handler's `begin()` creates a savepoint.
-    pub(super) async fn start(
-        &mut self,
-        claim: Option<(&ConsumerName, &[&MessageId])>,
-    ) -> Result<Vec<bool>, StoreError> {
+    pub(super) async fn start(&mut self, claim: Option<Claims<'_>>) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Idle], "begin")?;
-        let transaction = *self.transaction.insert(Transaction::new());
-        let mut statements = vec![self.shared.sql.before_handler.clone(), transaction.xa("START")];
+        let transaction = Transaction::new(self.shared.options.is_plain);
+        self.set_transaction(Some(transaction));
+        let mut statements = [vec![self.shared.sql.before_handler.clone()], transaction.begin()].concat();
         if self.depth() == 0 {
             let sql = AssertSqlSafe(std::mem::take(&mut statements).join("; ")).into_sql_str();
             let response =
@@ -85,10 +107,10 @@ impl MySqlSession {
         &mut self,
         mut statements: Vec<String>,
         transaction: Transaction,
-        claim: Option<(&ConsumerName, &[&MessageId])>,
+        claim: Option<Claims<'_>>,
     ) -> Result<Vec<bool>, StoreError> {
         let claim = claim.filter(|(_, ids)| !ids.is_empty());
-        statements.extend(claim.map(|(consumer, ids)| transaction.claim(consumer, ids)));
+        statements.extend(claim.into_iter().flat_map(|(consumer, ids)| transaction.claim(consumer, ids)));
         if statements.is_empty() {
             return Ok(Vec::new());
         }
@@ -110,17 +132,17 @@ impl MySqlSession {
         let mut transaction = self.current(&[Phase::Open], "claim")?;
         let mut results = vec![true; ids.len()];
         if met_duplicate {
-            // The limit overrides sql_select_limit.
-            let sql = format!(
-                "SELECT message_id FROM {{messages}} WHERE {} LIMIT {}",
-                transaction.holds(consumer, ids),
-                ids.len()
-            );
-            let response = self.send(self.shared.tables.fill(&sql)).await.and_then(decode);
-            results = claim_results(
-                ids,
-                self.finish_call("claim", response, Phase::Open)?.iter().map(|row| row.string(0)).collect(),
-            );
+            let sql = self.shared.tables.fill(&transaction.read_claims(consumer, ids));
+            let response = self.send(sql).await.and_then(decode);
+            let rows = self.finish_call("claim", response, Phase::Open)?;
+            if !rows.iter().all(|row| row.is_true(1)) {
+                return self.phase.finish(Err(Ended::Committed.error()), Phase::Failed);
+            }
+            results = claim_results(ids, rows.iter().map(|row| row.string(0)).collect());
+        }
+        if transaction.is_plain {
+            let new = ids.iter().zip(&results).filter(|(_, is_new)| **is_new).map(|(id, _)| (*id).clone());
+            self.plain.claims.push((consumer.clone(), new.collect()));
         }
         transaction.held += results.iter().filter(|is_new| **is_new).count();
         transaction.has_duplicate |= results.contains(&false);
@@ -140,9 +162,8 @@ impl MySqlSession {
             .map(|id| format!("DELETE FROM {{messages}} WHERE {}; ", transaction.holds(consumer, &[id])));
         let sql = AssertSqlSafe(self.shared.tables.fill(&(String::from_iter(deletes) + NO_OP)));
         let response = with_timeout(self.start_call(), sqlx::raw_sql(sql).execute(self.conn())).await;
-        if usize::try_from(self.finish_call("unclaim", response, Phase::Open)?.rows_affected())
-            != Ok(ids.len())
-        {
+        let deleted = self.finish_in_transaction("unclaim", response, Phase::Open).await?.rows_affected();
+        if usize::try_from(deleted) != Ok(ids.len()) {
             return Err(self.abort(Phase::Failed, "unclaim: this transaction did not claim every id"));
         }
         transaction.held = transaction.held.saturating_sub(ids.len());
@@ -156,7 +177,8 @@ impl MySqlSession {
         if transaction.held != ids.len() {
             return Err(self.abort(Phase::Failed, CLAIM_MISSING));
         }
-        Ok(vec![transaction.proof(consumer, ids, self.shared.sql.is_durable)])
+        let may_commit = format!("{} AND {IS_READ_ONLY} = 0", self.shared.sql.is_durable);
+        Ok([transaction.finish(consumer, ids), vec![transaction.proof(consumer, ids, &may_commit)]].concat())
     }
 
     pub(super) async fn run_proof(
@@ -164,20 +186,33 @@ impl MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        let proof = self.proof(consumer, ids)?;
+        let mut proof = self.proof(consumer, ids)?;
+        // For a rollback or another proof.
+        proof.extend(self.shared.options.is_plain.then(|| SAVEPOINT.to_owned()));
         let result = match self.execute(&proof).await.result {
             Ok(_) => Ok(()),
-            Err(source) => Err(self.proof_error(source).await),
+            Err(source) => Err(self.proof_error(source, Some((consumer, ids))).await),
         };
         self.phase.finish(result, Phase::Proved)
     }
 
-    async fn proof_error(&mut self, source: sqlx::Error) -> StoreError {
-        if fault::number(&source) != Some(fault::OUT_OF_RANGE) {
-            return fault::error(PROOF, source);
+    /// Finds out which part of the proof of these claims has failed.
+    async fn proof_error(&mut self, source: sqlx::Error, claims: Option<Claims<'_>>) -> StoreError {
+        if let Some(error) = self.early_end(&source).await {
+            return error;
         }
-        match self.send(self.shared.sql.require_durable.clone()).await {
-            Ok(_) => StoreError::new(Fault::Aborted, CLAIM_MISSING),
+        let (Some(transaction), Some((consumer, ids)), Some(fault::OUT_OF_RANGE)) =
+            (self.transaction, claims, fault::number(&source))
+        else {
+            return fault::error(PROOF, source);
+        };
+        let mut parts = Vec::from_iter(transaction.is_plain.then(|| SAVEPOINT.to_owned()));
+        parts.extend([self.shared.sql.require_durable.clone(), transaction.proof(consumer, ids, "true")]);
+        match self.execute(&parts).await.result {
+            Ok(_) => StoreError::new(Fault::Unavailable, format!("{PROOF} failed: {}", fault::READ_ONLY)),
+            Err(source) if fault::number(&source) == Some(fault::OUT_OF_RANGE) => {
+                StoreError::new(Fault::Aborted, CLAIM_MISSING)
+            }
             Err(source) => fault::error(PROOF, source),
         }
     }
@@ -191,31 +226,40 @@ impl MySqlSession {
     ) -> Result<(), StoreError> {
         let proof = self.proof(consumer, ids)?;
         let next = (ids.len() == 1).then(next).flatten();
-        self.commit_after(proof, next.map(|id| (consumer, id))).await
+        self.commit_after(proof, Some((consumer, ids)), next).await
     }
 
+    /// `statements` prove the `claims`, unless an earlier call has.
     pub(super) async fn commit_after(
         &mut self,
         mut statements: Vec<String>,
-        next: Option<(&ConsumerName, MessageId)>,
+        claims: Option<Claims<'_>>,
+        next: Option<MessageId>,
     ) -> Result<(), StoreError> {
         let ending = self.current(&[Phase::Open, Phase::Proved], "commit")?;
-        statements.extend([ending.xa("END"), ending.xa("COMMIT") + " ONE PHASE"]);
+        let next =
+            claims.zip(next).map(|((consumer, _), id)| (Transaction::new(ending.is_plain), consumer, id));
+        statements.extend(ending.commit(next.is_some()));
         let through_commit = statements.len();
-        let next = next.map(|(consumer, id)| (Transaction::new(), consumer, id));
         match &next {
-            Some((next, consumer, id)) => statements.extend([next.xa("START"), next.claim(consumer, &[id])]),
+            Some((next, consumer, id)) => {
+                statements.extend(std::iter::once(next.follow()).chain(next.claim(consumer, &[id])))
+            }
             None => statements.push(self.shared.sql.after_handler.clone()),
         }
         let Response { completed, result } = self.execute(&statements).await;
-        self.transaction = next.as_ref().map(|(next, ..)| *next);
+        if completed >= through_commit {
+            self.set_transaction(next.as_ref().map(|(next, ..)| *next));
+        }
         match (result, next) {
             (Err(source), _) if completed < through_commit => {
-                self.transaction = Some(ending);
                 let may_have_committed =
                     completed + 1 == through_commit || fault::of_statement(&source) == Fault::Unavailable;
-                let error =
-                    if may_have_committed { commit_error(source) } else { self.proof_error(source).await };
+                let error = if may_have_committed {
+                    commit_error(source)
+                } else {
+                    self.proof_error(source, claims).await
+                };
                 return self.phase.finish(Err(error), Phase::Failed);
             }
             (Ok(met_duplicate), Some((_, _, id))) => {
@@ -232,7 +276,7 @@ impl MySqlSession {
     }
 
     pub(super) async fn roll_back(&mut self) -> Result<(), StoreError> {
-        self.claimed_ahead = None;
+        (self.claimed_ahead, self.had_conflict) = (None, false);
         while self.depth() > IN_TRANSACTION {
             MySqlTransactionManager::start_rollback(self.conn());
         }
@@ -240,19 +284,31 @@ impl MySqlSession {
             let response = self.send(self.shared.sql.rollback.clone()).await;
             return self.finish_call("rollback", response.map(drop), Phase::Idle);
         };
+        let ended = if transaction.is_plain {
+            self.roll_back_plain(transaction).await
+        } else {
+            self.roll_back_xa(transaction).await
+        };
+        self.had_conflict = matches!(ended, Ok(Some(Ended::Conflict)));
+        if let Some(ended) = self.phase.finish(ended, Phase::Idle)?.filter(|_| !self.had_conflict) {
+            // The handler may have left the connection in any state.
+            self.phase = Phase::Dead;
+            return Err(ended.error());
+        }
+        if transaction.has_duplicate { self.confirm_duplicate().await } else { Ok(()) }
+    }
+
+    async fn roll_back_xa(&mut self, transaction: Transaction) -> Result<Option<Ended>, StoreError> {
         let statements =
             [transaction.xa("END"), transaction.xa("ROLLBACK"), self.shared.sql.after_handler.clone()];
         let mut response = self.execute(&statements).await;
         // XA END fails once the server has rolled back.
-        if response.completed == 0
-            && response.result.as_ref().is_err_and(|error| fault::of_statement(error) == Fault::Conflict)
-        {
+        let had_conflict = response.completed == 0
+            && response.result.as_ref().is_err_and(|error| fault::of_statement(error) == Fault::Conflict);
+        if had_conflict {
             response = self.execute(&statements[1..]).await;
         }
-        let result =
-            response.result.map_err(|source| fault::with_fault(Fault::Unavailable, "rollback", source));
-        self.phase.finish(result, Phase::Idle)?;
-        if transaction.has_duplicate { self.confirm_duplicate().await } else { Ok(()) }
+        response.result.map(|_| had_conflict.then_some(Ended::Conflict)).map_err(rollback_error)
     }
 
     /// Waits until a record that another transaction wrote is durable.

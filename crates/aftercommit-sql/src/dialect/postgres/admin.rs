@@ -10,15 +10,15 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use super::inbox::PgInbox;
+use super::syntax::DIALECT;
 use crate::audit::AuditTable;
-use crate::clock::Clock;
 use crate::failures::admin::{AdminDatabase, Syntax};
 use crate::inbox_admin;
 
 #[async_trait]
 impl InboxAdmin for PgInbox {
     async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        let sql = inbox_admin::list(&Clock::POSTGRES, filter, limit);
+        let sql = inbox_admin::list(&DIALECT, filter, limit);
         let rows = self
             .fetch("listing the inbox", &sql, |query| query.bind(&filter.consumer).bind(&filter.id))
             .await?;
@@ -26,7 +26,7 @@ impl InboxAdmin for PgInbox {
     }
 
     async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
-        let sql = inbox_admin::stats(&Clock::POSTGRES, consumer);
+        let sql = inbox_admin::stats(&DIALECT, consumer);
         let rows = self.fetch("counting the inbox", &sql, |query| query.bind(consumer)).await?;
         inbox_admin::with_sources(self, rows.into_iter().map(inbox_admin::summary).collect()).await
     }

@@ -8,11 +8,15 @@ use sqlx::{Connection, Row};
 use super::options::PgInboxOptions;
 use super::outbox::index;
 use super::{fault, migrate};
+use crate::durability::Unsafe;
 use crate::executor::READ_WRITE;
 use crate::names::Tables;
 use crate::server::Feature;
 
 const MIN_VERSION: i32 = 130_000;
+
+pub(super) const UNSAFE_NAMES: [&str; 4] =
+    ["fsync", "full_page_writes", "synchronous_commit", "unlogged_tables"];
 
 /// Reads the effective settings, including overrides for the role, database and connection.
 const SETTINGS: &str = "SELECT current_setting('server_version_num')::int AS version, \
@@ -74,23 +78,13 @@ pub(super) async fn run(
     }
     let unlogged = unlogged(&mut conn, &names).await.map_err(failed)?;
     conn.rollback().await.map_err(failed)?;
-    let findings: Vec<_> = settings.unsafe_settings().chain(unlogged).collect();
-    if findings.is_empty() {
-        return Ok(());
-    }
-    let findings: Vec<_> =
-        findings.iter().map(|it| format!("{}: {}; {}", it.place, it.what, it.fix())).collect();
-    let what = format!("commits are not durable: {}", findings.join("; "));
-    if options.allow_unsafe_commit {
-        tracing::warn!("{what}");
-        return Ok(());
-    }
-    Err(StoreError::new(Fault::Unsafe, what))
+    options.accepted.check(settings.unsafe_settings().chain(unlogged))
 }
 
 /// The settings and tables that can lose commits, whether or not the tables exist.
 pub(super) async fn durability(
     conn: &mut PgConnection,
+    options: &PgInboxOptions,
     tables: &Tables,
 ) -> Result<Vec<Finding>, sqlx::Error> {
     let mut conn = conn.begin().await?;
@@ -109,7 +103,7 @@ pub(super) async fn durability(
     )
     .await?;
     conn.rollback().await?;
-    Ok(settings.unsafe_settings().chain(unlogged).collect())
+    Ok(options.accepted.findings(settings.unsafe_settings().chain(unlogged)))
 }
 
 /// Returns the connection's role, or `None` if it was left inside a transaction. The two timestamps are equal only in the
@@ -169,7 +163,7 @@ impl Settings {
         Err(StoreError::new(fault, what))
     }
 
-    fn unsafe_settings(&self) -> impl Iterator<Item = Finding> {
+    fn unsafe_settings(&self) -> impl Iterator<Item = Unsafe> {
         const SYNCHRONOUS: &str =
             "ALTER ROLE or ALTER DATABASE … SET synchronous_commit = on, or set it in postgresql.conf";
         let fsync = (self.fsync == "off").then_some([
@@ -193,10 +187,11 @@ impl Settings {
             ]),
             _ => None,
         };
-        [fsync, pages, commit]
+        [("fsync", fsync), ("full_page_writes", pages), ("synchronous_commit", commit)]
             .into_iter()
-            .flatten()
-            .map(|[setting, what, fix]| Finding::refuse(setting, what, fix))
+            .filter_map(|(name, found)| {
+                found.map(|[setting, what, fix]| (name, Finding::refuse(setting, what, fix)))
+            })
     }
 }
 
@@ -215,7 +210,7 @@ async fn missing_privilege(
 }
 
 /// Describes each table that a server crash would empty.
-async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<Finding>, sqlx::Error> {
+async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<Unsafe>, sqlx::Error> {
     let sql = "SELECT oid::regclass::text FROM pg_class \
         WHERE oid IN (SELECT to_regclass(place) FROM unnest($1::text[]) AS t (place)) AND relpersistence <> 'p'";
     let found: Vec<String> = sqlx::query_scalar(sql).bind(names).persistent(false).fetch_all(conn).await?;
@@ -223,7 +218,10 @@ async fn unlogged(conn: &mut PgConnection, names: &[&str]) -> Result<Vec<Finding
         .iter()
         .map(|table| {
             let fix = format!("run ALTER TABLE {table} SET LOGGED");
-            Finding::refuse(format!("{table} is unlogged"), "a server crash empties it", fix)
+            (
+                "unlogged_tables",
+                Finding::refuse(format!("{table} is unlogged"), "a server crash empties it", fix),
+            )
         })
         .collect())
 }

@@ -2,6 +2,8 @@ use std::time::Duration;
 
 use aftercommit_core::ConfigError;
 
+use super::check::UNSAFE_NAMES;
+use crate::durability::Accepted;
 use crate::names::Name;
 use crate::timeout::checked;
 use crate::url::server::MIN_POOL_SIZE;
@@ -17,7 +19,7 @@ pub struct PgInboxOptions {
     pub(super) statement_timeout: Duration,
     pub(super) lock_timeout: Duration,
     pub(super) idle_timeout: Duration,
-    pub(super) allow_unsafe_commit: bool,
+    pub(super) accepted: Accepted,
     pub(super) named_statements: bool,
     pub(super) pool_size: Option<u32>,
     pub(super) server_time_settings: bool,
@@ -35,7 +37,7 @@ impl Default for PgInboxOptions {
             statement_timeout: Duration::from_secs(30),
             lock_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(60),
-            allow_unsafe_commit: false,
+            accepted: Accepted::default(),
             named_statements: true,
             pool_size: None,
             server_time_settings: false,
@@ -97,8 +99,19 @@ impl PgInboxOptions {
     /// where the file system makes the setting safe.
     #[must_use]
     pub const fn allow_unsafe_commit(mut self, allow: bool) -> Self {
-        self.allow_unsafe_commit = allow;
+        self.accepted.all = allow;
         self
+    }
+
+    /// Like [`allow_unsafe_commit`](Self::allow_unsafe_commit), for one setting. The others are still checked. Call it once for each.
+    ///
+    /// The names are `fsync`, `full_page_writes`, `synchronous_commit` and `unlogged_tables`.
+    ///
+    /// # Errors
+    /// [`ConfigError`] for any other name.
+    pub fn allow_unsafe_setting(mut self, name: &str) -> Result<Self, ConfigError> {
+        self.accepted.add(name, &UNSAFE_NAMES)?;
+        Ok(self)
     }
 
     /// Sets whether statements are prepared once per connection. The default is `true`.
@@ -141,6 +154,11 @@ impl PgInboxOptions {
     pub const fn server_time_settings(mut self, enabled: bool) -> Self {
         self.server_time_settings = enabled;
         self
+    }
+
+    /// Whether a lowered `synchronous_commit` is accepted.
+    pub(super) fn allows_unsynced_commit(&self) -> bool {
+        self.accepted.includes("synchronous_commit")
     }
 
     /// The client-side timeout, for when the server's own timeout error cannot arrive, as in a network partition.

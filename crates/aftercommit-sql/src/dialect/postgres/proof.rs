@@ -81,20 +81,20 @@ impl Claims {
     }
 }
 
-pub(super) fn quick(allow_unsafe_commit: bool) -> Prepared {
-    Prepared::new("aftercommit_prove", check(&format!("{MARKER} = {WRITES}"), allow_unsafe_commit))
+pub(super) fn quick(allows_unsynced: bool) -> Prepared {
+    Prepared::new("aftercommit_prove", check(&format!("{MARKER} = {WRITES}"), allows_unsynced))
 }
 
 /// The first query of the full proof. Its last row is the current role.
-pub(super) fn without_claims(allow_unsafe_commit: bool) -> String {
-    let check = check(&format!("{MARKER} >= 0"), allow_unsafe_commit);
+pub(super) fn without_claims(allows_unsynced: bool) -> String {
+    let check = check(&format!("{MARKER} >= 0"), allows_unsynced);
     format!("{SAVEPOINT}; {check}; RELEASE aftercommit_proof; SHOW role")
 }
 
 /// A false condition divides by zero (22012), and an unsafe commit makes `chr(1 / 2)` fail (54000). The server sets up each
 /// function and result column on every run, so there are as few as possible. It returns a row if [`HAS_STANDBYS`].
-pub(super) fn check(condition: &str, allow_unsafe_commit: bool) -> String {
-    let durable = if allow_unsafe_commit { "1" } else { DURABLE };
+pub(super) fn check(condition: &str, allows_unsynced: bool) -> String {
+    let durable = if allows_unsynced { "1" } else { DURABLE };
     format!("SELECT WHERE chr(1 / CASE WHEN {condition} THEN {durable} ELSE 0 END) IS NULL OR {HAS_STANDBYS}")
 }
 

@@ -87,7 +87,7 @@ impl Protocol {
             marked = format!("{marked}, set_config('{COMMITTED}', $2::text, false)");
         }
         let claim_one = Prepared::new("aftercommit_claim", CLAIM_ONE.replace("{settings}", &marked));
-        let quick = proof::quick(options.allow_unsafe_commit);
+        let quick = proof::quick(options.allows_unsynced_commit());
         // The claim cannot set its own timeout. It comes from the session where there is a setup, else from BEGIN's query.
         let (setup, claim_timeout) = if is_dedicated && options.named_statements {
             let prepare = [&claim_one, &quick].map(|it| it.prepare(tables)).join("; ");
@@ -122,7 +122,7 @@ impl Protocol {
             removal: Removal::new(),
             finish_one: shared_sql(format!("{quick}; COMMIT")),
             finish_batch: shared_sql(format!("{quick}; {commit_batch}")),
-            check: shared_sql(proof::without_claims(options.allow_unsafe_commit)),
+            check: shared_sql(proof::without_claims(options.allows_unsynced_commit())),
             commit_batch: shared_sql(commit_batch),
         })
     }

@@ -148,8 +148,11 @@ impl PgInbox {
     pub async fn durability_findings(&self) -> Result<Vec<Finding>, StoreError> {
         let tables = &self.installation().await?.tables;
         let mut conn = self.acquire().await?;
-        let found =
-            with_timeout(self.0.options.response_timeout(), check::durability(&mut conn, tables)).await;
+        let found = with_timeout(
+            self.0.options.response_timeout(),
+            check::durability(&mut conn, &self.0.options, tables),
+        )
+        .await;
         found.map_err(|source| fault::error(fault::of_statement(&source), "checking the settings", source))
     }
 

@@ -9,9 +9,9 @@ use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
+use super::executor::DIALECT;
 use super::inbox::SqliteInbox;
 use crate::audit::AuditTable;
-use crate::clock::Clock;
 use crate::failures::admin::{AdminDatabase, Syntax};
 use crate::inbox_admin;
 
@@ -19,14 +19,14 @@ use crate::inbox_admin;
 impl InboxAdmin for SqliteInbox {
     async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
         self.check_additions().await?;
-        let query = self.query(&inbox_admin::list(&Clock::SQLITE, filter, limit));
+        let query = self.query(&inbox_admin::list(&DIALECT, filter, limit));
         let rows = self.read("listing the inbox", query.bind(&filter.consumer).bind(&filter.id)).await?;
         Ok(rows.into_iter().map(inbox_admin::entry).collect())
     }
 
     async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
         self.check_additions().await?;
-        let query = self.query(&inbox_admin::stats(&Clock::SQLITE, consumer)).bind(consumer);
+        let query = self.query(&inbox_admin::stats(&DIALECT, consumer)).bind(consumer);
         let rows = self.read("counting the inbox", query).await?;
         inbox_admin::with_sources(self, rows.into_iter().map(inbox_admin::summary).collect()).await
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use aftercommit_core::Finding;
 use aftercommit_core::sqlite::warn_if_outdated;
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::AssertSqlSafe;
@@ -12,6 +13,9 @@ use super::inbox::Shared;
 use super::options::SqliteInboxOptions;
 use super::write_lock::WriteLock;
 use super::{fault, migrate};
+use crate::durability::Unsafe;
+
+pub(super) const UNSAFE_NAMES: [&str; 3] = ["in_memory", "journal_mode", "synchronous"];
 
 /// `PRAGMA synchronous`.
 const FULL: i64 = 2;
@@ -25,30 +29,25 @@ pub(super) async fn run(
     let (file, options) = (&*shared.file(), &shared.options);
     let failed = |source| fault::error(file, fault::of_statement(&source), "checking the settings", source);
     warn_if_outdated(&version(conn).await.map_err(failed)?);
-    let unsafe_setting = unsafe_setting(conn).await.map_err(failed)?;
+    let unsafe_settings = unsafe_settings(conn).await.map_err(failed)?;
     migrate::check(conn, file, options).await?;
     can_write(conn, write_lock, file, options).await?;
     // Recovery accepts a commit whose process was killed before it synced the WAL. Its message would be acknowledged as a duplicate,
     // and a power failure could still undo it. A checkpoint syncs the WAL.
     sqlx::raw_sql("PRAGMA wal_checkpoint(PASSIVE)").execute(conn).await.map_err(failed)?;
-    let Some(finding) = unsafe_setting else {
-        return Ok(());
-    };
-    let what = format!("commits are not durable: {finding}");
-    if options.allow_unsafe_commit {
-        tracing::warn!("{what}");
-        return Ok(());
-    }
-    Err(StoreError::new(Fault::Unsafe, what))
+    options.accepted.check(unsafe_settings)
 }
 
 pub(super) async fn version(conn: &mut SqliteConnection) -> Result<String, sqlx::Error> {
     sqlx::query_scalar("SELECT sqlite_version()").fetch_one(conn).await
 }
 
-async fn unsafe_setting(conn: &mut SqliteConnection) -> Result<Option<String>, sqlx::Error> {
+async fn unsafe_settings(conn: &mut SqliteConnection) -> Result<Vec<Unsafe>, sqlx::Error> {
     if database_path(conn).await?.is_none() {
-        return Ok(Some("the database is in memory; use a file".to_owned()));
+        return Ok(vec![(
+            "in_memory",
+            Finding::refuse("the database is in memory", "it ends with the process", "use a file"),
+        )]);
     }
     let journal: String = sqlx::query_scalar("PRAGMA journal_mode").fetch_one(&mut *conn).await?;
     let synchronous: i64 = sqlx::query_scalar("PRAGMA synchronous").fetch_one(conn).await?;
@@ -57,20 +56,22 @@ async fn unsafe_setting(conn: &mut SqliteConnection) -> Result<Option<String>, s
 
 /// `DELETE` needs `EXTRA`, which syncs the directory after removing the journal. Otherwise the journal can reappear
 /// after a power failure and roll the commit back.
-fn unsafe_journal(journal: &str, synchronous: i64) -> Option<String> {
+fn unsafe_journal(journal: &str, synchronous: i64) -> Vec<Unsafe> {
     const FIX: &str = "use journal_mode = WAL with synchronous = FULL";
-    let needed = match journal {
-        "wal" | "truncate" | "persist" => FULL,
-        "delete" => EXTRA,
-        other => return Some(format!("journal_mode = {other}; {FIX}")),
-    };
-    (synchronous < needed).then(|| {
+    let mode = (!matches!(journal, "wal" | "truncate" | "persist" | "delete")).then(|| {
+        (
+            "journal_mode",
+            Finding::refuse(format!("journal_mode = {journal}"), "a crash can corrupt the file", FIX),
+        )
+    });
+    let needed = if journal == "delete" { EXTRA } else { FULL };
+    let level = (synchronous < needed).then(|| {
         let level = ["OFF", "NORMAL", "FULL", "EXTRA"];
         let level = usize::try_from(synchronous).ok().and_then(|index| level.get(index)).unwrap_or(&"?");
-        format!(
-            "synchronous = {level} with journal_mode = {journal}: a power failure can undo commits; {FIX}"
-        )
-    })
+        let place = format!("synchronous = {level} with journal_mode = {journal}");
+        ("synchronous", Finding::refuse(place, "a power failure can undo commits", FIX))
+    });
+    mode.into_iter().chain(level).collect()
 }
 
 /// Detects a read-only file at startup instead of at the first message. `BEGIN IMMEDIATE` succeeds on such a file, but
@@ -97,7 +98,7 @@ mod tests {
 
     #[test]
     fn only_journals_that_are_synced_pass() {
-        let passes = |journal, synchronous| unsafe_journal(journal, synchronous).is_none();
+        let passes = |journal, synchronous| unsafe_journal(journal, synchronous).is_empty();
         for journal in ["wal", "truncate", "persist"] {
             assert_eq!(
                 [0, 1, 2, 3].map(|level| passes(journal, level)),
@@ -107,6 +108,7 @@ mod tests {
         }
         assert_eq!([1, 2, 3].map(|level| passes("delete", level)), [false, false, true]);
         assert!(!passes("memory", 3) && !passes("off", 3));
-        assert!(unsafe_journal("wal", 1).unwrap().contains("synchronous = NORMAL"));
+        assert!(unsafe_journal("wal", 1)[0].1.place.contains("synchronous = NORMAL"));
+        assert_eq!(Vec::from_iter(unsafe_journal("off", 0).iter().map(|(name, _)| *name)), UNSAFE_NAMES[1..]);
     }
 }

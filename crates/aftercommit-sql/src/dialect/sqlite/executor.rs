@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
 use crate::session::Phase;
 
-const DIALECT: Dialect = Dialect {
+pub(super) const DIALECT: Dialect = Dialect {
     clock: Clock::SQLITE,
     text: |text| format!("CAST(x'{}' AS TEXT)", hex::encode(text)),
     any_of: Some(|query| format!("IN ({query})")),

@@ -4,6 +4,8 @@ use std::time::Duration;
 use aftercommit_core::ConfigError;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 
+use super::check::UNSAFE_NAMES;
+use crate::durability::Accepted;
 use crate::names::{Name, Tables};
 
 /// Options for an [`SqliteInbox`](crate::SqliteInbox).
@@ -14,7 +16,7 @@ use crate::names::{Name, Tables};
 pub struct SqliteInboxOptions {
     pub(super) prefix: Name,
     busy_timeout: Duration,
-    pub(super) allow_unsafe_commit: bool,
+    pub(super) accepted: Accepted,
 }
 
 /// Options for an [`SqliteOutbox`](crate::SqliteOutbox). An inbox and an outbox with the same prefix share their tables.
@@ -23,7 +25,7 @@ pub type SqliteOutboxOptions = SqliteInboxOptions;
 impl Default for SqliteInboxOptions {
     /// No prefix, and a busy timeout of 5 seconds.
     fn default() -> Self {
-        Self { prefix: Name::default(), busy_timeout: Duration::from_secs(5), allow_unsafe_commit: false }
+        Self { prefix: Name::default(), busy_timeout: Duration::from_secs(5), accepted: Accepted::default() }
     }
 }
 
@@ -51,8 +53,19 @@ impl SqliteInboxOptions {
     /// **Messages can be lost**: a power failure can undo a commit after its message was acknowledged.
     #[must_use]
     pub const fn allow_unsafe_commit(mut self, allow: bool) -> Self {
-        self.allow_unsafe_commit = allow;
+        self.accepted.all = allow;
         self
+    }
+
+    /// Like [`allow_unsafe_commit`](Self::allow_unsafe_commit), for one setting. The others are still checked. Call it once for each.
+    ///
+    /// The names are `in_memory`, `journal_mode` and `synchronous`.
+    ///
+    /// # Errors
+    /// [`ConfigError`] for any other name.
+    pub fn allow_unsafe_setting(mut self, name: &str) -> Result<Self, ConfigError> {
+        self.accepted.add(name, &UNSAFE_NAMES)?;
+        Ok(self)
     }
 
     pub(super) fn tables(&self) -> Tables {

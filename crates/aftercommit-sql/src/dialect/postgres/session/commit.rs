@@ -154,7 +154,7 @@ impl PgSession {
     ) -> Result<(), StoreError> {
         let sql = AssertSqlSafe(format!(
             "{}; COMMIT",
-            proof::check("true", self.shared.options.allow_unsafe_commit)
+            proof::check("true", self.shared.options.allows_unsynced_commit())
         ));
         let response =
             with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut Vec::new())).await;

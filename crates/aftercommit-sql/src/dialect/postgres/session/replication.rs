@@ -50,7 +50,7 @@ impl PgSession {
     async fn wait_for_standbys(&mut self, fault: Fault) -> Result<(), StoreError> {
         let (begin, write) =
             (self.installed.sql.begin_durable.as_str(), self.installed.tables.fill(WRITE_WAL));
-        let check = proof::check("true", self.shared.options.allow_unsafe_commit);
+        let check = proof::check("true", self.shared.options.allows_unsynced_commit());
         let sql = AssertSqlSafe(format!("{begin}; {write}; {check}; COMMIT"));
         let result =
             match with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut Vec::new()))

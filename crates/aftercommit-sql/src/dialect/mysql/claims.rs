@@ -1,0 +1,129 @@
+//! The statements of a handler's transaction. [`transaction`](super::transaction) explains them.
+
+use aftercommit_core::{ConsumerName, MessageId};
+
+use super::statements::COMMIT;
+use super::syntax::{of_messages, text};
+use crate::executor::list;
+
+/// Only the transaction that has created the savepoint can release it.
+pub(super) const SAVEPOINT: &str = "SAVEPOINT aftercommit";
+pub(super) const RELEASE: &str = "RELEASE SAVEPOINT aftercommit";
+
+#[derive(Clone, Copy)]
+pub(super) struct Transaction {
+    token: i64,
+    pub(super) is_plain: bool,
+    /// How many claims were inserted and not unclaimed.
+    pub(super) held: usize,
+    /// Whether an id had a record already.
+    pub(super) has_duplicate: bool,
+}
+
+impl Transaction {
+    pub(super) fn new(is_plain: bool) -> Self {
+        Self { token: rand::random_range(1..=i64::MAX), is_plain, held: 0, has_duplicate: false }
+    }
+
+    /// No two transactions share an id, because a replica may apply them concurrently.
+    pub(super) fn xa(self, verb: &str) -> String {
+        format!("XA {verb} 'aftercommit-{:x}'", self.token)
+    }
+
+    /// The access mode is that of later transactions, so a handler that ends this one usually cannot write any more. The savepoint
+    /// precedes every write, which keeps it out of the binary log.
+    pub(super) fn begin(self) -> Vec<String> {
+        if !self.is_plain {
+            return vec![self.xa("START")];
+        }
+        ["START TRANSACTION", "SET SESSION TRANSACTION READ ONLY", SAVEPOINT].map(str::to_owned).into()
+    }
+
+    /// The last of these statements commits. With `is_followed`, [`follow`](Self::follow) comes next.
+    pub(super) fn commit(self, is_followed: bool) -> Vec<String> {
+        match (self.is_plain, is_followed) {
+            (false, _) => vec![self.xa("END"), self.xa("COMMIT") + " ONE PHASE"],
+            (true, false) => vec![COMMIT.to_owned()],
+            (true, true) => vec!["COMMIT AND CHAIN NO RELEASE".to_owned()],
+        }
+    }
+
+    /// Begins this transaction directly after the commit of another.
+    pub(super) fn follow(self) -> String {
+        if self.is_plain { SAVEPOINT.to_owned() } else { self.xa("START") }
+    }
+
+    /// The token of a claim whose handler has not finished. Only a plain transaction can commit such a claim.
+    const fn unfinished(self) -> i64 {
+        if self.is_plain { -self.token } else { self.token }
+    }
+
+    /// Inserts the claims, and makes the `change` to those that exist. `first` is added to the first token.
+    ///
+    /// Rows are inserted in the order of the ids, which are sorted, so claims do not deadlock. `INSERT IGNORE` would also skip a row for
+    /// other reasons, and its message would be lost. An UPDATE of several rows may scan and lock the records of other transactions.
+    fn upsert(self, consumer: &ConsumerName, ids: &[&MessageId], first: &str, change: &str) -> String {
+        let (consumer, token) = (text(consumer.as_str()), self.unfinished());
+        let row = |(index, id): (usize, &&MessageId)| {
+            format!("({consumer}, {}, {token}{})", text(id.as_str()), if index == 0 { first } else { "" })
+        };
+        format!(
+            "INSERT INTO {{messages}} (consumer_name, message_id, claim_token) VALUES {} ON DUPLICATE KEY UPDATE claim_token = {change}",
+            list(ids.iter().enumerate().map(row))
+        )
+    }
+
+    /// The second statement returns a row if the first met an existing one. The response to the INSERT also has the last insert id,
+    /// but loses it if the table has a trigger.
+    pub(super) fn claim(self, consumer: &ConsumerName, ids: &[&MessageId]) -> [String; 2] {
+        let set = |id: u8| format!(" + 0 * CAST(last_insert_id({id}) AS SIGNED)");
+        [
+            self.upsert(consumer, ids, &set(0), &format!("claim_token{}", set(1))),
+            "SELECT 1 FROM DUAL WHERE last_insert_id() <> 0 LIMIT 1".to_owned(),
+        ]
+    }
+
+    /// Returns the ids of this transaction's claims and of other unfinished ones, each with whether it is this transaction's. The limit
+    /// overrides `sql_select_limit`.
+    pub(super) fn read_claims(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+        let is_own = self.is_own();
+        format!(
+            "SELECT message_id, {is_own} FROM {{messages}} WHERE {} AND ({is_own} OR claim_token < 0) LIMIT {}",
+            of_messages(consumer, ids),
+            ids.len()
+        )
+    }
+
+    /// Turns claims into inbox records, unless the transaction has ended. XA needs no statement for that.
+    pub(super) fn finish(self, consumer: &ConsumerName, ids: &[&MessageId]) -> Vec<String> {
+        if !self.is_plain {
+            return Vec::new();
+        }
+        let change = format!("if(claim_token = {}, {}, claim_token)", self.unfinished(), self.token);
+        let records = (!ids.is_empty()).then(|| self.upsert(consumer, ids, "", &change));
+        std::iter::once(RELEASE.to_owned()).chain(records).collect()
+    }
+
+    fn is_own(self) -> String {
+        format!("abs(claim_token) = {}", self.token)
+    }
+
+    pub(super) fn holds(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+        format!("{} AND {}", of_messages(consumer, ids), self.is_own())
+    }
+
+    pub(super) fn holds_unfinished(self, consumer: &ConsumerName, id: &MessageId) -> String {
+        format!("{} AND claim_token = {}", of_messages(consumer, &[id]), self.unfinished())
+    }
+
+    /// Fails with [`OUT_OF_RANGE`](super::fault::OUT_OF_RANGE) if a record is missing or `may_commit` is false, so that a COMMIT in the
+    /// same query does not run.
+    pub(super) fn proof(self, consumer: &ConsumerName, ids: &[&MessageId], may_commit: &str) -> String {
+        format!(
+            "SELECT ~0 + (count(*) <> {} OR ({may_commit}) = 0) INTO @aftercommit FROM {{messages}} WHERE {} AND claim_token = {} LIMIT 1",
+            ids.len(),
+            of_messages(consumer, ids),
+            self.token
+        )
+    }
+}
