@@ -125,6 +125,7 @@ mod telemetry;
     feature = "config",
     feature = "kafka",
     feature = "postgres",
+    feature = "mysql",
     feature = "pulsar",
     feature = "rabbitmq",
     feature = "rocketmq",

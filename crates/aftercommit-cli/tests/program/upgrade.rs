@@ -6,13 +6,14 @@ use std::process::Command;
 use std::sync::LazyLock;
 
 use aftercommit::{Subscription, connect};
+use xtask::services::mysql::Flavor;
 use xtask::services::{kafka, pulsar, rabbitmq, rocketmq};
 
 use crate::database::Database;
 use crate::run::Home;
 use crate::service::{Service, query};
 
-const PREVIOUS_COMMIT: &str = "2bc6d09";
+const PREVIOUS_COMMIT: &str = "9365569e";
 
 /// The first use builds it, which takes several minutes.
 static PREVIOUS: LazyLock<String> = LazyLock::new(|| {
@@ -24,7 +25,8 @@ static PREVIOUS: LazyLock<String> = LazyLock::new(|| {
 
 /// The ledger has no unique key, which would hide a broken inbox.
 const SCHEMA: &str = "CREATE TABLE accounts (id text PRIMARY KEY); INSERT INTO accounts VALUES ('open');
-    CREATE TABLE ledger (id text NOT NULL, account text NOT NULL REFERENCES accounts, applied_by text NOT NULL)";
+    CREATE TABLE ledger (id text NOT NULL, account varchar(100) NOT NULL, applied_by text NOT NULL,
+    FOREIGN KEY (account) REFERENCES accounts (id))";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Release {
@@ -41,6 +43,11 @@ struct Deployment<'a> {
 }
 
 impl Deployment<'_> {
+    /// The ledger's id as a number.
+    fn number(&self) -> &'static str {
+        if self.database.starts_with("mysql:") { "CAST(id AS signed)" } else { "CAST(id AS integer)" }
+    }
+
     fn has_exchanges(&self) -> bool {
         self.broker.starts_with("amqp:") || self.broker.starts_with("sqlqueue:")
     }
@@ -96,7 +103,11 @@ impl Deployment<'_> {
 
     fn append_to_outbox(&self, ids: Range<u32>) {
         let route = if self.has_exchanges() { "'events', 'order'" } else { "'orders', ''" };
-        let bytes = if self.database.starts_with("sqlite:") { "blob" } else { "bytea" };
+        let bytes = match self.database.split_once(':').unwrap().0 {
+            "sqlite" => "blob",
+            "mysql" => "binary",
+            _ => "bytea",
+        };
         let rows =
             ids.map(|id| format!("('order', {route}, '{id}', CAST('{}' AS {bytes}))", body(id, "open")));
         let columns = "event_type, destination, routing_key, aggregate_id, payload";
@@ -158,7 +169,7 @@ fn applies_each_message_once(broker: &str, database: &str) {
         deployment.wait_for_rows(&mut current, orders);
         shares = [Previous, Current].map(|release| {
             deployment
-                .count(&format!("ledger WHERE CAST(id AS integer) >= 100 AND applied_by = '{release:?}'"))
+                .count(&format!("ledger WHERE {} >= 100 AND applied_by = '{release:?}'", deployment.number()))
         });
     }
     [current, current_relay, previous, previous_relay].into_iter().for_each(|service| drop(service.stop()));
@@ -187,7 +198,7 @@ fn applies_each_message_once(broker: &str, database: &str) {
     relay.stop();
 
     let expected = Vec::from_iter((0..orders).chain([REFUND, RETRIED]).map(|id| id.to_string()));
-    assert_eq!(query(database, "SELECT id FROM ledger ORDER BY CAST(id AS integer)"), expected);
+    assert_eq!(query(database, &format!("SELECT id FROM ledger ORDER BY {}", deployment.number())), expected);
     assert_eq!(deployment.count("outbox_events WHERE published_at IS NULL"), 0);
 }
 
@@ -196,6 +207,14 @@ fn on_sqlqueue_with_sqlite() {
     let folder = Home::new();
     let [queue, database] = ["queue.db", "ledger.db"].map(|name| folder.path(name).display().to_string());
     applies_each_message_once(&format!("sqlqueue:{queue}"), &format!("sqlite:{database}"));
+}
+
+/// The previous release uses XA transactions, and the current one plain transactions.
+#[test]
+fn on_sqlqueue_with_mysql() {
+    let folder = Home::new();
+    let queue = format!("sqlqueue:{}", folder.path("queue.db").display());
+    crate::mysql::Database::new(Flavor::MySql).run(|database| applies_each_message_once(&queue, database));
 }
 
 #[test]
