@@ -3,6 +3,8 @@
 //! sqlx ignores a query key that it does not know, so a misspelt `ssl-mode` would connect without verifying the server. Every key is
 //! therefore passed on, honoured here, or refused.
 
+mod session;
+
 use std::str::FromStr as _;
 use std::time::Duration;
 
@@ -11,18 +13,11 @@ use aftercommit_core::settings::{ENCODING_ADVICE, unknown_key};
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx_core::Url;
 
+use self::session::Session;
 use super::server::{MIN_POOL_SIZE, check_password_encoding};
 
 /// The keys that are passed to sqlx as they are.
-const DRIVER: [&str; 7] = [
-    "charset",
-    "collation",
-    "socket",
-    "statement-cache-capacity",
-    "time-zone",
-    "timezone",
-    "tls-sni-servername",
-];
+const DRIVER: [&str; 3] = ["socket", "statement-cache-capacity", "tls-sni-servername"];
 
 /// What a URL asks for.
 pub(crate) struct MySqlUrl {
@@ -38,6 +33,9 @@ pub(crate) struct MySqlUrl {
 /// The last three take effect only in [`MySqlInbox::connect`](crate::MySqlInbox::connect). With `ssl-ca` and no mode, the server's
 /// certificate is verified, as by the `mysql` client.
 ///
+/// Sessions are in UTC unless `timezone` is an offset, a named zone, or `server` for the server's default. Their character set is
+/// `utf8mb4` whatever `charset` names, because sqlx sends only UTF-8.
+///
 /// # Errors
 /// [`ConfigError`] if the URL is invalid or has an unknown key. The error names the key, never a value.
 pub fn mysql_server(url: &str) -> Result<MySqlConnectOptions, ConfigError> {
@@ -52,7 +50,7 @@ impl MySqlUrl {
         }
         check_password_encoding(&url).map_err(unencoded)?;
         let (mut connect_timeout, mut pool_timeout, mut pool_size) = (None, None, None);
-        let mut for_driver = Vec::new();
+        let (mut for_driver, mut session) = (Vec::new(), Session::default());
         for (key, value) in url.query_pairs().into_owned() {
             let invalid_value = || invalid(format!("invalid value for query key {key:?}"));
             let number = || value.parse::<u32>().map_err(|_| invalid_value());
@@ -63,6 +61,9 @@ impl MySqlUrl {
                 "connect_timeout" => connect_timeout = seconds()?,
                 "pool_timeout" => pool_timeout = seconds()?,
                 "connection_limit" => pool_size = Some(number()?.max(MIN_POOL_SIZE)),
+                "charset" => session.charset = Some(value),
+                "collation" => session.collation = Some(value),
+                "timezone" | "time-zone" => session.time_zone = Some(value),
                 _ => {
                     let pair = driver_pair(&key, &value).ok_or_else(|| invalid(unknown_key(text, &key)))?;
                     // sqlx's own error would quote the value.
@@ -85,7 +86,7 @@ impl MySqlUrl {
         url.query_pairs_mut().clear().extend_pairs(for_driver);
         let server = MySqlConnectOptions::from_str(url.as_str())
             .map_err(|_| unencoded("a percent-encoded part is not UTF-8"))?;
-        Ok(Self { server, connect_timeout, pool_timeout, pool_size })
+        Ok(Self { server: session.apply(server), connect_timeout, pool_timeout, pool_size })
     }
 }
 

@@ -5,7 +5,8 @@ use aftercommit_core::{Destination, Message, MessageId};
 use aftercommit_inbox::admin::Filter;
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
 use aftercommit_outbox::{Event, OutboxStore as _};
-use aftercommit_sql::MySqlInboxOptions;
+use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
+use sqlx::ConnectOptions as _;
 
 use super::{claimed, commit, migrated, run};
 use crate::database::billing;
@@ -14,6 +15,7 @@ use crate::stage::mysql::{Stage, store_with};
 
 on_both_servers!(
     pool_settings_do_not_change_results,
+    url_keys_leave_text_intact_and_the_tables_in_utc,
     connection_returns_to_the_pool_with_its_settings,
     transaction_that_the_application_left_open_is_not_committed,
 );
@@ -73,6 +75,31 @@ async fn pool_settings_do_not_change_results(stage: &Stage) {
             "{setup}"
         );
         assert_eq!(published.destination, Destination::new("é").with_routing_key("🦀"), "{setup}");
+    }
+}
+
+async fn url_keys_leave_text_intact_and_the_tables_in_utc(stage: &Stage) {
+    let default: String = sqlx::query_scalar("SELECT @@global.time_zone")
+        .fetch_one(migrated(stage).await.pool())
+        .await
+        .unwrap();
+    let mut url = stage.server().to_url_lossy();
+    for (query, zone) in [
+        ("timezone=server&charset=latin1", default.as_str()),
+        ("timezone=+08:00&charset=utf8&collation=utf8_bin", "+08:00"),
+        ("time-zone=UTC&charset=gbk", "+00:00"),
+    ] {
+        url.set_query(Some(query));
+        let store = MySqlInbox::connect(url.as_str()).await.unwrap();
+        let session = sqlx::query_as("SELECT @@time_zone, char_length(?)").bind("é🦀");
+        assert_eq!(session.fetch_one(store.pool()).await.ok(), Some((zone.to_owned(), 2_i64)), "{query}");
+        let mut session = claimed(&store, query).await;
+        let event = Event::new(Destination::new("d"), Message::new("{}").with_id(query)).unwrap();
+        store.outbox().append(session.connection(), &[event]).await.unwrap();
+        commit(&mut session, query).await.unwrap();
+        let hours = "SELECT count(*) FROM inbox_messages, outbox_events WHERE timestampdiff(HOUR, processed_at, utc_timestamp()) \
+            OR timestampdiff(HOUR, occurred_at, utc_timestamp()) OR timestampdiff(HOUR, next_attempt_at, utc_timestamp())";
+        assert_eq!(sqlx::query_scalar(hours).fetch_one(store.pool()).await.ok(), Some(0_i64), "{query}");
     }
 }
 
