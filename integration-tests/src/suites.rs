@@ -21,9 +21,9 @@ mod database;
 pub fn trials(with_server: &Arc<dyn BrokerFixture>, with_sqlite: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
     let postgres = on(with_server, PostgresBooks::Sqlx, database::postgres::outbox::Fixture);
     let sqlite = on(with_sqlite, SqliteBooks, database::sqlite::outbox::Fixture(std::env::temp_dir()));
-    let mysql = FLAVORS
-        .into_iter()
-        .flat_map(|flavor| on(with_server, MySqlBooks(flavor), database::mysql::outbox::Fixture(flavor)));
+    let mysql = FLAVORS.into_iter().flat_map(|flavor| {
+        on(with_server, MySqlBooks { flavor, is_plain: false }, database::mysql::outbox::Fixture(flavor))
+    });
     postgres.into_iter().chain(sqlite).chain(mysql.map(skip_if_it_ends_the_transaction)).collect()
 }
 
@@ -35,13 +35,39 @@ fn on<B: Books, O: OutboxStore>(
 where
     B::Store: LeaseStore + InboxAdmin + Clone,
 {
-    let books = Arc::new(books);
     let outbox: Arc<dyn OutboxFixture<O>> = Arc::new(outbox);
+    let relay = under(books.product(), under("relay", relay::trials(broker, &outbox)).collect());
+    inbox_on(broker, books).into_iter().chain(relay).collect()
+}
+
+fn inbox_on<B: Books>(broker: &Arc<dyn BrokerFixture>, books: B) -> Vec<Trial>
+where
+    B::Store: LeaseStore + InboxAdmin + Clone,
+{
+    let books = Arc::new(books);
     let trials = under("inbox", inbox::trials(broker, &books))
         .chain(under("inbox", inbox::lease_and_retention_trials(broker, &books)))
-        .chain(under("stored", inbox::stored_failure_trials(broker, &books)))
-        .chain(under("relay", relay::trials(broker, &outbox)));
+        .chain(under("stored", inbox::stored_failure_trials(broker, &books)));
     under(books.product(), trials.collect()).collect()
+}
+
+/// The inbox suite with plain transactions on MySQL and MariaDB. They do not depend on the broker, so one suffices.
+#[must_use]
+pub fn with_plain_transactions(broker: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
+    let skip = |trial: Trial| {
+        if !trial.name().ends_with("::batch_handler_ending_the_transaction_affects_no_other_message") {
+            return trial;
+        }
+        trial.without(Absent {
+            what: "refusing a batch handler's COMMIT".into(),
+            reason: "every message of the call is dead-lettered as partly applied".into(),
+        })
+    };
+    FLAVORS
+        .into_iter()
+        .flat_map(|flavor| inbox_on(broker, MySqlBooks { flavor, is_plain: true }))
+        .map(skip)
+        .collect()
 }
 
 /// Skips the tests in which a handler's COMMIT or ROLLBACK must have an effect.

@@ -29,17 +29,16 @@ fn main() -> ExitCode {
         ("sqlite::store", store::sequence_trials(&sqlite_store, broker)),
         ("sqlite::outbox", outbox::trials(&sqlite_outbox)),
     ];
-    for (flavor, store_name, outbox_name) in [
-        (Flavor::MySql, "mysql::store", "mysql::outbox"),
-        (Flavor::MariaDb, "mariadb::store", "mariadb::outbox"),
+    for (flavor, xa_name, plain_name, outbox_name) in [
+        (Flavor::MySql, "mysql::store", "mysql::plain_store", "mysql::outbox"),
+        (Flavor::MariaDb, "mariadb::store", "mariadb::plain_store", "mariadb::outbox"),
     ] {
-        let store: Arc<dyn StoreFixture<MySqlInbox>> = Arc::new(mysql::Fixture(flavor));
+        for (name, is_plain) in [(xa_name, false), (plain_name, true)] {
+            let store: Arc<dyn StoreFixture<MySqlInbox>> = Arc::new(mysql::Fixture { flavor, is_plain });
+            groups.extend([(name, store::trials(&store)), (name, store::sequence_trials(&store, broker))]);
+        }
         let outbox: Arc<dyn OutboxFixture<MySqlOutbox>> = Arc::new(mysql::outbox::Fixture(flavor));
-        groups.extend([
-            (store_name, store::trials(&store)),
-            (store_name, store::sequence_trials(&store, broker)),
-            (outbox_name, outbox::trials(&outbox)),
-        ]);
+        groups.push((outbox_name, outbox::trials(&outbox)));
     }
     let trials =
         groups.into_iter().flat_map(|(name, trials)| trials.into_iter().map(|trial| trial.under(name)));

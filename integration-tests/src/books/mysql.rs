@@ -22,19 +22,28 @@ pub const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
 
 /// A shared server, with a new database for each test that is dropped at its end.
 #[derive(Clone, Copy, Debug)]
-pub struct MySqlBooks(pub Flavor);
+pub struct MySqlBooks {
+    /// The server.
+    pub flavor: Flavor,
+    /// Whether handlers run in plain transactions instead of XA transactions.
+    pub is_plain: bool,
+}
 
 #[async_trait]
 impl Books for MySqlBooks {
     type Store = MySqlInbox;
 
     fn product(&self) -> &'static str {
-        self.0.name()
+        match (self.is_plain, self.flavor) {
+            (false, flavor) => flavor.name(),
+            (true, Flavor::MySql) => "mysql_plain",
+            (true, Flavor::MariaDb) => "mariadb_plain",
+        }
     }
 
     async fn open(&self, _trial: &str) -> Result<Arc<dyn Ledger<MySqlInbox>>, BoxError> {
-        let name = self.0.name();
-        let server = MySqlConnectOptions::from_str(&self.0.url()?)
+        let name = self.flavor.name();
+        let server = MySqlConnectOptions::from_str(&self.flavor.url()?)
             .map_err(|_| format!("AFTERCOMMIT_{}_URL is not a MySQL URL", name.to_uppercase()))?;
         // The store's own tests cover TLS, which is slow in an unoptimised build.
         let is_optional = matches!(server.get_ssl_mode(), MySqlSslMode::Preferred);
@@ -51,7 +60,12 @@ impl Books for MySqlBooks {
              CREATE TABLE taken (number INT UNSIGNED PRIMARY KEY)"
         );
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await?;
-        let ledger = MySqlLedger { server: server.database(&database), database, observer: Mutex::new(db) };
+        let ledger = MySqlLedger {
+            server: server.database(&database),
+            database,
+            is_plain: self.is_plain,
+            observer: Mutex::new(db),
+        };
         ledger.store().await?.migrate().await?;
         Ok(Arc::new(ledger))
     }
@@ -60,6 +74,7 @@ impl Books for MySqlBooks {
 struct MySqlLedger {
     server: MySqlConnectOptions,
     database: String,
+    is_plain: bool,
     observer: Mutex<MySqlConnection>,
 }
 
@@ -84,6 +99,7 @@ impl Ledger<MySqlInbox> for MySqlLedger {
     async fn store(&self) -> Result<MySqlInbox, BoxError> {
         // Some handlers block for a whole scenario, and others wait for a slow commit.
         let options = MySqlInboxOptions::default()
+            .plain_transactions(self.is_plain)
             .idle_in_transaction_timeout(Duration::from_secs(600))?
             .statement_timeout(Duration::from_secs(120))?
             .lock_timeout(Duration::from_secs(60))?;

@@ -49,7 +49,8 @@ pub(crate) fn trials() -> Vec<Trial> {
         servers.iter().flat_map(|it| at_every_seam(it, &Arc::new(PostgresBooks::Sqlx))).collect();
     // The handler's driver and the database are independent of the broker, so one suffices.
     all.extend(at_every_seam(&servers[0], &Arc::new(PostgresBooks::SeaOrm)));
-    for books in FLAVORS.map(|flavor| Arc::new(MySqlBooks(flavor))) {
+    for (flavor, is_plain) in FLAVORS.into_iter().flat_map(|flavor| [(flavor, false), (flavor, true)]) {
+        let books = Arc::new(MySqlBooks { flavor, is_plain });
         all.extend(at_every_seam(&servers[0], &books));
         all.extend(moves::in_memory(&books));
     }

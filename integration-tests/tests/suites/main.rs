@@ -30,8 +30,11 @@ use fixtures::{kafka, memory, pulsar, rabbitmq, rocketmq, sqlqueue};
 
 fn main() -> ExitCode {
     let rabbitmq = |queue_type| -> Arc<dyn BrokerFixture> { Arc::new(rabbitmq::Fixture { queue_type }) };
+    let memory: Arc<dyn BrokerFixture> =
+        Arc::new(memory::Fixture { timeout: TIMEOUT, ..memory::Fixture::default() });
     let groups = [
-        ("on_memory", inbox_and_relay(memory::Fixture { timeout: TIMEOUT, ..memory::Fixture::default() })),
+        ("on_memory", suites::trials(&memory, &memory)),
+        ("on_memory", suites::with_plain_transactions(&memory)),
         ("on_sqlqueue", inbox_and_relay(sqlqueue::Fixture)),
         ("on_rabbitmq", suites::trials(&rabbitmq(QueueType::Quorum), &rabbitmq(QueueType::Classic))),
         ("on_kafka", inbox_and_relay(kafka::Fixture::default())),

@@ -51,7 +51,7 @@ fn relay_accepts_fsync_off_only_with_its_flag() {
         .unwrap();
 
     let relay = ["relay", "--database", &url, "--broker", &queue];
-    assert!(home.run(&relay).expect(3).err.contains("--allow-unsafe-commit"));
+    assert!(home.run(&relay).expect(3).err.contains("--allow-unsafe-setting=fsync"));
     let _relay =
         Background(home.command(&relay).arg("--allow-unsafe-commit").stderr(Stdio::null()).spawn().unwrap());
     until("the event to be published", || {

@@ -19,24 +19,31 @@ macro_rules! on_both_servers {
 }
 
 mod handlers;
+mod plain;
 mod pools;
 mod private_server;
 mod producers;
+mod read_only;
 mod setup;
 
 use aftercommit_conformance::store::StoreStage as _;
 use aftercommit_core::MessageId;
 use aftercommit_inbox::{InboxStore as _, Session as _, StoreError};
-use aftercommit_sql::{MySqlInbox, MySqlSession};
+use aftercommit_sql::{MySqlInbox, MySqlInboxOptions, MySqlSession};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, MySqlConnection};
 
 use crate::database::billing;
-use crate::stage::mysql::{Stage, number};
+use crate::stage::mysql::{Stage, number, store_with};
 
 async fn migrated(stage: &Stage) -> MySqlInbox {
     let store = stage.store(20).await.unwrap();
     store.migrate().await.unwrap();
     store
+}
+
+/// A store on the stage's tables, with plain or XA transactions.
+fn store_of(stage: &Stage, is_plain: bool) -> MySqlInbox {
+    store_with(stage.server(), "DO 0", MySqlInboxOptions::default().plain_transactions(is_plain))
 }
 
 /// A session whose transaction has claimed a new id.

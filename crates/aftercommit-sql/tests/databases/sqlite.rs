@@ -241,7 +241,11 @@ async fn in_memory_database_is_refused_unless_unsafe_commits_are_allowed() {
     refused.migrate().await.unwrap();
     assert_eq!(refused.check().await.unwrap_err().fault(), Fault::Unsafe);
     let allowed = SqliteInboxOptions::default().allow_unsafe_commit(true);
-    SqliteInbox::with_options(pool, allowed).check().await.unwrap();
+    SqliteInbox::with_options(pool.clone(), allowed).check().await.unwrap();
+    for (name, is_accepted) in [("synchronous", false), ("in_memory", true)] {
+        let allowed = SqliteInboxOptions::default().allow_unsafe_setting(name).unwrap();
+        assert_eq!(SqliteInbox::with_options(pool.clone(), allowed).check().await.is_ok(), is_accepted);
+    }
 }
 
 async fn claimed(store: &SqliteInbox, rows: &'static str) -> Vec<Claimed> {

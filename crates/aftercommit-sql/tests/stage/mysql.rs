@@ -14,24 +14,28 @@ use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 use xtask::services::mysql::Flavor;
 
 /// Uses a shared server, with one database per test.
-pub(crate) struct Fixture(pub(crate) Flavor);
+pub(crate) struct Fixture {
+    pub(crate) flavor: Flavor,
+    pub(crate) is_plain: bool,
+}
 
 #[async_trait]
 impl StoreFixture<MySqlInbox> for Fixture {
     async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<MySqlInbox>>, BoxError> {
-        Ok(Arc::new(Stage::new(&self.0.url()?).await?))
+        Ok(Arc::new(Stage { is_plain: self.is_plain, ..Stage::new(&self.flavor.url()?).await? }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
         const REFUSED: &str = "the server refuses to end an XA transaction, which continues";
-        vec![
+        let mut absent = vec![
             (Ability::FailedTransactions, "a failed statement undoes only itself"),
             (Ability::EndInStatement, "only a conflict with another transaction ends one"),
-            (Ability::EndByHandler, REFUSED),
-            (Ability::GuardedCommit, REFUSED),
+            (Ability::GuardedCommit, if self.is_plain { "the server has no commit hook" } else { REFUSED }),
             (Ability::DeferredConstraints, "MySQL has none"),
             (Ability::UnsafeTransactions, "durability is a setting of the whole server"),
-        ]
+        ];
+        absent.extend((!self.is_plain).then_some((Ability::EndByHandler, REFUSED)));
+        absent
     }
 }
 
@@ -41,6 +45,7 @@ pub(crate) struct Stage {
     /// For the fixture's own queries, in another database.
     observer: MySqlConnectOptions,
     schema: String,
+    is_plain: bool,
     proxies: Mutex<Vec<Proxy>>,
 }
 
@@ -48,8 +53,13 @@ impl Stage {
     pub(crate) async fn new(url: &str) -> Result<Self, BoxError> {
         let (schema, observer) =
             (super::name(), MySqlConnectOptions::from_str(url)?.ssl_mode(MySqlSslMode::Disabled));
-        let stage =
-            Self { server: observer.clone().database(&schema), observer, schema, proxies: Mutex::default() };
+        let stage = Self {
+            server: observer.clone().database(&schema),
+            observer,
+            schema,
+            is_plain: false,
+            proxies: Mutex::default(),
+        };
         let tables = "DROP DATABASE IF EXISTS {s}; CREATE DATABASE {s} CHARACTER SET utf8mb4; \
             CREATE TABLE {s}.parents (id integer PRIMARY KEY); CREATE TABLE {s}.effects (value text NOT NULL)";
         stage.execute(tables).await?;
@@ -62,6 +72,10 @@ impl Stage {
 
     pub(crate) fn server(&self) -> MySqlConnectOptions {
         self.server.clone()
+    }
+
+    fn options(&self) -> MySqlInboxOptions {
+        MySqlInboxOptions::default().plain_transactions(self.is_plain)
     }
 
     fn sql(&self, sql: &str) -> AssertSqlSafe<String> {
@@ -107,7 +121,7 @@ impl StoreStage<MySqlInbox> for Stage {
         let pool = MySqlPoolOptions::new()
             .max_connections(connections)
             .acquire_timeout(super::acquire_timeout(connections));
-        Ok(MySqlInbox::new(pool.connect_lazy_with(self.server())))
+        Ok(MySqlInbox::with_options(pool.connect_lazy_with(self.server()), self.options()))
     }
 
     async fn migrate(&self, store: &MySqlInbox) -> Result<(), BoxError> {
@@ -174,7 +188,7 @@ impl StoreStage<MySqlInbox> for Stage {
     }
 
     async fn unsafe_stores(&self) -> Result<Vec<(&'static str, MySqlInbox)>, BoxError> {
-        let store = store_with(self.server(), "DO 0", MySqlInboxOptions::default().table_prefix("u_")?);
+        let store = store_with(self.server(), "DO 0", self.options().table_prefix("u_")?);
         store.migrate().await?;
         self.execute("ALTER TABLE {s}.u_inbox_messages ENGINE = MyISAM").await?;
         Ok(vec![("u_inbox_messages` uses MyISAM", store)])
@@ -203,18 +217,25 @@ impl StoreStage<MySqlInbox> for Stage {
 
     async fn losing(&self, lost: Lost) -> Result<MySqlInbox, BoxError> {
         /// The second result of a query, outside a transaction and with more to follow: that of XA COMMIT after XA END.
-        const COMMITTED: [u8; 9] = [7, 0, 0, 2, 0, 0, 0, 0x0a, 0];
+        const XA_COMMITTED: [u8; 9] = [7, 0, 0, 2, 0, 0, 0, 0x0a, 0];
+        /// The first result of a query, outside a transaction, without autocommit and with more to follow.
+        const COMMITTED: [u8; 9] = [7, 0, 0, 1, 0, 0, 0, 0x08, 0];
+        let (request, response): (&[u8], _) = if self.is_plain {
+            (b"\x03COMMIT AND NO CHAIN", COMMITTED)
+        } else {
+            (b"XA COMMIT", XA_COMMITTED)
+        };
         let mut upstream = (self.server.get_host(), self.server.get_port()).to_socket_addrs()?;
         let proxy = Proxy::start(upstream.next().ok_or("the server's name has no address")?)?;
         let _trigger = match lost {
-            Lost::Request => proxy.cut_before(Direction::ToServer, Pattern::bytes(*b"XA COMMIT")),
-            Lost::Answer => proxy.cut_before(Direction::ToClient, Pattern::bytes(COMMITTED)),
+            Lost::Request => proxy.cut_before(Direction::ToServer, Pattern::bytes(request.to_vec())),
+            Lost::Answer => proxy.cut_before(Direction::ToClient, Pattern::bytes(response)),
         };
         let proxied = self.server().host("127.0.0.1").port(proxy.addr().port());
         if let Ok(mut proxies) = self.proxies.lock() {
             proxies.push(proxy);
         }
-        Ok(store_with(proxied, "DO 0", MySqlInboxOptions::default()))
+        Ok(store_with(proxied, "DO 0", self.options()))
     }
 
     async fn strike(&self) -> Result<(), BoxError> {
@@ -236,6 +257,7 @@ fn statement(act: Act<'_>) -> Result<&'static str, BoxError> {
         Act::ForeignConflict => "SIGNAL SQLSTATE '40001' SET MESSAGE_TEXT = 'Возникла тупиковая ситуация'",
         Act::Rollback => "ROLLBACK",
         Act::Commit => "COMMIT",
+        Act::CommitAndBegin => "COMMIT; BEGIN",
         other => return Err(format!("this fixture does not support {other:?}").into()),
     })
 }

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use aftercommit_conformance::store::StoreStage as _;
-use aftercommit_core::{Fault, MessageId};
-use aftercommit_inbox::{InboxStore as _, Session as _};
+use aftercommit_core::{Failure, Fault, MessageId};
+use aftercommit_inbox::{Deduplicator, InboxStore as _, OnceError, Session as _};
 use aftercommit_sql::MySqlInboxOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
 
-use super::{LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_nothing_committed, migrated, run};
+use super::{
+    LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_nothing_committed, migrated, run, store_of,
+};
 use crate::database::billing;
 use crate::stage::mysql::{Stage, store_with};
 
@@ -20,6 +22,8 @@ on_both_servers!(
     handler_can_use_temporary_tables_with_the_documented_setting,
     server_releases_the_claim_of_an_idle_transaction,
     commit_claims_the_next_id,
+    failure_that_follows_a_deadlock_is_a_conflict,
+    duplicates_are_recognised_while_the_inbox_has_triggers,
 );
 
 async fn statements_that_end_a_transaction_are_refused(stage: &Stage) {
@@ -107,14 +111,65 @@ async fn mariadb_commits_nothing_after_an_ignored_snapshot_conflict() {
 }
 
 async fn deadlock_in_a_savepoint_is_a_conflict(stage: &Stage) {
-    let mut session = claimed(&migrated(stage).await, "1").await;
-    let mut nested = session.connection().begin().await.unwrap();
-    assert_eq!(deadlock(stage, &mut nested, LOCK_SECOND_PARENT).await, Err(1213));
-    // It queues a rollback to a savepoint that no longer exists.
-    drop(nested);
-    assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
-    session.rollback().await.unwrap();
-    expect_nothing_committed(stage).await;
+    migrated(stage).await;
+    for is_plain in [false, true] {
+        let mut session = claimed(&store_of(stage, is_plain), "1").await;
+        let mut nested = session.connection().begin().await.unwrap();
+        assert_eq!(deadlock(stage, &mut nested, LOCK_SECOND_PARENT).await, Err(1213));
+        // It queues a rollback to a savepoint that no longer exists.
+        drop(nested);
+        assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
+        session.rollback().await.unwrap();
+        expect_nothing_committed(stage).await;
+    }
+}
+
+/// With XA, the failure may also be the error of the next write, which is 1399 on MariaDB.
+async fn failure_that_follows_a_deadlock_is_a_conflict(stage: &Stage) {
+    migrated(stage).await;
+    for is_plain in [false, true] {
+        let inbox = Deduplicator::builder(store_of(stage, is_plain), "billing").start().await.unwrap();
+        let fail = async |has_deadlock: bool| {
+            let effect = async |db: &mut sqlx::MySqlConnection| {
+                if has_deadlock {
+                    assert_eq!(deadlock(stage, db, LOCK_SECOND_PARENT).await, Err(1213));
+                }
+                sqlx::query("INSERT INTO effects VALUES ('after')").execute(db).await?;
+                Err::<(), _>(Failure::transient("no stock"))
+            };
+            inbox.once("1", effect).await.unwrap_err()
+        };
+        let error = fail(true).await;
+        assert!(matches!(&error, OnceError::Store(error) if error.fault() == Fault::Conflict), "{error:?}");
+        assert!(matches!(fail(false).await, OnceError::Failed(_)));
+        expect_nothing_committed(stage).await;
+    }
+}
+
+/// An online rebuild copies each changed row with such triggers.
+async fn duplicates_are_recognised_while_the_inbox_has_triggers(stage: &Stage) {
+    migrated(stage).await;
+    stage.execute("CREATE TABLE {s}.copied LIKE {s}.inbox_messages").await.unwrap();
+    for event in ["INSERT", "UPDATE"] {
+        let copy = "REPLACE INTO copied VALUES (NEW.consumer_name, NEW.message_id, NEW.processed_at, NEW.claim_token)";
+        let trigger = format!(
+            "CREATE TRIGGER {{s}}.on_{event} AFTER {event} ON {{s}}.inbox_messages FOR EACH ROW {copy}"
+        );
+        stage.execute(&trigger).await.unwrap();
+    }
+    for (is_plain, names) in [(false, ["a", "b", "c"]), (true, ["d", "e", "f"])] {
+        let mut session = claimed(&store_of(stage, is_plain), names[1]).await;
+        commit(&mut session, names[1]).await.unwrap();
+        let [first, second, third] = &names.map(|id| MessageId::new(id).unwrap());
+        assert_eq!(
+            session.begin_and_claim(&billing(), &[first, second, third]).await.unwrap(),
+            [true, false, true]
+        );
+        session.prove_and_commit(&billing(), &[first, third]).await.unwrap();
+        assert_eq!(session.begin_and_claim(&billing(), &[first]).await.unwrap(), [false]);
+        session.rollback().await.unwrap();
+    }
+    assert_eq!(stage.claims().await.unwrap().len(), 6);
 }
 
 async fn ignored_statement_error_undoes_only_its_statement(stage: &Stage) {
@@ -171,13 +226,17 @@ async fn server_releases_the_claim_of_an_idle_transaction(stage: &Stage) {
 }
 
 async fn commit_claims_the_next_id(stage: &Stage) {
-    let mut session = claimed(&migrated(stage).await, "1").await;
-    let [first, second] = ["1", "2"].map(|id| MessageId::new(id).unwrap());
-    assert!(session.commit_and_claim(&billing(), &[&first], &mut || Some(second.clone())).await.unwrap());
-    assert_eq!(stage.claims().await.unwrap().len(), 1);
-    assert_eq!(session.begin_and_claim(&billing(), &[&second]).await.unwrap(), [true]);
-    assert!(session.commit_and_claim(&billing(), &[&second], &mut || Some(first.clone())).await.unwrap());
-    assert_eq!(session.begin_and_claim(&billing(), &[&first]).await.unwrap(), [false]);
-    session.rollback().await.unwrap();
-    assert_eq!(stage.claims().await.unwrap().len(), 2);
+    migrated(stage).await;
+    for is_plain in [false, true] {
+        stage.execute("DELETE FROM {s}.inbox_messages").await.unwrap();
+        let mut session = claimed(&store_of(stage, is_plain), "1").await;
+        let [first, second] = ["1", "2"].map(|id| MessageId::new(id).unwrap());
+        assert!(session.commit_and_claim(&billing(), &[&first], &mut || Some(second.clone())).await.unwrap());
+        assert_eq!(stage.claims().await.unwrap().len(), 1);
+        assert_eq!(session.begin_and_claim(&billing(), &[&second]).await.unwrap(), [true]);
+        assert!(session.commit_and_claim(&billing(), &[&second], &mut || Some(first.clone())).await.unwrap());
+        assert_eq!(session.begin_and_claim(&billing(), &[&first]).await.unwrap(), [false]);
+        session.rollback().await.unwrap();
+        assert_eq!(stage.claims().await.unwrap().len(), 2);
+    }
 }

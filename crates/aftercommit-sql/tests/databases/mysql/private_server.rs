@@ -15,9 +15,9 @@ use xtask::services::mysql::{Flavor, Node, NodeOptions};
 use super::{claimed, commit, expect_nothing_committed, migrated, run};
 use crate::stage::mysql::{Stage, store_with};
 
-const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
+pub(super) const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
 
-async fn start(flavor: Flavor, extra_config: &str) -> (Node, Stage) {
+pub(super) async fn start(flavor: Flavor, extra_config: &str) -> (Node, Stage) {
     let node = Node::start(NodeOptions { flavor, extra_config }).unwrap();
     let stage = Stage::new(&node.url()).await.unwrap();
     (node, stage)
@@ -54,6 +54,36 @@ async fn unsafe_settings_are_refused_at_startup_and_at_each_commit() {
 }
 
 #[tokio::test]
+async fn accepted_setting_leaves_the_others_checked() {
+    for flavor in FLAVORS {
+        let (node, stage) =
+            start(flavor, "log_bin\nserver_id = 1\nsync_binlog = 0\ninnodb_doublewrite = OFF").await;
+        migrated(&stage).await;
+        let allowing = |names: &[&str]| {
+            let options = MySqlInboxOptions::default().plain_transactions(true);
+            store_with(
+                stage.server(),
+                "DO 0",
+                names.iter().try_fold(options, |it, name| it.allow_unsafe_setting(name)).unwrap(),
+            )
+        };
+        let refused = allowing(&["innodb_doublewrite"]).check().await.unwrap_err();
+        assert!(
+            chain(&refused).contains("sync_binlog") && !chain(&refused).contains("doublewrite"),
+            "{refused:?}"
+        );
+        let store = allowing(&["innodb_doublewrite", "sync_binlog"]);
+        store.check().await.unwrap();
+        commit(&mut claimed(&store, "1").await, "1").await.unwrap();
+        node.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 0").unwrap();
+        let mut session = claimed(&store, "2").await;
+        assert_eq!(commit(&mut session, "2").await.unwrap_err().fault(), Fault::Unsafe);
+        session.rollback().await.unwrap();
+        assert_eq!(stage.claims().await.unwrap().len(), 1);
+    }
+}
+
+#[tokio::test]
 async fn nothing_commits_after_a_lock_timeout_that_rolls_back() {
     for flavor in FLAVORS {
         let (_node, stage) = start(flavor, "innodb_rollback_on_timeout = ON").await;
@@ -61,12 +91,18 @@ async fn nothing_commits_after_a_lock_timeout_that_rolls_back() {
         let options = MySqlInboxOptions::default().lock_timeout(Duration::from_secs(1)).unwrap();
         let mut other = stage.server().connect().await.unwrap();
         run(&mut other, "BEGIN; INSERT INTO parents VALUES (2)").await.unwrap();
-        let mut session = claimed(&store_with(stage.server(), "DO 0", options), "1").await;
-        assert_eq!(run(session.connection(), "INSERT INTO parents VALUES (2)").await, Err(1205));
-        run(session.connection(), "INSERT INTO effects VALUES ('after')").await.unwrap_err();
-        assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
-        session.rollback().await.unwrap();
-        expect_nothing_committed(&stage).await;
+        for is_plain in [false, true] {
+            let store = store_with(stage.server(), "DO 0", options.clone().plain_transactions(is_plain));
+            let mut session = claimed(&store, "1").await;
+            assert_eq!(run(session.connection(), "INSERT INTO parents VALUES (2)").await, Err(1205));
+            assert_eq!(
+                run(session.connection(), "INSERT INTO effects VALUES ('after')").await.is_ok(),
+                is_plain
+            );
+            assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
+            session.rollback().await.unwrap();
+            expect_nothing_committed(&stage).await;
+        }
     }
 }
 

@@ -32,6 +32,15 @@ async fn non_durable_server_settings_are_refused_by_name() {
         let allowed = stage.store_at(stage.server(), 3, allowed).await.unwrap();
         allowed.check().await.unwrap();
         expect_new(&allowed, line).await;
+        let own = named.split(' ').next().unwrap();
+        for (name, is_accepted) in [("unlogged_tables", false), (own, true)] {
+            let allowed = stage.options().allow_unsafe_setting(name).unwrap();
+            let allowed = stage.store_at(stage.server(), 3, allowed).await.unwrap();
+            assert_eq!(allowed.check().await.is_ok(), is_accepted, "{line}: {name}");
+            if is_accepted {
+                expect_new(&allowed, &format!("only {line}")).await;
+            }
+        }
     }
     // Without synchronous standbys, `local` is as durable as `on`.
     node.configure(NodeOptions { extra_config: "synchronous_commit = local" });

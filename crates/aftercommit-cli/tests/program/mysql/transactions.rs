@@ -1,0 +1,72 @@
+//! Which kind of transaction `consume` uses, and what it writes to the binary log.
+
+use xtask::services::mysql::{Node, NodeOptions};
+
+use crate::doctor::{assert_named, findings};
+use crate::job::Job;
+use crate::run::assert_prints;
+
+const SCHEMA: &str = "CREATE TABLE t (n int); CREATE PROCEDURE add_row(n int) INSERT INTO t VALUES (n)";
+const INSERT: &str = "INSERT INTO t VALUES (:n)";
+const CALL: &str = "CALL add_row(:n)";
+
+fn config(sql: &str) -> String {
+    format!("id = '/n'\nmax_batch = 5\n[on.'*']\nsql = '{sql}'\nparams.n.integer = '/n'")
+}
+
+#[test]
+fn binary_log_has_xa_only_for_a_call_or_on_request() {
+    let node = Node::start(NodeOptions::default()).unwrap();
+    let job = Job::new(Some(node.url()), SCHEMA, "");
+    let path = job.home.path("c.toml").display().to_string();
+    let trials =
+        [(INSERT, None, false), (CALL, None, true), (CALL, Some("plain"), false), (INSERT, Some("xa"), true)];
+    for (round, (sql, kind, has_xa)) in trials.into_iter().enumerate() {
+        let flags = Vec::from_iter(kind.into_iter().flat_map(|kind| ["--mysql-transactions", kind]));
+        job.configure(&config(sql));
+        node.sql("FLUSH BINARY LOGS").unwrap();
+        job.publish((0..3).map(|n| format!(r#"{{"n":{}}}"#, round * 3 + n)), &[]);
+        let mut consumer = job.start(&flags);
+        consumer.until("three more rows", |_| job.rows("SELECT 'row' FROM t").len() == round * 3 + 3);
+        assert_eq!(consumer.stop().contains("using XA transactions"), has_xa && kind.is_none());
+        let files = node.sql("SHOW BINARY LOGS").unwrap();
+        let file = files.lines().last().unwrap().split('\t').next().unwrap();
+        let events = node.sql(&format!("SHOW BINLOG EVENTS IN '{file}'")).unwrap();
+        assert_eq!(events.contains("XA START"), has_xa, "{sql} {kind:?}");
+        let queue = format!("sqlqueue:{}", job.home.path("queue.db").display());
+        let found = findings(&[&["--config", &path, "--broker", &queue], &flags[..]].concat(), 0);
+        assert_eq!(
+            found.iter().any(|it| it.contains("XA transactions in the binary log")),
+            has_xa,
+            "{found:#?}"
+        );
+    }
+    assert_named(
+        &findings(&["--database", &node.url()], 0),
+        "warning",
+        &["XA", "change data capture", "plain_transactions"],
+    );
+}
+
+#[test]
+fn refusal_names_the_flag_that_accepts_only_that_setting() {
+    let node =
+        Node::start(NodeOptions { extra_config: "innodb_doublewrite = OFF", ..NodeOptions::default() })
+            .unwrap();
+    let job = Job::new(Some(node.url()), SCHEMA, &config(INSERT));
+    let consume = |flags: &[&str]| job.home.run(&[&["consume", "--config", "c.toml"], flags].concat());
+    let flag = "--allow-unsafe-setting=innodb_doublewrite";
+    assert_prints(&consume(&[]).expect(3), &[flag]);
+    assert_prints(
+        &consume(&["--allow-unsafe-setting=doublewrite"]).expect(2),
+        &["\"doublewrite\"", "innodb_doublewrite"],
+    );
+    job.start(&[flag]).stop();
+    assert_named(
+        &findings(&["--database", &node.url(), flag], 0),
+        "warning",
+        &["accepted as innodb_doublewrite"],
+    );
+    node.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 2").unwrap();
+    assert_prints(&consume(&[flag]).expect(3), &["--allow-unsafe-setting=innodb_flush_log_at_trx_commit"]);
+}
