@@ -1,5 +1,6 @@
 //! The deduplication key, (consumer name, message id), and where the id comes from.
 
+pub mod batch_member;
 mod extractor;
 pub(crate) mod message_id;
 mod policy;

@@ -18,6 +18,7 @@
 pub mod admin;
 pub mod audit;
 mod backoff;
+mod batch_members;
 mod breaker;
 mod consumer;
 pub mod control;

@@ -1,4 +1,8 @@
-//! Handlers that outlast RocketMQ's invisible time, on the shared server with its default settings.
+//! Handlers that outlast RocketMQ's invisible time, and the classic clients' batches, on the shared server with its default settings.
+
+mod batches;
+#[path = "../../../crates/aftercommit-rocketmq/tests/broker/classic.rs"]
+mod classic;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,12 +24,14 @@ use crate::support::{DEADLINE, TestResult, trial};
 const ID: &str = "evt-1";
 
 pub(crate) fn trials() -> Vec<Trial> {
-    vec![
+    let mut trials = vec![
         trial("slow_handler_runs_once_while_its_message_is_renewed", DEADLINE, renewed),
         trial("handler_that_loses_its_message_has_one_effect", DEADLINE, expired),
         trial("id_is_the_same_in_every_retry_and_the_dead_letter", DEADLINE, retried),
         trial("only_a_new_consumer_is_refused_without_a_name_server", DEADLINE, without_name_server),
-    ]
+    ];
+    trials.extend(batches::trials());
+    trials
 }
 
 /// A subscription with one message.

@@ -43,6 +43,15 @@ pub fn is_substituted(message: &Message) -> bool {
     })
 }
 
+/// For consumers: gives the message another position, and with it another id if its id [is its position](is_substituted).
+pub fn replace(message: &mut Message, position: &str) {
+    if is_substituted(message) {
+        message.id = Some(position.to_owned().into());
+    }
+    message.origin.position = Some(position.to_owned());
+    message.id_origins = vec![message.origin.clone()];
+}
+
 pub(super) fn id(message: &Message) -> Result<MessageId, IdError> {
     match carried(message) {
         Some(id) => MessageId::checked(id),

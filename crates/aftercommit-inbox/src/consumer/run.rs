@@ -9,6 +9,7 @@ use aftercommit_core::{
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
+use crate::batch_members::Receipts;
 use crate::consumer::Consumer;
 use crate::consumer::supervisor::{LaneFailure, Supervisor};
 use crate::consumer::worker::{Opened, Shared, Worker};
@@ -182,6 +183,7 @@ impl<S: InboxStore> Worker<S> {
             settler,
             gates: [gate, handler_gate],
             converter_gate,
+            receipts: Receipts::new(Arc::clone(store), name.clone(), stop.clone()),
             unloaded: Vec::new(),
             consumer: name,
             metrics: metrics.clone(),

@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{
-    BoxFuture, ConsumerName, Delivery, Redelivered, Redelivery, Source, SourceError, inert,
+    BoxFuture, ConsumerName, Delivery, Redelivered, Redelivery, Source, SourceError, chain, inert,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::backoff::outage_backoff;
+use crate::batch_members::Receipts;
 use crate::consumer::settings::Settings;
 use crate::convert::set_ordering_key;
 use crate::dispatch::Dispatch;
@@ -32,11 +33,12 @@ pub(crate) struct Supervisor {
     /// The tasks that hold deliveries outside the lanes. They end after the lanes.
     pub(crate) background: TaskTracker,
     pub(crate) settler: Settler,
-    /// Receiving waits while one of them is closed.
+    /// Those of the database and the handler. Receiving waits while one of them is closed.
     pub(crate) gates: [Gate; 2],
     /// Closed while a converter cannot load what it needs.
     pub(crate) converter_gate: Gate,
-    /// The deliveries that it had not loaded when the run stopped.
+    pub(crate) receipts: Receipts,
+    /// The deliveries that were received but not yet dispatched when the run stopped.
     pub(crate) unloaded: Vec<Delivery>,
     pub(crate) consumer: ConsumerName,
     pub(crate) intake: Arc<Intake>,
@@ -110,7 +112,9 @@ impl Supervisor {
                 }
             }
             let stop = self.stop.clone();
-            if stop.run_until_cancelled(self.load(&mut deliveries)).await.is_none() {
+            if !self.check_batch_members(&mut deliveries).await
+                || stop.run_until_cancelled(self.load(&mut deliveries)).await.is_none()
+            {
                 self.unloaded = deliveries;
                 return Ok(());
             }
@@ -123,6 +127,25 @@ impl Supervisor {
                     .submit(storing.await.into_iter().map(|delivery| (delivery, Action::Stored)).collect());
             }
             self.metrics.lost(self.dispatch.push(deliveries));
+        }
+    }
+
+    /// Retries until the database responds. Returns `false` if the run stops first.
+    fn check_batch_members(&self, deliveries: &mut Vec<Delivery>) -> impl Future<Output = bool> {
+        let Self { receipts, settings, gates: [database, _], consumer, stop, .. } = self;
+        async move {
+            let (mut paused, mut failures) = (None, 0_u32);
+            while let Err(error) = receipts.check(deliveries, settings).await {
+                if stop.is_cancelled() {
+                    return false;
+                }
+                let reason = chain(&error);
+                tracing::warn!(%consumer, error = %inert(&reason), "failed to check for identical batch members; pausing consumption");
+                paused.get_or_insert_with(|| database.pause(&reason));
+                stop.run_until_cancelled(tokio::time::sleep(outage_backoff(failures))).await;
+                failures = failures.saturating_add(1);
+            }
+            true
         }
     }
 

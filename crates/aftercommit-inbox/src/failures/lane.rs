@@ -7,6 +7,7 @@ use aftercommit_core::{Delivery, MessageId};
 use tokio::time::Instant;
 
 use super::{Gap, Record, Scope, State, Storage, StoredRow, Transition, stored_rows};
+use crate::batch_members::ambiguity;
 use crate::consumer::settings::Settings;
 use crate::convert::convert;
 use crate::dispatch::blocked::Until;
@@ -37,7 +38,10 @@ impl<S: InboxStore> Lane<S> {
         if lost > 0 {
             self.metrics.lost(lost + self.dispatch.drop_lost());
         }
-        let is_new = |delivery: &Delivery| key_of(delivery).is_some() && StoredRow::of(delivery).is_none();
+        // As a waiting row, an ambiguous batch member would be handled.
+        let is_new = |delivery: &Delivery| {
+            key_of(delivery).is_some() && StoredRow::of(delivery).is_none() && ambiguity(delivery).is_none()
+        };
         let new = Vec::from_iter(deliveries.iter().filter(|delivery| is_new(delivery)));
         for key in self.blocked_keys(storage, &new).await? {
             let has_key = |delivery: &Delivery| is_new(delivery) && key_of(delivery) == Some(&key);

@@ -24,7 +24,7 @@ pub(crate) struct Job {
     pub(crate) has_effect: bool,
     /// Why the message has no usable id. `id` is then random, and the job only keeps the dead letter's place in its key's order.
     pub(crate) id_error: Option<String>,
-    /// Why a converter refused the message.
+    /// Why a converter refused the message, or why it is an [ambiguous batch member](crate::batch_members).
     pub(crate) conversion_error: Option<String>,
 }
 

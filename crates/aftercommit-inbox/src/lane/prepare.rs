@@ -6,6 +6,7 @@ use foldhash::{HashMap, HashMapExt as _};
 use super::generated_id::random_id;
 use super::identify::{for_handler, identify};
 use super::job::{Job, PreparedBatch};
+use crate::batch_members::ambiguity;
 use crate::consumer::settings::Settings;
 use crate::convert::convert;
 
@@ -53,6 +54,7 @@ pub(crate) fn prepare(
             continue;
         }
         let message = for_handler(converted.message, (&id, generated_key.is_some()), settings, consumer);
+        let conversion_error = ambiguity(&delivery).map(str::to_owned).or(converted.error);
         batch.generated_ids += usize::from(generated_key.is_some());
         batch.jobs.push(Job {
             id,
@@ -62,7 +64,7 @@ pub(crate) fn prepare(
             generated_key,
             has_effect: false,
             id_error: None,
-            conversion_error: converted.error,
+            conversion_error,
         });
     }
     batch

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use aftercommit_core::dead_letter::order;
+use aftercommit_core::identity::batch_member::{BatchMember, Identical};
 use aftercommit_core::{HeaderValue, Message};
 use sha1::{Digest as _, Sha1};
 
@@ -16,59 +17,121 @@ const TRACING: [&str; 7] = ["b3", "baggage", "sw8", "sw8-correlation", "sw8-x", 
 /// The minimum number of recent messages among which identical members of a batch are found.
 const REMEMBERED: usize = 1024;
 
-/// The position before numbering, the queue, and the times of sending and storing, which all members of a batch share.
-type Member = (String, i32, [i64; 2]);
+/// What all members of a batch share, besides their message id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Sending {
+    queue: i32,
+    sent: i64,
+    storage: Storage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Storage {
+    /// The producer's record, with its store time.
+    Original(i64),
+    /// The broker's copy for a redelivery, with its delivery attempt. Each is stored at a time of its own.
+    Copy(i32),
+}
+
+/// What [`Positions::members`] needs to know about a received record.
+#[derive(Debug)]
+pub(crate) struct Sighting {
+    sending: Sending,
+    /// `None` for a member of a batch without ids.
+    id: Option<String>,
+    /// `None` if the record cannot share its position with another event.
+    pub(super) member: Option<BatchMember>,
+}
 
 /// Assigns positions to the messages of one topic on one broker.
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
-    /// The queue offsets at which each member was received.
-    recent: HashMap<Member, Vec<i64>>,
-    older: HashMap<Member, Vec<i64>>,
+    /// For each position before numbering, the records that had it, with their queue offsets.
+    recent: HashMap<String, Vec<(Sending, i64)>>,
+    older: HashMap<String, Vec<(Sending, i64)>>,
+    /// Whether a batch was received. A single record with an id may then be a part of another.
+    has_batches: bool,
 }
 
 impl Positions {
     /// Returns `<message id or send time>-<digest>`, with `-2`, `-3` and so on for identical members of a batch. Inboxes store
     /// this form, so it must not change.
-    pub(super) fn of(&mut self, system: &proto::SystemProperties, message: &Message) -> String {
-        let id = &system.message_id;
+    pub(super) fn of(&mut self, system: &proto::SystemProperties, message: &Message) -> (String, Sighting) {
+        let (id, queue, offset) = (&system.message_id, system.queue_id, system.queue_offset);
         let is_orderly = handle::is_orderly(&system.receipt_handle);
         let is_substitute = handle::log_offset(&system.receipt_handle)
             .is_some_and(|offset| id.ends_with(&format!("{offset:016X}")));
-        let times @ [sent, _] = [&system.born_timestamp, &system.store_timestamp]
+        let [sent, stored] = [&system.born_timestamp, &system.store_timestamp]
             .map(|at| at.as_ref().map_or(0, proto::Time::millis));
+        let is_copy = system.delivery_attempt > 1 && !is_orderly;
+        let storage =
+            if is_copy { Storage::Copy(system.delivery_attempt) } else { Storage::Original(stored) };
+        let sending = Sending { queue, sent, storage };
+        let mut sighting = Sighting { sending, id: (!is_substitute).then(|| id.clone()), member: None };
         let position = match (is_substitute, is_orderly) {
             // An orderly group redelivers the record itself, so its offset is stable.
-            (true, true) => return id.clone(),
+            (true, true) => return (id.clone(), sighting),
             (true, false) => format!("{sent}-{}", digest(&sent.to_string(), system, message)),
             (false, _) => format!("{id}-{}", digest(id, system, message)),
         };
-        // The broker can copy one record twice, and a gRPC client resends a message with its first send time.
-        let is_copy = system.delivery_attempt > 1 && !is_orderly;
-        let is_from_grpc_client = id.len() == 34 && id.starts_with("01");
-        if is_copy || is_from_grpc_client {
-            return position;
+        // A gRPC client gives each message its own id, and resends it with its first send time.
+        if id.len() == 34 && id.starts_with("01") {
+            return (position, sighting);
         }
-        match self.number((position.clone(), system.queue_id, times), system.queue_offset) {
-            1 => position,
-            number => format!("{position}-{number}"),
+        let records = self.records(&position);
+        if !records.contains(&(sending, offset)) {
+            records.push((sending, offset));
         }
+        // A number never exceeds the count of identical members, so it cannot cause an additional effect.
+        let earlier =
+            records.iter().filter(|(other, _)| *other == sending).take_while(|(_, at)| *at != offset).count();
+        let unique = format!("{position}-at-{queue}-{offset}-{stored}");
+        let batch = (!is_copy).then(|| format!("{queue}-{sent}-{stored}"));
+        sighting.member = Some(BatchMember::new(position.clone(), unique, batch));
+        // The broker can copy one record twice.
+        (if earlier == 0 || is_copy { position } else { format!("{position}-{}", earlier + 1) }, sighting)
     }
 
-    /// Counts from 1. A number never exceeds the count of identical members, so it cannot cause an additional effect.
-    fn number(&mut self, member: Member, offset: i64) -> usize {
+    fn records(&mut self, position: &str) -> &mut Vec<(Sending, i64)> {
         if self.recent.len() >= REMEMBERED {
             self.older = std::mem::take(&mut self.recent);
         }
-        let offsets = self
-            .recent
-            .entry(member)
-            .or_insert_with_key(|member| self.older.remove(member).unwrap_or_default());
-        if let Some(index) = offsets.iter().position(|known| *known == offset) {
-            return index + 1;
+        self.recent
+            .entry(position.to_owned())
+            .or_insert_with(|| self.older.remove(position).unwrap_or_default())
+    }
+
+    /// Describes the records of one poll, which lists those of each queue together and in order.
+    pub(crate) fn members(&mut self, poll: &[&Sighting]) -> Vec<Option<BatchMember>> {
+        let batches = Vec::from_iter(poll.chunk_by(|a, b| (a.sending, &a.id) == (b.sending, &b.id)));
+        self.has_batches |= batches.iter().any(|batch| batch.len() > 1 && batch[0].member.is_some());
+        let mut members = Vec::with_capacity(poll.len());
+        for (index, batch) in batches.iter().enumerate() {
+            let is_in_same_queue = |other: Option<usize>| {
+                let other = other.and_then(|other| batches.get(other)).map(|other| other[0].sending);
+                other.is_some_and(|other| {
+                    other.queue == batch[0].sending.queue && matches!(other.storage, Storage::Original(_))
+                })
+            };
+            // A poll can end anywhere, even in a batch that the broker is still indexing.
+            let is_whole = is_in_same_queue(index.checked_sub(1)) && is_in_same_queue(Some(index + 1));
+            let may_be_divided = (self.has_batches || batch[0].id.is_none()) && !is_whole;
+            members.extend(batch.iter().map(|sighting| {
+                let mut member = sighting.member.clone()?;
+                if self.count(&member.shared_position, sighting.sending) > 1 {
+                    member.identical = Identical::Seen;
+                } else if may_be_divided && member.batch.is_some() {
+                    member.identical = Identical::Possible;
+                }
+                Some(member)
+            }));
         }
-        offsets.push(offset);
-        offsets.len()
+        members
+    }
+
+    fn count(&self, position: &str, sending: Sending) -> usize {
+        let records = self.recent.get(position).or_else(|| self.older.get(position));
+        records.into_iter().flatten().filter(|(other, _)| *other == sending).count()
     }
 }
 

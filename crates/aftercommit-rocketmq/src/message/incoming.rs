@@ -6,6 +6,7 @@ use aftercommit_core::{HeaderValue, Headers, Message, Origin};
 use bytes::Bytes;
 use md5::{Digest as _, Md5};
 
+use super::identity::Sighting;
 use super::{CONTENT_TYPE, Positions, compression, native, own, packing, properties};
 use crate::client::proto;
 use crate::config::IdFrom;
@@ -15,6 +16,7 @@ use crate::config::IdFrom;
 pub(crate) struct Incoming {
     pub(crate) message: Message,
     pub(crate) receipt: proto::AckMessageEntry,
+    pub(crate) sighting: Sighting,
     pub(crate) is_redelivery: bool,
     /// The body does not match its checksum.
     pub(crate) is_corrupt: bool,
@@ -60,7 +62,13 @@ pub(crate) fn incoming(topic: &str, id: IdFrom, positions: &mut Positions, wire:
     message.key = key.or_else(|| system.message_group.clone().map(Bytes::from));
     let is_redelivery = message.headers.remove(own::REDELIVERED).is_some() || system.delivery_attempt > 1;
     let is_id_absent = message.headers.remove(own::ID).is_some();
-    let position = positions.of(&system, &message);
+    let (position, mut sighting) = positions.of(&system, &message);
+    // Their producer identifies each event, or is aftercommit, which sends no batches.
+    if is_id_absent
+        || [header::MESSAGE_ID, position::HEADER].iter().any(|name| message.headers.get(name).is_some())
+    {
+        sighting.member = None;
+    }
 
     envelope::read(&mut message);
     message.id = match id {
@@ -88,7 +96,7 @@ pub(crate) fn incoming(topic: &str, id: IdFrom, positions: &mut Positions, wire:
         receipt_handle: system.receipt_handle,
         status: None,
     };
-    Incoming { message, receipt, is_redelivery, is_corrupt, unreadable }
+    Incoming { message, receipt, sighting, is_redelivery, is_corrupt, unreadable }
 }
 
 fn native_of(system: &proto::SystemProperties) -> Headers {

@@ -15,8 +15,13 @@ use crate::error::PRODUCT;
 pub(super) const LONGEST_HOLD: Duration = Duration::from_hours(24);
 
 pub(super) fn into_delivery(mut leased: Leased, buffer: Arc<Buffer>) -> Result<Delivery, SourceError> {
-    let redelivered = leased.redelivered;
-    Ok(Delivery::new(leased.message.load()?, redelivered, Box::new(RocketMqAcker { leased, buffer })))
+    let (redelivered, member) = (leased.redelivered, leased.member.clone());
+    let delivery =
+        Delivery::new(leased.message.load()?, redelivered, Box::new(RocketMqAcker { leased, buffer }));
+    Ok(match member {
+        Some(member) => delivery.with_context(member),
+        None => delivery,
+    })
 }
 
 /// If it is dropped unused, the message is redelivered when its invisible time ends or the source closes.

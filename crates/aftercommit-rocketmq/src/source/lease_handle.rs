@@ -1,6 +1,7 @@
 //! The commands that a message's lease task accepts, and the handle that sends them.
 
 use aftercommit_core::budget::Buffered;
+use aftercommit_core::identity::batch_member::BatchMember;
 use aftercommit_core::{Redelivered, SettleError, Settled};
 use tokio::sync::{mpsc, oneshot};
 
@@ -12,6 +13,7 @@ use crate::error::ClientError;
 pub(super) struct Leased {
     pub(super) message: Buffered,
     pub(super) redelivered: Redelivered,
+    pub(super) member: Option<BatchMember>,
     pub(super) lease: LeaseHandle,
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use aftercommit_core::dead_letter::order;
+use aftercommit_core::identity::batch_member::BatchMember;
 use aftercommit_core::{Diagnostics, FailureClass, Outgoing, Redelivered};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -58,8 +59,7 @@ impl Feed {
                         buffer.set_drained(&self.place, true);
                     }
                     let places = if session.is_orderly { batches.places(&queues_of(&received), sent_at) } else { Vec::new() };
-                    let mut places = places.into_iter();
-                    received.into_iter().for_each(|message| self.admit(&mut positions, message, places.next()));
+                    self.admit_all(&mut positions, received, places);
                     buffer.admitted();
                 }
                 error = &mut ended => return Err(error),
@@ -73,9 +73,18 @@ impl Feed {
         }
     }
 
-    fn admit(self: &Arc<Self>, positions: &mut Positions, wire: proto::Message, place: Option<Place>) {
+    fn admit_all(self: &Arc<Self>, positions: &mut Positions, poll: Vec<proto::Message>, places: Vec<Place>) {
+        let id = self.shared.client.config.id;
+        let poll = Vec::from_iter(poll.into_iter().map(|wire| incoming(&self.name, id, positions, wire)));
+        let members = positions.members(&Vec::from_iter(poll.iter().map(|received| &received.sighting)));
+        let mut places = places.into_iter();
+        for (received, member) in poll.into_iter().zip(members) {
+            self.admit(received, member, places.next());
+        }
+    }
+
+    fn admit(self: &Arc<Self>, received: Incoming, member: Option<BatchMember>, place: Option<Place>) {
         let shared = &self.shared;
-        let received = incoming(&self.name, shared.client.config.id, positions, wire);
         if received.is_corrupt {
             let position = received.message.origin.position;
             tracing::error!(
@@ -99,7 +108,8 @@ impl Feed {
             Some(place) if place.may_be_redelivery => Redelivered::Unknown,
             _ => Redelivered::No,
         };
-        let leased = Leased { message, redelivered, lease: LeaseHandle(commands.clone(), place.clone()) };
+        let leased =
+            Leased { message, redelivered, member, lease: LeaseHandle(commands.clone(), place.clone()) };
         let lease = |slot| Lease::new(Arc::clone(self), dead_letter, receipt, inbox, slot, place);
         let Some(copy) = copy else {
             return drop(shared.leases.spawn(lease(shared.buffer.admit(commands, Some(leased))).run()));

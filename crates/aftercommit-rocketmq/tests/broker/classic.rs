@@ -15,7 +15,7 @@ pub(crate) type Record<'a> = (&'a str, &'a [(&'a str, &'a str)]);
 /// Stores a batch in one queue. The Java client gives the batch and each member an id; the Go client gives none.
 pub(crate) async fn send_batch(url: &str, topic: &str, queue: u32, has_ids: bool, members: &[Record<'_>]) {
     let properties = |pairs: &[(&str, &str)]| {
-        let id = hex::encode_upper(uuid::Uuid::new_v4());
+        let id = format!("{:X}", uuid::Uuid::new_v4().simple());
         let pairs = pairs.iter().copied().chain(has_ids.then_some(("UNIQ_KEY", &*id)));
         pairs.flat_map(|(name, value)| [name, "\u{1}", value, "\u{2}"]).collect::<String>()
     };

@@ -95,6 +95,54 @@ fn identical_members_are_numbered() {
     }
 }
 
+/// What one feed concludes from the last of these polls.
+fn conclusions(polls: &[&[proto::Message]]) -> Vec<Identical> {
+    let (mut positions, mut members) = (Positions::default(), Vec::new());
+    for poll in polls {
+        let poll = Vec::from_iter(
+            poll.iter().map(|wire| incoming("orders", IdFrom::default(), &mut positions, wire.clone())),
+        );
+        members = positions.members(&Vec::from_iter(poll.iter().map(|received| &received.sighting)));
+    }
+    members.into_iter().map(|member| member.unwrap().identical).collect()
+}
+
+fn member(id: Option<&str>, offset: i64, body: &'static str) -> proto::Message {
+    proto::Message { body: body.into(), ..record(id, offset) }
+}
+
+#[test]
+fn identical_members_are_seen_within_and_across_polls() {
+    use Identical::{Possible, Seen};
+    for id in [Some("AB"), None] {
+        let batch = [member(id, 1, "a"), member(id, 2, "b"), member(id, 3, "a")];
+        assert_eq!(conclusions(&[&batch]), [Seen, Possible, Seen]);
+        assert_eq!(conclusions(&[&batch[..2], &batch[2..]]), [Seen]);
+    }
+}
+
+#[test]
+fn only_a_batch_at_the_edge_of_a_poll_may_have_unseen_members() {
+    use Identical::{NotSeen, Possible};
+    let (ab, cd, ef) = (Some("AB"), Some("CD"), Some("EF"));
+    let poll =
+        [member(ab, 1, "a"), member(cd, 2, "a"), member(cd, 3, "b"), member(ef, 4, "a"), member(ef, 5, "b")];
+    assert_eq!(conclusions(&[&poll]), [Possible, NotSeen, NotSeen, Possible, Possible]);
+    assert_eq!(conclusions(&[&poll[..2]]), [NotSeen; 2], "nothing shows that the producer sends batches");
+    assert_eq!(conclusions(&[&[record(None, 1)]]), [Possible], "only a batch member has no id");
+}
+
+#[test]
+fn copies_are_identical_members_only_if_they_have_the_same_attempt() {
+    let copy = |offset, attempt| {
+        let mut wire = record(Some("AB"), offset);
+        system(&mut wire).delivery_attempt = attempt;
+        wire
+    };
+    assert_eq!(conclusions(&[&[record(Some("AB"), 1), copy(1, 2), copy(2, 3)]]), [Identical::NotSeen; 3]);
+    assert_eq!(conclusions(&[&[copy(1, 2), copy(2, 2)]]), [Identical::Seen; 2]);
+}
+
 #[test]
 fn orderly_group_identifies_a_record_without_an_id_by_its_offset() {
     let mut wire = record(None, 17);

@@ -1,0 +1,259 @@
+//! Dead-letters the [batch members](BatchMember) that cannot be told from an applied one.
+//!
+//! A source numbers the identical members that it receives, but a redelivered copy has lost its number, and another instance counts
+//! from 1 again. So the inbox gets extra records for the members that have identical ones, or whose batch may be divided:
+//!
+//! - A *reservation* gives a numbered position to one record of a batch. Another record that gets the same number is ambiguous.
+//! - A *receipt* tells that record from the others when it is read again, as after an offset reset.
+//! - A *marker* states that a position is shared. Every redelivery or duplicate with that position is then ambiguous.
+//!
+//! They are written before a handler runs, so they survive a crash, and two members never meet under one id in a lane or among the
+//! stored failures.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use aftercommit_core::identity::batch_member::{BatchMember, Identical};
+use aftercommit_core::identity::position;
+use aftercommit_core::{BoxFuture, ConsumerName, Delivery, IdSource, MessageId, Redelivered};
+use sha2::{Digest as _, Sha256};
+use tokio_util::sync::CancellationToken;
+
+use crate::consumer::settings::Settings;
+use crate::lane::Lane;
+use crate::lane::job::{Job, Verdict};
+use crate::lane::transaction::claim;
+use crate::store::{Fault, InboxStore, Session, StoreError};
+
+const CAUSE: &str = "the message cannot be told from an identical member of its producer's batch, so it may already be applied; \
+    replay it if its effect is missing, and have the producer set a message id";
+
+/// The context of a delivery that is to be dead-lettered. It is not stored, so a replay is handled.
+struct Ambiguous;
+
+/// Returns the reason if the delivery must be dead-lettered.
+pub(crate) fn ambiguity(delivery: &Delivery) -> Option<&'static str> {
+    delivery.context::<Ambiguous>().map(|_| CAUSE)
+}
+
+/// Other ids do not depend on the position.
+fn member<'a>(delivery: &'a Delivery, settings: &Settings) -> Option<&'a BatchMember> {
+    delivery.context().filter(|_| match settings.ids.source {
+        IdSource::Native => position::is_substituted(&delivery.message),
+        IdSource::Position => true,
+        _ => false,
+    })
+}
+
+fn into_ambiguous(mut delivery: Delivery) -> Delivery {
+    if let Some(unique) = delivery.context().map(|member: &BatchMember| member.unique_position.clone()) {
+        position::replace(Arc::make_mut(&mut delivery.message), &unique);
+    }
+    delivery.with_context(Ambiguous)
+}
+
+/// Inboxes store this form, so it must not change.
+fn record_id(kind: &str, position: &str) -> Result<MessageId, StoreError> {
+    MessageId::new(format!("batch-{kind}:{}", hex::encode(&Sha256::digest(position)[..16]))).map_err(
+        |error| StoreError::new(Fault::Refused, "invalid id for a batch member's record").with_source(error),
+    )
+}
+
+fn marker(member: &BatchMember) -> Result<MessageId, StoreError> {
+    record_id("marker", &member.shared_position)
+}
+
+/// Returns those of these records that exist.
+async fn find<'a>(
+    session: &mut impl Session,
+    consumer: &ConsumerName,
+    ids: &'a [MessageId],
+) -> Result<Vec<&'a MessageId>, StoreError> {
+    let ids = Vec::from_iter(BTreeSet::from_iter(ids));
+    if ids.is_empty() {
+        return Ok(ids);
+    }
+    let found = session.has_records(consumer, &ids).await?;
+    Ok(ids.into_iter().zip(found).filter_map(|(id, is_found)| is_found.then_some(id)).collect())
+}
+
+/// A member that is checked on receipt, with the ids of its records.
+struct Received {
+    member: BatchMember,
+    marker: MessageId,
+    /// Its receipt and its reservation.
+    claims: Option<[MessageId; 2]>,
+    /// Whether an earlier delivery of the same check wants that reservation, as after a reconnect.
+    is_second: bool,
+}
+
+impl Received {
+    /// Returns `None` for a first delivery that is known to have no identical member, or shows no sign of a batch.
+    fn new(member: &BatchMember, delivery: &Delivery, earlier: &[Self]) -> Result<Option<Self>, StoreError> {
+        let may_have_identical = member.identical != Identical::NotSeen;
+        if !may_have_identical && delivery.redelivered == Redelivered::No {
+            return Ok(None);
+        }
+        let position = delivery.message.origin.position.as_deref().unwrap_or_default();
+        let claims = match member.batch.as_ref().filter(|_| may_have_identical) {
+            Some(batch) => Some([
+                record_id("receipt", &member.unique_position)?,
+                record_id("reservation", &format!("{position} {batch}"))?,
+            ]),
+            None => None,
+        };
+        let is_second = claims.as_ref().is_some_and(|[receipt, reservation]| {
+            earlier
+                .iter()
+                .flat_map(|it| &it.claims)
+                .any(|other| other[1] == *reservation && other[0] != *receipt)
+        });
+        Ok(Some(Self { member: member.clone(), marker: marker(member)?, claims, is_second }))
+    }
+
+    /// If this record is received for the first time, whether another has its reservation. `new` is sorted.
+    fn collides(&self, new: &[MessageId]) -> Option<bool> {
+        let [is_first, is_free] = self.claims.as_ref()?.each_ref().map(|id| new.binary_search(id).is_ok());
+        is_first.then_some(!is_free || self.is_second)
+    }
+}
+
+/// Writes the members' records in one transaction, and returns those that are new, sorted.
+async fn write(
+    session: &mut impl Session,
+    consumer: &ConsumerName,
+    members: &[Received],
+) -> Result<Vec<MessageId>, StoreError> {
+    let seen = members.iter().filter(|it| it.member.identical == Identical::Seen).map(|it| &it.marker);
+    let mut ids = BTreeSet::from_iter(members.iter().flat_map(|it| it.claims.iter().flatten()).chain(seen));
+    while !ids.is_empty() {
+        let claimed = claim(session, consumer, &Vec::from_iter(ids.iter().copied())).await?;
+        let new = Vec::from_iter(
+            ids.iter().zip(claimed).filter(|(_, is_new)| *is_new).map(|(id, _)| (*id).clone()),
+        );
+        let count = ids.len();
+        ids.extend(members.iter().filter(|it| it.collides(&new) == Some(true)).map(|it| &it.marker));
+        // A receipt must not commit without the marker of its collision.
+        if ids.len() == count && !new.is_empty() {
+            return session.prove_and_commit(consumer, &Vec::from_iter(&new)).await.map(|()| new);
+        }
+        session.rollback().await?;
+        if new.is_empty() {
+            break;
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// Decides [`BatchMember::is_ambiguous`].
+async fn check_received(
+    session: &mut impl Session,
+    consumer: &ConsumerName,
+    members: &[Received],
+) -> Result<(), StoreError> {
+    let new = write(session, consumer, members).await?;
+    let repeated =
+        Vec::from_iter(members.iter().filter(|it| it.collides(&new).is_none()).map(|it| it.marker.clone()));
+    let marked = find(session, consumer, &repeated).await?;
+    for it in members {
+        it.member
+            .is_ambiguous
+            .get_or_init(|| it.collides(&new).unwrap_or_else(|| marked.contains(&&it.marker)));
+    }
+    Ok(())
+}
+
+/// Returns whether each of these duplicates is ambiguous. It covers a member that was received alone, and so was not checked.
+async fn check_duplicates(
+    session: &mut impl Session,
+    consumer: &ConsumerName,
+    members: &[&BatchMember],
+) -> Result<Vec<bool>, StoreError> {
+    let markers = members.iter().map(|member| marker(member)).collect::<Result<Vec<_>, _>>()?;
+    let marked = find(session, consumer, &markers).await?;
+    Ok(markers.iter().map(|marker| marked.contains(&marker)).collect())
+}
+
+type Check = dyn Fn(Vec<Received>) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync;
+
+/// Checks deliveries on receipt, on a connection of its own.
+pub(crate) struct Receipts(Box<Check>);
+
+impl Receipts {
+    pub(crate) fn new<S: InboxStore>(store: Arc<S>, consumer: ConsumerName, stop: CancellationToken) -> Self {
+        Self(Box::new(move |members| {
+            let (store, consumer, stop) = (Arc::clone(&store), consumer.clone(), stop.clone());
+            Box::pin(async move {
+                let stopped = || StoreError::new(Fault::Unavailable, "the consumer is stopping");
+                let mut session = stop.run_until_cancelled(store.open()).await.ok_or_else(stopped)??;
+                check_received(&mut session, &consumer, &members).await.inspect_err(|_| session.discard())
+            })
+        }))
+    }
+
+    /// Marks the ambiguous deliveries. Not cancel safe.
+    pub(crate) async fn check(
+        &self,
+        deliveries: &mut Vec<Delivery>,
+        settings: &Settings,
+    ) -> Result<(), StoreError> {
+        let mut unchecked = Vec::new();
+        for delivery in &*deliveries {
+            if let Some(member) =
+                member(delivery, settings).filter(|member| member.is_ambiguous.get().is_none())
+            {
+                let received = Received::new(member, delivery, &unchecked)?;
+                unchecked.extend(received);
+            }
+        }
+        if !unchecked.is_empty() {
+            (self.0)(unchecked).await?;
+        }
+        let is_ambiguous = |delivery: &Delivery| {
+            member(delivery, settings).is_some_and(|member| member.is_ambiguous.get() == Some(&true))
+        };
+        if deliveries.iter().any(is_ambiguous) {
+            let mark = |delivery| if is_ambiguous(&delivery) { into_ambiguous(delivery) } else { delivery };
+            *deliveries = std::mem::take(deliveries).into_iter().map(mark).collect();
+        }
+        Ok(())
+    }
+}
+
+impl<S: InboxStore> Lane<S> {
+    /// Queues the ambiguous duplicates again, to be dead-lettered, and returns the other jobs.
+    pub(crate) async fn remove_ambiguous(&mut self, mut decided: Vec<(Job, Verdict)>) -> Vec<(Job, Verdict)> {
+        let settings = Arc::clone(&self.settings);
+        let duplicates = decided.iter().filter(|(_, verdict)| matches!(verdict, Verdict::Duplicate));
+        let (deliveries, members): (Vec<_>, Vec<_>) = duplicates
+            .flat_map(|(job, _)| &job.deliveries)
+            .filter_map(|delivery| Some((delivery.id(), member(delivery, &settings)?)))
+            .unzip();
+        if members.is_empty() {
+            return decided;
+        }
+        let found = self
+            .call_with_retry(&members, |session, consumer, members| {
+                Box::pin(check_duplicates(session, consumer, members))
+            })
+            .await;
+        let mut ambiguous = Vec::new();
+        for (job, verdict) in &mut decided {
+            let index = |delivery: &Delivery| deliveries.iter().position(|id| *id == delivery.id());
+            match &found {
+                Some(found) => {
+                    ambiguous.extend(
+                        job.deliveries
+                            .extract_if(.., |delivery| index(delivery).is_some_and(|index| found[index])),
+                    );
+                }
+                None if job.deliveries.iter().any(|delivery| index(delivery).is_some()) => {
+                    *verdict = Verdict::Stopped
+                }
+                None => {}
+            }
+        }
+        self.dispatch.put_back(ambiguous.into_iter().map(into_ambiguous).collect());
+        decided
+    }
+}
