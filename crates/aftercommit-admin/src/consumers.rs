@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
+use aftercommit_core::{ConsumerName, FailureStorage, Fault, StoreError};
 use aftercommit_inbox::control::{Activity, Instance, InstanceState, Pause};
 use aftercommit_inbox::failures::Totals;
 
@@ -20,6 +20,8 @@ pub struct ConsumerReport {
     pub instances: Vec<Instance>,
     /// Its last recorded minutes, sorted by source and time.
     pub activity: Vec<Activity>,
+    /// Why its activity is unknown, if the role cannot read it.
+    pub activity_error: Option<String>,
 }
 
 impl ConsumerReport {
@@ -56,8 +58,11 @@ impl Admin {
     /// Cancel safe: it only reads.
     pub async fn consumers(&self) -> Result<Vec<ConsumerReport>, StoreError> {
         let (instances, pauses) = (self.control.instances(None).await?, self.control.pauses(None).await?);
-        let (activity, mut names) =
-            (self.control.activity().await?, BTreeSet::from_iter(self.inbox.consumers().await?));
+        let (activity, activity_error) = match self.control.activity().await {
+            Err(error) if error.fault() == Fault::Schema => (Vec::new(), Some(error.to_string())),
+            activity => (activity?, None),
+        };
+        let mut names = BTreeSet::from_iter(self.inbox.consumers().await?);
         names.extend(instances.iter().map(|it| it.consumer.clone()));
         names.extend(pauses.iter().map(|it| it.consumer.clone()));
         names.extend(activity.iter().map(|it| it.consumer.clone()));
@@ -65,6 +70,7 @@ impl Admin {
             pause: pauses.iter().find(|it| it.consumer == name).cloned(),
             instances: instances.iter().filter(|it| it.consumer == name).cloned().collect(),
             activity: activity.iter().filter(|it| it.consumer == name).cloned().collect(),
+            activity_error: activity_error.clone(),
             name,
         };
         Ok(names.into_iter().map(report).collect())
@@ -73,11 +79,12 @@ impl Admin {
     /// Counts the stored messages of each consumer that the inbox knows. It reads an index entry of every one.
     ///
     /// # Errors
-    /// [`StoreError`] if a query fails.
+    /// [`StoreError`] if a query fails, or the role cannot read the stored messages.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn stored_totals(&self) -> Result<BTreeMap<String, Totals>, StoreError> {
+        self.failures.exists().await?;
         let mut totals = BTreeMap::new();
         for name in self.inbox.consumers().await? {
             if let Ok(consumer) = ConsumerName::new(&name) {

@@ -90,7 +90,7 @@ impl Admin {
         };
         if consumer.is_ok()
             && uses.retention
-            && let Err(error) = self.progress.check().await
+            && let Err(error) = self.progress.check().await.and(self.failures.exists().await)
         {
             let what = format!("nothing is pruned: {}", self.explain(&error).0);
             others.push(Finding::warn("the inbox retention", what, FIX));
@@ -130,11 +130,7 @@ impl Admin {
         let mut query = Query::default();
         query.consumer = subscriptions.first().map(|subscription| subscription.consumer.to_string());
         let backlogs = async {
-            if self.failures.is_readable().await? {
-                self.failures.backlogs(&query).await
-            } else {
-                Ok(Vec::new())
-            }
+            if self.failures.exists().await? { self.failures.backlogs(&query).await } else { Ok(Vec::new()) }
         };
         match backlogs.await {
             Ok(backlogs) => {

@@ -177,6 +177,8 @@ pub struct Summary {
     pub pruned_through: Option<OffsetDateTime>,
     /// The sources that its instances have reported.
     pub sources: Vec<SourceProgress>,
+    /// Why its sources are unknown, if the role cannot read them.
+    pub sources_error: Option<String>,
 }
 
 impl Summary {
@@ -197,13 +199,14 @@ impl Summary {
             caught_up_at: None,
             pruned_through: None,
             sources: Vec::new(),
+            sources_error: None,
         }
     }
 
-    /// Whether the consumer reports how far it has consumed.
+    /// Whether the consumer reports how far it has consumed. It is assumed to if its sources are [unknown](Self::sources_error).
     #[must_use]
     pub const fn reports_progress(&self) -> bool {
-        self.retention.is_some() || !self.sources.is_empty()
+        self.retention.is_some() || !self.sources.is_empty() || self.sources_error.is_some()
     }
 
     /// The cutoff for pruning records older than `age` without counting downtime, or `None` if no record is safe to delete.

@@ -75,7 +75,9 @@ impl ConsumerControl for ControlTables {
              FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
             InstanceState::Unresponsive.as_str()
         );
-        Ok(self.0.select("listing instances", &sql, &[]).await?.iter().map(decode_instance).collect())
+        let rows = self.0.select("listing instances", &sql, &[]).await?;
+        self.0.confirm_empty("{instances}", rows.is_empty()).await?;
+        Ok(rows.iter().map(decode_instance).collect())
     }
 
     async fn heartbeat(&self, instance: &Instance) -> Result<(), StoreError> {
@@ -128,7 +130,7 @@ impl ConsumerControl for ControlTables {
     }
 
     async fn activity(&self) -> Result<Vec<Activity>, StoreError> {
-        if !self.0.allows("{activity}", &["SELECT"]).await? {
+        if !self.0.can_read("{activity}").await? {
             return Ok(Vec::new());
         }
         let sql = format!(

@@ -21,7 +21,18 @@ pub(crate) trait Database: Send + Sync {
 
     async fn check_failure_tables(&self) -> Result<(), StoreError>;
 
-    /// Whether the table of this placeholder exists, and the role has all of the privileges on it.
+    /// Whether the table of this placeholder exists. A missing table is empty, but the rows of one that the role cannot read are
+    /// unknown: that is a [`Fault::Schema`] that names the fix.
+    async fn can_read(&self, table: &str) -> Result<bool, StoreError>;
+
+    /// Fails if a query of this table found nothing only because the role [cannot read](Self::can_read) its rows. Row-level security
+    /// hides them without an error.
+    async fn confirm_empty(&self, table: &str, is_empty: bool) -> Result<(), StoreError> {
+        if is_empty { self.can_read(table).await.map(drop) } else { Ok(()) }
+    }
+
+    /// Whether the table of this placeholder exists, and the role has all of the privileges on it. `false` does not mean that it is
+    /// empty; see [`can_read`](Self::can_read).
     async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError>;
 
     /// Fails unless the table of this placeholder is [allowed](Self::allows).

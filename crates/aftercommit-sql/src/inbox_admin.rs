@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::admin::{Entry, Filter, State, Summary};
 use time::OffsetDateTime;
 
@@ -112,10 +112,18 @@ pub(crate) async fn with_sources(
     db: &dyn Database,
     mut summaries: Vec<Summary>,
 ) -> Result<Vec<Summary>, StoreError> {
-    if db.allows("{sources}", &["SELECT"]).await? {
-        for summary in &mut summaries {
-            summary.sources = progress::sources(db, &summary.consumer).await?;
+    db.confirm_empty("{messages}", summaries.is_empty()).await?;
+    match db.can_read("{sources}").await {
+        Ok(true) => {
+            for summary in &mut summaries {
+                summary.sources = progress::sources(db, &summary.consumer).await?;
+            }
         }
+        Ok(false) => {}
+        Err(error) if error.fault() == Fault::Schema => {
+            summaries.iter_mut().for_each(|summary| summary.sources_error = Some(error.to_string()));
+        }
+        Err(error) => return Err(error),
     }
     Ok(summaries)
 }
@@ -141,10 +149,12 @@ async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>,
 
 pub(crate) async fn consumers(db: &dyn Database) -> Result<Vec<String>, StoreError> {
     let mut tables = vec!["{messages}", "{attempts}", "{leases}", "{archive}"];
+    // A consumer that has only stored messages matters only to the queries of those, which fail without the privilege.
     if db.allows("{failures}", &["SELECT"]).await? {
         tables.push("{failures}");
     }
-    consumers_in(db, &tables).await
+    let names = consumers_in(db, &tables).await?;
+    db.confirm_empty("{messages}", names.is_empty()).await.map(|()| names)
 }
 
 /// Finds the consumers with one index lookup each, and reads records only for those that do not report their progress.
@@ -157,8 +167,10 @@ pub(crate) async fn retention_states(
     let mut names = consumers_in(db, &["{messages}", "{attempts}", "{retention}"]).await?;
     names.retain(|name| consumer.is_none_or(|consumer| consumer == name));
     if names.is_empty() {
-        return Ok(Vec::new());
+        return db.can_read("{messages}").await.map(|_| Vec::new());
     }
+    // Hidden rows would look like a consumer without a retention.
+    db.can_read("{retention}").await?;
     let sql = format!(
         "WITH c (n, name) AS ({}) SELECT name, {}, {}, archives FROM c LEFT JOIN {{retention}} AS r ON r.consumer_name = c.name ORDER BY n",
         dialect.rows(names.iter().enumerate().map(|(n, name)| format!("{n}, {}", text(name)))),

@@ -33,9 +33,9 @@ pub(crate) fn report(clock: &Clock, report: &Report) -> String {
 
 /// A condition on record `m`: no stored message waits to be checked against it. The scalar subquery is one index lookup per record.
 ///
-/// A role that cannot read the table belongs to a consumer that stores no failures.
+/// Fails if the role cannot read the stored messages. Even a consumer with failures at the broker may have some from an earlier deployment.
 pub(crate) async fn is_not_needed(db: &dyn Database) -> Result<&'static str, StoreError> {
-    Ok(if db.allows("{failures}", &["SELECT"]).await? {
+    Ok(if db.can_read("{failures}").await? {
         "(SELECT 1 FROM {failures} AS f WHERE f.message_id = m.message_id AND f.consumer_name = m.consumer_name \
          AND f.state <> 'dead' LIMIT 1) IS NULL"
     } else {

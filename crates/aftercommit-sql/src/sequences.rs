@@ -15,6 +15,14 @@ pub(crate) fn warn_of_unrecorded_sources() {
     );
 }
 
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+pub(crate) fn unknown_sources(table: &str) -> StoreError {
+    let what = format!(
+        "the role cannot read {table}; run migrate() and GRANT SELECT, INSERT ON {table}, restart, and replay the event"
+    );
+    StoreError::new(aftercommit_core::Fault::Schema, what)
+}
+
 pub(crate) async fn last_applied(
     db: &dyn Database,
     consumer: &ConsumerName,

@@ -1,6 +1,7 @@
 //! `inbox show`.
 
 use aftercommit::admin::Admin;
+use aftercommit::core::Fault;
 use aftercommit::inbox::admin::{Entry, State};
 use aftercommit::inbox::failures;
 use aftercommit::inbox::failures::admin::Detail;
@@ -17,15 +18,22 @@ use crate::{exit, output};
 pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {
     let (consumer, id) = (args.records.consumer(), &args.id);
     let stored = async {
-        if admin.failures().is_readable().await? {
-            admin.stored_messages(consumer, id).await.map(Some)
-        } else {
-            Ok(None)
+        match admin.failures().exists().await {
+            Ok(true) => admin.stored_messages(consumer, id).await.map(|rows| (Some(rows), None)),
+            Ok(false) => Ok((None, None)),
+            Err(error) if error.fault() == Fault::Schema => Ok((None, Some(error.to_string()))),
+            Err(error) => Err(error),
         }
     };
     // In this order, so that a message that is handled in between is found.
-    let rows = read(stop, stored).await?;
+    let (rows, stored_error) = read(stop, stored).await?;
     let entries = read(stop, admin.inbox_entries(consumer, id)).await?;
+    if let Some(error) = &stored_error {
+        output::err(format!(
+            "it is unknown whether the message is stored as a retry or dead letter: {}",
+            printable(error)
+        ));
+    }
     let has_read_rows = rows.is_some();
     let messages = combine(entries, rows.unwrap_or_default(), &args.id);
     if messages.is_empty() {
@@ -45,7 +53,9 @@ pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken
         return Ok(exit::FAILED);
     }
     if args.records.json {
-        output::out(json!({ "messages": Value::from_iter(messages.iter().map(object)) }));
+        output::out(
+            json!({ "messages": Value::from_iter(messages.iter().map(object)), "storedError": stored_error }),
+        );
     } else {
         output::out(messages.iter().map(details).collect::<Vec<_>>().join("\n\n"));
     }

@@ -222,6 +222,10 @@ fn commands_work_on_postgres_without_the_tables_or_grants_on_them() {
     works_without_the_failure_tables(&ledger);
     ledger.database = format!("{}?options=-c%20role%3D{role}", database.url());
     ledger.consume("", &["a1"], ("inbox_attempts WHERE failures = 0", 1));
+    for command in ["inbox show a1", "inbox stats", "inbox prune --older-than 7d", "doctor"] {
+        ledger.assert_prints(&format!("{command} --database DB"), 0, "GRANT SELECT ON");
+    }
+    ledger.assert_prints("inbox prune --older-than 7d --force --database DB", 3, "inbox_failures");
     works_without_the_failure_tables(&ledger);
     query(&database.url(), &format!("DROP OWNED BY {role}; DROP ROLE {role}"));
 }

@@ -176,6 +176,9 @@ impl Card {
             );
             add(Tone::Bad, text, None, &card);
         }
+        if let Some(error) = &self.report.activity_error {
+            add(Tone::Warning, format!("The activity of {name} is unknown"), Some(error.clone()), &card);
+        }
         let has_instance = |source: &&str| self.report.responsive_instances().any(|it| it.source == *source);
         for source in
             self.report.storages().into_keys().filter(|source| self.responsive() > 0 && !has_instance(source))

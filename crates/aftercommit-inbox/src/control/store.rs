@@ -40,7 +40,7 @@ pub trait ConsumerControl: Send + Sync {
     async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError>;
 
     /// Returns the recorded minutes, sorted by consumer, source and time. A consumer that has stopped keeps its last ones. There are none
-    /// without access to their table.
+    /// without their table, and a role that cannot read it gets an error.
     async fn activity(&self) -> Result<Vec<Activity>, StoreError>;
 }
 

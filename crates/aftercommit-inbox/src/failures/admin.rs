@@ -88,6 +88,18 @@ impl StoredFailures {
         self.store.is_readable().await
     }
 
+    /// Whether the failure table exists. Unlike with [`is_readable`](Self::is_readable), `false` means that no message is stored.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`](crate::Fault::Schema), with the grant that is missing, if the table may hold rows that the role cannot read.
+    /// Any other [`StoreError`] if the query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn exists(&self) -> Result<bool, StoreError> {
+        self.store.exists().await
+    }
+
     /// Returns a page of [`Query::limit`] matches (default: 100), in the order of their last failure or, without one, their
     /// arrival. `after` is the previous page's [`Page::next`].
     ///

@@ -1,6 +1,7 @@
 //! Prunes in the background when it is this instance's turn, and reports what prevents pruning.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_core::{Subscription, chain, inert};
 use metrics::Gauge;
@@ -25,6 +26,8 @@ pub(crate) struct Pruner {
     first_prune_at: Instant,
     warn_at: Instant,
     pruning: Option<JoinHandle<()>>,
+    /// Whether the last prune was refused, as for a missing privilege.
+    is_refused: Arc<AtomicBool>,
 }
 
 impl Pruner {
@@ -53,6 +56,7 @@ impl Pruner {
             blocked,
             stop,
             pruning: None,
+            is_refused: Arc::default(),
         }
     }
 
@@ -91,7 +95,7 @@ impl Pruner {
     fn report(&mut self, lag: Option<time::Duration>, reason: Option<String>) {
         let is_blocked = lag.is_none_or(|lag| lag > self.settings.retention);
         self.lag.set(lag.map_or(f64::NAN, time::Duration::as_seconds_f64));
-        self.blocked.set(u8::from(is_blocked));
+        self.blocked.set(u8::from(is_blocked || self.is_refused.load(Ordering::Relaxed)));
         if let Some(reason) = reason.filter(|_| is_blocked && Instant::now() >= self.warn_at) {
             self.warn_at = Instant::now() + self.settings.interval.max(MIN_WARNING_INTERVAL);
             tracing::warn!(
@@ -105,12 +109,15 @@ impl Pruner {
         let prune =
             Prune { archive: self.settings.archives, ..Prune::new(self.settings.consumer.clone(), cutoff) };
         let (store, metrics, stop) = (Arc::clone(&self.store), self.metrics.clone(), self.stop.clone());
+        let is_refused = Arc::clone(&self.is_refused);
         self.pruning = Some(tokio::spawn(async move {
             let (consumer, mut counted) = (&prune.consumer, 0);
             let count = |total: Pruned| {
                 metrics.pruned(total.records - std::mem::replace(&mut counted, total.records))
             };
-            match prune.run(&*store, &stop, count).await {
+            let result = prune.run(&*store, &stop, count).await;
+            is_refused.store(result.as_ref().is_err_and(|error| !error.is_retryable()), Ordering::Relaxed);
+            match result {
                 Ok(pruned) => {
                     tracing::info!(%consumer, records = pruned.records, attempts = pruned.attempts, "pruned the inbox");
                 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BrokerError, Finding, Severity};
+use aftercommit_core::{BrokerError, Concern, Finding, Severity};
 use tokio::time::sleep;
 
 use super::shared::Shared;
@@ -72,7 +72,9 @@ impl Monitor {
     }
 
     fn report(&self, found: &[Finding]) {
-        let reasons: Vec<_> = found.iter().map(Finding::to_string).collect();
+        // The topology check reports what is unknown. A user with access only to the source must still become ready.
+        let known = found.iter().filter(|finding| finding.concern != Concern::Unchecked);
+        let reasons: Vec<_> = known.map(Finding::to_string).collect();
         self.shared.health.report(UNREAD, (!reasons.is_empty()).then(|| reasons.join("; ")));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use aftercommit_core::{BrokerError, Finding, Subscription};
+use aftercommit_core::{BrokerError, Finding, Severity, Subscription};
 
 use super::groups::{Group, Groups, check_group};
 use super::{Admin, Names, Subscribed, create_topic_command, group_command, type_name, unread};
@@ -101,8 +101,13 @@ async fn check_proxy(client: &Client, names: &Names, caller: Caller) -> Result<V
         return Ok(findings);
     }
     // Opening the source refuses where necessary. A refusal here would also stop a relay.
-    let held = unread(client, names, false).await.unwrap_or_default();
-    findings.extend(held.into_iter().map(|found| Finding::risk(found.place, found.what, found.mend)));
+    let held = unread(client, names, false)
+        .await
+        .unwrap_or_else(|error| vec![super::unread::unknown(&names.source.place(), &error)]);
+    findings.extend(held.into_iter().map(|found| match found.severity {
+        Severity::Refuse => Finding::risk(found.place, found.what, found.mend),
+        _ => found,
+    }));
     // The caller reports a lack of access to the brokers.
     let groups = match Admin::new(config) {
         Some(admin) => Groups::read(&admin, names).await.ok(),

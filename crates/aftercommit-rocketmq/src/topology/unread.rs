@@ -11,7 +11,7 @@ use crate::error::ClientError;
 
 const OVERRIDE: &str = "or accept their loss with accept_unread_messages=true in the URL";
 
-/// Returns a finding for each such topic. It is a refusal if consuming would overtake the messages.
+/// Returns a finding for each such topic. It is a refusal if consuming would overtake the messages, and unchecked if access is denied.
 ///
 /// `is_orderly` describes the source's group. It is used only if the brokers cannot be queried.
 pub(crate) async fn unread(
@@ -37,11 +37,21 @@ pub(crate) async fn unread(
         match client.route(&topic).await {
             Ok(_) => findings.push(moved(&client.config, &topic, "messages")),
             Err(error) if error.code().is_none() => return Err(error),
-            // The topic is missing, or access to it is denied.
-            Err(_) => {}
+            Err(error) if error.is_missing_topic() => {}
+            Err(error) => findings.push(unknown(&format!("topic {topic}"), &error)),
         }
     }
     Ok(findings)
+}
+
+pub(super) fn unknown(place: &str, error: &ClientError) -> Finding {
+    let what =
+        format!("it is unknown whether the broker holds messages that aftercommit does not read: {error}");
+    Finding::unchecked(
+        place,
+        what,
+        format!("allow access to the group's %DLQ% and %RETRY% topics, {OVERRIDE}"),
+    )
 }
 
 async fn counted(config: &Config, admin: &Admin, names: &Names) -> Result<Vec<Finding>, ClientError> {

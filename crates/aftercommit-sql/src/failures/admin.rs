@@ -27,6 +27,10 @@ impl FailureAdmin for Admin {
         self.0.allows("{failures}", &["SELECT"]).await
     }
 
+    async fn exists(&self) -> Result<bool, StoreError> {
+        self.0.can_read("{failures}").await
+    }
+
     async fn check(&self) -> Result<(), StoreError> {
         self.0.check_failure_tables().await
     }
@@ -37,7 +41,8 @@ impl FailureAdmin for Admin {
         after: Option<Cursor>,
         limit: usize,
     ) -> Result<Vec<Cursor>, StoreError> {
-        search::search(self, query, after, bounded(limit)).await
+        let found = search::search(self, query, after, bounded(limit)).await?;
+        self.0.confirm_empty("{failures}", found.is_empty()).await.map(|()| found)
     }
 
     async fn entries(&self, ids: &[i64]) -> Result<Vec<Entry>, StoreError> {
@@ -61,7 +66,8 @@ impl FailureAdmin for Admin {
     }
 
     async fn matches(&self, query: &Query) -> Result<Matches, StoreError> {
-        stats::matches(self, query).await
+        let matches = stats::matches(self, query).await?;
+        self.0.confirm_empty("{failures}", matches.span.is_none()).await.map(|()| matches)
     }
 
     async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<Entry>, StoreError> {
@@ -78,7 +84,8 @@ impl FailureAdmin for Admin {
     }
 
     async fn causes(&self, query: &Query, limit: usize) -> Result<Stats, StoreError> {
-        stats::causes(self, query, bounded(limit)).await
+        let stats = stats::causes(self, query, bounded(limit)).await?;
+        self.0.confirm_empty("{failures}", stats.total == 0).await.map(|()| stats)
     }
 
     async fn backlogs(&self, query: &Query) -> Result<Vec<Backlog>, StoreError> {

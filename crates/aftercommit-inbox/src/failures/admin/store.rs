@@ -20,6 +20,11 @@ pub trait FailureAdmin: Send + Sync {
     /// Whether the failure table exists and the role may read it.
     async fn is_readable(&self) -> Result<bool, StoreError>;
 
+    /// Whether the failure table exists. Fails with [`Fault::Schema`](crate::Fault::Schema) if it may hold rows that the role cannot read.
+    async fn exists(&self) -> Result<bool, StoreError> {
+        self.is_readable().await
+    }
+
     /// As [`FailureStore::check`](crate::failures::FailureStore::check).
     async fn check(&self) -> Result<(), StoreError>;
 

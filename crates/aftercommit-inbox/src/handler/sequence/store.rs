@@ -53,7 +53,7 @@ pub trait SequenceStore: InboxStore {
     /// Returns the sources that are [recorded](Self::advance_from) for an aggregate, in the open transaction.
     ///
     /// # Errors
-    /// As [`advance`](Self::advance).
+    /// As [`advance`](Self::advance), and [`Fault::Schema`](crate::Fault::Schema) if the role cannot read them.
     ///
     /// # Cancel safety
     /// As [`advance`](Self::advance).

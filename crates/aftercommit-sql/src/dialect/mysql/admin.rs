@@ -108,10 +108,7 @@ impl AdminDatabase for MySqlInbox {
         &self,
         consumer: &ConsumerName,
     ) -> Result<Option<OffsetDateTime>, StoreError> {
-        if !self.allows("{retention}", &["SELECT"]).await? {
-            tracing::warn!(
-                "cannot check replays against pruned records; run migrate(), and grant this user SELECT on inbox_retention"
-            );
+        if !self.can_read("{retention}").await? {
             return Ok(None);
         }
         let sql = format!(

@@ -197,6 +197,19 @@ impl Database for MySqlInbox {
         check::run(self, Feature::Failures).await
     }
 
+    /// The server reports a missing table only to a user who could read it.
+    async fn can_read(&self, table: &str) -> Result<bool, StoreError> {
+        let read = self.open().await?.try_script(&format!("SELECT * FROM {table} WHERE false")).await;
+        match read {
+            Ok(_) => Ok(true),
+            Err(source) if fault::is_denied(&source) => {
+                check::require(self, table, &["SELECT"]).await.map(|()| true)
+            }
+            Err(source) if fault::is_inaccessible(&source) => Ok(false),
+            Err(source) => Err(fault::error("checking privileges", source)),
+        }
+    }
+
     /// The server checks the privileges when it prepares a statement, including those of roles, which the information schema omits.
     async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {
         let column = match table {

@@ -51,18 +51,18 @@ fn previous(rows: &[Row]) -> Result<i64, StoreError> {
 
 impl MySqlInbox {
     /// Runs a statement on `inbox_aggregates`, unless that is inaccessible. Its failure does not affect the transaction.
-    async fn on_aggregates(&self, db: &mut MySqlConnection, sql: &str) -> Result<Vec<Row>, StoreError> {
+    async fn on_aggregates(&self, db: &mut MySqlConnection, sql: &str) -> Result<(), StoreError> {
         if self.0.lacks_aggregates.load(Relaxed) {
-            return Ok(Vec::new());
+            return Ok(());
         }
-        match fetch(db, self.0.tables.fill(sql)).await.and_then(decode) {
+        match fetch(db, self.0.tables.fill(sql)).await {
             Err(source) if fault::is_inaccessible(&source) => {
                 if !self.0.lacks_aggregates.swap(true, Relaxed) {
                     sequences::warn_of_unrecorded_sources();
                 }
-                Ok(Vec::new())
+                Ok(())
             }
-            result => result.map_err(|source| fault::error(CALL, source)),
+            result => result.map(drop).map_err(|source| fault::error(CALL, source)),
         }
     }
 }
@@ -117,7 +117,14 @@ impl SequenceStore for MySqlInbox {
             key(consumer, aggregate).1,
             i64::MAX
         );
-        Ok(self.on_aggregates(db, &sql).await?.iter().map(|row| row.string(0)).collect())
+        match fetch(db, self.0.tables.fill(&sql)).await.and_then(decode) {
+            Ok(rows) => Ok(rows.iter().map(|row| row.string(0)).collect()),
+            Err(source) if fault::is_denied(&source) => {
+                Err(sequences::unknown_sources(&self.0.tables.aggregates))
+            }
+            Err(source) if fault::is_inaccessible(&source) => Ok(Vec::new()),
+            Err(source) => Err(fault::error(CALL, source)),
+        }
     }
 
     async fn last_applied(

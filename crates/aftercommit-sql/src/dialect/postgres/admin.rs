@@ -12,6 +12,7 @@ use time::OffsetDateTime;
 use super::inbox::PgInbox;
 use super::syntax::DIALECT;
 use crate::audit::AuditTable;
+use crate::executor::Database as _;
 use crate::failures::admin::{AdminDatabase, Syntax};
 use crate::inbox_admin;
 
@@ -22,6 +23,7 @@ impl InboxAdmin for PgInbox {
         let rows = self
             .fetch("listing the inbox", &sql, |query| query.bind(&filter.consumer).bind(&filter.id))
             .await?;
+        self.confirm_empty("{messages}", rows.is_empty()).await?;
         Ok(rows.into_iter().map(inbox_admin::entry).collect())
     }
 

@@ -1,6 +1,6 @@
 //! [`Executor`] for PostgreSQL.
 
-use aftercommit_inbox::{InboxStore as _, StoreError};
+use aftercommit_inbox::{Fault, InboxStore as _, StoreError};
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 
@@ -16,6 +16,12 @@ use crate::session::Phase;
 /// These tables grow from nothing to very many rows of one key faster than their statistics follow, and the statements have indexes
 /// in the order that they need. A discouraged plan node raises the estimated cost, which would turn JIT compilation on.
 const USE_INDEXES: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off";
+
+/// Whether the policies of table `t` let the role read every row. Only the constant `true` is known to.
+const ALLOWS_ALL_ROWS: &str = "SELECT coalesce(bool_or(polpermissive AND is_true) AND bool_and(polpermissive OR is_true), false) \
+    FROM (SELECT polpermissive, coalesce(pg_get_expr(polqual, polrelid) = 'true', false) AS is_true FROM pg_policy \
+    WHERE polrelid = t AND polcmd IN ('r', '*') AND EXISTS (SELECT FROM unnest(polroles) AS r (id) \
+    WHERE CASE WHEN id = 0 THEN true ELSE pg_has_role(id, 'USAGE') END)) AS p";
 
 impl PgSession {
     /// Runs SQL as it is, and moves to phase `then`.
@@ -97,6 +103,26 @@ impl Database for PgInbox {
 
     async fn check_failure_tables(&self) -> Result<(), StoreError> {
         self.check_feature(Feature::Failures).await
+    }
+
+    async fn can_read(&self, table: &str) -> Result<bool, StoreError> {
+        let name = self.installation().await?.tables.fill(table);
+        let sql = format!(
+            "SELECT has_table_privilege(t, 'SELECT'), NOT row_security_active(t) OR ({ALLOWS_ALL_ROWS}), quote_ident(current_user) \
+             FROM (SELECT to_regclass({})::oid AS t) AS found WHERE t IS NOT NULL",
+            (self.dialect().text)(&name)
+        );
+        let Some(row) = self.select("checking privileges", &sql, &[]).await?.pop() else { return Ok(false) };
+        let role = row.string(2);
+        let what = match (row.is_true(0), row.is_true(1)) {
+            (true, true) => return Ok(true),
+            (false, _) => format!("the role cannot read {name}; run GRANT SELECT ON {name} TO {role}"),
+            (true, false) => format!(
+                "row-level security may hide rows of {name} from the role; give it BYPASSRLS, or run \
+                 CREATE POLICY aftercommit_reads ON {name} FOR SELECT TO {role} USING (true)"
+            ),
+        };
+        Err(StoreError::new(Fault::Schema, what))
     }
 
     async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {

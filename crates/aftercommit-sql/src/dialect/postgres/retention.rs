@@ -15,6 +15,7 @@ use time::OffsetDateTime;
 use super::inbox::PgInbox;
 use super::standalone;
 use crate::clock::Clock;
+use crate::executor::Database as _;
 use crate::retention::{self, PRUNED_THROUGH};
 use crate::server::Feature;
 
@@ -53,18 +54,8 @@ impl PgInbox {
         consumer: &ConsumerName,
     ) -> Result<Option<OffsetDateTime>, StoreError> {
         const CALL: &str = "reading the retention state";
-        let table = self.installation().await?.tables.retention.clone();
-        let readable = "SELECT has_table_privilege(to_regclass($1), 'SELECT')";
-        match self.fetch(CALL, readable, |query| query.bind(table)).await?.pop() {
-            Some((Some(true),)) => {}
-            Some((Some(false),)) => {
-                // A role that replayed dead letters before the table existed must still be able to.
-                tracing::warn!(
-                    "cannot check replays against pruned records; grant this role SELECT on inbox_retention"
-                );
-                return Ok(None);
-            }
-            Some((None,)) | None => return Ok(None),
+        if !self.can_read("{retention}").await? {
+            return Ok(None);
         }
         let found = self.fetch(CALL, PRUNED_THROUGH, |query| query.bind(consumer.as_str())).await?;
         Ok(found.into_iter().find_map(|(time,)| time))

@@ -11,6 +11,9 @@ use crate::sequences;
 
 const MAY_RECORD: &str = "SELECT coalesce(has_table_privilege(to_regclass($1), 'SELECT') AND has_table_privilege(to_regclass($1), 'INSERT'), false)";
 
+/// NULL if the table does not exist.
+const MAY_READ: &str = "SELECT has_table_privilege(to_regclass($1), 'SELECT')";
+
 fn failed(source: sqlx::Error) -> StoreError {
     fault::error(fault::of_statement(&source), "advancing a sequence", source)
 }
@@ -94,7 +97,14 @@ impl SequenceStore for PgInbox {
         aggregate: &str,
     ) -> Result<Vec<String>, StoreError> {
         if !self.records_sources(db).await? {
-            return Ok(Vec::new());
+            // A failed statement would abort the handler's transaction.
+            let table = &self.installation_on(db).await?.tables.aggregates;
+            let query = sqlx::query_scalar(MAY_READ).bind(table).persistent(false);
+            match query.fetch_one(&mut *db).await.map_err(failed)? {
+                None => return Ok(Vec::new()),
+                Some(false) => return Err(sequences::unknown_sources(table)),
+                Some(true) => {}
+            }
         }
         let query = sqlx::query_scalar(self.installation_on(db).await?.sequences.sources.clone());
         query

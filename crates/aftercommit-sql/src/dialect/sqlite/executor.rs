@@ -87,6 +87,10 @@ impl Database for SqliteInbox {
         self.require_tables(&["inbox_failures", "inbox_failure_keys"]).await
     }
 
+    async fn can_read(&self, table: &str) -> Result<bool, StoreError> {
+        self.allows(table, &[]).await
+    }
+
     async fn allows(&self, table: &str, _: &[&str]) -> Result<bool, StoreError> {
         let found = super::migrate::exists(&mut *self.acquire().await?, &self.tables().fill(table)).await;
         found.map_err(|source| self.error("checking the tables", source))
