@@ -49,6 +49,7 @@
 //! | `postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
 //! | `postgres-tls` | TLS for PostgreSQL, with rustls and the system's root certificates |
 //! | `mysql` | [`sql::MySqlInbox`] and [`sql::MySqlOutbox`] for MySQL and MariaDB, on sqlx, with TLS |
+//! | `mysql-rsa` | Logins to a MySQL server without TLS, by encrypting the password with its RSA key |
 //! | `sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
 //! | `sea-orm` | [`sql::SeaOrmConnection`]: SeaORM 2 in handlers, with `postgres`, `mysql` or `sqlite` |
 //! | `outbox-sql` | Only [`sql::OutboxSql`], to append events with any driver; each database and `sea-orm` include it |

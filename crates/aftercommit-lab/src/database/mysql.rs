@@ -28,7 +28,12 @@ pub(super) async fn open(ctx: &RunContext) -> Result<MySql, LabError> {
     let socket = server.get_socket().map(|path| path.display().to_string());
     let address = socket.unwrap_or_else(|| format!("{}:{}", server.get_host(), server.get_port()));
     let location = format!("MySQL at {address}");
-    probe(&server, &location).await?;
+    // The store may succeed without TLS where the probe fails, and the probe has the better error.
+    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, MySqlInbox::connect(&ctx.database));
+    let server = match tokio::join!(connecting, probe(&server, &location)) {
+        (Ok(Ok(store)), _) => MySqlConnectOptions::clone(&store.pool().connect_options()),
+        (_, probed) => probed.map(|()| server)?,
+    };
     let pool = MySqlPoolOptions::new().max_connections(5).acquire_timeout(CONNECT_TIMEOUT);
     let store = MySqlInbox::new(pool.connect_lazy_with(server.clone().database(&database)));
     Ok(MySql { store, database, server, location })

@@ -1,7 +1,7 @@
 //! MySQL URLs, as sqlx, hosting providers and Prisma write them.
 //!
 //! sqlx ignores a query key that it does not know, so a misspelt `ssl-mode` would connect without verifying the server. Every key is
-//! therefore passed on, honoured here, or refused.
+//! therefore passed on, honoured here, known to be harmless, or refused.
 
 mod session;
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use aftercommit_core::ConfigError;
 use aftercommit_core::settings::{ENCODING_ADVICE, unknown_key};
-use sqlx::mysql::MySqlConnectOptions;
+use sqlx::mysql::{MySqlConnectOptions, MySqlSslMode};
 use sqlx_core::Url;
 
 use self::session::Session;
@@ -19,19 +19,45 @@ use super::server::{MIN_POOL_SIZE, check_password_encoding};
 /// The keys that are passed to sqlx as they are.
 const DRIVER: [&str; 3] = ["socket", "statement-cache-capacity", "tls-sni-servername"];
 
+/// Other clients' keys for their own pools, caches and types. None changes what the server stores, or weakens a protection.
+const IGNORED: [&str; 19] = [
+    "allowMultiQueries",
+    "autoReconnect",
+    "cachePrepStmts",
+    "characterEncoding",
+    "encoding",
+    "interpolateParams",
+    "multiStatements",
+    "parseTime",
+    "pool",
+    "prepStmtCacheSize",
+    "prepStmtCacheSqlLimit",
+    "reconnect",
+    "rewriteBatchedStatements",
+    "serverVersion",
+    "tinyInt1isBit",
+    "useLegacyDatetimeCode",
+    "useServerPrepStmts",
+    "useUnicode",
+    "zeroDateTimeBehavior",
+];
+
 /// What a URL asks for.
 pub(crate) struct MySqlUrl {
     pub(crate) server: MySqlConnectOptions,
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) pool_timeout: Option<Duration>,
     pub(crate) pool_size: Option<u32>,
+    /// Whether the URL neither requires TLS nor names a certificate.
+    pub(crate) is_tls_optional: bool,
 }
 
 /// Parses a `mysql://user:password@host:port/database` URL. The scheme may also be `mariadb`.
 ///
 /// It accepts sqlx's query keys, `sslMode`, `tls`, and Prisma's `sslaccept`, `connection_limit`, `connect_timeout` and `pool_timeout`.
 /// The last three take effect only in [`MySqlInbox::connect`](crate::MySqlInbox::connect). With `ssl-ca` and no mode, the server's
-/// certificate is verified, as by the `mysql` client.
+/// certificate is verified, as by the `mysql` client. `enable-cleartext-plugin=true` allows the login that IAM and LDAP
+/// authentication use, and requires TLS. Other clients' harmless keys, such as `reconnect` and `serverVersion`, are ignored.
 ///
 /// Sessions are in UTC unless `timezone` is an offset, a named zone, or `server` for the server's default. Their character set is
 /// `utf8mb4` whatever `charset` names, because sqlx sends only UTF-8.
@@ -51,6 +77,7 @@ impl MySqlUrl {
         check_password_encoding(&url).map_err(unencoded)?;
         let (mut connect_timeout, mut pool_timeout, mut pool_size) = (None, None, None);
         let (mut for_driver, mut session) = (Vec::new(), Session::default());
+        let mut allows_cleartext = false;
         for (key, value) in url.query_pairs().into_owned() {
             let invalid_value = || invalid(format!("invalid value for query key {key:?}"));
             let number = || value.parse::<u32>().map_err(|_| invalid_value());
@@ -64,6 +91,14 @@ impl MySqlUrl {
                 "charset" => session.charset = Some(value),
                 "collation" => session.collation = Some(value),
                 "timezone" | "time-zone" => session.time_zone = Some(value),
+                "enable-cleartext-plugin" | "enable_cleartext_plugin" | "allowCleartextPasswords" => {
+                    allows_cleartext = switch(&value).ok_or_else(invalid_value)?;
+                }
+                // These logins are always allowed, so a URL that forbids one cannot be honoured.
+                "allowNativePasswords" | "allowPublicKeyRetrieval" | "get-server-public-key" => {
+                    switch(&value).filter(|is_on| *is_on).ok_or_else(invalid_value)?;
+                }
+                key if IGNORED.contains(&key) => {}
                 _ => {
                     let pair = driver_pair(&key, &value).ok_or_else(|| invalid(unknown_key(text, &key)))?;
                     // sqlx's own error would quote the value.
@@ -80,13 +115,23 @@ impl MySqlUrl {
                 "a client certificate needs both ssl-cert and ssl-key; pass the server's CA in ssl-ca",
             ));
         }
-        if has("ssl-ca") && !has("ssl-mode") {
-            for_driver.push(("ssl-mode", "VERIFY_CA".to_owned()));
+        let has_certificate = has("ssl-ca") || has("ssl-cert");
+        if !has("ssl-mode") && (has("ssl-ca") || allows_cleartext) {
+            let mode = if has("ssl-ca") { "VERIFY_CA" } else { "REQUIRED" };
+            for_driver.push(("ssl-mode", mode.to_owned()));
         }
         url.query_pairs_mut().clear().extend_pairs(for_driver);
         let server = MySqlConnectOptions::from_str(url.as_str())
             .map_err(|_| unencoded("a percent-encoded part is not UTF-8"))?;
-        Ok(Self { server: session.apply(server), connect_timeout, pool_timeout, pool_size })
+        let mode = server.get_ssl_mode();
+        if allows_cleartext && matches!(mode, MySqlSslMode::Disabled | MySqlSslMode::Preferred) {
+            return Err(invalid(
+                "a cleartext password needs TLS; set ssl-mode to VERIFY_IDENTITY, VERIFY_CA or REQUIRED",
+            ));
+        }
+        let server = session.apply(server).enable_cleartext_plugin(allows_cleartext);
+        let is_tls_optional = matches!(mode, MySqlSslMode::Preferred) && !has_certificate;
+        Ok(Self { server, connect_timeout, pool_timeout, pool_size, is_tls_optional })
     }
 }
 
@@ -103,6 +148,14 @@ fn driver_pair(key: &str, value: &str) -> Option<(&'static str, String)> {
         _ => (DRIVER.into_iter().find(|known| *known == key)?, value),
     };
     Some((key, value.to_owned()))
+}
+
+fn switch(value: &str) -> Option<bool> {
+    match value.to_ascii_lowercase().as_str() {
+        "true" | "1" | "on" => Some(true),
+        "false" | "0" | "off" => Some(false),
+        _ => None,
+    }
 }
 
 fn unencoded(reason: &str) -> ConfigError {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, ConsumerName, Finding};
+use aftercommit_core::{BoxFuture, ConsumerName, Finding, chain, inert};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
-use sqlx::mysql::{MySql, MySqlConnectOptions, MySqlConnection, MySqlPool, MySqlPoolOptions};
+use sqlx::mysql::{MySql, MySqlConnectOptions, MySqlConnection, MySqlPool, MySqlPoolOptions, MySqlSslMode};
 use sqlx::pool::PoolConnection;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _};
 use time::OffsetDateTime;
@@ -57,6 +57,8 @@ impl MySqlInbox {
 
     /// Connects with a new pool of ten connections and default options.
     ///
+    /// If the URL does not require TLS and the server's is unusable, it logs a warning, and the pool connects without it.
+    ///
     /// # Errors
     /// [`Fault::Refused`] if the URL is invalid (see [`mysql_server`](crate::mysql_server)), [`Fault::Unavailable`] if the server is
     /// unreachable. Neither error contains the URL.
@@ -77,11 +79,16 @@ impl MySqlInbox {
     pub async fn connect_with(url: &str, options: MySqlInboxOptions) -> Result<Self, StoreError> {
         let url = MySqlUrl::parse(url).map_err(|error| StoreError::new(Fault::Refused, error.to_string()))?;
         let timeout = url.connect_timeout.unwrap_or(TIMEOUT);
-        reach(&url.server, timeout).await?;
+        let server = match reach(&url.server, timeout).await {
+            Err(error) if url.is_tls_optional && is_failed_handshake(&error) => {
+                without_tls(url.server, timeout, &error).await?
+            }
+            reached => reached.map(|()| url.server)?,
+        };
         let pool = MySqlPoolOptions::new()
             .max_connections(url.pool_size.or(options.pool_size).unwrap_or(10))
             .acquire_timeout(url.pool_timeout.unwrap_or(timeout.max(TIMEOUT)));
-        Ok(Self::with_options(pool.connect_lazy_with(url.server), options))
+        Ok(Self::with_options(pool.connect_lazy_with(server), options))
     }
 
     /// Creates or upgrades the inbox and outbox tables.
@@ -186,6 +193,30 @@ impl MySqlInbox {
         };
         StoreError::new(Fault::Unavailable, what).with_source(source)
     }
+}
+
+/// rustls reports its errors with this kind, which no socket does.
+fn is_failed_handshake(error: &StoreError) -> bool {
+    let cause = error.source().and_then(|source| source.downcast_ref());
+    matches!(cause, Some(sqlx::Error::Io(error)) if error.kind() == std::io::ErrorKind::InvalidData)
+}
+
+/// Returns options without TLS, if they work. In the mode `PREFERRED`, sqlx omits TLS only if the server has none, but rustls also
+/// refuses some that the mysql client accepts, such as TLS with an X.509 version 1 certificate.
+async fn without_tls(
+    server: MySqlConnectOptions,
+    timeout: Duration,
+    handshake: &StoreError,
+) -> Result<MySqlConnectOptions, StoreError> {
+    const FIX: &str = "give the server an X.509 version 3 certificate and TLS 1.2 or later";
+    let (plain, reason) =
+        (server.ssl_mode(MySqlSslMode::Disabled), handshake.source().map(chain).unwrap_or_default());
+    reach(&plain, timeout).await.map_err(|error| {
+        let what = format!("the TLS handshake failed ({reason}), and so did a login without TLS; {FIX}");
+        StoreError::new(Fault::Unavailable, what).with_source(error)
+    })?;
+    tracing::warn!(error = %inert(&reason), "the TLS handshake failed, so connections to MySQL are not encrypted; {FIX}");
+    Ok(plain)
 }
 
 /// Opens and closes one connection.
