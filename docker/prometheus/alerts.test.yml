@@ -21,6 +21,7 @@ tests:
       - {series: 'aftercommit_consumer_lag{consumer="c"}', values: 500+0x10 20000+0x20}
       - {series: aftercommit_outbox_oldest_seconds, values: 1+0x10 60+60x20}
       - {series: aftercommit_outbox_failed, values: 0+0x10 1+0x20}
+      - {series: aftercommit_outbox_scheduled_inaccessible, values: 0+0x10 1+0x20}
     promql_expr_test:
       - expr: ALERTS
         eval_time: 10m
@@ -42,3 +43,4 @@ tests:
           - {labels: '{alertname="AftercommitConsumerLagHigh"}', value: 1}
           - {labels: '{alertname="AftercommitOutboxDelayed"}', value: 1}
           - {labels: '{alertname="AftercommitOutboxEventsFailed"}', value: 1}
+          - {labels: '{alertname="AftercommitScheduledEventsInaccessible"}', value: 1}

@@ -92,6 +92,13 @@ groups:
         annotations:
           summary: "An outbox event is more than 5 minutes overdue"
           description: Run aftercommit outbox list.
+      - alert: AftercommitScheduledEventsInaccessible
+        expr: max by (job) (aftercommit_outbox_scheduled_inaccessible) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A relay cannot count or publish scheduled events"
+          description: The relay's log gives the cause. Grant the privileges on outbox_scheduled, or end the transaction that locks it.
       - alert: AftercommitOutboxEventsFailed
         expr: max by (job) (aftercommit_outbox_failed) > 0
         labels: {severity: warning}

@@ -22,6 +22,10 @@ pub enum EventAction {
     Retry,
     /// See [`OutboxAdmin::discard`](aftercommit_outbox::OutboxAdmin::discard).
     Discard,
+    /// See [`OutboxAdmin::discard_pending`](aftercommit_outbox::OutboxAdmin::discard_pending). It is never deserialized, so a form
+    /// that offers the other actions does not accept it.
+    #[serde(rename = "discard-pending", skip_deserializing)]
+    DiscardPending,
 }
 
 /// Identifies the events that were counted. The outbox does not record when an event failed, so a position alone would also
@@ -79,6 +83,7 @@ impl Admin {
         match action {
             EventAction::Retry => self.outbox.retry(batch).await,
             EventAction::Discard => self.outbox.discard(batch).await,
+            EventAction::DiscardPending => self.outbox.discard_pending(batch).await,
         }
     }
 

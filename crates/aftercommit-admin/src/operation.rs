@@ -83,7 +83,9 @@ impl Operation<'_> {
             Self::Discard(query, _) => ("discard", query.message_id.clone()),
             Self::Import(query) => ("import", query.message_id.clone()),
             Self::Events(EventAction::Retry, filter) => ("retry", filter.id.clone()),
-            Self::Events(EventAction::Discard, filter) => ("discard", filter.id.clone()),
+            Self::Events(EventAction::Discard | EventAction::DiscardPending, filter) => {
+                ("discard", filter.id.clone())
+            }
             Self::Prune(..) => ("prune", None),
             Self::Forget(..) => ("forget", None),
         };

@@ -80,7 +80,7 @@ pub(crate) enum Command {
     /// Check a broker, a database and a retention for settings that can lose messages, without changing anything
     Doctor(DoctorArgs),
     /// Publish outbox events to a broker until stopped
-    Relay(RelayArgs),
+    Relay(Box<RelayArgs>),
     /// Inspect, replay, discard, export or import dead letters
     Dlq(Box<DlqArgs>),
     /// Inspect outbox events, and retry or discard failed ones

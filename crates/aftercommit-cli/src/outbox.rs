@@ -36,7 +36,8 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
                 action::run(EventAction::Retry, &args.action, filter, admin, stop).await
             }
             OutboxCommand::Discard(args) => {
-                action::run(EventAction::Discard, args, filter, admin, stop).await
+                let action = if args.pending { EventAction::DiscardPending } else { EventAction::Discard };
+                action::run(action, &args.action, filter, admin, stop).await
             }
         };
         database.close().await;

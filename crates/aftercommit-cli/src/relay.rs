@@ -34,7 +34,7 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
         let until = async {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = report_health_changes(&signals, args.assumes_failures_at_broker()) => {}
+                () = report_health_changes(&signals, args.consumers.assumes_failures_at_broker()) => {}
                 () = service.probe("broker", || broker.publisher()) => {}
             }
         };
@@ -71,7 +71,7 @@ async fn start_on<S: OutboxStore>(
     broker: &Arc<dyn Broker>,
 ) -> Result<Running, CliError> {
     let store = args.store.clone();
-    let mut relay = args.configure(Relay::new(outbox))?.on_failed(move |event| {
+    let relay = args.configure(Relay::new(outbox))?.on_failed(move |event| {
         output::warn(format!(
             "event {} failed and remains in the outbox: {}; {}",
             readable(&event.event_id, MAX_FIELD),
@@ -79,9 +79,6 @@ async fn start_on<S: OutboxStore>(
             retry_advice(&event.event_id, &store)
         ));
     });
-    if let Some(consumer) = args.subscription()? {
-        relay = relay.require_route(consumer);
-    }
     relay.start(Arc::clone(broker)).await.map_err(failed)
 }
 

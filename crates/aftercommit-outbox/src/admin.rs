@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{Destination, Message, StoreError};
+use aftercommit_core::{Destination, Fault, Message, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
@@ -41,6 +41,13 @@ pub trait OutboxAdmin: Send + Sync {
     /// Deletes failed events, or a pending event named by id, which unblocks later events of their aggregates. Returns
     /// the deleted events in insertion order.
     async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError>;
+
+    /// Like [`discard`](Self::discard), but deletes the pending events that match instead of the failed ones. The default refuses.
+    async fn discard_pending(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+        let _ = batch;
+        let what = "this store cannot discard pending events by a filter; discard them by id";
+        Err(StoreError::new(Fault::Refused, what))
+    }
 
     /// Counts events by destination and status.
     async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError>;

@@ -41,7 +41,7 @@ pub(crate) struct Lane<S> {
     pub(crate) settings: Arc<Settings>,
     /// Unique across all lanes and relays.
     pub(crate) name: String,
-    /// Down while a required consumer's queue or binding is missing.
+    /// Down while a required consumer's queue or binding is missing, and until the events that it missed are pending again.
     pub(crate) routes: Option<Signal>,
     pub(crate) claims: u64,
     pub(crate) scan: ScanWindow,
@@ -103,6 +103,7 @@ impl<S: OutboxStore> Lane<S> {
     /// Claims and sends one batch, without waiting for slow confirmations. Returns the number of events.
     async fn claim_and_send(&mut self) -> Result<usize, StoreError> {
         if self.routes.as_ref().is_some_and(|routes| !routes.is_up()) {
+            self.store.forget_claims();
             return Ok(0);
         }
         self.batches.drain_to(MAX_IN_FLIGHT_BATCHES - 1).await;

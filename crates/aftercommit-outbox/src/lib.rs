@@ -21,6 +21,7 @@ mod lane;
 mod metrics;
 mod order;
 mod relay;
+pub mod routes;
 mod sender;
 pub mod store;
 

@@ -13,6 +13,13 @@ pub mod name {
     pub const TAKEN_OVER: &str = "aftercommit_outbox_taken_over_total";
     /// Counter of published events that were deleted.
     pub const PRUNED: &str = "aftercommit_outbox_pruned_total";
+    /// Counter of events that were marked as published although no queue took them; see
+    /// [`Relay::allow_unroutable`](crate::Relay::allow_unroutable).
+    pub const UNROUTABLE: &str = "aftercommit_outbox_unroutable_total";
+    /// Counter of published events that became pending again, because a required consumer may have missed them.
+    pub const REPUBLISHED: &str = "aftercommit_outbox_republished_total";
+    /// Gauge that is 1 while scheduled events cannot be counted or published, and otherwise 0.
+    pub const SCHEDULED_INACCESSIBLE: &str = "aftercommit_outbox_scheduled_inaccessible";
     /// Counter of database errors by `fault`.
     pub const FAULTS: &str = "aftercommit_outbox_database_faults_total";
     /// Gauge of events that are still to be published.
@@ -32,6 +39,9 @@ pub(crate) struct Metrics {
     failed: Counter,
     taken_over: Counter,
     pruned: Counter,
+    unroutable: Counter,
+    republished: Counter,
+    scheduled_inaccessible: Gauge,
     pending: Gauge,
     failed_now: Gauge,
     oldest: Gauge,
@@ -51,6 +61,9 @@ impl Metrics {
             failed: events("failed"),
             taken_over: counter!(name::TAKEN_OVER, &labels),
             pruned: counter!(name::PRUNED, &labels),
+            unroutable: counter!(name::UNROUTABLE, &labels),
+            republished: counter!(name::REPUBLISHED, &labels),
+            scheduled_inaccessible: gauge!(name::SCHEDULED_INACCESSIBLE, &labels),
             pending: gauge!(name::PENDING, &labels),
             failed_now: gauge!(name::FAILED, &labels),
             oldest: gauge!(name::OLDEST, &labels),
@@ -76,6 +89,18 @@ impl Metrics {
 
     pub(crate) fn pruned(&self, events: usize) {
         self.pruned.increment(events as u64);
+    }
+
+    pub(crate) fn unroutable(&self) -> Counter {
+        self.unroutable.clone()
+    }
+
+    pub(crate) fn republished(&self, events: usize) {
+        self.republished.increment(events as u64);
+    }
+
+    pub(crate) fn scheduled_inaccessible(&self, is_inaccessible: bool) {
+        self.scheduled_inaccessible.set(u8::from(is_inaccessible));
     }
 
     pub(crate) fn fault(&self, fault: Fault) {

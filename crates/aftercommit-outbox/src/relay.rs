@@ -10,7 +10,7 @@ pub(crate) mod settings;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Signal, Subscription, chain};
+use aftercommit_core::{Broker, Signal, Subscription};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -158,7 +158,7 @@ impl<S: OutboxStore> Relay<S> {
     }
 
     /// Sets how long published events are kept; `None` keeps them for ever. Default: 7 days. Other events are never
-    /// pruned.
+    /// pruned, nor are those that a [required](Self::require_route) consumer may need again.
     #[must_use]
     pub const fn keep_published(mut self, time: Option<Duration>) -> Self {
         self.settings.retention = time;
@@ -180,8 +180,12 @@ impl<S: OutboxStore> Relay<S> {
 
     /// Requires that events reach this consumer, since a confirmation proves only that some queue has an event.
     ///
-    /// Its queue and bindings are checked at startup and periodically. Until they are verified, and while any is
-    /// missing, nothing is published and the `routes` signal gives the reason.
+    /// Its queue and bindings are checked at startup, [periodically](Self::check_every) and at shutdown. Until they are verified,
+    /// and while any is missing, nothing is published and the `routes` signal gives the reason. Once they are back, all events that
+    /// were published since the last good check are published again, by this relay or another. A route that disappears and returns
+    /// between two checks is not noticed.
+    ///
+    /// Call it once for each consumer, and with the same consumers on every relay of the outbox.
     #[must_use]
     pub fn require_route(mut self, consumer: Subscription) -> Self {
         self.consumers.push(consumer);
@@ -192,6 +196,28 @@ impl<S: OutboxStore> Relay<S> {
     #[must_use]
     pub fn reaching(self, consumer: Subscription) -> Self {
         self.require_route(consumer)
+    }
+
+    /// Declares that the events for this exchange or topic need no subscriber. One that the broker reports as unroutable is
+    /// marked as published instead of being retried, so it does not block its aggregate. A missing exchange is still refused.
+    ///
+    /// ```
+    /// # use aftercommit_outbox::{OutboxStore, Relay};
+    /// # fn example(outbox: impl OutboxStore) {
+    /// let relay = Relay::new(outbox).allow_unroutable("audit.events").allow_unroutable_type("order.noted");
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn allow_unroutable(mut self, destination: impl Into<String>) -> Self {
+        self.settings.allowed_unroutable.destinations.insert(destination.into());
+        self
+    }
+
+    /// Like [`allow_unroutable`](Self::allow_unroutable), for the events of this type to any destination.
+    #[must_use]
+    pub fn allow_unroutable_type(mut self, event_type: impl Into<String>) -> Self {
+        self.settings.allowed_unroutable.event_types.insert(event_type.into());
+        self
     }
 
     /// Sets a callback for each failed event, called after the failure is recorded. It must not block.
@@ -212,36 +238,40 @@ impl<S: OutboxStore> Relay<S> {
         let Self { store, settings, consumers, on_failed } = self;
         settings.check()?;
         store.check().await?;
-        let sender = Arc::new(Sender::new(
+        let metrics = Metrics::new(store.product(), broker.product());
+        let sender = Sender::new(
             broker.product(),
             broker.publisher().await?,
             settings.publish_timeout,
             settings.in_flight,
-        ));
+        );
+        let sender =
+            Arc::new(sender.allow_unroutable(settings.allowed_unroutable.clone(), metrics.unroutable()));
         let signal = Signal::new("database", "not used yet");
         signal.set_up();
         let (stop, wake) = (CancellationToken::new(), Arc::new(Notify::new()));
         let mut signals = vec![signal.clone(), sender.signal()];
-        let metrics = Metrics::new(store.product(), broker.product());
-        let store =
-            RetryingStore { inner: store, metrics, signal, stop: stop.clone(), lease: settings.lease };
+        let (lease, cannot_claim) = (settings.lease, Arc::default());
+        let store = RetryingStore { inner: store, metrics, signal, stop: stop.clone(), lease, cannot_claim };
         let (relay, settings) = (uuid::Uuid::new_v4().simple(), Arc::new(settings));
+        let (rescan, refusals) = (RescanSignal::default(), Arc::new(Notify::new()));
         let mut tasks = JoinSet::new();
-        let mut routes = None;
+        let (mut routes, mut prune_limit) = (None, None);
         if !consumers.is_empty() {
-            let signal = Signal::new("routes", "not checked yet");
-            signals.push(signal.clone());
-            routes = Some(signal.clone());
-            let (broker, every, stop) = (Arc::clone(&broker), settings.check_every, stop.clone());
-            let route_check = RouteCheck { broker, consumers, signal, every, stop };
-            match route_check.check().await {
-                Err(error) if !error.is_retryable() => return Err(error.into()),
-                Err(error) => route_check.report_unchecked(chain(&error)),
-                Ok(()) => {}
-            }
+            let mut route_check = RouteCheck::new(
+                Arc::clone(&broker),
+                consumers,
+                store.inner.route_store(),
+                &store.metrics,
+                Arc::clone(&settings),
+                rescan.clone(),
+                stop.clone(),
+            );
+            route_check.start().await?;
+            (routes, prune_limit) = (Some(route_check.signal()), route_check.prune_limit());
+            signals.push(route_check.signal());
             tasks.spawn(route_check.run());
         }
-        let (rescan, refusals) = (RescanSignal::default(), Arc::new(Notify::new()));
         let fresh_scan = ScanWindow::new(rescan.clone());
         let lane = |index: usize, kind: LaneKind| Lane {
             store: store.clone(),
@@ -275,7 +305,8 @@ impl<S: OutboxStore> Relay<S> {
         // `Running::wake` must wake a lane for fresh events, not this one.
         stalled_lane.wake = Arc::default();
         tasks.spawn(StalledLane { broker, sender: Arc::clone(&sender), lane: stalled_lane }.run());
-        tasks.spawn(Maintenance { store, every: settings.check_every, retention: settings.retention }.run());
+        let (every, retention) = (settings.check_every, settings.retention);
+        tasks.spawn(Maintenance { store, every, retention, prune_limit }.run());
         tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "relay started");
         Ok(Running::new(tasks, signals, wake, stop, settings.shutdown_timeout))
     }

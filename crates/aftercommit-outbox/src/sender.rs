@@ -12,12 +12,14 @@ pub(crate) mod ordering;
 pub(crate) mod outcome;
 mod publish;
 mod stalled;
+pub(crate) mod unroutable;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::backoff::delay;
 use aftercommit_core::{Publisher, Signal};
+use metrics::Counter;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, Semaphore};
 use tokio::time::Instant;
 
@@ -25,6 +27,7 @@ use crate::lane::kind::LaneKind;
 use crate::sender::log_throttle::LogThrottle;
 use crate::sender::outcome::PublishOutcome;
 use crate::sender::stalled::StalledDestinations;
+use crate::sender::unroutable::AllowedUnroutable;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -48,6 +51,9 @@ pub(crate) struct Sender {
     stalled: Arc<StalledDestinations>,
     log_throttle: Arc<LogThrottle>,
     is_for_stalled: bool,
+    allowed_unroutable: AllowedUnroutable,
+    /// Counts the allowed unroutable events.
+    unroutable: Counter,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -96,7 +102,14 @@ impl Sender {
             stalled: Arc::default(),
             log_throttle: Arc::default(),
             is_for_stalled: false,
+            allowed_unroutable: AllowedUnroutable::default(),
+            unroutable: Counter::noop(),
         }
+    }
+
+    /// Makes these events count as published if no queue takes them.
+    pub(crate) fn allow_unroutable(self, allowed_unroutable: AllowedUnroutable, unroutable: Counter) -> Self {
+        Self { allowed_unroutable, unroutable, ..self }
     }
 
     /// Creates the sender for stalled destinations, which shares this one's health signal and stall tracking.
@@ -106,6 +119,8 @@ impl Sender {
             stalled: Arc::clone(&self.stalled),
             log_throttle: Arc::clone(&self.log_throttle),
             is_for_stalled: true,
+            allowed_unroutable: self.allowed_unroutable.clone(),
+            unroutable: self.unroutable.clone(),
             ..Self::new(self.system, publisher, self.publish_timeout, in_flight)
         }
     }

@@ -1,5 +1,6 @@
 //! The database interface for producers and relays.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::envelope::header;
@@ -8,6 +9,7 @@ use async_trait::async_trait;
 
 use crate::event::Event;
 use crate::order::Orders;
+use crate::routes::RouteStore;
 
 /// Stores events from the producer's transaction until a broker has confirmed them.
 ///
@@ -17,6 +19,8 @@ use crate::order::Orders;
 ///   cursor.
 /// - **Exclusive leases.** A claimed event is reserved until its lease expires. Once another claim takes it over, calls
 ///   with the old token have no effect on it.
+/// - **Durable claims.** A claim returns only events that, like their lease, survive every crash and failover that the database is
+///   configured to survive.
 /// - **Database clock.** Leases and delays use no other.
 /// - **Byte-exact.** Ids and aggregate ids are compared byte by byte; bodies, keys and headers are returned unchanged.
 /// - **Only published events are deleted.**
@@ -126,6 +130,18 @@ pub trait OutboxStore: Send + Sync + 'static {
 
     /// Measures the unpublished events.
     async fn backlog(&self) -> Result<Backlog, StoreError>;
+
+    /// Fails if there may be [scheduled](Self::schedule) events that claims and the [backlog](Self::backlog) omit, for example for
+    /// lack of a privilege. The default succeeds.
+    async fn check_scheduled(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Returns the store for the routes of [required consumers](crate::Relay::require_route). With `None`, the default, a relay
+    /// pauses while a route is missing but republishes nothing. A store that wraps another should forward this call.
+    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
+        None
+    }
 }
 
 fn cannot_schedule(product: &str) -> StoreError {

@@ -29,6 +29,7 @@ pub(crate) struct Tables {
     instances: String,
     pauses: String,
     sources: String,
+    routes: String,
 }
 
 impl Tables {
@@ -66,6 +67,7 @@ impl Tables {
             instances: table("inbox_instances"),
             pauses: table("inbox_pauses"),
             sources: table("inbox_sources"),
+            routes: table("outbox_routes"),
         }
     }
 
@@ -90,6 +92,7 @@ impl Tables {
             .replace("{instances}", &self.instances)
             .replace("{pauses}", &self.pauses)
             .replace("{sources}", &self.sources)
+            .replace("{routes}", &self.routes)
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.

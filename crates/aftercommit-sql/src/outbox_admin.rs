@@ -25,6 +25,7 @@ pub(crate) struct Dialect {
 pub(crate) enum Action {
     Retry,
     Discard,
+    DiscardPending,
 }
 
 /// Rows that have their own partial index, so that listing failed events does not scan published ones.
@@ -130,7 +131,7 @@ where
         match action {
             _ if batch.dry_run => self.push("SELECT ").push(ENTRY).push(" FROM {events} WHERE event_id "),
             Action::Retry => self.push("UPDATE {events} ").push(RETRY).push(" WHERE event_id "),
-            Action::Discard => self.push("DELETE FROM {events} WHERE event_id "),
+            Action::Discard | Action::DiscardPending => self.push("DELETE FROM {events} WHERE event_id "),
         };
         let (before, after) = in_subquery;
         self.push(before).push_batch_ids(action, batch).push(after).push(" AND ").push(IDLE);
@@ -176,10 +177,12 @@ where
         let filter = &batch.filter;
         let subset = match filter.status {
             _ if filter.id.is_some() => BY_ID,
+            _ if action == Action::DiscardPending => WAITING,
             Some(Status::Pending) if action == Action::Retry => WAITING,
             _ => FAILED,
         };
         self.push("SELECT event_id FROM {events} WHERE ").push(subset.condition).push(" AND ").push(IDLE);
+        self.push(if action == Action::DiscardPending { " AND status = 'pending'" } else { "" });
         self.push_filter(filter).push(" AND ").push(subset.position).push(" > ").bind(batch.after);
         self.push(" ORDER BY ").push(subset.position).push(" LIMIT ").bind(row_limit(batch.most));
         self.push(if batch.dry_run { "" } else { self.dialect.lock })

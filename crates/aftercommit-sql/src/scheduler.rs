@@ -1,7 +1,7 @@
 //! Moves scheduled events to the outbox when they are due.
 //!
-//! They wait in their own table, because a claim would have to read past them in the index of their aggregate. The move commits
-//! durably before any of them can be claimed, so a cancellation that finds the row is in time, even after a crash of the database.
+//! They wait in their own table, because a claim would have to read past them in the index of their aggregate. A claim commits
+//! durably and after the move, so a cancellation that finds the row is in time, even after a crash or failover of the database.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -29,7 +29,8 @@ const MAX_EVENTS: usize = 5_000;
 pub(crate) struct Scheduler {
     next_check: Mutex<Option<Instant>>,
     is_accessible: AtomicBool,
-    has_warned: AtomicBool,
+    /// Why the last move failed, unless the database was unavailable.
+    failure: Mutex<Option<(Fault, String)>>,
 }
 
 impl Scheduler {
@@ -51,7 +52,7 @@ impl Scheduler {
             // The other events must still be published while this table is missing, inaccessible or locked.
             Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused | Fault::Conflict) => {
                 self.is_accessible.store(false, Relaxed);
-                if !self.has_warned.swap(true, Relaxed) {
+                if self.failure().replace((error.fault(), chain(&error))).is_none() {
                     tracing::warn!(error = %inert(chain(&error)), "scheduled events cannot be published");
                 }
                 RECHECK_INTERVAL
@@ -62,7 +63,17 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Adds the events that are due but have not been moved.
+    /// Fails if due events could not be counted or moved. A table that does not exist has none.
+    pub(crate) async fn check(&self, db: &dyn Database) -> Result<(), StoreError> {
+        if !db.can_read("{scheduled}").await? {
+            return Ok(());
+        }
+        db.require("{scheduled}", READ_WRITE).await?;
+        db.select("reading scheduled events", "SELECT 1 FROM {scheduled} WHERE false", &[]).await?;
+        self.failure().clone().map_or(Ok(()), |(fault, what)| Err(StoreError::new(fault, what)))
+    }
+
+    /// Adds the events that are due but have not been moved. If it cannot read them, [`check`](Self::check) gives the reason.
     pub(crate) async fn add_overdue(
         &self,
         db: &dyn Database,
@@ -74,7 +85,10 @@ impl Scheduler {
         let clock = &db.dialect().clock;
         let wait = clock.micros_between("min(not_before)", clock.now);
         let sql = format!("SELECT count(*), {wait} FROM {{scheduled}} WHERE not_before <= {}", clock.now);
-        let rows = db.select("counting scheduled events", &sql, &[]).await?;
+        let rows = match db.select("counting scheduled events", &sql, &[]).await {
+            Err(error) if error.fault() == Fault::Conflict => return Ok(backlog),
+            rows => rows?,
+        };
         let column = |index| rows.first().map_or(0, |row| row.count(index));
         let oldest = backlog.oldest.max(Duration::from_micros(column(1)));
         Ok(Backlog::new(backlog.pending + column(0), backlog.failed, oldest))
@@ -123,12 +137,14 @@ impl Scheduler {
             if !rows.is_empty() {
                 writer.write(CALL, &move_sql(dialect, within(&rows, request.bytes)), &[]).await?;
             }
-            writer
-                .commit(CALL, if rows.is_empty() { Durability::Unsynced } else { Durability::Full })
-                .await?;
+            writer.commit(CALL, Durability::Unsynced).await?;
         }
-        self.has_warned.store(false, Relaxed);
+        *self.failure() = None;
         Ok(!rows.is_empty())
+    }
+
+    fn failure(&self) -> MutexGuard<'_, Option<(Fault, String)>> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn next_check(&self) -> MutexGuard<'_, Option<Instant>> {

@@ -32,7 +32,8 @@ Examples:
 const DISCARD_EXAMPLES: &str = "\
 Examples:
   aftercommit outbox discard --database sqlite:shop.db --id evt-17
-  aftercommit outbox discard --database sqlite:shop.db --type order.tested --older-than 30d --dry-run";
+  aftercommit outbox discard --database sqlite:shop.db --type order.tested --older-than 30d --dry-run
+  aftercommit outbox discard --database sqlite:shop.db --type order.tested --pending";
 const STATS_EXAMPLES: &str = "\
 Examples:
   aftercommit outbox stats --database sqlite:shop.db
@@ -58,7 +59,7 @@ pub(crate) enum OutboxCommand {
     Retry(RetryArgs),
     /// Delete failed events permanently, which unblocks later events of their aggregates
     #[command(after_help = DISCARD_EXAMPLES)]
-    Discard(ActionArgs),
+    Discard(DiscardArgs),
     /// Count events by destination and status
     #[command(after_help = STATS_EXAMPLES)]
     Stats(StatsArgs),
@@ -70,7 +71,7 @@ impl OutboxCommand {
             Self::List(args) => &args.events,
             Self::Show(args) => &args.events,
             Self::Retry(args) => &args.action.events,
-            Self::Discard(args) => &args.events,
+            Self::Discard(args) => &args.action.events,
             Self::Stats(args) => &args.events,
         }
     }
@@ -82,7 +83,7 @@ impl OutboxCommand {
             Self::Stats(args) => Ok(args.filter.filter(args.status.map(Into::into))),
             Self::Show(_) => Ok(Filter::default()),
             Self::Retry(args) => args.action.filter(args.pending.then_some(Status::Pending)),
-            Self::Discard(args) => args.filter(None),
+            Self::Discard(args) => args.action.filter(args.pending.then_some(Status::Pending)),
         }
     }
 
@@ -246,4 +247,13 @@ pub(crate) struct RetryArgs {
     /// Select pending events instead of failed ones, and skip their backoff
     #[arg(long)]
     pending: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DiscardArgs {
+    #[command(flatten)]
+    pub(crate) action: ActionArgs,
+    /// Select pending events instead of failed ones, whether or not a relay has tried to publish them
+    #[arg(long)]
+    pub(crate) pending: bool,
 }

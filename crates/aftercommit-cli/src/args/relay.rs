@@ -1,27 +1,29 @@
 //! The arguments of `relay`.
 
+mod consumers;
 mod tuning;
 
 use std::time::Duration;
 
-use aftercommit::core::FailureStorage;
 use aftercommit::outbox::{Order, Orders, OutboxStore, Relay};
-use aftercommit::{RetryPolicy, Subscription};
 use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
+use self::consumers::Consumers;
 use self::tuning::Tuning;
 use super::duration::parse_duration;
 use super::{ServiceArgs, StoreArgs, url};
-use crate::config::{parse_binding, parse_storage};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
   aftercommit relay --database postgres://app@localhost/shop --broker amqp://guest:guest@localhost:5672
   aftercommit relay --database sqlite:shop.db --broker kafka://localhost:9092 --order partition --order metrics=none
-  aftercommit relay --database sqlite:shop.db --broker amqp://guest:guest@localhost:5672 \
-    --consumer inventory-service --source inventory.orders --binding orders.events/order.created
+  aftercommit relay --database sqlite:shop.db --broker amqp://guest:guest@localhost:5672 --allow-unroutable-type order.noted
+  aftercommit relay --database sqlite:shop.db --broker 'amqp://guest:guest@localhost:5672?management=http://localhost:15672' \
+    --consumer inventory-service --source inventory.orders --binding orders.events/order.created --failures database \
+    --consumer shipping --source shipping --binding orders.events/order.paid --failures database
 
+A relay creates no queue; it waits until each required consumer has declared its own.
 Any number of relays may run on one outbox. SIGTERM and Ctrl-C shut the relay down gracefully.";
 
 #[derive(Debug, clap::Args)]
@@ -36,19 +38,6 @@ pub(crate) struct RelayArgs {
     database: Option<url::SecretUrl>,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
-    /// A consumer that must receive the events. Publishing pauses while its queue or a binding is missing, because a
-    /// publisher confirm proves only that some queue took the event
-    #[arg(long, value_name = "NAME", requires = "source")]
-    consumer: Option<String>,
-    /// The queue or topic that this consumer reads
-    #[arg(long, value_name = "NAME", requires = "consumer")]
-    source: Option<String>,
-    /// Where it keeps retries and dead letters: `database`, or `broker` (default), which needs a dead-letter queue
-    #[arg(long, value_name = "STORAGE", requires = "consumer", value_parser = parse_storage)]
-    failures: Option<FailureStorage>,
-    /// A binding that the queue must have, as exchange and routing key (repeatable)
-    #[arg(long, value_name = "EXCHANGE/KEY", requires = "consumer")]
-    binding: Vec<String>,
     /// Publish order within an aggregate: `strict` (default), `partition` or `none`. Except with `none`, events without a
     /// `sequence` are published in insertion order while no publish fails. NAME limits the setting to one exchange or topic
     /// (repeatable)
@@ -57,9 +46,17 @@ pub(crate) struct RelayArgs {
     /// Number of refused attempts after which an event is marked as failed
     #[arg(long, value_name = "N", default_value_t = 20)]
     attempts: u32,
+    /// An exchange whose events need no subscriber. One that no queue is bound for is marked as published (repeatable)
+    #[arg(long, value_name = "NAME")]
+    allow_unroutable: Vec<String>,
+    /// An event type that needs no subscriber, at any destination (repeatable)
+    #[arg(long, value_name = "TYPE")]
+    allow_unroutable_type: Vec<String>,
     /// How long to keep published events, such as 12h or 30d
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_duration)]
     keep_published: Duration,
+    #[command(flatten)]
+    pub(crate) consumers: Consumers,
     #[command(flatten)]
     pub(crate) tuning: Tuning,
     #[command(flatten)]
@@ -77,30 +74,15 @@ impl RelayArgs {
         let all = Orders::all(default.unwrap_or_default());
         let orders = orders.into_iter().filter_map(|(name, order)| Some((name?, order)));
         let orders = orders.fold(all, |orders, (name, order)| orders.with(name, order));
+        let relay = self.allow_unroutable.iter().fold(relay, Relay::allow_unroutable);
+        let relay = self.allow_unroutable_type.iter().fold(relay, Relay::allow_unroutable_type);
+        let relay = self.consumers.subscriptions()?.into_iter().fold(relay, Relay::require_route);
         Ok(self
             .tuning
             .apply(relay)
             .order(orders)
             .attempts(self.attempts)
             .keep_published(Some(self.keep_published)))
-    }
-
-    /// The subscription that must receive the events, if `--consumer` is given.
-    pub(crate) fn subscription(&self) -> Result<Option<Subscription>, CliError> {
-        let (Some(consumer), Some(source)) = (&self.consumer, &self.source) else { return Ok(None) };
-        // An empty policy, because the consumer's retry tiers do not concern the relay.
-        let mut subscription = Subscription::new(consumer, source)?.with_retry(RetryPolicy::new([])?);
-        subscription.failures = self.failures.unwrap_or_default();
-        for binding in &self.binding {
-            let binding =
-                parse_binding(binding).map_err(|reason| CliError::Usage(format!("--binding {reason}")))?;
-            subscription.bindings.push(binding);
-        }
-        Ok(Some(subscription))
-    }
-
-    pub(crate) const fn assumes_failures_at_broker(&self) -> bool {
-        self.failures.is_none()
     }
 
     pub(crate) fn broker(&self) -> Result<String, CliError> {

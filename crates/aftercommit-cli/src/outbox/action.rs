@@ -19,7 +19,10 @@ pub(super) async fn run(
     admin: &Admin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
-    let mut report = Report::new(args, action);
+    let mut report =
+        Report::new(args, if action == EventAction::Retry { action } else { EventAction::Discard });
+    let mut pending = filter.clone();
+    pending.status = Some(Status::Pending);
     let recording = audit::record(admin, &Operation::Events(action, &filter), args.dry_run, stop).await?;
     let batch = Batch { filter, after: 0, most: report.remaining(), dry_run: args.dry_run };
     let done =
@@ -33,6 +36,11 @@ pub(super) async fn run(
         }
         _ => None,
     };
+    if action == EventAction::Discard && args.filter.id.is_none() && done.is_ok() {
+        // The events are already discarded, so a failure to count the others must not hide that.
+        let groups = admin.outbox().stats(&pending).await;
+        report.skipped_pending = groups.ok().map(|groups| groups.iter().map(|group| group.events).sum());
+    }
     Ok(report.finish(done.err().as_ref(), skip_reason))
 }
 

@@ -28,12 +28,23 @@ pub(super) struct Report<'a> {
     /// The earlier event that the last retried event waits for.
     waits_for: Option<String>,
     last_progress: Instant,
+    /// How many pending events match a discard of failed ones, if that is known.
+    pub(super) skipped_pending: Option<u64>,
 }
 
 impl<'a> Report<'a> {
     pub(super) fn new(args: &'a ActionArgs, action: EventAction) -> Self {
         let (events, unblocked) = (Vec::new(), HashSet::new());
-        Self { args, action, done: 0, events, unblocked, waits_for: None, last_progress: Instant::now() }
+        Self {
+            args,
+            action,
+            done: 0,
+            events,
+            unblocked,
+            waits_for: None,
+            last_progress: Instant::now(),
+            skipped_pending: None,
+        }
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -107,6 +118,7 @@ impl<'a> Report<'a> {
                 "dryRun": self.args.dry_run,
                 "events": self.events,
                 "aggregatesAhead": self.unblocked.len(),
+                "skippedPending": self.skipped_pending,
                 "end": is_at_limit.then_some("limit"),
                 "error": error.map(CliError::to_string).or(skip_reason),
                 "remedy": error.and_then(CliError::advice),
@@ -120,6 +132,11 @@ impl<'a> Report<'a> {
                 if self.action == EventAction::Retry {
                     output::err(PENDING_ADVICE);
                 }
+            }
+            if let Some(count) = self.skipped_pending.filter(|count| *count > 0) {
+                output::err(format!(
+                    "skipped {count} pending; to discard events that have not failed yet, pass --pending"
+                ));
             }
             if is_at_limit {
                 output::err("stopped at the limit; there may be more (--limit)");

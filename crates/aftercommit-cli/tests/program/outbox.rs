@@ -85,11 +85,18 @@ pub(crate) fn scenario(home: &Home, options: &[&str]) {
             "discarded evt-1 (order.created)",
             "discarded 1",
             "unblocked the next event of the aggregate: evt-2",
+            "skipped 2 pending; to discard events that have not failed yet, pass --pending",
         ],
     );
     let left = outbox(&["list", "--json"]).expect(0).json();
     let left: Vec<_> = left.at("/events").as_array().unwrap().iter().map(|event| &event["status"]).collect();
     assert_eq!(left, ["pending", "processing", "pending"]);
+    let paid = outbox(&["discard", "--type", "order.paid", "--json"]).expect(0).json();
+    assert_eq!((paid.number("discarded"), paid.number("skippedPending")), (0, 1));
+    assert_prints(
+        &outbox(&["discard", "--type", "order.paid", "--pending"]).expect(0),
+        &["discarded evt-2", "discarded 1"],
+    );
 }
 
 #[test]

@@ -12,18 +12,19 @@ use sqlx::{Connection, SqliteConnection};
 use crate::run::Home;
 
 const INSERT: &str = "INSERT INTO outbox_events (destination, routing_key, payload) \
-    VALUES ('', 'orders', X'7b7d'), ('', 'nowhere', X'7b7d')";
+    VALUES ('', 'orders', X'7b7d'), ('', 'nowhere', X'7b7d'); \
+    INSERT INTO outbox_events (destination, routing_key, event_type) VALUES ('', 'notes', 'order.noted')";
 
 async fn open(file: &Path) -> SqliteConnection {
     SqliteConnection::connect(&format!("sqlite:{}", file.display())).await.unwrap()
 }
 
-/// Waits until one event is published and the other one was refused.
+/// Waits until two events are published and the other one was refused.
 async fn until_relayed(file: &Path) {
-    let sql = "SELECT count(*) FROM outbox_events WHERE status = 'published' AND routing_key = 'orders' \
-        OR attempts > 0 AND routing_key = 'nowhere' AND last_error LIKE '%no queue%'";
+    let sql = "SELECT count(*) FROM outbox_events WHERE status = 'published' AND routing_key <> 'nowhere' \
+        OR attempts > 0 AND routing_key = 'nowhere' AND last_error LIKE 'no queue%--allow-unroutable%'";
     let (mut conn, end) = (open(file).await, Instant::now() + Duration::from_secs(60));
-    while sqlx::query_scalar::<_, i64>(sql).fetch_one(&mut conn).await.unwrap() < 2 {
+    while sqlx::query_scalar::<_, i64>(sql).fetch_one(&mut conn).await.unwrap() < 3 {
         assert!(Instant::now() < end, "the relay did not process the events");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -44,6 +45,7 @@ fn relay_publishes_inserted_events_and_logs_refused_ones() {
     let mut command: Command = home.command_of("env");
     command.arg("--default-signal=INT,TERM").arg(home.command(&[]).get_program());
     command.args(["relay", "--database", "sqlite:shop.db", "--broker", &queue]).stderr(Stdio::piped());
+    command.args(["--allow-unroutable-type", "order.noted", "--consumer", "inventory", "--source", "orders"]);
     let relay = command.spawn().unwrap();
     runtime.block_on(until_relayed(&file));
     kill_process(Pid::from_raw(relay.id().try_into().unwrap()).unwrap(), Signal::TERM).unwrap();

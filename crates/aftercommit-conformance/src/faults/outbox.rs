@@ -1,10 +1,12 @@
 //! Fault injection for outbox stores.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 
 use aftercommit_core::{Fault, StoreError};
+use aftercommit_outbox::routes::RouteStore;
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 
 use super::script::{Injected, Script, Seam};
@@ -85,5 +87,13 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
         self.inner.backlog().await
+    }
+
+    async fn check_scheduled(&self) -> Result<(), StoreError> {
+        self.inner.check_scheduled().await
+    }
+
+    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
+        self.inner.route_store()
     }
 }

@@ -72,7 +72,8 @@ impl<S: OutboxStore> Lane<S> {
             LaneKind::Retry => Some(true),
             LaneKind::All => None,
         };
-        let events = self.store.observe(self.store.inner.claim(token, self.settings.lease, &wanted).await)?;
+        let events =
+            self.store.observe_claim(self.store.inner.claim(token, self.settings.lease, &wanted).await)?;
         let is_full = wanted.is_reached_by(&events);
         Ok((events, is_full))
     }

@@ -10,6 +10,7 @@ use crate::lane::batch::InFlightBatch;
 use crate::lane::failed::{Failed, OnFailed};
 use crate::relay::settings::Settings;
 use crate::sender::outcome::PublishOutcome;
+use crate::sender::unroutable;
 use crate::store::{Claimed, OutboxStore, Unsent, Verdict};
 
 /// The CLI filters on this target.
@@ -95,7 +96,11 @@ fn classify(event: &Claimed, error: &PublishError, is_isolated: bool, settings: 
         }
         _ => Verdict::Failed,
     };
-    Unsent::new(&event.id, verdict, chain(error))
+    let text = match error {
+        PublishError::Unroutable { .. } => format!("{error}; {}", unroutable::ADVICE),
+        _ => chain(error),
+    };
+    Unsent::new(&event.id, verdict, text)
 }
 
 #[cfg(test)]

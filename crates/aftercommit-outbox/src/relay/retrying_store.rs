@@ -1,6 +1,7 @@
 //! Wraps the outbox store with retries, metrics and health reporting.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::backoff::delay;
@@ -21,6 +22,8 @@ pub(crate) struct RetryingStore<S> {
     pub(crate) signal: Signal,
     pub(crate) stop: CancellationToken,
     pub(crate) lease: Duration,
+    /// Set while claims fail. Other calls may still succeed, for example without a synchronous standby, but nothing is published.
+    pub(crate) cannot_claim: Arc<AtomicBool>,
 }
 
 impl<S> Clone for RetryingStore<S> {
@@ -31,6 +34,7 @@ impl<S> Clone for RetryingStore<S> {
             signal: self.signal.clone(),
             stop: self.stop.clone(),
             lease: self.lease,
+            cannot_claim: Arc::clone(&self.cannot_claim),
         }
     }
 }
@@ -39,6 +43,7 @@ impl<S: OutboxStore> RetryingStore<S> {
     /// Updates health and metrics from the result of a store call.
     pub(crate) fn observe<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         match &result {
+            Ok(_) if self.cannot_claim.load(Ordering::Relaxed) => {}
             Ok(_) => self.signal.set_up(),
             Err(error) => {
                 self.metrics.fault(error.fault());
@@ -56,6 +61,18 @@ impl<S: OutboxStore> RetryingStore<S> {
             }
         }
         result
+    }
+
+    /// [`observe`](Self::observe) for a claim.
+    pub(crate) fn observe_claim<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        let has_failed = result.as_ref().is_err_and(|error| error.fault() != Fault::Conflict);
+        self.cannot_claim.store(has_failed, Ordering::Relaxed);
+        self.observe(result)
+    }
+
+    /// Lets other calls decide the health while the relay does not claim.
+    pub(crate) fn forget_claims(&self) {
+        self.cannot_claim.store(false, Ordering::Relaxed);
     }
 
     /// Sleeps for the backoff, or until the relay stops.

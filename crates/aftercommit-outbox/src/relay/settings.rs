@@ -5,6 +5,7 @@ use std::time::Duration;
 use aftercommit_core::ConfigError;
 
 use crate::order::Orders;
+use crate::sender::unroutable::AllowedUnroutable;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -21,6 +22,7 @@ pub(crate) struct Settings {
     pub(crate) retention: Option<Duration>,
     pub(crate) shutdown_timeout: Duration,
     pub(crate) orders: Orders,
+    pub(crate) allowed_unroutable: AllowedUnroutable,
 }
 
 impl Default for Settings {
@@ -39,6 +41,7 @@ impl Default for Settings {
             retention: Some(Duration::from_secs(7 * 24 * 3600)),
             shutdown_timeout: Duration::from_secs(45),
             orders: Orders::default(),
+            allowed_unroutable: AllowedUnroutable::default(),
         }
     }
 }

@@ -93,6 +93,10 @@ impl Sender {
             result
         };
         let result = match result {
+            Ok(Err(PublishError::Unroutable { .. })) if self.allowed_unroutable.covers(event) => {
+                self.unroutable.increment(1);
+                Ok(())
+            }
             Ok(result) => result.map(drop),
             Err(_) => Err(PublishError::Unknown {
                 destination: event.destination.clone(),

@@ -91,6 +91,10 @@ macro_rules! impl_outbox_admin {
                     self.change("discarding events", Action::Discard, batch).await
                 }
 
+                async fn discard_pending(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+                    self.change("discarding events", Action::DiscardPending, batch).await
+                }
+
                 async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
                     self.fetch("counting events", |sql| sql.stats(filter), $counts).await
                 }

@@ -9,7 +9,7 @@ use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 use crate::database::{HOUR, Store, billing, key};
 use crate::stage::postgres;
 
-const ADDED: [&str; 12] = [
+const ADDED: [&str; 13] = [
     "inbox_leases",
     "inbox_retention",
     "inbox_archive",
@@ -22,6 +22,7 @@ const ADDED: [&str; 12] = [
     "outbox_scheduled",
     "inbox_activity",
     "inbox_audit",
+    "outbox_routes",
 ];
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.
@@ -102,7 +103,8 @@ async fn postgres_role_with_the_old_privileges_still_starts() {
     owner.migrate().await.unwrap();
     store.migrate().await.unwrap();
     assert!(handle(&store, "after").await);
-    assert_eq!(store.pruned_through(&billing()).await.unwrap(), None);
+    let unknown = store.pruned_through(&billing()).await.unwrap_err().to_string();
+    assert!(unknown.contains("GRANT SELECT ON") && unknown.contains("inbox_retention"), "{unknown}");
     let refused = store.check_leases().await.unwrap_err().to_string();
     assert!(refused.contains("GRANT SELECT ON") && refused.contains("inbox_leases"), "{refused}");
     store.pool().close().await;

@@ -5,6 +5,7 @@
 mod admin;
 mod append;
 mod claim;
+mod replication;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::InboxStore as _;
+use aftercommit_outbox::routes::RouteStore;
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 use async_trait::async_trait;
 use sqlx::Row as _;
@@ -23,14 +25,16 @@ use super::executor::WRITER_LOCK;
 use super::inbox::MySqlInbox;
 use super::options::MySqlOutboxOptions;
 use super::syntax::{DIALECT, NO_OP, NOW, text};
-use crate::executor::{Database as _, Durability, Executor as _, list, or_null};
+use crate::executor::{Database, Durability, Executor as _, list, or_null};
 use crate::outbox_admin::row_limit;
 use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::outbox_row::EventRow;
 use crate::outbox_sql::{Backend, OutboxSql};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use crate::server::Feature;
+use replication::WaitingCommits;
 
 /// Unpublished and due, with no lease or an expired one.
 const DUE: &str = "outcome IS NULL AND next_attempt_at <= utc_timestamp(6) AND (locked_until IS NULL OR locked_until <= utc_timestamp(6))";
@@ -65,6 +69,7 @@ pub struct MySqlOutbox {
     statements: Arc<OutboxSql>,
     scheduler: Arc<Scheduler>,
     scan_hint: Arc<ScanHint<Cursor<OffsetDateTime>>>,
+    waiting: Arc<WaitingCommits>,
 }
 
 impl MySqlOutbox {
@@ -121,7 +126,13 @@ impl MySqlOutbox {
 
     pub(super) fn from_inbox(inbox: MySqlInbox) -> Self {
         let statements = Arc::new(OutboxSql::for_tables(Backend::MySql, &inbox.0.tables));
-        Self { inbox, statements, scheduler: Arc::default(), scan_hint: Arc::default() }
+        Self {
+            inbox,
+            statements,
+            scheduler: Arc::default(),
+            scan_hint: Arc::default(),
+            waiting: Arc::default(),
+        }
     }
 
     /// Applies each SET list to those of its events that the token still holds, and returns their number.
@@ -222,18 +233,7 @@ impl OutboxStore for MySqlOutbox {
     }
 
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        const CALL: &str = "deleting published events";
-        let old = format!(
-            "SELECT position FROM {{events}} FORCE INDEX (by_publication) WHERE published_at < {} ORDER BY published_at LIMIT {} \
-             FOR UPDATE SKIP LOCKED",
-            DIALECT.clock.ago(age),
-            row_limit(limit)
-        );
-        let mut session = self.inbox.open().await?;
-        let old = session.write(CALL, &old, &[]).await?;
-        let delete =
-            DIALECT.delete("{events}", "PRIMARY", "position", old.iter().map(|row| or_null(row.int(0))));
-        session.write_and_commit(CALL, &delete).await.map(|_| old.len())
+        self.prune_before(None, age, limit).await
     }
 
     /// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the
@@ -253,6 +253,47 @@ impl OutboxStore for MySqlOutbox {
             [0, 1, 2, 3].map(|column| rows.first().map_or(0, |row| row.count(column)));
         let backlog = Backlog::new(pending, failed, Duration::from_micros(due.max(postponed)));
         self.scheduler.add_overdue(&self.inbox, backlog).await
+    }
+
+    async fn check_scheduled(&self) -> Result<(), StoreError> {
+        self.scheduler.check(&self.inbox).await
+    }
+
+    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
+        Some(Arc::new(RouteTable(Box::new(self.clone()))))
+    }
+}
+
+#[async_trait]
+impl RouteOutbox for MySqlOutbox {
+    fn database(&self) -> &dyn Database {
+        &self.inbox
+    }
+
+    async fn write_durably(&self, call: &'static str, sql: &str) -> Result<(), StoreError> {
+        self.commit_durably(&mut self.open_to_write().await?, call, sql).await.map(drop)
+    }
+
+    async fn prune_before(
+        &self,
+        time: Option<OffsetDateTime>,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        const CALL: &str = "deleting published events";
+        let before =
+            time.map(|time| format!("AND published_at < {}", DIALECT.clock.at(time))).unwrap_or_default();
+        let old = format!(
+            "SELECT position FROM {{events}} FORCE INDEX (by_publication) WHERE published_at < {} {before} \
+             ORDER BY published_at LIMIT {} FOR UPDATE SKIP LOCKED",
+            DIALECT.clock.ago(age),
+            row_limit(limit)
+        );
+        let mut session = self.open_to_write().await?;
+        let old = session.write(CALL, &old, &[]).await?;
+        let delete =
+            DIALECT.delete("{events}", "PRIMARY", "position", old.iter().map(|row| or_null(row.int(0))));
+        self.commit_durably(&mut session, CALL, &delete).await.map(|_| old.len())
     }
 }
 

@@ -6,6 +6,7 @@ mod claim;
 mod claim_sql;
 pub(super) mod index;
 mod prune_hint;
+mod replication;
 mod row;
 pub(super) mod statements;
 
@@ -14,22 +15,26 @@ use std::time::{Duration, Instant, SystemTime};
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
+use aftercommit_outbox::routes::RouteStore;
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 use async_trait::async_trait;
-use sqlx::SqlStr;
 use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow, Postgres};
 use sqlx::query::Query;
+use sqlx::{AssertSqlSafe, SqlStr};
 use time::OffsetDateTime;
 
 use super::inbox::PgInbox;
 use super::options::PgOutboxOptions;
 use super::{fault, standalone};
+use crate::executor::Database;
 use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use crate::server::Feature;
 use append::Producer;
 use prune_hint::PruneHint;
+use replication::UnconfirmedCommits;
 
 /// A transactional outbox in PostgreSQL. Cheap to clone.
 ///
@@ -60,6 +65,7 @@ pub struct PgOutbox {
     scheduler: Arc<Scheduler>,
     scan_hint: Arc<ScanHint<Cursor<OffsetDateTime>>>,
     prune_hint: Arc<PruneHint>,
+    unconfirmed: Arc<UnconfirmedCommits>,
 }
 
 impl PgOutbox {
@@ -116,7 +122,13 @@ impl PgOutbox {
     }
 
     pub(super) fn from_inbox(inbox: PgInbox) -> Self {
-        Self { inbox, scheduler: Arc::default(), scan_hint: Arc::default(), prune_hint: Arc::default() }
+        Self {
+            inbox,
+            scheduler: Arc::default(),
+            scan_hint: Arc::default(),
+            prune_hint: Arc::default(),
+            unconfirmed: Arc::default(),
+        }
     }
 
     /// Runs one statement in its own transaction.
@@ -130,14 +142,14 @@ impl PgOutbox {
         standalone::run(&mut self.inbox.open().await?, call, begin, query).await
     }
 
-    /// Runs a statement that returns the number of changed rows.
-    async fn count(
+    /// Runs a statement that returns the number of changed rows, and commits it durably.
+    async fn count_durably(
         &self,
         call: &'static str,
-        begin: SqlStr,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<usize, StoreError> {
-        self.fetch_one(call, begin, query, row::count).await
+        let query = query.persistent(self.inbox.options().named_statements);
+        first(call, &self.run_durably(call, query).await?, row::count)
     }
 
     async fn fetch_one<T>(
@@ -147,10 +159,17 @@ impl PgOutbox {
         query: Query<'_, Postgres, PgArguments>,
         read: impl FnOnce(&PgRow) -> Result<T, sqlx::Error> + Send,
     ) -> Result<T, StoreError> {
-        let rows = self.run(call, begin, query).await?;
-        let response = rows.first().ok_or(sqlx::Error::RowNotFound).and_then(read);
-        response.map_err(|source| fault::error(Fault::Unavailable, call, source))
+        first(call, &self.run(call, begin, query).await?, read)
     }
+}
+
+fn first<T>(
+    call: &'static str,
+    rows: &[PgRow],
+    read: impl FnOnce(&PgRow) -> Result<T, sqlx::Error>,
+) -> Result<T, StoreError> {
+    let response = rows.first().ok_or(sqlx::Error::RowNotFound).and_then(read);
+    response.map_err(|source| fault::error(Fault::Unavailable, call, source))
 }
 
 #[async_trait]
@@ -199,13 +218,19 @@ impl OutboxStore for PgOutbox {
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
             .bind(ids);
-        self.count("renewing event leases", installed.outbox.begin_durable.clone(), query).await
+        self.count_durably("renewing event leases", query).await
     }
 
     async fn complete(&self, token: &Token, ids: &[&str]) -> Result<usize, StoreError> {
         let installed = self.inbox.installation().await?;
         let query = sqlx::query(installed.outbox.complete.clone()).bind(token.as_str()).bind(ids);
-        self.count("marking events as published", installed.outbox.begin_unsynced.clone(), query).await
+        self.fetch_one(
+            "marking events as published",
+            installed.outbox.begin_unsynced.clone(),
+            query,
+            row::count,
+        )
+        .await
     }
 
     async fn put_back(&self, token: &Token, events: &[Unsent]) -> Result<usize, StoreError> {
@@ -220,8 +245,7 @@ impl OutboxStore for PgOutbox {
             .bind(updates.iter().map(|update| update.counts).collect::<Vec<_>>())
             .bind(updates.iter().map(|update| update.is_final).collect::<Vec<_>>())
             .bind(updates.into_iter().map(|update| update.error).collect::<Vec<_>>());
-        let released =
-            self.count("releasing unpublished events", installed.outbox.begin_durable.clone(), query).await;
+        let released = self.count_durably("releasing unpublished events", query).await;
         if is_due {
             self.scan_hint.reset();
         }
@@ -229,15 +253,7 @@ impl OutboxStore for PgOutbox {
     }
 
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let from = self.prune_hint.since(Instant::now());
-        let installed = self.inbox.installation().await?;
-        let query =
-            sqlx::query(installed.outbox.prune.clone()).bind(age.as_secs_f64()).bind(limit).bind(from);
-        let begin = installed.outbox.begin_durable.clone();
-        let (count, last) = self.fetch_one("deleting published events", begin, query, row::pruned).await?;
-        self.prune_hint.record(last);
-        Ok(count)
+        self.prune_before(None, age, limit).await
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
@@ -246,6 +262,46 @@ impl OutboxStore for PgOutbox {
         let query = sqlx::query(installed.outbox.backlog.clone());
         let backlog = self.fetch_one("counting events", begin, query, row::backlog).await?;
         self.scheduler.add_overdue(&self.inbox, backlog).await
+    }
+
+    async fn check_scheduled(&self) -> Result<(), StoreError> {
+        self.scheduler.check(&self.inbox).await
+    }
+
+    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
+        Some(Arc::new(RouteTable(Box::new(self.clone()))))
+    }
+}
+
+#[async_trait]
+impl RouteOutbox for PgOutbox {
+    fn database(&self) -> &dyn Database {
+        &self.inbox
+    }
+
+    async fn write_durably(&self, call: &'static str, sql: &str) -> Result<(), StoreError> {
+        let sql = self.inbox.installation().await?.tables.fill(sql) + " RETURNING 1";
+        self.run_durably(call, sqlx::query(AssertSqlSafe(sql)).persistent(false)).await.map(drop)
+    }
+
+    async fn prune_before(
+        &self,
+        time: Option<OffsetDateTime>,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+        let from = self.prune_hint.since(Instant::now());
+        let installed = self.inbox.installation().await?;
+        let query = sqlx::query(installed.outbox.prune.clone())
+            .bind(age.as_secs_f64())
+            .bind(limit)
+            .bind(from)
+            .bind(time);
+        let begin = installed.outbox.begin_unsynced.clone();
+        let (count, last) = self.fetch_one("deleting published events", begin, query, row::pruned).await?;
+        self.prune_hint.record(last);
+        Ok(count)
     }
 }
 

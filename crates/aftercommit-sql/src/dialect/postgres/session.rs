@@ -1,7 +1,7 @@
 mod commit;
 mod failures;
 mod lookup;
-mod replication;
+pub(super) mod replication;
 mod role;
 
 use std::sync::Arc;

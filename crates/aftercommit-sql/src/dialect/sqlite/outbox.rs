@@ -13,16 +13,20 @@ use std::time::{Duration, SystemTime};
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
+use aftercommit_outbox::routes::RouteStore;
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use sqlx::query::Query;
 use sqlx::sqlite::{Sqlite, SqliteArguments, SqliteConnection, SqlitePool, SqliteRow};
+use time::OffsetDateTime;
 
 use super::inbox::SqliteInbox;
 use super::options::SqliteOutboxOptions;
 use super::{fault, standalone};
+use crate::executor::{Database, Durability};
 use crate::outbox_claim::{self, Cursor, ScanHint};
+use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use statements::Statements;
@@ -200,9 +204,7 @@ impl OutboxStore for SqliteOutbox {
     }
 
     async fn prune(&self, age: Duration, limit: usize) -> Result<usize, StoreError> {
-        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let query = sqlx::query(self.sql.prune.clone()).bind(age.as_secs_f64()).bind(limit);
-        Ok(self.run("deleting published events", query).await?.len())
+        self.prune_before(None, age, limit).await
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
@@ -212,6 +214,37 @@ impl OutboxStore for SqliteOutbox {
         self.scheduler
             .add_overdue(&self.inbox, backlog.map_err(|source| self.decode_error(CALL, source))?)
             .await
+    }
+
+    async fn check_scheduled(&self) -> Result<(), StoreError> {
+        self.scheduler.check(&self.inbox).await
+    }
+
+    fn route_store(&self) -> Option<Arc<dyn RouteStore>> {
+        Some(Arc::new(RouteTable(Box::new(self.clone()))))
+    }
+}
+
+#[async_trait]
+impl RouteOutbox for SqliteOutbox {
+    fn database(&self) -> &dyn Database {
+        &self.inbox
+    }
+
+    async fn write_durably(&self, call: &'static str, sql: &str) -> Result<(), StoreError> {
+        self.inbox.change(call, sql, Durability::Full).await.map(drop)
+    }
+
+    async fn prune_before(
+        &self,
+        time: Option<OffsetDateTime>,
+        age: Duration,
+        limit: usize,
+    ) -> Result<usize, StoreError> {
+        let limit = i64::try_from(limit).unwrap_or(i64::MAX);
+        let time = time.map(|time| time.unix_timestamp() * 1000 + i64::from(time.millisecond()));
+        let query = sqlx::query(self.sql.prune.clone()).bind(age.as_secs_f64()).bind(limit).bind(time);
+        Ok(self.run("deleting published events", query).await?.len())
     }
 }
 

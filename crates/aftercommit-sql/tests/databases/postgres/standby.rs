@@ -69,7 +69,7 @@ async fn obtain(store: &PgInbox, evidence: Evidence, names: &[String]) -> Result
 }
 
 /// Runs `call` while `statement` is repeated.
-async fn while_repeating<T>(
+pub(super) async fn while_repeating<T>(
     conn: &mut PgConnection,
     statement: &'static str,
     call: impl Future<Output = T>,
@@ -83,7 +83,8 @@ async fn while_repeating<T>(
     }
 }
 
-const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+pub(super) const CANCEL: &str =
+    "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unreplicated_record_does_not_permit_an_acknowledgement() {

@@ -64,7 +64,7 @@ impl MySqlOutbox {
         let mut sql = self
             .statement()
             .entries(&format!("event_id IN ({})", list(&ids)), action == Action::Retry && !batch.dry_run);
-        if action == Action::Discard && !batch.dry_run {
+        if action != Action::Retry && !batch.dry_run {
             sql = format!("{sql}; {}", syntax::DIALECT.delete("{events}", "by_id", "event_id", ids));
         }
         let mut changed = decode(call, &session.write_and_commit(call, &sql).await?, entry)?;

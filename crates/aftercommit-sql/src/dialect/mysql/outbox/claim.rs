@@ -7,7 +7,6 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::InboxStore as _;
 use aftercommit_outbox::{ClaimRequest, Order, Token};
 use async_trait::async_trait;
 use sqlx::mysql::MySqlRow;
@@ -300,7 +299,7 @@ impl WindowStore for MySqlOutbox {
         wanted: &ClaimRequest<'_>,
         window: &Window<OffsetDateTime>,
     ) -> Result<Found<OffsetDateTime>, StoreError> {
-        let mut claim = Claim { session: self.inbox.open().await?, wanted, taken: Vec::new(), bytes: 0 };
+        let mut claim = Claim { session: self.open_to_write().await?, wanted, taken: Vec::new(), bytes: 0 };
         let (candidates, end) = claim.read_window(window).await?;
         let open = claim.take_heads(&candidates).await?;
         claim.take_following(open).await?;
@@ -312,8 +311,11 @@ impl WindowStore for MySqlOutbox {
             text(token.as_str()),
             DIALECT.clock.after(lease)
         );
-        let rows =
-            claim.session.write_and_commit(CALL, if claim.taken.is_empty() { NO_OP } else { &sql }).await?;
+        let rows = if claim.taken.is_empty() {
+            claim.session.write_and_commit(CALL, NO_OP).await?
+        } else {
+            self.commit_durably(&mut claim.session, CALL, &sql).await?
+        };
         let read = |row: &MySqlRow| {
             let (position, event) = claimed(row)?;
             Ok(((row.time("next_attempt_at")?.unwrap_or(OffsetDateTime::UNIX_EPOCH), position), event))

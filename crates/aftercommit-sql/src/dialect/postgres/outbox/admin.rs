@@ -45,8 +45,13 @@ impl PgOutbox {
         action: Action,
         batch: &Batch,
     ) -> Result<Vec<Entry>, StoreError> {
-        let mut changed =
-            self.fetch(call, |statement| statement.change(action, batch, IN_SUBQUERY), entry).await?;
+        let installed = self.inbox.installation().await?;
+        let mut query = Statement::new(&installed.tables, &DIALECT).change(action, batch, IN_SUBQUERY);
+        let rows = self
+            .run_for_operator(call, query.build().persistent(self.inbox.options().named_statements))
+            .await?;
+        let changed: Result<Vec<_>, _> = rows.iter().map(entry).collect();
+        let mut changed = changed.map_err(|source| fault::error(Fault::Schema, call, source))?;
         changed.sort_unstable_by_key(|entry| entry.position);
         Ok(changed)
     }

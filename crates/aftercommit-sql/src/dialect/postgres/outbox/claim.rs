@@ -47,8 +47,9 @@ impl WindowStore for PgOutbox {
             .bind(wanted.refused)
             .bind(window.size)
             .bind(window.min_queues)
-            .bind(installed.tables.unsequenced.as_str());
-        let mut rows = self.run(CALL, installed.outbox.begin_unsynced.clone(), query).await?;
+            .bind(installed.tables.unsequenced.as_str())
+            .persistent(self.inbox.options().named_statements);
+        let mut rows = self.run_durably(CALL, query).await?;
         // The window's end is a last row without an event.
         let end = rows.pop_if(|row| matches!(row.try_get::<Option<&str>, _>("event_id"), Ok(None)));
         let found = row::read_all(&rows)

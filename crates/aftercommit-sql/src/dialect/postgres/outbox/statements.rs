@@ -4,14 +4,18 @@ use sqlx::SqlStr;
 
 use super::super::options::PgInboxOptions;
 use super::super::prepared::Literal;
+use super::super::proof::HAS_STANDBYS;
 use super::super::statements::{begin_durable, begin_unsynced};
 use super::claim_sql;
 use crate::names::{Tables, shared_sql};
 
 pub(in super::super) struct Statements {
-    /// For claiming and completing, which a crash may undo.
+    /// For completing and pruning, which are repeated if a crash or failover undoes them.
     pub(super) begin_unsynced: SqlStr,
+    /// Returns a row if commits wait for standbys.
     pub(super) begin_durable: SqlStr,
+    /// The first key of the advisory locks that limit the commits waiting for a standby.
+    pub(super) waiter_key: String,
     pub(super) append: SqlStr,
     pub(super) schedule: SqlStr,
     pub(super) cancel: SqlStr,
@@ -59,7 +63,7 @@ const PUT_BACK: &str = "WITH done AS (UPDATE {events} AS e \
     SELECT count(*) FROM done";
 
 const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT event_id FROM {events} \
-    WHERE published_at >= coalesce($3, '-infinity') AND published_at < now() - make_interval(secs => $1) \
+    WHERE published_at >= coalesce($3, '-infinity') AND published_at < least(now() - make_interval(secs => $1), $4) \
     ORDER BY published_at LIMIT $2 FOR UPDATE SKIP LOCKED), \
     gone AS (DELETE FROM {events} AS e USING old WHERE e.event_id = old.event_id RETURNING published_at) \
     SELECT count(*), max(published_at) FROM gone";
@@ -88,7 +92,11 @@ impl Statements {
         let by_index = |begin: &str| shared_sql(format!("{begin}; {BY_INDEX}"));
         Self {
             begin_unsynced: by_index(&begin_unsynced(options)),
-            begin_durable: by_index(&begin_durable(options)),
+            begin_durable: shared_sql(format!(
+                "{}; {BY_INDEX}; SELECT WHERE {HAS_STANDBYS}",
+                begin_durable(options)
+            )),
+            waiter_key: format!("({})::regclass", Literal::text(&tables.events).into_sql()),
             append: insert("{events}", "sequence", "sequence"),
             schedule: insert("{scheduled}", "not_before", "$15::text::timestamptz"),
             cancel: sql("DELETE FROM {scheduled} WHERE event_id = $1"),

@@ -43,7 +43,8 @@ const FAIL_NON_UTF8: &str = "UPDATE {events} SET status = 'failed', attempts = a
     WHERE position IN (SELECT value FROM json_each(?2)) AND status = 'processing' AND claim_token = ?1 RETURNING 1";
 
 const PRUNE: &str = "DELETE FROM {events} WHERE position IN (SELECT position FROM {events} \
-    WHERE published_at < strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '-' || ?1 || ' seconds') \
+    WHERE published_at < min(strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '-' || ?1 || ' seconds'), \
+    strftime('%Y-%m-%dT%H:%M:%fZ', coalesce(?3 / 1000.0, unixepoch() + 1), 'unixepoch')) \
     ORDER BY published_at LIMIT ?2) RETURNING 1";
 
 /// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the

@@ -1,0 +1,165 @@
+//! What the checks of one route have found, and the repair of a gap.
+//!
+//! A *gap* begins with the last good check before one that finds the route missing. It ends when a later good check has made every
+//! event pending that was published or in flight since. The store's record shares this between relays and across restarts. Without
+//! its table, this process's copy is used alone.
+//!
+//! Every destination is republished, because a broker can route from one exchange to another.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{Fault, StoreError, Subscription, chain};
+use time::OffsetDateTime;
+use tokio_util::sync::CancellationToken;
+
+use crate::metrics::Metrics;
+use crate::routes::{RouteRecord, RouteStore};
+
+/// Events made pending per statement; small, to keep locks short.
+const BATCH: usize = 1000;
+
+/// How long batches in flight get to record their results. The events of a later one wait for their lease to expire.
+const GRACE: Duration = Duration::from_secs(2);
+
+pub(super) struct History {
+    store: Arc<dyn RouteStore>,
+    route: Subscription,
+    metrics: Metrics,
+    /// When the last good check began, or else when this relay first checked.
+    verified_at: Option<OffsetDateTime>,
+    gap: Gap,
+    has_warned: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Gap {
+    None,
+    /// Only this process knows of it.
+    Unrecorded,
+    Recorded,
+}
+
+/// The store's state before a check.
+#[derive(Clone, Copy)]
+pub(super) struct Snapshot {
+    time: OffsetDateTime,
+    version: Option<i64>,
+}
+
+impl History {
+    pub(super) const fn new(store: Arc<dyn RouteStore>, route: Subscription, metrics: Metrics) -> Self {
+        Self { store, route, metrics, verified_at: None, gap: Gap::None, has_warned: false }
+    }
+
+    pub(super) const fn verified_at(&self) -> Option<OffsetDateTime> {
+        self.verified_at
+    }
+
+    pub(super) fn has_gap(&self) -> bool {
+        self.gap != Gap::None
+    }
+
+    pub(super) const fn open_gap(&mut self) {
+        self.gap = Gap::Unrecorded;
+    }
+
+    /// The record gets this relay's last good check, because another relay may have recorded a later one after the route came back.
+    pub(super) async fn record_gap(&mut self) -> Result<(), StoreError> {
+        if self.gap == Gap::Unrecorded {
+            let recorded = self.store.record_missing(&self.route, self.verified_at).await;
+            if self.unless_inaccessible(recorded)?.is_some() {
+                self.gap = Gap::Recorded;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adopts what the other relays have recorded.
+    pub(super) async fn load(&mut self) -> Result<Snapshot, StoreError> {
+        self.record_gap().await?;
+        let record = self.store.read(&self.route).await;
+        let record = self.unless_inaccessible(record)?.flatten();
+        if let Some(RouteRecord { verified_at, is_missing, .. }) =
+            record.filter(|_| self.gap != Gap::Unrecorded)
+        {
+            self.verified_at = Some(verified_at);
+            self.gap = if is_missing { Gap::Recorded } else { Gap::None };
+        }
+        let time = self.store.now().await?;
+        self.verified_at.get_or_insert(time);
+        Ok(Snapshot { time, version: record.map(|record| record.version) })
+    }
+
+    /// Follows a good check. A gap remains if the relay stops, or if another relay has found the route missing since `before`.
+    pub(super) async fn verify(
+        &mut self,
+        before: Snapshot,
+        stop: &CancellationToken,
+    ) -> Result<(), StoreError> {
+        if self.has_gap() {
+            // Another relay may have closed the gap during the check, and be publishing its events.
+            let is_current = self.load().await?.version == before.version;
+            if !is_current || self.has_gap() && !self.republish(stop).await? {
+                return Ok(());
+            }
+        }
+        let recorded = self.store.record_verified(&self.route, before.time, before.version).await;
+        self.unless_inaccessible(recorded)?;
+        (self.verified_at, self.gap) = (Some(before.time), Gap::None);
+        Ok(())
+    }
+
+    /// Returns `false` if the relay stopped first.
+    async fn republish(&self, stop: &CancellationToken) -> Result<bool, StoreError> {
+        // An event in flight may have been sent before the route was back, and be marked as published at any later time.
+        self.store.revoke_claims(GRACE).await?;
+        let until = self.store.now().await?;
+        let (since, mut events) = (self.verified_at.unwrap_or(until), 0);
+        while !stop.is_cancelled() {
+            let found = self.store.republish(since..=until, BATCH).await?;
+            self.metrics.republished(found);
+            events += found;
+            if found < BATCH {
+                tracing::warn!(
+                    consumer = self.route.consumer.as_str(),
+                    events,
+                    %since,
+                    "a required consumer's route is back; republishing the events since its last good check"
+                );
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// At shutdown, reports a gap that no other relay will know of.
+    pub(super) async fn close(&mut self) {
+        let error = self.record_gap().await.err();
+        if self.gap == Gap::Unrecorded {
+            tracing::error!(
+                consumer = self.route.consumer.as_str(),
+                since = self.verified_at.map(tracing::field::display),
+                error = error.map(|error| chain(&error)),
+                "stopping without a record of a missing route; once it is back, republish the events that were published since this time"
+            );
+        }
+    }
+
+    /// A deployment that has not created or granted the table keeps running.
+    fn unless_inaccessible<T>(&mut self, result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+        match result {
+            Err(error) if error.fault() == Fault::Schema => {
+                if !std::mem::replace(&mut self.has_warned, true) {
+                    tracing::warn!(
+                        consumer = self.route.consumer.as_str(),
+                        error = chain(&error),
+                        "route checks cannot be recorded, so missed events are republished only if this relay keeps running"
+                    );
+                }
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+}
