@@ -2,6 +2,7 @@ pub(crate) mod outbox;
 
 use std::net::ToSocketAddrs as _;
 use std::str::FromStr as _;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
@@ -216,20 +217,31 @@ impl StoreStage<MySqlInbox> for Stage {
     }
 
     async fn losing(&self, lost: Lost) -> Result<MySqlInbox, BoxError> {
-        /// The second result of a query, outside a transaction and with more to follow: that of XA COMMIT after XA END.
-        const XA_COMMITTED: [u8; 9] = [7, 0, 0, 2, 0, 0, 0, 0x0a, 0];
-        /// The first result of a query, outside a transaction, without autocommit and with more to follow.
-        const COMMITTED: [u8; 9] = [7, 0, 0, 1, 0, 0, 0, 0x08, 0];
-        let (request, response): (&[u8], _) = if self.is_plain {
-            (b"\x03COMMIT AND NO CHAIN", COMMITTED)
+        // The response is the header of an OK packet, with its position in the query: XA COMMIT follows XA END.
+        let (request, response): (&[u8], &[u8]) = if self.is_plain {
+            (b"\x03COMMIT AND NO CHAIN", &[7, 0, 0, 1, 0])
         } else {
-            (b"XA COMMIT", XA_COMMITTED)
+            (b"XA COMMIT", &[7, 0, 0, 2, 0])
         };
         let mut upstream = (self.server.get_host(), self.server.get_port()).to_socket_addrs()?;
         let proxy = Proxy::start(upstream.next().ok_or("the server's name has no address")?)?;
         let _trigger = match lost {
             Lost::Request => proxy.cut_before(Direction::ToServer, Pattern::bytes(request.to_vec())),
-            Lost::Answer => proxy.cut_before(Direction::ToClient, Pattern::bytes(response)),
+            Lost::Answer => {
+                let find =
+                    |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).position(|window| window == part);
+                let is_sent = Arc::new(AtomicBool::new(false));
+                let was_sent = Arc::clone(&is_sent);
+                let watch = move |seen: &[u8]| {
+                    is_sent.fetch_or(find(seen, request).is_some(), SeqCst);
+                    None
+                };
+                let _never = proxy.cut_before(Direction::ToServer, Pattern::predicate(request.len(), watch));
+                let answer = move |seen: &[u8]| {
+                    find(seen, response).filter(|_| was_sent.load(SeqCst)).map(|at| at..at)
+                };
+                proxy.cut_before(Direction::ToClient, Pattern::predicate(0, answer))
+            }
         };
         let proxied = self.server().host("127.0.0.1").port(proxy.addr().port());
         if let Ok(mut proxies) = self.proxies.lock() {

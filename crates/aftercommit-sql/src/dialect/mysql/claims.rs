@@ -2,6 +2,7 @@
 
 use aftercommit_core::{ConsumerName, MessageId};
 
+use super::options::MySqlInboxOptions;
 use super::statements::COMMIT;
 use super::syntax::{of_messages, text};
 use crate::executor::list;
@@ -14,6 +15,8 @@ pub(super) const RELEASE: &str = "RELEASE SAVEPOINT aftercommit";
 pub(super) struct Transaction {
     token: i64,
     pub(super) is_plain: bool,
+    /// Whether a handler could commit the claims, which are therefore unfinished until it has returned.
+    pub(super) has_unfinished: bool,
     /// How many claims were inserted and not unclaimed.
     pub(super) held: usize,
     /// Whether an id had a record already.
@@ -21,8 +24,16 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn new(is_plain: bool) -> Self {
-        Self { token: rand::random_range(1..=i64::MAX), is_plain, held: 0, has_duplicate: false }
+    pub(super) fn new(options: &MySqlInboxOptions) -> Self {
+        let (is_plain, has_unfinished) = (options.is_plain, options.is_plain && options.handlers_may_commit);
+        // A duplicate's claim writes the smaller numbers.
+        Self {
+            token: rand::random_range(3..=i64::MAX),
+            is_plain,
+            has_unfinished,
+            held: 0,
+            has_duplicate: false,
+        }
     }
 
     /// No two transactions share an id, because a replica may apply them concurrently.
@@ -53,34 +64,28 @@ impl Transaction {
         if self.is_plain { SAVEPOINT.to_owned() } else { self.xa("START") }
     }
 
-    /// The token of a claim whose handler has not finished. Only a plain transaction can commit such a claim.
+    /// The token of a claim whose handler has not finished.
     const fn unfinished(self) -> i64 {
-        if self.is_plain { -self.token } else { self.token }
+        if self.has_unfinished { -self.token } else { self.token }
     }
 
-    /// Inserts the claims, and makes the `change` to those that exist. `first` is added to the first token.
+    /// Inserts the claims, and makes the `change` to those that exist.
     ///
     /// Rows are inserted in the order of the ids, which are sorted, so claims do not deadlock. `INSERT IGNORE` would also skip a row for
     /// other reasons, and its message would be lost. An UPDATE of several rows may scan and lock the records of other transactions.
-    fn upsert(self, consumer: &ConsumerName, ids: &[&MessageId], first: &str, change: &str) -> String {
+    fn upsert(self, consumer: &ConsumerName, ids: &[&MessageId], change: &str) -> String {
         let (consumer, token) = (text(consumer.as_str()), self.unfinished());
-        let row = |(index, id): (usize, &&MessageId)| {
-            format!("({consumer}, {}, {token}{})", text(id.as_str()), if index == 0 { first } else { "" })
-        };
         format!(
             "INSERT INTO {{messages}} (consumer_name, message_id, claim_token) VALUES {} ON DUPLICATE KEY UPDATE claim_token = {change}",
-            list(ids.iter().enumerate().map(row))
+            list(ids.iter().map(|id| format!("({consumer}, {}, {token})", text(id.as_str()))))
         )
     }
 
-    /// The second statement returns a row if the first met an existing one. The response to the INSERT also has the last insert id,
-    /// but loses it if the table has a trigger.
-    pub(super) fn claim(self, consumer: &ConsumerName, ids: &[&MessageId]) -> [String; 2] {
-        let set = |id: u8| format!(" + 0 * CAST(last_insert_id({id}) AS SIGNED)");
-        [
-            self.upsert(consumer, ids, &set(0), &format!("claim_token{}", set(1))),
-            "SELECT 1 FROM DUAL WHERE last_insert_id() <> 0 LIMIT 1".to_owned(),
-        ]
+    /// It affects one row per id unless another transaction has claimed one. That row's token is changed, keeping its sign, because only a
+    /// changed row counts as two whatever the pool's flags. The response's last insert id cannot tell: a trigger on the table resets it.
+    pub(super) fn claim(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+        let changed = "if(claim_token < 0, -1, 1) * if(abs(claim_token) = 1, 2, 1)";
+        self.upsert(consumer, ids, &format!("if({}, claim_token, {changed})", self.is_own()))
     }
 
     /// Returns the ids of this transaction's claims and of other unfinished ones, each with whether it is this transaction's. The limit
@@ -100,7 +105,7 @@ impl Transaction {
             return Vec::new();
         }
         let change = format!("if(claim_token = {}, {}, claim_token)", self.unfinished(), self.token);
-        let records = (!ids.is_empty()).then(|| self.upsert(consumer, ids, "", &change));
+        let records = (self.has_unfinished && !ids.is_empty()).then(|| self.upsert(consumer, ids, &change));
         std::iter::once(RELEASE.to_owned()).chain(records).collect()
     }
 

@@ -122,8 +122,8 @@ impl MySqlInboxOptions {
         Self { is_plain: plain, ..self }
     }
 
-    /// For the `consume` command, which has checked its statements. A batch then saves the round trip between two handlers, and
-    /// all of its messages count as partly applied if a handler does commit.
+    /// For the `consume` command, which has checked that no statement can commit. A plain transaction then writes each inbox record once
+    /// instead of twice, and needs no round trip between two handlers. A handler that did commit would leave an inbox record.
     #[doc(hidden)]
     #[must_use]
     pub fn handlers_never_commit(self) -> Self {

@@ -60,7 +60,7 @@ impl MySqlSession {
     pub(super) async fn finish_running(&mut self) -> Result<(), StoreError> {
         const CALL: &str = "checking the transaction";
         let transaction = self.current(&[Phase::Open], CALL)?;
-        if !transaction.is_plain || !self.shared.options.handlers_may_commit {
+        if !transaction.has_unfinished {
             return Ok(());
         }
         let mut statements = match (self.plain.claims.last(), &self.plain.running) {
@@ -130,7 +130,7 @@ impl MySqlSession {
                 continue;
             }
             is_committed = true;
-            let Some(running) = running.as_ref().filter(|_| self.shared.options.handlers_may_commit) else {
+            let Some(running) = running.as_ref().filter(|_| transaction.has_unfinished) else {
                 continue;
             };
             let delete = |id| {

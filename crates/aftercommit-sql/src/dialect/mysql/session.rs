@@ -35,8 +35,8 @@ pub struct MySqlSession {
     pub(super) plain: Plain,
     /// Whether the server had already rolled back when the last rollback began.
     pub(super) had_conflict: bool,
-    /// The id that the last COMMIT's query has claimed, and whether it met a duplicate.
-    pub(super) claimed_ahead: Option<(MessageId, bool)>,
+    /// The id that the last COMMIT's query has claimed, and how many rows that affected.
+    pub(super) claimed_ahead: Option<(MessageId, u64)>,
     /// Whether its commit releases [`WRITER_LOCK`](super::executor::WRITER_LOCK).
     pub(super) is_writer: bool,
     expires_at: Option<Instant>,
@@ -119,8 +119,8 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        if let Some((_, met_duplicate)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
-            return self.read_claims(consumer, ids, met_duplicate).await;
+        if let Some((_, affected)) = self.claimed_ahead.take().filter(|(id, _)| ids == [id]) {
+            return self.read_claims(consumer, ids, affected).await;
         }
         if let Some(conn) = &mut self.conn {
             conn.close_on_drop();

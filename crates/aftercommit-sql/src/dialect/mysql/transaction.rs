@@ -37,19 +37,18 @@ type Claims<'a> = (&'a ConsumerName, &'a [&'a MessageId]);
 pub(super) struct Response {
     /// How many statements succeeded.
     completed: usize,
-    /// Whether a statement returned a row, as a claim does if it met a duplicate.
-    pub(super) result: Result<bool, sqlx::Error>,
+    /// How many rows the last statement affected.
+    pub(super) result: Result<u64, sqlx::Error>,
 }
 
 impl MySqlSession {
     pub(super) async fn execute(&mut self, statements: &[String]) -> Response {
         let (sql, limit, mut completed) =
             (self.shared.tables.fill(&statements.join("; ")), self.start_call(), 0);
-        let results =
-            sqlx::raw_sql(AssertSqlSafe(sql)).fetch_many(self.conn()).try_fold(false, |has_row, item| {
-                completed += usize::from(item.is_left());
-                std::future::ready(Ok(has_row || item.is_right()))
-            });
+        let results = sqlx::raw_sql(AssertSqlSafe(sql)).execute_many(self.conn()).try_fold(0, |_, done| {
+            completed += 1;
+            std::future::ready(Ok(done.rows_affected()))
+        });
         let result = with_timeout(limit, results).await;
         Response { completed, result }
     }
@@ -90,7 +89,7 @@ impl MySqlSession {
     /// afterwards, so that a handler's `begin()` creates a savepoint.
     pub(super) async fn start(&mut self, claim: Option<Claims<'_>>) -> Result<Vec<bool>, StoreError> {
         self.phase.expect(&[Phase::Idle], "begin")?;
-        let transaction = Transaction::new(self.shared.options.is_plain);
+        let transaction = Transaction::new(&self.shared.options);
         self.set_transaction(Some(transaction));
         let mut statements = [vec![self.shared.sql.before_handler.clone()], transaction.begin()].concat();
         if self.depth() == 0 {
@@ -110,28 +109,28 @@ impl MySqlSession {
         claim: Option<Claims<'_>>,
     ) -> Result<Vec<bool>, StoreError> {
         let claim = claim.filter(|(_, ids)| !ids.is_empty());
-        statements.extend(claim.into_iter().flat_map(|(consumer, ids)| transaction.claim(consumer, ids)));
+        statements.extend(claim.map(|(consumer, ids)| transaction.claim(consumer, ids)));
         if statements.is_empty() {
             return Ok(Vec::new());
         }
         let response = self.execute(&statements).await.result;
-        let met_duplicate = self.finish_call("claim", response, Phase::Open)?;
+        let affected = self.finish_call("claim", response, Phase::Open)?;
         match claim {
-            Some((consumer, ids)) => self.read_claims(consumer, ids, met_duplicate).await,
+            Some((consumer, ids)) => self.read_claims(consumer, ids, affected).await,
             None => Ok(Vec::new()),
         }
     }
 
-    /// Returns which ids the last claim has inserted.
+    /// Returns which ids the last claim has inserted, given the number of rows that it `affected`.
     pub(super) async fn read_claims(
         &mut self,
         consumer: &ConsumerName,
         ids: &[&MessageId],
-        met_duplicate: bool,
+        affected: u64,
     ) -> Result<Vec<bool>, StoreError> {
         let mut transaction = self.current(&[Phase::Open], "claim")?;
         let mut results = vec![true; ids.len()];
-        if met_duplicate {
+        if usize::try_from(affected) != Ok(ids.len()) || ids.windows(2).any(|pair| pair[0] == pair[1]) {
             let sql = self.shared.tables.fill(&transaction.read_claims(consumer, ids));
             let response = self.send(sql).await.and_then(decode);
             let rows = self.finish_call("claim", response, Phase::Open)?;
@@ -237,14 +236,13 @@ impl MySqlSession {
         next: Option<MessageId>,
     ) -> Result<(), StoreError> {
         let ending = self.current(&[Phase::Open, Phase::Proved], "commit")?;
-        let next =
-            claims.zip(next).map(|((consumer, _), id)| (Transaction::new(ending.is_plain), consumer, id));
+        let next = claims
+            .zip(next)
+            .map(|((consumer, _), id)| (Transaction::new(&self.shared.options), consumer, id));
         statements.extend(ending.commit(next.is_some()));
         let through_commit = statements.len();
         match &next {
-            Some((next, consumer, id)) => {
-                statements.extend(std::iter::once(next.follow()).chain(next.claim(consumer, &[id])))
-            }
+            Some((next, consumer, id)) => statements.extend([next.follow(), next.claim(consumer, &[id])]),
             None => statements.push(self.shared.sql.after_handler.clone()),
         }
         let Response { completed, result } = self.execute(&statements).await;
@@ -262,8 +260,8 @@ impl MySqlSession {
                 };
                 return self.phase.finish(Err(error), Phase::Failed);
             }
-            (Ok(met_duplicate), Some((_, _, id))) => {
-                (self.phase, self.claimed_ahead) = (Phase::Open, Some((id, met_duplicate)))
+            (Ok(affected), Some((_, _, id))) => {
+                (self.phase, self.claimed_ahead) = (Phase::Open, Some((id, affected)))
             }
             (Ok(_), None) => self.phase = Phase::Idle,
             // COMMIT has succeeded, so the next call reports a lost connection.
