@@ -3,6 +3,7 @@
 //! Needs PostgreSQL, RabbitMQ and Pulsar (`cargo xtask setup`, `cargo xtask services up`).
 
 mod conflicts;
+mod failover;
 mod fixture;
 mod full_queue;
 mod lost_confirm;

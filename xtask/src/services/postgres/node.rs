@@ -40,6 +40,15 @@ impl Node {
         Self::create("postgres", "QUIT", configure)?.started()
     }
 
+    /// Starts a streaming standby of this node. It is asynchronous until `synchronous_standby_names` is set here.
+    pub fn start_standby(&self) -> Result<Self> {
+        let configure = |folder, ports: &mut _| {
+            let server = PostgresServer { folder, port: port(ports)?, config: self.server.config.clone() };
+            server.copy_from(self.port()).map(|()| server)
+        };
+        Self::create("postgres", "QUIT", configure)?.started()
+    }
+
     /// `postgres://aftercommit@127.0.0.1:PORT/aftercommit`
     #[must_use]
     pub fn url(&self) -> String {

@@ -126,6 +126,17 @@ impl PostgresServer {
         fs::rename(&unfinished, data).with_context(|| format!("renaming {}", unfinished.display()))
     }
 
+    /// Creates the data directory as a standby of the server at this port.
+    pub(super) fn copy_from(&self, primary: u16) -> Result<()> {
+        let user = server_user()?;
+        self.create_folder(user.as_ref())?;
+        let mut backup = command(programs()?.join("pg_basebackup"), user.as_ref());
+        backup.args(["--write-recovery-conf", "--no-sync", "--checkpoint=fast", "--no-password"]);
+        backup.args(["--host=127.0.0.1", &format!("--port={primary}"), "--username=aftercommit"]);
+        backup.arg("-D").arg(self.folder.join("data"));
+        run(backup).map(drop)
+    }
+
     pub(crate) fn query(&self, database: &str, sql: &str) -> Result<String> {
         let mut psql = Command::new(programs()?.join("psql"));
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"PG")) {
