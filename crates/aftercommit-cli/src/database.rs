@@ -3,7 +3,7 @@
 #[cfg(feature = "_database")]
 mod backend;
 #[cfg(feature = "mysql")]
-mod mysql;
+pub(crate) mod mysql;
 #[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "sqlite")]

@@ -5,12 +5,15 @@ mod fields;
 mod parameter;
 mod statement;
 mod text;
+mod unit;
 
 use std::io::Write as _;
 
 use aftercommit_diagnostics::{check_broker_url, check_database_url, shell_quote};
 
 use self::fields::Fields;
+#[cfg(feature = "mysql")]
+pub(crate) use self::statement::other_row_error;
 use crate::args::{InitArgs, StoreArgs, url};
 use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
@@ -30,11 +33,13 @@ pub(crate) async fn run(args: &InitArgs) -> Result<u8, CliError> {
     let url = url::DATABASE.required(args.database.as_deref(), check_database_url)?;
     let database = Database::open(&url, &StoreArgs::default(), DatabaseLabel::ONLY).await?;
     let table = columns::read(&database, &args.table).await;
+    let time_zone = database.backend().time_zone_warning().await;
     database.close().await;
     let table = table.map_err(CliError::context("failed to read the table's columns"))?.ok_or_else(|| {
         CliError::Usage(format!("the table {} does not exist; create it, or correct --table", args.table))
     })?;
-    let (config, warnings) = text::config(args, &table, &fields)?;
+    let (config, mut warnings) = text::config(args, &table, &fields)?;
+    warnings.extend(time_zone.map_err(CliError::context("failed to read the server's time zone"))?);
     let file = if let Some(path) = &args.output {
         let name = path.display().to_string();
         let written = std::fs::File::create_new(path).and_then(|mut file| file.write_all(config.as_bytes()));

@@ -3,6 +3,7 @@
 mod convert;
 mod decoder;
 mod encoding;
+pub(crate) mod guess;
 mod reader;
 mod reused_ids;
 #[cfg(test)]

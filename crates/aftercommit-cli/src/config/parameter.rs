@@ -10,6 +10,11 @@ pub(crate) struct Parameter {
     pub(crate) encoding: Option<Encoding>,
     /// Whether a missing or null value is bound as NULL. Otherwise `n - :qty` would silently set the column to NULL.
     pub(crate) is_optional: bool,
+    /// Whether a time is bound in UTC, not in a MySQL session's time zone; `None` if the file does not decide.
+    #[cfg_attr(not(feature = "mysql"), expect(dead_code))]
+    pub(crate) is_utc: Option<bool>,
+    /// Whether the type is unconfirmed, so that a value which suggests another is refused.
+    pub(crate) is_guessed: bool,
 }
 
 /// What a parameter is bound as. It is always declared, because SQLite would compute with the string `"three"` as 0.

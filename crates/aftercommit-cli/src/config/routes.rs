@@ -101,10 +101,10 @@ fn parameter(entry: &Entry<'_>) -> Result<Parameter, CliError> {
     if !entry.is_table() {
         return Err(needs_type());
     }
-    let mut keys = ["optional"; TYPES.len() + 2];
+    let mut keys = ["optional"; TYPES.len() + 4];
     keys[..TYPES.len()].copy_from_slice(&TYPES.map(|(name, ..)| name));
-    keys[TYPES.len()] = "scale";
-    let [typed @ .., scale, optional] = entry.keys(keys)?;
+    keys[TYPES.len()..].copy_from_slice(&["scale", "optional", "utc", "guessed"]);
+    let [typed @ .., scale, optional, utc, guessed] = entry.keys(keys)?;
     let mut typed = TYPES.into_iter().zip(typed).filter_map(|(of, source)| Some((of, source?)));
     let (Some(((_, kind, mut encoding), source)), None) = (typed.next(), typed.next()) else {
         return Err(needs_type());
@@ -116,6 +116,12 @@ fn parameter(entry: &Entry<'_>) -> Result<Parameter, CliError> {
         (_, Some(entry)) => return Err(entry.at.error("only a connect_decimal has a scale; remove it")),
         (_, None) => {}
     }
+    if let Some(entry) =
+        utc.as_ref().filter(|_| !matches!(encoding, Some(Encoding::Epoch(_) | Encoding::Rfc3339)))
+    {
+        return Err(entry.at.error("only an epoch or rfc3339 time has a time zone; remove it"));
+    }
+    let (is_utc, is_guessed) = (utc.map(|entry| entry.boolean()).transpose()?, flag(guessed, false)?);
     let (name, source) = (entry.name.to_owned(), source.parse(Source::parse)?);
-    Ok(Parameter { name, source, kind, encoding, is_optional: flag(optional, false)? })
+    Ok(Parameter { name, source, kind, encoding, is_optional: flag(optional, false)?, is_utc, is_guessed })
 }

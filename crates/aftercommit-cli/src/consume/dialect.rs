@@ -9,11 +9,30 @@ use async_trait::async_trait;
 
 use crate::config::parameter::Parameter;
 use crate::config::statement::Statement;
-use crate::mapping::Value;
+use crate::mapping::{Mapping, Value};
 
 #[async_trait]
 pub(super) trait Dialect: InboxStore + Clone {
+    /// What is read at startup about the statements of all routes.
+    type Setup: Default + Send + Sync + 'static;
+    /// What the statements of one message share.
+    type Context: Default + Send;
+
     async fn create_tables(&self) -> Result<(), StoreError>;
+
+    async fn setup(&self, _: &Mapping) -> Result<Self::Setup, sqlx::Error> {
+        Ok(Self::Setup::default())
+    }
+
+    /// Runs before a message's first statement. The parameters and values are its route's.
+    async fn begin_message(
+        _: &mut Self::Connection,
+        _: &Self::Setup,
+        _: &[Parameter],
+        _: &[Value],
+    ) -> Result<Self::Context, sqlx::Error> {
+        Ok(Self::Context::default())
+    }
 
     /// Prepares a statement without running it. `parameters` are its route's.
     async fn prepare(&self, statement: &Statement, parameters: &[Parameter])
@@ -24,6 +43,7 @@ pub(super) trait Dialect: InboxStore + Clone {
         db: &mut Self::Connection,
         prepared: &Prepared,
         values: Vec<&Value>,
+        context: &mut Self::Context,
     ) -> Result<u64, sqlx::Error>;
 
     /// Whether preparing the statement again could help, because its SQL names the types of columns.
@@ -58,12 +78,8 @@ pub(super) struct Prepared {
     /// On PostgreSQL, the code that runs it together with other messages' statements, if the server accepts that.
     #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(super) batch_code: Option<String>,
-    /// On MySQL, the type that each placeholder is sent as if it is a decimal.
     #[cfg(feature = "mysql")]
-    pub(super) decimals: Vec<Option<sqlx::mysql::MySqlTypeInfo>>,
-    /// On MySQL, whether it may select rows by a message's text, which the server converts leniently.
-    #[cfg(feature = "mysql")]
-    pub(super) compares_text: bool,
+    pub(super) mysql: super::mysql::Plan,
 }
 
 impl Prepared {
@@ -77,9 +93,7 @@ impl Prepared {
             returns_rows: false,
             batch_code: None,
             #[cfg(feature = "mysql")]
-            decimals: Vec::new(),
-            #[cfg(feature = "mysql")]
-            compares_text: false,
+            mysql: super::mysql::Plan::default(),
         }
     }
 }

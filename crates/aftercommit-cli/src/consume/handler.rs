@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use aftercommit::core::StoreError;
 use aftercommit::core::dead_letter::readable;
+use aftercommit::core::{Fault, StoreError};
 use aftercommit::sql::sqlx;
 use aftercommit::{Consumer, Failure, Handled, Handler, Message};
 use aftercommit_diagnostics::describe;
@@ -30,10 +30,11 @@ pub(super) fn may_fail_every_message(failure: &Failure) -> bool {
     failure.source().is_some_and(|source| source.is::<SchemaFailure>())
 }
 
-pub(super) struct SqlHandler<S> {
+pub(super) struct SqlHandler<S: Dialect> {
     pub(super) mapping: Arc<Mapping>,
     /// Each statement of each route. It is replaced when its tables change.
     prepared: Vec<Vec<RwLock<Arc<Prepared>>>>,
+    setup: S::Setup,
     store: S,
 }
 
@@ -71,7 +72,11 @@ impl<S: Dialect> SqlHandler<S> {
             }
             all.push(prepared);
         }
-        Ok(Self { mapping: Arc::clone(mapping), prepared: all, store: store.clone() })
+        let setup = store.setup(mapping).await.map_err(|error| {
+            let fault = store.classify(&error).unwrap_or(Fault::Refused);
+            CliError::new(StoreError::new(fault, "failed to inspect the statements").with_source(error), None)
+        })?;
+        Ok(Self { mapping: Arc::clone(mapping), prepared: all, setup, store: store.clone() })
     }
 
     /// A route's statements as they are prepared now.
@@ -91,10 +96,17 @@ impl<S: Dialect> SqlHandler<S> {
     ) -> Result<(), Failure> {
         let current = self.prepared[route].iter().zip(self.statements(route));
         let route = &self.mapping.routes[route];
-        for (statement, (slot, prepared)) in route.statements.iter().zip(current) {
+        let mut context = S::Context::default();
+        for (index, (statement, (slot, prepared))) in route.statements.iter().zip(current).enumerate() {
             refuse_epoch_times(route, &prepared, values)?;
             let bound = prepared.parameters.iter().map(|index| &values[*index]).collect();
-            let rows = match S::execute(db, &prepared, bound).await {
+            let executed = async {
+                if index == 0 {
+                    context = S::begin_message(db, &self.setup, &route.parameters, values).await?;
+                }
+                S::execute(db, &prepared, bound, &mut context).await
+            };
+            let rows = match executed.await {
                 Ok(rows) => rows,
                 Err(error) => return Err(self.failure(db, route, statement, (slot, &prepared), error).await),
             };

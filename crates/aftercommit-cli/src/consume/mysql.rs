@@ -1,30 +1,45 @@
 //! Runs statements on MySQL and MariaDB, whose connections are in strict mode.
 
 mod decimal;
+mod placeholders;
+mod reset;
 mod targets;
+mod times;
+mod upsert;
+
+use std::sync::Arc;
 
 use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore as _;
 use aftercommit::sql::MySqlInbox;
-use aftercommit::sql::sqlx::mysql::{MySqlConnection, MySqlDatabaseError};
+use aftercommit::sql::sqlx::mysql::{
+    MySqlConnection, MySqlDatabaseError, MySqlQueryResult, MySqlStatement, MySqlTypeInfo,
+};
 use aftercommit::sql::sqlx::{
-    self, AssertSqlSafe, Connection as _, Either, Executor as _, Row as _, SqlSafeStr as _, Statement as _,
+    self, AssertSqlSafe, Connection as _, Either, Executor as _, Row as _, SqlSafeStr as _, SqlStr,
+    Statement as _,
 };
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 
 use self::decimal::Decimal;
+use self::placeholders::Slot;
+use self::times::{Local, Zone};
 use super::dialect::{Cause, Dialect, Prepared};
 use super::handler::BuildConsumer;
 use super::insert::Insert;
-use crate::config::parameter::{Encoding, Kind, Parameter};
+use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 use crate::config::syntax::Syntax;
-use crate::mapping::Value;
+use crate::database::mysql::code::{StoredCode, sql_of};
+use crate::mapping::{Mapping, Value};
+use crate::output;
 
 /// Errors about a value that are outside SQLSTATE class 22 on one of the servers: NULL for a required column, truncation, and
 /// text that is invalid for a type, function or character set.
 const INVALID_VALUE: [u16; 9] = [1048, 1265, 1267, 1270, 1300, 1366, 1411, 3854, 3988];
+/// A syntax error, a wrong argument, and the conflicts of collations.
+const REFUSED_FORM: [u16; 5] = [1064, 1210, 1267, 1270, 1271];
 const TRUNCATED: u32 = 1292;
 const NO_DEFAULT: u16 = 1364;
 /// Errors of a trigger, view or routine that are outside SQLSTATE class 42: a statement that would end the transaction, an invalid
@@ -36,12 +51,64 @@ const REQUIRED: &str = "SELECT CAST(column_name AS char) FROM information_schema
     WHERE table_schema = database() AND table_name = ? AND is_nullable = 'NO' AND column_default IS NULL AND extra = '' \
     AND data_type <> 'enum'";
 
+/// How a statement is bound and checked.
+#[derive(Default)]
+pub(super) struct Plan {
+    slots: Vec<Slot>,
+    decimal: Option<MySqlTypeInfo>,
+    /// Whether it may select rows by a message's text, which the server converts leniently.
+    compares_text: bool,
+    /// Whether it has a result set, after which `ROW_COUNT()` is -1.
+    returns_rows: bool,
+    /// MySQL fixes the type of a user variable when it prepares a statement, so such a statement is not cached.
+    has_variables: bool,
+    /// See [`Zone::needs_instants`].
+    needs_instants: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Setup {
+    zone: Zone,
+    /// Runs before each message.
+    reset: Option<SqlStr>,
+}
+
+#[derive(Default)]
+pub(super) struct Context {
+    /// The local time of each of the route's parameters that has one.
+    times: Vec<Option<Local>>,
+    /// What `ROW_COUNT()` returns.
+    row_count: i64,
+}
+
 impl BuildConsumer for MySqlInbox {}
 
 #[async_trait]
 impl Dialect for MySqlInbox {
+    type Setup = Setup;
+    type Context = Context;
+
     async fn create_tables(&self) -> Result<(), StoreError> {
         self.migrate().await
+    }
+
+    async fn setup(&self, mapping: &Mapping) -> Result<Setup, sqlx::Error> {
+        let statements = Vec::from_iter(mapping.routes.iter().flat_map(|route| route.statements.clone()));
+        let StoredCode { mut bodies, unreadable } =
+            StoredCode::reachable_from(self.pool(), &statements).await?;
+        for routine in unreadable {
+            output::warn(format!(
+                "warning: the user may not read the routine {routine}, so its user variables and temporary tables carry over to \
+                 the next message; if it has any, grant SHOW_ROUTINE, or on MariaDB SELECT on mysql.proc"
+            ));
+        }
+        bodies.extend(statements.iter().map(sql_of));
+        let mut db = self.pool().acquire().await?;
+        let time_zone: String =
+            sqlx::query_scalar("SELECT CAST(@@time_zone AS char)").fetch_one(&mut *db).await?;
+        let reset = reset::statements(&bodies, &time_zone)
+            .map(|sql| AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str());
+        Ok(Setup { zone: Zone::read(&mut db).await?, reset })
     }
 
     async fn prepare(
@@ -49,53 +116,76 @@ impl Dialect for MySqlInbox {
         statement: &Statement,
         parameters: &[Parameter],
     ) -> Result<Prepared, sqlx::Error> {
-        let sql = statement.render(|occurrence| {
-            match parameters[statement.parameters[occurrence]].encoding {
-                // The server refuses the `Z`, and the session's time zone is UTC.
-                Some(Encoding::Epoch(_) | Encoding::Rfc3339) => "TRIM(TRAILING 'Z' FROM ?)",
-                _ => "?",
-            }
-            .to_owned()
-        });
-        let prepared = Prepared::new(sql, statement.parameters.clone());
         let mut db = self.pool().acquire().await?;
-        if count_placeholders(&mut db, prepared.sql.as_str()).await? != Some(statement.parameters.len()) {
-            return Err(sqlx::Error::InvalidArgument("write each parameter as :name, not with ?".to_owned()));
-        }
-        targets::check(&mut db, prepared.sql.as_str()).await?;
-        let decimal = decimal::type_info(&mut db).await?;
-        let decimals = statement
-            .parameters
-            .iter()
-            .map(|index| decimal.clone().filter(|_| parameters[*index].kind == Kind::Decimal));
+        let (sql, slots, described) = render(&mut db, statement, parameters).await?;
+        let tables = targets::check(&mut db, &sql).await?;
+        let zone = Zone::read(&mut db).await?;
+        zone.check(statement, parameters)?;
         let is_text =
             |index: &usize| parameters[*index].kind == Kind::Text && parameters[*index].encoding.is_none();
         let is_condition =
             |token: &&str| ["WHERE", "JOIN"].iter().any(|word| word.eq_ignore_ascii_case(token));
-        let compares_text = statement.parameters.iter().any(is_text)
-            && Syntax::MySql.tokens(prepared.sql.as_str()).iter().any(is_condition);
-        Ok(Prepared { decimals: decimals.collect(), compares_text, ..prepared })
+        let tokens = Syntax::MySql.tokens(&sql);
+        let selects_into =
+            tokens.windows(2).any(|pair| pair[0].eq_ignore_ascii_case("INTO") && pair[1] == "@");
+        let mysql = Plan {
+            slots,
+            decimal: decimal::type_info(&mut db).await?,
+            compares_text: statement.parameters.iter().any(is_text) && tokens.iter().any(is_condition),
+            returns_rows: !described.columns().is_empty() && !selects_into,
+            has_variables: !reset::user_variables(&sql).is_empty(),
+            needs_instants: zone.needs_instants(&mut db, statement, &tables).await?,
+        };
+        let repaired = match tables.first() {
+            Some(table) => upsert::repaired(&mut db, &sql, *table).await?,
+            None => None,
+        };
+        Ok(Prepared { mysql, ..Prepared::new(repaired.unwrap_or(sql), statement.parameters.clone()) })
+    }
+
+    async fn begin_message(
+        db: &mut MySqlConnection,
+        setup: &Setup,
+        parameters: &[Parameter],
+        values: &[Value],
+    ) -> Result<Context, sqlx::Error> {
+        if let Some(reset) = &setup.reset {
+            db.execute(reset.clone()).await?;
+        }
+        Ok(Context { times: setup.zone.localize(db, parameters, values).await?, row_count: 0 })
     }
 
     async fn execute(
         db: &mut MySqlConnection,
         prepared: &Prepared,
         values: Vec<&Value>,
+        context: &mut Context,
     ) -> Result<u64, sqlx::Error> {
-        let values = values.into_iter().zip(&prepared.decimals);
-        let query = values.fold(sqlx::query(prepared.sql.clone()), |query, value| match value {
-            (Value::Text(Some(digits)), Some(decimal)) => query.bind(Decimal { digits, decimal }),
-            (Value::Text(text), _) => query.bind(text),
-            (Value::Integer(integer), _) => query.bind(integer),
-            (Value::Boolean(boolean), _) => query.bind(boolean),
-            (Value::Bytes(bytes), _) => query.bind(bytes),
-        });
+        let (plan, mut values) = (&prepared.mysql, values.into_iter().zip(&prepared.parameters));
+        let mut query = sqlx::query(prepared.sql.clone()).persistent(!plan.has_variables);
+        for slot in &plan.slots {
+            let Some((value, index)) = (*slot != Slot::RowCount).then(|| values.next()).flatten() else {
+                query = query.bind(context.row_count);
+                continue;
+            };
+            let decimal = plan.decimal.as_ref().filter(|_| *slot == Slot::Decimal);
+            query = match (value, context.times.get(*index).and_then(Option::as_ref), decimal) {
+                (_, Some(time), _) => query.bind(time.text(value, plan.needs_instants)?),
+                (Value::Text(Some(digits)), _, Some(decimal)) => query.bind(Decimal { digits, decimal }),
+                (Value::Text(text), ..) => query.bind(text),
+                (Value::Integer(integer), ..) => query.bind(integer),
+                (Value::Boolean(boolean), ..) => query.bind(boolean),
+                (Value::Bytes(bytes), ..) => query.bind(bytes),
+            };
+        }
         // A statement that returns rows reports none as affected.
-        let count = |rows, step: Either<sqlx::mysql::MySqlQueryResult, _>| {
-            std::future::ready(Ok(rows + step.left().map_or(1, |done| done.rows_affected())))
+        let count = |(rows, _), step: Either<MySqlQueryResult, _>| {
+            let affected = step.left().map(|done| done.rows_affected());
+            std::future::ready(Ok((rows + affected.unwrap_or(1), affected.unwrap_or(0))))
         };
-        let rows = db.fetch_many(query).try_fold(0, count).await?;
-        if prepared.compares_text {
+        let (rows, affected) = db.fetch_many(query).try_fold((0, 0), count).await?;
+        context.row_count = if plan.returns_rows { -1 } else { i64::try_from(affected).unwrap_or(i64::MAX) };
+        if plan.compares_text {
             refuse_truncation(db).await?;
         }
         Ok(rows)
@@ -120,7 +210,7 @@ impl Dialect for MySqlInbox {
             _ if number == NO_DEFAULT => missing_column_cause(db, sql).await?,
             // A constraint, or SIGNAL's usual state.
             Some("23" | "45") if !INVALID_VALUE.contains(&number) => Cause::Other,
-            _ => match count_placeholders(db, sql).await {
+            _ => match describe(db, sql).await {
                 // An error does not show whether it arose in the statement or in a trigger or routine, but preparing does.
                 Err(error) if self.classify(&error).is_none() => Cause::Statement,
                 Err(error) => return Err(error),
@@ -130,6 +220,35 @@ impl Dialect for MySqlInbox {
             },
         })
     }
+}
+
+/// Returns the SQL with the first form of text that the server accepts, its placeholders, and its description.
+async fn render(
+    db: &mut MySqlConnection,
+    statement: &Statement,
+    parameters: &[Parameter],
+) -> Result<(String, Vec<Slot>, MySqlStatement), sqlx::Error> {
+    let mut refusal = None;
+    for text_form in placeholders::TEXT_FORMS {
+        let Some((sql, slots)) = placeholders::render(statement, parameters, text_form) else { break };
+        match describe(db, &sql).await {
+            Ok(described) if described.parameters().and_then(Either::right) == Some(slots.len()) => {
+                return Ok((sql, slots, described));
+            }
+            Ok(_) => refusal = None,
+            Err(error) if number(&error).is_some_and(|number| REFUSED_FORM.contains(&number)) => {
+                refusal = Some(error)
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Err(refusal.unwrap_or_else(|| {
+        sqlx::Error::InvalidArgument("write each parameter as :name, not with ?".to_owned())
+    }))
+}
+
+fn number(error: &sqlx::Error) -> Option<u16> {
+    error.as_database_error()?.try_downcast_ref().map(MySqlDatabaseError::number)
 }
 
 /// Even in strict mode, `WHERE id = '12abc'` selects row 12 with only a warning: in a query, and on MariaDB also in a write.
@@ -146,10 +265,9 @@ async fn refuse_truncation(db: &mut MySqlConnection) -> Result<(), sqlx::Error> 
 }
 
 /// Prepares a statement on the server, whatever the driver has cached.
-async fn count_placeholders(db: &mut MySqlConnection, sql: &str) -> Result<Option<usize>, sqlx::Error> {
+async fn describe(db: &mut MySqlConnection, sql: &str) -> Result<MySqlStatement, sqlx::Error> {
     db.clear_cached_statements().await?;
-    let described = db.prepare(AssertSqlSafe(sql.to_owned()).into_sql_str()).await?;
-    Ok(described.parameters().and_then(Either::right))
+    db.prepare(AssertSqlSafe(sql.to_owned()).into_sql_str()).await
 }
 
 /// Whether the statement itself omits a required column, or a trigger or routine does.

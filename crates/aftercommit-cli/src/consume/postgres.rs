@@ -51,6 +51,9 @@ impl BuildConsumer for PgInbox {
 
 #[async_trait]
 impl Dialect for PgInbox {
+    type Setup = ();
+    type Context = ();
+
     async fn create_tables(&self) -> Result<(), StoreError> {
         self.migrate().await
     }
@@ -78,6 +81,7 @@ impl Dialect for PgInbox {
         db: &mut PgConnection,
         prepared: &Prepared,
         values: Vec<&Value>,
+        (): &mut (),
     ) -> Result<u64, sqlx::Error> {
         let query = values.into_iter().fold(sqlx::query(prepared.sql.clone()), |query, value| match value {
             Value::Text(text) => query.bind(text),

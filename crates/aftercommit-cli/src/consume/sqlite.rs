@@ -30,6 +30,9 @@ impl BuildConsumer for SqliteInbox {}
 
 #[async_trait]
 impl Dialect for SqliteInbox {
+    type Setup = ();
+    type Context = ();
+
     async fn create_tables(&self) -> Result<(), StoreError> {
         self.migrate().await
     }
@@ -59,6 +62,7 @@ impl Dialect for SqliteInbox {
         db: &mut SqliteConnection,
         prepared: &Prepared,
         values: Vec<&Value>,
+        (): &mut (),
     ) -> Result<u64, sqlx::Error> {
         let query = values.into_iter().fold(sqlx::query(prepared.sql.clone()), |query, value| match value {
             Value::Text(text) => query.bind(text),

@@ -30,6 +30,11 @@ pub(crate) trait Backend: Sync {
     /// The newest version in this table of migrations; `None` if it is missing. The store has validated the name.
     async fn version(&self, table: &str) -> Result<Option<i32>, sqlx::Error>;
 
+    /// What to tell the user if statements would run in another time zone than the server's.
+    async fn time_zone_warning(&self) -> Result<Option<String>, sqlx::Error> {
+        Ok(None)
+    }
+
     /// Describes who holds the lock that a migration waits for, and how to end that.
     async fn lock_holders(&self) -> String;
 }

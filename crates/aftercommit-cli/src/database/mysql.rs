@@ -1,15 +1,27 @@
 //! MySQL and MariaDB.
 
-use aftercommit::core::StoreError;
+pub(crate) mod code;
+pub(crate) mod meaning;
+mod zone;
+
+use std::error::Error;
+
+use aftercommit::core::{Fault, StoreError};
+use aftercommit::inbox::InboxStore as _;
 use aftercommit::sql::MySqlInbox;
+use aftercommit::sql::sqlx::mysql::MySqlDatabaseError;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _};
 use aftercommit_diagnostics::DatabaseKind;
 use async_trait::async_trait;
 
+use self::code::StoredCode;
+use self::meaning::{Counted, check_pipes};
+use self::zone::Zones;
 use super::Purpose;
 use super::backend::{Backend, Facts};
 use crate::args::StoreArgs;
 use crate::error::CliError;
+use crate::output;
 
 const FACTS: Facts = Facts {
     kind: DatabaseKind::MySql,
@@ -20,7 +32,8 @@ const FACTS: Facts = Facts {
         CAST(/*M! IF(EXISTS (SELECT 1 FROM information_schema.check_constraints AS k WHERE k.constraint_schema = c.table_schema \
         AND k.table_name = c.table_name AND k.check_clause = concat('json_valid(`', column_name, '`)')), 'json', */ \
         lower(column_type) /*M! ) */ AS char), \
-        is_nullable = 'YES', column_default IS NOT NULL OR extra LIKE '%auto_increment%', column_key = 'PRI', false \
+        is_nullable = 'YES', column_default IS NOT NULL OR extra LIKE '%auto_increment%', column_key = 'PRI', \
+        extra LIKE '%auto_increment%' \
         FROM information_schema.columns AS c \
         WHERE CAST(? AS binary) IN (IF(table_schema = database(), table_name, NULL), concat(table_schema, '.', table_name)) \
         AND coalesce(generation_expression, '') = '' ORDER BY ordinal_position",
@@ -37,29 +50,66 @@ const FACTS: Facts = Facts {
 const STRICT: &str = "SET SESSION sql_mode = \
     concat_ws(',', nullif(@@sql_mode, ''), 'STRICT_ALL_TABLES,NO_ZERO_IN_DATE,ERROR_FOR_DIVISION_BY_ZERO')";
 
+const UNKNOWN_TIME_ZONE: u16 = 1298;
+
+const COUNTS_MATCHED_ROWS: &str = "because of require_row, ROW_COUNT() in a routine or trigger also counts the rows that an update \
+    leaves unchanged, unlike in the mysql client; move require_row to a SELECT … FOR UPDATE of the row";
+
 pub(super) async fn connect(
     purpose: Purpose,
     url: &str,
     store: &StoreArgs,
 ) -> Result<Result<MySqlInbox, StoreError>, CliError> {
     let options = store.mysql(purpose)?;
-    let mut keys = url.split(['?', '&']).skip(1).filter_map(|pair| Some(pair.split_once('=')?.0));
-    if let Some(key) = keys.find(|key| store.runs_statements && matches!(*key, "timezone" | "time-zone")) {
-        return Err(CliError::Usage(format!(
-            "statements get their times in UTC, which another time zone would shift; remove {key} from the database's URL, \
-             and use CONVERT_TZ where a column holds local time"
-        )));
-    }
     let inbox = match MySqlInbox::connect_with(url, options.clone()).await {
         Ok(inbox) if store.runs_statements => inbox,
+        Err(error) if is_unknown_time_zone(&error) => {
+            return Err(CliError::Usage(
+                "the server does not know the timezone in the database's URL; write server, an offset such as +08:00, or a name \
+                 such as Europe/Berlin after loading the server's time zone tables with mysql_tzinfo_to_sql"
+                    .to_owned(),
+            ));
+        }
         other => return Ok(other),
     };
+    let read = async {
+        Ok((
+            Zones::read(inbox.pool()).await?,
+            StoredCode::reachable_from(inbox.pool(), &store.statements).await?,
+        ))
+    };
+    let (zones, code) = match read.await {
+        Ok(read) => read,
+        Err::<_, sqlx::Error>(error) => {
+            let fault = inbox.classify(&error).unwrap_or(Fault::Refused);
+            return Ok(Err(
+                StoreError::new(fault, "failed to read the time zone and the routines").with_source(error)
+            ));
+        }
+    };
+    let counted = Counted::for_statements(&store.statements, &code)?;
+    let pipes = store.statements.iter().map(check_pipes).collect::<Result<Vec<_>, _>>()?;
+    let counts = (counted == Counted::MatchedAlsoInStoredCode).then(|| COUNTS_MATCHED_ROWS.to_owned());
+    for warning in [zones.warning, counts].into_iter().chain(pipes).flatten() {
+        output::warn(format!("warning: {warning}"));
+    }
     // The store leaves sql_mode to the application, which sets it on its own pool.
-    let (pool, server) = (inbox.pool().options().clone(), inbox.pool().connect_options());
+    let pool = inbox.pool().options().clone();
     let pool =
         pool.after_connect(|connection, _| Box::pin(async { connection.execute(STRICT).await.map(drop) }));
+    // Times are converted for the zone that was read, so later connections must not follow a change of the server's.
+    let server = (*inbox.pool().connect_options())
+        .clone()
+        .timezone(zones.session)
+        .found_rows(counted != Counted::Changed);
     inbox.pool().close().await;
-    Ok(Ok(MySqlInbox::with_options(pool.connect_lazy_with((*server).clone()), options)))
+    Ok(Ok(MySqlInbox::with_options(pool.connect_lazy_with(server), options)))
+}
+
+fn is_unknown_time_zone(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |&link| link.source())
+        .filter_map(|link| link.downcast_ref::<sqlx::Error>()?.as_database_error()?.try_downcast_ref())
+        .any(|error: &MySqlDatabaseError| error.number() == UNKNOWN_TIME_ZONE)
 }
 
 #[async_trait]
@@ -88,6 +138,10 @@ impl Backend for MySqlInbox {
         }
         let sql = format!("SELECT max(version) FROM `{}`.`{table}`", schema.replace('`', "``"));
         sqlx::query_scalar(AssertSqlSafe(sql)).fetch_one(self.pool()).await
+    }
+
+    async fn time_zone_warning(&self) -> Result<Option<String>, sqlx::Error> {
+        Ok(Zones::read(self.pool()).await?.warning)
     }
 
     /// Only `performance_schema` names the holder of a metadata lock, and an application's user cannot read it.

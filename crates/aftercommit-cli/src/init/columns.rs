@@ -24,12 +24,19 @@ pub(super) struct Column {
     pub(super) is_key: bool,
     /// `GENERATED ALWAYS AS IDENTITY`, which only a mirror writes.
     pub(super) is_identity: bool,
+    /// MySQL's `AUTO_INCREMENT`.
+    pub(super) is_auto_increment: bool,
 }
 
 impl Column {
     /// The type without its length or qualifiers, such as `numeric`.
     pub(super) fn base_type(&self) -> &str {
         self.data_type.split(['(', ' ']).next().unwrap_or_default()
+    }
+
+    /// One of the numbers in the type's parentheses: the length or precision at index 0, and the scale at 1.
+    pub(super) fn modifier(&self, index: usize) -> Option<i32> {
+        self.data_type.split(['(', ')']).nth(1)?.split(',').nth(index)?.trim().parse().ok()
     }
 }
 
@@ -45,14 +52,15 @@ pub(super) async fn read(database: &Database, table: &str) -> Result<Option<Tabl
         sqlx::query_as(facts.columns).persistent(false).bind(table).fetch_all(&mut *tx).await?
     });
     let name = rows.first().map(|(name, ..)| name.clone());
-    let column = |(_, name, quoted, data_type, is_nullable, has_default, is_key, is_identity): Row| Column {
+    let column = |(_, name, quoted, data_type, is_nullable, has_default, is_key, is_counter): Row| Column {
         name,
         quoted,
         data_type,
         is_nullable,
         has_default,
         is_key,
-        is_identity,
+        is_identity: is_counter && facts.kind != DatabaseKind::MySql,
+        is_auto_increment: is_counter && facts.kind == DatabaseKind::MySql,
     };
     Ok(name.map(|name| Table { name, columns: rows.into_iter().map(column).collect(), kind: facts.kind }))
 }

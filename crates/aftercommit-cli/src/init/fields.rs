@@ -27,6 +27,8 @@ pub(super) struct Changes {
     /// The operations that write a row.
     pub(super) upserts: &'static [&'static str],
     pub(super) delete: &'static str,
+    /// The kind of source database, such as `postgresql`.
+    pub(super) connector: Option<String>,
 }
 
 pub(super) struct Fields(Vec<Field>);
@@ -90,11 +92,27 @@ impl Fields {
             let pointer = |name| self.at(&format!("{envelope}/{name}")).map(|field| field.pointer.clone());
             if let (Some(operation), Some(row)) = (pointer("op"), pointer("after")) {
                 let deleted_row = format!("{envelope}/before");
-                return Some(Changes { row, deleted_row, operation, upserts: &["r", "c", "u"], delete: "d" });
+                let connector = self.at(&format!("{envelope}/source/connector"));
+                let connector = connector.and_then(|field| field.value.as_str()).map(str::to_owned);
+                return Some(Changes {
+                    row,
+                    deleted_row,
+                    operation,
+                    upserts: &["r", "c", "u"],
+                    delete: "d",
+                    connector,
+                });
             }
             // Flattened by `ExtractNewRecordState`.
             let (row, operation) = (envelope.to_owned(), pointer("__deleted")?);
-            Some(Changes { deleted_row: row.clone(), row, operation, upserts: &["false"], delete: "true" })
+            Some(Changes {
+                deleted_row: row.clone(),
+                row,
+                operation,
+                upserts: &["false"],
+                delete: "true",
+                connector: None,
+            })
         })
     }
 

@@ -65,15 +65,22 @@ fn mysql_upsert(
     let unless_omitted = |Parameter { column, name, kind, .. }: &Parameter<'_>, then: &str| {
         let is_large =
             ["char", "text", "json", "binary", "blob"].iter().any(|end| column.base_type().ends_with(end));
-        if is_debezium && is_large && matches!(*kind, "text" | "base64") {
+        if column.base_type() == "bit" && *kind == "base64" {
+            // Debezium writes the lowest byte first.
+            format!("REVERSE(CAST(:{name} AS BINARY))")
+        } else if is_debezium && is_large && matches!(*kind, "text" | "base64") {
             format!("IF(:{name} = {OMITTED}, {then}, :{name})")
         } else {
             format!(":{name}")
         }
     };
     // The row to insert must be valid even if it conflicts.
-    let value = |it: &Parameter<'_>| {
-        if it.column.data_type == "json" { unless_omitted(it, "'null'") } else { format!(":{}", it.name) }
+    let value = |it @ Parameter { column, name, .. }: &Parameter<'_>| match column.base_type() {
+        "json" | "bit" => unless_omitted(it, "'null'"),
+        _ if column.is_auto_increment => {
+            format!("IF(:{name}, :{name}, {})", error("'AUTO_INCREMENT would replace 0'"))
+        }
+        _ => format!(":{name}"),
     };
     let values = Vec::from_iter(parameters.iter().map(value)).join(", ");
     let mut lines = vec![format!("INSERT INTO {} ({columns})", table.name), format!("VALUES ({values})")];
@@ -83,9 +90,23 @@ fn mysql_upsert(
             lines.push(format!("    {} = {},", it.column.quoted, unless_omitted(it, &it.column.quoted)));
         }
         lines.push("    /* Fails if another unique key matched a different row. */".to_owned());
-        lines.push(format!("    {first} = IF({}, {first}, NULL)", condition(keys)));
+        lines.push(format!(
+            "    {first} = IF({} OR {}, {first}, NULL)",
+            condition(keys),
+            other_row_error(first)
+        ));
     }
     lines
+}
+
+/// An expression that fails in MySQL's strict mode, with the text in the error. Only stored code may use SIGNAL.
+fn error(text: &str) -> String {
+    format!("CAST({text} AS SIGNED)")
+}
+
+/// The expression that fails an upsert which has matched the wrong row. NULL would not, because AUTO_INCREMENT takes it as 0.
+pub(crate) fn other_row_error(key: &str) -> String {
+    error(&format!("CONCAT('a unique key matches the other row ', {key})"))
 }
 
 fn value(table: &Table, Parameter { column, name, kind, .. }: &Parameter<'_>, is_debezium: bool) -> String {

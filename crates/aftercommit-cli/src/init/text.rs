@@ -41,7 +41,7 @@ pub(super) fn config(
                 format!("{row}/{name}")
             }
         };
-        parameters.push(Parameter::new(column, name, pointer, field, changes.is_some(), table.kind));
+        parameters.push(Parameter::new(column, name, pointer, field, changes.as_ref(), table.kind));
     }
     if parameters.len() == warnings.len() {
         let columns = Vec::from_iter(table.columns.iter().map(|column| column.quoted.as_str())).join(", ");
@@ -160,7 +160,7 @@ fn events(fields: &Fields, table: &Table, parameters: &[Parameter<'_>], keys: &[
 }
 
 fn mirror(changes: &Changes, table: &Table, parameters: &[Parameter<'_>], keys: &[&Parameter<'_>]) -> String {
-    let Changes { row, deleted_row, operation, upserts, delete } = changes;
+    let Changes { row, deleted_row, operation, upserts, delete, .. } = changes;
     let (first, also) = (upserts[0], &upserts[1..]);
     let also = if also.is_empty() { String::new() } else { format!("also = {also:?}\n") };
     let deleted = |key: &&Parameter<'_>| entry(key, &key.pointer.replacen(row, deleted_row, 1));
@@ -203,12 +203,18 @@ fn upsert(table: &Table, parameters: &[Parameter<'_>], keys: &[&Parameter<'_>], 
 }
 
 /// A parameter's line in `params`.
-fn entry(Parameter { column, name, kind, scale, is_guess, .. }: &Parameter<'_>, pointer: &str) -> String {
+fn entry(
+    Parameter { column, name, kind, scale, is_guess, is_unconfirmed, is_utc, .. }: &Parameter<'_>,
+    pointer: &str,
+) -> String {
     let mut keys = vec![format!("{kind} = {}", quoted(pointer))];
     keys.extend(scale.map(|scale| format!("scale = {scale}")));
     keys.extend(column.is_nullable.then(|| "optional = true".to_owned()));
+    keys.extend(is_utc.then(|| "utc = true".to_owned()));
+    keys.extend(is_unconfirmed.then(|| "guessed = true".to_owned()));
     let comment = match (is_guess, scale) {
         (false, _) => "",
+        (true, None) if *kind == "connect_decimal" => "  # add the source column's scale",
         (true, Some(_)) => "  # check that the scale is the source column's",
         (true, None) => "  # check the unit",
     };

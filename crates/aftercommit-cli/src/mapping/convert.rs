@@ -2,9 +2,9 @@
 
 use aftercommit::core::dead_letter::readable;
 
-use super::encoding;
 use super::reader::{Found, Reader};
 use super::value::{MAX_QUOTED, Value};
+use super::{encoding, guess};
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::source::Part;
 use crate::json::Document;
@@ -20,6 +20,13 @@ pub(super) fn read(reader: &Reader<'_>, parameter: &Parameter) -> Result<Value, 
     let Some(found) = found? else {
         return if *is_optional { Ok(null(*kind)) } else { Err(reader.missing(source)) };
     };
+    if parameter.is_guessed && guess::is_doubtful(&found, *kind, *encoding) {
+        return Err(format!(
+            "{source} may have another unit or type than the one guessed for :{}: {}; check the parameter's type, then remove `guessed`",
+            parameter.name,
+            readable(&found.written(), MAX_QUOTED)
+        ));
+    }
     let value = match encoding {
         Some(encoding) => encoding::decode(&found, *encoding).ok_or_else(|| encoding::expected(*encoding)),
         None => convert(&found, *kind).ok_or_else(|| expected(*kind)),

@@ -121,6 +121,50 @@ fn connect_schema_gives_units_and_scales(database: Option<String>) {
     assert!(printed.contains("does not state the unit or scale of price, at, opens"), "{printed}");
 }
 
+fn guess_gives_the_right_value_or_refuses_it(database: Option<String>) {
+    let schema =
+        "CREATE TABLE t (id int PRIMARY KEY, at timestamp(3), opens time(3), due date, n numeric(9))";
+    let job = Job::new(database, schema, "");
+    let change = |column: &str, value: Value| {
+        let mut row = json!({"id": 1, "at": null, "opens": null, "due": null, "n": null});
+        row[column] = value;
+        json!({"after": row, "op": "c", "source": {"connector": "postgresql"}})
+    };
+    let plain = |column: &str, value: Value| json!({"id": 1, column: value});
+    let millis = 1_782_900_000_000_u64;
+    // The sample, a later message, and the value that it binds, if any.
+    for (sample, message, expected) in [
+        (change("opens", Value::Null), change("opens", json!(37_800_000)), Some("'10:30:00'")),
+        (change("due", Value::Null), change("due", json!(20_546)), Some("'2026-04-03'")),
+        (change("n", Value::Null), change("n", json!("B88=")), Some("'1999'")),
+        (change("n", Value::Null), change("n", json!("1999")), None),
+        (change("at", json!(0)), change("at", json!(millis * 1000)), None),
+        (change("at", json!(0)), change("at", json!(millis / 1000)), None),
+        (change("at", json!(0)), change("at", json!(millis)), Some("'2026-07-01T10:00:00Z'")),
+        (
+            change("at", json!(253_402_300_799_000_u64)),
+            change("at", json!(millis)),
+            Some("'2026-07-01T10:00:00Z'"),
+        ),
+        (plain("due", json!(20_260_403)), plain("due", json!(20_260_403)), None),
+        (plain("opens", json!(3600)), plain("opens", json!(3600)), None),
+    ] {
+        init(&job, &sample.to_string(), &["--table", "t", "--output", "written.toml"]).expect(0);
+        fs::write(job.home.path("sample.json"), message.to_string()).unwrap();
+        let tried = try_samples(&job, "written.toml", &[]).expect(i32::from(expected.is_none()));
+        assert!(tried.out.contains(expected.unwrap_or("remove `guessed`")), "{sample}: {}", tried.all());
+        fs::remove_file(job.home.path("written.toml")).unwrap();
+    }
+}
+
+#[test]
+fn column_without_a_scale_does_not_imply_zero() {
+    let job = Job::new(None, "CREATE TABLE t (id int PRIMARY KEY, price numeric)", "");
+    let sample = json!({"after": {"id": 1, "price": "B88="}, "op": "c"}).to_string();
+    init(&job, &sample, &["--table", "t", "--output", "written.toml"]).expect(0);
+    assert!(try_samples(&job, "written.toml", &[]).expect(1).out.contains("set the parameter's `scale`"));
+}
+
 fn column_gets_the_field_of_its_own_name(database: Option<String>) {
     let job = Job::new(
         database,
@@ -196,7 +240,8 @@ params.id.integer = "/id"
     assert!(job.rows("SELECT 'x' FROM products").is_empty() && !job.home.path("queue.db").exists());
 }
 
-pub(crate) const TESTS: [fn(Option<String>); 6] = [
+pub(crate) const TESTS: [fn(Option<String>); 7] = [
+    guess_gives_the_right_value_or_refuses_it,
     written_config_runs_its_sample_and_changes_nothing,
     connect_schema_gives_units_and_scales,
     column_gets_the_field_of_its_own_name,

@@ -1,7 +1,12 @@
 //! The commands on MySQL and MariaDB, with the bodies of the other databases' tests where those apply.
 
+mod client;
+mod differential;
 mod guards;
+mod sessions;
+mod transactions;
 mod values;
+mod zones;
 
 use xtask::services::mysql::Flavor;
 

@@ -4,6 +4,7 @@ use aftercommit::sql::sqlx::{self, MySqlConnection};
 
 use crate::config::syntax::Syntax;
 use crate::consume::insert::unquoted;
+use crate::database::mysql::meaning::is;
 
 const ENGINE: &str = "SELECT CAST(t.engine AS char) FROM information_schema.tables AS t \
     JOIN information_schema.engines AS e ON e.engine = t.engine \
@@ -15,8 +16,12 @@ const BEFORE_TABLE: [&str; 6] = ["INTO", "FROM", "JOIN", "STRAIGHT_JOIN", "USING
 const AFTER_TABLES: [&str; 10] =
     ["SET", "VALUES", "VALUE", "SELECT", "TABLE", "WITH", "WHERE", "ORDER", "LIMIT", "RETURNING"];
 
-/// `sql` is a statement that the server has accepted. Tables behind a view, trigger or routine are not seen.
-pub(super) async fn check(db: &mut MySqlConnection, sql: &str) -> Result<(), sqlx::Error> {
+/// Returns the tables that it may write. `sql` is a statement that the server has accepted. Tables behind a view, trigger or routine
+/// are not seen.
+pub(super) async fn check<'a>(
+    db: &mut MySqlConnection,
+    sql: &'a str,
+) -> Result<Vec<(Option<&'a str>, &'a str)>, sqlx::Error> {
     let head = head(sql);
     if head.iter().skip(1).find(|token| !is(token, &MODIFIERS)).is_some_and(|token| is(token, &["IGNORE"])) {
         return Err(sqlx::Error::InvalidArgument(
@@ -24,7 +29,8 @@ pub(super) async fn check(db: &mut MySqlConnection, sql: &str) -> Result<(), sql
                 .to_owned(),
         ));
     }
-    for (schema, table) in tables(&head) {
+    let tables = tables(&head);
+    for &(schema, table) in &tables {
         let query = sqlx::query_scalar::<_, String>(ENGINE).bind(schema).bind(table);
         if let Some(engine) = query.fetch_optional(&mut *db).await? {
             return Err(sqlx::Error::InvalidArgument(format!(
@@ -33,11 +39,7 @@ pub(super) async fn check(db: &mut MySqlConnection, sql: &str) -> Result<(), sql
             )));
         }
     }
-    Ok(())
-}
-
-fn is(token: &str, words: &[&str]) -> bool {
-    words.iter().any(|word| word.eq_ignore_ascii_case(token))
+    Ok(tables)
 }
 
 /// The tokens from a write's keyword to the end of its tables, without those in parentheses. Empty for a query or call.

@@ -46,7 +46,7 @@ fn statements(url: &str) {
     let local = format!("{url}?timezone=%2B02:00");
     assert_prints(
         &job.home.run(&["consume", "--config", "c.toml", "--check", "--database", &local]).expect(2),
-        &["remove timezone"],
+        &["the time zone +02:00", "'m'"],
     );
     assert_eq!(job.rows("SHOW TABLES"), ["old one", "t"]);
 }
@@ -103,7 +103,7 @@ fn lax_server_is_refused_and_still_truncates_nothing() {
     assert_named(&findings(&["--database", &node.url()], 1), "error", &["innodb_flush_log_at_trx_commit"]);
     assert_prints(
         &job.home.run(&["consume", "--config", "c.toml"]).expect(3),
-        &["innodb_flush_log_at_trx_commit", "--allow-unsafe-commit"],
+        &["--allow-unsafe-setting=innodb_flush_log_at_trx_commit"],
     );
     job.publish(["long", "ok"].map(|text| format!(r#"{{"s":"{text}"}}"#)), &[]);
     job.start(&["--allow-unsafe-commit"]).until_logged("applied 1, duplicates 0, retried 0, dead-lettered 1");

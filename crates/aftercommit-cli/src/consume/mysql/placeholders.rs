@@ -1,0 +1,124 @@
+//! Writes a statement's placeholders so that each acts like a literal in the `mysql` client.
+
+use std::ops::Range;
+
+use super::times::is_time;
+use crate::config::parameter::{Kind, Parameter};
+use crate::config::statement::Statement;
+use crate::config::syntax::Syntax;
+use crate::database::mysql::meaning::{is, row_count_calls};
+
+/// The ways to write text that is stored or passed on, in order of preference.
+///
+/// MySQL converts a bare parameter to the type and character set of its neighbours, so that `coalesce(?, n)` turns `007` into 7, and
+/// `coalesce(?, '', latin1_column)` garbles `é`. The first form prevents both, but conflicts with some collations, which preparing shows.
+/// MariaDB types a parameter by its value, and skips these comments.
+pub(super) const TEXT_FORMS: [&str; 3] =
+    ["/*!80022 CAST(*/ ? /*!80022 AS CHAR)*/", "/*!80022 CONCAT(*/ ? /*!80022 )*/", "?"];
+const BYTES_FORM: &str = "/*!80022 CAST(*/ ? /*!80022 AS BINARY)*/";
+
+const CONDITIONS: [&str; 6] = ["WHERE", "ON", "HAVING", "GROUP", "ORDER", "LIMIT"];
+const BEFORE_VALUE: [&str; 6] = ["(", ",", "SELECT", "DISTINCT", "THEN", "ELSE"];
+const OPERATORS: [&str; 16] =
+    ["=", "<", ">", "!", "+", "-", "*", "/", "%", "DIV", "MOD", "NOT", "IN", "LIKE", "BETWEEN", "REGEXP"];
+
+/// What a placeholder is bound to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Slot {
+    /// The statement's next parameter.
+    Value,
+    Decimal,
+    /// The previous statement's `ROW_COUNT()`, which the server forgets when it is asked for warnings.
+    RowCount,
+}
+
+/// Returns the SQL and its placeholders, or `None` if the statement has a `?` of its own.
+pub(super) fn render(
+    statement: &Statement,
+    parameters: &[Parameter],
+    text_form: &str,
+) -> Option<(String, Vec<Slot>)> {
+    let sql = statement.render(|_| "?".to_owned());
+    let tokens = Syntax::MySql.tokens(&sql);
+    let (calls, mut used) =
+        (row_count_calls(&tokens), statement.parameters.iter().map(|index| &parameters[*index]));
+    let (mut rendered, mut slots, mut end) = (String::new(), Vec::new(), 0);
+    for (at, token) in tokens.iter().enumerate() {
+        let (last, placeholder, slot) = match *token {
+            _ if calls.contains(&at) => (at + 2, "CAST(? AS SIGNED)", Slot::RowCount),
+            "?" => match used.next()? {
+                // The server refuses the `Z`.
+                parameter if is_time(parameter) => (at, "TRIM(TRAILING 'Z' FROM ?)", Slot::Value),
+                Parameter { kind: Kind::Decimal, .. } => (at, "?", Slot::Decimal),
+                // JSON functions would take the protocol's boolean for a number.
+                Parameter { kind: Kind::Boolean, .. } => (at, "(? <> 0)", Slot::Value),
+                Parameter { kind: Kind::Text | Kind::Json, .. } if is_value(&tokens, at) => {
+                    (at, text_form, Slot::Value)
+                }
+                Parameter { kind: Kind::Bytes, .. } if is_value(&tokens, at) => (at, BYTES_FORM, Slot::Value),
+                _ => (at, "?", Slot::Value),
+            },
+            _ => continue,
+        };
+        rendered.extend([&sql[end..span(&sql, token).start], placeholder]);
+        slots.push(slot);
+        end = span(&sql, tokens[last]).end;
+    }
+    Some((rendered + &sql[end..], slots))
+}
+
+/// Whether the token is stored or passed on, as opposed to an operand or part of a condition. There the neighbour's type is the right
+/// one: it keeps a comparison exact and in the column's collation, and lets it use an index.
+fn is_value(tokens: &[&str], at: usize) -> bool {
+    // For each open parenthesis, whether it is in a condition.
+    let (mut outer, mut is_condition, mut assigns) = (Vec::new(), false, false);
+    for (index, token) in tokens[..at].iter().enumerate() {
+        match *token {
+            "(" => {
+                outer.push(is_condition);
+                is_condition |= index > 0 && is(tokens[index - 1], &["IN", "GREATEST", "LEAST"]);
+            }
+            ")" => is_condition = outer.pop().unwrap_or(false),
+            _ if is(token, &CONDITIONS) => is_condition = true,
+            _ if is(token, &["SET", "UPDATE", "SELECT"]) => {
+                is_condition = outer.last().copied().unwrap_or(false);
+                assigns |= !is(token, &["SELECT"]);
+            }
+            _ => {}
+        }
+    }
+    let is_assigned = match tokens[..at] {
+        [.., before, _, ".", _, "="] | [.., before, _, "="] => {
+            assigns && outer.is_empty() && is(before, &["SET", "UPDATE", ","])
+        }
+        _ => false,
+    };
+    let starts_value = is_assigned || tokens[..at].last().is_some_and(|before| is(before, &BEFORE_VALUE));
+    !is_condition && starts_value && tokens.get(at + 1).is_none_or(|next| !is(next, &OPERATORS))
+}
+
+/// Where one of its tokens is in `sql`.
+pub(super) fn span(sql: &str, token: &str) -> Range<usize> {
+    let start = token.as_ptr().addr() - sql.as_ptr().addr();
+    start..start + token.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operands_and_conditions_are_not_values() {
+        // Each `v` is a value, and no `o` is.
+        for sql in [
+            "INSERT INTO t VALUES (v, f(v, o = a), o + 1, least(a, f(o))) ON DUPLICATE KEY UPDATE a = v, t.b = IF(c = o, v, d)",
+            "UPDATE t JOIN u ON f(o) SET a = v, b = CASE WHEN c = o THEN v WHEN d IN (o, o) THEN v END WHERE e = f(o)",
+            "INSERT INTO t SELECT v, a = o, (SELECT v FROM u WHERE a = (SELECT o)), v FROM u LIMIT o, o",
+        ] {
+            let tokens = Syntax::MySql.tokens(sql);
+            for (at, token) in tokens.iter().enumerate().filter(|(_, token)| matches!(**token, "v" | "o")) {
+                assert_eq!(is_value(&tokens, at), *token == "v", "{}", tokens[..=at].join(" "));
+            }
+        }
+    }
+}
