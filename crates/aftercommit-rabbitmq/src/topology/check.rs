@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use aftercommit_core::{BrokerError, Finding, Subscription};
+use aftercommit_core::{BrokerError, Concern, Finding, Subscription};
 use lapin::ExchangeKind;
 use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;
@@ -27,9 +27,11 @@ pub(crate) async fn check(
     let found = over_amqp(config, &client, subscription).await;
     client.close(None).await;
     let mut findings = found?;
+    let place = format!("queue {source}");
+    let is_source_unchecked = findings.iter().any(|it| it.concern == Concern::Unchecked && it.place == place);
     let unavailable = match config.management {
         None => None,
-        Some(_) => match over_management(config, subscription, major).await {
+        Some(_) => match over_management(config, subscription, major, is_source_unchecked).await {
             Ok(inspected) => {
                 // Remembers the limit, in case the API is unavailable when messages are redelivered.
                 settings.delivery_limit(source, major).await;
@@ -57,9 +59,12 @@ async fn over_management(
     config: &Arc<Config>,
     subscription: &Subscription,
     major: Option<u32>,
+    is_source_unchecked: bool,
 ) -> Result<Vec<Finding>, BrokerError> {
     let (config, subscription) = (Arc::clone(config), subscription.clone());
-    let inspection = tokio::task::spawn_blocking(move || inspect::inspect(&config, &subscription, major));
+    let inspection = tokio::task::spawn_blocking(move || {
+        inspect::inspect(&config, &subscription, major, is_source_unchecked)
+    });
     let action = "inspect the topology";
     inspection.await.map_err(|error| BrokerError::Backend {
         product: PRODUCT,

@@ -18,11 +18,13 @@ use crate::config::{Config, PREFETCH};
 /// The total time to wait for statistics. Policies are reported with them, a few seconds after a queue is created.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Inspects queues, bindings, exchanges and permissions. Blocks. Missing queues are reported by the AMQP check.
+/// Inspects queues, bindings, exchanges and permissions. Blocks. Missing queues are reported by the AMQP check,
+/// except for a source that it may not look up.
 pub(super) fn inspect(
     config: &Config,
     subscription: &Subscription,
     major: Option<u32>,
+    is_source_unchecked: bool,
 ) -> Result<Vec<Finding>, BrokerError> {
     let Some(management) = &config.management else { return Ok(Vec::new()) };
     let api = Api::new(config, management)?;
@@ -38,6 +40,12 @@ pub(super) fn inspect(
     if !source_json.is_null() {
         let found = findings::findings(&source_queue, source, target(&api, &source_queue)?, major);
         findings.extend(findings::overridable(found, config.accept_lossy_queue));
+    } else if is_source_unchecked {
+        findings.push(Finding::refuse(
+            format!("queue {}", subscription.source),
+            "it is missing: nothing can be consumed",
+            "declare the subscription, or create it with your provisioning tools",
+        ));
     }
     if subscription.has_failures_at_broker()
         && let Some(json) = queue_with_policies(&api, &dead, until)?

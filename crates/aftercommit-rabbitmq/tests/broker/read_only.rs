@@ -60,6 +60,15 @@ async fn read_permission_on_the_source_is_sufficient() {
     assert!(matches!(declared, Err(BrokerError::Denied { .. })), "{declared:?}");
 }
 
+/// A relay's user usually has no permission on a required consumer's queue.
+#[tokio::test]
+async fn missing_source_is_refused_for_a_user_without_permission_on_it() {
+    let (user, subscription) = (Reader::of("other"), subscription("deleted"));
+    let findings = broker(config().with_credentials(&user.0, "p")).await.check(&subscription).await.unwrap();
+    let place = format!("queue {}", subscription.source);
+    assert_eq!(refusals(findings).iter().filter(|finding| finding.place == place).count(), 1);
+}
+
 #[tokio::test]
 async fn message_near_the_delivery_limit_is_marked_before_it_is_copied() {
     let queue = Queue::of(broker(plain_config()).await, subscription("limited"));
