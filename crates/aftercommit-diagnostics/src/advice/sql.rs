@@ -12,11 +12,12 @@ use super::Advice;
 
 // The driver's connection errors do not name their database, so this advice covers both servers.
 pub(super) const WRONG_PROTOCOL: Advice = Advice::new(
-    "the server did not respond like PostgreSQL or MySQL; check the URL's scheme, host, port (usually 5432 or 3306) and `sslmode`",
+    "the server did not respond like PostgreSQL or MySQL; check the URL's scheme, host, port (usually 5432 or 3306) and `sslmode`; \
+     a MySQL account with IAM or LDAP authentication needs `enable-cleartext-plugin=true`",
 );
 const TLS: Advice = Advice::new(if cfg!(any(feature = "postgres-tls", feature = "mysql")) {
     "check `sslmode` in the URL, that the server has TLS enabled, and that its certificate matches the host and is \
-     trusted (`sslrootcert`); for MySQL, the keys are `ssl-mode` and `ssl-ca`"
+     trusted (`sslrootcert`); for MySQL, the keys are `ssl-mode` and `ssl-ca`; a certificate of X.509 version 1 is not supported"
 } else {
     "this build has no TLS for PostgreSQL; reinstall with `--features postgres-tls`, or remove `sslmode` and \
      `sslrootcert` from the URL"
