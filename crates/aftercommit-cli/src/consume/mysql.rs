@@ -56,6 +56,8 @@ const REQUIRED: &str = "SELECT CAST(column_name AS char) FROM information_schema
 pub(super) struct Plan {
     slots: Vec<Slot>,
     decimal: Option<MySqlTypeInfo>,
+    /// See [`placeholders::decimals_in_query`].
+    decimals_in_query: Vec<(usize, usize)>,
     /// Whether it may select rows by a message's text, which the server converts leniently.
     compares_text: bool,
     /// Whether it has a result set, after which `ROW_COUNT()` is -1.
@@ -128,17 +130,18 @@ impl Dialect for MySqlInbox {
         let tokens = Syntax::MySql.tokens(&sql);
         let selects_into =
             tokens.windows(2).any(|pair| pair[0].eq_ignore_ascii_case("INTO") && pair[1] == "@");
+        let repaired = match tables.first() {
+            Some(table) => upsert::repaired(&mut db, &sql, *table).await?,
+            None => None,
+        };
         let mysql = Plan {
+            decimals_in_query: placeholders::decimals_in_query(repaired.as_ref().unwrap_or(&sql), &slots),
             slots,
             decimal: decimal::type_info(&mut db).await?,
             compares_text: statement.parameters.iter().any(is_text) && tokens.iter().any(is_condition),
             returns_rows: !described.columns().is_empty() && !selects_into,
             has_variables: !reset::user_variables(&sql).is_empty(),
             needs_instants: zone.needs_instants(&mut db, statement, &tables).await?,
-        };
-        let repaired = match tables.first() {
-            Some(table) => upsert::repaired(&mut db, &sql, *table).await?,
-            None => None,
         };
         Ok(Prepared { mysql, ..Prepared::new(repaired.unwrap_or(sql), statement.parameters.clone()) })
     }
@@ -161,8 +164,17 @@ impl Dialect for MySqlInbox {
         values: Vec<&Value>,
         context: &mut Context,
     ) -> Result<u64, sqlx::Error> {
-        let (plan, mut values) = (&prepared.mysql, values.into_iter().zip(&prepared.parameters));
-        let mut query = sqlx::query(prepared.sql.clone()).persistent(!plan.has_variables);
+        let plan = &prepared.mysql;
+        let digits = |&(at, index): &(usize, usize)| match values[index] {
+            Value::Text(Some(digits)) => Some((at, digits.as_str())),
+            _ => None,
+        };
+        let sql = match &Vec::from_iter(plan.decimals_in_query.iter().filter_map(digits))[..] {
+            [] => prepared.sql.clone(),
+            decimals => AssertSqlSafe(decimal::with_scales(prepared.sql.as_str(), decimals)).into_sql_str(),
+        };
+        let mut query = sqlx::query(sql).persistent(!plan.has_variables);
+        let mut values = values.into_iter().zip(&prepared.parameters);
         for slot in &plan.slots {
             let Some((value, index)) = (*slot != Slot::RowCount).then(|| values.next()).flatten() else {
                 query = query.bind(context.row_count);

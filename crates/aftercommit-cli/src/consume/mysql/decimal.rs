@@ -37,15 +37,35 @@ impl Encode<'_, MySql> for Decimal<'_> {
     }
 }
 
+/// Gives each decimal its own scale. `decimals` has the offset of each one's placeholder, in order, and its digits.
+///
+/// Where a query needs a temporary table, MySQL would store a parameter as DECIMAL(65, 30), which pads it and silently clamps it to 35
+/// whole digits. MariaDB skips the comments.
+pub(super) fn with_scales(sql: &str, decimals: &[(usize, &str)]) -> String {
+    let mut sql = sql.to_owned();
+    for (at, scale) in decimals.iter().rev().filter_map(|(at, digits)| Some((*at, scale(digits)?))) {
+        sql.replace_range(
+            at..=at,
+            &format!("/*!80022 CAST(*/ ? /*!80022 AS DECIMAL({MAX_DIGITS}, {scale}))*/"),
+        );
+    }
+    sql
+}
+
 fn fits(number: &str) -> bool {
+    scale(number).is_some()
+}
+
+/// `None` if the number exceeds DECIMAL.
+fn scale(number: &str) -> Option<i64> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let length = |digits: &str| i64::from(u32::try_from(digits.len()).unwrap_or(u32::MAX));
-    exponent.parse::<i32>().map(i64::from).is_ok_and(|exponent| {
-        let (whole, fraction) = (length(whole.trim_start_matches(['+', '-'])), length(fraction));
-        let scale = (fraction - exponent).max(0);
-        scale <= MAX_SCALE && (whole + fraction).max((whole + exponent).max(0) + scale) <= MAX_DIGITS
-    })
+    let exponent = i64::from(exponent.parse::<i32>().ok()?);
+    let (whole, fraction) = (length(whole.trim_start_matches(['+', '-'])), length(fraction));
+    let scale = (fraction - exponent).max(0);
+    (scale <= MAX_SCALE && (whole + fraction).max((whole + exponent).max(0) + scale) <= MAX_DIGITS)
+        .then_some(scale)
 }
 
 #[cfg(test)]

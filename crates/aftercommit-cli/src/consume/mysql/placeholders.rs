@@ -12,10 +12,12 @@ use crate::database::mysql::meaning::{is, row_count_calls};
 ///
 /// MySQL converts a bare parameter to the type and character set of its neighbours, so that `coalesce(?, n)` turns `007` into 7, and
 /// `coalesce(?, '', latin1_column)` garbles `é`. The first form prevents both, but conflicts with some collations, which preparing shows.
-/// MariaDB types a parameter by its value, and skips these comments.
-pub(super) const TEXT_FORMS: [&str; 3] =
-    ["/*!80022 CAST(*/ ? /*!80022 AS CHAR)*/", "/*!80022 CONCAT(*/ ? /*!80022 )*/", "?"];
-const BYTES_FORM: &str = "/*!80022 CAST(*/ ? /*!80022 AS BINARY)*/";
+/// The last adds nothing.
+pub(super) const TEXT_FORMS: [Option<Form>; 3] = [Some(("CAST(", "AS CHAR)")), Some(("CONCAT(", ")")), None];
+const BYTES_FORM: Form = ("CAST(", "AS BINARY)");
+
+/// What precedes and follows a placeholder.
+type Form = (&'static str, &'static str);
 
 const CONDITIONS: [&str; 6] = ["WHERE", "ON", "HAVING", "GROUP", "ORDER", "LIMIT"];
 const BEFORE_VALUE: [&str; 6] = ["(", ",", "SELECT", "DISTINCT", "THEN", "ELSE"];
@@ -36,12 +38,13 @@ pub(super) enum Slot {
 pub(super) fn render(
     statement: &Statement,
     parameters: &[Parameter],
-    text_form: &str,
+    text_form: Option<Form>,
 ) -> Option<(String, Vec<Slot>)> {
     let sql = statement.render(|_| "?".to_owned());
     let tokens = Syntax::MySql.tokens(&sql);
     let (calls, mut used) =
         (row_count_calls(&tokens), statement.parameters.iter().map(|index| &parameters[*index]));
+    let (text, bytes) = (string(text_form), string(text_form.and(Some(BYTES_FORM))));
     let (mut rendered, mut slots, mut end) = (String::new(), Vec::new(), 0);
     for (at, token) in tokens.iter().enumerate() {
         let (last, placeholder, slot) = match *token {
@@ -53,9 +56,11 @@ pub(super) fn render(
                 // JSON functions would take the protocol's boolean for a number.
                 Parameter { kind: Kind::Boolean, .. } => (at, "(? <> 0)", Slot::Value),
                 Parameter { kind: Kind::Text | Kind::Json, .. } if is_value(&tokens, at) => {
-                    (at, text_form, Slot::Value)
+                    (at, text.as_str(), Slot::Value)
                 }
-                Parameter { kind: Kind::Bytes, .. } if is_value(&tokens, at) => (at, BYTES_FORM, Slot::Value),
+                Parameter { kind: Kind::Bytes, .. } if is_value(&tokens, at) => {
+                    (at, bytes.as_str(), Slot::Value)
+                }
                 _ => (at, "?", Slot::Value),
             },
             _ => continue,
@@ -65,6 +70,15 @@ pub(super) fn render(
         end = span(&sql, tokens[last]).end;
     }
     Some((rendered + &sql[end..], slots))
+}
+
+/// The branch that is never taken makes the type a long one. Otherwise a derived table would silently keep only the first 64 KiB.
+/// MariaDB types a parameter by its value, and skips the comments.
+fn string(form: Option<Form>) -> String {
+    form.map_or_else(
+        || "?".to_owned(),
+        |(before, after)| format!("/*!80022 IF(1, {before}*/ ? /*!80022 {after}, SPACE(1073741823))*/"),
+    )
 }
 
 /// Whether the token is stored or passed on, as opposed to an operand or part of a condition. There the neighbour's type is the right
@@ -95,6 +109,18 @@ fn is_value(tokens: &[&str], at: usize) -> bool {
     };
     let starts_value = is_assigned || tokens[..at].last().is_some_and(|before| is(before, &BEFORE_VALUE));
     !is_condition && starts_value && tokens.get(at + 1).is_none_or(|next| !is(next, &OPERATORS))
+}
+
+/// If the statement has a query, the offset of each decimal's placeholder and the number of the parameter's occurrence.
+pub(super) fn decimals_in_query(sql: &str, slots: &[Slot]) -> Vec<(usize, usize)> {
+    let tokens = Syntax::MySql.tokens(sql);
+    let has_query = tokens.iter().any(|token| is(token, &["SELECT"]));
+    let placeholders = tokens.iter().filter(|token| has_query && **token == "?").zip(slots);
+    let parameters = placeholders.filter(|(_, slot)| **slot != Slot::RowCount).enumerate();
+    parameters
+        .filter(|(_, (_, slot))| **slot == Slot::Decimal)
+        .map(|(index, (token, _))| (span(sql, token).start, index))
+        .collect()
 }
 
 /// Where one of its tokens is in `sql`.

@@ -40,10 +40,11 @@ const URLS: [(&str, &str); 5] = [
 const STRICT: &str = "SET sql_mode = concat(@@sql_mode, ',STRICT_ALL_TABLES,NO_ZERO_IN_DATE')";
 
 /// The ways to write `{x}` to the column `{c}`.
-const WRITES: [&str; 6] = [
+const WRITES: [&str; 7] = [
     "INSERT INTO {table} (id, {c}) VALUES ({id}, {x})",
     "INSERT INTO {table} SET {c} = {x}, id = {id}",
     "INSERT INTO {table} (id, {c}) SELECT {id}, {x}",
+    "INSERT INTO {table} (id, {c}) SELECT * FROM (SELECT {id} AS a, {x} AS b) AS t",
     "INSERT INTO {table} (id) VALUES ({id}); UPDATE {table} SET {c} = {x} WHERE id = {id}",
     "INSERT INTO {table} (id) VALUES ({id}); UPDATE {table} SET {c} = coalesce({x}, {c}) WHERE id = {id}",
     "INSERT INTO {table} (id) VALUES ({id}), ({id}) ON DUPLICATE KEY UPDATE {c} = IF(id < 0, {c}, {x})",
@@ -85,8 +86,8 @@ const EXPRESSIONS: [&str; 43] = [
     "concat({integer}, {decimal}, {boolean})",
     "coalesce({integer}, s)",
     "DATE '2026-01-31' + INTERVAL {integer} % 40 DAY",
-    "CAST(round({decimal} * 3, 2) AS decimal(40, 4))",
-    "CAST({decimal} / 3 AS decimal(40, 4))",
+    "round({decimal} * 3, 2)",
+    "{decimal} / 3",
     "i + {decimal} > d AND NOT {boolean}",
     "IF({boolean}, {decimal}, 0)",
     "hex({base64})",

@@ -4,6 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
+use super::client::{SETTLING, consume};
 use super::on_both_servers;
 use crate::init::{init_and_try, try_samples};
 use crate::job::Job;
@@ -12,6 +13,7 @@ on_both_servers!(
     values_are_exact_and_invalid_ones_are_named: |url| crate::consume::values_are_exact_and_invalid_ones_are_named(url, ["decimal(30, 2)", "char(36)", "text"]),
     values_are_stored_exactly_or_dead_lettered: super::columns,
     non_numeric_text_selects_no_row: super::conditions,
+    long_value_passes_through_a_derived_table: super::long_values,
     decimal_acts_like_its_literal: super::decimals,
     init_maps_the_column_types: super::init,
 );
@@ -89,6 +91,20 @@ fn conditions(url: &str) {
         "{log}"
     );
     assert_eq!(job.rows("SELECT id FROM t ORDER BY id"), ["0", "12"]);
+}
+
+fn long_values(url: &str) {
+    let config = format!(
+        "{SETTLING}id = '/n'\n[on.'*']\nsql = 'INSERT INTO t SELECT * FROM (SELECT :s AS s, :b AS b, :d AS d) AS row_of'\n\
+         params = {{ s.text = '/x', b.bytes = '/x', d.decimal = '/d' }}"
+    );
+    let job =
+        Job::new(Some(url.to_owned()), "CREATE TABLE t (s mediumtext, b mediumblob, d decimal(65))", &config);
+    consume(&job, vec![json!({ "n": 1, "x": "é".repeat(100_000), "d": "7".repeat(50) }).to_string()]);
+    assert_eq!(
+        job.rows("SELECT concat_ws(' ', char_length(s), length(b), concat(d) = repeat('7', 50)) FROM t"),
+        ["100000 200000 1"]
+    );
 }
 
 fn decimals(url: &str) {
