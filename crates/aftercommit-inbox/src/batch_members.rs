@@ -6,6 +6,8 @@
 //! - A *reservation* gives a numbered position to one record of a batch. Another record that gets the same number is ambiguous.
 //! - A *receipt* tells that record from the others when it is read again, as after an offset reset.
 //! - A *marker* states that a position is shared. Every redelivery or duplicate with that position is then ambiguous.
+//! - A *gap* states that a part of a batch was redelivered before any instance had recorded it. That part may have members that are
+//!   identical to recorded ones, so the redeliveries of those are ambiguous.
 //!
 //! They are written before a handler runs, so they survive a crash, and two members never meet under one id in a lane or among the
 //! stored failures.
@@ -59,62 +61,65 @@ fn record_id(kind: &str, position: &str) -> Result<MessageId, StoreError> {
     )
 }
 
-fn marker(member: &BatchMember) -> Result<MessageId, StoreError> {
-    record_id("marker", &member.shared_position)
-}
-
 /// Returns those of these records that exist.
 async fn find<'a>(
     session: &mut impl Session,
     consumer: &ConsumerName,
-    ids: &'a [MessageId],
-) -> Result<Vec<&'a MessageId>, StoreError> {
-    let ids = Vec::from_iter(BTreeSet::from_iter(ids));
+    ids: BTreeSet<&'a MessageId>,
+) -> Result<BTreeSet<&'a MessageId>, StoreError> {
     if ids.is_empty() {
         return Ok(ids);
     }
-    let found = session.has_records(consumer, &ids).await?;
+    let found = session.has_records(consumer, &Vec::from_iter(ids.iter().copied())).await?;
     Ok(ids.into_iter().zip(found).filter_map(|(id, is_found)| is_found.then_some(id)).collect())
 }
 
-/// A member that is checked on receipt, with the ids of its records.
+/// A member with the ids of its records.
 struct Received {
     member: BatchMember,
     marker: MessageId,
-    /// Its receipt and its reservation.
-    claims: Option<[MessageId; 2]>,
+    receipt: MessageId,
+    reservation: MessageId,
+    gap: MessageId,
     /// Whether an earlier delivery of the same check wants that reservation, as after a reconnect.
     is_second: bool,
 }
 
 impl Received {
-    /// Returns `None` for a first delivery that is known to have no identical member, or shows no sign of a batch.
-    fn new(member: &BatchMember, delivery: &Delivery, earlier: &[Self]) -> Result<Option<Self>, StoreError> {
-        let may_have_identical = member.identical != Identical::NotSeen;
-        if !may_have_identical && delivery.redelivered == Redelivered::No {
-            return Ok(None);
-        }
+    fn new(member: &BatchMember, delivery: &Delivery) -> Result<Self, StoreError> {
         let position = delivery.message.origin.position.as_deref().unwrap_or_default();
-        let claims = match member.batch.as_ref().filter(|_| may_have_identical) {
-            Some(batch) => Some([
-                record_id("receipt", &member.unique_position)?,
-                record_id("reservation", &format!("{position} {batch}"))?,
-            ]),
-            None => None,
-        };
-        let is_second = claims.as_ref().is_some_and(|[receipt, reservation]| {
-            earlier
-                .iter()
-                .flat_map(|it| &it.claims)
-                .any(|other| other[1] == *reservation && other[0] != *receipt)
-        });
-        Ok(Some(Self { member: member.clone(), marker: marker(member)?, claims, is_second }))
+        Ok(Self {
+            member: member.clone(),
+            marker: record_id("marker", &member.shared_position)?,
+            receipt: record_id("receipt", &member.unique_position)?,
+            reservation: record_id("reservation", &format!("{position} {}", member.batch))?,
+            gap: record_id("gap", &member.batch)?,
+            is_second: false,
+        })
+    }
+
+    fn may_have_identical(&self) -> bool {
+        self.member.identical != Identical::NotSeen
+    }
+
+    fn reserves(&self) -> bool {
+        self.may_have_identical() && !self.member.is_copy
     }
 
     /// If this record is received for the first time, whether another has its reservation. `new` is sorted.
     fn collides(&self, new: &[MessageId]) -> Option<bool> {
-        let [is_first, is_free] = self.claims.as_ref()?.each_ref().map(|id| new.binary_search(id).is_ok());
-        is_first.then_some(!is_free || self.is_second)
+        let [is_first, is_free] = [&self.receipt, &self.reservation].map(|id| new.binary_search(id).is_ok());
+        (self.reserves() && is_first).then_some(!is_free || self.is_second)
+    }
+
+    /// The records that show whether a redelivery or duplicate is ambiguous.
+    fn evidence(&self) -> impl Iterator<Item = &MessageId> {
+        [&self.marker, &self.reservation, &self.gap].into_iter().take(if self.member.is_copy { 3 } else { 1 })
+    }
+
+    fn is_marked(&self, found: &BTreeSet<&MessageId>) -> bool {
+        found.contains(&self.marker)
+            || self.member.is_copy && found.contains(&self.reservation) && found.contains(&self.gap)
     }
 }
 
@@ -124,8 +129,13 @@ async fn write(
     consumer: &ConsumerName,
     members: &[Received],
 ) -> Result<Vec<MessageId>, StoreError> {
-    let seen = members.iter().filter(|it| it.member.identical == Identical::Seen).map(|it| &it.marker);
-    let mut ids = BTreeSet::from_iter(members.iter().flat_map(|it| it.claims.iter().flatten()).chain(seen));
+    let copies = Vec::from_iter(members.iter().filter(|it| it.member.is_copy && it.may_have_identical()));
+    let reservations = BTreeSet::from_iter(copies.iter().map(|it| &it.reservation));
+    let reserved = find(session, consumer, reservations).await?;
+    let mut ids =
+        BTreeSet::from_iter(copies.iter().filter(|it| !reserved.contains(&it.reservation)).map(|it| &it.gap));
+    ids.extend(members.iter().filter(|it| it.reserves()).flat_map(|it| [&it.receipt, &it.reservation]));
+    ids.extend(members.iter().filter(|it| it.member.identical == Identical::Seen).map(|it| &it.marker));
     while !ids.is_empty() {
         let claimed = claim(session, consumer, &Vec::from_iter(ids.iter().copied())).await?;
         let new = Vec::from_iter(
@@ -152,26 +162,29 @@ async fn check_received(
     members: &[Received],
 ) -> Result<(), StoreError> {
     let new = write(session, consumer, members).await?;
-    let repeated =
-        Vec::from_iter(members.iter().filter(|it| it.collides(&new).is_none()).map(|it| it.marker.clone()));
-    let marked = find(session, consumer, &repeated).await?;
+    let evidence = BTreeSet::from_iter(
+        members.iter().filter(|it| it.collides(&new).is_none()).flat_map(Received::evidence),
+    );
+    let found = find(session, consumer, evidence).await?;
     for it in members {
-        it.member
-            .is_ambiguous
-            .get_or_init(|| it.collides(&new).unwrap_or_else(|| marked.contains(&&it.marker)));
+        it.member.is_ambiguous.get_or_init(|| it.collides(&new).unwrap_or_else(|| it.is_marked(&found)));
     }
     Ok(())
 }
 
-/// Returns whether each of these duplicates is ambiguous. It covers a member that was received alone, and so was not checked.
+/// Returns whether each of these duplicates is ambiguous. It covers a member that was received alone or before the evidence.
 async fn check_duplicates(
     session: &mut impl Session,
     consumer: &ConsumerName,
-    members: &[&BatchMember],
+    members: &[(&BatchMember, &Delivery)],
 ) -> Result<Vec<bool>, StoreError> {
-    let markers = members.iter().map(|member| marker(member)).collect::<Result<Vec<_>, _>>()?;
-    let marked = find(session, consumer, &markers).await?;
-    Ok(markers.iter().map(|marker| marked.contains(&marker)).collect())
+    let members = members
+        .iter()
+        .map(|(member, delivery)| Received::new(member, delivery))
+        .collect::<Result<Vec<_>, _>>()?;
+    let evidence = BTreeSet::from_iter(members.iter().flat_map(Received::evidence));
+    let found = find(session, consumer, evidence).await?;
+    Ok(members.iter().map(|it| it.is_marked(&found)).collect())
 }
 
 type Check = dyn Fn(Vec<Received>) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync;
@@ -197,13 +210,16 @@ impl Receipts {
         deliveries: &mut Vec<Delivery>,
         settings: &Settings,
     ) -> Result<(), StoreError> {
-        let mut unchecked = Vec::new();
+        let mut unchecked = Vec::<Received>::new();
         for delivery in &*deliveries {
-            if let Some(member) =
-                member(delivery, settings).filter(|member| member.is_ambiguous.get().is_none())
-            {
-                let received = Received::new(member, delivery, &unchecked)?;
-                unchecked.extend(received);
+            let Some(member) = member(delivery, settings) else { continue };
+            let is_plain = member.identical == Identical::NotSeen && delivery.redelivered == Redelivered::No;
+            if !is_plain && member.is_ambiguous.get().is_none() {
+                let it = Received::new(member, delivery)?;
+                let is_second = unchecked.iter().any(|other| {
+                    other.reserves() && other.reservation == it.reservation && other.receipt != it.receipt
+                });
+                unchecked.push(Received { is_second, ..it });
             }
         }
         if !unchecked.is_empty() {
@@ -227,7 +243,7 @@ impl<S: InboxStore> Lane<S> {
         let duplicates = decided.iter().filter(|(_, verdict)| matches!(verdict, Verdict::Duplicate));
         let (deliveries, members): (Vec<_>, Vec<_>) = duplicates
             .flat_map(|(job, _)| &job.deliveries)
-            .filter_map(|delivery| Some((delivery.id(), member(delivery, &settings)?)))
+            .filter_map(|delivery| Some((delivery.id(), (member(delivery, &settings)?, delivery))))
             .unzip();
         if members.is_empty() {
             return decided;

@@ -23,8 +23,10 @@ pub struct BatchMember {
     pub shared_position: String,
     /// A position that no other record has. A dead letter takes it, so that its replay is not a duplicate.
     pub unique_position: String,
-    /// Identifies the batch, unless the record is a copy that the broker made for a redelivery. A producer's resend is another batch.
-    pub batch: Option<String>,
+    /// Identifies the batch. A producer's resend is another batch.
+    pub batch: String,
+    /// Whether the record is a copy that the broker made for a redelivery, and so does not show which member it is.
+    pub is_copy: bool,
     /// What the source knows about identical members.
     pub identical: Identical,
     /// The consumer's finding on receipt. Clones share it, so that it holds when the client delivers a released message again.
@@ -34,11 +36,12 @@ pub struct BatchMember {
 impl BatchMember {
     /// Describes a record that was just received.
     #[must_use]
-    pub fn new(shared_position: String, unique_position: String, batch: Option<String>) -> Self {
+    pub fn new(shared_position: String, unique_position: String, batch: String, is_copy: bool) -> Self {
         Self {
             shared_position,
             unique_position,
             batch,
+            is_copy,
             identical: Identical::NotSeen,
             is_ambiguous: Arc::default(),
         }

@@ -86,8 +86,8 @@ impl Positions {
         let earlier =
             records.iter().filter(|(other, _)| *other == sending).take_while(|(_, at)| *at != offset).count();
         let unique = format!("{position}-at-{queue}-{offset}-{stored}");
-        let batch = (!is_copy).then(|| format!("{queue}-{sent}-{stored}"));
-        sighting.member = Some(BatchMember::new(position.clone(), unique, batch));
+        let batch = format!("{}-{sent}", sighting.id.as_deref().unwrap_or_default());
+        sighting.member = Some(BatchMember::new(position.clone(), unique, batch, is_copy));
         // The broker can copy one record twice.
         (if earlier == 0 || is_copy { position } else { format!("{position}-{}", earlier + 1) }, sighting)
     }
@@ -114,13 +114,14 @@ impl Positions {
                 })
             };
             // A poll can end anywhere, even in a batch that the broker is still indexing.
-            let is_whole = is_in_same_queue(index.checked_sub(1)) && is_in_same_queue(Some(index + 1));
+            let is_whole =
+                [index.checked_sub(1), Some(index), Some(index + 1)].into_iter().all(is_in_same_queue);
             let may_be_divided = (self.has_batches || batch[0].id.is_none()) && !is_whole;
             members.extend(batch.iter().map(|sighting| {
                 let mut member = sighting.member.clone()?;
                 if self.count(&member.shared_position, sighting.sending) > 1 {
                     member.identical = Identical::Seen;
-                } else if may_be_divided && member.batch.is_some() {
+                } else if may_be_divided {
                     member.identical = Identical::Possible;
                 }
                 Some(member)

@@ -32,6 +32,7 @@ trials!("batches":
     redelivered_messages_without_identical_members_are_duplicates,
     resent_and_reread_batches_are_duplicates,
     single_messages_have_no_extra_records,
+    part_that_no_instance_recorded_is_not_taken_for_an_applied_one,
 );
 
 const PLENTY: usize = 1000;
@@ -302,4 +303,19 @@ async fn single_messages_have_no_extra_records() -> TestResult {
     assert_eq!(batches.database.number("SELECT count(*) FROM inbox_messages").await, 3);
     batches.database.drop_schema().await;
     Ok(())
+}
+
+/// As when the broker responds to the poll of an instance that has died.
+async fn part_that_no_instance_recorded_is_not_taken_for_an_applied_one() -> TestResult {
+    let batches = Batches::new("", Subscription::failures_in_database).await?;
+    batches.send("abac", true).await;
+    let mut source = batches.broker.source(&batches.subscription.clone().with_prefetch(2)?).await?;
+    let part = source.recv(2).await?;
+    batches.permits.add_permits(PLENTY);
+    let running = batches.start().await?;
+    until_true("the other part", TIMEOUT, || batches.count("applied") == 2).await;
+    shut_down(running).await?;
+    drop(part);
+    source.close().await?;
+    batches.loses_none(4).await
 }
