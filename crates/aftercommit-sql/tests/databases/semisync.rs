@@ -1,13 +1,14 @@
-//! An outbox on a primary whose semisynchronous replica is unavailable.
+//! An inbox and an outbox on a primary whose semisynchronous replica is unavailable.
 
 use std::time::Duration;
 
-use aftercommit_core::Fault;
+use aftercommit_core::{Fault, MessageId};
+use aftercommit_inbox::{InboxStore as _, Session as _};
 use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore as _, Token};
 use aftercommit_sql::MySqlInboxOptions;
 use xtask::services::mysql::{Flavor, Node, NodeOptions};
 
-use crate::database::HOUR;
+use crate::database::{HOUR, billing};
 use crate::harness::eventually;
 use crate::stage::mysql::{Stage, store_with};
 
@@ -69,4 +70,35 @@ async fn claim_waits_for_the_replica_on_mysql() {
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_waits_for_the_replica_on_mariadb() {
     claim_waits_for_the_replica(Flavor::MariaDb, "DO 0", "rpl_semi_sync_master").await;
+}
+
+/// MariaDB reports success for a COMMIT whose wait is killed.
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_wait_confirms_no_inbox_record_on_mariadb() {
+    let extra_config = "log_bin\nserver_id = 1\nsync_binlog = 1";
+    let node = Node::start(NodeOptions { flavor: Flavor::MariaDb, extra_config }).unwrap();
+    let stage = Stage::new(&node.url()).await.unwrap();
+    let store = store_with(stage.server(), "DO 0", MySqlInboxOptions::default().plain_transactions(true));
+    store.migrate().await.unwrap();
+    node.sql("SET GLOBAL rpl_semi_sync_master_timeout = 3600000, GLOBAL rpl_semi_sync_master_enabled = ON")
+        .unwrap();
+    let kill_long_commits = async || loop {
+        let long =
+            "SELECT id FROM information_schema.processlist WHERE info LIKE 'COMMIT%' AND time_ms > 1000";
+        eventually(async || node.sql(long).unwrap().trim().is_empty(), false).await;
+        node.sql(&format!("KILL QUERY {}", node.sql(long).unwrap().trim())).unwrap();
+    };
+    let id = MessageId::new("1").unwrap();
+    let commit_and_repeat = async {
+        let mut session = store.open().await.unwrap();
+        assert_eq!(session.begin_and_claim(&billing(), &[&id]).await.unwrap(), [true]);
+        let committed = session.prove_and_commit(&billing(), &[&id]).await.map_err(|error| error.fault());
+        let mut session = store.open().await.unwrap();
+        assert_eq!(session.begin_and_claim(&billing(), &[&id]).await.unwrap(), [false]);
+        (committed, session.rollback().await.map_err(|error| error.fault()))
+    };
+    tokio::select! {
+        faults = commit_and_repeat => assert_eq!(faults, (Err(Fault::Unknown), Err(Fault::Unavailable))),
+        () = kill_long_commits() => {}
+    }
 }

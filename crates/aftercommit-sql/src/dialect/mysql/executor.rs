@@ -1,5 +1,7 @@
 //! Transactions of the store's own statements, and [`Executor`] for MySQL.
 
+use std::time::Instant;
+
 use aftercommit_inbox::{Fault, InboxStore as _, StoreError};
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
@@ -179,7 +181,9 @@ impl Executor for MySqlSession {
 
     async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], call)?;
-        self.write_and_commit(call, &self.before_commit(durability)).await.map(drop)
+        let started = Instant::now();
+        self.write_and_commit(call, &self.before_commit(durability)).await?;
+        if durability == Durability::Full { self.confirm_commit(started).await } else { Ok(()) }
     }
 
     async fn confirm_records(&mut self) -> Result<(), StoreError> {

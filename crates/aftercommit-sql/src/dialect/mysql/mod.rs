@@ -18,6 +18,7 @@ mod outbox;
 mod packet;
 mod plain;
 mod retention;
+mod semisync;
 mod sequences;
 mod session;
 mod settings;

@@ -8,6 +8,8 @@
 //! Each claim carries the transaction's random token. It tells new claims from duplicates whether or not the pool counts found rows, and
 //! the proof counts the claims that still have it. These statements run under the application's settings, so they depend on none.
 
+use std::time::Instant;
+
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::store::NextClaim;
 use aftercommit_inbox::{Fault, StoreError};
@@ -245,6 +247,7 @@ impl MySqlSession {
             Some((next, consumer, id)) => statements.extend([next.follow(), next.claim(consumer, &[id])]),
             None => statements.push(self.shared.sql.after_handler.clone()),
         }
+        let started = Instant::now();
         let Response { completed, result } = self.execute(&statements).await;
         if completed >= through_commit {
             self.set_transaction(next.as_ref().map(|(next, ..)| *next));
@@ -270,7 +273,11 @@ impl MySqlSession {
             }
             (Err(_), _) => self.phase = Phase::Dead,
         }
-        if ending.has_duplicate && ending.held == 0 { self.confirm_duplicate().await } else { Ok(()) }
+        if ending.has_duplicate && ending.held == 0 {
+            self.confirm_duplicate().await
+        } else {
+            self.confirm_commit(started).await
+        }
     }
 
     pub(super) async fn roll_back(&mut self) -> Result<(), StoreError> {
@@ -307,25 +314,6 @@ impl MySqlSession {
             response = self.execute(&statements[1..]).await;
         }
         response.result.map(|_| had_conflict.then_some(Ended::Conflict)).map_err(rollback_error)
-    }
-
-    /// Waits until a record that another transaction wrote is durable.
-    ///
-    /// Without a binary log, InnoDB makes a commit visible before it syncs it. MariaDB by default also does so before a semisynchronous
-    /// replica has it. Both logs are written in order, so one more commit covers the record.
-    pub(super) async fn confirm_duplicate(&mut self) -> Result<(), StoreError> {
-        const CALL: &str = "confirming that an inbox record is durable";
-        self.phase.expect(&[Phase::Idle], CALL)?;
-        let id = rand::random::<u64>();
-        let sql = format!(
-            "INSERT INTO {{attempts}} (consumer_name, message_id) VALUES ('aftercommit', '{id}'); \
-             DELETE FROM {{attempts}} WHERE consumer_name = 'aftercommit' AND message_id = '{id}'; {}",
-            self.shared.sql.require_durable
-        );
-        // The message is not at fault, whatever the error.
-        let result =
-            self.try_script(&sql).await.map_err(|source| fault::with_fault(Fault::Unavailable, CALL, source));
-        self.phase.finish(result.map(drop), Phase::Idle)
     }
 }
 

@@ -12,6 +12,7 @@ use aftercommit_inbox::InboxStore as _;
 use sqlx::Row as _;
 use sqlx::mysql::MySqlRow;
 
+use super::super::semisync::{INTERRUPTED, detect_interruption};
 use super::super::session::MySqlSession;
 use super::MySqlOutbox;
 use crate::executor::Executor as _;
@@ -19,31 +20,6 @@ use crate::session::Phase;
 
 const WAITING: &str = "an earlier commit has not returned, so the relay publishes nothing; if the server waits for a semisynchronous \
     replica, restore the replica or turn semisynchronous replication off";
-
-const INTERRUPTED: &str = "a wait for the semisynchronous replica was interrupted, so the commit may not be confirmed; restore the \
-    replica, and do not kill the relay's queries";
-
-/// MariaDB reports success for a COMMIT whose wait was killed, and only counts it as unacknowledged. These statements surround the
-/// COMMIT. The second returns a row if that count has risen although the server has not fallen back to asynchronous replication.
-fn detect_interruption() -> [String; 2] {
-    let status = |name| {
-        format!(
-            "(SELECT variable_value FROM information_schema.global_status WHERE variable_name = ''rpl_semi_sync_master_{name}'')"
-        )
-    };
-    let (count, is_on) = (status("no_tx"), status("status"));
-    [
-        format!("SET @aftercommit_no_tx = {count} + 0"),
-        format!(
-            "SELECT 1 AS interrupted FROM dual WHERE {count} + 0 > @aftercommit_no_tx AND {is_on} = ''ON''"
-        ),
-    ]
-    .map(|sql| {
-        format!(
-            "/*!80000 DO 0 */ /*M! EXECUTE IMMEDIATE if(@@rpl_semi_sync_master_enabled, '{sql}', 'DO 0') */"
-        )
-    })
-}
 
 /// The random numbers in the comments of the commits that got no response.
 #[derive(Default)]
