@@ -4,6 +4,7 @@
 //! from 1 again. So the inbox gets extra records for the members that have identical ones, or whose batch may be divided:
 //!
 //! - A *reservation* gives a numbered position to one record of a batch. Another record that gets the same number is ambiguous.
+//!   The copies of each delivery attempt reserve their position too.
 //! - A *receipt* tells that record from the others when it is read again, as after an offset reset.
 //! - A *marker* states that a position is shared. Every redelivery or duplicate with that position is then ambiguous.
 //! - A *gap* states that a part of a batch was redelivered before any instance had recorded it. That part may have members that are
@@ -79,6 +80,8 @@ struct Received {
     member: BatchMember,
     marker: MessageId,
     receipt: MessageId,
+    /// That of the producer's record with this position.
+    original: MessageId,
     reservation: MessageId,
     gap: MessageId,
     /// Whether an earlier delivery of the same check wants that reservation, as after a reconnect.
@@ -88,11 +91,14 @@ struct Received {
 impl Received {
     fn new(member: &BatchMember, delivery: &Delivery) -> Result<Self, StoreError> {
         let position = delivery.message.origin.position.as_deref().unwrap_or_default();
+        let reservation =
+            |attempt: i32| record_id("reservation", &format!("{position} {} {attempt}", member.batch));
         Ok(Self {
             member: member.clone(),
             marker: record_id("marker", &member.shared_position)?,
             receipt: record_id("receipt", &member.unique_position)?,
-            reservation: record_id("reservation", &format!("{position} {}", member.batch))?,
+            original: reservation(0)?,
+            reservation: reservation(member.copy.unwrap_or(0))?,
             gap: record_id("gap", &member.batch)?,
             is_second: false,
         })
@@ -102,24 +108,26 @@ impl Received {
         self.member.identical != Identical::NotSeen
     }
 
-    fn reserves(&self) -> bool {
-        self.may_have_identical() && !self.member.is_copy
+    fn is_copy(&self) -> bool {
+        self.member.copy.is_some()
     }
 
-    /// If this record is received for the first time, whether another has its reservation. `new` is sorted.
+    /// Whether another record has its reservation, or `None` if the [evidence](Self::evidence) decides. `new` is sorted.
     fn collides(&self, new: &[MessageId]) -> Option<bool> {
         let [is_first, is_free] = [&self.receipt, &self.reservation].map(|id| new.binary_search(id).is_ok());
-        (self.reserves() && is_first).then_some(!is_free || self.is_second)
+        let collides = !is_free || self.is_second;
+        // A free reservation does not show that a copy's original was not applied.
+        (self.may_have_identical() && is_first && (collides || !self.is_copy())).then_some(collides)
     }
 
     /// The records that show whether a redelivery or duplicate is ambiguous.
     fn evidence(&self) -> impl Iterator<Item = &MessageId> {
-        [&self.marker, &self.reservation, &self.gap].into_iter().take(if self.member.is_copy { 3 } else { 1 })
+        [&self.marker, &self.original, &self.gap].into_iter().take(if self.is_copy() { 3 } else { 1 })
     }
 
     fn is_marked(&self, found: &BTreeSet<&MessageId>) -> bool {
         found.contains(&self.marker)
-            || self.member.is_copy && found.contains(&self.reservation) && found.contains(&self.gap)
+            || self.is_copy() && found.contains(&self.original) && found.contains(&self.gap)
     }
 }
 
@@ -129,12 +137,14 @@ async fn write(
     consumer: &ConsumerName,
     members: &[Received],
 ) -> Result<Vec<MessageId>, StoreError> {
-    let copies = Vec::from_iter(members.iter().filter(|it| it.member.is_copy && it.may_have_identical()));
-    let reservations = BTreeSet::from_iter(copies.iter().map(|it| &it.reservation));
+    let copies = Vec::from_iter(members.iter().filter(|it| it.is_copy() && it.may_have_identical()));
+    let reservations = BTreeSet::from_iter(copies.iter().map(|it| &it.original));
     let reserved = find(session, consumer, reservations).await?;
     let mut ids =
-        BTreeSet::from_iter(copies.iter().filter(|it| !reserved.contains(&it.reservation)).map(|it| &it.gap));
-    ids.extend(members.iter().filter(|it| it.reserves()).flat_map(|it| [&it.receipt, &it.reservation]));
+        BTreeSet::from_iter(copies.iter().filter(|it| !reserved.contains(&it.original)).map(|it| &it.gap));
+    ids.extend(
+        members.iter().filter(|it| it.may_have_identical()).flat_map(|it| [&it.receipt, &it.reservation]),
+    );
     ids.extend(members.iter().filter(|it| it.member.identical == Identical::Seen).map(|it| &it.marker));
     while !ids.is_empty() {
         let claimed = claim(session, consumer, &Vec::from_iter(ids.iter().copied())).await?;
@@ -217,7 +227,9 @@ impl Receipts {
             if !is_plain && member.is_ambiguous.get().is_none() {
                 let it = Received::new(member, delivery)?;
                 let is_second = unchecked.iter().any(|other| {
-                    other.reserves() && other.reservation == it.reservation && other.receipt != it.receipt
+                    other.may_have_identical()
+                        && other.reservation == it.reservation
+                        && other.receipt != it.receipt
                 });
                 unchecked.push(Received { is_second, ..it });
             }

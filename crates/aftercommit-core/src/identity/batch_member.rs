@@ -25,8 +25,8 @@ pub struct BatchMember {
     pub unique_position: String,
     /// Identifies the batch. A producer's resend is another batch.
     pub batch: String,
-    /// Whether the record is a copy that the broker made for a redelivery, and so does not show which member it is.
-    pub is_copy: bool,
+    /// The delivery attempt, if the record is a copy that the broker made for a redelivery. A copy does not show which member it is.
+    pub copy: Option<i32>,
     /// What the source knows about identical members.
     pub identical: Identical,
     /// The consumer's finding on receipt. Clones share it, so that it holds when the client delivers a released message again.
@@ -36,12 +36,12 @@ pub struct BatchMember {
 impl BatchMember {
     /// Describes a record that was just received.
     #[must_use]
-    pub fn new(shared_position: String, unique_position: String, batch: String, is_copy: bool) -> Self {
+    pub fn new(shared_position: String, unique_position: String, batch: String, copy: Option<i32>) -> Self {
         Self {
             shared_position,
             unique_position,
             batch,
-            is_copy,
+            copy,
             identical: Identical::NotSeen,
             is_ambiguous: Arc::default(),
         }

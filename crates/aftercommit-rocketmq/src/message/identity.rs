@@ -87,7 +87,12 @@ impl Positions {
             records.iter().filter(|(other, _)| *other == sending).take_while(|(_, at)| *at != offset).count();
         let unique = format!("{position}-at-{queue}-{offset}-{stored}");
         let batch = format!("{}-{sent}", sighting.id.as_deref().unwrap_or_default());
-        sighting.member = Some(BatchMember::new(position.clone(), unique, batch, is_copy));
+        sighting.member = Some(BatchMember::new(
+            position.clone(),
+            unique,
+            batch,
+            is_copy.then_some(system.delivery_attempt),
+        ));
         // The broker can copy one record twice.
         (if earlier == 0 || is_copy { position } else { format!("{position}-{}", earlier + 1) }, sighting)
     }

@@ -32,6 +32,7 @@ trials!("batches":
     redelivered_messages_without_identical_members_are_duplicates,
     resent_and_reread_batches_are_duplicates,
     single_messages_have_no_extra_records,
+    unrecorded_members_that_are_redelivered_to_different_instances_are_not_skipped,
     part_that_no_instance_recorded_is_not_taken_for_an_applied_one,
 );
 
@@ -318,4 +319,20 @@ async fn part_that_no_instance_recorded_is_not_taken_for_an_applied_one() -> Tes
     drop(part);
     source.close().await?;
     batches.loses_none(4).await
+}
+
+async fn unrecorded_members_that_are_redelivered_to_different_instances_are_not_skipped() -> TestResult {
+    let batches = Batches::new("", Subscription::failures_in_database).await?;
+    batches.send("aa", false).await;
+    let mut source = batches.broker.source(&batches.subscription).await?;
+    drop(source.recv(2).await?);
+    source.close().await?;
+    let small = batches.subscription.clone().with_prefetch(1)?;
+    let first = batches.consumer().start(Arc::clone(&batches.broker), small).await?;
+    batches.until_called(1).await;
+    let second = batches.start().await?;
+    until_true("the dead letter", TIMEOUT, || batches.count("parked") == 1).await;
+    batches.permits.add_permits(PLENTY);
+    tokio::try_join!(shut_down(first), shut_down(second))?;
+    batches.loses_none(2).await
 }
