@@ -22,7 +22,7 @@ use aftercommit::sql::sqlx::{
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 
-use self::decimal::Decimal;
+use self::decimal::{Decimal, Decimals};
 use self::placeholders::Slot;
 use self::times::{Local, Zone};
 use super::dialect::{Cause, Dialect, Prepared};
@@ -56,8 +56,7 @@ const REQUIRED: &str = "SELECT CAST(column_name AS char) FROM information_schema
 pub(super) struct Plan {
     slots: Vec<Slot>,
     decimal: Option<MySqlTypeInfo>,
-    /// See [`placeholders::decimals_in_query`].
-    decimals_in_query: Vec<(usize, usize)>,
+    decimals: Decimals,
     /// Whether it may select rows by a message's text, which the server converts leniently.
     compares_text: bool,
     /// Whether it has a result set, after which `ROW_COUNT()` is -1.
@@ -135,7 +134,7 @@ impl Dialect for MySqlInbox {
             None => None,
         };
         let mysql = Plan {
-            decimals_in_query: placeholders::decimals_in_query(repaired.as_ref().unwrap_or(&sql), &slots),
+            decimals: placeholders::decimals(repaired.as_ref().unwrap_or(&sql), &slots),
             slots,
             decimal: decimal::type_info(&mut db).await?,
             compares_text: statement.parameters.iter().any(is_text) && tokens.iter().any(is_condition),
@@ -165,14 +164,7 @@ impl Dialect for MySqlInbox {
         context: &mut Context,
     ) -> Result<u64, sqlx::Error> {
         let plan = &prepared.mysql;
-        let digits = |&(at, index): &(usize, usize)| match values[index] {
-            Value::Text(Some(digits)) => Some((at, digits.as_str())),
-            _ => None,
-        };
-        let sql = match &Vec::from_iter(plan.decimals_in_query.iter().filter_map(digits))[..] {
-            [] => prepared.sql.clone(),
-            decimals => AssertSqlSafe(decimal::with_scales(prepared.sql.as_str(), decimals)).into_sql_str(),
-        };
+        let sql = plan.decimals.render(&prepared.sql, &values);
         let mut query = sqlx::query(sql).persistent(!plan.has_variables);
         let mut values = values.into_iter().zip(&prepared.parameters);
         for slot in &plan.slots {

@@ -3,7 +3,11 @@
 use aftercommit::sql::sqlx::encode::IsNull;
 use aftercommit::sql::sqlx::error::BoxDynError;
 use aftercommit::sql::sqlx::mysql::{MySql, MySqlConnection, MySqlTypeInfo};
-use aftercommit::sql::sqlx::{self, Column as _, Encode, Executor as _, SqlStr, Statement as _, Type};
+use aftercommit::sql::sqlx::{
+    self, AssertSqlSafe, Column as _, Encode, Executor as _, SqlSafeStr as _, SqlStr, Statement as _, Type,
+};
+
+use crate::mapping::Value;
 
 /// The limits of DECIMAL.
 const MAX_DIGITS: i64 = 65;
@@ -37,19 +41,40 @@ impl Encode<'_, MySql> for Decimal<'_> {
     }
 }
 
-/// Gives each decimal its own scale. `decimals` has the offset of each one's placeholder, in order, and its digits.
-///
-/// Where a query needs a temporary table, MySQL would store a parameter as DECIMAL(65, 30), which pads it and silently clamps it to 35
-/// whole digits. MariaDB skips the comments.
-pub(super) fn with_scales(sql: &str, decimals: &[(usize, &str)]) -> String {
-    let mut sql = sql.to_owned();
-    for (at, scale) in decimals.iter().rev().filter_map(|(at, digits)| Some((*at, scale(digits)?))) {
-        sql.replace_range(
-            at..=at,
-            &format!("/*!80022 CAST(*/ ? /*!80022 AS DECIMAL({MAX_DIGITS}, {scale}))*/"),
-        );
+/// The placeholders of a statement that need an expression to act like a literal on MySQL.
+#[derive(Default)]
+pub(super) struct Decimals(pub(super) Vec<Place>);
+
+pub(super) struct Place {
+    pub(super) offset: usize,
+    /// The number of the parameter's occurrence.
+    pub(super) index: usize,
+    /// Whether it goes to its column without passing through an expression or a temporary table.
+    pub(super) is_stored: bool,
+}
+
+impl Decimals {
+    /// Returns the SQL for these values. One that exceeds DECIMAL is left as text. MariaDB skips the comments.
+    ///
+    /// A bare parameter takes its neighbour's type, so that a date column would drop its fraction. Any other is a DECIMAL(65, 30), which
+    /// an expression or a temporary table pads, and silently clamps to 35 whole digits. Only there is it cast to its own scale, because
+    /// each scale needs another prepared statement.
+    pub(super) fn render(&self, sql: &SqlStr, values: &[&Value]) -> SqlStr {
+        if self.0.is_empty() {
+            return sql.clone();
+        }
+        let mut sql = sql.as_str().to_owned();
+        for &Place { offset, index, is_stored } in self.0.iter().rev() {
+            let digits = if let Value::Text(Some(digits)) = values[index] { digits } else { "0" };
+            let expression = match scale(digits) {
+                Some(_) if is_stored => "/*!80022 (*/ ? /*!80022 + 0.)*/",
+                Some(scale) => &format!("/*!80022 CAST(*/ ? /*!80022 AS DECIMAL({MAX_DIGITS}, {scale}))*/"),
+                None => continue,
+            };
+            sql.replace_range(offset..=offset, expression);
+        }
+        AssertSqlSafe(sql).into_sql_str()
     }
-    sql
 }
 
 fn fits(number: &str) -> bool {

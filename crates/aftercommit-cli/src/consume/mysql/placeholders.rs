@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::decimal::{Decimals, Place};
 use super::times::is_time;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
@@ -111,16 +112,37 @@ fn is_value(tokens: &[&str], at: usize) -> bool {
     !is_condition && starts_value && tokens.get(at + 1).is_none_or(|next| !is(next, &OPERATORS))
 }
 
-/// If the statement has a query, the offset of each decimal's placeholder and the number of the parameter's occurrence.
-pub(super) fn decimals_in_query(sql: &str, slots: &[Slot]) -> Vec<(usize, usize)> {
+/// The decimals that MySQL would not treat like a literal: all in a statement with a query, and otherwise those that are values.
+pub(super) fn decimals(sql: &str, slots: &[Slot]) -> Decimals {
     let tokens = Syntax::MySql.tokens(sql);
     let has_query = tokens.iter().any(|token| is(token, &["SELECT"]));
-    let placeholders = tokens.iter().filter(|token| has_query && **token == "?").zip(slots);
+    let placeholders = (0..tokens.len()).filter(|at| tokens[*at] == "?").zip(slots);
     let parameters = placeholders.filter(|(_, slot)| **slot != Slot::RowCount).enumerate();
-    parameters
-        .filter(|(_, (_, slot))| **slot == Slot::Decimal)
-        .map(|(index, (token, _))| (span(sql, token).start, index))
-        .collect()
+    let places = parameters
+        .filter(|(_, (at, slot))| **slot == Slot::Decimal && (has_query || is_value(&tokens, *at)))
+        .map(|(index, (at, _))| Place {
+            offset: span(sql, tokens[at]).start,
+            index,
+            is_stored: !has_query && is_stored(&tokens, at),
+        });
+    Decimals(places.collect())
+}
+
+/// Whether a value goes to its column directly, by an assignment or in a row of VALUES.
+fn is_stored(tokens: &[&str], at: usize) -> bool {
+    let is_in_row = enclosing(tokens, at)
+        .and_then(|open| tokens[..open].last())
+        .is_some_and(|before| is(before, &["VALUES", "VALUE"]));
+    tokens[..at].ends_with(&["="]) || is_in_row && is(tokens[at - 1], &["(", ","])
+}
+
+/// The index of the innermost parenthesis that is open at this token.
+pub(super) fn enclosing(tokens: &[&str], at: usize) -> Option<usize> {
+    let mut depth = 0;
+    tokens[..at].iter().rposition(|token| {
+        depth += i32::from(*token == ")") - i32::from(*token == "(");
+        depth < 0
+    })
 }
 
 /// Where one of its tokens is in `sql`.

@@ -5,7 +5,7 @@
 
 use aftercommit::sql::sqlx::{self, MySqlConnection};
 
-use super::placeholders::span;
+use super::placeholders::{enclosing, span};
 use crate::config::syntax::Syntax;
 use crate::consume::insert::unquoted;
 use crate::database::mysql::meaning::is;
@@ -33,11 +33,7 @@ fn null_check(sql: &str) -> Option<(&str, usize)> {
     let update = tokens.iter().position(|token| token.eq_ignore_ascii_case("DUPLICATE"))?;
     let end = |at: usize| {
         let [comma @ ",", key, ",", null, ")", ..] = tokens[at..] else { return None };
-        let mut depth = 0;
-        let open = tokens[..at].iter().rposition(|token| {
-            depth += i32::from(*token == ")") - i32::from(*token == "(");
-            depth < 0
-        })?;
+        let open = enclosing(&tokens, at)?;
         let [.., column, "=", function] = tokens[..open] else { return None };
         let is_check = column == key && is(function, &["IF"]) && is(null, &["NULL"]);
         (is_check && !sql.contains(&other_row_error(key))).then(|| (key, span(sql, comma).start))

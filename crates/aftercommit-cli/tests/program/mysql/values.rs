@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::client::{SETTLING, consume};
+use super::client::{Client, SETTLING, consume};
 use super::on_both_servers;
 use crate::init::{init_and_try, try_samples};
 use crate::job::Job;
@@ -15,6 +15,7 @@ on_both_servers!(
     non_numeric_text_selects_no_row: super::conditions,
     long_value_passes_through_a_derived_table: super::long_values,
     decimal_acts_like_its_literal: super::decimals,
+    date_column_treats_a_decimal_like_its_literal: super::decimal_dates,
     init_maps_the_column_types: super::init,
 );
 
@@ -145,6 +146,26 @@ fn decimals(url: &str) {
     job.start(&[])
         .until("all messages", |it| it.log().contains("ERROR") || rows("bound").len() == values.len());
     assert_eq!(rows("bound"), rows("literal"));
+}
+
+/// MySQL refuses the fraction, and MariaDB drops it.
+fn decimal_dates(url: &str) {
+    let config = format!(
+        "{SETTLING}id = '/x'\n[on.'*']\nsql = 'INSERT INTO bound VALUES (:x)'\nparams.x.decimal = '/x'"
+    );
+    let job = Job::new(
+        Some(url.to_owned()),
+        "CREATE TABLE bound (d date); CREATE TABLE literal LIKE bound",
+        &config,
+    );
+    let (values, mut client) = (["20260101", "20260102.5"], Client::new(url, "DO 0"));
+    for value in values {
+        let _ = client.apply(&format!("INSERT INTO literal VALUES ({value})"));
+    }
+    consume(&job, values.map(|x| json!({ "x": x }).to_string()).into());
+    let [bound, literal] =
+        ["bound", "literal"].map(|it| job.rows(&format!("SELECT concat(d) FROM {it} ORDER BY d")));
+    assert!(bound == literal && bound[0] == "2026-01-01", "{bound:?} {literal:?}");
 }
 
 fn init(url: &str) {
