@@ -91,7 +91,7 @@ impl StoredFailures {
     /// Whether the failure table exists. Unlike with [`is_readable`](Self::is_readable), `false` means that no message is stored.
     ///
     /// # Errors
-    /// [`Fault::Schema`](crate::Fault::Schema), with the grant that is missing, if the table may hold rows that the role cannot read.
+    /// [`Fault::Schema`], with the grant that is missing, if the table may hold rows that the role cannot read.
     /// Any other [`StoreError`] if the query fails.
     ///
     /// # Cancel safety
