@@ -7,18 +7,22 @@
 //!   The copies of each delivery attempt reserve their position too.
 //! - A *receipt* tells that record from the others when it is read again, as after an offset reset.
 //! - A *marker* states that a position is shared. Every redelivery or duplicate with that position is then ambiguous.
-//! - A *gap* states that a part of a batch was redelivered before any instance had recorded it. That part may have members that are
-//!   identical to recorded ones, so the redeliveries of those are ambiguous.
+//! - An *acknowledgement* states that the broker will not redeliver the member with a position. Another record with it is ambiguous,
+//!   even if no instance received the original, as when the broker responds to the poll of an instance that has stopped.
 //!
-//! They are written before a handler runs, so they survive a crash, and two members never meet under one id in a lane or among the
-//! stored failures.
+//! The first three are written before a handler runs, so they survive a crash, and two members never meet under one id in a lane or
+//! among the stored failures.
 
-use std::collections::BTreeSet;
+pub(crate) mod acknowledgements;
+
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use aftercommit_core::identity::batch_member::{BatchMember, Identical};
 use aftercommit_core::identity::position;
-use aftercommit_core::{BoxFuture, ConsumerName, Delivery, IdSource, MessageId, Redelivered};
+use aftercommit_core::{BoxFuture, ConsumerName, Delivery, IdSource, MessageId, Redelivered, Redelivery};
 use sha2::{Digest as _, Sha256};
 use tokio_util::sync::CancellationToken;
 
@@ -26,10 +30,15 @@ use crate::consumer::settings::Settings;
 use crate::lane::Lane;
 use crate::lane::job::{Job, Verdict};
 use crate::lane::transaction::claim;
+use crate::metrics::outcome::Outcome;
+use crate::settle::Action;
 use crate::store::{Fault, InboxStore, Session, StoreError};
 
 const CAUSE: &str = "the message cannot be told from an identical member of its producer's batch, so it may already be applied; \
     replay it if its effect is missing, and have the producer set a message id";
+
+/// How long a duplicate waits for the instance that committed its position to record the acknowledgement.
+const RECHECK: Duration = Duration::from_secs(2);
 
 /// The context of a delivery that is to be dead-lettered. It is not stored, so a replay is handled.
 struct Ambiguous;
@@ -62,6 +71,10 @@ fn record_id(kind: &str, position: &str) -> Result<MessageId, StoreError> {
     )
 }
 
+fn acknowledgement_id(member: &BatchMember) -> Result<MessageId, StoreError> {
+    record_id("acknowledgement", &format!("{} {}", member.shared_position, member.batch))
+}
+
 /// Returns those of these records that exist.
 async fn find<'a>(
     session: &mut impl Session,
@@ -83,7 +96,7 @@ struct Received {
     /// That of the producer's record with this position.
     original: MessageId,
     reservation: MessageId,
-    gap: MessageId,
+    acknowledgement: MessageId,
     /// Whether an earlier delivery of the same check wants that reservation, as after a reconnect.
     is_second: bool,
 }
@@ -99,7 +112,7 @@ impl Received {
             receipt: record_id("receipt", &member.unique_position)?,
             original: reservation(0)?,
             reservation: reservation(member.copy.unwrap_or(0))?,
-            gap: record_id("gap", &member.batch)?,
+            acknowledgement: acknowledgement_id(member)?,
             is_second: false,
         })
     }
@@ -112,22 +125,31 @@ impl Received {
         self.member.copy.is_some()
     }
 
-    /// Whether another record has its reservation, or `None` if the [evidence](Self::evidence) decides. `new` is sorted.
+    /// Whether it cannot be the record that an acknowledgement is for.
+    fn is_new(&self) -> bool {
+        self.is_copy() || self.member.is_first_receipt.load(Ordering::Relaxed)
+    }
+
+    /// Whether another record has its position, or `None` if the [evidence](Self::evidence) decides. `new` is sorted.
     fn collides(&self, new: &[MessageId]) -> Option<bool> {
-        let [is_first, is_free] = [&self.receipt, &self.reservation].map(|id| new.binary_search(id).is_ok());
-        let collides = !is_free || self.is_second;
+        let [is_first, is_free, is_original_new] =
+            [&self.receipt, &self.reservation, &self.original].map(|id| new.binary_search(id).is_ok());
+        // A copy does not arrive together with its own original.
+        let collides = !is_free || self.is_second || self.is_copy() && is_original_new;
         // A free reservation does not show that a copy's original was not applied.
         (self.may_have_identical() && is_first && (collides || !self.is_copy())).then_some(collides)
     }
 
     /// The records that show whether a redelivery or duplicate is ambiguous.
-    fn evidence(&self) -> impl Iterator<Item = &MessageId> {
-        [&self.marker, &self.original, &self.gap].into_iter().take(if self.is_copy() { 3 } else { 1 })
+    fn evidence(&self) -> [&MessageId; 4] {
+        [&self.marker, &self.acknowledgement, &self.original, &self.receipt]
     }
 
     fn is_marked(&self, found: &BTreeSet<&MessageId>) -> bool {
-        found.contains(&self.marker)
-            || self.is_copy() && found.contains(&self.original) && found.contains(&self.gap)
+        let [is_shared, is_acknowledged, is_reserved, has_receipt] =
+            self.evidence().map(|id| found.contains(id));
+        let is_reserved_by_other = !self.is_copy() && is_reserved && !has_receipt;
+        is_shared || is_reserved_by_other || self.is_new() && is_acknowledged
     }
 }
 
@@ -137,12 +159,7 @@ async fn write(
     consumer: &ConsumerName,
     members: &[Received],
 ) -> Result<Vec<MessageId>, StoreError> {
-    let copies = Vec::from_iter(members.iter().filter(|it| it.is_copy() && it.may_have_identical()));
-    let reservations = BTreeSet::from_iter(copies.iter().map(|it| &it.original));
-    let reserved = find(session, consumer, reservations).await?;
-    let mut ids =
-        BTreeSet::from_iter(copies.iter().filter(|it| !reserved.contains(&it.original)).map(|it| &it.gap));
-    ids.extend(
+    let mut ids = BTreeSet::from_iter(
         members.iter().filter(|it| it.may_have_identical()).flat_map(|it| [&it.receipt, &it.reservation]),
     );
     ids.extend(members.iter().filter(|it| it.member.identical == Identical::Seen).map(|it| &it.marker));
@@ -177,24 +194,45 @@ async fn check_received(
     );
     let found = find(session, consumer, evidence).await?;
     for it in members {
+        it.member.is_first_receipt.fetch_or(new.binary_search(&it.receipt).is_ok(), Ordering::Relaxed);
         it.member.is_ambiguous.get_or_init(|| it.collides(&new).unwrap_or_else(|| it.is_marked(&found)));
     }
     Ok(())
 }
 
-/// Returns whether each of these duplicates is ambiguous. It covers a member that was received alone or before the evidence.
+/// What to do with a duplicate.
+#[derive(Clone, Copy)]
+enum Finding {
+    Skip,
+    Ambiguous,
+    Release(Redelivery),
+}
+
+/// It covers a member that was received alone or before the evidence.
 async fn check_duplicates(
     session: &mut impl Session,
     consumer: &ConsumerName,
     members: &[(&BatchMember, &Delivery)],
-) -> Result<Vec<bool>, StoreError> {
+) -> Result<Vec<Finding>, StoreError> {
     let members = members
         .iter()
         .map(|(member, delivery)| Received::new(member, delivery))
         .collect::<Result<Vec<_>, _>>()?;
     let evidence = BTreeSet::from_iter(members.iter().flat_map(Received::evidence));
     let found = find(session, consumer, evidence).await?;
-    Ok(members.iter().map(|it| it.is_marked(&found)).collect())
+    let finding = |it: &Received| {
+        if it.is_marked(&found) {
+            Finding::Ambiguous
+        } else if it.may_have_identical()
+            && it.is_new()
+            && !it.member.was_deferred.swap(true, Ordering::Relaxed)
+        {
+            Finding::Release(Redelivery::After(RECHECK))
+        } else {
+            Finding::Skip
+        }
+    };
+    Ok(members.iter().map(finding).collect())
 }
 
 type Check = dyn Fn(Vec<Received>) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync;
@@ -249,39 +287,44 @@ impl Receipts {
 }
 
 impl<S: InboxStore> Lane<S> {
-    /// Queues the ambiguous duplicates again, to be dead-lettered, and returns the other jobs.
+    /// Takes the duplicates out of their jobs that are to be dead-lettered or checked again.
     pub(crate) async fn remove_ambiguous(&mut self, mut decided: Vec<(Job, Verdict)>) -> Vec<(Job, Verdict)> {
         let settings = Arc::clone(&self.settings);
-        let duplicates = decided.iter().filter(|(_, verdict)| matches!(verdict, Verdict::Duplicate));
-        let (deliveries, members): (Vec<_>, Vec<_>) = duplicates
-            .flat_map(|(job, _)| &job.deliveries)
+        let duplicates = decided.iter().flat_map(|(job, verdict)| {
+            job.deliveries.iter().skip(match verdict {
+                Verdict::Duplicate => 0,
+                Verdict::Applied | Verdict::Rejected | Verdict::HandlerDuplicate => 1,
+                _ => usize::MAX,
+            })
+        });
+        let (ids, members): (Vec<_>, Vec<_>) = duplicates
             .filter_map(|delivery| Some((delivery.id(), (member(delivery, &settings)?, delivery))))
             .unzip();
         if members.is_empty() {
             return decided;
         }
-        let found = self
+        let findings = self
             .call_with_retry(&members, |session, consumer, members| {
                 Box::pin(check_duplicates(session, consumer, members))
             })
-            .await;
-        let mut ambiguous = Vec::new();
-        for (job, verdict) in &mut decided {
-            let index = |delivery: &Delivery| deliveries.iter().position(|id| *id == delivery.id());
-            match &found {
-                Some(found) => {
-                    ambiguous.extend(
-                        job.deliveries
-                            .extract_if(.., |delivery| index(delivery).is_some_and(|index| found[index])),
-                    );
+            .await
+            .unwrap_or_else(|| vec![Finding::Release(Redelivery::Now); ids.len()]);
+        let findings = HashMap::<_, _>::from_iter(ids.into_iter().zip(findings));
+        let (mut ambiguous, mut released) = (Vec::new(), Vec::new());
+        for (job, _) in &mut decided {
+            for delivery in std::mem::take(&mut job.deliveries) {
+                match findings.get(&delivery.id()) {
+                    None | Some(Finding::Skip) => job.deliveries.push(delivery),
+                    Some(Finding::Ambiguous) => ambiguous.push(into_ambiguous(delivery)),
+                    Some(Finding::Release(when)) => {
+                        self.metrics.outcome(Outcome::InFlight);
+                        released.push((delivery, Action::Release(*when)));
+                    }
                 }
-                None if job.deliveries.iter().any(|delivery| index(delivery).is_some()) => {
-                    *verdict = Verdict::Stopped
-                }
-                None => {}
             }
         }
-        self.dispatch.put_back(ambiguous.into_iter().map(into_ambiguous).collect());
+        self.dispatch.put_back(ambiguous);
+        self.settler.submit(released);
         decided
     }
 }

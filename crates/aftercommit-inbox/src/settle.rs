@@ -19,6 +19,7 @@ use tokio_util::task::TaskTracker;
 
 use self::parked::OnDeadLetter;
 use self::waiting::Waiting;
+use crate::batch_members::acknowledgements::Acknowledgements;
 use crate::dispatch::blocked::DeadLetterGuard;
 use crate::evidence::{Evidence, settle};
 use crate::health::gate::{Gate, Paused};
@@ -66,6 +67,7 @@ pub(crate) struct Dependencies {
     pub(crate) metrics: Metrics,
     pub(crate) stop: CancellationToken,
     pub(crate) reset_attempts: ResetAttempts,
+    pub(crate) acknowledgements: Acknowledgements,
     /// The longest redelivery delay that the source supports.
     pub(crate) max_delay: Duration,
     pub(crate) waiting: Waiting,
@@ -192,31 +194,34 @@ impl Shared {
     }
 
     async fn settle(&self, delivery: Delivery, action: Action) {
-        let settled = match action {
-            Action::Committed => {
-                let evidence = Evidence::committed(&delivery);
-                settle(delivery, evidence).await
-            }
-            Action::Duplicate => {
-                let evidence = Evidence::duplicate(&delivery);
-                settle(delivery, evidence).await
-            }
-            Action::Stored => {
-                let evidence = Evidence::stored(&delivery);
-                settle(delivery, evidence).await
-            }
+        let evidence = match action {
+            Action::Committed => Evidence::committed(&delivery),
+            Action::Duplicate => Evidence::duplicate(&delivery),
+            Action::Stored => Evidence::stored(&delivery),
             Action::Release(when) => {
                 let bytes = delivery.message.size();
                 let released = delivery.release(when).await;
                 if let (Ok(_), Redelivery::After(delay)) = (&released, when) {
                     self.deps.waiting.released(delay, bytes);
                 }
-                released
+                return self.record(&released);
             }
             // `submit` handles these separately. An unsettled delivery would be redelivered.
             Action::DeadLetter { .. } | Action::MoveToTier { .. } => return,
         };
+        self.acknowledge(delivery, evidence).await;
+    }
+
+    /// Returns whether it succeeded.
+    async fn acknowledge(&self, delivery: Delivery, evidence: Evidence) -> bool {
+        let member = self.deps.acknowledgements.id_of(&delivery);
+        let settled = settle(delivery, evidence).await;
         self.record(&settled);
+        if let (Some(member), Ok(Settled::Confirmed)) = (member, &settled) {
+            // Boxed, so that the futures of all other deliveries stay small.
+            Box::pin(self.deps.acknowledgements.record(member)).await;
+        }
+        settled.is_ok()
     }
 
     fn record(&self, settled: &Result<Settled, SettleError>) {
@@ -326,9 +331,7 @@ impl Shared {
     /// Acknowledges a delivery whose copy the broker has confirmed.
     async fn ack_original(&self, delivery: Delivery, receipt: Receipt) -> bool {
         let evidence = Evidence::parked(&delivery, receipt);
-        let settled = settle(delivery, evidence).await;
-        self.record(&settled);
-        settled.is_ok()
+        self.acknowledge(delivery, evidence).await
     }
 
     fn publish_failed(&self, to: &Destination, error: &PublishError) -> String {

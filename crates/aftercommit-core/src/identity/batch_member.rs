@@ -1,5 +1,6 @@
 //! For sources whose broker gives the identical members of a producer's batch one position.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 /// What a source knows about other messages that have the same position.
@@ -31,6 +32,10 @@ pub struct BatchMember {
     pub identical: Identical,
     /// The consumer's finding on receipt. Clones share it, so that it holds when the client delivers a released message again.
     pub is_ambiguous: Arc<OnceLock<bool>>,
+    /// Whether the consumer found that no instance had received this record before. Clones share it.
+    pub is_first_receipt: Arc<AtomicBool>,
+    /// Whether the consumer has found it to be a duplicate, and released it to check again. Clones share it.
+    pub was_deferred: Arc<AtomicBool>,
 }
 
 impl BatchMember {
@@ -44,6 +49,8 @@ impl BatchMember {
             copy,
             identical: Identical::NotSeen,
             is_ambiguous: Arc::default(),
+            is_first_receipt: Arc::default(),
+            was_deferred: Arc::default(),
         }
     }
 }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use crate::batch_members::Receipts;
+use crate::batch_members::acknowledgements::Acknowledgements;
 use crate::consumer::Consumer;
 use crate::consumer::supervisor::{LaneFailure, Supervisor};
 use crate::consumer::worker::{Opened, Shared, Worker};
@@ -83,6 +84,7 @@ impl<S: InboxStore> Worker<S> {
             metrics: metrics.clone(),
             stop: stop.clone(),
             reset_attempts,
+            acknowledgements: Acknowledgements::new(Arc::clone(store), name.clone(), settings.clone()),
             max_delay,
             waiting: waiting.clone(),
             on_dead_letter: on_dead_letter.clone(),

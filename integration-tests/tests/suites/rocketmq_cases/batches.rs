@@ -34,6 +34,7 @@ trials!("batches":
     single_messages_have_no_extra_records,
     unrecorded_members_that_are_redelivered_to_different_instances_are_not_skipped,
     part_that_no_instance_recorded_is_not_taken_for_an_applied_one,
+    member_that_is_redelivered_while_its_identical_one_is_handled_is_not_skipped,
 );
 
 const PLENTY: usize = 1000;
@@ -308,17 +309,41 @@ async fn single_messages_have_no_extra_records() -> TestResult {
 
 /// As when the broker responds to the poll of an instance that has died.
 async fn part_that_no_instance_recorded_is_not_taken_for_an_applied_one() -> TestResult {
+    tokio::try_join!(lose_first_half("abac", true), lose_first_half("aa", false)).map(drop)
+}
+
+async fn lose_first_half(bodies: &str, has_ids: bool) -> TestResult {
     let batches = Batches::new("", Subscription::failures_in_database).await?;
-    batches.send("abac", true).await;
-    let mut source = batches.broker.source(&batches.subscription.clone().with_prefetch(2)?).await?;
-    let part = source.recv(2).await?;
+    batches.send(bodies, has_ids).await;
+    let half = bodies.len() / 2;
+    let mut source =
+        batches.broker.source(&batches.subscription.clone().with_prefetch(half.try_into()?)?).await?;
+    let part = source.recv(half).await?;
     batches.permits.add_permits(PLENTY);
     let running = batches.start().await?;
-    until_true("the other part", TIMEOUT, || batches.count("applied") == 2).await;
+    until_true("the other part", TIMEOUT, || batches.count("applied") == half as u64).await;
     shut_down(running).await?;
     drop(part);
     source.close().await?;
-    batches.loses_none(4).await
+    batches.loses_none(bodies.len() as u64).await
+}
+
+/// Nothing is acknowledged yet when the redelivery arrives.
+async fn member_that_is_redelivered_while_its_identical_one_is_handled_is_not_skipped() -> TestResult {
+    let batches = Batches::new("", Subscription::failures_in_database).await?;
+    batches.send("aa", false).await;
+    let mut source = batches.broker.source(&batches.subscription.clone().with_prefetch(1)?).await?;
+    let part = source.recv(1).await?;
+    let running = batches.start().await?;
+    batches.until_called(1).await;
+    drop(part);
+    source.close().await?;
+    batches.until_received(2).await;
+    batches.permits.add_permits(PLENTY);
+    until_true("the second outcome", TIMEOUT, || batches.count("parked") + batches.count("duplicate") > 0)
+        .await;
+    shut_down(running).await?;
+    batches.loses_none(2).await
 }
 
 async fn unrecorded_members_that_are_redelivered_to_different_instances_are_not_skipped() -> TestResult {
