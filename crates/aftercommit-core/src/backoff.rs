@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 
+use crate::environment;
+
 const FIRST_RECONNECT: Duration = Duration::from_millis(50);
 const MAX_RECONNECT: Duration = Duration::from_millis(1500);
 /// A connection that lasts this long resets the backoff.
@@ -15,7 +17,7 @@ const STABLE_UPTIME: Duration = Duration::from_secs(5);
 #[must_use]
 pub fn delay(step: u32, first: Duration, max: Duration) -> Duration {
     let full = first.saturating_mul(1_u32.checked_shl(step.min(20)).unwrap_or(u32::MAX)).min(max);
-    full.mul_f64(rand::rng().random_range(0.5..=1.0))
+    full.mul_f64(environment::random(|rng| rng.random_range(0.5..=1.0)))
 }
 
 /// The delays between attempts to reconnect to a broker: from 50 ms up to 1.5 s, with the jitter of [`delay`].

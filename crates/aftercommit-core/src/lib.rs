@@ -34,6 +34,8 @@ mod converter;
 pub mod dead_letter;
 pub mod delivery;
 pub mod envelope;
+#[doc(hidden)]
+pub mod environment;
 pub mod failure;
 mod fault;
 pub mod headers;

@@ -81,6 +81,7 @@ impl EarlyEvents {
                 }
                 let limit = if self.held().is_empty() { Duration::MAX } else { interval - MIN_POLL };
                 tokio::select! {
+                    biased;
                     added = timeout(limit, self.0.added.notified()) => {
                         if added.is_ok() {
                             interval = MIN_POLL;

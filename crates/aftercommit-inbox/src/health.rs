@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::PauseRequests;
+use crate::environment;
 use crate::settle::waiting::Waiting;
 
 /// The health of a running consumer. Clones observe the same consumer, and no method waits.
@@ -135,7 +136,7 @@ impl SubscriptionHealth {
     }
 
     pub(crate) fn record_error(&self, error: &str) {
-        self.status().last_error = Some((readable(error, MAX_ERROR), OffsetDateTime::now_utc()));
+        self.status().last_error = Some((readable(error, MAX_ERROR), environment::now_utc()));
     }
 
     pub(crate) fn is_paused(&self) -> bool {

@@ -146,7 +146,7 @@ impl<S: InboxStore> Lane<S> {
         self.take_limit = self.take_limit.saturating_mul(2);
         let mut take = std::pin::pin!(self.dispatch.take(self.index, max, self.settings.max_wait));
         if let Some(expiry) = self.session.as_ref().and_then(Session::expires_at) {
-            if std::time::Instant::now() < expiry
+            if Instant::now().into_std() < expiry
                 && let Ok(taken) = tokio::time::timeout_at(expiry.into(), &mut take).await
             {
                 return taken;

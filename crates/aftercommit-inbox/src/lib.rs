@@ -26,6 +26,7 @@ mod convert;
 mod deduplicator;
 mod dispatch;
 mod early;
+mod environment;
 mod error;
 pub mod evidence;
 pub mod failures;

@@ -21,6 +21,7 @@ use self::parked::OnDeadLetter;
 use self::waiting::Waiting;
 use crate::batch_members::acknowledgements::Acknowledgements;
 use crate::dispatch::blocked::DeadLetterGuard;
+use crate::environment;
 use crate::evidence::{Evidence, settle};
 use crate::health::gate::{Gate, Paused};
 use crate::metrics::Metrics;
@@ -118,15 +119,15 @@ impl Settler {
             match action {
                 Action::DeadLetter { diagnostics, id, key_guard } => {
                     let in_flight = shared.dead_lettering.token();
-                    self.shared.tasks.spawn(async move {
+                    environment::spawn_tracked(&self.shared.tasks, async move {
                         shared.dead_letter(delivery, *diagnostics, id).await;
                         drop((key_guard, in_flight));
                     });
                 }
                 Action::MoveToTier { diagnostics, delay } => {
-                    self.shared
-                        .tasks
-                        .spawn(async move { shared.move_to_tier(delivery, *diagnostics, delay).await });
+                    environment::spawn_tracked(&self.shared.tasks, async move {
+                        shared.move_to_tier(delivery, *diagnostics, delay).await
+                    });
                 }
                 Action::Committed | Action::Duplicate | Action::Stored | Action::Release(_) => {
                     direct.push((delivery, action))
@@ -137,7 +138,7 @@ impl Settler {
             let shared = Arc::clone(&self.shared);
             let has_stored = direct.iter().any(|(_, action)| matches!(action, Action::Stored));
             let in_flight = has_stored.then(|| shared.dead_lettering.token());
-            self.shared.tasks.spawn(async move {
+            environment::spawn_tracked(&self.shared.tasks, async move {
                 // Most settlements finish at once on some brokers, and joining costs more than they do.
                 let mut pending = Vec::new();
                 for (delivery, action) in direct {
@@ -158,7 +159,7 @@ impl Settler {
         let mut lingering = self.shared.lingering();
         if lingering.is_empty() {
             let settler = self.clone();
-            self.shared.tasks.spawn(async move {
+            environment::spawn_tracked(&self.shared.tasks, async move {
                 tokio::time::sleep(LINGER).await;
                 let actions = std::mem::take(&mut *settler.shared.lingering());
                 settler.submit(actions);

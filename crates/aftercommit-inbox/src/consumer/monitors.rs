@@ -13,6 +13,7 @@ use crate::consumer::lag::monitor_lag;
 use crate::consumer::settings::Settings;
 use crate::consumer::topology::monitor_topology;
 use crate::control::Agent;
+use crate::environment;
 use crate::failures::{FailureStore, monitor_totals};
 use crate::health::SubscriptionHealth;
 use crate::retention::Reporter;
@@ -36,22 +37,24 @@ impl Monitors<'_> {
         let Self { broker, subscription, settings, health, topology, .. } = self;
         let stop = &health.stop;
         if let Some(store) = self.failures {
-            tokio::spawn(monitor_totals(
+            environment::spawn(monitor_totals(
                 store,
                 subscription.consumer.clone(),
                 broker.product(),
                 stop.clone(),
             ));
         }
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self.breaker).monitor_idleness()));
-        tokio::spawn(monitor_lag(
+        environment::spawn(
+            stop.clone().run_until_cancelled_owned(Arc::clone(self.breaker).monitor_idleness()),
+        );
+        environment::spawn(monitor_lag(
             Arc::clone(broker),
             subscription.clone(),
             settings.lag_every,
             self.advisor,
             health.clone(),
         ));
-        tokio::spawn(monitor_topology(
+        environment::spawn(monitor_topology(
             Arc::clone(broker),
             subscription.clone(),
             topology.clone(),
@@ -60,10 +63,10 @@ impl Monitors<'_> {
         ));
         let reports = TaskTracker::new();
         if let Some(agent) = self.agent {
-            reports.spawn(agent.run());
+            environment::spawn_tracked(&reports, agent.run());
         }
         if let Some(reporter) = self.reporter {
-            reports.spawn(reporter.run());
+            environment::spawn_tracked(&reports, reporter.run());
         }
         reports.close();
         reports

@@ -17,6 +17,7 @@ use crate::consumer::worker::{Opened, Shared, Worker};
 use crate::dispatch::Dispatch;
 use crate::dispatch::blocked::Blocked;
 use crate::early::EarlyEvents;
+use crate::environment;
 use crate::error::ConsumerError;
 use crate::failures::{Poller, Scope, Storage};
 use crate::handler::call::Spans;
@@ -163,14 +164,17 @@ impl<S: InboxStore> Worker<S> {
             };
             let source =
                 CurrentSource { name: subscription.source.as_str().into(), shares_inbox: self.shares_inbox };
-            lanes.spawn(lane_failure.watch(source.scope(Box::pin(lane.run()))));
+            environment::spawn_tracked(&lanes, lane_failure.watch(source.scope(Box::pin(lane.run()))));
         }
         lanes.close();
         let background = TaskTracker::new();
-        background.spawn(lane_failure.watch(match poller {
-            Some(poller) => poller.run(stop.clone(), lanes.clone()),
-            None => early.run(Arc::clone(&dispatch), settler.clone(), metrics.clone(), lanes.clone()),
-        }));
+        environment::spawn_tracked(
+            &background,
+            lane_failure.watch(match poller {
+                Some(poller) => poller.run(stop.clone(), lanes.clone()),
+                None => early.run(Arc::clone(&dispatch), settler.clone(), metrics.clone(), lanes.clone()),
+            }),
+        );
         background.close();
         tracing::info!(
             consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,

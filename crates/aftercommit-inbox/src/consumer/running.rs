@@ -110,6 +110,7 @@ impl Running {
         let stopping =
             select_all(self.health.0.iter().map(|subscription| Box::pin(subscription.stop.cancelled())));
         tokio::select! {
+            biased;
             _ = stopping => {}
             () = until => {}
         }

@@ -16,6 +16,7 @@ use crate::consumer::running::Running;
 use crate::consumer::settings::Sizes;
 use crate::consumer::supervisor::Supervisor;
 use crate::control::Agent;
+use crate::environment;
 use crate::error::ConsumerError;
 use crate::failures::FailureStore;
 use crate::health::{RunHealth, SubscriptionHealth};
@@ -70,7 +71,7 @@ impl<S: InboxStore> Worker<S> {
         let reports = self.monitors(agent).spawn();
         let paused = source_gauge(name::PAUSED, &self.subscription, self.shared.broker.product());
         let (health, counts) = (self.health.clone(), self.metrics.counts());
-        let task = tokio::spawn(async move {
+        let task = environment::spawn(async move {
             let guards = [&self.health.stop, &self.health.ended].map(|token| token.clone().drop_guard());
             let result = self.run(first, &paused).await;
             drop((guards, self));

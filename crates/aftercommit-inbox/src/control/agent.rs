@@ -7,6 +7,7 @@ use aftercommit_core::{ConsumerName, FailureStorage, Fault, StoreError, Subscrip
 use tokio::time::{Instant, sleep};
 
 use super::{Activity, ConsumerControl, Instance, InstanceState};
+use crate::environment;
 use crate::health::SubscriptionHealth;
 use crate::metrics::outcome::{Counts, Outcome};
 
@@ -161,7 +162,7 @@ impl Agent {
         };
         let status = self.health.status();
         let current =
-            issue.map(|issue| (format!("{}: {}", issue.part, issue.reason), time::OffsetDateTime::now_utc()));
+            issue.map(|issue| (format!("{}: {}", issue.part, issue.reason), environment::now_utc()));
         let (last_error, last_error_at) = current.or_else(|| status.last_error.clone()).unzip();
         Instance { state, lag: status.lag, last_error, last_error_at, ..self.identity.clone() }
     }

@@ -8,6 +8,7 @@ use aftercommit_core::{Subscription, chain};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::environment;
 use crate::lease::new_token;
 use crate::metrics::Metrics;
 use crate::retention::{ProgressReport, ProgressStore, Pruner, Retention, RetentionStore};
@@ -31,7 +32,7 @@ pub(super) fn spawn(
         expires_in: interval * 3,
         ..ProgressReport::new(subscription.consumer.clone(), BROKER, &subscription.source, &new_token())
     };
-    tokio::spawn(async move {
+    environment::spawn(async move {
         loop {
             report.prune_interval = pruner.request();
             let recorded = progress.record(&report).await.map_err(|error| chain(&error));

@@ -4,7 +4,7 @@
 //! message's key wait behind it, whether they are in the same batch, queued or not yet received. All of them are
 //! unsettled, so after a reconnect they are lost and the broker redelivers them in order.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Blocked keys. Each lane has one set for its current batch, and the dispatch has the rest.
 #[derive(Debug, Default)]
-pub(crate) struct Blocked(HashMap<Box<[u8]>, KeyQueue>);
+pub(crate) struct Blocked(BTreeMap<Box<[u8]>, KeyQueue>);
 
 #[derive(Debug)]
 struct KeyQueue {
@@ -93,8 +93,7 @@ impl Blocked {
 
     /// Whether the key is blocked.
     pub(crate) fn has(&self, key: Option<&[u8]>) -> bool {
-        // Avoids hashing in the common case that no key is blocked.
-        !self.0.is_empty() && key.is_some_and(|key| self.0.contains_key(key))
+        key.is_some_and(|key| self.0.contains_key(key))
     }
 
     /// Blocks a key, unless it is already blocked, and appends the deliveries to its queue.
@@ -109,7 +108,7 @@ impl Blocked {
 
     /// Takes over the keys that a batch blocked, and moves their queued deliveries behind them.
     pub(super) fn merge(&mut self, blocked_keys: &mut Self, queues: &mut Queues) {
-        for (key, mut held) in blocked_keys.0.drain() {
+        for (key, mut held) in std::mem::take(&mut blocked_keys.0) {
             held.deliveries.extend(queues.remove(&key));
             self.0.insert(key, held);
         }
@@ -132,7 +131,7 @@ impl Blocked {
             return None;
         }
         let now = Instant::now();
-        for (_, held) in self.0.extract_if(|_, held| held.can_unblock(now)) {
+        for (_, held) in self.0.extract_if(.., |_, held| held.can_unblock(now)) {
             queues.push_front(held.deliveries);
         }
         let next =
@@ -160,7 +159,7 @@ impl Blocked {
 
     /// Removes all held deliveries, in order within each key.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = Delivery> {
-        self.0.drain().flat_map(|(_, held)| held.deliveries)
+        std::mem::take(&mut self.0).into_values().flat_map(|held| held.deliveries)
     }
 
     /// The number of held deliveries that are not lost.

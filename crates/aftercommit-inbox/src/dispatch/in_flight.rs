@@ -40,8 +40,10 @@ impl InFlight {
         ids.iter().filter_map(|id| self.0.remove(id)).flatten().collect()
     }
 
-    /// Removes all held redeliveries.
+    /// Removes all held redeliveries, in the order of arrival.
     pub(super) fn take_waiting(&mut self) -> Vec<Delivery> {
-        self.0.values_mut().flat_map(std::mem::take).collect()
+        let mut waiting = Vec::from_iter(self.0.values_mut().flat_map(std::mem::take));
+        waiting.sort_unstable_by_key(Delivery::id);
+        waiting
     }
 }

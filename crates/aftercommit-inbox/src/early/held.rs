@@ -1,6 +1,6 @@
 //! The early events in memory, and how long each aggregate has been without progress.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
@@ -113,7 +113,7 @@ impl HeldEvents {
     }
 
     pub(super) fn aggregates(&self) -> Vec<String> {
-        let distinct: HashSet<_> = self.events.iter().map(|event| &event.aggregate).collect();
+        let distinct: BTreeSet<_> = self.events.iter().map(|event| &event.aggregate).collect();
         distinct.into_iter().cloned().collect()
     }
 

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use tokio::sync::Notify;
 
 use super::{DueRow, KeyId, LeasedKey};
+use crate::environment;
 
 /// The rows that are in memory, and what the poller has yet to tell the database about earlier ones.
 #[derive(Default)]
@@ -127,7 +128,7 @@ impl Acker for RowAcker {
     async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
         self.0.abandon();
         if let Redelivery::After(delay) = when {
-            tokio::spawn(async move {
+            environment::spawn(async move {
                 tokio::time::sleep(delay).await;
                 drop(self);
             });

@@ -1,6 +1,6 @@
 //! Leases due keys, passes their rows to the lanes, and renews and releases the leases.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(crate) struct Poller {
     /// The size limit for all rows in memory.
     max_bytes: usize,
     loaded: Arc<Loaded>,
-    leases: HashMap<KeyId, Weak<KeyLease>>,
+    leases: BTreeMap<KeyId, Weak<KeyLease>>,
     /// Keeps what is to be released until a call has succeeded.
     request: LeaseRequest,
     renew_at: Instant,
@@ -67,7 +67,7 @@ impl Poller {
             window: Window::new(sizes.lanes, settings.max_batch, sizes.prefetch.into()),
             max_bytes: bytes,
             loaded: Arc::default(),
-            leases: HashMap::new(),
+            leases: BTreeMap::new(),
             request: LeaseRequest {
                 owner: new_token(),
                 duration: settings.lease.clamp(MAX_LINGER, MAX_LEASE),
@@ -105,12 +105,13 @@ impl Poller {
                     self.request.duration / 3
                 });
                 tokio::select! {
+                    biased;
                     () = self.wait() => {}
                     () = lanes.wait() => {}
                 }
             }
             self.collect_finished();
-            self.request.release.extend(self.leases.drain().map(|(key, _)| key));
+            self.request.release.extend(std::mem::take(&mut self.leases).into_keys());
             if !self.request.release.is_empty()
                 && let Err(error) = self.lease(self.no_room()).await
             {
@@ -132,6 +133,7 @@ impl Poller {
         loop {
             let Some(at) = *next.borrow_and_update() else { return };
             tokio::select! {
+                biased;
                 () = sleep_until(at) => return,
                 _ = next.changed() => {}
                 () = self.loaded.changed.notified() => {
@@ -232,7 +234,7 @@ impl Poller {
             .iter()
             .filter_map(|key| self.leases.get(key)?.upgrade())
             .for_each(|lease| lease.abandon());
-        let acquired: HashMap<_, _> =
+        let acquired: BTreeMap<_, _> =
             leased.keys.iter().map(|key| (key.id, KeyLease::new(*key, Arc::clone(&self.loaded)))).collect();
         self.leases.extend(acquired.iter().map(|(key, lease)| (*key, Arc::downgrade(lease))));
         let deliveries = Vec::from_iter(

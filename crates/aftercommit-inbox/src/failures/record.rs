@@ -8,7 +8,8 @@ use aftercommit_core::{ConsumerName, FailureClass, Message, MessageId, Subscript
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
-use uuid::Uuid;
+
+use crate::environment;
 
 /// The subscription that rows belong to, and the order that it keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,7 +146,7 @@ impl Record {
     pub fn new(scope: &Scope, message: Arc<Message>, id: Option<MessageId>) -> Self {
         let key = message.key.as_deref();
         let own = id.as_ref().map_or_else(
-            || KeyId(Uuid::new_v4().as_u128()),
+            || KeyId(environment::new_uuid().as_u128()),
             |id| scope.digest("message", &[Some(id.as_str().as_bytes()), key, message.body.as_deref()]),
         );
         Self {

@@ -8,14 +8,15 @@
 //! 3. A suspect that still has a start was in a lane during another crash. It runs in isolation: only one such message at a
 //!    time in the process, so that further crashes are charged to their cause. At the limit it is dead-lettered.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use aftercommit_core::{FailureClass, MessageId, Redelivered, chain, inert};
-use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
+use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::environment;
 use crate::lane::Lane;
 use crate::lane::job::{Failed, Job, Verdict, decode_caught};
 use crate::store::{InboxStore, Session as _};
@@ -26,23 +27,31 @@ const MAX_ISOLATION: Duration = Duration::from_secs(60);
 /// How long dead-lettering a crashed message waits for the running suspects, and then makes them wait.
 const MAX_DEAD_LETTER_WAIT: Duration = Duration::from_secs(1);
 
-/// Held by the isolated message of this process, whichever consumer it belongs to.
-static ISOLATION: Mutex<()> = Mutex::const_new(());
+/// Shared by all consumers of a process, because a crash ends them all.
+#[derive(Clone, Default)]
+struct Locks {
+    /// Held by the isolated message.
+    isolation: Arc<Mutex<()>>,
+    /// Shared by the lanes that run suspects in parallel, and held alone while a crashed message is dead-lettered. If a suspect
+    /// killed the process between that publish and its acknowledgement, the dead letter would be stored twice.
+    suspects: Arc<RwLock<()>>,
+}
 
-/// Shared by the lanes that run suspects in parallel, and held alone while a crashed message is dead-lettered. If a suspect
-/// killed the process between that publish and its acknowledgement, the dead letter would be stored twice.
-static SUSPECTS: RwLock<()> = RwLock::const_new(());
+fn locks() -> Locks {
+    static LOCKS: LazyLock<Locks> = LazyLock::new(Locks::default);
+    environment::process_state(&*LOCKS)
+}
 
-async fn admit(started: &[MessageId]) -> Option<RwLockReadGuard<'static, ()>> {
-    if started.is_empty() { None } else { Some(SUSPECTS.read().await) }
+async fn admit(started: &[MessageId]) -> Option<OwnedRwLockReadGuard<()>> {
+    if started.is_empty() { None } else { Some(locks().suspects.read_owned().await) }
 }
 
 /// Takes the isolation lock, until the guard is dropped or [`MAX_ISOLATION`] has passed.
 async fn lock_isolation() -> DropGuard {
-    let lock = ISOLATION.lock().await;
+    let lock = locks().isolation.lock_owned().await;
     let done = CancellationToken::new();
     let ended = done.clone();
-    tokio::spawn(async move {
+    environment::spawn(async move {
         let _ = timeout(MAX_ISOLATION, ended.cancelled()).await;
         drop(lock);
     });
@@ -111,7 +120,7 @@ impl<S: InboxStore> Lane<S> {
             Some(starts) if starts > self.retry.starts() => {
                 let error = format!("the process crashed {starts} times while handling the message");
                 let failed = Failed::new(FailureClass::Crash, error);
-                let _alone = timeout(MAX_DEAD_LETTER_WAIT, SUSPECTS.write()).await;
+                let _alone = timeout(MAX_DEAD_LETTER_WAIT, locks().suspects.write_owned()).await;
                 self.settle_jobs(vec![(job, Verdict::Failed(failed))]).await;
                 let _ = timeout(MAX_DEAD_LETTER_WAIT, self.settler.dead_letters_finished()).await;
                 return;
@@ -160,7 +169,7 @@ impl<S: InboxStore> Lane<S> {
         let (store, consumer, stop) = (Arc::clone(&self.store), self.consumer.clone(), self.stop.clone());
         let done = CancellationToken::new();
         let guard = done.clone().drop_guard();
-        tokio::spawn(async move {
+        environment::spawn(async move {
             let open = async {
                 stop.cancelled().await;
                 store.open().await

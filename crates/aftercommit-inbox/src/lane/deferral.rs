@@ -9,6 +9,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::time::Instant;
 
 use crate::dispatch::blocked::Until;
+use crate::environment;
 use crate::failures::{Transition, stored_rows};
 use crate::lane::Lane;
 use crate::lane::failure::uncounted;
@@ -63,7 +64,7 @@ impl<S: InboxStore> Lane<S> {
             && !self.keeps_order(job)
             && stored_rows(&job.deliveries).next().is_none();
         // A later time is forged, or from a wrong clock.
-        let remaining = Duration::try_from(due - OffsetDateTime::now_utc()).ok()?;
+        let remaining = Duration::try_from(due - environment::now_utc()).ok()?;
         (is_own_copy && remaining <= self.settings.max_retry_after * 2).then_some(remaining)
     }
 
@@ -74,7 +75,7 @@ impl<S: InboxStore> Lane<S> {
         let needs_copy =
             delay > self.max_delay && !self.keeps_order(&job) && self.remaining_delay(&job).is_none();
         if let Some(tier) = tier.or(needs_copy.then_some(Duration::ZERO)) {
-            diagnostics.not_before = (tier < delay).then(|| OffsetDateTime::now_utc() + delay);
+            diagnostics.not_before = (tier < delay).then(|| environment::now_utc() + delay);
             return self.move_to_tier(job, &diagnostics, tier);
         }
         self.metrics.outcome(Outcome::Retried);

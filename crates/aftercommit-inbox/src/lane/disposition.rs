@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::dispatch::blocked::Until;
+use crate::environment;
 use crate::failures::{StoredRow, stored_rows};
 use crate::lane::Lane;
 use crate::lane::execute::conflict_backoff;
@@ -223,5 +224,5 @@ type SessionCall<S, A, T> = for<'a> fn(
 /// Shortens a delay by up to 10%, so that messages that failed together are not retried together.
 fn jitter(delay: Duration) -> Duration {
     use rand::RngExt as _;
-    delay.mul_f64(rand::rng().random_range(0.9..=1.0))
+    delay.mul_f64(environment::random(|rng| rng.random_range(0.9..=1.0)))
 }

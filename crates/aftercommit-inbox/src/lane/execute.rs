@@ -122,7 +122,7 @@ impl<S: InboxStore> Lane<S> {
         };
         let mut next = || {
             // The lane replaces an expired session only between transactions.
-            let is_expired = expiry.is_some_and(|at| std::time::Instant::now() >= at);
+            let is_expired = expiry.is_some_and(|at| Instant::now().into_std() >= at);
             let is_wanted = may_claim_ahead && !is_expired && !self.stop.is_cancelled();
             is_wanted.then(|| {
                 take_next((&self.dispatch, self.index), &self.settings, &self.consumer, &mut self.next)

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use aftercommit_core::{Diagnostics, IdSource, Next, Redelivery, inert};
-use time::OffsetDateTime;
 
+use crate::environment;
 use crate::failures::{Attempt, Transition};
 use crate::lane::Lane;
 use crate::lane::job::{Failed, Job};
@@ -159,6 +159,6 @@ impl<S: InboxStore> Lane<S> {
 
 /// For a message that has no counter in the database, so the local clock is used.
 pub(super) fn uncounted(count: u32) -> Failures {
-    let now = OffsetDateTime::now_utc();
+    let now = environment::now_utc();
     Failures::new(count, now, now)
 }

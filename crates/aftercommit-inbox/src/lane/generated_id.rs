@@ -9,10 +9,12 @@ use aftercommit_core::{HeaderValue, Message, MessageId, Redelivered};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use crate::environment;
+
 pub(crate) const PREFIX: &str = "made-up-";
 
 pub(crate) fn random_id() -> Result<MessageId, IdError> {
-    MessageId::new(format!("{PREFIX}{}", Uuid::new_v4()))
+    MessageId::new(format!("{PREFIX}{}", environment::new_uuid()))
 }
 
 /// The key under which the message's failures and starts are counted.

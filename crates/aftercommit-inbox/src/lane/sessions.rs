@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::environment;
 use crate::store::Session;
 
 /// How long an unused session is kept. Dropping one that has run a handler closes its connection, which is too expensive to do
@@ -27,7 +28,7 @@ impl<T: Session + 'static> Sessions<T> {
     pub(crate) fn new(max: usize) -> Self {
         let idle: Arc<Mutex<Vec<(Instant, T)>>> = Arc::default();
         let weak = Arc::downgrade(&idle);
-        tokio::spawn(async move {
+        environment::spawn(async move {
             loop {
                 tokio::time::sleep(IDLE_TIMEOUT / 4).await;
                 let Some(idle) = weak.upgrade() else { return };
@@ -67,7 +68,7 @@ impl<T: Session + 'static> Sessions<T> {
         }
         let session = lock(&self.idle).pop().map(|(_, session)| session);
         let session =
-            session.filter(|session| session.expires_at().is_none_or(|at| std::time::Instant::now() < at));
+            session.filter(|session| session.expires_at().is_none_or(|at| Instant::now().into_std() < at));
         self.is_reused = session.is_some();
         session
     }

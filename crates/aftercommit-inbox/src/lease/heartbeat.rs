@@ -11,6 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::stalled::Stalled;
 use super::{Lease, LeaseKey};
+use crate::environment;
 
 /// A lease that a lane holds. Dropping it stops the heartbeat.
 pub(crate) struct Held {
@@ -65,7 +66,7 @@ impl Held {
             renewal: Arc::clone(&renewal),
             _heartbeat: ended.clone().drop_guard(),
         };
-        tokio::spawn(async move {
+        environment::spawn(async move {
             let mut next = requested_at + duration / 3;
             while ended.run_until_cancelled(sleep_until(next)).await.is_some() {
                 drop(renewal.row_lock.lock().await);

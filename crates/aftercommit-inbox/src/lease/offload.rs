@@ -7,8 +7,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::sync::Notify;
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::JoinError;
 use tracing::instrument::WithSubscriber as _;
+
+use crate::environment;
 
 #[derive(Default)]
 struct Woken(Notify);
@@ -26,8 +28,9 @@ pub(super) async fn offload<T: Send + 'static>(
     let (mut future, woken) = (Box::pin(future.with_current_subscriber()), Arc::new(Woken::default()));
     loop {
         let waker = Waker::from(Arc::clone(&woken));
-        let polling =
-            spawn_blocking(move || (future.as_mut().poll(&mut Context::from_waker(&waker)), future));
+        let polling = environment::run_blocking(move || {
+            (future.as_mut().poll(&mut Context::from_waker(&waker)), future)
+        });
         match polling.await? {
             (Poll::Ready(output), _) => return Ok(output),
             (Poll::Pending, pending) => future = pending,

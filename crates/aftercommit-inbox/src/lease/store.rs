@@ -6,8 +6,8 @@ use std::time::Duration;
 use aftercommit_core::dead_letter::readable;
 use aftercommit_core::{ConsumerName, Fault, MessageId};
 use async_trait::async_trait;
-use uuid::Uuid;
 
+use crate::environment;
 use crate::store::{InboxStore, StoreError};
 
 /// A database that leases messages.
@@ -128,7 +128,7 @@ pub(crate) fn new_token() -> String {
         let host = std::env::var("HOSTNAME").map(|host| format!("{}:", readable(&host, 64)));
         format!("{}{}", host.unwrap_or_default(), std::process::id())
     });
-    format!("{}:{}", *PROCESS, Uuid::new_v4().simple())
+    format!("{}:{}", *PROCESS, environment::new_uuid().simple())
 }
 
 /// The result of [`LeaseStore::acquire_lease`].

@@ -3,6 +3,7 @@ use std::time::Duration;
 use time::OffsetDateTime;
 
 use super::letter::Letter;
+use crate::environment;
 
 /// A reason not to replay a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,5 +41,5 @@ pub(crate) fn is_forgotten(
 ) -> bool {
     // It had no record when it failed, so any record is newer than that.
     let since = letter.first_failed_at.or(letter.last_failed_at).or(letter.occurred_at);
-    since.is_none_or(|since| OffsetDateTime::now_utc() - since > retention || Some(since) <= pruned_through)
+    since.is_none_or(|since| environment::now_utc() - since > retention || Some(since) <= pruned_through)
 }

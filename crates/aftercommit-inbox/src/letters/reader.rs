@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use aftercommit_core::{Backlog, Batch, Capabilities, Delivery, Message, Order, Settlement, Signal, Source};
 use serde::Serialize;
-use time::OffsetDateTime;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::LettersError;
 use super::filter::Filter;
 use super::letter::Letter;
 use super::order;
+use crate::environment;
 
 const BATCH: usize = 500;
 /// The maximum total size of the dead letters that are sorted at a time.
@@ -151,7 +151,7 @@ impl Reader {
     /// Returns the diagnostics if the filter matches, and counts the match against the limit.
     pub(super) fn select(&mut self, delivery: &Delivery) -> Option<Letter> {
         let letter = Letter::of(&delivery.message);
-        let is_match = self.filter.matches(&letter, OffsetDateTime::now_utc());
+        let is_match = self.filter.matches(&letter, environment::now_utc());
         self.found += usize::from(is_match);
         is_match.then_some(letter)
     }
@@ -218,7 +218,7 @@ impl Reader {
 
     /// Receives until the window is full (`false`) or only new dead letters can follow (`true`).
     async fn read_ahead(&mut self) -> Result<bool, LettersError> {
-        let (began, began_at) = (Instant::now(), OffsetDateTime::now_utc());
+        let (began, began_at) = (Instant::now(), environment::now_utc());
         let (mut wait, mut since) = (TICK, began);
         while self.unsorted.len() < self.window && self.unsorted_bytes < WINDOW_BYTES && !self.is_full() {
             if let Ok(batch) = timeout(wait, self.source.recv(BATCH)).await {

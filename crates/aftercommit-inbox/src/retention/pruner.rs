@@ -11,6 +11,7 @@ use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{Prune, Pruned, Recorded, Report, Retention, RetentionStore, SourceProgress};
+use crate::environment;
 use crate::metrics::{Metrics, name, source_gauge};
 
 const MIN_WARNING_INTERVAL: Duration = Duration::from_mins(1);
@@ -110,7 +111,7 @@ impl Pruner {
             Prune { archive: self.settings.archives, ..Prune::new(self.settings.consumer.clone(), cutoff) };
         let (store, metrics, stop) = (Arc::clone(&self.store), self.metrics.clone(), self.stop.clone());
         let is_refused = Arc::clone(&self.is_refused);
-        self.pruning = Some(tokio::spawn(async move {
+        self.pruning = Some(environment::spawn(async move {
             let (consumer, mut counted) = (&prune.consumer, 0);
             let count = |total: Pruned| {
                 metrics.pruned(total.records - std::mem::replace(&mut counted, total.records))

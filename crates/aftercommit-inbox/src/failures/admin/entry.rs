@@ -11,6 +11,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::Cursor;
+use crate::environment;
 use crate::failures::State;
 use crate::letters::{Letter, Seen};
 
@@ -107,11 +108,7 @@ impl HistoryItem {
     /// Describes an action that happens now.
     #[must_use]
     pub fn action(name: &str) -> Self {
-        Self {
-            at: rfc3339(Some(OffsetDateTime::now_utc())),
-            action: Some(name.to_owned()),
-            ..Self::default()
-        }
+        Self { at: rfc3339(Some(environment::now_utc())), action: Some(name.to_owned()), ..Self::default() }
     }
 
     /// Describes the failure that a dead letter records, if any.
