@@ -1,0 +1,46 @@
+//! The statements of the failure and start counters.
+
+use aftercommit_inbox::Failures;
+
+use crate::engine::Engine;
+use crate::error::Executed;
+use crate::rows::{AttemptRow, MessageKey};
+
+pub(crate) fn record_failure(db: &mut Engine, key: &MessageKey, error: &str) -> Executed<Failures> {
+    let now = db.now();
+    db.attempts.upsert(key, AttemptRow::default(), |row| {
+        let first_at = row.first_failed_at.filter(|_| row.failures > 0).unwrap_or(now);
+        row.failures += 1;
+        (row.first_failed_at, row.last_failed_at) = (Some(first_at), Some(now));
+        row.last_error = Some(error.to_owned());
+        Failures::new(row.failures, first_at, now)
+    })
+}
+
+pub(crate) fn record_start(db: &mut Engine, key: &MessageKey) -> Executed<u32> {
+    if db.records.contains(key) {
+        return Ok(0);
+    }
+    db.attempts.upsert(key, AttemptRow::default(), |row| {
+        row.starts += 1;
+        row.starts
+    })
+}
+
+pub(crate) fn record_first_start(db: &mut Engine, key: &MessageKey) -> Executed<bool> {
+    db.attempts.upsert(key, AttemptRow::default(), |row| {
+        let is_first = row.starts == 0;
+        row.starts = row.starts.max(1);
+        is_first
+    })
+}
+
+pub(crate) fn forget_starts(db: &mut Engine, key: &MessageKey) -> Executed {
+    db.attempts.delete_if(key, |row| row.last_error.is_none())?;
+    db.attempts.update(key, |row| row.starts = 0)
+}
+
+/// Keeps the last error.
+pub(crate) fn reset(db: &mut Engine, key: &MessageKey) -> Executed {
+    db.attempts.update(key, |row| (row.failures, row.starts) = (0, 0))
+}

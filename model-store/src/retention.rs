@@ -1,0 +1,96 @@
+//! Pruning.
+
+use std::collections::BTreeSet;
+
+use aftercommit_inbox::retention::{Prune, Report};
+use aftercommit_inbox::{RetentionStore, StoreError};
+use async_trait::async_trait;
+use time::OffsetDateTime;
+
+use crate::engine::Engine;
+use crate::error::Executed;
+use crate::rows::{MessageKey, RetentionRow};
+use crate::store::ModelStore;
+
+/// The maximum number of rows that one transaction deletes.
+const BATCH: usize = 1000;
+
+fn record_report(db: &mut Engine, report: &Report) -> Executed<Option<OffsetDateTime>> {
+    let (now, quiet_since, due_since) = (db.now(), db.ago(report.quiet), db.ago(report.interval));
+    db.retention.upsert(&report.consumer, RetentionRow::default(), |row| {
+        (row.retention, row.archives) = (Some(report.retention), report.archives);
+        if report.is_behind || row.behind_at.is_none() {
+            row.behind_at = Some(now);
+        } else if row.behind_at <= Some(quiet_since) {
+            row.caught_up_at = Some(now);
+            if row.prune_started_at <= Some(due_since) {
+                row.prune_started_at = Some(now);
+                return Some(now);
+            }
+        }
+        None
+    })
+}
+
+fn expired_records(db: &Engine, prune: &Prune) -> Vec<MessageKey> {
+    let waiting = db.failures.iter().filter(|(_, row)| row.is_waiting());
+    let needed = BTreeSet::from_iter(waiting.filter_map(|(_, row)| row.message_key()));
+    db.records.keys_where(|key, at| *at < prune.before && key.0 == prune.consumer && !needed.contains(key))
+}
+
+fn delete_records(db: &mut Engine, prune: &Prune, expired: &[MessageKey]) -> Executed<usize> {
+    let (mut count, mut newest) = (0, None);
+    for key in expired.iter().take(BATCH) {
+        let Some(at) = db.records.delete_if(key, |at| *at < prune.before)? else { continue };
+        (count, newest) = (count + 1, newest.max(Some(at)));
+        db.leases.delete(key)?;
+        if prune.archive {
+            db.archive.insert(&(key.clone(), at), ())?;
+        }
+    }
+    if count > 0 {
+        let mark = |row: &mut RetentionRow| row.pruned_through = row.pruned_through.max(newest);
+        db.retention.upsert(&prune.consumer, RetentionRow::default(), mark)?;
+    }
+    Ok(count)
+}
+
+fn prune_attempts(db: &mut Engine, prune: &Prune) -> Executed<u64> {
+    let mut stale = db.attempts.keys_where(|(consumer, _), row| {
+        *consumer == prune.consumer && row.last_failed_at.is_none_or(|at| at < prune.before)
+    });
+    if !prune.dry_run {
+        stale = stale.into_iter().filter(|key| db.attempts.try_lock(key)).take(BATCH).collect();
+        stale.iter().try_for_each(|key| db.attempts.delete(key))?;
+    }
+    Ok(stale.len() as u64)
+}
+
+#[async_trait]
+impl RetentionStore for ModelStore {
+    async fn check_retention(&self) -> Result<(), StoreError> {
+        self.check_tables().await
+    }
+
+    async fn report(&self, report: &Report) -> Result<Option<OffsetDateTime>, StoreError> {
+        let report = report.clone();
+        self.change("updating the retention state", move |db| record_report(db, &report)).await
+    }
+
+    async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError> {
+        let (is_dry_run, prune, mut snapshot) = (prune.dry_run, prune.clone(), None);
+        let statement = move |db: &mut Engine| {
+            // The DELETE does not see a message that is stored while it waits.
+            let expired = snapshot.get_or_insert_with(|| expired_records(db, &prune));
+            if is_dry_run { Ok(expired.len()) } else { delete_records(db, &prune, expired) }
+        };
+        let count = self.change("pruning inbox records", statement).await?;
+        *cursor = (count == BATCH && !is_dry_run).then(String::new);
+        Ok(count as u64)
+    }
+
+    async fn prune_attempts(&self, prune: &Prune) -> Result<u64, StoreError> {
+        let prune = prune.clone();
+        self.change("pruning attempt counters", move |db| prune_attempts(db, &prune)).await
+    }
+}
