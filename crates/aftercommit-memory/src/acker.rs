@@ -6,7 +6,10 @@ use async_trait::async_trait;
 
 use aftercommit_core::{Acker, Delay, Redelivery, SettleError, Settled};
 
+use crate::broker::control::Loss;
+use crate::config::Distribution;
 use crate::server::Server;
+use crate::server::activity::{Change, ClientId};
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
 use crate::server::state::State;
@@ -53,9 +56,11 @@ impl Drop for MemoryAcker {
 
 impl State {
     fn is_current(&self, handle: &Handle) -> bool {
-        self.subscribers
-            .get(&handle.subscriber)
-            .is_some_and(|subscriber| subscriber.attached && subscriber.epoch == handle.epoch)
+        self.subscribers.get(&handle.subscriber).is_some_and(|subscriber| {
+            let is_revoked =
+                self.distribution.is_partitioned() && !subscriber.unsettled.contains_key(&handle.tag);
+            subscriber.attached && subscriber.epoch == handle.epoch && !is_revoked
+        })
     }
 
     /// Returns the result of settling a stale delivery, or `None` if the delivery is current.
@@ -69,7 +74,11 @@ impl State {
             return Some(Ok(Settled::Confirmed));
         }
         self.events.push(Event::Lost { queue: handle.queue.clone() });
-        let reason = if closed { "the source was closed" } else { "its connection has ended" };
+        let reason = match self.distribution {
+            _ if closed => "the source was closed",
+            Distribution::Partitioned(_) => "its partition was revoked",
+            _ => "its connection has ended",
+        };
         Some(Err(SettleError::lost(reason)))
     }
 
@@ -77,7 +86,7 @@ impl State {
         if let Some(result) = self.stale_result(handle) {
             if self.is(Broken::StaleAckSettles) {
                 for position in self.take_unsettled(handle, Broken::AckTakesAllBefore) {
-                    self.settle(&handle.queue, position);
+                    self.settle(handle.client, &handle.queue, position);
                 }
             }
             return result;
@@ -85,23 +94,52 @@ impl State {
         if self.is(Broken::AckForgets) {
             return Ok(Settled::Confirmed);
         }
-        let reports_staged = self.is(Broken::CloseForgetsStaged);
-        let staged = reports_staged || self.is(Broken::AckOnlyStaged);
-        for position in self.take_unsettled(handle, Broken::AckTakesAllBefore) {
-            if staged && let Some(subscriber) = self.subscribers.get_mut(&handle.subscriber) {
-                subscriber.staged.push(position);
-            } else {
-                self.settle(&handle.queue, position);
-            }
+        let ClientId(connection) = handle.client;
+        if self.take_loss(connection, Loss::Ack) {
+            self.cut(Some(connection));
+            return match self.distribution.settled() {
+                Settled::Sent => Ok(Settled::Sent),
+                _ => Err(SettleError::lost("its connection has ended")),
+            };
         }
-        Ok(if reports_staged { Settled::Staged } else { Settled::Confirmed })
+        let mut settled = self.distribution.settled();
+        for position in self.take_unsettled(handle, Broken::AckTakesAllBefore) {
+            settled = self.ack_one(handle, position);
+        }
+        if settled != Settled::Staged && self.take_loss(connection, Loss::AckConfirmation) {
+            return Err(SettleError::Backend("the confirmation was lost".into()));
+        }
+        Ok(settled)
     }
 
-    fn settle(&mut self, queue: &str, position: Position) {
+    fn ack_one(&mut self, handle: &Handle, position: Position) -> Settled {
+        let reports_staged = self.is(Broken::CloseForgetsStaged);
+        if (reports_staged || self.is(Broken::AckOnlyStaged))
+            && let Some(subscriber) = self.subscribers.get_mut(&handle.subscriber)
+        {
+            subscriber.staged.push(position);
+            return if reports_staged { Settled::Staged } else { Settled::Confirmed };
+        }
+        let committed =
+            match self.queues.get_mut(&handle.queue).and_then(|queue| queue.partition_of(position)) {
+                Some(partition) if self.distribution.is_partitioned() => partition.stage(position),
+                _ => vec![position],
+            };
+        let settled =
+            if committed.contains(&position) { self.distribution.settled() } else { Settled::Staged };
+        self.notify(handle.client, Change::Acknowledged(settled), &handle.queue, position);
+        for position in committed {
+            self.settle(handle.client, &handle.queue, position);
+        }
+        settled
+    }
+
+    fn settle(&mut self, client: ClientId, queue: &str, position: Position) {
+        self.notify(client, Change::Removed, queue, position);
         let entry = self.queues.get_mut(queue).and_then(|queue| queue.remove(position));
         if let Some(entry) = entry {
             let queue = queue.to_owned();
-            self.events.push(Event::Settled { queue, id: entry.message.id, position });
+            self.events.push(Event::Settled { queue, id: entry.message.id.clone(), position });
         }
     }
 
@@ -118,12 +156,12 @@ impl State {
     /// Applies staged acknowledgements when the source is closed.
     pub(crate) fn flush(&mut self, number: u64) {
         let Some(subscriber) = self.subscribers.get_mut(&number) else { return };
-        let queue = subscriber.queue.clone();
+        let (client, queue) = (ClientId(subscriber.connection), subscriber.queue.clone());
         if self.broken.contains(&Broken::CloseForgetsStaged) {
             return;
         }
         for position in std::mem::take(&mut subscriber.staged) {
-            self.settle(&queue, position);
+            self.settle(client, &queue, position);
         }
     }
 
@@ -153,12 +191,20 @@ impl State {
         for position in self.take_unsettled(handle, Broken::GiveBackTakesAllBefore) {
             self.return_one(handle, position, when);
         }
-        Ok(Settled::Confirmed)
+        Ok(if self.releases_in_client() { Settled::Staged } else { Settled::Confirmed })
+    }
+
+    /// Whether even a message that is released without a delay stays in the client, as with RabbitMQ and Kafka.
+    fn releases_in_client(&self) -> bool {
+        self.distribution != Distribution::Competing && matches!(self.settings.delay, Delay::Held { .. })
     }
 
     fn return_one(&mut self, handle: &Handle, position: Position, when: Redelivery) {
         let (discard, never) = (self.is(Broken::GiveBackLoses), self.is(Broken::AfterNeverComes));
         let limited = self.is(Broken::GiveBackSpendsLimit);
+        let in_client = self.releases_in_client();
+        // Real clients redeliver in the order of release.
+        let rank = if in_client { self.number() } else { position };
         let held = matches!(self.settings.delay, Delay::Held { .. });
         let Some(queue) = self.queues.get_mut(&handle.queue) else { return };
         let Some(entry) = queue.entries.get_mut(&position) else { return };
@@ -169,13 +215,17 @@ impl State {
             _ if discard => {
                 queue.remove(position);
             }
+            (Redelivery::Now, Some(subscriber)) if in_client => {
+                subscriber.held.insert((self.now, rank), position);
+            }
             (Redelivery::Now, _) => queue.put_back(position),
             (Redelivery::After(_), _) if never => {}
             (Redelivery::After(wait), Some(subscriber)) if held => {
-                subscriber.held.insert((self.now + wait, position));
+                subscriber.held.insert((self.now + wait, rank), position);
             }
             (Redelivery::After(wait), _) => queue.put_back_at(self.now + wait, position),
         }
         self.events.push(Event::GivenBack { queue: handle.queue.clone(), id, position, when });
+        self.notify(handle.client, Change::Released(when), &handle.queue, position);
     }
 }

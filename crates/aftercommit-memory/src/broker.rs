@@ -1,6 +1,6 @@
 //! The [`Broker`] implementation.
 
-mod control;
+pub(crate) mod control;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use aftercommit_core::{
-    Broker, BrokerError, Delay, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+    Broker, BrokerError, Delay, Destination, Finding, Message, Outgoing, Progress, Publisher, Source,
+    Subscription,
 };
 
-use crate::config::Settings;
+use crate::config::{Distribution, Settings};
 use crate::publisher::MemoryPublisher;
 use crate::server::broken::Broken;
-use crate::server::queue::Queue;
 use crate::server::state::State;
 use crate::server::{PRODUCT, Server};
 use crate::source::MemorySource;
@@ -57,7 +57,13 @@ impl MemoryBroker {
     /// Creates an empty broker with the given settings and connects to it.
     #[must_use]
     pub fn with_settings(settings: Settings) -> Self {
-        let mut state = State::new(settings);
+        Self::with_distribution(settings, Distribution::Competing)
+    }
+
+    /// Like [`with_settings`](Self::with_settings), and also sets how each queue is distributed among its sources.
+    #[must_use]
+    pub fn with_distribution(settings: Settings, distribution: Distribution) -> Self {
+        let mut state = State::new(settings, distribution);
         let connection = state.connect();
         Self { server: Arc::new(Server::new(state)), connection }
     }
@@ -84,23 +90,25 @@ impl MemoryBroker {
         })
     }
 
+    /// With competing consumers, lag and progress are reported even during an outage.
+    async fn require_connection_for_lag(&self) -> Result<(), BrokerError> {
+        if self.server.lock().distribution != Distribution::Competing {
+            self.require_connection().await?;
+        }
+        Ok(())
+    }
+
     async fn open(&self, queue: &str, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         self.require_connection().await?;
         let prefetch = {
             let mut state = self.server.lock();
-            if !state.queues.contains_key(queue) {
-                if !state.is(Broken::OpenDeclares) {
-                    return Err(BrokerError::Topology {
-                        place: queue.to_owned(),
-                        reason: "the queue does not exist".into(),
-                        source: None,
-                    });
-                }
-                state.queues.insert(queue.to_owned(), Queue::default());
+            if state.is(Broken::OpenDeclares) {
+                state.queues.entry(queue.to_owned()).or_default();
             }
+            state.require_queue(queue)?;
             if state.is(Broken::OpenSettles)
                 && let Some(queue) = state.queues.get_mut(queue)
-                && let Some(first) = queue.take(false)
+                && let Some(first) = queue.first_ready()
             {
                 queue.remove(first);
             }
@@ -153,6 +161,9 @@ impl Broker for MemoryBroker {
             (_, Some(binding)) if after.is_zero() => {
                 Destination::new(&binding.from).with_routing_key(&binding.key)
             }
+            _ if after.is_zero() && state.distribution.is_partitioned() => {
+                Destination::new("").with_routing_key(tier(subscription, after))
+            }
             _ if after.is_zero() => Destination::new("").with_routing_key(&*subscription.source),
             (Delay::Held { .. }, _) => Destination::new("").with_routing_key(tier(subscription, after)),
             // The queue delays released messages itself, so there are no tiers.
@@ -170,6 +181,12 @@ impl Broker for MemoryBroker {
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
-        Ok(self.depth(&subscription.source).map(|depth| (depth.ready + depth.unsettled) as u64))
+        self.require_connection_for_lag().await?;
+        self.server.lock().lag(&subscription.source)
+    }
+
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        self.require_connection_for_lag().await?;
+        self.server.lock().progress(&subscription.source)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::Delay;
+use aftercommit_core::{Delay, Settled};
 
 /// What moves the broker's [`Clock`](crate::Clock).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +11,37 @@ pub enum Time {
     Virtual,
     /// Tokio's clock as well.
     Real,
+}
+
+/// How a queue is distributed among its sources. The [crate's documentation](crate#distribution) compares the modes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Distribution {
+    /// Any source receives the next message.
+    #[default]
+    Competing,
+    /// Only the source that has been subscribed longest receives messages, as with RabbitMQ's single active consumer.
+    SingleActive,
+    /// A hash of the key selects one of this many partitions, each owned by one source, as on Kafka. 0 counts as 1.
+    Partitioned(u16),
+}
+
+impl Distribution {
+    pub(crate) const fn is_partitioned(self) -> bool {
+        matches!(self, Self::Partitioned(_))
+    }
+
+    pub(crate) const fn has_positions(self) -> bool {
+        !matches!(self, Self::SingleActive)
+    }
+
+    /// The result of an acknowledgement that is not staged.
+    pub(crate) const fn settled(self) -> Settled {
+        match self {
+            Self::SingleActive => Settled::Sent,
+            Self::Competing | Self::Partitioned(_) => Settled::Confirmed,
+        }
+    }
 }
 
 /// Settings of a [`MemoryBroker`](crate::MemoryBroker).

@@ -16,10 +16,10 @@ impl State {
         message.origin = Origin {
             destination: destination.to_owned(),
             routing_key: Some(sent.destination.routing_key.clone()),
-            position: Some(position.to_string()),
+            position: self.distribution.has_positions().then(|| position.to_string()),
         };
         // Positions start again in each process.
-        message.published_at = Some(std::time::SystemTime::now().into());
+        message.published_at = self.distribution.has_positions().then(aftercommit_core::environment::now_utc);
         let commands = std::mem::take(&mut message.commands);
         if self.is(Broken::CommandsSent) {
             message.commands = commands;

@@ -7,6 +7,9 @@ use async_trait::async_trait;
 
 use aftercommit_core::{Destination, Outgoing, PublishError, Publisher, Receipt};
 
+use crate::broker::control::Loss;
+use crate::config::Distribution;
+use crate::server::activity::{Change, ClientId};
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
 use crate::server::state::{Outcome, State};
@@ -95,6 +98,9 @@ impl State {
         if self.connected(connection).is_none() {
             return Outcome::Unknown("not connected");
         }
+        if self.take_loss(connection, Loss::Publish) {
+            return Outcome::Unknown("the publish was lost");
+        }
         if let Err(reason) = self.check_size(sent) {
             return Outcome::TooLarge(reason);
         }
@@ -108,7 +114,10 @@ impl State {
         {
             return Outcome::Refused("the queue is full");
         }
-        let position = self.store(sent, queues);
+        let position = self.store(ClientId(connection), sent, queues);
+        if self.take_loss(connection, Loss::PublishConfirmation) {
+            return Outcome::Unknown("the confirmation was lost");
+        }
         if self.confirms_to_lose == 0 {
             return Outcome::Stored(position);
         }
@@ -138,7 +147,13 @@ impl State {
         Some(queues)
     }
 
-    fn store(&mut self, sent: &Outgoing, queues: Vec<String>) -> Position {
+    fn store(&mut self, client: ClientId, sent: &Outgoing, queues: Vec<String>) -> Position {
+        if self.distribution == Distribution::SingleActive {
+            // Retries that are already due precede this message, even if no source has polled since.
+            for name in &queues {
+                self.drain_tiers(name);
+            }
+        }
         let position = self.number();
         for name in &queues {
             if self.is(Broken::PublishForgets)
@@ -146,13 +161,15 @@ impl State {
             {
                 continue;
             }
-            let message = self.as_stored(sent, name, position);
+            let message = Arc::new(self.as_stored(sent, name, position));
+            let partition = self.partition_for(name, &message, position);
             for copy in 0..self.copies(name) {
                 let position = if copy == 0 { position } else { self.number() };
                 let now = self.now;
                 if let Some(queue) = self.queues.get_mut(name) {
-                    queue.push(position, message.clone(), now);
+                    queue.push(position, partition, Arc::clone(&message), now);
                 }
+                self.notify(client, Change::Stored, name, position);
             }
         }
         let (destination, id) = (sent.destination.clone(), sent.message.id.clone());
@@ -191,7 +208,8 @@ impl State {
         Err(match outcome {
             Outcome::Stored(position) => {
                 self.events.push(Event::Confirmed { position });
-                return Ok(Receipt::new(destination, Some(position.to_string())));
+                let position = self.distribution.has_positions().then(|| position.to_string());
+                return Ok(Receipt::new(destination, position));
             }
             Outcome::NoRoute => PublishError::Unroutable { destination },
             Outcome::Refused(reason) => {

@@ -1,8 +1,11 @@
 //! The simulated server: its state behind one lock, and a notification of changes.
 
+pub(crate) mod activity;
+pub(crate) mod assignment;
 pub(crate) mod broken;
 pub(crate) mod clock;
 pub(crate) mod event;
+pub(crate) mod partition;
 pub(crate) mod queue;
 pub(crate) mod state;
 pub(crate) mod subscriber;

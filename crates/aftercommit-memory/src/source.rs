@@ -5,23 +5,27 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use aftercommit_core::{
-    Backlog, Batch, Capabilities, Delivery, Hint, Message, Order, Redelivered, Settled, Signal, Source,
-    SourceError,
+    Backlog, Batch, Capabilities, Delivery, Hint, Message, Order, Redelivered, Settled, Settlement, Signal,
+    Source, SourceError,
 };
 
 use crate::acker::MemoryAcker;
+use crate::config::Distribution;
+use crate::server::activity::{Change, ClientId};
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
+use crate::server::partition::PartitionId;
 use crate::server::queue::Depth;
 use crate::server::state::State;
-use crate::server::subscriber::Handle;
+use crate::server::subscriber::{Handle, Subscriber};
 use crate::server::{Server, yield_once};
 
 /// The server's side of one delivery.
 struct Dispatched {
     handle: Handle,
     message: Message,
-    again: bool,
+    redelivered: Redelivered,
+    partition: Option<PartitionId>,
 }
 
 pub(crate) struct MemorySource {
@@ -40,9 +44,13 @@ impl MemorySource {
 
     fn deliver(&self, dispatched: Vec<Dispatched>) -> Option<Batch> {
         let deliveries = dispatched.into_iter().map(|dispatched| {
-            let redelivered = if dispatched.again { Redelivered::Yes } else { Redelivered::No };
             let acker = MemoryAcker::new(Arc::clone(&self.server), dispatched.handle);
-            Delivery::new(Arc::new(dispatched.message), redelivered, Box::new(acker))
+            let delivery =
+                Delivery::new(Arc::new(dispatched.message), dispatched.redelivered, Box::new(acker));
+            match dispatched.partition {
+                Some(partition) => delivery.with_partition(partition),
+                None => delivery,
+            }
         });
         Batch::new(deliveries.collect())
     }
@@ -56,11 +64,15 @@ impl Source for MemorySource {
         let product = if state.is(Broken::NamesDiffer) { "in-memory" } else { crate::server::PRODUCT };
         let mut capabilities = Capabilities::new(product, self.prefetch + wrong);
         capabilities.settled =
-            if state.is(Broken::AckClaimsMore) { Settled::Sent } else { Settled::Confirmed };
-        capabilities.order = Order::PerSource;
-        capabilities.hint = Hint::Always;
+            if state.is(Broken::AckClaimsMore) { Settled::Sent } else { state.distribution.settled() };
+        let reads_dead_letters = state.dead_letter_reader(self.subscriber).is_some();
+        (capabilities.settlement, capabilities.order, capabilities.hint) = match state.distribution {
+            Distribution::Partitioned(_) => (Settlement::UpTo, Order::PerKey, Hint::FirstTime),
+            Distribution::SingleActive if reads_dead_letters => (Settlement::Each, Order::None, Hint::Always),
+            _ => (Settlement::Each, Order::PerSource, Hint::Always),
+        };
         capabilities.delay = state.settings.delay;
-        capabilities.has_positions = true;
+        capabilities.has_positions = state.distribution.has_positions();
         capabilities
     }
 
@@ -143,14 +155,18 @@ impl State {
     }
 
     fn dispatch_one(&mut self, number: u64, name: &str) -> Option<Dispatched> {
-        let position = self.next_for(number, name)?;
+        let held = self.subscribers.get_mut(&number)?.take_due(self.now);
+        let position = held.or_else(|| self.next_for(number, name))?;
         let subscriber = self.subscribers.get_mut(&number)?;
         let tag = subscriber.dispatch(position);
-        let handle = Handle { subscriber: number, epoch: subscriber.epoch, tag, queue: name.to_owned() };
+        let client = ClientId(subscriber.connection);
+        let handle =
+            Handle { client, subscriber: number, epoch: subscriber.epoch, tag, queue: name.to_owned() };
         let queue = self.queues.get_mut(name)?;
         let entry = queue.entries.get_mut(&position)?;
         let delivered_before = std::mem::replace(&mut entry.again, true);
-        let message = entry.message.clone();
+        let message = Message::clone(&entry.message);
+        let partition = self.distribution.is_partitioned().then_some(entry.partition);
         if self.broken.contains(&Broken::DeadLettersLeave) && crate::topology::is_dead_letters(name) {
             queue.remove(position);
         }
@@ -158,18 +174,21 @@ impl State {
             true => !self.is(Broken::AgainSaysFirst),
             false => self.is(Broken::FirstSaysAgain),
         };
+        let redelivered = match again {
+            false => Redelivered::No,
+            // A log does not flag redeliveries, so a client is only sure of those that it held.
+            true if partition.is_some() && held.is_none() => Redelivered::Unknown,
+            true => Redelivered::Yes,
+        };
+        self.notify(client, Change::Delivered(redelivered), name, position);
         let id = message.id.clone();
         self.events.push(Event::Delivered { queue: name.to_owned(), id, position, again: delivered_before });
-        Some(Dispatched { handle, message, again })
+        Some(Dispatched { handle, message, redelivered, partition })
     }
 
     fn next_for(&mut self, number: u64, name: &str) -> Option<Position> {
         let (unbounded, uncounted) = (self.is(Broken::PrefetchUnbounded), self.is(Broken::HeldNotCounted));
         let (newest, greedy) = (self.is(Broken::OrderReversed), self.is(Broken::ClientBuffersAll));
-        let subscriber = self.subscribers.get_mut(&number)?;
-        if let Some(due) = subscriber.take_due(self.now) {
-            return Some(due);
-        }
         self.drain_tiers(name);
         let subscriber = self.subscribers.get_mut(&number)?;
         let held = if uncounted { 0 } else { subscriber.held.len() };
@@ -178,19 +197,27 @@ impl State {
         }
         let queue = self.queues.get_mut(name)?;
         queue.promote(self.now);
+        let mut take = || queue.take(number, &mut subscriber.last_partition, newest);
         if greedy {
-            subscriber.buffered.extend(std::iter::from_fn(|| queue.take(newest)));
+            subscriber.buffered.extend(std::iter::from_fn(take));
             return subscriber.buffered.pop_front();
         }
-        queue.take(newest)
+        take()
+    }
+
+    fn dead_letter_reader(&self, number: u64) -> Option<&Subscriber> {
+        self.subscribers.get(&number).filter(|it| crate::topology::is_dead_letters(&it.queue))
     }
 
     /// If the subscriber reads dead letters, those that it does not hold.
     fn other_dead_letters(&self, number: u64) -> Option<Depth> {
-        let reader =
-            self.subscribers.get(&number).filter(|it| crate::topology::is_dead_letters(&it.queue))?;
-        let own = reader.unsettled.len() + reader.held.len() + reader.staged.len() + reader.buffered.len();
-        let depth = self.queues.get(&reader.queue)?.depth();
+        let reader = self.dead_letter_reader(number)?;
+        let queue = self.queues.get(&reader.queue)?;
+        let depth = queue.depth();
+        let own = match queue.owners.get(&0) {
+            Some(owner) if *owner == number => depth.unsettled,
+            _ => reader.unsettled.len() + reader.held.len() + reader.staged.len() + reader.buffered.len(),
+        };
         let (ready, unsettled) = (depth.ready + reader.buffered.len(), depth.unsettled.saturating_sub(own));
         Some(Depth { ready, unsettled, ..depth })
     }

@@ -1,5 +1,6 @@
 //! Declares and checks the queues and bindings of a subscription.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Delay, Finding, Subscription};
@@ -28,12 +29,25 @@ pub(crate) fn is_dead_letters(queue: &str) -> bool {
 }
 
 impl State {
-    /// The retry tiers that a subscription needs: none if the queue delays messages natively.
+    pub(crate) fn require_queue(&self, name: &str) -> Result<&Queue, BrokerError> {
+        self.queues.get(name).ok_or_else(|| BrokerError::Topology {
+            place: name.to_owned(),
+            reason: "the queue does not exist".into(),
+            source: None,
+        })
+    }
+
+    /// The retry tiers that a subscription needs. A queue that delays messages natively needs none for its delays.
     fn tiers(&self, subscription: &Subscription) -> Vec<Duration> {
-        match self.settings.delay {
+        let mut tiers = match self.settings.delay {
             Delay::Held { .. } if subscription.has_failures_at_broker() => subscription.retry.tiers(),
             _ => Vec::new(),
+        };
+        if self.distribution.is_partitioned() && subscription.has_failures_at_broker() {
+            // Replays have their own offsets.
+            tiers.push(Duration::ZERO);
         }
+        tiers
     }
 
     /// The source, followed by the dead-letter queue if the subscription needs one.
@@ -49,11 +63,11 @@ impl State {
     pub(crate) fn drain_tiers(&mut self, queue: &str) {
         let now = self.now;
         let due: Vec<_> = self.queues.values_mut().flat_map(|tier| tier.take_due(queue, now)).collect();
-        for message in due {
+        for entry in due {
             for name in self.tier_targets(queue) {
                 let position = self.number();
                 if let Some(queue) = self.queues.get_mut(&name) {
-                    queue.push(position, message.clone(), now);
+                    queue.push(position, entry.partition, Arc::clone(&entry.message), now);
                 }
             }
         }

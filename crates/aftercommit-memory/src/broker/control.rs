@@ -1,12 +1,52 @@
 //! Inspection and fault injection for tests.
 
 use crate::broker::MemoryBroker;
+use crate::server::activity::{Activity, ClientId, Observer, QueuedMessage};
 use crate::server::broken::Broken;
 use crate::server::clock::Clock;
 use crate::server::event::Event;
 use crate::server::queue::{Depth, Limit};
 
+/// What [`MemoryBroker::lose_next`] loses between a client and the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Loss {
+    /// A publish. The message is not stored, and the call returns `Unknown`.
+    Publish,
+    /// The confirmation of a publish. The message is stored, and the call returns `Unknown`.
+    PublishConfirmation,
+    /// An acknowledgement, because the connection is cut. The client's unsettled messages are redelivered. The call
+    /// returns `Sent` with a single active consumer, and otherwise `Lost`.
+    Ack,
+    /// The result of an acknowledgement that is not staged. The message is removed, and the call returns `Backend`.
+    AckConfirmation,
+}
+
 impl MemoryBroker {
+    /// Returns the id by which an [`Activity`] refers to this connection.
+    #[must_use]
+    pub const fn client_id(&self) -> ClientId {
+        ClientId(self.connection)
+    }
+
+    /// Calls `observer` for each activity of any client as it happens, replacing an earlier observer.
+    ///
+    /// It runs under the broker's lock, so using the broker, its clock, a source or a delivery in it deadlocks.
+    pub fn observe(&self, observer: impl FnMut(&Activity) + Send + 'static) {
+        self.server.lock().observer = Observer(Some(Box::new(observer)));
+    }
+
+    /// Returns the messages that remain in all queues, ordered by queue name and position.
+    #[must_use]
+    pub fn messages(&self) -> Vec<QueuedMessage> {
+        let state = self.server.lock();
+        let mut messages = Vec::new();
+        for (name, queue) in &state.queues {
+            messages.extend(queue.entries.keys().filter_map(|position| state.describe(name, *position)));
+        }
+        messages
+    }
+
     /// Returns the broker's clock.
     #[must_use]
     pub fn clock(&self) -> Clock {
@@ -75,6 +115,30 @@ impl MemoryBroker {
             }
             state.cut(Some(self.connection));
         });
+    }
+
+    /// Cuts this connection until [`reconnect`](Self::reconnect), as the session timeout of a frozen process does. Its
+    /// ackers are lost, and other sources take over its messages.
+    pub fn disconnect(&self) {
+        self.server.update(|state| {
+            state.connections.entry(self.connection).and_modify(|connection| connection.reachable = false);
+            state.cut(Some(self.connection));
+        });
+    }
+
+    /// Ends a [`disconnect`](Self::disconnect). The connection's sources rejoin as the newest of their queues.
+    pub fn reconnect(&self) {
+        self.server.update(|state| {
+            state.connections.entry(self.connection).and_modify(|connection| connection.reachable = true);
+            state.attach_all();
+        });
+    }
+
+    /// Loses the next request or response of this kind on this connection. Calls for the same kind do not add up.
+    pub fn lose_next(&self, loss: Loss) {
+        if let Some(connection) = self.server.lock().connections.get_mut(&self.connection) {
+            connection.losses.insert(loss);
+        }
     }
 
     /// Makes the broker unreachable until [`bring_up`](Self::bring_up).

@@ -1,11 +1,14 @@
 //! A queue and its messages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::Message;
 
+use crate::server::assignment::Owners;
 use crate::server::event::Position;
+use crate::server::partition::{Partition, PartitionId};
 
 /// A queue's length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +33,8 @@ pub enum Overflow {
 pub struct Depth {
     /// Ready for delivery.
     pub ready: usize,
-    /// Delivered but not settled, including those that a client holds for a delay.
+    /// Delivered but not settled, including those that a client holds for a delay and those whose acknowledgement is
+    /// staged.
     pub unsettled: usize,
     /// Delayed by the broker until they are due.
     pub waiting: usize,
@@ -46,7 +50,10 @@ impl Depth {
 
 #[derive(Debug)]
 pub(crate) struct Entry {
-    pub(crate) message: Message,
+    pub(crate) message: Arc<Message>,
+    pub(crate) partition: PartitionId,
+    /// Until when the queue delays it.
+    pub(crate) due: Option<Duration>,
     /// Whether it was delivered before.
     pub(crate) again: bool,
     /// How often it was released. Used only by `Broken::GiveBackSpendsLimit`.
@@ -63,7 +70,11 @@ pub(crate) struct Tier {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     pub(crate) entries: BTreeMap<Position, Entry>,
-    ready: BTreeSet<Position>,
+    pub(crate) partitions: BTreeMap<PartitionId, Partition>,
+    /// The attached subscribers, in the order in which they attached.
+    pub(crate) members: Vec<u64>,
+    /// Empty if the subscribers compete.
+    pub(crate) owners: Owners,
     waiting: BTreeSet<(Duration, Position)>,
     pub(crate) limit: Option<Limit>,
     pub(crate) tier: Option<Tier>,
@@ -74,13 +85,21 @@ impl Queue {
         Self { tier: Some(Tier { after, to }), ..Self::default() }
     }
 
+    pub(crate) fn tier_delay(&self) -> Option<Duration> {
+        self.tier.as_ref().map(|tier| tier.after)
+    }
+
+    pub(crate) fn is_tier_of(&self, queue: &str) -> bool {
+        self.tier.as_ref().is_some_and(|tier| tier.to == queue)
+    }
+
     /// Removes the messages that are due, if this is a tier that leads to `queue`.
-    pub(crate) fn take_due(&mut self, queue: &str, now: Duration) -> Vec<Message> {
+    pub(crate) fn take_due(&mut self, queue: &str, now: Duration) -> Vec<Entry> {
         let mut due = Vec::new();
-        while self.tier.as_ref().is_some_and(|tier| tier.to == queue)
+        while self.is_tier_of(queue)
             && let Some(&(_, position)) = self.waiting.first().filter(|(due, _)| *due <= now)
         {
-            due.extend(self.remove(position).map(|entry| entry.message));
+            due.extend(self.remove(position));
         }
         due
     }
@@ -89,38 +108,67 @@ impl Queue {
         self.limit.is_some_and(|limit| limit.overflow == Overflow::Refuse && self.entries.len() >= limit.most)
     }
 
-    pub(crate) fn push(&mut self, position: Position, message: Message, now: Duration) {
-        self.entries.insert(position, Entry { message, again: false, releases: 0 });
-        match &self.tier {
-            Some(tier) => self.waiting.insert((now + tier.after, position)),
-            None => self.ready.insert(position),
-        };
+    pub(crate) fn push(
+        &mut self,
+        position: Position,
+        partition: PartitionId,
+        message: Arc<Message>,
+        now: Duration,
+    ) {
+        self.entries.insert(position, Entry { message, partition, due: None, again: false, releases: 0 });
+        self.partitions.entry(partition).or_default().remaining.insert(position);
+        match self.tier_delay() {
+            Some(after) => self.put_back_at(now + after, position),
+            None => self.put_back(position),
+        }
         while self.limit.is_some_and(|limit| self.entries.len() > limit.most) {
             let Some(oldest) = self.entries.keys().next().copied() else { return };
             self.remove(oldest);
         }
     }
 
-    pub(crate) fn take(&mut self, newest: bool) -> Option<Position> {
-        if newest { self.ready.pop_last() } else { self.ready.pop_first() }
+    /// Takes a ready message for a subscriber from the first of its partitions after `last`, so that they take turns.
+    pub(crate) fn take(&mut self, subscriber: u64, last: &mut PartitionId, newest: bool) -> Option<Position> {
+        let available = self.partitions.iter_mut().filter(|(id, partition)| {
+            !partition.ready.is_empty()
+                && self.owners.get(&id.number).is_none_or(|owner| *owner == subscriber)
+        });
+        let (id, partition) = available.min_by_key(|(id, _)| **id <= *last)?;
+        *last = *id;
+        if newest { partition.ready.pop_last() } else { partition.ready.pop_first() }
+    }
+
+    pub(crate) fn first_ready(&self) -> Option<Position> {
+        self.partitions.values().filter_map(|partition| partition.ready.first().copied()).min()
+    }
+
+    pub(crate) fn partition_of(&mut self, position: Position) -> Option<&mut Partition> {
+        self.partitions.get_mut(&self.entries.get(&position)?.partition)
+    }
+
+    /// Discards the staged acknowledgements of a partition number, and returns their messages.
+    pub(crate) fn take_staged(&mut self, number: u16) -> Vec<Position> {
+        let partitions = self.partitions.iter_mut().filter(|(id, _)| id.number == number);
+        partitions.flat_map(|(_, partition)| std::mem::take(&mut partition.staged)).collect()
     }
 
     /// Requeues a message at its original position, unless it was removed.
     pub(crate) fn put_back(&mut self, position: Position) {
-        if self.entries.contains_key(&position) {
-            self.ready.insert(position);
+        if let Some(partition) = self.partition_of(position) {
+            partition.ready.insert(position);
         }
     }
 
     pub(crate) fn put_back_at(&mut self, due: Duration, position: Position) {
-        if self.entries.contains_key(&position) {
+        if let Some(entry) = self.entries.get_mut(&position) {
+            entry.due = Some(due);
             self.waiting.insert((due, position));
         }
     }
 
     /// The delayed messages, with their due times.
-    pub(crate) fn waiting(&self) -> impl Iterator<Item = &(Duration, Position)> {
-        self.waiting.iter()
+    pub(crate) const fn waiting(&self) -> &BTreeSet<(Duration, Position)> {
+        &self.waiting
     }
 
     pub(crate) fn promote(&mut self, now: Duration) {
@@ -128,24 +176,29 @@ impl Queue {
             && due <= now
         {
             self.waiting.pop_first();
-            self.ready.insert(position);
+            self.entries.entry(position).and_modify(|entry| entry.due = None);
+            self.put_back(position);
         }
     }
 
     pub(crate) fn remove(&mut self, position: Position) -> Option<Entry> {
-        self.ready.remove(&position);
-        self.waiting.retain(|(_, waiting)| *waiting != position);
-        self.entries.remove(&position)
+        self.partition_of(position)?.remove(position);
+        let entry = self.entries.remove(&position)?;
+        if let Some(due) = entry.due {
+            self.waiting.remove(&(due, position));
+        }
+        Some(entry)
     }
 
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
-        self.ready.clear();
+        self.partitions.clear();
         self.waiting.clear();
     }
 
     pub(crate) fn depth(&self) -> Depth {
-        let (ready, waiting) = (self.ready.len(), self.waiting.len());
+        let ready = self.partitions.values().map(|partition| partition.ready.len()).sum();
+        let waiting = self.waiting.len();
         Depth { ready, waiting, unsettled: self.entries.len().saturating_sub(ready + waiting) }
     }
 }

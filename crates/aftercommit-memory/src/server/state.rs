@@ -6,7 +6,9 @@ use std::time::Duration;
 use aftercommit_core::Signal;
 use tokio::time::Instant;
 
-use crate::config::{Settings, Time};
+use crate::broker::control::Loss;
+use crate::config::{Distribution, Settings, Time};
+use crate::server::activity::{Change, ClientId, Observer};
 use crate::server::broken::Broken;
 use crate::server::event::{Event, Position};
 use crate::server::queue::Queue;
@@ -32,6 +34,9 @@ pub(crate) struct Route {
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) alive: bool,
+    pub(crate) reachable: bool,
+    /// The losses that are yet to happen.
+    pub(crate) losses: BTreeSet<Loss>,
     /// Incremented by each cut, which fails the publishes that still await a confirmation.
     pub(crate) epoch: u64,
 }
@@ -39,6 +44,8 @@ pub(crate) struct Connection {
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) settings: Settings,
+    pub(crate) distribution: Distribution,
+    pub(crate) observer: Observer,
     pub(crate) broken: BTreeSet<Broken>,
     pub(crate) now: Duration,
     /// When `now` was last synchronised with the real clock. `None` with [`Time::Virtual`].
@@ -57,10 +64,12 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn new(settings: Settings) -> Self {
+    pub(crate) fn new(settings: Settings, distribution: Distribution) -> Self {
         let last_sync = (settings.time == Time::Real).then(Instant::now);
         Self {
             settings,
+            distribution,
+            observer: Observer::default(),
             broken: BTreeSet::new(),
             now: Duration::ZERO,
             last_sync,
@@ -89,8 +98,10 @@ impl State {
     /// change.
     pub(crate) fn real_time_until_next(&self, deadline: Duration) -> Option<Duration> {
         self.last_sync?;
-        let held = self.subscribers.values().flat_map(|subscriber| subscriber.held.iter());
-        let waiting = self.queues.values().flat_map(Queue::waiting);
+        let future = || (self.now, u64::MAX)..;
+        let held =
+            self.subscribers.values().filter_map(|it| it.held.range(future()).next().map(|(key, _)| key));
+        let waiting = self.queues.values().filter_map(|queue| queue.waiting().range(future()).next());
         let due = held.chain(waiting).map(|(due, _)| *due).chain([deadline]);
         let next = due.filter(|due| *due > self.now).min()?;
         (next < Duration::MAX).then(|| next.saturating_sub(self.now))
@@ -100,7 +111,7 @@ impl State {
         self.broken.contains(&broken)
     }
 
-    /// The next number for a message, a connection or a subscriber.
+    /// The next number for a message, a release, a connection or a subscriber.
     pub(crate) const fn number(&mut self) -> Position {
         self.last += 1;
         self.last
@@ -108,14 +119,20 @@ impl State {
 
     pub(crate) fn connect(&mut self) -> u64 {
         let number = self.number();
-        self.connections.insert(number, Connection { alive: true, epoch: 0 });
+        self.connections
+            .insert(number, Connection { alive: true, reachable: true, losses: BTreeSet::new(), epoch: 0 });
         number
     }
 
     /// Returns the connection's epoch, or `None` while it is down.
     pub(crate) fn connected(&self, connection: u64) -> Option<u64> {
         let connection = self.connections.get(&connection).filter(|connection| connection.alive)?;
-        self.reachable.then_some(connection.epoch)
+        (self.reachable && connection.reachable).then_some(connection.epoch)
+    }
+
+    /// Returns `true` once for each loss that was requested for the connection.
+    pub(crate) fn take_loss(&mut self, connection: u64, loss: Loss) -> bool {
+        self.connections.get_mut(&connection).is_some_and(|connection| connection.losses.remove(&loss))
     }
 
     pub(crate) fn subscribe(&mut self, connection: u64, queue: &str, prefetch: usize, health: Signal) -> u64 {
@@ -140,12 +157,16 @@ impl State {
                 (true, true) | (false, false) => {}
             }
         }
+        self.rebalance();
     }
 
     fn attach(&mut self, number: u64, again: bool) {
         let stays_down = again && self.is(Broken::HealthStaysDown);
         let Some(subscriber) = self.subscribers.get_mut(&number) else { return };
         subscriber.attached = true;
+        if let Some(queue) = self.queues.get_mut(&subscriber.queue) {
+            queue.members.push(number);
+        }
         if !stays_down {
             subscriber.health.set_up();
         }
@@ -158,17 +179,34 @@ impl State {
         if !stays_up {
             subscriber.health.set_down(reason);
         }
-        let (queue, unsettled) = (subscriber.queue.clone(), subscriber.end_epoch());
-        self.return_all(&queue, unsettled, discard);
+        self.leave(number, discard);
     }
 
-    fn return_all(&mut self, queue: &str, positions: Vec<Position>, discard: bool) {
-        let Some(queue) = self.queues.get_mut(queue) else { return };
+    /// Removes a subscriber from its queue's members and requeues its unsettled messages. A rebalance must follow.
+    fn leave(&mut self, number: u64, discard: bool) {
+        let Some(subscriber) = self.subscribers.get_mut(&number) else { return };
+        let (name, unsettled) = (subscriber.queue.clone(), subscriber.end_epoch());
+        if let Some(queue) = self.queues.get_mut(&name) {
+            queue.members.retain(|member| *member != number);
+        }
+        let client = ClientId(subscriber.connection);
+        self.return_all(client, &name, unsettled, discard);
+    }
+
+    pub(crate) fn return_all(
+        &mut self,
+        client: ClientId,
+        name: &str,
+        positions: Vec<Position>,
+        discard: bool,
+    ) {
         for position in positions {
+            let Some(queue) = self.queues.get_mut(name) else { return };
             if discard {
                 queue.remove(position);
             } else {
                 queue.put_back(position);
+                self.notify(client, Change::Requeued, name, position);
             }
         }
     }
@@ -192,24 +230,26 @@ impl State {
         for number in affected {
             self.detach(number, "the connection was cut");
         }
+        // Before they reattach, so that they lose their partitions and staged acknowledgements.
+        self.rebalance();
         self.attach_all();
     }
 
     /// Ends a subscription and requeues its unsettled messages.
     pub(crate) fn unsubscribe(&mut self, number: u64) {
-        let Some(mut subscriber) = self.subscribers.remove(&number) else { return };
+        let Some(subscriber) = self.subscribers.get(&number) else { return };
         if self.is(Broken::CloseLosesHeld)
             && let Some(queue) = self.queues.get_mut(&subscriber.queue)
         {
-            for (_, position) in &subscriber.held {
+            for position in subscriber.held.values() {
                 queue.remove(*position);
             }
         }
         subscriber.health.set_down("closed");
-        let unsettled = subscriber.end_epoch();
-        let discard = self.is(Broken::CloseLosesUnsettled);
-        self.return_all(&subscriber.queue, unsettled, discard);
-        self.events.push(Event::Closed { queue: subscriber.queue });
+        self.events.push(Event::Closed { queue: subscriber.queue.clone() });
+        self.leave(number, self.is(Broken::CloseLosesUnsettled));
+        self.rebalance();
+        self.subscribers.remove(&number);
     }
 
     pub(crate) fn delete_queue(&mut self, name: &str) {

@@ -1,16 +1,19 @@
 //! The server's view of one subscription: delivery tags, and unsettled and held messages.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use aftercommit_core::Signal;
 
+use crate::server::activity::ClientId;
 use crate::server::event::Position;
+use crate::server::partition::PartitionId;
 
 /// Identifies one delivery. Tags restart with each epoch, as a real broker's do with each channel, so a stale acker's
 /// tag may refer to another message.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
+    pub(crate) client: ClientId,
     pub(crate) subscriber: u64,
     pub(crate) epoch: u64,
     pub(crate) tag: u64,
@@ -26,15 +29,18 @@ pub(crate) struct Subscriber {
     pub(crate) attached: bool,
     pub(crate) health: Signal,
     pub(crate) unsettled: BTreeMap<u64, Position>,
-    pub(crate) held: BTreeSet<(Duration, Position)>,
+    /// By due time, and a rank that orders those due together.
+    pub(crate) held: BTreeMap<(Duration, u64), Position>,
     pub(crate) staged: Vec<Position>,
     /// Buffered in the client but not delivered. Used only by `Broken::ClientBuffersAll`.
     pub(crate) buffered: VecDeque<Position>,
+    /// The partition that it last received from.
+    pub(crate) last_partition: PartitionId,
     next_tag: u64,
 }
 
 impl Subscriber {
-    pub(crate) const fn new(connection: u64, queue: String, prefetch: usize, health: Signal) -> Self {
+    pub(crate) fn new(connection: u64, queue: String, prefetch: usize, health: Signal) -> Self {
         Self {
             connection,
             queue,
@@ -43,9 +49,10 @@ impl Subscriber {
             attached: false,
             health,
             unsettled: BTreeMap::new(),
-            held: BTreeSet::new(),
+            held: BTreeMap::new(),
             staged: Vec::new(),
             buffered: VecDeque::new(),
+            last_partition: PartitionId::default(),
             next_tag: 1,
         }
     }
@@ -58,11 +65,20 @@ impl Subscriber {
     }
 
     pub(crate) fn take_due(&mut self, now: Duration) -> Option<Position> {
-        let &(due, _) = self.held.first()?;
+        let &(due, _) = self.held.keys().next()?;
         if due > now {
             return None;
         }
         self.held.pop_first().map(|(_, position)| position)
+    }
+
+    /// Removes and returns the selected unsettled and held messages.
+    pub(crate) fn revoke(&mut self, is_selected: impl Fn(Position) -> bool) -> Vec<Position> {
+        let all = self.unsettled.values().chain(self.held.values());
+        let revoked = all.copied().filter(|position| is_selected(*position)).collect();
+        self.unsettled.retain(|_, position| !is_selected(*position));
+        self.held.retain(|_, position| !is_selected(*position));
+        revoked
     }
 
     /// Ends the epoch and returns its unsettled messages.
@@ -72,7 +88,7 @@ impl Subscriber {
         let staged = std::mem::take(&mut self.staged);
         let buffered = std::mem::take(&mut self.buffered);
         let unsettled = std::mem::take(&mut self.unsettled).into_values();
-        let held = std::mem::take(&mut self.held).into_iter().map(|(_, position)| position);
+        let held = std::mem::take(&mut self.held).into_values();
         unsettled.chain(held).chain(staged).chain(buffered).collect()
     }
 }
