@@ -84,7 +84,7 @@ fn bind_all<B: Books>(
     cases.into_iter().map(bind).collect()
 }
 
-/// Runs the suite as a test binary, each test on its own runtime. The runtime must use real time, as the database does.
+/// Runs the suite as a test binary, each test on its own runtime. The runtime must use the same clock as the database.
 pub fn main<B: Books>(
     broker: &Arc<dyn BrokerFixture>,
     books: &Arc<B>,

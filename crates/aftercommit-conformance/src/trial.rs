@@ -155,21 +155,31 @@ const PER_PROCESSOR: usize = 3;
 /// Tests that need an absent ability are listed as ignored, with the reason. `--test-threads` defaults to three per
 /// processor. A failure shows the log lines captured during the test. If `RUST_LOG` is set, logs go to stderr instead;
 /// level `info` includes each test's duration.
-pub fn main(mut trials: Vec<Trial>, runtime: fn() -> std::io::Result<Runtime>) -> ExitCode {
+pub fn main(trials: Vec<Trial>, runtime: fn() -> std::io::Result<Runtime>) -> ExitCode {
+    main_with(trials, move |trial| Ok(runtime()?.block_on(trial.run())))
+}
+
+/// Like [`main`], for tests that need more than a runtime. `run` is called on each test's thread, and blocks on [`Trial::run`].
+pub fn main_with(
+    mut trials: Vec<Trial>,
+    run: impl Fn(&Trial) -> std::io::Result<Outcome> + Clone + Send + 'static,
+) -> ExitCode {
     let mut arguments = libtest_mimic::Arguments::from_args();
     let processors = std::thread::available_parallelism().map_or(2, usize::from);
     arguments.test_threads.get_or_insert(PER_PROCESSOR * processors);
     // Last, because each would otherwise leave the other threads idle until the slowest running test has ended.
     trials.sort_by_key(Trial::is_alone);
     let (server, log) = (Arc::new(RwLock::new(())), Log::begin());
-    let tests =
-        trials.into_iter().map(|trial| as_test(trial, runtime, Arc::clone(&server), log.clone())).collect();
+    let tests = trials
+        .into_iter()
+        .map(|trial| as_test(trial, run.clone(), Arc::clone(&server), log.clone()))
+        .collect();
     libtest_mimic::run(&arguments, tests).exit_code()
 }
 
 fn as_test(
     trial: Trial,
-    runtime: fn() -> std::io::Result<Runtime>,
+    run: impl Fn(&Trial) -> std::io::Result<Outcome> + Send + 'static,
     server: Arc<RwLock<()>>,
     log: Log,
 ) -> libtest_mimic::Trial {
@@ -184,7 +194,7 @@ fn as_test(
             _shared = server.read().unwrap_or_else(PoisonError::into_inner);
         }
         let (start, lines) = (Instant::now(), log.count());
-        let outcome = runtime()?.block_on(trial.run());
+        let outcome = run(&trial)?;
         tracing::info!(trial = trial.name(), seconds = start.elapsed().as_secs_f32(), "ended");
         match outcome {
             Outcome::Passed => Ok(Completion::Completed),

@@ -5,6 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use aftercommit_conformance::trial::{Body, Trial};
+use aftercommit_core::environment::now_utc;
 use aftercommit_core::{ConsumerName, FailureClass, Fault, Message, MessageId, StoreError, Subscription};
 use aftercommit_inbox::failures::{
     Attempt, LeaseRequest, Query, Record, Scope, State, StoredFailures, Transition,
@@ -16,7 +17,6 @@ use aftercommit_inbox::{
     InboxStore as _, LeaseStore as _, RetentionStore as _, SequenceStore as _, Session as _,
 };
 use aftercommit_model_store::{Change, Database, Loss, ModelSession, ModelStore, Reply};
-use time::OffsetDateTime;
 use tokio::time::{Instant, sleep, timeout};
 
 macro_rules! trials {
@@ -24,7 +24,7 @@ macro_rules! trials {
         pub(crate) fn trials() -> Vec<Trial> {
             vec![$({
                 let body: Body = Arc::new(|| Box::pin(async {
-                    let database = Database::new(OffsetDateTime::UNIX_EPOCH);
+                    let database = Database::new(now_utc());
                     $test(&database, &database.connect(4)).await;
                     Ok(())
                 }));
@@ -219,7 +219,7 @@ async fn observer_receives_committed_changes_in_order(database: &Database, store
     session.connection().write("applied").await.unwrap();
     session.failures().unwrap().remove(&[row]).await.unwrap();
     session.prove_and_commit(&billing(), &[&id("1")]).await.unwrap();
-    store.prune_records(&Prune::new(billing(), OffsetDateTime::UNIX_EPOCH + HOUR), &mut None).await.unwrap();
+    store.prune_records(&Prune::new(billing(), now_utc() + HOUR), &mut None).await.unwrap();
 
     let (id, class) = (|| "1".to_owned(), Some(FailureClass::Poison));
     let expected = [

@@ -112,6 +112,11 @@ pub trait Stage: Send + Sync {
         0
     }
 
+    /// Whether the broker refuses a message without a key. The inbox tests that need order then give every message one.
+    fn requires_keys(&self) -> bool {
+        false
+    }
+
     /// How reliably the broker flags redeliveries. Must match the source's capabilities.
     fn hint(&self) -> Hint {
         Hint::Always

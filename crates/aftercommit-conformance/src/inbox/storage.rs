@@ -1,13 +1,14 @@
 //! What depends on where the consumer under test keeps its retries and dead letters.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{BoxError, Message, Subscription};
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::failures::{Query, StoredFailures};
 use aftercommit_inbox::letters::{Bulk, DeadLetters, Filter};
+use tokio::time::Instant;
 
 use super::context::{TestContext, TestResult, ensure};
 use super::probe::{Clock, name_of};
@@ -26,7 +27,7 @@ impl<S: InboxStore> TestContext<S> {
         Ok(subscription)
     }
 
-    /// The clock that times retries. A broker's may be simulated, but a database's is real.
+    /// The clock that times retries. A broker's may be simulated, but a database's follows tokio's.
     pub(crate) fn retry_clock(&self) -> Clock {
         let (stage, start, is_real) = (Arc::clone(&self.stage), Instant::now(), self.stores_failures());
         Box::new(move || if is_real { start.elapsed() } else { stage.now() })

@@ -31,6 +31,10 @@ pub enum Ability {
     LostAnswers,
     /// A handler's COMMIT or ROLLBACK breaks the transaction. Without it, the database refuses them and the transaction continues.
     EndByHandler,
+    /// The tables are created by versioned migrations ([`StoreStage::pretend_newer`]).
+    Migrations,
+    /// A setting of the database can turn durability off ([`StoreStage::unsafe_stores`]).
+    UnsafeSettings,
 }
 
 /// The database under test. Creates a [`StoreStage`] for each test.

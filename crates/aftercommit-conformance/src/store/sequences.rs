@@ -13,8 +13,8 @@ use super::fixture::StoreFixture;
 use crate::trial::Trial;
 use context::{Case, TestContext};
 
-/// Returns the tests for a [`SequenceStore`], bound to `fixture`. `broker` must create a new broker that runs in real
-/// time.
+/// Returns the tests for a [`SequenceStore`], bound to `fixture`. `broker` must create a new broker that follows
+/// tokio's clock.
 pub fn sequence_trials<S: SequenceStore>(
     fixture: &Arc<dyn StoreFixture<S>>,
     broker: fn() -> Arc<dyn Broker>,

@@ -72,7 +72,7 @@ pub struct Attempts {
 
 /// The environment of one test: creates stores, inspects the database and injects failures.
 ///
-/// Methods that belong to an [`Ability`](super::Ability) fail by default: implement them, or list the ability in
+/// Methods that belong to an [`Ability`](super::Ability) have no working default: implement them, or list the ability in
 /// [`StoreFixture::absent`](super::StoreFixture::absent) and they are never called.
 ///
 /// # Errors

@@ -3,10 +3,11 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aftercommit_core::RetryPolicy;
 use aftercommit_inbox::{Consumer, InboxStore, Outcome};
+use tokio::time::Instant;
 
 use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, short_retries, until};

@@ -8,6 +8,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use aftercommit_core::dead_letter::header;
+use aftercommit_core::environment::now_utc;
 use aftercommit_core::{Delay, HeaderValue, Message, RetryPolicy};
 use aftercommit_inbox::{InboxStore, Outcome, Router, metric};
 
@@ -46,7 +47,7 @@ async fn exhausted_message_is_dead_lettered_with_diagnostics<S: InboxStore>(
     let mut sent = message(&id(1)).with_type("order.created").with_key("order-1");
     sent.aggregate_id = Some("order-1".into());
     sent.headers.append("foreign", HeaderValue::Bool(true));
-    let before = OffsetDateTime::now_utc() - Duration::from_secs(5);
+    let before = now_utc() - Duration::from_secs(5);
     ctx.send(sent.clone()).await?;
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Parked, 1)?;
@@ -79,7 +80,7 @@ async fn exhausted_message_is_dead_lettered_with_diagnostics<S: InboxStore>(
     ensure!(!text(&dead_letter, header::DESTINATION).is_empty(), "no original destination");
     let first = OffsetDateTime::parse(&text(&dead_letter, header::FIRST_FAILED_AT), &Rfc3339)?;
     let last = OffsetDateTime::parse(&text(&dead_letter, header::LAST_FAILED_AT), &Rfc3339)?;
-    let after = OffsetDateTime::now_utc() + Duration::from_secs(5);
+    let after = now_utc() + Duration::from_secs(5);
     ensure!(before < first && first < last && last < after, "failed from {first} to {last}");
     ctx.expect_each_once(ids(0..0)).await?;
     let failures = ctx.ledger.failures().await?;

@@ -62,7 +62,7 @@ async fn expect_order_kept<S: InboxStore>(
     for number in 0..140 {
         let message = message(&id(number));
         // Every tenth message has no key.
-        let keyed = number % 10 != 9;
+        let keyed = number % 10 != 9 || ctx.stage.requires_keys();
         ctx.send(if keyed { message.with_key(format!("key-{}", number % KEYS)) } else { message }).await?;
     }
     let setup = setup.set(|consumer| consumer.max_batch(9));

@@ -1,9 +1,10 @@
 //! The rate limit, and delays set with `Failure::retry_after`. Only lower bounds are checked, which a slow machine cannot break.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aftercommit_core::RetryPolicy;
 use aftercommit_inbox::{InboxStore, Outcome};
+use tokio::time::Instant;
 
 use crate::inbox::case::cases;
 use crate::inbox::context::{TestContext, TestResult, ensure, id, ids, message, short_retries, until};

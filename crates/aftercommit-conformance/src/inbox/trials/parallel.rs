@@ -154,7 +154,7 @@ async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) 
     for number in 0..210 {
         let keyed = message(&id(number)).with_key(format!("key-{}", number % KEYS));
         // Every tenth message has no key.
-        let sent = if number % 10 == 9 { message(&id(number)) } else { keyed };
+        let sent = if number % 10 == 9 && !ctx.stage.requires_keys() { message(&id(number)) } else { keyed };
         ctx.send(sent).await?;
     }
     ctx.until_empty().await?;

@@ -57,7 +57,7 @@ async fn run_steps<S: InboxStore>(
 async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(stage: Stage<S>) -> TestResult {
     let ctx = TestContext::with_connections(stage, 2).await?;
     let duration = {
-        let start = std::time::Instant::now();
+        let start = tokio::time::Instant::now();
         let mut session = ctx.store.open().await?;
         ctx.handle(&mut session, &ids(&["measured"])?).await?;
         start.elapsed()

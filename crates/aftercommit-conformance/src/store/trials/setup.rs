@@ -5,14 +5,15 @@ use aftercommit_inbox::{Fault, InboxStore};
 
 use crate::case::cases;
 use crate::store::context::{Case, Stage, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::fixture::Ability;
 
 cases! { <S: InboxStore> "setup":
     migrated_store_passes_its_check,
-    missing_tables_are_refused,
-    concurrent_migrations_succeed,
-    repeated_migration_keeps_inbox_records,
-    newer_tables_are_refused,
-    non_durable_settings_are_refused,
+    missing_tables_are_refused [Migrations],
+    concurrent_migrations_succeed [Migrations],
+    repeated_migration_keeps_inbox_records [Migrations],
+    newer_tables_are_refused [Migrations],
+    non_durable_settings_are_refused [UnsafeSettings],
 }
 
 async fn migrated_store_passes_its_check<S: InboxStore>(stage: Stage<S>) -> TestResult {
