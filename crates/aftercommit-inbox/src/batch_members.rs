@@ -16,8 +16,8 @@
 pub(crate) mod acknowledgements;
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit_core::identity::batch_member::{BatchMember, Identical};
@@ -42,6 +42,21 @@ const RECHECK: Duration = Duration::from_secs(2);
 
 /// The context of a delivery that is to be dead-lettered. It is not stored, so a replay is handled.
 struct Ambiguous;
+
+/// What the consumer remembers about a record while the client holds it.
+#[derive(Default)]
+struct State {
+    /// The finding on receipt.
+    is_ambiguous: OnceLock<bool>,
+    /// Whether no instance had received the record before.
+    is_first_receipt: AtomicBool,
+    /// Whether it was found to be a duplicate, and released to check again.
+    was_deferred: AtomicBool,
+}
+
+fn state(member: &BatchMember) -> Arc<State> {
+    member.consumer_state()
+}
 
 /// Returns the reason if the delivery must be dead-lettered.
 pub(crate) fn ambiguity(delivery: &Delivery) -> Option<&'static str> {
@@ -127,7 +142,7 @@ impl Received {
 
     /// Whether it cannot be the record that an acknowledgement is for.
     fn is_new(&self) -> bool {
-        self.is_copy() || self.member.is_first_receipt.load(Ordering::Relaxed)
+        self.is_copy() || state(&self.member).is_first_receipt.load(Ordering::Relaxed)
     }
 
     /// Whether another record has its position, or `None` if the [evidence](Self::evidence) decides. `new` is sorted.
@@ -182,7 +197,7 @@ async fn write(
     Ok(Vec::new())
 }
 
-/// Decides [`BatchMember::is_ambiguous`].
+/// Decides [`State::is_ambiguous`].
 async fn check_received(
     session: &mut impl Session,
     consumer: &ConsumerName,
@@ -194,8 +209,9 @@ async fn check_received(
     );
     let found = find(session, consumer, evidence).await?;
     for it in members {
-        it.member.is_first_receipt.fetch_or(new.binary_search(&it.receipt).is_ok(), Ordering::Relaxed);
-        it.member.is_ambiguous.get_or_init(|| it.collides(&new).unwrap_or_else(|| it.is_marked(&found)));
+        let state = state(&it.member);
+        state.is_first_receipt.fetch_or(new.binary_search(&it.receipt).is_ok(), Ordering::Relaxed);
+        state.is_ambiguous.get_or_init(|| it.collides(&new).unwrap_or_else(|| it.is_marked(&found)));
     }
     Ok(())
 }
@@ -225,7 +241,7 @@ async fn check_duplicates(
             Finding::Ambiguous
         } else if it.may_have_identical()
             && it.is_new()
-            && !it.member.was_deferred.swap(true, Ordering::Relaxed)
+            && !state(&it.member).was_deferred.swap(true, Ordering::Relaxed)
         {
             Finding::Release(Redelivery::After(RECHECK))
         } else {
@@ -262,7 +278,7 @@ impl Receipts {
         for delivery in &*deliveries {
             let Some(member) = member(delivery, settings) else { continue };
             let is_plain = member.identical == Identical::NotSeen && delivery.redelivered == Redelivered::No;
-            if !is_plain && member.is_ambiguous.get().is_none() {
+            if !is_plain && state(member).is_ambiguous.get().is_none() {
                 let it = Received::new(member, delivery)?;
                 let is_second = unchecked.iter().any(|other| {
                     other.may_have_identical()
@@ -276,7 +292,7 @@ impl Receipts {
             (self.0)(unchecked).await?;
         }
         let is_ambiguous = |delivery: &Delivery| {
-            member(delivery, settings).is_some_and(|member| member.is_ambiguous.get() == Some(&true))
+            member(delivery, settings).is_some_and(|member| state(member).is_ambiguous.get() == Some(&true))
         };
         if deliveries.iter().any(is_ambiguous) {
             let mark = |delivery| if is_ambiguous(&delivery) { into_ambiguous(delivery) } else { delivery };

@@ -1,6 +1,6 @@
 //! For sources whose broker gives the identical members of a producer's batch one position.
 
-use std::sync::atomic::AtomicBool;
+use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
 /// What a source knows about other messages that have the same position.
@@ -30,12 +30,7 @@ pub struct BatchMember {
     pub copy: Option<i32>,
     /// What the source knows about identical members.
     pub identical: Identical,
-    /// The consumer's finding on receipt. Clones share it, so that it holds when the client delivers a released message again.
-    pub is_ambiguous: Arc<OnceLock<bool>>,
-    /// Whether the consumer found that no instance had received this record before. Clones share it.
-    pub is_first_receipt: Arc<AtomicBool>,
-    /// Whether the consumer has found it to be a duplicate, and released it to check again. Clones share it.
-    pub was_deferred: Arc<AtomicBool>,
+    consumer_state: Arc<OnceLock<Arc<dyn Any + Send + Sync>>>,
 }
 
 impl BatchMember {
@@ -48,9 +43,32 @@ impl BatchMember {
             batch,
             copy,
             identical: Identical::NotSeen,
-            is_ambiguous: Arc::default(),
-            is_first_receipt: Arc::default(),
-            was_deferred: Arc::default(),
+            consumer_state: Arc::default(),
         }
+    }
+
+    /// Returns what the consumer has found out about this record. Clones share it, so that it holds when the client delivers a
+    /// released message again. The first call fixes the type; a call with another type returns a new, unshared value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn consumer_state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
+        let state = self.consumer_state.get_or_init(|| Arc::new(T::default()));
+        Arc::clone(state).downcast().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_clones_share_the_consumer_state() {
+        let new = || BatchMember::new("shared".to_owned(), "unique".to_owned(), "batch".to_owned(), None);
+        let state = BatchMember::consumer_state::<OnceLock<u8>>;
+        let member = new();
+        let clone = member.clone();
+        state(&member).set(7).unwrap();
+        assert_eq!(state(&clone).get(), Some(&7));
+        assert_eq!(state(&new()).get(), None);
     }
 }
