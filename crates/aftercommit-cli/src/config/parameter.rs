@@ -45,6 +45,13 @@ pub(crate) enum Encoding {
     Base64,
 }
 
+impl Encoding {
+    /// Whether it represents an instant, to which a time zone applies.
+    pub(crate) const fn is_time(self) -> bool {
+        matches!(self, Self::Epoch(_) | Self::Rfc3339)
+    }
+}
+
 /// The types by their key in the file.
 pub(crate) const TYPES: [(&str, Kind, Option<Encoding>); 16] = [
     ("text", Kind::Text, None),

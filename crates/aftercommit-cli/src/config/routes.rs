@@ -116,9 +116,7 @@ fn parameter(entry: &Entry<'_>) -> Result<Parameter, CliError> {
         (_, Some(entry)) => return Err(entry.at.error("only a connect_decimal has a scale; remove it")),
         (_, None) => {}
     }
-    if let Some(entry) =
-        utc.as_ref().filter(|_| !matches!(encoding, Some(Encoding::Epoch(_) | Encoding::Rfc3339)))
-    {
+    if let Some(entry) = utc.as_ref().filter(|_| !encoding.is_some_and(Encoding::is_time)) {
         return Err(entry.at.error("only an epoch or rfc3339 time has a time zone; remove it"));
     }
     let (is_utc, is_guessed) = (utc.map(|entry| entry.boolean()).transpose()?, flag(guessed, false)?);

@@ -73,6 +73,10 @@ impl Syntax {
     }
 }
 
+pub(crate) fn unquoted(name: &str) -> &str {
+    name.trim_matches(['"', '`', '\''])
+}
+
 pub(super) fn is_word(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }

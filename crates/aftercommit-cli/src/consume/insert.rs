@@ -1,6 +1,6 @@
 //! Finds the columns that a statement's inserts omit. If one of them needs a value, no message can supply it.
 
-use crate::config::syntax::Syntax;
+use crate::config::syntax::{Syntax, unquoted};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Insert<'a> {
@@ -49,10 +49,6 @@ impl<'a> Insert<'a> {
             Columns::First(count) => index >= *count,
         }
     }
-}
-
-pub(super) fn unquoted(name: &str) -> &str {
-    name.trim_matches(['"', '`', '\''])
 }
 
 /// Splits at the commas, up to the closing parenthesis.

@@ -32,6 +32,7 @@ use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 use crate::config::syntax::Syntax;
 use crate::database::mysql::code::{StoredCode, sql_of};
+use crate::database::mysql::meaning::is;
 use crate::mapping::{Mapping, Value};
 use crate::output;
 
@@ -124,11 +125,9 @@ impl Dialect for MySqlInbox {
         zone.check(statement, parameters)?;
         let is_text =
             |index: &usize| parameters[*index].kind == Kind::Text && parameters[*index].encoding.is_none();
-        let is_condition =
-            |token: &&str| ["WHERE", "JOIN"].iter().any(|word| word.eq_ignore_ascii_case(token));
+        let is_condition = |token: &&str| is(token, &["WHERE", "JOIN"]);
         let tokens = Syntax::MySql.tokens(&sql);
-        let selects_into =
-            tokens.windows(2).any(|pair| pair[0].eq_ignore_ascii_case("INTO") && pair[1] == "@");
+        let selects_into = tokens.windows(2).any(|pair| is(pair[0], &["INTO"]) && pair[1] == "@");
         let repaired = match tables.first() {
             Some(table) => upsert::repaired(&mut db, &sql, *table).await?,
             None => None,

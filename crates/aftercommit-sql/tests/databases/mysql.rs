@@ -86,3 +86,10 @@ const LOCK_SECOND_PARENT: &str = "SELECT * FROM parents WHERE id = 2 FOR UPDATE"
 async fn expect_nothing_committed(stage: &Stage) {
     assert_eq!((stage.effects().await.unwrap(), stage.claims().await.unwrap()), (vec![], vec![]));
 }
+
+async fn expect_claimable_after_rollback(stage: &Stage, session: &mut MySqlSession, id: &str) {
+    session.rollback().await.unwrap();
+    expect_nothing_committed(stage).await;
+    assert_eq!(session.begin_and_claim(&billing(), &[&MessageId::new(id).unwrap()]).await.unwrap(), [true]);
+    session.rollback().await.unwrap();
+}

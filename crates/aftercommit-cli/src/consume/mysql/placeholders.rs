@@ -7,6 +7,7 @@ use super::times::is_time;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 use crate::config::syntax::Syntax;
+use crate::database::mysql::code::sql_of;
 use crate::database::mysql::meaning::{is, row_count_calls};
 
 /// The ways to write text that is stored or passed on, in order of preference.
@@ -41,7 +42,7 @@ pub(super) fn render(
     parameters: &[Parameter],
     text_form: Option<Form>,
 ) -> Option<(String, Vec<Slot>)> {
-    let sql = statement.render(|_| "?".to_owned());
+    let sql = sql_of(statement);
     let tokens = Syntax::MySql.tokens(&sql);
     let (calls, mut used) =
         (row_count_calls(&tokens), statement.parameters.iter().map(|index| &parameters[*index]));

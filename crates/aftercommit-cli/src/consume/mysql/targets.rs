@@ -2,8 +2,7 @@
 
 use aftercommit::sql::sqlx::{self, MySqlConnection};
 
-use crate::config::syntax::Syntax;
-use crate::consume::insert::unquoted;
+use crate::config::syntax::{Syntax, unquoted};
 use crate::database::mysql::meaning::is;
 
 const ENGINE: &str = "SELECT CAST(t.engine AS char) FROM information_schema.tables AS t \

@@ -6,9 +6,9 @@ use time::{OffsetDateTime, UtcOffset};
 
 use crate::config::parameter::{Encoding, Parameter};
 use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
-use crate::consume::insert::unquoted;
+use crate::config::syntax::{Syntax, unquoted};
 use crate::database::mysql::code::{mentions, sql_of};
+use crate::database::mysql::meaning::is;
 use crate::mapping::Value;
 
 /// MariaDB skips this comment.
@@ -44,7 +44,7 @@ pub(super) enum Local {
 }
 
 pub(super) fn is_time(parameter: &Parameter) -> bool {
-    matches!(parameter.encoding, Some(Encoding::Epoch(_) | Encoding::Rfc3339))
+    parameter.encoding.is_some_and(Encoding::is_time)
 }
 
 impl Zone {
@@ -133,9 +133,7 @@ impl Zone {
         let tokens = Syntax::MySql.tokens(&sql);
         for &(schema, table) in tables {
             let writes_all = tokens.windows(2).any(|pair| {
-                let is_source =
-                    ["VALUES", "VALUE", "SELECT", "WITH"].iter().any(|it| it.eq_ignore_ascii_case(pair[1]));
-                unquoted(pair[0]) == table && is_source
+                unquoted(pair[0]) == table && is(pair[1], &["VALUES", "VALUE", "SELECT", "WITH"])
             });
             let columns: Vec<String> =
                 sqlx::query_scalar(TIMESTAMP_COLUMNS).bind(schema).bind(table).fetch_all(&mut *db).await?;

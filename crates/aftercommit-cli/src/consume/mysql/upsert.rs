@@ -6,8 +6,7 @@
 use aftercommit::sql::sqlx::{self, MySqlConnection};
 
 use super::placeholders::{enclosing, span};
-use crate::config::syntax::Syntax;
-use crate::consume::insert::unquoted;
+use crate::config::syntax::{Syntax, unquoted};
 use crate::database::mysql::meaning::is;
 use crate::init::other_row_error;
 

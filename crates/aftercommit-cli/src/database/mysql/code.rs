@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use aftercommit::sql::sqlx::{self, MySqlPool};
 
 use crate::config::statement::Statement;
-use crate::config::syntax::Syntax;
+use crate::config::syntax::{Syntax, unquoted};
 
 /// For each object of a database, the name by which SQL reaches it, and its body. That of a routine is NULL without a privilege.
 const OBJECTS: &str = "SELECT CAST(routine_name AS char), CAST(routine_definition AS char) FROM information_schema.routines \
@@ -32,7 +32,7 @@ impl StoredCode {
         let mut code = Self { bodies: Vec::new(), unreadable: BTreeSet::new() };
         while let Some(sql) = pending.pop() {
             for pair in Syntax::MySql.tokens(&sql).windows(2).filter(|pair| pair[1] == ".") {
-                let schema = pair[0].trim_matches(['`', '"']);
+                let schema = unquoted(pair[0]);
                 if schemas.insert(schema.to_owned()) {
                     objects.extend(objects_in(pool, Some(schema)).await?);
                 }

@@ -46,17 +46,20 @@ pub(super) fn run(inbox: &MySqlInbox, feature: Feature) -> BoxFuture<'_, Result<
 
 /// The settings and tables that can lose commits, whether or not the store's tables exist.
 pub(super) fn durability(inbox: &MySqlInbox) -> BoxFuture<'_, Result<Vec<Finding>, StoreError>> {
-    Box::pin(async move {
-        let (settings, (own, others)) = (read_settings(inbox).await?, non_transactional(inbox).await?);
-        Ok([inbox.0.options.accepted.findings(settings.unsafe_settings().chain(own)), others].concat())
-    })
+    Box::pin(async move { durability_with(inbox, &read_settings(inbox).await?).await })
+}
+
+async fn durability_with(inbox: &MySqlInbox, settings: &Settings) -> Result<Vec<Finding>, StoreError> {
+    let (own, others) = non_transactional(inbox).await?;
+    Ok([inbox.0.options.accepted.findings(settings.unsafe_settings().chain(own)), others].concat())
 }
 
 /// [`durability`], and what this store's transactions do to other programs.
 pub(super) async fn diagnose(inbox: &MySqlInbox) -> Result<Vec<Finding>, StoreError> {
-    let mut findings = durability(inbox).await?;
+    let settings = read_settings(inbox).await?;
+    let mut findings = durability_with(inbox, &settings).await?;
     if !inbox.0.options.is_plain {
-        findings.extend(read_settings(inbox).await?.xa_in_binlog());
+        findings.extend(settings.xa_in_binlog());
     }
     Ok(findings)
 }

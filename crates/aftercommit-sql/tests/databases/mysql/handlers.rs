@@ -9,7 +9,8 @@ use aftercommit_sql::MySqlInboxOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::{
-    LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_nothing_committed, migrated, run, store_of,
+    LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_claimable_after_rollback, expect_nothing_committed,
+    migrated, run, store_of,
 };
 use crate::database::billing;
 use crate::stage::mysql::{Stage, store_with};
@@ -80,13 +81,7 @@ async fn nothing_commits_after_an_ignored_deadlock(stage: &Stage) {
             Fault::Conflict,
             "{setup}, {statement}"
         );
-        session.rollback().await.unwrap();
-        expect_nothing_committed(stage).await;
-        assert_eq!(
-            session.begin_and_claim(&billing(), &[&MessageId::new("1").unwrap()]).await.unwrap(),
-            [true]
-        );
-        session.rollback().await.unwrap();
+        expect_claimable_after_rollback(stage, &mut session, "1").await;
     }
 }
 

@@ -18,7 +18,7 @@ use sqlx::mysql::MySqlPoolOptions;
 use sqlx::{AssertSqlSafe, MySqlConnection};
 
 use super::{
-    LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_nothing_committed, migrated, run, store_of,
+    LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_claimable_after_rollback, migrated, run, store_of,
 };
 use crate::database::{HOUR, billing};
 use crate::harness::{eventually, stop};
@@ -44,13 +44,7 @@ async fn nothing_commits_after_an_ignored_deadlock(stage: &Stage) {
         assert_eq!(deadlock(stage, session.connection(), statement).await, result);
         run(session.connection(), "INSERT INTO effects VALUES ('after')").await.unwrap();
         assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict, "{statement}");
-        session.rollback().await.unwrap();
-        expect_nothing_committed(stage).await;
-        assert_eq!(
-            session.begin_and_claim(&billing(), &[&MessageId::new("1").unwrap()]).await.unwrap(),
-            [true]
-        );
-        session.rollback().await.unwrap();
+        expect_claimable_after_rollback(stage, &mut session, "1").await;
     }
 }
 

@@ -152,10 +152,7 @@ impl PgSession {
         &mut self,
         call: &'static str,
     ) -> Result<(), StoreError> {
-        let sql = AssertSqlSafe(format!(
-            "{}; COMMIT",
-            proof::check("true", self.shared.options.allows_unsynced_commit())
-        ));
+        let sql = AssertSqlSafe(format!("{}; COMMIT", self.durability_check()));
         let response =
             with_timeout(self.start_call(), proof::run_to_commit(self.conn(), sql, &mut Vec::new())).await;
         if response.as_ref().err().and_then(Violation::of) == Some(Violation::NotDurable) {
