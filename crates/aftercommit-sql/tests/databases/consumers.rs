@@ -12,10 +12,12 @@ use tokio_util::sync::CancellationToken;
 use crate::database::{Database, Store, billing};
 
 on_each_database!(
-    inbox_is_empty_for_a_consumer_until_its_first_record,
-    message_released_without_a_failure_keeps_its_key_order,
-    more_subscriptions_than_connections_leave_two_connections_free,
-    message_recorded_under_a_former_position_id_is_a_duplicate
+    with_model [
+        inbox_is_empty_for_a_consumer_until_its_first_record,
+        message_released_without_a_failure_keeps_its_key_order,
+        more_subscriptions_than_connections_leave_two_connections_free,
+        message_recorded_under_a_former_position_id_is_a_duplicate,
+    ],
 );
 
 fn consumer<S: Store + Clone>(database: &Database<S>) -> Consumer<S> {
@@ -75,12 +77,7 @@ async fn message_recorded_under_a_former_position_id_is_a_duplicate<S: Store + C
     let mut source = broker.source(&subscription).await.unwrap();
     let former = position::former_ids(&source.recv(1).await.unwrap().into_vec()[0].message).remove(1);
     source.close().await.unwrap();
-    database
-        .store
-        .execute(&format!(
-            "INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES ('billing', '{former}')"
-        ))
-        .await;
+    database.insert_records("billing", [former.as_str()]).await;
 
     let running =
         consumer(database).ids(IdPolicy::position()).start(Arc::clone(&broker), subscription).await.unwrap();
@@ -114,10 +111,7 @@ async fn message_released_without_a_failure_keeps_its_key_order<S: Store + Clone
 
 async fn inbox_is_empty_for_a_consumer_until_its_first_record<S: Store>(database: &Database<S>) {
     for (consumer, is_empty) in [("other", true), ("billing", false)] {
-        let sql = format!(
-            "INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES ('{consumer}', '1')"
-        );
-        database.store.execute(&sql).await;
+        database.insert_records(consumer, ["1"]).await;
         assert_eq!(database.store.is_empty_for(&billing()).await.unwrap(), is_empty);
     }
 }

@@ -7,6 +7,7 @@ use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::admin::{Entry, Filter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::{InboxAdmin, LeaseStore, Session};
+use aftercommit_model_store::{Edit, ModelStore};
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox};
 use sqlx::AssertSqlSafe;
 
@@ -14,8 +15,20 @@ use crate::stage::{mysql, postgres, sqlite};
 
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
-/// Runs each of these generic tests on every database.
+/// Runs generic tests on every SQL database. Those in `with_model` also run on the model store, in virtual time.
 macro_rules! on_each_database {
+    (with_model [$($shared:ident),+ $(,)?] $(, $test:ident)* $(,)?) => {
+        on_each_database!($($shared),+ $(, $test)*);
+
+        mod model_store {
+            $(#[test]
+            fn $shared() {
+                test_support::model::in_virtual_time(async {
+                    super::$shared(&$crate::database::Database::model().await).await;
+                });
+            })+
+        }
+    };
     ($($test:ident),+ $(,)?) => {
         on_each_database!(@ postgres: $($test),+);
         on_each_database!(@ mysql: $($test),+);
@@ -35,8 +48,41 @@ macro_rules! on_each_database {
 }
 
 pub(crate) trait Store: LeaseStore + InboxAdmin {
+    async fn edit(&self, edit: Edit);
+
+    /// Renames a column, so that storing a message fails, or restores it. Returns `false` if the store has no schema.
+    async fn break_failure_table(&self, is_broken: bool) -> bool;
+
     /// Whether the server refuses a handler's ROLLBACK, which is then an ordinary failed statement.
     const REFUSES_ROLLBACK: bool = false;
+}
+
+impl Store for ModelStore {
+    async fn edit(&self, edit: Edit) {
+        self.apply_edit(edit).await.unwrap();
+    }
+
+    async fn break_failure_table(&self, _: bool) -> bool {
+        false
+    }
+}
+
+impl<S: SqlStore> Store for S {
+    const REFUSES_ROLLBACK: bool = S::USES_XA;
+
+    async fn edit(&self, edit: Edit) {
+        self.execute(&crate::edits::sql::<S>(edit)).await;
+    }
+
+    async fn break_failure_table(&self, is_broken: bool) -> bool {
+        let names = if is_broken { "history TO broken" } else { "broken TO history" };
+        self.execute(&format!("ALTER TABLE {{s}}.inbox_failures RENAME COLUMN {names}")).await;
+        true
+    }
+}
+
+pub(crate) trait SqlStore: LeaseStore + InboxAdmin {
+    const USES_XA: bool = false;
 
     /// Runs SQL; `{s}` qualifies a table.
     async fn execute(&self, sql: &str);
@@ -50,7 +96,7 @@ pub(crate) trait Store: LeaseStore + InboxAdmin {
     }
 }
 
-impl Store for PgInbox {
+impl SqlStore for PgInbox {
     async fn execute(&self, sql: &str) {
         let sql = sql.replace("{s}", &self.schema().await.unwrap());
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(self.pool()).await.unwrap();
@@ -61,8 +107,8 @@ impl Store for PgInbox {
     }
 }
 
-impl Store for MySqlInbox {
-    const REFUSES_ROLLBACK: bool = true;
+impl SqlStore for MySqlInbox {
+    const USES_XA: bool = true;
 
     async fn execute(&self, sql: &str) {
         let sql = sql.replace("{s}", &self.schema().await.unwrap());
@@ -78,7 +124,7 @@ impl Store for MySqlInbox {
     }
 }
 
-impl Store for SqliteInbox {
+impl SqlStore for SqliteInbox {
     async fn execute(&self, sql: &str) {
         sqlx::raw_sql(AssertSqlSafe(sql.replace("{s}", "main"))).execute(self.pool()).await.unwrap();
     }
@@ -116,6 +162,12 @@ impl Database<SqliteInbox> {
     }
 }
 
+impl Database<ModelStore> {
+    pub(crate) async fn model() -> Self {
+        Self::open(test_support::model::Stage::default()).await
+    }
+}
+
 impl<S: Store> Database<S> {
     pub(crate) async fn open(stage: impl StoreStage<S> + 'static) -> Self {
         let store = stage.store(8).await.unwrap();
@@ -129,20 +181,12 @@ impl<S: Store> Database<S> {
 
     /// Simulates elapsed time, by moving every stored time into the past.
     pub(crate) async fn pass(&self, time: Duration) {
-        let tables: [(_, &[_]); 5] = [
-            ("inbox_instances", &["seen_at"]),
-            ("inbox_messages", &["processed_at"]),
-            ("inbox_attempts", &["first_failed_at", "last_failed_at"]),
-            ("inbox_leases", &["acquired_at", "expires_at"]),
-            ("inbox_retention", &["behind_at", "caught_up_at", "prune_started_at", "pruned_through"]),
-        ];
-        let updates = tables.map(|(table, columns)| {
-            let set = columns
-                .iter()
-                .map(|column| format!("{column} = {}", S::shifted(column, -time.as_secs().cast_signed())));
-            format!("UPDATE {{s}}.{table} SET {}", set.collect::<Vec<_>>().join(", "))
-        });
-        self.store.execute(&updates.join("; ")).await;
+        self.store.edit(Edit::Age(time)).await;
+    }
+
+    pub(crate) async fn insert_records(&self, consumer: &str, ids: impl IntoIterator<Item: AsRef<str>>) {
+        let ids = ids.into_iter().map(|id| MessageId::new(id.as_ref()).unwrap());
+        self.store.edit(Edit::InsertRecords(ConsumerName::new(consumer).unwrap(), ids.collect())).await;
     }
 
     /// Leases for an hour.

@@ -2,14 +2,16 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore, Lease, Running, lease_fn};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
+use aftercommit_model_store::Edit;
 use async_trait::async_trait;
+use tokio::time::Instant;
 
 use crate::database::{Database, Store, billing};
 
@@ -83,11 +85,7 @@ pub(crate) struct Harness<'a, S: Store> {
 impl<'a, S: Store> Harness<'a, S> {
     /// Empties the inbox, so that a test can loop over settings.
     pub(crate) async fn new(database: &'a Database<S>, subscription: Subscription) -> Self {
-        let tables = ["messages", "attempts", "leases", "sequences", "failures", "failure_keys"];
-        database
-            .store
-            .execute(&tables.map(|table| format!("DELETE FROM {{s}}.inbox_{table}")).join("; "))
-            .await;
+        database.store.edit(Edit::Clear).await;
         let broker = MemoryBroker::with_settings(Settings { time: Time::Real, ..Settings::default() });
         broker.declare(&subscription).await.unwrap();
         Self { database, broker, subscription, recorder: Recorder::default() }
@@ -152,8 +150,7 @@ impl<'a, S: Store> Harness<'a, S> {
 
     /// Ends every delay and lease.
     pub(crate) async fn make_due(&self) {
-        let update = |table| format!("UPDATE {{s}}.{table} SET due_at = {}", S::shifted("due_at", -7200));
-        self.database.store.execute(&["inbox_failures", "inbox_failure_keys"].map(update).join("; ")).await;
+        self.database.store.edit(Edit::AgeDueTimes(Duration::from_hours(2))).await;
     }
 }
 

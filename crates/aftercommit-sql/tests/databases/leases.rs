@@ -10,15 +10,17 @@ use aftercommit_inbox::lease::{Acquisition, NotHeld};
 use aftercommit_inbox::{InboxStore, LeaseStore, Session};
 use futures_util::future::join_all;
 
-use crate::database::{Database, HOUR, Store, granted, key};
+use crate::database::{Database, HOUR, SqlStore as _, Store, granted, key};
 use crate::stage;
 
 on_each_database!(
-    concurrent_acquisitions_grant_exactly_one_lease,
-    group_acquisition_returns_a_result_for_each_message,
-    groups_in_opposite_order_lease_each_message_once,
-    expired_lease_is_taken_over_and_its_former_holder_cannot_complete,
-    keys_are_compared_bytewise_and_never_interpreted_as_sql,
+    with_model [
+        concurrent_acquisitions_grant_exactly_one_lease,
+        group_acquisition_returns_a_result_for_each_message,
+        groups_in_opposite_order_lease_each_message_once,
+        expired_lease_is_taken_over_and_its_former_holder_cannot_complete,
+        keys_are_compared_bytewise_and_never_interpreted_as_sql,
+    ],
 );
 
 const MINUTE: Duration = Duration::from_mins(1);

@@ -6,6 +6,7 @@ mod database;
 
 mod consumers;
 mod deduplicator;
+mod edits;
 mod functions;
 mod harness;
 mod leases;
@@ -26,11 +27,11 @@ mod semisync;
 mod sequences;
 mod sqlite;
 mod sqlite_files;
-#[path = "../stage/mod.rs"]
-mod stage;
 mod stored_failures;
 mod switches;
 mod triage;
 mod unmigrated;
 mod unreadable;
 mod upgrade;
+
+use test_support::sql as stage;

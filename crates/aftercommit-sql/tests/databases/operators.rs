@@ -4,12 +4,15 @@ use aftercommit_core::{Failure, FailureStorage, RetryPolicy, Subscription};
 use aftercommit_inbox::audit::{Change, Filter, Progress, Status};
 use aftercommit_inbox::control::Activity;
 use aftercommit_inbox::failures::State;
+use aftercommit_model_store::Edit;
 
-use crate::database::{Database, HOUR, Store};
+use crate::database::{Database, HOUR, SqlStore, Store};
 use crate::harness::{Harness, Mode, eventually, message, stop};
 
 on_each_database!(
-    activity_is_summed_across_instances_and_kept_for_one_hour,
+    with_model [
+        activity_is_summed_across_instances_and_kept_for_one_hour,
+    ],
     consumers_are_found_in_every_table,
     audit_log_stores_arbitrary_text_and_stop_requests,
 );
@@ -25,7 +28,7 @@ async fn activity_is_summed_across_instances_and_kept_for_one_hour<S: Store>(dat
         (old.consumer, old.source, old.handled) = (consumer.to_owned(), "retired".to_owned(), 1000);
         control.record_activity(&old).await.unwrap();
     }
-    database.store.execute("UPDATE {s}.inbox_activity SET minute = minute - 60").await;
+    database.store.edit(Edit::AgeActivity(HOUR)).await;
     harness.recorder.fail("k0-0", 1, Failure::poison);
     harness.recorder.fail("k1-0", 1, Failure::transient);
     let mut running = harness.start(harness.consumer(Mode::Single).await).await;
@@ -50,7 +53,7 @@ async fn activity_is_summed_across_instances_and_kept_for_one_hour<S: Store>(dat
     );
 }
 
-async fn consumers_are_found_in_every_table<S: Store>(database: &Database<S>) {
+async fn consumers_are_found_in_every_table<S: SqlStore>(database: &Database<S>) {
     assert_eq!(database.store.consumers().await.unwrap(), [""; 0]);
     let sql = "INSERT INTO {s}.inbox_messages (consumer_name, message_id) VALUES ('b', '1'), ('b', '2'), ('B', '1'); \
         INSERT INTO {s}.inbox_attempts (consumer_name, message_id) VALUES ('b', '3'), ('failing', '1'); \
@@ -65,7 +68,7 @@ async fn consumers_are_found_in_every_table<S: Store>(database: &Database<S>) {
     );
 }
 
-async fn audit_log_stores_arbitrary_text_and_stop_requests<S: Store>(database: &Database<S>) {
+async fn audit_log_stores_arbitrary_text_and_stop_requests<S: SqlStore>(database: &Database<S>) {
     let (log, mut change, mut progress) =
         (database.store.audit_log().unwrap(), Change::default(), Progress::default());
     let first = log.begin(&change).await.unwrap();

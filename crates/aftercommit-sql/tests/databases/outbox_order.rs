@@ -2,7 +2,7 @@
 
 use aftercommit_outbox::OutboxStore;
 
-use crate::database::{Database, Store};
+use crate::database::{Database, SqlStore};
 use crate::producer_store::claim;
 
 fn insert(aggregate: &str, ids: &[&str]) -> String {
@@ -10,7 +10,7 @@ fn insert(aggregate: &str, ids: &[&str]) -> String {
     format!("INSERT INTO {{s}}.outbox_events (event_id, destination, aggregate_id) VALUES {rows}")
 }
 
-async fn expect_postponed_events_are_skipped<S: Store>(database: &Database<S>, outbox: &impl OutboxStore) {
+async fn expect_postponed_events_are_skipped<S: SqlStore>(database: &Database<S>, outbox: &impl OutboxStore) {
     database.store.execute(&insert("a", &["a1", "a2", "a3", "a4"])).await;
     let later = S::shifted("next_attempt_at", 3600);
     let schedule =
@@ -19,7 +19,7 @@ async fn expect_postponed_events_are_skipped<S: Store>(database: &Database<S>, o
     assert_eq!(claim(outbox, 10).await, ["a2", "a4"]);
 }
 
-async fn expect_order_once_the_index_is_migrated<S: Store>(
+async fn expect_order_once_the_index_is_migrated<S: SqlStore>(
     database: &Database<S>,
     outbox: &impl OutboxStore,
 ) {

@@ -9,10 +9,10 @@ use aftercommit_sql::{
 };
 use sqlx::{AssertSqlSafe, Pool, Transaction};
 
-use crate::database::{HOUR, Store};
+use crate::database::{HOUR, SqlStore};
 
 pub(crate) trait ProducerStore:
-    Store<Connection: sqlx::Connection<Database = Self::Sqlx>> + Sized
+    SqlStore<Connection: sqlx::Connection<Database = Self::Sqlx>> + Sized
 {
     type Sqlx: sqlx::Database<Connection = Self::Connection>;
     type Outbox: OutboxStore<Connection = Self::Connection> + OutboxAdmin;

@@ -5,18 +5,21 @@ use std::time::Duration;
 use aftercommit_inbox::Session as _;
 use aftercommit_inbox::control::{Instance, InstanceState};
 use aftercommit_inbox::retention::ProgressReport;
+use aftercommit_model_store::Edit;
 
 use crate::database::{Database, HOUR, Store, billing};
 
 on_each_database!(
-    cutoff_follows_the_slowest_source_and_the_longest_retention,
-    successor_replaces_a_report_once_it_has_consumed_past_its_expiry,
-    expired_report_stays_until_every_instance_has_passed_it,
-    one_instance_gets_the_turn_to_prune,
-    turn_to_prune_is_not_repeated_by_a_report_that_started_before_it,
-    pruning_resumes_after_the_clock_is_set_back,
-    heartbeats_do_not_exhaust_the_pool_during_an_open_transaction,
-    instance_without_heartbeats_is_unresponsive_and_then_expires,
+    with_model [
+        cutoff_follows_the_slowest_source_and_the_longest_retention,
+        successor_replaces_a_report_once_it_has_consumed_past_its_expiry,
+        expired_report_stays_until_every_instance_has_passed_it,
+        one_instance_gets_the_turn_to_prune,
+        turn_to_prune_is_not_repeated_by_a_report_that_started_before_it,
+        pruning_resumes_after_the_clock_is_set_back,
+        heartbeats_do_not_exhaust_the_pool_during_an_open_transaction,
+        instance_without_heartbeats_is_unresponsive_and_then_expires,
+    ],
 );
 
 fn report(source: &str, instance: &str, hours: Option<u64>) -> ProgressReport {
@@ -89,8 +92,7 @@ async fn may_prune_with_a_turn_ahead<S: Store>(db: &Database<S>, ahead: Duration
     report.prune_interval = Some(HOUR);
     report.consumed_through = Some(store.record(&report).await.unwrap().now);
     assert!(store.record(&report).await.unwrap().may_prune);
-    let later = S::shifted("prune_started_at", ahead.as_secs().cast_signed());
-    db.store.execute(&format!("UPDATE {{s}}.inbox_retention SET prune_started_at = {later}")).await;
+    db.store.edit(Edit::PostponePruneTurn(ahead)).await;
     store.record(&report).await.unwrap().may_prune
 }
 

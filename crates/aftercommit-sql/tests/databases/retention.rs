@@ -10,26 +10,24 @@ use aftercommit_inbox::retention::{Prune, Pruned, Report};
 use aftercommit_inbox::{InboxAdmin as _, Session};
 use tokio_util::sync::CancellationToken;
 
-use crate::database::{Database, HOUR, Store, billing, granted, key};
+use crate::database::{Database, HOUR, SqlStore as _, Store, billing, granted, key};
 
 on_each_database!(
-    prune_deletes_only_its_consumers_old_records_in_small_batches,
-    concurrent_prunes_archive_each_record_once,
-    prune_clears_stale_attempts_and_keeps_unfinished_leases,
-    one_instance_prunes_once_all_have_caught_up,
-    every_state_is_listed_and_counted,
-    prune_keeps_the_record_of_a_stored_message,
+    with_model [
+        prune_deletes_only_its_consumers_old_records_in_small_batches,
+        concurrent_prunes_archive_each_record_once,
+        prune_clears_stale_attempts_and_keeps_unfinished_leases,
+        one_instance_prunes_once_all_have_caught_up,
+        every_state_is_listed_and_counted,
+        prune_keeps_the_record_of_a_stored_message,
+    ],
 );
 
 const DAY: Duration = Duration::from_hours(24);
 
 /// Inserts records whose ids start with `prefix`.
 async fn fill<S: Store>(db: &Database<S>, consumer: &str, prefix: &str, count: u64) {
-    let rows =
-        Vec::from_iter((1..=count).map(|number| format!("('{consumer}', '{number}-{prefix}')"))).join(", ");
-    db.store
-        .execute(&format!("INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES {rows}"))
-        .await;
+    db.insert_records(consumer, (1..=count).map(|number| format!("{number}-{prefix}"))).await;
 }
 
 async fn older_than_a_week<S: Store>(db: &Database<S>) -> Prune {

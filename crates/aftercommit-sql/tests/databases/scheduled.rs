@@ -9,7 +9,7 @@ use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Orders, OutboxAdmi
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use futures_util::future::join_all;
 
-use crate::database::{Database, HOUR, Store as _};
+use crate::database::{Database, HOUR, SqlStore as _};
 use crate::harness::eventually;
 use crate::producer_store::{ProducerStore, event, publish, publish_ids};
 

@@ -14,7 +14,7 @@ use sea_orm::{
 };
 use tokio::sync::Barrier;
 
-use crate::database::{Database, Store as _};
+use crate::database::{Database, SqlStore as _};
 use crate::harness::{Harness, stop};
 use crate::producer_store::{ProducerStore, event, publish_ids};
 

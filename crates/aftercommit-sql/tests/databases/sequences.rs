@@ -10,15 +10,18 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use crate::database::{Database, HOUR, Store, billing};
+use crate::database::{Database, HOUR, SqlStore, Store, billing};
 use crate::harness::{Harness, Recorder, eventually, message, stop};
 
 on_each_database!(
-    early_events_on_two_instances_spend_no_attempt,
-    early_events_beyond_the_prefetch_do_not_block_their_predecessor,
-    early_events_wait_for_a_failing_predecessor,
-    gap_that_does_not_close_spends_attempts,
-    aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated,
+    with_model [
+        early_events_on_two_instances_spend_no_attempt,
+        early_events_beyond_the_prefetch_do_not_block_their_predecessor,
+        early_events_wait_for_a_failing_predecessor,
+        gap_that_does_not_close_spends_attempts,
+        aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated,
+    ],
+    repeated_event_is_dead_lettered_without_the_table_of_sources,
 );
 
 fn event(aggregate: &str, number: u64) -> Message {
@@ -125,29 +128,35 @@ async fn gap_that_does_not_close_spends_attempts<S: Store + SequenceStore + Clon
 async fn aggregate_id_shared_by_two_sources_is_dead_lettered_or_isolated<S: Store + SequenceStore + Clone>(
     database: &Database<S>,
 ) {
+    expect_with_two_sources(database, |handler| handler, [1, 1, 1]).await;
+    expect_with_two_sources(database, Sequenced::per_source, [2, 1, 0]).await;
+}
+
+/// It cannot be distinguished from a collision.
+async fn repeated_event_is_dead_lettered_without_the_table_of_sources<S: SqlStore + SequenceStore + Clone>(
+    database: &Database<S>,
+) {
+    database.store.execute("DROP TABLE {s}.inbox_aggregates").await;
+    expect_with_two_sources(database, |handler| handler, [1, 0, 2]).await;
+}
+
+/// Sends an aggregate's first event twice from one source, and once from another.
+async fn expect_with_two_sources<S: Store + SequenceStore + Clone>(
+    database: &Database<S>,
+    options: Options<S>,
+    [applied, duplicates, dead_letters]: [u64; 3],
+) {
     let [orders, customers] =
         ["orders", "customers"].map(|source| Subscription::new("billing", source).unwrap());
-    let cases: [(&str, Options<S>, _); 3] = [
-        ("SELECT 1", |handler| handler, (1, 1, 1)),
-        ("SELECT 1", Sequenced::per_source, (2, 1, 0)),
-        // Without the table, the repeated event of the same source cannot be distinguished from a collision.
-        ("DROP TABLE {s}.inbox_aggregates", |handler| handler, (1, 0, 2)),
-    ];
-    for (setup, options, (applied, duplicates, dead_letters)) in cases {
-        database.store.execute(setup).await;
-        let harness = Harness::new(database, orders.clone()).await;
-        harness.broker.declare(&customers).await.unwrap();
-        let both = [orders.clone(), customers.clone()];
-        let running = consumer(&harness, options)
-            .await
-            .start_all(Arc::new(harness.broker.connect()), both)
-            .await
-            .unwrap();
-        harness.send([event("7", 1)]).await;
-        expect_outcomes(&running, 1, 0, 0).await;
-        harness.send([event("7", 1).with_id("repeated")]).await;
-        harness.send_to("customers", [event("7", 1).with_id("customer")]).await;
-        expect_outcomes(&running, applied, duplicates, dead_letters).await;
-        stop(running).await;
-    }
+    let harness = Harness::new(database, orders.clone()).await;
+    harness.broker.declare(&customers).await.unwrap();
+    let both = [orders, customers];
+    let running =
+        consumer(&harness, options).await.start_all(Arc::new(harness.broker.connect()), both).await.unwrap();
+    harness.send([event("7", 1)]).await;
+    expect_outcomes(&running, 1, 0, 0).await;
+    harness.send([event("7", 1).with_id("repeated")]).await;
+    harness.send_to("customers", [event("7", 1).with_id("customer")]).await;
+    expect_outcomes(&running, applied, duplicates, dead_letters).await;
+    stop(running).await;
 }

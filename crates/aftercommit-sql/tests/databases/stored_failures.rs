@@ -10,26 +10,29 @@ use aftercommit_inbox::failures::{LeaseRequest, Record, Scope};
 use aftercommit_inbox::{
     Consumer, Fault, Handled, InboxStore as _, Outcome, Session as _, handler_fn, lease_fn,
 };
+use aftercommit_model_store::Edit;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::database::{Database, HOUR, Store, billing};
+use crate::database::{Database, HOUR, SqlStore, Store, billing};
 use crate::harness::{Harness, Mode, eventually, message, stop};
 
 on_each_database!(
-    blocked_key_waits_across_a_restart_while_other_keys_run,
-    instances_keep_key_order_under_random_failures,
-    later_messages_overtake_a_retry_unless_keys_block,
-    dead_letter_blocks_its_key_if_the_policy_specifies_it,
-    equal_messages_without_an_id_keep_their_own_rows,
-    corrupt_row_becomes_a_dead_letter,
-    key_blocked_by_another_instance_is_not_cached_as_unblocked,
-    failing_copies_share_one_row_for_each_consumer,
-    one_lane_handles_rows_in_their_order_across_keys,
-    keys_with_a_backlog_take_turns,
-    busy_instance_leaves_due_keys_to_the_others,
-    leased_key_is_taken_over_only_after_its_lease_expires,
-    row_is_removed_only_by_the_commit_of_its_transaction,
+    with_model [
+        blocked_key_waits_across_a_restart_while_other_keys_run,
+        instances_keep_key_order_under_random_failures,
+        later_messages_overtake_a_retry_unless_keys_block,
+        dead_letter_blocks_its_key_if_the_policy_specifies_it,
+        equal_messages_without_an_id_keep_their_own_rows,
+        corrupt_row_becomes_a_dead_letter,
+        key_blocked_by_another_instance_is_not_cached_as_unblocked,
+        failing_copies_share_one_row_for_each_consumer,
+        one_lane_handles_rows_in_their_order_across_keys,
+        keys_with_a_backlog_take_turns,
+        busy_instance_leaves_due_keys_to_the_others,
+        leased_key_is_taken_over_only_after_its_lease_expires,
+        row_is_removed_only_by_the_commit_of_its_transaction,
+    ],
     missing_table_or_contradictory_policy_prevents_startup,
 );
 
@@ -146,7 +149,7 @@ async fn dead_letter_blocks_its_key_if_the_policy_specifies_it<S: Store>(databas
             )
             .await;
             assert_eq!(harness.recorder.order_of("a"), [0]);
-            database.store.execute("DELETE FROM {s}.inbox_failures WHERE state = 'dead'").await;
+            database.store.edit(Edit::DeleteDeadLetters).await;
             harness.make_due().await;
         }
         harness.expect(2, if blocks { &[] } else { &[(Dead, 1)] }).await;
@@ -216,7 +219,7 @@ async fn failing_copies_share_one_row_for_each_consumer<S: Store>(database: &Dat
 async fn corrupt_row_becomes_a_dead_letter<S: Store>(database: &Database<S>) {
     let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
     enqueue(&harness, [message("a", 0), message("a", 1)]).await;
-    database.store.execute("UPDATE {s}.inbox_failures SET envelope = 'x' WHERE message_id = 'a-0'").await;
+    database.store.edit(Edit::CorruptEnvelope("a-0")).await;
     let running = harness.start(harness.consumer(Mode::Lease).await).await;
     harness.expect(1, &[(Dead, 1)]).await;
     assert_eq!(harness.recorder.succeeded(), ["a-1"]);
@@ -324,7 +327,7 @@ async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database
     harness.expect(1, &[]).await;
 }
 
-async fn missing_table_or_contradictory_policy_prevents_startup<S: Store>(database: &Database<S>) {
+async fn missing_table_or_contradictory_policy_prevents_startup<S: SqlStore>(database: &Database<S>) {
     let at_broker = Subscription::new("billing", "orders").unwrap();
     let harness = Harness::new(database, at_broker.clone()).await;
     database.store.execute("DROP TABLE {s}.inbox_failures; DROP TABLE {s}.inbox_failure_keys").await;

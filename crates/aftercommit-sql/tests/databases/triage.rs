@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aftercommit_core::identity::position;
 use aftercommit_core::{
@@ -14,28 +14,33 @@ use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures, cause};
 use aftercommit_inbox::letters::{
     Bulk, DeadLetters, End, Filter, IfHandled, Letter, Objection, Outcome, Summary,
 };
+use aftercommit_inbox::retention::Prune;
+use aftercommit_model_store::Edit;
 use futures_util::TryStreamExt as _;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use time::OffsetDateTime;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, HOUR, Store, billing};
 use crate::harness::{Harness, Mode, eventually, message, stop};
 
 on_each_database!(
-    pages_have_exactly_the_matches_of_any_filter,
-    search_is_complete_when_every_error_differs,
-    simultaneous_replays_have_one_effect_and_keep_the_order,
-    bulk_run_skips_messages_dead_lettered_after_its_start,
-    counted_selection_excludes_a_message_that_fails_later,
-    replay_keeps_handled_and_possibly_pruned_messages,
-    bulk_run_obeys_its_limit_rate_and_stop_request,
-    discard_unblocks_the_key_and_removes_leases_and_attempts,
-    retry_can_run_now_and_a_waiting_message_can_be_discarded,
-    import_is_idempotent_lossless_and_replayed_first,
-    inbox_keeps_the_error_of_a_broker_dead_letter_until_its_discard,
+    with_model [
+        pages_have_exactly_the_matches_of_any_filter,
+        search_is_complete_when_every_error_differs,
+        simultaneous_replays_have_one_effect_and_keep_the_order,
+        bulk_run_skips_messages_dead_lettered_after_its_start,
+        counted_selection_excludes_a_message_that_fails_later,
+        replay_keeps_handled_and_possibly_pruned_messages,
+        bulk_run_obeys_its_limit_rate_and_stop_request,
+        discard_unblocks_the_key_and_removes_leases_and_attempts,
+        retry_can_run_now_and_a_waiting_message_can_be_discarded,
+        import_is_idempotent_lossless_and_replayed_first,
+        inbox_keeps_the_error_of_a_broker_dead_letter_until_its_discard,
+    ],
 );
 
 fn orders() -> Subscription {
@@ -214,31 +219,32 @@ async fn bulk_run_skips_messages_dead_lettered_after_its_start<S: Store>(databas
 /// The later failure has a row between the counted ones, and is due before them.
 async fn counted_selection_excludes_a_message_that_fails_later<S: Store>(database: &Database<S>) {
     fill(database, ["a", "b", "c"].map(|key| message(key, 0)).into_iter()).await;
-    let fail = async |ids: &str, failed, due| {
-        let [failed, due] = [failed, due].map(|seconds| S::shifted("stored_at", seconds));
-        let set = format!("state = 'retrying', last_failed_at = {failed}, due_at = {due}");
-        database
-            .store
-            .execute(&format!("UPDATE {{s}}.inbox_failures SET {set} WHERE message_id IN ({ids})"))
-            .await;
+    let fail = async |id, failed, due| {
+        let [failed_after, due_after] = [failed, due].map(Duration::from_secs);
+        database.store.edit(Edit::MarkRetrying { id, failed_after, due_after }).await;
     };
-    fail("'a-0', 'c-0'", 0, 3600).await;
+    fail("a-0", 0, 3600).await;
+    fail("c-0", 0, 3600).await;
     let mut retries = Query::default().state(Retrying);
     retries.span = failures(database).select(&retries).await.unwrap().span;
-    fail("'b-0'", 1, 30).await;
+    fail("b-0", 1, 30).await;
     assert_eq!(run(database, &retries, Bulk::discard()).await.discarded, 2);
     assert!(failures(database).show(&with_id("b-0").state(Retrying)).await.unwrap().is_some());
 }
 
 async fn replay_keeps_handled_and_possibly_pruned_messages<S: Store>(database: &Database<S>) {
-    fill(database, [message("a", 0), message("a", 1), message("b", 0), message("b", 1)].into_iter()).await;
-    let [failed, pruned] = [-7200, -3600].map(|seconds| S::shifted("stored_at", seconds));
-    let sql = format!(
-        "INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES ('billing', 'a-0'); \
-         UPDATE {{s}}.inbox_failures SET first_failed_at = {failed} WHERE message_id = 'b-0'; \
-         INSERT INTO {{s}}.inbox_retention (consumer_name, pruned_through) SELECT 'billing', max({pruned}) FROM {{s}}.inbox_failures"
-    );
-    database.store.execute(&sql).await;
+    let now = OffsetDateTime::now_utc();
+    let dead_letters = [("a", 0), ("a", 1), ("b", 0), ("b", 1)].map(|(key, number)| {
+        let mut dead_letter = Letter::of(&message(key, number));
+        dead_letter.first_failed_at = (id_of(&dead_letter) == "b-0").then_some(now - 2 * HOUR);
+        dead_letter.last_failed_at = Some(now);
+        (message(key, number), dead_letter)
+    });
+    store(database, &orders(), dead_letters.into_iter()).await;
+    database.insert_records("billing", ["pruned"]).await;
+    database.pass(HOUR).await;
+    Prune::new(billing(), now).run(&database.store, &CancellationToken::new(), |_| {}).await.unwrap();
+    database.insert_records("billing", ["a-0"]).await;
     let (all, mut kept) = (Query::default(), Vec::new());
     let note = |_: &Letter, outcome, _: &Summary| {
         kept.push(if let Outcome::Kept(objection) = outcome { Some(objection) } else { None })
@@ -325,20 +331,15 @@ async fn import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &D
             .import(&at_broker(&harness), &Filter::new(), &CancellationToken::new(), |_| {})
             .await
     };
-    let rename = async |from, to| {
-        database
-            .store
-            .execute(&format!("ALTER TABLE {{s}}.inbox_failures RENAME COLUMN {from} TO {to}"))
-            .await
-    };
     // The second time, it is as if the acknowledgements had been lost.
     for expected in [(4, 0), (0, 4)] {
         for dead_letter in dead_letters.clone() {
             harness.broker.publisher().await.unwrap().publish(dead_letter).await.unwrap();
         }
-        rename("history", "broken").await;
-        import().await.unwrap_err();
-        rename("broken", "history").await;
+        if database.store.break_failure_table(true).await {
+            import().await.unwrap_err();
+            database.store.break_failure_table(false).await;
+        }
         let totals = import().await.unwrap();
         assert_eq!((totals.imported, totals.duplicates), expected);
     }

@@ -13,7 +13,7 @@ use aftercommit_sql::{MySqlInbox, PgInbox};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
-use crate::database::{Store, billing};
+use crate::database::{SqlStore, billing};
 use crate::stage;
 
 /// The tables on which the role has every privilege at first.
@@ -28,7 +28,7 @@ const TABLES: [&str; 6] = [
 
 /// Expects the error for a table, and runs the statement that it ends with.
 async fn expect_unknown<T: Debug>(
-    owner: &impl Store,
+    owner: &impl SqlStore,
     table: &str,
     verb: &str,
     result: Result<T, StoreError>,
@@ -40,19 +40,19 @@ async fn expect_unknown<T: Debug>(
 }
 
 /// Two old records, of which a stored message needs one.
-async fn fill(owner: &impl Store) {
+async fn fill(owner: &impl SqlStore) {
     let scope = Scope::of(&Subscription::new("billing", "orders").unwrap());
     let record = Record::new(&scope, Arc::default(), MessageId::new("needed").ok());
     owner.failure_store().unwrap().enqueue(&scope, &[record]).await.unwrap();
     owner.execute("INSERT INTO {s}.inbox_messages (consumer_name, message_id) VALUES ('billing', 'needed'), ('billing', 'old')").await;
 }
 
-async fn prune(store: &impl Store) -> Result<u64, StoreError> {
+async fn prune(store: &impl SqlStore) -> Result<u64, StoreError> {
     let prune = Prune::new(billing(), OffsetDateTime::now_utc() + Duration::from_hours(1));
     Ok(prune.run(store, &CancellationToken::new(), |_| {}).await?.records)
 }
 
-async fn each_table_is_unknown_until_it_is_granted<S: Store + SequenceStore>(
+async fn each_table_is_unknown_until_it_is_granted<S: SqlStore + SequenceStore>(
     owner: &S,
     limited: &S,
     role: &str,

@@ -6,7 +6,7 @@ use aftercommit_inbox::{Fault, InboxStore, LeaseStore as _, Session};
 use aftercommit_outbox::OutboxStore;
 use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 
-use crate::database::{HOUR, Store, billing, key};
+use crate::database::{HOUR, SqlStore, billing, key};
 use crate::stage::postgres;
 
 const ADDED: [&str; 13] = [
@@ -35,7 +35,7 @@ async fn handle<S: InboxStore>(store: &S, id: &str) -> bool {
     is_new
 }
 
-async fn runs_without_the_new_features<S: Store>(store: &S) {
+async fn runs_without_the_new_features<S: SqlStore>(store: &S) {
     store.check().await.unwrap();
     assert!(handle(store, "before").await);
     assert_eq!(store.pruned_through(&billing()).await.unwrap(), None);
@@ -45,7 +45,7 @@ async fn runs_without_the_new_features<S: Store>(store: &S) {
     }
 }
 
-async fn keeps_its_data<S: Store>(store: &S, outbox: &impl OutboxStore, handled: &[&str]) {
+async fn keeps_its_data<S: SqlStore>(store: &S, outbox: &impl OutboxStore, handled: &[&str]) {
     store.check_leases().await.unwrap();
     store.check_retention().await.unwrap();
     for id in handled {

@@ -12,7 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::database::{Database, HOUR, Store, billing, granted, key};
 
-on_each_database!(random_histories_follow_the_model);
+on_each_database!(
+    with_model [
+        random_histories_follow_the_model,
+    ],
+);
 
 const SEEDS: u64 = 12;
 const STEPS: usize = 60;

@@ -8,7 +8,7 @@ use aftercommit_inbox::{InboxStore as _, Session as _};
 use aftercommit_sql::{PgInbox, PgSession};
 
 use super::{billing, id, shared_stage, store};
-use crate::database::{Database, Store as _};
+use crate::database::{Database, SqlStore as _};
 use crate::harness::{Harness, Mode, message, stop};
 
 /// Commits the claim of `current`, and returns whether `next` was claimed with it.

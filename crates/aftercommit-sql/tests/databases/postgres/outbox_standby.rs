@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::standby::{CANCEL, while_repeating};
-use crate::database::{HOUR, Store as _};
+use crate::database::{HOUR, SqlStore as _};
 use crate::harness::eventually;
 use crate::stage::postgres::Stage;
 
