@@ -11,7 +11,8 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
 /// The command for `foreign/NAME`, with its input and output piped.
-pub(crate) fn command(python: process::Command, name: &str, args: &[&str]) -> Command {
+#[must_use]
+pub fn command(python: process::Command, name: &str, args: &[&str]) -> Command {
     let mut command = Command::from(python);
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("foreign").join(name)).args(args);
     command

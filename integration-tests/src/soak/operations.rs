@@ -7,25 +7,26 @@
 mod backlog;
 mod broker;
 mod database;
-pub mod instance;
+pub(crate) mod instance;
 mod instances;
 mod schedule;
 mod statements;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, FailureStorage};
-use futures_util::StreamExt as _;
-use tokio::time::{Instant, sleep, sleep_until};
+use aftercommit_conformance::proxy::Trigger;
+use aftercommit_core::ConsumerName;
+use async_trait::async_trait;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
 
-use super::checks::history::summary;
-use super::{CONSUMER, Product};
+use crate::CONSUMER;
+use crate::driver::{Driver, Soak};
 use crate::until::until;
 use backlog::Backlog;
-use broker::OrderedBroker;
-pub use database::DatabaseKind;
+pub(crate) use broker::OrderedBroker;
+pub(crate) use database::DatabaseKind;
 use database::PrivateDatabase;
 use instances::Instances;
 use schedule::Step;
@@ -42,27 +43,17 @@ const SLOW_MESSAGES: usize = 4;
 const OUTAGE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The handlers mostly wait, so several seeds share the broker.
-const CONCURRENT_SEEDS: usize = 5;
+pub(crate) const CONCURRENT_SEEDS: usize = 5;
 
-/// Runs each seed on its own source and database server, and returns the seeds that violated a guarantee. `program` is the soak binary.
-pub async fn run(
-    product: Product,
+const STORED: &str = "SELECT count(*) FROM inbox_failures";
+
+/// Each seed has its own source and database server.
+pub(crate) async fn start(
+    driver: Arc<Driver>,
+    broker: Arc<OrderedBroker>,
     database: DatabaseKind,
-    failures: FailureStorage,
-    seeds: impl IntoIterator<Item = u64>,
-    program: PathBuf,
-) -> Vec<u64> {
-    let broker = Arc::new(OrderedBroker::start(product, failures).await);
-    let runs = seeds.into_iter().map(|seed| {
-        let run = tokio::spawn(run_seed(Arc::clone(&broker), database, seed, program.clone()));
-        async move { run.await.is_err().then_some(seed) }
-    });
-    let results: Vec<_> = futures_util::stream::iter(runs).buffer_unordered(CONCURRENT_SEEDS).collect().await;
-    results.into_iter().flatten().collect()
-}
-
-async fn run_seed(broker: Arc<OrderedBroker>, database: DatabaseKind, seed: u64, program: PathBuf) {
-    let name = format!("{} with {}, seed {seed}", broker.product.name(), database.name());
+    seed: u64,
+) -> Box<dyn Soak> {
     let (source, db) = (format!("orders-{seed}"), PrivateDatabase::start(database).await);
     let mut backlog = Backlog::new(&broker, &source, db.clone()).await;
     while backlog.refill().await {}
@@ -70,23 +61,83 @@ async fn run_seed(broker: Arc<OrderedBroker>, database: DatabaseKind, seed: u64,
     let storage = if broker.stores_failures() { instance::IN_DATABASE } else { "broker" };
     let [url, schema] = db.location();
     let arguments = [instance::MODE, storage, &url, &schema, &broker.instance_url, &source];
-    let instances = Instances::start(program, &arguments).await;
-    println!("soak: {name}: the instances log to {}", instances.fleet.logs().display());
-    let mut run = Run { name, broker, db, backlog, instances, has_slow_key: false };
-    run.expect_progress(PROGRESS_TIMEOUT).await;
-    for step in schedule::steps(seed) {
-        run.apply(step).await;
-        assert!(!published.has_fired(), "{}: an instance published a message in {step:?}", run.name);
-    }
-    run.drain().await;
-    assert!(!published.has_fired(), "{}: an instance published a message", run.name);
-    run.broker.check_detection(&source, &run.backlog.body, &published).await;
-    run.instances.fleet.remove_logs();
-    println!("soak: {}: {} messages applied once and in order", run.name, run.backlog.total());
+    let instances = Instances::start(Arc::clone(&driver), &arguments).await;
+    let run =
+        Run { driver: Arc::clone(&driver), broker, db: db.clone(), backlog, instances, has_slow_key: false };
+    Box::new(Operations { driver, seed, source, db, published, run: Mutex::new(run) })
 }
 
+struct Operations {
+    driver: Arc<Driver>,
+    seed: u64,
+    source: String,
+    db: PrivateDatabase,
+    /// Fires when an instance publishes a message.
+    published: Trigger,
+    run: Mutex<Run>,
+}
+
+#[async_trait]
+impl Soak for Operations {
+    async fn inject(&self) {
+        let (mut run, name) = (self.run.lock().await, &self.driver.name);
+        run.expect_progress(PROGRESS_TIMEOUT).await;
+        for step in schedule::steps(self.seed) {
+            run.apply(step).await;
+            assert!(!self.published.has_fired(), "{name}: an instance published a message in {step:?}");
+        }
+    }
+
+    async fn drain(&self) {
+        instance::remove_delays(&self.db).await;
+        let total = self.run.lock().await.backlog.total();
+        let applied = || async {
+            let mut run = self.run.lock().await;
+            run.backlog.read_effects().await;
+            Some(run.backlog.applied.iter().sum())
+        };
+        let drained = self.driver.drain(total, PROGRESS_TIMEOUT, applied).await;
+        let run = self.run.lock().await;
+        if let Err(stall) = drained {
+            self.driver.log(stall);
+            self.driver.assert_no_findings(&run.backlog.lost_or_duplicated());
+        }
+        self.until_zero("the failure table is empty", PROGRESS_TIMEOUT, STORED).await;
+        // Before pruning deletes them.
+        if run.broker.stores_failures() {
+            let failed = instance::take_planned_failures(&self.db).await;
+            assert!(failed > 0, "{}: no handler failed", self.driver.name);
+            self.driver.log(format!("{failed} messages were retried from the database"));
+        }
+        self.db.assert_no_failed_attempts().await;
+        let records = "SELECT count(*) FROM inbox_messages";
+        self.until_zero("the inbox is pruned", 4 * instance::RETENTION, records).await;
+    }
+
+    async fn verdict(&self) -> String {
+        let (mut run, name) = (self.run.lock().await, &self.driver.name);
+        run.backlog.read_effects().await;
+        self.driver.assert_no_findings(&[run.backlog.lost_or_duplicated(), run.backlog.reordered()].concat());
+        assert_eq!(self.db.number(STORED).await, 0, "{name}: rows remain in the failure table");
+        assert!(!self.published.has_fired(), "{name}: an instance published a message");
+        run.broker.check_detection(&self.source, &run.backlog.body, &self.published).await;
+        format!("{} messages applied once and in order", run.backlog.total())
+    }
+}
+
+impl Operations {
+    async fn until_zero(&self, what: &str, limit: Duration, sql: &str) {
+        let poll = || async {
+            let rows = self.db.number(sql).await;
+            if rows == 0 { Ok(()) } else { Err(format!("{rows} rows")) }
+        };
+        self.driver.until(what, limit, poll).await;
+    }
+}
+
+/// What the steps change.
 struct Run {
-    name: String,
+    driver: Arc<Driver>,
     broker: Arc<OrderedBroker>,
     db: PrivateDatabase,
     backlog: Backlog,
@@ -125,13 +176,8 @@ impl Run {
         }
         let took = began.elapsed();
         self.expect_progress(timeout).await;
-        println!(
-            "soak: {}: {step:?} took {took:.1?}; progress after {:.1?}",
-            self.name,
-            began.elapsed() - took
-        );
-        let reordered = self.backlog.reordered();
-        assert!(reordered.is_empty(), "{}: {}", self.name, summary(&reordered));
+        self.driver.log(format!("{step:?} took {took:.1?}; progress after {:.1?}", began.elapsed() - took));
+        self.driver.assert_no_findings(&self.backlog.reordered());
     }
 
     async fn outage(&self) {
@@ -168,7 +214,7 @@ impl Run {
         .await;
         self.backlog.read_effects().await;
         self.instances.deploy(false).await;
-        assert_eq!(self.backlog.read_effects().await, 0, "{}: effects during the pause", self.name);
+        assert_eq!(self.backlog.read_effects().await, 0, "{}: effects during the pause", self.driver.name);
         control.resume(&consumer).await.expect("a resume");
     }
 
@@ -193,48 +239,17 @@ impl Run {
             assert!(
                 Instant::now() < deadline,
                 "{}: partitions {:?} stalled for {timeout:?}: applied {before:?}, then {:?}; health: {:?}",
-                self.name,
+                self.driver.name,
                 pending(&self.backlog),
                 self.backlog.applied,
                 self.instances.health(),
             );
-            self.instances.fleet.check_running().await;
+            self.driver.fleet.check_running();
             // Bounded, so that a slow publisher does not extend the deadline.
             let next_poll = Instant::now() + POLL_INTERVAL;
             while Instant::now() < next_poll && self.backlog.refill().await {}
             sleep_until(next_poll).await;
             self.backlog.read_effects().await;
         }
-    }
-
-    async fn drain(&mut self) {
-        const STORED: &str = "SELECT count(*) FROM inbox_failures";
-        instance::remove_delays(&self.db).await;
-        let mut deadline = Instant::now() + PROGRESS_TIMEOUT;
-        while (!self.backlog.is_empty() || self.db.number(STORED).await > 0) && Instant::now() < deadline {
-            sleep(POLL_INTERVAL).await;
-            if self.backlog.read_effects().await > 0 {
-                deadline = Instant::now() + PROGRESS_TIMEOUT;
-            }
-        }
-        // Before pruning deletes them.
-        if self.broker.stores_failures() {
-            let failed = instance::take_planned_failures(&self.db).await;
-            assert!(failed > 0, "{}: no handler failed", self.name);
-            println!("soak: {}: {failed} messages were retried from the database", self.name);
-        }
-        self.db.assert_no_failed_attempts().await;
-        until("the inbox is pruned", 4 * instance::RETENTION, || async {
-            let records = self.db.number("SELECT count(*) FROM inbox_messages").await;
-            (records == 0 || !self.backlog.is_empty())
-                .then_some(())
-                .ok_or(format!("{}: {records} records", self.name))
-        })
-        .await;
-        self.instances.fleet.stop().await;
-        self.backlog.read_effects().await;
-        let findings = [self.backlog.lost_or_duplicated(), self.backlog.reordered()].concat();
-        assert!(findings.is_empty(), "{}: {}", self.name, summary(&findings));
-        assert_eq!(self.db.number(STORED).await, 0, "{}: rows remain in the failure table", self.name);
     }
 }

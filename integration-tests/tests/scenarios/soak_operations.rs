@@ -5,9 +5,7 @@
 use std::sync::LazyLock;
 use std::thread::available_parallelism;
 
-use aftercommit_core::FailureStorage;
-use aftercommit_integration_tests::soak::operations::DatabaseKind;
-use aftercommit_integration_tests::soak::{Product, operations};
+use aftercommit_integration_tests::soak_process::run;
 use tokio::sync::Semaphore;
 
 /// Each test has a broker, a database server and several instances, and needs most of a core. With more tests than cores, the
@@ -16,25 +14,23 @@ static CORES: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, usize::from)));
 
 macro_rules! on_brokers {
-    ($database:ident, $failures:ident; $($name:ident: $product:ident),*) => {$(
-        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    ($flags:literal; $($name:ident: $product:literal),*) => {$(
+        #[tokio::test]
         async fn $name() {
             let _core = CORES.acquire().await.unwrap();
-            let program = env!("CARGO_BIN_EXE_soak").into();
-            let failed = operations::run(Product::$product, DatabaseKind::$database, FailureStorage::$failures, [1], program).await;
-            assert!(failed.is_empty(), "seeds {failed:?} violated a guarantee");
+            run(env!("CARGO_BIN_EXE_soak"), concat!("--operations --seed 1 --product ", $product, " ", $flags)).await;
         }
     )*};
 }
 
-on_brokers!(Postgres, Broker; rabbitmq: RabbitMq, kafka: Kafka, pulsar: Pulsar, rocketmq: RocketMq);
-on_brokers!(MySql, Broker; rabbitmq_mysql: RabbitMq, pulsar_mysql: Pulsar);
-on_brokers!(MariaDb, Broker; kafka_mariadb: Kafka);
+on_brokers!(""; rabbitmq: "rabbitmq", kafka: "kafka", pulsar: "pulsar", rocketmq: "rocketmq");
+on_brokers!("--database mysql"; rabbitmq_mysql: "rabbitmq", pulsar_mysql: "pulsar");
+on_brokers!("--database mariadb"; kafka_mariadb: "kafka");
 
 mod stored {
     use super::*;
 
-    on_brokers!(Postgres, Database; rabbitmq: RabbitMq, kafka: Kafka, pulsar: Pulsar, rocketmq: RocketMq);
-    on_brokers!(MySql, Database; kafka_mysql: Kafka, rocketmq_mysql: RocketMq);
-    on_brokers!(MariaDb, Database; rabbitmq_mariadb: RabbitMq);
+    on_brokers!("--stored-failures"; rabbitmq: "rabbitmq", kafka: "kafka", pulsar: "pulsar", rocketmq: "rocketmq");
+    on_brokers!("--stored-failures --database mysql"; kafka_mysql: "kafka", rocketmq_mysql: "rocketmq");
+    on_brokers!("--stored-failures --database mariadb"; rabbitmq_mariadb: "rabbitmq");
 }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use aftercommit_conformance::trial::Trial;
-use aftercommit_integration_tests::outage::{Plan, run};
 use aftercommit_integration_tests::products::{ALL, Product};
+use aftercommit_integration_tests::soak_process::run;
 
 use crate::support::{TestResult, trial};
 
@@ -17,6 +17,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 }
 
 async fn short_outage(product: Product) -> TestResult {
-    run(Plan { product, downtime: Duration::ZERO, program: env!("CARGO_BIN_EXE_soak").into() }).await;
+    let args = format!("--outage --database-only --downtime 0 --product {}", product.name());
+    run(env!("CARGO_BIN_EXE_soak"), &args).await;
     Ok(())
 }

@@ -44,12 +44,6 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The number of findings, and the first few.
-pub(crate) fn summary(findings: &[Finding]) -> String {
-    let first: Vec<_> = findings.iter().take(8).map(ToString::to_string).collect();
-    format!("{} findings: {}", findings.len(), first.join("; "))
-}
-
 /// Each wanted message has one effect, and no other has any.
 pub(crate) fn once(wanted: &BTreeSet<usize>, effects: &[usize]) -> Vec<Finding> {
     let mut found: BTreeMap<usize, usize> = BTreeMap::new();

@@ -10,8 +10,8 @@ use futures_util::future::try_join_all;
 use super::broker::OrderedBroker;
 use super::database::PrivateDatabase;
 use super::instance::SLOW_KEY;
-use crate::soak::checks::history::{self, Finding};
-use crate::soak::load;
+use crate::checks::history::{self, Finding};
+use crate::load;
 
 /// Several times the prefetch of all instances.
 const SIZE: usize = 2400;
@@ -93,10 +93,6 @@ impl Backlog {
 
     pub(super) fn total(&self) -> usize {
         self.published.iter().sum()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.effects.len() >= self.total()
     }
 
     pub(super) fn reordered(&self) -> Vec<Finding> {

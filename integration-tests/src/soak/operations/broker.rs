@@ -1,60 +1,36 @@
 //! A private broker in the mode that keeps each key's order across instances.
 
-use std::any::Any;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use aftercommit_conformance::proxy::{Direction, Pattern, Proxy, Trigger};
+use aftercommit_conformance::proxy::{Direction, Pattern, Trigger};
 use aftercommit_core::{Destination, FailureStorage, Message, Outgoing, Publisher, Subscription};
 use serde_json::json;
-use xtask::services::rabbitmq;
 
-use crate::node::{self, Private};
+use crate::CONSUMER;
+use crate::driver::broker::{Node, PARTITIONS, PrivateBroker, Product};
 use crate::products::connect;
-use crate::soak::{CONSUMER, Product};
 
-const PARTITIONS: usize = 6;
-
-pub(super) struct OrderedBroker {
-    pub(super) product: Product,
+pub(crate) struct OrderedBroker {
+    product: Product,
     failures: FailureStorage,
     /// The URL for declaring and publishing.
     direct_url: String,
     /// The URL through the proxy, which sees everything that the instances send.
     pub(super) instance_url: String,
-    proxy: Proxy,
-    node: Box<dyn Any + Send + Sync>,
+    server: PrivateBroker,
 }
 
 impl OrderedBroker {
-    pub(super) async fn start(product: Product, failures: FailureStorage) -> Self {
-        // The URL, its port, and the proxy's own and upstream ports.
-        let (url, port, (advertised, upstream), node): (_, _, _, Box<dyn Any + Send + Sync>) = match product {
-            Product::RabbitMq => {
-                let node = node::rabbitmq("").await;
-                (node.amqp_url(), node.amqp_port(), (0, node.amqp_port()), Box::new(node))
-            }
-            Product::Kafka => {
-                let node = node::kafka("").await;
-                let (url, listener) =
-                    (format!("kafka://{}?partitions={PARTITIONS}", node.bootstrap()), node.proxied()[0]);
-                let address: SocketAddr = node.bootstrap().parse().expect("an address");
-                (url, address.port(), (listener.advertised, listener.port), Box::new(node))
-            }
-            Product::Pulsar => {
-                let node = node::pulsar("").await;
-                let url = format!("{}&partitions={PARTITIONS}&subscription_type=failover", node.url());
-                let listener = node.proxied()[0];
-                (url, node.port(), (listener.advertised, listener.port), Box::new(node))
-            }
-            Product::RocketMq => {
-                let node = node::rocketmq("").await;
-                (format!("{}&fifo=true", node.url()), node.port(), (0, node.port()), Box::new(node))
-            }
+    pub(crate) async fn start(product: Product, stores_failures: bool) -> Self {
+        let server = PrivateBroker::start(product, "").await;
+        let mode = match product {
+            Product::RabbitMq | Product::Kafka => "",
+            Product::Pulsar => "&subscription_type=failover",
+            Product::RocketMq => "&fifo=true",
         };
-        let proxy = Proxy::start_on(advertised, (Ipv4Addr::LOCALHOST, upstream).into()).expect("a free port");
-        let instance_url = url.replacen(&format!(":{port}"), &format!(":{}", proxy.addr().port()), 1);
-        Self { product, failures, direct_url: url, instance_url, proxy, node }
+        let [direct_url, instance_url] = [&server.url, &server.proxied_url].map(|url| format!("{url}{mode}"));
+        let failures = if stores_failures { FailureStorage::Database } else { FailureStorage::Broker };
+        Self { product, failures, direct_url, instance_url, server }
     }
 
     pub(super) fn stores_failures(&self) -> bool {
@@ -63,7 +39,7 @@ impl OrderedBroker {
 
     /// Creates a source, and returns a publisher that bypasses the proxy.
     pub(super) async fn declare(&self, source: &str) -> Box<dyn Publisher> {
-        if let Some(node) = self.node.downcast_ref::<Private<rabbitmq::Node>>() {
+        if let Node::RabbitMq(node) = &self.server.node {
             let (queue, arguments) =
                 (source.to_owned(), json!({"x-queue-type": "quorum", "x-single-active-consumer": true}));
             node.call(move |node| node.operator().create_queue(&queue, &arguments)).await;
@@ -106,7 +82,7 @@ impl OrderedBroker {
 
     /// Fires when an instance sends this body to the broker, whatever the destination.
     pub(super) fn detect_publish(&self, body: &str) -> Trigger {
-        self.proxy.cut_after(Direction::ToServer, Pattern::bytes(body.as_bytes().to_vec()))
+        self.server.proxies[0].cut_after(Direction::ToServer, Pattern::bytes(body.as_bytes().to_vec()))
     }
 
     /// Publishes as an instance would, to show that the trigger detects it.

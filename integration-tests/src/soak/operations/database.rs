@@ -17,7 +17,7 @@ use crate::node::{self, Private};
 /// The databases that the soak supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "lower")]
-pub enum DatabaseKind {
+pub(crate) enum DatabaseKind {
     /// PostgreSQL
     Postgres,
     /// MySQL
@@ -28,8 +28,7 @@ pub enum DatabaseKind {
 
 impl DatabaseKind {
     /// Its name on a command line.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",
             Self::MySql => "mysql",

@@ -11,11 +11,12 @@ use sqlx::mysql::MySqlPool;
 use super::database::PrivateDatabase;
 use super::statements::Statements;
 use crate::database::Database;
+use crate::driver::process;
 use crate::products::connect_with_defaults;
-use crate::soak::{CONSUMER, load, process};
+use crate::{CONSUMER, load};
 
 /// The first argument of the soak binary that selects this process.
-pub const MODE: &str = "operations-instance";
+pub(crate) const MODE: &str = "operations-instance";
 
 /// Starts each log line that reports a change of health. The reasons for not being ready follow as a list.
 pub(super) const HEALTH: &str = "health: ";
@@ -51,7 +52,7 @@ pub(super) async fn take_planned_failures(db: &PrivateDatabase) -> u64 {
 }
 
 /// Consumes until SIGTERM. The arguments are `STORAGE DATABASE-URL SCHEMA BROKER-URL SOURCE NAME`.
-pub async fn main(args: &[String]) -> ExitCode {
+pub(crate) async fn main(args: &[String]) -> ExitCode {
     let [storage, database, schema, url, source, name] = args else {
         panic!("expected 6 arguments: {args:?}")
     };

@@ -8,10 +8,10 @@ use aftercommit_outbox::OutboxStore;
 use aftercommit_sql::{PgInbox, PgOutbox};
 use sqlx::postgres::PgConnection;
 
-use super::super::consumer::{inbox, start};
-use super::super::process;
 use super::events::{Decision, INVENTORY_EVENTS, ORDER_EVENTS, Order};
+use crate::consumers::consumer::{inbox, start};
 use crate::database::Database;
+use crate::driver::process;
 
 /// Roles, and the consumers' names.
 pub(super) const INVENTORY: &str = "inventory";

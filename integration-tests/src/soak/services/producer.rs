@@ -14,10 +14,10 @@ use sqlx::postgres::{PgConnection, PgPool};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::super::consumer::inbox;
-use super::super::process;
 use super::events::{ORDER_EVENTS, Order};
+use crate::consumers::consumer::inbox;
 use crate::database::Database;
+use crate::driver::process;
 
 pub(super) const ROLE: &str = "producer";
 pub(super) const PRODUCERS: i64 = 2;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use aftercommit_outbox::{Relay, RelayError, Running};
 
-use super::super::chaos::LONG_FREEZE;
-use super::super::consumer::{self, inbox};
-use super::super::process;
+use crate::consumers::consumer::inbox;
 use crate::database::Database;
+use crate::driver::chaos::LONG_FREEZE;
+use crate::driver::{process, servers};
 use crate::products::connect_with;
 
 pub(super) const ROLE: &str = "relay";
@@ -23,7 +23,7 @@ pub(super) async fn main(db: &Database, url: &str) -> ExitCode {
 }
 
 async fn start(db: &Database, url: &str) -> Result<Running, RelayError> {
-    let broker = connect_with(url, consumer::PUBLISH_WITHIN).await?;
+    let broker = connect_with(url, servers::PUBLISH_WITHIN).await?;
     let relay = Relay::new(inbox(db)?.outbox()).publish_within(PUBLISH_WITHIN).lease(LEASE);
     // A broker that has just started rejects publishes for a while.
     let relay = relay.batch(50).attempts(50).delays(Duration::from_millis(200), Duration::from_secs(2));

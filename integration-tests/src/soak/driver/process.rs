@@ -10,13 +10,13 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use super::checks::arrivals::START_MARKER;
+use crate::checks::arrivals::START_MARKER;
 
 /// Warnings, and Pulsar's deliveries, which its ordering check reads.
 const LOGGED: &str = "warn,aftercommit_pulsar::source::session=trace";
 
 /// Calls `start` until it succeeds or fails permanently, then runs until SIGTERM. `RUST_LOG` overrides the log filter.
-pub(super) async fn run<R, E, S, D>(
+pub(crate) async fn run<R, E, S, D>(
     start: impl Fn() -> S,
     is_retryable: impl Fn(&E) -> bool,
     until: impl FnOnce(R, BoxFuture<'static, ()>) -> D,

@@ -8,16 +8,16 @@ use aftercommit_inbox::{Consumer, ConsumerError, Handled, Handler, Running, type
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 
-use super::load::{Body, Kind};
-use super::process;
 use crate::database::{Database, effect};
+use crate::driver::process;
+use crate::driver::servers::PUBLISH_WITHIN;
+use crate::load::{Body, Kind};
 use crate::products::connect_with;
 
-/// The publish deadline. It is short because the broker is often down, and publishes that time out are retried.
-pub(super) const PUBLISH_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const MODE: &str = "consumer";
 
 /// Consumes until SIGTERM. The arguments are `DATABASE-URL SCHEMA BROKER-URL CONSUMER SOURCE`.
-pub async fn main(args: &[String]) -> ExitCode {
+pub(crate) async fn main(args: &[String]) -> ExitCode {
     let [database, schema, url, consumer, source] = args else { panic!("expected 5 arguments: {args:?}") };
     let db = Database::existing(database, schema);
     let subscription = Subscription::new(consumer, source).expect("valid names");
@@ -26,7 +26,7 @@ pub async fn main(args: &[String]) -> ExitCode {
 }
 
 /// Starts a consumer that is configured to survive the faults.
-pub(super) async fn start(
+pub(crate) async fn start(
     db: &Database,
     url: &str,
     subscription: &Subscription,
@@ -41,7 +41,7 @@ pub(super) async fn start(
 }
 
 /// An inbox with a short idle timeout, so that frozen processes soon lose their claims.
-pub(super) fn inbox(db: &Database) -> Result<PgInbox, ConfigError> {
+pub(crate) fn inbox(db: &Database) -> Result<PgInbox, ConfigError> {
     let options = db.options().idle_in_transaction_timeout(Duration::from_secs(2))?;
     Ok(PgInbox::with_options(db.short_wait_pool(5), options))
 }

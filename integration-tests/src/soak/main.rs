@@ -1,16 +1,31 @@
-//! The program behind `cargo xtask soak`. See the library's `soak`, `soak::operations`, `soak::services` and `outage` modules.
+//! The program behind `cargo xtask soak`. The [`driver`] runs four soaks: [`consumers`], [`operations`], [`outage`] and [`services`].
+//!
+//! Their tests run this program, so that the soaks are compiled once.
+#![allow(clippy::expect_used, clippy::panic, reason = "a soak fails by panicking")]
 
-use std::path::Path;
+mod checks;
+mod consumers;
+mod driver;
+mod load;
+mod operations;
+mod outage;
+mod services;
+
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::FailureStorage;
-use aftercommit_integration_tests::soak::operations::DatabaseKind;
-use aftercommit_integration_tests::soak::{self, Plan, Product, operations, services};
-use aftercommit_integration_tests::{outage, products};
+use aftercommit_integration_tests::{cpu, database, foreign, metrics, node, products, unique_suffix, until};
 use clap::{CommandFactory as _, Parser};
 
-const OUTAGE: Duration = Duration::from_secs(120);
+use driver::Job;
+use driver::broker::Product;
+use driver::chaos::Plan;
+use operations::{DatabaseKind, OrderedBroker};
+use services::Faults;
+
+/// The consumer's name.
+const CONSUMER: &str = "soak";
 
 /// Runs consumers under load through random kills and outages, on each broker in turn
 #[derive(Parser)]
@@ -22,6 +37,12 @@ struct Args {
     /// Stop the database for two minutes, and likewise the brokers that --services supports
     #[arg(long, conflicts_with_all = ["services", "minutes", "messages", "orders", "seed"])]
     outage: bool,
+    /// With --outage: its minimum length in seconds (default: 120)
+    #[arg(long, requires = "outage")]
+    downtime: Option<u64>,
+    /// With --outage: stop no broker
+    #[arg(long, requires = "outage")]
+    database_only: bool,
     /// Deploy, scale and kill instances that have default settings and a backlog, and kill their database
     #[arg(long, conflicts_with_all = ["services", "outage", "minutes", "messages", "orders"])]
     operations: bool,
@@ -75,25 +96,24 @@ async fn main() -> ExitCode {
     // The child processes of a soak are this program, with arguments of their own.
     let words: Vec<String> = std::env::args().skip(1).collect();
     match words.split_first().map(|(first, rest)| (first.as_str(), rest)) {
-        Some(("consumer", rest)) => return soak::consumer::main(rest).await,
-        Some(("service", rest)) => return services::main(rest).await,
+        Some((consumers::consumer::MODE, rest)) => return consumers::consumer::main(rest).await,
+        Some((services::MODE, rest)) => return services::main(rest).await,
         Some((operations::instance::MODE, rest)) => return operations::instance::main(rest).await,
-        Some(("outage-consumer", rest)) => return outage::consumer::main(rest).await,
+        Some((outage::consumer::MODE, rest)) => return outage::consumer::main(rest).await,
         _ => {}
     }
     let args = Args::parse();
-    match std::env::current_exe() {
-        Ok(program) if args.outage => outages(&args, &program).await,
-        Ok(program) if args.operations => operations_soaks(&args, &program).await,
-        Ok(program) => soaks(&args, &program).await,
-        Err(error) => {
-            eprintln!("failed to locate this program: {error}");
-            ExitCode::FAILURE
-        }
-    }
+    let has_passed = if args.outage {
+        outages(&args).await
+    } else if args.operations {
+        operations(&args).await
+    } else {
+        random_faults(&args).await
+    };
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-async fn soaks(args: &Args, program: &Path) -> ExitCode {
+async fn random_faults(args: &Args) -> bool {
     let (all, minutes, messages) = if args.services {
         (&services::PRODUCTS[..], 5.0, 20_000)
     } else {
@@ -102,67 +122,58 @@ async fn soaks(args: &Args, program: &Path) -> ExitCode {
     let messages = args.messages.or(args.orders).unwrap_or(if args.minutes.is_some() { 0 } else { messages });
     let (minutes, seed) = (args.minutes.unwrap_or(minutes), args.seed.unwrap_or_else(rand::random));
     for product in args.select(all, Product::name) {
-        let faults = Duration::from_secs_f64(minutes * 60.0);
-        let plan = Plan { product, faults, messages, seed, program: program.to_owned() };
-        // A violated guarantee is a panic, which the task catches.
-        let (replay_cmd, soak) = if args.services {
-            (services::replay_cmd(&plan), tokio::spawn(services::run(plan)))
+        let plan = Plan { product, faults: Duration::from_secs_f64(minutes * 60.0), messages, seed };
+        let name = product.name();
+        let flags = format!("--product {name} --minutes {minutes} --seed {seed}");
+        let job = if args.services {
+            let start = move |driver| services::start(driver, product, Faults::Random(plan));
+            Job::new(format!("services on {name}"), format!("--services {flags} --orders {messages}"), start)
         } else {
-            let name = product.name();
-            let options = format!("--product {name} --minutes {minutes} --messages {messages} --seed {seed}");
-            (format!("cargo xtask soak {options}"), tokio::spawn(soak::run(plan)))
+            let start = move |driver| consumers::start(driver, plan);
+            Job::new(name.to_owned(), format!("{flags} --messages {messages}"), start)
         };
-        if soak.await.is_err() {
-            eprintln!("soak: FAILED; to repeat these faults, run: {replay_cmd}");
-            return ExitCode::FAILURE;
+        if !driver::run(vec![job], 1).await {
+            return false;
         }
     }
-    ExitCode::SUCCESS
+    true
 }
 
-async fn operations_soaks(args: &Args, program: &Path) -> ExitCode {
+async fn operations(args: &Args) -> bool {
     let count = args.seeds.unwrap_or(if args.seed.is_some() { 1 } else { 10 });
-    let (failures, flag) = if args.stored_failures {
-        (FailureStorage::Database, " --stored-failures")
-    } else {
-        (FailureStorage::Broker, "")
-    };
-    let database = args.database.unwrap_or(DatabaseKind::Postgres);
     let first = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
-    let mut code = ExitCode::SUCCESS;
+    let database = args.database.unwrap_or(DatabaseKind::Postgres);
+    let storage = if args.stored_failures { " --stored-failures" } else { "" };
+    let mut has_passed = true;
     for product in args.select(&Product::ALL, Product::name) {
-        let seeds = (0..count).map(|offset| first.wrapping_add(offset));
-        for seed in operations::run(product, database, failures, seeds, program.to_owned()).await {
+        let broker = Arc::new(OrderedBroker::start(product, args.stored_failures).await);
+        let jobs = (0..count).map(|offset| {
+            let (seed, broker) = (first.wrapping_add(offset), Arc::clone(&broker));
+            let start = move |driver| operations::start(driver, broker, database, seed);
             let (name, database) = (product.name(), database.name());
-            eprintln!(
-                "soak: FAILED; to repeat these steps, run: cargo xtask soak --operations{flag} --database {database} --product {name} --seed {seed}"
-            );
-            code = ExitCode::FAILURE;
-        }
+            let flags = format!("--operations{storage} --database {database} --product {name} --seed {seed}");
+            Job::new(format!("{name} with {database}, seed {seed}"), flags, start)
+        });
+        has_passed &= driver::run(jobs.collect(), operations::CONCURRENT_SEEDS).await;
     }
-    code
+    has_passed
 }
 
 /// Runs all brokers concurrently, since they mostly wait.
-async fn outages(args: &Args, program: &Path) -> ExitCode {
-    let products = args.select(&products::ALL, products::Product::name);
-    let of_database = products.iter().map(|product| {
-        let plan = outage::Plan { product: *product, downtime: OUTAGE, program: program.to_owned() };
-        (format!("database outage on {}", product.name()), tokio::spawn(outage::run(plan)))
-    });
-    let with_services =
-        services::PRODUCTS.iter().filter(|with| products.iter().any(|one| one.name() == with.name()));
-    let of_broker = with_services.map(|product| {
-        let outage = services::outage::run(*product, OUTAGE, program.to_owned());
-        (format!("broker outage on {}", product.name()), tokio::spawn(outage))
-    });
-    let running: Vec<_> = of_database.chain(of_broker).collect();
-    let mut code = ExitCode::SUCCESS;
-    for (what, outage) in running {
-        if outage.await.is_err() {
-            eprintln!("outage: FAILED: {what}");
-            code = ExitCode::FAILURE;
+async fn outages(args: &Args) -> bool {
+    let downtime = Duration::from_secs(args.downtime.unwrap_or(120));
+    let mut jobs = Vec::new();
+    for product in args.select(&products::ALL, products::Product::name) {
+        let name = product.name();
+        let flags = format!("--outage --product {name} --downtime {}", downtime.as_secs());
+        let start = move |driver| outage::start(driver, product, downtime);
+        jobs.push(Job::new(format!("database outage on {name}"), format!("{flags} --database-only"), start));
+        if let Some(product) =
+            services::PRODUCTS.into_iter().find(|it| it.name() == name && !args.database_only)
+        {
+            let start = move |driver| services::start(driver, product, Faults::BrokerOutage(downtime));
+            jobs.push(Job::new(format!("broker outage on {name}"), flags, start));
         }
     }
-    code
+    driver::run(jobs, usize::MAX).await
 }

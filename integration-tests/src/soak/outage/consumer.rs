@@ -5,19 +5,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{Message, RetryPolicy, Subscription, chain};
-use aftercommit_inbox::{Consumer, Handled, Handler, Health, handler_fn, metric};
+use aftercommit_core::{Message, RetryPolicy, Subscription};
+use aftercommit_inbox::{Consumer, ConsumerError, Handled, Handler, Health, handler_fn, metric};
 use aftercommit_sql::PgInbox;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use sqlx::postgres::PgConnection;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tracing_subscriber::EnvFilter;
 
 use crate::database::{Database, effect};
+use crate::driver::process;
 use crate::metrics::Metrics;
 use crate::products;
 
+pub(crate) const MODE: &str = "outage-consumer";
 pub(super) const LANES: u64 = 4;
 pub(super) const PREFETCH: u16 = 100;
 
@@ -50,35 +51,28 @@ impl Status {
     }
 }
 
-/// Consumes until its input closes, and responds to each input line with its status as JSON. The arguments are
-/// `DATABASE-URL SCHEMA BROKER-URL NAME`. `RUST_LOG` sets the log filter, which defaults to errors.
-pub async fn main(args: &[String]) -> ExitCode {
+/// Consumes until SIGTERM, and responds to each input line with its status as JSON. The arguments are
+/// `DATABASE-URL SCHEMA BROKER-URL NAME`.
+pub(crate) async fn main(args: &[String]) -> ExitCode {
     let [database, schema, url, name] = args else { panic!("expected 4 arguments: {args:?}") };
-    let logged = EnvFilter::from_default_env();
-    tracing_subscriber::fmt().with_env_filter(logged).with_writer(std::io::stderr).init();
     Metrics::install();
-    let handler_calls = Arc::new(AtomicU64::new(0));
-    let lanes = usize::try_from(LANES).expect("a small count");
-    let inbox = Database::existing(database, schema).inbox();
-    let consumer = Consumer::new(inbox, handler(Arc::clone(&handler_calls))).lanes(lanes).max_batch(20);
-    let broker = products::connect(url).await.expect("the broker");
-    let running = consumer.start(broker, subscription(name)).await.expect("a consumer");
-
-    let health = running.health();
-    let serving = async {
-        let mut lines = BufReader::new(tokio::io::stdin()).lines();
-        while let Ok(Some(_)) = lines.next_line().await {
-            let status = status(name, &handler_calls, &health);
-            println!("{}", serde_json::to_string(&status).expect("valid JSON"));
-        }
+    let start = || async {
+        let handler_calls = Arc::new(AtomicU64::new(0));
+        let lanes = usize::try_from(LANES).expect("a small count");
+        let inbox = Database::existing(database, schema).inbox();
+        let consumer = Consumer::new(inbox, handler(Arc::clone(&handler_calls))).lanes(lanes).max_batch(20);
+        let running = consumer.start(products::connect(url).await?, subscription(name)).await?;
+        let (name, health) = (name.clone(), running.health());
+        tokio::spawn(async move {
+            let mut lines = BufReader::new(tokio::io::stdin()).lines();
+            while let Ok(Some(_)) = lines.next_line().await {
+                let status = status(&name, &handler_calls, &health);
+                println!("{}", serde_json::to_string(&status).expect("valid JSON"));
+            }
+        });
+        Ok(running)
     };
-    match running.until(serving).await {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("ended: {}", chain(&error));
-            ExitCode::FAILURE
-        }
-    }
+    process::run(start, |_: &ConsumerError| false, |running, end| running.until(end)).await
 }
 
 fn handler(handler_calls: Arc<AtomicU64>) -> impl Handler<PgInbox> {

@@ -4,76 +4,98 @@ use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 
 use crate::cpu::cpu_time;
+use crate::until::TIMEOUT;
 
 /// The timeout of a graceful shutdown, even while servers are down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) struct Fleet {
-    slots: Vec<Mutex<Slot>>,
+pub(crate) struct Fleet {
+    slots: std::sync::Mutex<Vec<Arc<Mutex<Slot>>>>,
     logs: PathBuf,
-}
-
-/// A process's name and arguments.
-#[derive(Clone, Debug)]
-pub(super) struct Role {
-    pub(super) name: String,
-    pub(super) command: Vec<String>,
 }
 
 struct Slot {
     name: String,
-    command: Vec<String>,
-    program: PathBuf,
+    command: Command,
     log: PathBuf,
     /// `None` while it is stopped.
     child: Option<Child>,
 }
 
 impl Fleet {
-    pub(super) fn start(program: &Path, roles: impl IntoIterator<Item = Role>) -> Self {
-        let logs = tempfile::tempdir().expect("a folder for logs").keep();
-        let mut fleet = Self { slots: Vec::new(), logs };
-        roles.into_iter().for_each(|role| fleet.add(program, role));
-        fleet
+    pub(crate) fn new() -> Self {
+        Self {
+            slots: std::sync::Mutex::default(),
+            logs: tempfile::tempdir().expect("a folder for logs").keep(),
+        }
     }
 
-    /// Starts one more process, which gets the next number.
-    pub(super) fn add(&mut self, program: &Path, Role { name, command }: Role) {
+    /// Starts this program with these arguments. The process gets the next number.
+    pub(crate) fn add(&self, name: String, args: &[&str]) {
         let log = self.logs.join(format!("{name}.log"));
-        let child = Some(launch(program, &command, &log));
-        self.slots.push(Mutex::new(Slot { name, command, program: program.to_owned(), log, child }));
+        // Unlike the program's path, this stays valid if the program is rebuilt during a soak.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("soak").args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        command.stderr(File::options().create(true).append(true).open(&log).expect("a log"));
+        // When the soak's shell exits, a frozen process in its group would get SIGHUP.
+        command.process_group(0);
+        let mut slot = Slot { name, command, log, child: None };
+        slot.start();
+        self.slots.lock().expect("no panic").push(Arc::new(Mutex::new(slot)));
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.slots.len()
+    fn slots(&self) -> Vec<Arc<Mutex<Slot>>> {
+        self.slots.lock().expect("no panic").clone()
+    }
+
+    async fn slot(&self, number: usize) -> OwnedMutexGuard<Slot> {
+        self.slots().remove(number).lock_owned().await
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.slots().len()
+    }
+
+    /// Sends a process an empty line, and returns the line that it responds with.
+    pub(crate) async fn request(&self, number: usize) -> String {
+        let (mut slot, mut line) = (self.slot(number).await, String::new());
+        slot.check_running();
+        let child = slot.child.as_mut().expect("a running process");
+        child.stdin.as_mut().expect("piped").write_all(b"\n").await.expect("a running process");
+        let mut output = BufReader::new(child.stdout.as_mut().expect("piped"));
+        let read = timeout(TIMEOUT, output.read_line(&mut line)).await;
+        assert!(matches!(read, Ok(Ok(1..))), "{} did not respond: {read:?}\n{}", slot.name, slot.tail());
+        line
     }
 
     /// Kills a process and starts its successor.
-    pub(super) async fn kill(&self, number: usize) {
-        let mut slot = self.slots[number].lock().await;
+    pub(crate) async fn kill(&self, number: usize) {
+        let mut slot = self.slot(number).await;
         if slot.kill().await {
-            slot.start_again();
+            slot.start();
         }
     }
 
     /// Kills a process without a successor.
-    pub(super) async fn kill_permanently(&self, number: usize) {
-        self.slots[number].lock().await.kill().await;
+    pub(crate) async fn kill_permanently(&self, number: usize) {
+        self.slot(number).await.kill().await;
     }
 
     /// Stops the last process gracefully, or starts it if it is stopped.
-    pub(super) async fn toggle_optional(&self) {
-        let mut slot = self.slots.last().expect("a process").lock().await;
+    pub(crate) async fn toggle_optional(&self) {
+        let mut slot = self.slot(self.len() - 1).await;
         if slot.child.is_none() {
-            return slot.start_again();
+            return slot.start();
         }
         // It must exit, but its status depends on which servers are available.
         slot.stop().await;
@@ -81,8 +103,8 @@ impl Fleet {
     }
 
     /// Freezes a process for a while, without blocking faults in other processes.
-    pub(super) async fn freeze(&self, number: usize, time: Duration) {
-        let slot = self.slots[number].lock().await;
+    pub(crate) async fn freeze(&self, number: usize, time: Duration) {
+        let slot = self.slot(number).await;
         if slot.signal(Signal::STOP) {
             tokio::time::sleep(time).await;
             slot.signal(Signal::CONT);
@@ -90,9 +112,9 @@ impl Fleet {
     }
 
     /// The total CPU time of the processes whose names contain `word`.
-    pub(super) async fn used(&self, word: &str) -> Duration {
+    pub(crate) async fn used(&self, word: &str) -> Duration {
         let mut used = Duration::ZERO;
-        for slot in &self.slots {
+        for slot in self.slots() {
             let slot = slot.lock().await;
             if slot.name.contains(word) {
                 used += slot.used();
@@ -102,23 +124,18 @@ impl Fleet {
     }
 
     /// Panics if a process has exited unexpectedly.
-    pub(super) async fn check_running(&self) {
-        for slot in &self.slots {
+    pub(crate) fn check_running(&self) {
+        for slot in self.slots() {
             // A locked slot is checked by the fault that holds it.
             let Ok(mut slot) = slot.try_lock() else { continue };
             slot.check_running();
         }
     }
 
-    /// Stops all processes, and asserts that each exits successfully.
-    pub(super) async fn stop(&self) {
-        self.stop_some(0..self.len()).await;
-    }
-
     /// Stops these processes permanently, and asserts that each exits successfully.
-    pub(super) async fn stop_some(&self, numbers: Range<usize>) {
-        for slot in &self.slots[numbers] {
-            let mut slot = slot.lock().await;
+    pub(crate) async fn stop(&self, numbers: Range<usize>) {
+        for number in numbers {
+            let mut slot = self.slot(number).await;
             if slot.child.is_some() {
                 let status = slot.stop().await;
                 assert!(status.success(), "{}: {status}\n{}", slot.name, slot.tail());
@@ -128,12 +145,12 @@ impl Fleet {
     }
 
     /// Where the processes' logs are, until [`remove_logs`](Self::remove_logs).
-    pub(super) fn logs(&self) -> &Path {
+    pub(crate) fn logs(&self) -> &Path {
         &self.logs
     }
 
     /// Removes the logs after a successful run.
-    pub(super) fn remove_logs(&self) {
+    pub(crate) fn remove_logs(&self) {
         // A failure only leaves a few temporary files.
         let _ = std::fs::remove_dir_all(&self.logs);
     }
@@ -154,8 +171,8 @@ impl Slot {
         true
     }
 
-    fn start_again(&mut self) {
-        self.child = Some(launch(&self.program, &self.command, &self.log));
+    fn start(&mut self) {
+        self.child = Some(self.command.spawn().expect("the soak binary"));
     }
 
     async fn stop(&mut self) -> ExitStatus {
@@ -187,18 +204,4 @@ impl Slot {
         let lines: Vec<_> = text.lines().collect();
         lines[lines.len().saturating_sub(20)..].join("\n")
     }
-}
-
-fn launch(program: &Path, command: &[String], log: &Path) -> Child {
-    let log = File::options().create(true).append(true).open(log).expect("a log");
-    Command::new(program)
-        .args(command)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(log)
-        .kill_on_drop(true)
-        // When the soak's shell exits, a frozen process in its group would get SIGHUP.
-        .process_group(0)
-        .spawn()
-        .expect("the soak binary")
 }
