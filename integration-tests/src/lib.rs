@@ -1,5 +1,4 @@
-//! Support for the tests across crates: databases, queues, private servers, recorded metrics, independent clients, the
-//! soak and the outage test.
+//! Support for the tests across crates: databases, queues, private servers, recorded metrics and independent clients.
 //!
 //! Functions here panic when an operation fails or times out. Their futures are not cancel safe: a dropped one may
 //! leave its work partly done.
@@ -14,11 +13,9 @@ pub mod events;
 pub mod foreign;
 pub mod metrics;
 pub mod node;
-pub mod outage;
 pub mod products;
 pub mod queue;
-pub mod soak;
-pub mod suites;
+pub mod soak_process;
 pub mod test_consumer;
 pub mod until;
 

@@ -1,44 +1,38 @@
 //! The store and outbox suites on every database.
 
-mod stage;
-
 use std::env::temp_dir;
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use aftercommit_conformance::outbox::{self, OutboxFixture};
-use aftercommit_conformance::store::{self, StoreFixture};
 use aftercommit_conformance::trial;
-use aftercommit_sql::{MySqlInbox, MySqlOutbox, PgInbox, PgOutbox, SqliteInbox, SqliteOutbox};
+use test_support::sql::{broker, mysql, postgres, sqlite};
+use test_support::suites::{self, AnyOutboxFixture, AnyStore, AnyStoreFixture};
 use xtask::services::mysql::Flavor;
 
-use stage::{broker, mysql, postgres, sqlite};
-
 fn main() -> ExitCode {
-    let pg_store: Arc<dyn StoreFixture<PgInbox>> = Arc::new(postgres::Fixture);
-    let serializable: Arc<dyn StoreFixture<PgInbox>> = Arc::new(postgres::Serializable);
-    let pg_outbox: Arc<dyn OutboxFixture<PgOutbox>> = Arc::new(postgres::outbox::Fixture);
-    let sqlite_store: Arc<dyn StoreFixture<SqliteInbox>> = Arc::new(sqlite::Fixture(temp_dir()));
-    let sqlite_outbox: Arc<dyn OutboxFixture<SqliteOutbox>> = Arc::new(sqlite::outbox::Fixture(temp_dir()));
+    let pg_store = AnyStoreFixture::new(postgres::Fixture, AnyStore::full);
+    let serializable = AnyStoreFixture::new(postgres::Serializable, AnyStore::full);
+    let pg_outbox = AnyOutboxFixture::new(postgres::outbox::Fixture);
+    let sqlite_store = AnyStoreFixture::new(sqlite::Fixture(temp_dir()), AnyStore::full);
+    let sqlite_outbox = AnyOutboxFixture::new(sqlite::outbox::Fixture(temp_dir()));
     let mut groups = vec![
-        ("postgres::store", store::trials(&pg_store)),
-        ("postgres::store", store::sequence_trials(&pg_store, broker)),
-        ("postgres::store::serializable", store::sequence_trials(&serializable, broker)),
-        ("postgres::outbox", outbox::trials(&pg_outbox)),
-        ("sqlite::store", store::trials(&sqlite_store)),
-        ("sqlite::store", store::sequence_trials(&sqlite_store, broker)),
-        ("sqlite::outbox", outbox::trials(&sqlite_outbox)),
+        ("postgres::store", suites::store(&pg_store)),
+        ("postgres::store", suites::sequences(&pg_store, broker)),
+        ("postgres::store::serializable", suites::sequences(&serializable, broker)),
+        ("postgres::outbox", suites::outbox(&pg_outbox)),
+        ("sqlite::store", suites::store(&sqlite_store)),
+        ("sqlite::store", suites::sequences(&sqlite_store, broker)),
+        ("sqlite::outbox", suites::outbox(&sqlite_outbox)),
     ];
     for (flavor, xa_name, plain_name, outbox_name) in [
         (Flavor::MySql, "mysql::store", "mysql::plain_store", "mysql::outbox"),
         (Flavor::MariaDb, "mariadb::store", "mariadb::plain_store", "mariadb::outbox"),
     ] {
         for (name, is_plain) in [(xa_name, false), (plain_name, true)] {
-            let store: Arc<dyn StoreFixture<MySqlInbox>> = Arc::new(mysql::Fixture { flavor, is_plain });
-            groups.extend([(name, store::trials(&store)), (name, store::sequence_trials(&store, broker))]);
+            let store = AnyStoreFixture::new(mysql::Fixture { flavor, is_plain }, AnyStore::full);
+            groups.extend([(name, suites::store(&store)), (name, suites::sequences(&store, broker))]);
         }
-        let outbox: Arc<dyn OutboxFixture<MySqlOutbox>> = Arc::new(mysql::outbox::Fixture(flavor));
-        groups.push((outbox_name, outbox::trials(&outbox)));
+        let outbox = AnyOutboxFixture::new(mysql::outbox::Fixture(flavor));
+        groups.push((outbox_name, suites::outbox(&outbox)));
     }
     let trials =
         groups.into_iter().flat_map(|(name, trials)| trials.into_iter().map(|trial| trial.under(name)));

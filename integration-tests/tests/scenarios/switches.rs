@@ -2,34 +2,30 @@
 
 mod broken_store;
 mod relay;
-#[path = "../../../crates/aftercommit-memory/tests/stage/mod.rs"]
-#[expect(dead_code, reason = "its runtime has virtual time, which databases do not support")]
-mod stage;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::broker::BrokerFixture;
-use aftercommit_conformance::inbox;
 use aftercommit_conformance::store::{self, Defect};
 use aftercommit_conformance::trial::{self, Outcome, Trial};
 use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_memory::Broken;
+use test_support::memory;
+use test_support::suites::{self, AnyBooks, AnyStore};
 
 use broken_store::BrokenBooks;
 
 /// Uses a shorter timeout if the broker is broken, or the store (`other`), since tests then wait until it expires.
-fn fixture(broken: Option<Broken>, other: bool) -> stage::Fixture {
+fn fixture(broken: Option<Broken>, other: bool) -> memory::Fixture {
     let timeout = if broken.is_some() || other { Duration::from_secs(30) } else { TIMEOUT };
-    stage::Fixture { broken, timeout, ..stage::Fixture::default() }
+    memory::Fixture { broken, timeout, ..memory::Fixture::default() }
 }
 
 fn failing(broken: Option<Broken>, defect: Option<Defect>, names: &[&str]) -> Vec<String> {
     let broker: Arc<dyn BrokerFixture> = Arc::new(fixture(broken, defect.is_some()));
-    failing_of(
-        &inbox::trials(&broker, &Arc::new(BrokenBooks { defect: defect.unwrap_or(Defect::None) })),
-        names,
-    )
+    let books = AnyBooks::new(BrokenBooks { defect: defect.unwrap_or(Defect::None) }, AnyStore::basic);
+    failing_of(&suites::inbox(&broker, &books), names)
 }
 
 /// Runs the named tests, prints each failure and returns the names of those that failed.

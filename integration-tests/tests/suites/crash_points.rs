@@ -19,8 +19,9 @@ use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
 use aftercommit_integration_tests::books::{FLAVORS, MySqlBooks, PostgresBooks};
 use aftercommit_integration_tests::crash_harness::RunEnd;
 use futures_util::future::BoxFuture;
+use test_support::suites::{AnyBooks, AnyStore};
+use test_support::{kafka, pulsar, rocketmq};
 
-use crate::fixtures::{kafka, pulsar, rocketmq};
 use crate::support::{DEADLINE, TestResult};
 use fixture::Fixture;
 
@@ -45,12 +46,14 @@ pub(crate) fn trials() -> Vec<Trial> {
     let kafka: Arc<dyn BrokerFixture> = Arc::new(kafka::Fixture { session: SESSION });
     let pulsar: Arc<dyn BrokerFixture> = Arc::new(pulsar::Fixture::default());
     let servers = [kafka, pulsar, Arc::new(rocketmq::Fixture::default())];
-    let mut all: Vec<_> =
-        servers.iter().flat_map(|it| at_every_seam(it, &Arc::new(PostgresBooks::Sqlx))).collect();
+    let mut all: Vec<_> = servers
+        .iter()
+        .flat_map(|it| at_every_seam(it, &AnyBooks::new(PostgresBooks::Sqlx, AnyStore::full)))
+        .collect();
     // The handler's driver and the database are independent of the broker, so one suffices.
-    all.extend(at_every_seam(&servers[0], &Arc::new(PostgresBooks::SeaOrm)));
+    all.extend(at_every_seam(&servers[0], &AnyBooks::new(PostgresBooks::SeaOrm, AnyStore::full)));
     for (flavor, is_plain) in FLAVORS.into_iter().flat_map(|flavor| [(flavor, false), (flavor, true)]) {
-        let books = Arc::new(MySqlBooks { flavor, is_plain });
+        let books = AnyBooks::new(MySqlBooks { flavor, is_plain }, AnyStore::full);
         all.extend(at_every_seam(&servers[0], &books));
         all.extend(moves::in_memory(&books));
     }
@@ -58,7 +61,7 @@ pub(crate) fn trials() -> Vec<Trial> {
     all
 }
 
-fn at_every_seam<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
+fn at_every_seam(broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<Trial> {
     let mut trials = Vec::new();
     for ((failures, on_failure), (fault, batch)) in
         ON_FAILURE.into_iter().flat_map(|storage| KINDS.map(|kind| (storage, kind)))
@@ -69,7 +72,7 @@ fn at_every_seam<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> V
         for (seam, side) in seams.flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
             let product = format!("{}_{}", broker.product(), books.product());
             let name = format!("{product}::{fault:?}_{side:?}_{seam:?}_in_batches_of_{batch}").to_lowercase();
-            let run = move |fixture: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
+            let run = move |fixture: Arc<Fixture>| -> BoxFuture<'static, TestResult> {
                 let script = Script::record().at(seam, side, 0, fault);
                 Box::pin(async move { run_and_restart(&fixture, &script, (seam, side), fault, batch).await })
             };
@@ -85,19 +88,19 @@ fn local_delays() -> Result<RetryPolicy, ConfigError> {
 }
 
 /// A test with its own [`Fixture`].
-fn trial<B: Books>(
+fn trial(
     name: String,
     broker: &Arc<dyn BrokerFixture>,
-    books: &Arc<B>,
+    books: &Arc<AnyBooks>,
     failures: FailureStorage,
     retry: fn() -> Result<RetryPolicy, ConfigError>,
-    run: impl Fn(Arc<Fixture<B>>) -> BoxFuture<'static, TestResult> + Copy + Send + Sync + 'static,
+    run: impl Fn(Arc<Fixture>) -> BoxFuture<'static, TestResult> + Copy + Send + Sync + 'static,
 ) -> Trial {
     let (broker, books) = (Arc::clone(broker), Arc::clone(books));
     let body = move || -> BoxFuture<'static, TestResult> {
         let (broker, books) = (Arc::clone(&broker), Arc::clone(&books));
         Box::pin(async move {
-            let fixture = Arc::new(Fixture::new(&*broker, &*books, failures, retry()?).await?);
+            let fixture = Arc::new(Fixture::new(&*broker, &books, failures, retry()?).await?);
             let result = run(Arc::clone(&fixture)).await;
             fixture.stage.strike().await?;
             result
@@ -108,8 +111,8 @@ fn trial<B: Books>(
 }
 
 /// Runs with the fault, then without.
-async fn run_and_restart<B: Books>(
-    fixture: &Fixture<B>,
+async fn run_and_restart(
+    fixture: &Fixture,
     script: &Script,
     target: (Seam, Side),
     fault: Fault,

@@ -1,8 +1,6 @@
 //! Handlers that outlast RocketMQ's invisible time, and the classic clients' batches, on the shared server with its default settings.
 
 mod batches;
-#[path = "../../../crates/aftercommit-rocketmq/tests/broker/classic.rs"]
-mod classic;
 
 use std::sync::Arc;
 use std::time::Duration;

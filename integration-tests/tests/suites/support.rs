@@ -19,6 +19,11 @@ pub(crate) fn trial<F: Future<Output = TestResult> + Send + 'static>(
     Trial::new(name, deadline, Arc::new(move || Box::pin(run())))
 }
 
+/// Prefixes the name of each test.
+pub(crate) fn under(prefix: &str, trials: Vec<Trial>) -> impl Iterator<Item = Trial> {
+    trials.into_iter().map(move |trial| trial.under(prefix))
+}
+
 /// Defines `trials()` from a list of test functions.
 macro_rules! trials {
     ($module:literal: $($name:ident),* $(,)?) => {

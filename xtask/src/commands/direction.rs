@@ -33,9 +33,11 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
         // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
         "diagnostics" => Some(vec![""]),
-        "test-support" => Some(vec!["core", "conformance", "xtask"]),
+        "model-store" => Some(vec!["core", "inbox"]),
+        "simulation" => Some(vec!["core", "inbox", "memory", "model-store"]),
         "examples" => with(&[]),
         "bench" => with(&["xtask"]),
+        "test-support" => with(&["model-store", "xtask"]),
         "lab" => with(&["diagnostics"]),
         "integration-tests" => with(&["lab", "xtask"]),
         "cli" => with(&["diagnostics", "lab", "bench"]),
@@ -46,7 +48,8 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
 /// The broker and database clients that `name` may depend on; `None` allows any.
 fn allowed_clients(name: &str) -> Option<&'static [&'static str]> {
     Some(match name {
-        "core" | "inbox" | "outbox" | "avro" | "admin" | "console" | "memory" => &[],
+        "core" | "inbox" | "outbox" | "avro" | "admin" | "console" | "memory" | "model-store"
+        | "simulation" => &[],
         "sqlqueue" => &["sqlx"],
         "rabbitmq" => &["lapin"],
         "kafka" => &["rdkafka"],
@@ -190,6 +193,9 @@ mod tests {
             ("aftercommit", "aftercommit-cli"),
             ("aftercommit-diagnostics", "aftercommit-lab"),
             ("aftercommit-integration-tests", "aftercommit-cli"),
+            ("aftercommit-model-store", "aftercommit-sql"),
+            ("aftercommit-inbox", "aftercommit-model-store"),
+            ("aftercommit-simulation", "sqlx"),
             ("aftercommit-xtask", "aftercommit-core"),
         ] {
             let name = need.rsplit(':').next().unwrap();

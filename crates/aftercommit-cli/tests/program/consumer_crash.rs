@@ -54,6 +54,31 @@ fn lab_prints_the_expected_assertions_and_log() {
     home.assert_clean();
 }
 
+#[cfg(all(feature = "kafka", feature = "pulsar", feature = "rocketmq", feature = "mysql"))]
+#[test]
+fn every_pair_of_broker_and_database_passes() {
+    use xtask::services::{kafka, mariadb, mysql, postgres, pulsar, rabbitmq, rocketmq};
+
+    // Without a URL, the lab creates a queue file or an SQLite file.
+    let brokers = [
+        ("rabbitmq", rabbitmq::url()),
+        ("kafka", kafka::url()),
+        ("pulsar", pulsar::url()),
+        ("rocketmq", rocketmq::url()),
+    ];
+    let brokers = brokers.map(|(name, url)| (name, Some(url.unwrap())));
+    let databases = [postgres::url(), mysql::url(), mariadb::url()].map(|url| Some(url.unwrap()));
+    for (name, broker) in brokers.iter().chain([&("sqlqueue", None)]) {
+        for database in databases.iter().chain([&None]) {
+            let mut arguments = vec!["lab", name, "consumer-crash", "--json"];
+            arguments.extend(broker.iter().flat_map(|url| ["--broker", url]));
+            arguments.extend(database.iter().flat_map(|url| ["--database", url]));
+            let output = Home::new().run(&arguments).expect(0);
+            assert_eq!(output.json().at("/passed"), true, "{}", output.all());
+        }
+    }
+}
+
 #[test]
 fn ten_runs_have_identical_logs_on_either_database() {
     let (home, servers) = (Home::new(), Servers::new());

@@ -1,11 +1,11 @@
 //! Interrupts a run while a server is unresponsive.
 
-use std::io::{BufRead, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
+use std::io::{BufRead, Read};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use aftercommit_conformance::proxy::Proxy;
 use rustix::process::Signal;
 
 use crate::interrupted::{signal, wait_for_crash};
@@ -15,43 +15,9 @@ use crate::servers::Servers;
 /// The time allowed to exit after a second Ctrl-C. Without one, a run waits at least ten seconds for a frozen server.
 pub(crate) const IMMEDIATE_EXIT: Duration = Duration::from_secs(9);
 
-/// A TCP proxy. When frozen, it keeps its connections open and forwards nothing.
-pub(crate) struct Proxy {
-    pub(crate) port: u16,
-    frozen: Arc<AtomicBool>,
-}
-
-impl Proxy {
-    /// Listens on `port`, or on a free port if that is 0.
-    pub(crate) fn new(server: String, port: u16) -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let frozen = Arc::new(AtomicBool::new(false));
-        let seen = Arc::clone(&frozen);
-        std::thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let server = TcpStream::connect(&server).unwrap();
-                forward(client.try_clone().unwrap(), server.try_clone().unwrap(), Arc::clone(&seen));
-                forward(server, client, Arc::clone(&seen));
-            }
-        });
-        Self { port, frozen }
-    }
-}
-
-fn forward(mut from: TcpStream, mut to: TcpStream, frozen: Arc<AtomicBool>) {
-    std::thread::spawn(move || {
-        let mut bytes = [0; 4096];
-        while let Ok(read) = from.read(&mut bytes) {
-            while frozen.load(Ordering::Relaxed) {
-                std::thread::park_timeout(Duration::from_millis(10));
-            }
-            if read == 0 || to.write_all(&bytes[..read]).is_err() {
-                break;
-            }
-        }
-        let _ = to.shutdown(std::net::Shutdown::Both);
-    });
+/// A proxy to `server`, which listens on `port`, or on a free port if that is 0.
+pub(crate) fn proxy_to(server: &str, port: u16) -> Proxy {
+    Proxy::start_on(port, server.to_socket_addrs().unwrap().find(SocketAddr::is_ipv4).unwrap()).unwrap()
 }
 
 /// Splits a URL into `scheme://user@`, `host:port` and the rest.
@@ -63,8 +29,8 @@ fn parts(url: &str) -> (&str, &str, &str) {
 
 fn proxied(url: &str) -> (Proxy, String) {
     let (before, server, after) = parts(url);
-    let proxy = Proxy::new(server.to_owned(), 0);
-    let url = format!("{before}127.0.0.1:{}{after}", proxy.port);
+    let proxy = proxy_to(server, 0);
+    let url = format!("{before}127.0.0.1:{}{after}", proxy.addr().port());
     (proxy, url)
 }
 
@@ -79,7 +45,7 @@ pub(crate) fn interrupted(
     let home = Home::new();
     let command = home.command(&["demo", "--broker", broker, "--database", database]);
     let (mut child, mut steps) = wait_for_crash(1, command, resources_exist);
-    proxy.frozen.store(true, Ordering::Relaxed);
+    proxy.blackhole();
     let mut stderr = String::new();
     let mut since = Instant::now();
     signal(&child, Signal::INT);
@@ -138,7 +104,7 @@ fn cleanup_removes_the_schema_and_lists_a_frozen_brokers_leftovers() {
     let left = servers.resources();
     assert!(left.iter().all(|name| name.starts_with("orders.demo.")), "the schema was not removed: {left:?}");
     assert_eq!(left.len(), 3, "queue, dead letters, exchange: {left:?}");
-    assert_all_listed(&stderr, &left, [broker.port, port(&database)]);
+    assert_all_listed(&stderr, &left, [broker.addr().port(), port(&database)]);
 }
 
 #[test]
@@ -148,7 +114,7 @@ fn cleanup_removes_the_queues_and_lists_a_frozen_databases_schema() {
     let (stderr, _) = interrupted(1, &broker, &url, &|| servers.resources().len() >= 3, &database);
     let left = servers.resources();
     assert_eq!(left.len(), 1, "only the schema should remain: {left:?}");
-    assert_all_listed(&stderr, &left, [database.port, port(&broker)]);
+    assert_all_listed(&stderr, &left, [database.addr().port(), port(&broker)]);
 }
 
 #[test]
@@ -159,5 +125,5 @@ fn second_ctrl_c_exits_immediately() {
     assert!(took < IMMEDIATE_EXIT, "{took:?}");
     let left = servers.resources();
     assert!(left.len() >= 3, "broker resources should remain: {left:?}");
-    assert_all_listed(&stderr, &left, [broker.port, port(&database)]);
+    assert_all_listed(&stderr, &left, [broker.addr().port(), port(&database)]);
 }

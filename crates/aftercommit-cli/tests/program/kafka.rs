@@ -5,7 +5,9 @@ mod node;
 
 use std::time::{Duration, Instant};
 
-use crate::frozen::Proxy;
+use aftercommit_conformance::proxy::Proxy;
+
+use crate::frozen::proxy_to;
 use crate::run::Home;
 use crate::suite::{Broker, suite};
 
@@ -32,7 +34,7 @@ impl Broker for Kafka {
 
     fn proxy(number: usize) -> (Proxy, String) {
         let listener = node::proxied(number);
-        let proxy = Proxy::new(format!("127.0.0.1:{}", listener.port), listener.advertised);
+        let proxy = proxy_to(&format!("127.0.0.1:{}", listener.port), listener.advertised);
         (proxy, format!("kafka://127.0.0.1:{}?{}", listener.advertised, node::SHORT_SESSION))
     }
 

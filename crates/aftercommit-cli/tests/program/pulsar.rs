@@ -3,7 +3,9 @@
 mod hints;
 mod node;
 
-use crate::frozen::Proxy;
+use aftercommit_conformance::proxy::Proxy;
+
+use crate::frozen::proxy_to;
 use crate::run::Home;
 use crate::suite::{Broker, suite};
 
@@ -25,8 +27,8 @@ impl Broker for Pulsar {
 
     /// Proxies only the REST API.
     fn proxy(_: usize) -> (Proxy, String) {
-        let proxy = Proxy::new(node::admin(), 0);
-        let url = format!("pulsar://{}?admin=http://127.0.0.1:{}", node::address(), proxy.port);
+        let proxy = proxy_to(&node::admin(), 0);
+        let url = format!("pulsar://{}?admin=http://127.0.0.1:{}", node::address(), proxy.addr().port());
         (proxy, node::with_token(&url, &node::token()))
     }
 

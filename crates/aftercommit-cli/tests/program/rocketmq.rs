@@ -1,8 +1,9 @@
 //! RocketMQ and PostgreSQL, on the shared server with its default settings.
 
+use aftercommit_conformance::proxy::Proxy;
 use xtask::services::rocketmq::{operator, url};
 
-use crate::frozen::Proxy;
+use crate::frozen::proxy_to;
 use crate::run::Home;
 use crate::suite::{Broker, suite};
 
@@ -26,8 +27,8 @@ impl Broker for RocketMq {
     fn proxy(_: usize) -> (Proxy, String) {
         let url = Self::url();
         let (start, name_server) = url.split_once("nameserver=").unwrap();
-        let proxy = Proxy::new(name_server.to_owned(), 0);
-        let url = format!("{start}nameserver=127.0.0.1:{}", proxy.port);
+        let proxy = proxy_to(name_server, 0);
+        let url = format!("{start}nameserver=127.0.0.1:{}", proxy.addr().port());
         (proxy, url)
     }
 

@@ -4,11 +4,12 @@ use std::cell::OnceCell;
 use std::thread;
 use std::time::Duration;
 
+use aftercommit_conformance::proxy::Proxy;
 use rustix::process::Signal;
 
 use crate::crash::{EXPECTED, assert_failed_assertions, log_summary, logs};
 use crate::database::Database;
-use crate::frozen::{IMMEDIATE_EXIT, Proxy, assert_all_listed, interrupted};
+use crate::frozen::{IMMEDIATE_EXIT, assert_all_listed, interrupted};
 use crate::interrupted::{assert_exits_cleanly, wait_for_crash};
 use crate::role::Suspended;
 use crate::run::{Home, Output};
@@ -249,7 +250,7 @@ fn frozen<B: Broker>(proxy: usize, times: u8, database: &Database) -> (String, D
     let run = run.into_inner().unwrap();
     let left = B::resources("orders.demo", &run);
     assert_eq!(left.len(), B::RESOURCES, "{left:?}");
-    assert_all_listed(&stderr, &left, [frozen_proxy.port; 2]);
+    assert_all_listed(&stderr, &left, [frozen_proxy.addr().port(); 2]);
     (stderr, took, run)
 }
 

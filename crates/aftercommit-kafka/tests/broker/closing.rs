@@ -8,11 +8,11 @@ use aftercommit_core::{
     Delivery, Destination, Message, Outgoing, SettleError, Settled, Source, SourceError, Subscription,
 };
 use aftercommit_kafka::{Config, connect};
+use test_support::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use xtask::services::kafka::Operator;
 
-use crate::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 use crate::support::{TIMEOUT, unique};
 
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);

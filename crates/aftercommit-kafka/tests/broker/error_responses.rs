@@ -8,9 +8,9 @@ use aftercommit_kafka::{Config, connect};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::DefaultProducerContext;
 use rdkafka::types::{RDKafkaApiKey as Api, RDKafkaRespErr as Code};
+use test_support::kafka::server::with_long_timeouts;
 use tokio::time::timeout;
 
-use crate::server::with_long_timeouts;
 use crate::support::{TIMEOUT, send};
 
 const TOPIC: &str = "orders";

@@ -13,8 +13,6 @@ mod read_ahead;
 mod records;
 mod redelivery;
 mod retention;
-#[path = "../conformance/server.rs"]
-mod server;
 mod settings;
 mod start;
 mod support;

@@ -8,8 +8,8 @@ use aftercommit_core::{
 };
 use aftercommit_kafka::{Config, connect};
 use futures_util::future::try_join_all;
+use test_support::kafka::server::{NODES, with_long_timeouts};
 
-use crate::server::{NODES, with_long_timeouts};
 use crate::support::{ack, body, broker, clean_up, config, subscription, take, take_one, unique};
 
 /// The session of the member that crashes. The next member waits it out, and the first must settle a message within it.

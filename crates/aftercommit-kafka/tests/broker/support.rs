@@ -11,10 +11,9 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::OwnedMessage;
 use rdkafka::{Offset, TopicPartitionList};
 pub(crate) use test_support::broker::{TIMEOUT, ack, only_finding, refused, send, take, take_one};
+use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::Operator;
-
-use crate::server::with_long_timeouts;
 
 /// Long enough that a busy machine does not expire a member. Members notice each other within a quarter of it.
 const SESSION: Duration = Duration::from_secs(20);

@@ -9,10 +9,10 @@ use aftercommit_core::{
     Subscription,
 };
 use aftercommit_kafka::{Assignor, Config, Start, connect};
+use test_support::kafka::server::{NODES, Server, with_long_timeouts};
 use tokio::time::{Instant, timeout};
 
 use crate::logs;
-use crate::server::{NODES, Server, with_long_timeouts};
 use crate::support::{
     ack, body, broker, config, consume, delete_topics, operate, publish_to, send, take, take_one, unique,
 };

@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 mod crashes;
+mod modes;
+mod partitions;
 mod real_time;
-#[path = "../stage/mod.rs"]
-mod stage;
+mod single_active;
+mod support;
 mod switches;

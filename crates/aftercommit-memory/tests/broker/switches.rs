@@ -10,21 +10,20 @@ use aftercommit_conformance::broker::{self, BrokerFixture};
 use aftercommit_conformance::trial::{Outcome, Trial};
 use aftercommit_core::Delay;
 use aftercommit_memory::{Broken, Settings};
-
-use crate::stage;
+use test_support::memory;
 
 type Names = BTreeSet<String>;
 
-fn trials(fixture: stage::Fixture) -> Vec<Trial> {
+fn trials(fixture: memory::Fixture) -> Vec<Trial> {
     let fixture: Arc<dyn BrokerFixture> = Arc::new(fixture);
     broker::trials(&fixture)
 }
 
 /// The failing tests, each with its reason.
-fn failures(fixture: stage::Fixture) -> BTreeMap<String, String> {
+fn failures(fixture: memory::Fixture) -> BTreeMap<String, String> {
     let mut failures = BTreeMap::new();
     for trial in trials(fixture) {
-        match stage::runtime().unwrap().block_on(trial.run()) {
+        match memory::runtime().unwrap().block_on(trial.run()) {
             Outcome::Passed => {}
             Outcome::Failed(reason) => drop(failures.insert(trial.name().to_owned(), reason)),
             // A skip at run time detects nothing. The fixture itself declares no ability absent.
@@ -60,7 +59,7 @@ fn run_all() -> BTreeMap<String, BTreeMap<String, String>> {
         for _ in 0..threads {
             scope.spawn(|| {
                 while let Some(broken) = Broken::ALL.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let fixture = stage::Fixture { broken: Some(*broken), ..stage::Fixture::default() };
+                    let fixture = memory::Fixture { broken: Some(*broken), ..memory::Fixture::default() };
                     let failures = failures(fixture);
                     found.lock().unwrap().insert(format!("{broken:?}"), failures);
                 }
@@ -72,7 +71,7 @@ fn run_all() -> BTreeMap<String, BTreeMap<String, String>> {
 
 #[test]
 fn each_switch_fails_exactly_its_listed_tests() {
-    let all: Names = trials(stage::Fixture::default()).iter().map(|trial| trial.name().to_owned()).collect();
+    let all: Names = trials(memory::Fixture::default()).iter().map(|trial| trial.name().to_owned()).collect();
     let table = table(&all);
     let found = run_all();
     let mut mismatches = String::new();
@@ -99,12 +98,12 @@ fn each_switch_fails_exactly_its_listed_tests() {
 fn suite_passes_with_native_delays() {
     let native = Delay::Native { longest: std::time::Duration::from_secs(3600) };
     let settings = Settings { delay: native, ..Settings::default() };
-    let failures = failures(stage::Fixture { settings, ..stage::Fixture::default() });
+    let failures = failures(memory::Fixture { settings, ..memory::Fixture::default() });
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]
 fn suite_passes_through_idle_fault_decorators() {
-    let failures = failures(stage::Fixture { decorated: true, ..stage::Fixture::default() });
+    let failures = failures(memory::Fixture { decorated: true, ..memory::Fixture::default() });
     assert!(failures.is_empty(), "{failures:#?}");
 }

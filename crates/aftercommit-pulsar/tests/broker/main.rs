@@ -6,8 +6,6 @@ mod faults;
 mod publisher;
 mod raw;
 mod records;
-#[path = "../conformance/server.rs"]
-mod server;
 mod shared;
 mod source;
 mod support;

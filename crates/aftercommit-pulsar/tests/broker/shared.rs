@@ -6,10 +6,10 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Destination, Message, PublishError, Publisher, Subscription};
 use aftercommit_pulsar::Config;
 pub(crate) use test_support::broker::{only_finding, refused, send};
+use test_support::pulsar::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Operator, Start};
 
-use crate::server::with_long_timeouts;
 use crate::support::TIMEOUT;
 
 const SETUP_HINT: &str = "The tests need Pulsar: start it with `cargo xtask services up pulsar`";

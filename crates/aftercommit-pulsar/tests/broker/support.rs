@@ -10,9 +10,8 @@ use aftercommit_pulsar::{Config, Pulsar, SubscriptionType};
 use pulsar::compression::{Compression, CompressionLz4};
 use pulsar::{ProducerOptions, TokioExecutor};
 pub(crate) use test_support::broker::{TIMEOUT, take, take_one};
+use test_support::pulsar::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 use xtask::services::pulsar::{Operator, Start};
-
-use crate::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 
 /// After this long without a message, no more are expected.
 pub(crate) const QUIET: Duration = Duration::from_millis(700);

@@ -1,7 +1,6 @@
 //! Behaviour that only RocketMQ has, on servers with its default settings unless a test specifies others.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
-mod classic;
 mod connection;
 mod fifo;
 mod groups;

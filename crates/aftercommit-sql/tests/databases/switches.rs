@@ -6,12 +6,10 @@
 mod table;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use aftercommit_conformance::outbox::{self, OutboxFixture};
-use aftercommit_conformance::store::{self, StoreFixture};
 use aftercommit_conformance::trial::Trial;
-use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox};
+use aftercommit_conformance::{outbox, store};
+use test_support::suites::{self, AnyOutboxFixture, AnyStore, AnyStoreFixture};
 
 use crate::stage;
 use table::{Table, failures, names};
@@ -28,22 +26,19 @@ fn supported(trials: Vec<Trial>) -> Vec<Trial> {
 
 fn store_on_sqlite(broken: store::Broken) -> Vec<Trial> {
     let fixture = store::BrokenFixture::new(stage::sqlite::Fixture(folder()), broken);
-    let fixture: Arc<dyn StoreFixture<store::BrokenStore<SqliteInbox>>> = Arc::new(fixture);
-    supported(store::trials(&fixture))
+    supported(suites::store(&AnyStoreFixture::new(fixture, AnyStore::basic)))
 }
 
 fn store_on_postgres_only(broken: store::Broken) -> Vec<Trial> {
     let sqlite = names(&store_on_sqlite(broken));
     let fixture = store::BrokenFixture::new(stage::postgres::Fixture, broken);
-    let fixture: Arc<dyn StoreFixture<store::BrokenStore<PgInbox>>> = Arc::new(fixture);
-    let trials = supported(store::trials(&fixture)).into_iter();
+    let trials = supported(suites::store(&AnyStoreFixture::new(fixture, AnyStore::basic))).into_iter();
     trials.filter(|trial| !sqlite.contains(trial.name())).collect()
 }
 
 fn outbox_on_sqlite(broken: outbox::Broken) -> Vec<Trial> {
     let fixture = outbox::BrokenFixture::new(stage::sqlite::outbox::Fixture(folder()), broken);
-    let fixture: Arc<dyn OutboxFixture<outbox::BrokenOutbox<SqliteOutbox>>> = Arc::new(fixture);
-    let mut trials = supported(outbox::trials(&fixture));
+    let mut trials = supported(suites::outbox(&AnyOutboxFixture::new(fixture)));
     if broken != outbox::Broken::ClaimsFew {
         // This test takes longer than all others together, so it runs only for its own switch.
         trials.retain(|trial| !trial.name().ends_with("empty_and_large_batches_are_appended"));
@@ -78,8 +73,7 @@ fn each_outbox_mutation_fails_exactly_its_listed_tests() {
 fn outbox_that_skips_late_commits_is_detected_on_postgres() {
     let fixture =
         outbox::BrokenFixture::new(stage::postgres::outbox::Fixture, outbox::Broken::PassesOverLatecomers);
-    let fixture: Arc<dyn OutboxFixture<outbox::BrokenOutbox<PgOutbox>>> = Arc::new(fixture);
-    let trials = outbox::trials(&fixture).into_iter();
+    let trials = suites::outbox(&AnyOutboxFixture::new(fixture)).into_iter();
     let late: Vec<_> =
         trials.filter(|trial| trial.name().ends_with("late_committed_event_is_claimed")).collect();
     assert_eq!(late.len(), 1);

@@ -3,15 +3,20 @@
 use std::sync::Arc;
 
 use aftercommit_conformance::broker::BrokerFixture;
-use aftercommit_conformance::outbox::Broken as BrokenOutbox;
-use aftercommit_integration_tests::suites::relay_on_sqlite;
+use aftercommit_conformance::outbox::{Broken as BrokenOutbox, BrokenFixture};
 use aftercommit_memory::Broken;
+use test_support::suites::{self, AnyOutboxFixture};
 
 use super::{failing_of, fixture};
 
 fn failing(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str]) -> Vec<String> {
     let broker: Arc<dyn BrokerFixture> = Arc::new(fixture(broker, outbox.is_some()));
-    failing_of(&relay_on_sqlite(&broker, outbox), names)
+    let sqlite = test_support::sql::sqlite::outbox::Fixture(std::env::temp_dir());
+    let database = match outbox {
+        Some(broken) => AnyOutboxFixture::new(BrokenFixture::new(sqlite, broken)),
+        None => AnyOutboxFixture::new(sqlite),
+    };
+    failing_of(&suites::relay(&broker, &database), names)
 }
 
 fn all_fail(broker: Option<Broken>, outbox: Option<BrokenOutbox>, names: &[&str]) {

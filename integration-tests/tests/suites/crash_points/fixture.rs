@@ -11,6 +11,7 @@ use aftercommit_integration_tests::crash_harness::{BAD, CONSUMER, Harness, POISO
 use aftercommit_integration_tests::test_consumer::id;
 use aftercommit_integration_tests::until::TIMEOUT;
 use async_trait::async_trait;
+use test_support::suites::{AnyBooks, AnyStore};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -18,16 +19,16 @@ const TOPIC: &str = "orders";
 /// Longer than a group member waits for its partitions.
 const IDLE: Duration = Duration::from_secs(10);
 
-pub(crate) struct Fixture<B: Books> {
+pub(crate) struct Fixture {
     pub(crate) stage: Arc<dyn Stage>,
-    pub(crate) harness: Harness<B::Store, StageQueues>,
+    pub(crate) harness: Harness<AnyStore, StageQueues>,
 }
 
-impl<B: Books> Fixture<B> {
+impl Fixture {
     /// A broker with all messages in its source, and an empty database.
     pub(crate) async fn new(
         brokers: &dyn BrokerFixture,
-        books: &B,
+        books: &AnyBooks,
         failures: FailureStorage,
         retry: RetryPolicy,
     ) -> Result<Self, BoxError> {

@@ -14,10 +14,11 @@ use aftercommit_integration_tests::crash_harness::{BAD, FLAKY, POISON};
 use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_rabbitmq::QueueType;
 use futures_util::future::BoxFuture;
+use test_support::suites::{AnyBooks, AnyStore};
+use test_support::{memory, rabbitmq, sqlqueue};
 
 use super::fixture::Fixture;
 use super::{rows, run_and_restart, trial};
-use crate::fixtures::{memory, rabbitmq, sqlqueue};
 use crate::support::TestResult;
 
 /// An error after a call is the same as a lost response.
@@ -68,12 +69,12 @@ pub(crate) fn trials(servers: [Arc<dyn BrokerFixture>; 3]) -> Vec<Trial> {
     let products: [(Arc<dyn BrokerFixture>, _); 3] =
         [(memory(), WITH_TIERS), (Arc::new(sqlqueue::Fixture), WITHOUT), (rabbitmq, WITH_TIERS)];
     let products = products.into_iter().chain(servers.map(|server| (server, WITH_TIERS)));
-    let books = Arc::new(PostgresBooks::Sqlx);
+    let books = AnyBooks::new(PostgresBooks::Sqlx, AnyStore::full);
     products.flat_map(|(broker, moves)| on(broker.product(), &broker, &books, moves)).collect()
 }
 
 /// The moves on the in-memory broker, with another database.
-pub(crate) fn in_memory<B: Books>(books: &Arc<B>) -> Vec<Trial> {
+pub(crate) fn in_memory(books: &Arc<AnyBooks>) -> Vec<Trial> {
     on(&format!("memory_{}", books.product()), &memory(), books, WITH_TIERS)
 }
 
@@ -81,7 +82,7 @@ fn memory() -> Arc<dyn BrokerFixture> {
     Arc::new(memory::Fixture { timeout: TIMEOUT, ..memory::Fixture::default() })
 }
 
-fn on<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>, moves: [Move; 2]) -> Vec<Trial> {
+fn on(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>, moves: [Move; 2]) -> Vec<Trial> {
     let mut trials = rows::trials(name, broker, books);
     let at_broker = moves.into_iter().map(|transfer| (FailureStorage::Broker, transfer));
     let moves = at_broker.chain(IN_DATABASE.map(|transfer| (FailureStorage::Database, transfer)));
@@ -91,7 +92,7 @@ fn on<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>, mov
         steps.flat_map(|step| FAULTS.map(|fault| (step, fault)))
     {
         let name = format!("{name}::to_{}::{fault:?}_{side:?}_{step:?}", transfer.to);
-        let run = move |fixture: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
+        let run = move |fixture: Arc<Fixture>| -> BoxFuture<'static, TestResult> {
             Box::pin(async move { transfer.inject(&fixture, (step, side), fault).await })
         };
         trials.push(trial(name.to_lowercase(), broker, books, failures, tiers, run));
@@ -101,7 +102,7 @@ fn on<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>, mov
 
 impl Move {
     /// Runs with the fault, then without. Also fails if the fault did not hit this move.
-    async fn inject<B: Books>(self, fixture: &Fixture<B>, target: (Seam, Side), fault: Fault) -> TestResult {
+    async fn inject(self, fixture: &Fixture, target: (Seam, Side), fault: Fault) -> TestResult {
         let earlier: Vec<_> = self.steps.iter().copied().take_while(|step| *step != target.0).collect();
         let script = Script::record().at_step(self.id, (&earlier, target.0, target.1), self.before, fault);
         // Batch size 1, because a failure in a larger batch reruns the other messages.

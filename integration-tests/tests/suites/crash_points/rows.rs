@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::faults::{Script, Seam};
-use aftercommit_conformance::inbox::Books;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{FailureStorage, RetryPolicy};
 use futures_util::future::BoxFuture;
+use test_support::suites::AnyBooks;
 
 use super::fixture::Fixture;
 use super::moves::{FAULTS, tiers};
@@ -23,11 +23,11 @@ const STEPS: [(Seam, Seam); 5] = [
     (Seam::RemoveRows, Seam::Commit),
 ];
 
-pub(super) fn trials<B: Books>(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
+pub(super) fn trials(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<Trial> {
     let points = STEPS.into_iter().flat_map(|step| FAULTS.map(|fault| (step, fault)));
     Vec::from_iter(points.map(|((earlier, step), (side, fault))| {
         let name = format!("{name}::blocked_key::{fault:?}_{side:?}_{step:?}");
-        let run = move |fixture: Arc<Fixture<B>>| -> BoxFuture<'static, TestResult> {
+        let run = move |fixture: Arc<Fixture>| -> BoxFuture<'static, TestResult> {
             Box::pin(async move {
                 let script = Script::record().after(&[earlier], step, side, fault);
                 run_and_restart(&fixture, &script, (step, side), fault, 1).await?;

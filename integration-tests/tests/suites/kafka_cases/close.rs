@@ -8,11 +8,11 @@ use aftercommit_core::{Redelivery, SettleError, Settled, SourceError};
 use aftercommit_integration_tests::test_consumer::id;
 use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use futures_util::future::{join, join_all};
+use test_support::kafka::server::NODES;
 use tokio::time::timeout;
 
 use super::fixture::{QUIET, Setup, ack, ids, proxied_config, take};
 use super::threads;
-use crate::fixtures::kafka::server::NODES;
 use crate::support::TestResult;
 
 trials! { "close":

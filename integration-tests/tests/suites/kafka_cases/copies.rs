@@ -14,10 +14,10 @@ use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_kafka::{Compression, Config};
 use rand::Rng as _;
 use serde_json::{Value, json};
+use test_support::kafka::server::NODES;
 
 use super::fixture::{Setup, broker, start};
 use super::python_client::{self, named, read, send};
-use crate::fixtures::kafka::server::NODES;
 use crate::support::TestResult;
 
 trials! { "copies":

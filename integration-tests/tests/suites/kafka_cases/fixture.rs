@@ -16,10 +16,9 @@ use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_kafka::Config;
 use futures_util::future::try_join_all;
 pub(crate) use test_support::broker::ack;
+use test_support::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 use tokio::time::{Instant, timeout_at};
 use xtask::services::kafka::{Group, Lag, Operator};
-
-use crate::fixtures::kafka::server::{NODES, ProxiedRoute, Server, with_long_timeouts};
 
 /// Long enough to avoid evictions on a busy machine. Members learn of a rebalance within a quarter of it.
 const SESSION: Duration = Duration::from_secs(10);

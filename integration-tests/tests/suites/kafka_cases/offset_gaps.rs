@@ -3,10 +3,10 @@
 use aftercommit_core::Settled;
 use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, shut_down};
 use aftercommit_integration_tests::until::{TIMEOUT, until};
+use test_support::kafka::server::NODES;
 
 use super::fixture::{Setup, ack, ids, start, take, take_all};
 use super::python_client::{self, named, read, send, transaction};
-use crate::fixtures::kafka::server::NODES;
 use crate::support::TestResult;
 
 trials! { "offset_gaps":

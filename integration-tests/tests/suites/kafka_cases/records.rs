@@ -8,11 +8,11 @@ use aftercommit_core::Message;
 use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
 use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use serde_json::{Value, json};
+use test_support::kafka::server::NODES;
 use tokio::sync::Semaphore;
 
 use super::fixture::{Setup, ids, start};
 use super::python_client::{self, named, read, record, send};
-use crate::fixtures::kafka::server::NODES;
 use crate::support::TestResult;
 
 trials! { "records":

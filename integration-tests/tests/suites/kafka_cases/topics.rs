@@ -262,8 +262,8 @@ async fn consumer_recovers_from_a_broker_unavailable_past_its_session() -> TestR
 
 /// An outage that outlasts the session timeout and the commit retries. Handlers finish and more is published meanwhile.
 async fn outage(
-    begin: fn(&crate::fixtures::kafka::server::ProxiedRoute),
-    recover: fn(&crate::fixtures::kafka::server::ProxiedRoute) -> TestResult,
+    begin: fn(&test_support::kafka::server::ProxiedRoute),
+    recover: fn(&test_support::kafka::server::ProxiedRoute) -> TestResult,
 ) -> TestResult {
     let (setup, database) = (Setup::new(2).await?, database().await?);
     let route = setup.server.route()?;

@@ -7,9 +7,9 @@ use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, shut_down};
 use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_pulsar::{Config, SubscriptionType};
+use test_support::pulsar::server::NODES;
 
 use super::fixture::{Setup, id_of, start, start_killable};
-use crate::fixtures::pulsar::server::NODES;
 use crate::support::TestResult;
 
 trials! { "changes":

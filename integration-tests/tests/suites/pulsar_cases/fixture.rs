@@ -11,10 +11,9 @@ use aftercommit_integration_tests::test_consumer::{Killable, TestHandler, Tune};
 use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_pulsar::Config;
 use futures_util::future::try_join_all;
+use test_support::pulsar::server::{NODES, ProxiedRoute, Server, route_url, with_long_timeouts};
 use tokio::time::{Instant, sleep};
 use xtask::services::pulsar::{Backlog, Operator};
-
-use crate::fixtures::pulsar::server::{NODES, ProxiedRoute, Server, route_url, with_long_timeouts};
 
 /// The delay between the three attempts.
 pub(crate) const BACKOFF: Duration = Duration::from_millis(400);

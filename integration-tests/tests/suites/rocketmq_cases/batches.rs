@@ -16,9 +16,9 @@ use aftercommit_integration_tests::unique_suffix;
 use aftercommit_integration_tests::until::{TIMEOUT, until, until_true};
 use aftercommit_sql::PgInbox;
 use sqlx::PgConnection;
+use test_support::rocketmq::classic::send_batch;
 use tokio::sync::Semaphore;
 
-use super::classic::send_batch;
 use crate::support::TestResult;
 
 trials!("batches":

@@ -3,8 +3,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::BrokerError;
 use aftercommit_kafka::{Config, connect};
-
-use crate::server::with_long_timeouts;
+use test_support::kafka::server::with_long_timeouts;
 
 /// Longer than a busy machine needs to detect the failure, and shorter than the maximum request timeout.
 const FAIL_FAST: Duration = Duration::from_secs(45);

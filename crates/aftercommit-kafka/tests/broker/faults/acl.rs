@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_kafka::{Assignor, Config, connect};
+use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
 use crate::logs;
-use crate::server::with_long_timeouts;
 use crate::support::{ack, consume, publish_to, subscription, take, until_not_ready, until_ready};
 
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer

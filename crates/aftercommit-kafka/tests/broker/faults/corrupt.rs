@@ -6,10 +6,10 @@ use std::path::Path;
 
 use aftercommit_kafka::{Assignor, Config, connect};
 use futures_util::FutureExt as _;
+use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 use xtask::services::kafka::{Node, NodeOptions};
 
-use crate::server::with_long_timeouts;
 use crate::support::{consume, publish_to, subscription, unique, until, until_not_ready, until_ready};
 
 fn overwrite(log: &Path, old: &str, new: &str) {

@@ -9,11 +9,11 @@ use aftercommit_kafka::{Config, OAuthToken, connect};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use serde_json::json;
+use test_support::kafka::server::with_long_timeouts;
 use tokio::task::block_in_place;
 use xtask::services::Certificates;
 use xtask::services::kafka::{Node, NodeOptions, Security};
 
-use crate::server::with_long_timeouts;
 use crate::support::{ack, consume, send, take_one, until};
 
 /// A short-lived client keeps its first token, of whose lifetime at least half is left. That must outlast a check on a busy

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use aftercommit_core::{BrokerError, Destination, Message, PublishError, Subscription};
 use aftercommit_kafka::{Config, Sasl, connect};
+use test_support::kafka::server::with_long_timeouts;
 use tokio::task::spawn_blocking;
 use xtask::services::Certificates;
 use xtask::services::kafka::{Node, NodeOptions, Security, User};
 
-use crate::server::with_long_timeouts;
 use crate::support::{send, unique};
 
 const PASSWORD: &str = "hunter2";

@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{BrokerError, Subscription};
 use aftercommit_pulsar::{Config, connect};
-
-use crate::server::with_long_timeouts;
+use test_support::pulsar::server::with_long_timeouts;
 
 /// Less than the default connect and request timeouts together.
 const BELOW_DEFAULT_TIMEOUT: Duration = Duration::from_secs(14);

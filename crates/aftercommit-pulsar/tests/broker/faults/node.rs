@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use aftercommit_core::{Destination, Message, Outgoing, PublishError, Publisher, Subscription};
 use aftercommit_pulsar::{Config, connect};
 use futures_util::future::{join, join_all};
+use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Node, NodeOptions, Start};
 
-use crate::server::{started, with_long_timeouts};
 use crate::shared::{send, send_retry, unique};
 
 const DEADLINE: Duration = Duration::from_secs(3);

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 use aftercommit_core::{BrokerError, Destination, Message, Subscription};
 use aftercommit_pulsar::{Config, connect};
 use serde_json::json;
+use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::block_in_place;
 use xtask::services::pulsar::{Node, NodeOptions, start_issuer};
 
-use crate::server::{started, with_long_timeouts};
 use crate::shared::{send, unique};
 use crate::support::{ack, take_one};
 

@@ -7,10 +7,10 @@ use aftercommit_core::{
     Backlog, Broker, BrokerError, Concern, Destination, Message, PublishError, Settled, Subscription,
 };
 use aftercommit_pulsar::{Config, connect};
+use test_support::pulsar::server::{started, with_long_timeouts};
 use tokio::task::spawn_blocking;
 use xtask::services::pulsar::{Node, NodeOptions};
 
-use crate::server::{started, with_long_timeouts};
 use crate::shared::{refused, send, unique};
 use crate::support::{ack, python, take, take_one};
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Delivery, Diagnostics, FailureClass, HeaderValue, Message};
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
+use test_support::pulsar::server::route_config;
 
-use crate::server::route_config;
 use crate::support::{Topic, ack_all, take, until, with_timeout};
 
 /// Two compressed batches with a schema, ordering keys and event times; every second message has a key.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use aftercommit_core::{Delivery, Settled, Source};
 use aftercommit_pulsar::SubscriptionType;
+use test_support::pulsar::server::{ProxiedRoute, route_config};
 
-use crate::server::{ProxiedRoute, route_config};
 use crate::support::{Topic, ack, ack_all, number, take, take_one, take_until_idle, with_timeout};
 
 /// The broker waits a second before it gives a new active consumer messages that the old one may still be handling.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_pulsar::Config;
+use test_support::pulsar::server::with_long_timeouts;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::server::with_long_timeouts;
 use crate::support::{Topic, number, take, until_down, until_up};
 
 const SENT: usize = 100_200_300;

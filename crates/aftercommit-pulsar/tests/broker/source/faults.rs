@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{SettleError, Settled};
 use aftercommit_pulsar::Config;
+use test_support::pulsar::server::{NODES, ProxiedRoute, route_config};
 
-use crate::server::{NODES, ProxiedRoute, route_config};
 use crate::support::{QUIET, Topic, ack, number, numbers, take, take_until_idle, until_down, until_up};
 
 /// A source on the shared node, behind a proxy that can fail.

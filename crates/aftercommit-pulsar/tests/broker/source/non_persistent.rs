@@ -2,8 +2,8 @@
 
 use aftercommit_core::{Broker as _, Outgoing, Severity};
 use aftercommit_pulsar::Pulsar;
+use test_support::pulsar::server::NODES;
 
-use crate::server::NODES;
 use crate::support::{Topic, ack_all, numbers, take};
 
 #[tokio::test]

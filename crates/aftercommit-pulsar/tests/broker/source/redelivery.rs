@@ -6,8 +6,8 @@ use aftercommit_core::Redelivered::{No, Unknown, Yes};
 use aftercommit_core::{Broker as _, Delivery, Message, Redelivered, Redelivery, Source};
 use aftercommit_pulsar::{Pulsar, SubscriptionType};
 use futures_util::future::join_all;
+use test_support::pulsar::server::{ProxiedRoute, route_config};
 
-use crate::server::{ProxiedRoute, route_config};
 use crate::support::{
     QUIET, SUBSCRIPTION_TYPES, Topic, ack_all, disconnect, number, numbers, take, take_until_idle,
 };

@@ -8,9 +8,9 @@ use aftercommit_core::{
 };
 use aftercommit_pulsar::{Config, Pulsar, SubscriptionType};
 use futures_util::future::join_all;
+use test_support::pulsar::server::route_config;
 
 use super::delayed::now;
-use crate::server::route_config;
 use crate::support::{
     QUIET, SUBSCRIPTION_TYPES, Topic, ack, ack_all, disconnect, number, numbers, take, take_one,
     take_until_idle, until, until_down, until_up, with_timeout,

@@ -1,0 +1,107 @@
+//! The inbox and relay suites on every pair of broker and database. xtask's lists decide which of them a tier runs.
+
+use std::sync::Arc;
+
+use aftercommit_conformance::broker::{Ability, BrokerFixture};
+use aftercommit_conformance::inbox::Books;
+use aftercommit_conformance::trial::{Absent, Trial};
+use aftercommit_integration_tests::books::{FLAVORS, MySqlBooks, PostgresBooks, SqliteBooks};
+use aftercommit_integration_tests::until::TIMEOUT;
+use aftercommit_pulsar::SubscriptionType;
+use aftercommit_rabbitmq::QueueType;
+use test_support::suites::{self, AnyBooks, AnyOutboxFixture, AnyStore};
+use test_support::{kafka, memory, pulsar, rabbitmq, rocketmq, sql, sqlqueue};
+
+use crate::support::under;
+
+pub(crate) fn trials() -> impl Iterator<Item = Trial> {
+    let memory = memory::Fixture { timeout: TIMEOUT, ..memory::Fixture::default() };
+    let failover = pulsar::Fixture { subscription_type: SubscriptionType::Failover };
+    let fifo = rocketmq::Fixture { is_fifo: true, ..rocketmq::Fixture::default() };
+    let groups = [
+        ("on_memory", with_each_database(memory)),
+        ("on_memory", with_plain_transactions(memory)),
+        ("on_sqlqueue", with_each_database(sqlqueue::Fixture)),
+        ("on_rabbitmq", with_each_database(rabbitmq::Fixture { queue_type: QueueType::Quorum })),
+        ("on_rabbitmq_classic", with_each_database(rabbitmq::Fixture { queue_type: QueueType::Classic })),
+        ("on_kafka", with_each_database(kafka::Fixture::default())),
+        ("on_pulsar", ordered_where_needed(pulsar::Fixture::default(), failover)),
+        ("on_rocketmq", ordered_where_needed(rocketmq::Fixture::default(), fifo)),
+    ];
+    groups.into_iter().flat_map(|(name, trials)| under(name, trials))
+}
+
+/// Runs the tests that need order in the broker's ordered mode, and the others in its default mode.
+fn ordered_where_needed(default: impl BrokerFixture, ordered: impl BrokerFixture) -> Vec<Trial> {
+    let order = format!("{:?}", Ability::Order);
+    let needs_order = |trial: &Trial| trial.absent().is_some_and(|absent| absent.what == order);
+    let both = with_each_database(default).into_iter().zip(with_each_database(ordered));
+    both.map(|(default, ordered)| if needs_order(&default) { ordered } else { default }).collect()
+}
+
+fn with_each_database(broker: impl BrokerFixture) -> Vec<Trial> {
+    let broker: Arc<dyn BrokerFixture> = Arc::new(broker);
+    let on = |books: Arc<AnyBooks>, outbox: AnyOutboxFixture| {
+        let relay = under("relay", suites::relay(&broker, &outbox)).collect();
+        inbox_on(&broker, &books).into_iter().chain(under(books.product(), relay))
+    };
+    let postgres = on(
+        AnyBooks::new(PostgresBooks::Sqlx, AnyStore::full),
+        AnyOutboxFixture::new(sql::postgres::outbox::Fixture),
+    );
+    let sqlite = on(
+        AnyBooks::new(SqliteBooks, AnyStore::full),
+        AnyOutboxFixture::new(sql::sqlite::outbox::Fixture(std::env::temp_dir())),
+    );
+    let mysql = FLAVORS.into_iter().flat_map(|flavor| {
+        on(
+            AnyBooks::new(MySqlBooks { flavor, is_plain: false }, AnyStore::full),
+            AnyOutboxFixture::new(sql::mysql::outbox::Fixture(flavor)),
+        )
+    });
+    postgres.chain(sqlite).chain(mysql.map(skip_if_it_ends_the_transaction)).collect()
+}
+
+fn inbox_on(broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<Trial> {
+    let trials = under("inbox", suites::inbox(broker, books))
+        .chain(under("stored", suites::stored_failures(broker, books)));
+    under(books.product(), trials.collect()).collect()
+}
+
+/// The inbox suite with plain transactions on MySQL and MariaDB. They do not depend on the broker, so one suffices.
+fn with_plain_transactions(broker: impl BrokerFixture) -> Vec<Trial> {
+    let broker: Arc<dyn BrokerFixture> = Arc::new(broker);
+    let skip = |trial: Trial| {
+        if !trial.name().ends_with("::batch_handler_ending_the_transaction_affects_no_other_message") {
+            return trial;
+        }
+        trial.without(Absent {
+            what: "refusing a batch handler's COMMIT".into(),
+            reason: "every message of the call is dead-lettered as partly applied".into(),
+        })
+    };
+    FLAVORS
+        .into_iter()
+        .flat_map(|flavor| {
+            inbox_on(&broker, &AnyBooks::new(MySqlBooks { flavor, is_plain: true }, AnyStore::full))
+        })
+        .map(skip)
+        .collect()
+}
+
+/// Skips the tests in which a handler's COMMIT or ROLLBACK must have an effect.
+fn skip_if_it_ends_the_transaction(trial: Trial) -> Trial {
+    const TESTS: [&str; 4] = [
+        "::raw_commit_is_never_acknowledged_as_applied",
+        "::raw_rollback_is_never_acknowledged_as_applied",
+        "::handler_ending_the_transaction_affects_no_other_message",
+        "::batch_handler_ending_the_transaction_affects_no_other_message",
+    ];
+    if !TESTS.iter().any(|test| trial.name().ends_with(test)) {
+        return trial;
+    }
+    trial.without(Absent {
+        what: "ending the transaction".into(),
+        reason: "the server refuses a handler's COMMIT and ROLLBACK".into(),
+    })
+}

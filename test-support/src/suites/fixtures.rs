@@ -1,0 +1,112 @@
+//! The fixtures of the inbox and store suites, for any type of store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_conformance::inbox::{Books, Effect, Ledger};
+use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreStage};
+use aftercommit_core::{BoxError, Failure, Message};
+use aftercommit_inbox::InboxStore;
+
+use super::{AnySession, AnyStore};
+
+type Result<T, E = BoxError> = std::result::Result<T, E>;
+
+/// The inbox suite's database fixture.
+pub struct AnyBooks(Box<dyn Books<Store = AnyStore>>);
+
+impl AnyBooks {
+    /// `erase` is [`AnyStore::full`] or [`AnyStore::basic`].
+    pub fn new<B: Books>(books: B, erase: fn(B::Store) -> AnyStore) -> Arc<Self> {
+        Arc::new(Self(Box::new(Adapter { inner: books, erase })))
+    }
+}
+
+/// The store suite's fixture.
+pub struct AnyStoreFixture(pub(super) Arc<dyn StoreFixture<AnyStore>>);
+
+impl AnyStoreFixture {
+    /// `erase` is [`AnyStore::full`] or [`AnyStore::basic`].
+    pub fn new<S: InboxStore>(fixture: impl StoreFixture<S>, erase: fn(S) -> AnyStore) -> Self {
+        Self(Arc::new(Adapter { inner: fixture, erase }))
+    }
+}
+
+struct Adapter<T, S> {
+    inner: T,
+    erase: fn(S) -> AnyStore,
+}
+
+forward! {
+    [impl Books for AnyBooks] to |this| this.0, { type Store = AnyStore; }
+    fn product() -> &'static str;
+    fn one_writer() -> Option<&'static str>;
+    async fn open(trial: &str) -> Result<Arc<dyn Ledger<AnyStore>>>;
+}
+
+forward! {
+    [impl<S: InboxStore, B: Books<Store = S>> Books for Adapter<B, S>] to |this| this.inner, {
+        type Store = AnyStore;
+
+        async fn open(&self, trial: &str) -> Result<Arc<dyn Ledger<AnyStore>>> {
+            Ok(Arc::new(Adapter { inner: self.inner.open(trial).await?, erase: self.erase }))
+        }
+    }
+    fn product() -> &'static str;
+    fn one_writer() -> Option<&'static str>;
+}
+
+forward! {
+    [impl<S: InboxStore> Ledger<AnyStore> for Adapter<Arc<dyn Ledger<S>>, S>] to |this| this.inner, {
+        async fn store(&self) -> Result<AnyStore> {
+            self.inner.store().await.map(self.erase)
+        }
+    }
+    async fn record(db: &mut AnySession => typed_connection, effect: &Effect) -> Result<(), Failure>;
+    async fn stumble(db: &mut AnySession => typed_connection) -> Result<(), Failure>;
+    async fn raw(db: &mut AnySession => typed_connection, sql: &'static str) -> Result<(), Failure>;
+    async fn effects() -> Result<Vec<Effect>>;
+    async fn handled() -> Result<Vec<(String, String)>>;
+    async fn failures() -> Result<u64>;
+    async fn waiting() -> Result<u64>;
+    async fn dead_letters() -> Result<Vec<Message>>;
+    async fn end_delays() -> Result<()>;
+    async fn strike() -> Result<()>;
+}
+
+forward! {
+    [impl<S: InboxStore, F: StoreFixture<S>> StoreFixture<AnyStore> for Adapter<F, S>] to |this| this.inner, {
+        async fn stage(&self, trial: &str) -> Result<Arc<dyn StoreStage<AnyStore>>> {
+            Ok(Arc::new(Adapter { inner: self.inner.stage(trial).await?, erase: self.erase }))
+        }
+    }
+    fn absent() -> Vec<(Ability, &'static str)>;
+    fn deadline() -> Duration;
+}
+
+forward! {
+    [impl<S: InboxStore> StoreStage<AnyStore> for Adapter<Arc<dyn StoreStage<S>>, S>] to |this| this.inner, {
+        async fn store(&self, connections: u32) -> Result<AnyStore> {
+            self.inner.store(connections).await.map(self.erase)
+        }
+
+        async fn unsafe_stores(&self) -> Result<Vec<(&'static str, AnyStore)>> {
+            let stores = self.inner.unsafe_stores().await?.into_iter();
+            Ok(stores.map(|(setting, store)| (setting, (self.erase)(store))).collect())
+        }
+
+        async fn losing(&self, lost: Lost) -> Result<AnyStore> {
+            self.inner.losing(lost).await.map(self.erase)
+        }
+    }
+    fn patience() -> Duration;
+    async fn migrate(store: &AnyStore => typed) -> Result<()>;
+    async fn act(db: &mut AnySession => typed_connection, act: Act<'_>) -> Result<()>;
+    async fn effects() -> Result<Vec<String>>;
+    async fn claims() -> Result<Vec<(String, String)>>;
+    async fn attempts() -> Result<Vec<Attempts>>;
+    async fn open_transactions() -> Result<usize>;
+    async fn pretend_newer() -> Result<()>;
+    async fn kill() -> Result<()>;
+    async fn strike() -> Result<()>;
+}

@@ -1,0 +1,119 @@
+//! An outbox of any type, and its fixture.
+
+use std::any::Any;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use aftercommit_conformance::outbox::{OutboxFixture, OutboxStage, Row, Writer};
+use aftercommit_core::{BoxError, StoreError};
+use aftercommit_outbox::routes::RouteStore;
+use aftercommit_outbox::{
+    Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxAdmin, OutboxStore, Token, Unsent,
+};
+use async_trait::async_trait;
+
+type Result<T, E = StoreError> = std::result::Result<T, E>;
+
+/// The database fixture of the outbox and relay suites.
+pub struct AnyOutboxFixture(pub(super) Arc<dyn OutboxFixture<AnyOutbox>>);
+
+impl AnyOutboxFixture {
+    /// Erases the type of the fixture's outbox.
+    pub fn new<S: OutboxStore>(fixture: impl OutboxFixture<S>) -> Self {
+        let fixture: Box<dyn OutboxFixture<S>> = Box::new(fixture);
+        Self(Arc::new(Adapter(fixture)))
+    }
+}
+
+pub(super) struct AnyOutbox {
+    typed: Arc<dyn Any + Send + Sync>,
+    store: Arc<dyn OutboxStore<Connection = AnyWriter>>,
+}
+
+/// A producer's writer. It is also its connection, whose type must be sized.
+pub(super) struct AnyWriter(Box<dyn DynWriter>);
+
+impl AnyWriter {
+    fn typed<T: Any>(&mut self) -> &mut T {
+        self.0.connection().downcast_mut().expect("the connection belongs to another type of outbox")
+    }
+}
+
+struct Adapter<T>(T);
+
+#[async_trait]
+trait DynWriter: Send {
+    fn connection(&mut self) -> &mut dyn Any;
+    async fn end(self: Box<Self>, commit: bool) -> Result<(), BoxError>;
+}
+
+#[async_trait]
+impl<S: OutboxStore> DynWriter for Adapter<Box<dyn Writer<S>>> {
+    fn connection(&mut self) -> &mut dyn Any {
+        self.0.connection()
+    }
+
+    async fn end(self: Box<Self>, commit: bool) -> Result<(), BoxError> {
+        self.0.end(commit).await
+    }
+}
+
+#[async_trait]
+impl Writer<AnyOutbox> for AnyWriter {
+    fn connection(&mut self) -> &mut Self {
+        self
+    }
+
+    async fn end(self: Box<Self>, commit: bool) -> Result<(), BoxError> {
+        self.0.end(commit).await
+    }
+}
+
+erase! {
+    OutboxStore for Adapter { type Connection = AnyWriter; }
+    and AnyOutbox to |this| this.store, { type Connection = AnyWriter; }
+    fn product() -> &'static str;
+    fn route_store() -> Option<Arc<dyn RouteStore>>;
+    async fn check() -> Result<()>;
+    async fn append(db: &mut AnyWriter => typed, events: &[Event]) -> Result<()>;
+    async fn schedule(db: &mut AnyWriter => typed, events: &[Event], not_before: SystemTime) -> Result<()>;
+    async fn cancel(db: &mut AnyWriter => typed, id: &str) -> Result<Cancellation>;
+    async fn claim(token: &Token, lease: Duration, wanted: &ClaimRequest<'_>) -> Result<Vec<Claimed>>;
+    async fn renew(token: &Token, ids: &[&str], lease: Duration) -> Result<usize>;
+    async fn complete(token: &Token, ids: &[&str]) -> Result<usize>;
+    async fn put_back(token: &Token, events: &[Unsent]) -> Result<usize>;
+    async fn prune(age: Duration, limit: usize) -> Result<usize>;
+    async fn backlog() -> Result<Backlog>;
+    async fn check_scheduled() -> Result<()>;
+}
+
+forward! {
+    [impl<S: OutboxStore> OutboxFixture<AnyOutbox> for Adapter<Box<dyn OutboxFixture<S>>>] to |this| this.0, {
+        async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxStage<AnyOutbox>>, BoxError> {
+            Ok(Arc::new(Adapter(self.0.stage(trial).await?)))
+        }
+    }
+    fn one_writer() -> Option<&'static str>;
+}
+
+forward! {
+    [impl<S: OutboxStore> OutboxStage<AnyOutbox> for Adapter<Arc<dyn OutboxStage<S>>>] to |this| this.0, {
+        async fn store(&self) -> Result<AnyOutbox, BoxError> {
+            let adapter = Arc::new(Adapter(self.0.store().await?));
+            Ok(AnyOutbox { typed: adapter.clone(), store: adapter })
+        }
+
+        fn admin<'a>(&self, store: &'a AnyOutbox) -> &'a dyn OutboxAdmin {
+            let adapter = store.typed.downcast_ref::<Adapter<S>>();
+            self.0.admin(&adapter.expect("the outbox belongs to another fixture").0)
+        }
+
+        async fn writer(&self, in_transaction: bool) -> Result<Box<dyn Writer<AnyOutbox>>, BoxError> {
+            Ok(Box::new(AnyWriter(Box::new(Adapter(self.0.writer(in_transaction).await?)))))
+        }
+    }
+    async fn insert(destination: &str, payload: &str, headers: &str) -> Result<(), BoxError>;
+    async fn pass(time: Duration) -> Result<(), BoxError>;
+    async fn rows() -> Result<Vec<Row>, BoxError>;
+    async fn strike() -> Result<(), BoxError>;
+}
