@@ -28,7 +28,10 @@ fn commands(page: &Page) -> Vec<&str> {
 fn packages() -> BTreeMap<String, String> {
     let crates = fs::read_dir(root().join("crates")).unwrap();
     let crates = crates.map(|entry| format!("crates/{}", entry.unwrap().file_name().into_string().unwrap()));
-    let folders = crates.chain(["examples", "integration-tests", "test-support", "xtask"].map(str::to_owned));
+    let folders = crates.chain(
+        ["examples", "integration-tests", "model-store", "simulation", "test-support", "xtask"]
+            .map(str::to_owned),
+    );
     let named = folders.filter_map(|folder| {
         let manifest = manifest(&folder)?;
         let name = manifest.lines().find_map(|line| line.strip_prefix("name = "))?;

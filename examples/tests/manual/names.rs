@@ -44,7 +44,8 @@ pub(crate) fn metrics(page: &Page) -> (BTreeSet<String>, BTreeSet<String>) {
 
 /// The number of cited Rust files, and those that do not exist. Patterns are not checked.
 pub(crate) fn source_files(pages: &[Page]) -> (usize, Vec<&str>) {
-    let folders = ["crates", "examples", "integration-tests", "test-support", "xtask"];
+    let folders =
+        ["crates", "examples", "integration-tests", "model-store", "simulation", "test-support", "xtask"];
     let files: Vec<_> = folders.iter().flat_map(|folder| sources(&root().join(folder))).collect();
     let mut cited: Vec<_> = pages.iter().flat_map(Page::spans).collect();
     cited.retain(|span| span.ends_with(".rs") && !span.contains([' ', '<', '*', '{']));

@@ -3,6 +3,8 @@ use std::process::{Command, Stdio};
 
 use xtask::{Error, Result};
 
+use super::environment;
+
 /// The workspace's folder.
 pub(crate) fn root() -> PathBuf {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -22,14 +24,26 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
     cargo
 }
 
+/// Like [`cargo`], for a build that only tests use. Its C libraries are not optimised.
+pub(crate) fn cargo_for_tests(args: &[&str]) -> Command {
+    let mut command = cargo(args);
+    command.envs(environment::for_test_builds());
+    command
+}
+
+/// What compiles the workspace's own crates. Both builds share the dependencies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Compiler {
+    Rustc,
+    /// Slower than rustc, but quicker than rustc and a separate `cargo clippy`, which would repeat the type checking.
+    Clippy,
+}
+
 /// `cargo test` for the whole workspace with all features. With other features, cargo would compile the dependencies
 /// again.
-///
-/// The workspace is compiled through clippy where it is installed. Type checking is most of the build time, and a
-/// separate `cargo clippy` would repeat it.
-pub(crate) fn cargo_test(args: &[&str]) -> Command {
-    let mut command = cargo(&["test", "--workspace", "--all-features"]);
-    if has_clippy() {
+pub(crate) fn cargo_test(compiler: Compiler, args: &[&str]) -> Command {
+    let mut command = cargo_for_tests(&["test", "--workspace", "--all-features"]);
+    if compiler == Compiler::Clippy {
         command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
     }
     command.args(args);

@@ -1,11 +1,10 @@
 use std::process::Command;
-use std::thread;
 use std::time::Instant;
 
 use xtask::programs::on_path;
 use xtask::{Error, Result, conda};
 
-use super::cargo::{cargo, cargo_test, output, root};
+use super::cargo::{Compiler, cargo, cargo_test, output, root};
 use super::failures::Failures;
 use super::testing::Selection;
 use super::totals::Totals;
@@ -18,7 +17,8 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     if !args.is_empty() && args != ["--full"] {
         return Err(Error::new("usage: cargo xtask ci [--full]"));
     }
-    let selection = Selection::parse(args)?;
+    let mut selection = Selection::parse(args)?;
+    selection.compiler = Compiler::Clippy;
     let mut steps = Steps::default();
     steps.step("packages and tools", || {
         setup::install_packages(selection.full).and_then(|()| setup::install_tools())
@@ -44,13 +44,11 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
         "alert rules",
         &mut tool("promtool", &["test", "rules", "docker/prometheus/alerts.test.yml"]),
     );
-    // On a new machine, the downloads take minutes, mostly waiting for the network.
-    let downloads = thread::spawn(move || setup::fetch(selection.full));
-    steps.step("build and clippy", lints::check);
-    steps.step("doc", check_docs);
-    steps.step("server downloads", || {
-        downloads.join().unwrap_or_else(|_| Err(Error::new("the thread that downloads the servers panicked")))
+    let ((), fetched) = setup::fetch_during(selection.full, || {
+        steps.step("build and clippy", lints::check);
+        steps.step("doc", check_docs);
     });
+    steps.step("server downloads", || fetched);
     steps.tests(&selection);
     Ok(steps.close())
 }
@@ -58,8 +56,10 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
 /// Builds each library's documentation, one per core, and fails on any warning.
 fn check_docs() -> Result<()> {
     const IN_PARALLEL: &str = r#"printf '%s\0' "$@" | xargs -0 -n 1 -P "$(nproc)" bash -c"#;
-    let commands =
-        output(cargo_test(&["--doc", "--quiet"]).env("RUSTDOC", root().join("xtask/rustdoc-check")))?;
+    let commands = output(
+        cargo_test(Compiler::Clippy, &["--doc", "--quiet"])
+            .env("RUSTDOC", root().join("xtask/rustdoc-check")),
+    )?;
     if commands.trim().is_empty() {
         return Err(Error::new(
             "xtask/rustdoc-check printed no command: check that cargo passes on its output",

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use xtask::{Error, Result};
 
-use super::cargo::{cargo, output};
+use super::cargo::{cargo, cargo_for_tests, output};
 use super::metadata::Package;
 
 const FACADE: &str = "aftercommit";
@@ -39,7 +39,7 @@ pub(crate) fn features(packages: &[Package]) -> Result<Vec<Option<&str>>> {
 
 /// Checks the facade with one feature, or with none.
 pub(crate) fn build(feature: Option<&str>) -> Result<()> {
-    let mut check = cargo(&["check", "--quiet", "--package", FACADE, "--no-default-features"]);
+    let mut check = cargo_for_tests(&["check", "--quiet", "--package", FACADE, "--no-default-features"]);
     check.args(["--config", &without_librdkafka()?, "--config", QUICK_SQLITE]);
     if let Some(feature) = feature {
         check.args(["--features", feature]);

@@ -13,13 +13,23 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ),
     (
         "test [--full] [--list] [FILTER...]",
-        "setup, services up, then the quick tier; --full: all tests; --list: print their ids; FILTER: part of an id",
+        "setup, services up, then the quick tier; --full: both tiers; --list: print their ids; FILTER: part of an id",
         "cargo xtask test --full kafka",
     ),
     (
         "test --shard NAME [--list] [FILTER...]",
         "the same for one part of the full tier, of at most 30 minutes; the quick tier and all shards are the full tier",
         "cargo xtask test --shard clusters",
+    ),
+    (
+        "test --all-pairs [--list] [FILTER...]",
+        "like --full, with the whole inbox and relay suites on every pair of broker and database",
+        "cargo xtask test --all-pairs on_kafka::mysql",
+    ),
+    (
+        "test --clippy [ARGS...]",
+        "any of the above, compiled through clippy, which reuses the build of `ci`",
+        "cargo xtask test --clippy kafka",
     ),
     ("shards", "prints the names of the shards", "cargo xtask shards"),
     (
@@ -33,9 +43,14 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "cargo xtask ci",
     ),
     (
-        "matrix [FILTER...]",
-        "the guarantees' tests and the crash lab by broker and database; writes docs/matrix.md once every part has run",
-        "cargo xtask matrix kafka/mysql",
+        "matrix",
+        "writes docs/matrix.md: which tests of the guarantees run on each broker and database",
+        "cargo xtask matrix",
+    ),
+    (
+        "simulate [--seed N [--trace] | --seeds N [--from N]]",
+        "hours of traffic and faults for each seed, in virtual time and without servers",
+        "cargo xtask simulate --seeds 500",
     ),
     (
         "bench [ARGS...]",
@@ -61,7 +76,7 @@ const SOAK: &[(&str, &str, &str)] = &[
         "cargo xtask soak --services --product kafka --orders 5000",
     ),
     (
-        "soak --outage [--product sqlqueue|rabbitmq|rabbitmq_classic|kafka|pulsar|rocketmq]",
+        "soak --outage [--downtime SECONDS] [--database-only] [--product sqlqueue|rabbitmq|rabbitmq_classic|kafka|pulsar|rocketmq]",
         "services up, then two minutes without the database under load, and two without the broker, for all brokers at once",
         "cargo xtask soak --outage",
     ),

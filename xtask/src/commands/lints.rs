@@ -6,14 +6,14 @@ use std::process::Stdio;
 use serde_json::Value;
 use xtask::{Error, Result};
 
-use super::cargo::{cargo_test, could_not_start, has_clippy};
+use super::cargo::{Compiler, cargo_test, could_not_start, has_clippy};
 
 /// Cargo replays the warnings of crates that are already built, so an earlier build hides none.
 pub(crate) fn check() -> Result<()> {
     if !has_clippy() {
         return Err(Error::new("clippy is not installed: run `rustup component add clippy`"));
     }
-    let mut build = cargo_test(&["--no-run", "--message-format=json"]);
+    let mut build = cargo_test(Compiler::Clippy, &["--no-run", "--message-format=json"]);
     let built = build.stderr(Stdio::inherit()).output().map_err(|e| could_not_start(&build, &e))?;
     let found = diagnostics(&String::from_utf8_lossy(&built.stdout));
     if found.is_empty() && built.status.success() {

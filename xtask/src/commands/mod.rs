@@ -3,6 +3,7 @@
 mod cargo;
 mod ci;
 mod direction;
+mod environment;
 mod facade;
 mod failures;
 mod help;
@@ -29,6 +30,7 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "ci" => ci::run(rest),
         "bench" => run::bench(rest),
         "matrix" => matrix::run(rest),
+        "simulate" => run::simulate(rest),
         "soak" => run::soak(rest),
         "help" | "--help" | "-h" => Ok(help::print()),
         unknown => Err(xtask::Error::new(format!("unknown command {unknown}: see `cargo xtask --help`"))),

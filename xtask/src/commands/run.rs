@@ -17,8 +17,14 @@ pub(crate) fn bench(args: &[String]) -> Result<bool> {
     }
     let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
     let mut bench = Command::new(root().join(target).join("release/aftercommit-bench"));
-    servers::provide(&mut bench, false)?;
+    servers::provide(&mut bench)?;
     succeeds(bench.args(args).current_dir(root()))
+}
+
+/// `cargo xtask simulate [--seed N [--trace] | --seeds N [--from N]]`
+pub(crate) fn simulate(args: &[String]) -> Result<bool> {
+    let run = ["run", "--profile", "simulation", "--package", "aftercommit-simulation", "--"];
+    succeeds(cargo(&run).args(args))
 }
 
 /// `cargo xtask soak [--product rabbitmq|kafka|pulsar|rocketmq] [--minutes N] [--messages N] [--seed S]`, on servers of its own.
@@ -27,7 +33,7 @@ pub(crate) fn bench(args: &[String]) -> Result<bool> {
 pub(crate) fn soak(args: &[String]) -> Result<bool> {
     let mut cargo = cargo(&["run", "--package", "aftercommit-integration-tests", "--bin", "soak", "--"]);
     if args.first().is_some_and(|arg| arg == "--outage") {
-        servers::provide(&mut cargo, false)?;
+        servers::provide(&mut cargo)?;
     }
     succeeds(cargo.args(args))
 }

@@ -39,9 +39,9 @@ pub(crate) fn start_named(names: &[String]) -> Result<Vec<(&'static str, String)
     if names.is_empty() { Ok(Vec::new()) } else { start_unless_given(&services::named(names)?) }
 }
 
-/// Starts every server that a tier installs, for one command.
-pub(crate) fn provide(command: &mut Command, full: bool) -> Result<()> {
-    command.envs(start_unless_given(&services::for_tier(full))?);
+/// Starts every server that the quick tier installs, for one command.
+pub(crate) fn provide(command: &mut Command) -> Result<()> {
+    command.envs(start_unless_given(&services::for_tier(false))?);
     Ok(())
 }
 

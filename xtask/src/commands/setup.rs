@@ -29,7 +29,7 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
 }
 
 /// Installs what the quick tier needs, or the full one, and prints the server versions.
-pub(crate) fn install(full: bool) -> Result<()> {
+fn install(full: bool) -> Result<()> {
     install_packages(full)?;
     fetch(full)
 }
@@ -70,6 +70,14 @@ pub(crate) fn fetch(full: bool) -> Result<()> {
         println!("setup: {} {}", service.name(), service.version()?);
     }
     Ok(())
+}
+
+/// Runs [`fetch`] beside `work`. On a new machine, the downloads take minutes, mostly waiting for the network.
+pub(crate) fn fetch_during<T>(full: bool, work: impl FnOnce() -> T) -> (T, Result<()>) {
+    let downloads = std::thread::spawn(move || fetch(full));
+    let result = work();
+    let panicked = |_| Err(Error::new("the thread that downloads the servers panicked"));
+    (result, downloads.join().unwrap_or_else(panicked))
 }
 
 #[derive(Clone, Copy)]

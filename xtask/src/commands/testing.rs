@@ -2,23 +2,24 @@
 
 pub(super) mod binary;
 mod direct;
-pub(super) mod job;
-pub(super) mod patterns;
+mod job;
+mod patterns;
 mod plan;
-pub(super) mod scheduler;
+mod scheduler;
 mod shards;
-mod tiers;
+pub(super) mod tiers;
 
 use std::io::Write as _;
 use std::process::Command;
 use std::time::Instant;
 
-use xtask::Result;
+use xtask::{Error, Result};
 
-use super::cargo::{output, root};
+use super::cargo::{cargo, output, root, succeeds};
+use super::environment::{self, TestEnvironment};
 use super::failures::Failures;
 use super::totals::Totals;
-use super::{facade, metadata, servers, setup};
+use super::{facade, matrix, metadata, servers, setup};
 use binary::Binary;
 pub(crate) use tiers::Selection;
 
@@ -27,15 +28,22 @@ const SCRIPTS: [[&str; 3]; 2] = [
     ["workspace/semver", "xtask/semver-check", "comparing with the earlier releases"],
     ["workspace/package", "xtask/package-check", "packaging and installing"],
 ];
+/// The id of the check that the tiers test every guarantee on every broker.
+const MATRIX: &str = "workspace/matrix";
+/// The id of the long run of the simulation, which has a build of its own.
+const SIMULATION: &str = "workspace/simulation";
 
-/// `cargo xtask test [--full | --shard NAME] [--list] [FILTER...]`, or with arguments for `cargo test`.
+/// `cargo xtask test [--full | --all-pairs | --shard NAME] [--clippy] [--list] [FILTER...]`, or with arguments for `cargo test`.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     let selection = (!direct::is_requested(args)).then(|| Selection::parse(args)).transpose()?;
-    setup::install(selection.as_ref().is_none_or(|selection| selection.full))?;
+    setup::install_packages(selection.as_ref().is_none_or(|selection| selection.full))?;
     let (totals, failures) = match selection {
         Some(selection) if selection.list => return list(&selection).map(|()| true),
-        Some(selection) => test(&selection)?,
-        None => direct::test(args)?,
+        Some(selection) => {
+            let (catalog, fetched) = setup::fetch_during(selection.full, || Catalog::build(&selection));
+            run_built(&fetched.and(catalog)?, &selection)?
+        }
+        None => setup::fetch(true).and_then(|()| direct::test(args))?,
     };
     println!("servers started here stay up: `cargo xtask services down` stops them");
     failures.print();
@@ -51,15 +59,18 @@ pub(crate) fn print_shards() -> bool {
 
 /// Builds the tests, starts the servers and runs the selection.
 pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
-    let catalog = Catalog::build(selection)?;
+    run_built(&Catalog::build(selection)?, selection)
+}
+
+fn run_built(catalog: &Catalog, selection: &Selection) -> Result<(Totals, Failures)> {
     let start = Instant::now();
-    let variables = match selection.shard {
+    let environment = TestEnvironment::new(match selection.shard {
         Some(shard) => servers::start_named(&shard.servers)?,
         None => servers::start(selection.full)?,
-    };
+    });
     let mut jobs = plan::jobs(&catalog.binaries, selection);
     for job in &mut jobs {
-        job.command.envs(variables.iter().cloned());
+        environment.apply(&mut job.command);
     }
     let (mut totals, mut failures) = scheduler::run(jobs, &root().join("target/test-output"))?;
     let mut record = |id: &str, result: Result<()>| {
@@ -67,23 +78,39 @@ pub(crate) fn test(selection: &Selection) -> Result<(Totals, Failures)> {
         println!("tests: {id}: {result}");
         totals += result;
     };
+    if selection.includes(MATRIX) {
+        record(MATRIX, matrix::check(&catalog.binaries));
+    }
     // After the jobs: the compiler would take both cores from tests with timeouts.
     for (id, feature) in catalog.builds.iter().filter(|(id, _)| selection.includes(id)) {
         record(id, facade::build(feature.as_deref()));
     }
     for [id, script, action] in SCRIPTS.into_iter().filter(|[id, ..]| selection.includes(id)) {
         println!("tests: {id}: {action}; the first run takes several minutes");
-        record(id, output(&mut Command::new(root().join(script))).map(drop));
+        record(id, output(Command::new(root().join(script)).envs(environment::for_test_builds())).map(drop));
+    }
+    if selection.includes(SIMULATION) {
+        record(SIMULATION, simulate());
     }
     println!("tests: finished in {} s, not counting the build", start.elapsed().as_secs());
-    let omitted =
-        catalog.ids.iter().filter(|id| selection.passes_filters(id) && !selection.includes(id)).count();
+    let omitted = catalog
+        .ids
+        .iter()
+        .filter(|id| selection.passes_filters(id) && !tiers::is_on_request(id) && !selection.includes(id))
+        .count();
     if !selection.full && omitted > 0 {
         println!(
             "tests: this was the quick tier; `cargo xtask test --full [FILTER]` runs {omitted} more tests"
         );
     }
     Ok((totals, failures))
+}
+
+fn simulate() -> Result<()> {
+    if succeeds(&mut cargo(&["xtask", "simulate", "--seeds", "2000"]))? {
+        return Ok(());
+    }
+    Err(Error::new("the simulation failed: see its output above"))
 }
 
 fn list(selection: &Selection) -> Result<()> {
@@ -106,7 +133,7 @@ struct Catalog {
 
 impl Catalog {
     fn build(selection: &Selection) -> Result<Self> {
-        let binaries = binary::build()?;
+        let binaries = binary::build(selection.compiler)?;
         let builds: Vec<_> = facade::features(&metadata::packages()?)?
             .into_iter()
             .map(|feature| {
@@ -115,7 +142,7 @@ impl Catalog {
             .collect();
         let tests = binaries.iter().flat_map(|binary| binary.tests.iter().map(|test| binary.id(test)));
         let ids: Vec<_> = tests
-            .chain([plan::DOCTESTS.to_owned()])
+            .chain([plan::DOCTESTS, MATRIX, SIMULATION].map(str::to_owned))
             .chain(SCRIPTS.map(|[id, ..]| id.to_owned()))
             .chain(builds.iter().map(|(id, _)| id.clone()))
             .collect();

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use xtask::{Error, Result};
 
 use crate::commands::cargo::{cargo, could_not_start};
+use crate::commands::environment::TestEnvironment;
 use crate::commands::failures::Failures;
 use crate::commands::servers;
 use crate::commands::totals::Totals;
@@ -23,7 +24,8 @@ pub(super) fn test(args: &[String]) -> Result<(Totals, Failures)> {
         command.arg("--workspace");
     }
     command.args(args);
-    servers::provide(&mut command, true)?;
+    let environment = TestEnvironment::new(servers::start(true)?);
+    environment.apply(&mut command);
     count(&mut command)
 }
 

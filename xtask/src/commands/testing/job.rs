@@ -58,7 +58,7 @@ impl Job {
 }
 
 /// The file with a job's output.
-pub(crate) fn log(folder: &Path, name: &str) -> PathBuf {
+fn log(folder: &Path, name: &str) -> PathBuf {
     folder.join(format!("{}.log", name.replace("::", "-").replace([' ', '/'], "-")))
 }
 

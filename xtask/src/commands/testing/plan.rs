@@ -33,13 +33,15 @@ const LONG: &[&str] = &[
     "/conformance",
     "/broker",
     DOCTESTS,
+    "simulation/",
+    "model-store/",
     "sqlqueue/",
 ];
 
 pub(super) fn jobs(binaries: &[Binary], selection: &Selection) -> Vec<Job> {
     let mut jobs: Vec<_> = binaries.iter().flat_map(|binary| jobs_of(binary, selection)).collect();
     if selection.includes(DOCTESTS) {
-        let command = cargo_test(&["--doc", "--no-fail-fast"]);
+        let command = cargo_test(selection.compiler, &["--doc", "--no-fail-fast"]);
         jobs.push(Job { name: DOCTESTS.to_owned(), command });
     }
     jobs.sort_by_key(|job| LONG.iter().position(|part| job.name.contains(part)).unwrap_or(LONG.len()));
@@ -55,7 +57,8 @@ fn jobs_of(binary: &Binary, selection: &Selection) -> impl Iterator<Item = Job> 
         groups.entry(name).or_default().push(test);
     }
     groups.into_iter().map(|(name, tests)| {
-        let mut command = binary.command_for(|test| tests.contains(&test));
+        let module = name.split_once("::").map_or("", |(_, module)| module);
+        let mut command = binary.command_for(module, &tests);
         command.env("RUST_TEST_THREADS", THREADS);
         Job { name, command }
     })
