@@ -54,11 +54,12 @@ async fn key_waits_behind_its_message_in_flight<S: FullStore>(ctx: TestContext<S
     let (store, crashed) = (ctx.ledger.store().await?, key(&id(0))?);
     acquire(&store, &crashed).await?;
     let (setup, calls) = ctx.leased(succeed).await?;
-    let consumer = ctx.start(setup).await?;
+    // Before the start, because a FIFO queue delivers no second batch while the first is unsettled.
     for id in ids(0..3) {
         ctx.send(message(&id).with_key("waits")).await?;
     }
     ctx.send(message("other").with_key("other")).await?;
+    let consumer = ctx.start(setup).await?;
     ctx.until_effects(1).await?;
     ctx.within(
         "the first message to be in flight",
