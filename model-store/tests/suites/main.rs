@@ -2,6 +2,23 @@
 //! SQL stores are in `aftercommit-sql`'s tests.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+/// Defines a module's `trials` from functions that take a database and a client.
+macro_rules! trials {
+    ($($test:ident),+ $(,)?) => {
+        pub(crate) fn trials() -> Vec<crate::Trial> {
+            vec![$({
+                let body: crate::trial::Body = Arc::new(|| Box::pin(async {
+                    let database = Database::new(aftercommit_core::environment::now_utc());
+                    $test(&database, &database.connect(4)).await;
+                    Ok(())
+                }));
+                crate::Trial::new(stringify!($test), Duration::from_hours(1), body)
+            }),+]
+        }
+    };
+}
+
+mod consumer;
 mod server;
 
 use std::process::ExitCode;
@@ -41,6 +58,7 @@ fn main() -> ExitCode {
         ..memory::Fixture::default()
     });
     let groups = [
+        ("consumer", consumer::trials()),
         ("server", server::trials()),
         ("store", suites::store(&store)),
         ("store", suites::sequences(&store, new_broker)),

@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use aftercommit_conformance::trial::{Body, Trial};
 use aftercommit_core::environment::now_utc;
 use aftercommit_core::{ConsumerName, FailureClass, Fault, Message, MessageId, StoreError, Subscription};
 use aftercommit_inbox::failures::{
@@ -18,21 +17,6 @@ use aftercommit_inbox::{
 };
 use aftercommit_model_store::{Change, Database, Loss, ModelSession, ModelStore, Reply};
 use tokio::time::{Instant, sleep, timeout};
-
-macro_rules! trials {
-    ($($test:ident),+ $(,)?) => {
-        pub(crate) fn trials() -> Vec<Trial> {
-            vec![$({
-                let body: Body = Arc::new(|| Box::pin(async {
-                    let database = Database::new(now_utc());
-                    $test(&database, &database.connect(4)).await;
-                    Ok(())
-                }));
-                Trial::new(stringify!($test), HOUR, body)
-            }),+]
-        }
-    };
-}
 
 trials!(
     idle_timeout_releases_the_claim_of_a_frozen_client,

@@ -114,7 +114,7 @@ impl<S: InboxStore> Lane<S> {
             return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
         };
         let key = job.counter_key().clone();
-        match self.call_with_retry(&key, |session, consumer, key| session.record_start(consumer, key)).await {
+        match self.record_start(&key).await {
             None => return self.settle_jobs(vec![(job, Verdict::Stopped)]).await,
             Some(0) if job.generated_key.is_none() => self.settle_jobs(vec![(job, Verdict::Duplicate)]).await,
             Some(starts) if starts > self.retry.starts() => {
@@ -134,6 +134,19 @@ impl<S: InboxStore> Lane<S> {
             }
         }
         self.forget_starts(&[key]).await;
+    }
+
+    /// Returns the message's starts as [`Session::record_start`] does, or `None` on shutdown.
+    ///
+    /// A request that got no response may have been counted, so repeating it would invent a crash. The message runs instead.
+    async fn record_start(&mut self, key: &MessageId) -> Option<u32> {
+        match self.call_once(key, |session, consumer, key| session.record_start(consumer, key)).await {
+            Ok(starts) => {
+                self.mark_available();
+                Some(starts)
+            }
+            Err(error) => self.wait_for_database(&error).await.then_some(1),
+        }
     }
 
     /// Returns the sorted keys of the suspects that had no start on record.

@@ -64,7 +64,7 @@ impl<S: InboxStore> Lane<S> {
             && !self.keeps_order(job)
             && stored_rows(&job.deliveries).next().is_none();
         // A later time is forged, or from a wrong clock.
-        let remaining = Duration::try_from(due - environment::now_utc()).ok()?;
+        let remaining = Duration::try_from(due - environment::now_utc()).ok().filter(|it| !it.is_zero())?;
         (is_own_copy && remaining <= self.settings.max_retry_after * 2).then_some(remaining)
     }
 

@@ -169,11 +169,7 @@ impl<S: InboxStore> Lane<S> {
     ) -> Option<T> {
         let mut conflicts = 0;
         loop {
-            let result = match self.ensure_session().await {
-                Ok(()) => self.call_once(arguments, call).await,
-                Err(error) => Err(error),
-            };
-            match result {
+            match self.call_once(arguments, call).await {
                 Ok(value) => {
                     self.mark_available();
                     return Some(value);
@@ -198,6 +194,7 @@ impl<S: InboxStore> Lane<S> {
         arguments: &A,
         call: SessionCall<S, A, T>,
     ) -> Result<T, StoreError> {
+        self.ensure_session().await?;
         let Some(mut session) = self.session.take() else {
             return Err(StoreError::new(Fault::Unavailable, "no connection"));
         };

@@ -78,6 +78,7 @@ impl<S: InboxStore> Lane<S> {
                     }
                 }
                 TransactionEnd::Infrastructure(failed) => {
+                    self.mark_available();
                     self.wait_for_infrastructure(&group.jobs, &failed).await;
                     plan.after_outage(group, true, &StoreError::new(Fault::Unavailable, failed.error));
                 }

@@ -91,6 +91,8 @@ impl<S: InboxStore> Lane<S> {
 
     /// Requests a lease in a group, and alone if that fails. Returns `None` on shutdown.
     async fn request(&mut self, leasing: &Leasing<S>, key: &Arc<LeaseKey>) -> Option<Reply> {
+        // The group's leader needs a connection, so members that kept theirs could wait for ever.
+        self.return_session(true);
         let (started_at, (group, reply)) = (Instant::now(), leasing.groups.join(Arc::clone(key)));
         if let Some(group) = group
             && let Err(error) = self.lead(leasing, group).await

@@ -39,6 +39,8 @@ impl<S: InboxStore> Lane<S> {
             return None;
         };
         let (job, _) = done.pop()?;
+        // The failure is this message's, even if it broke the connection, so other messages must be received meanwhile.
+        self.mark_available();
         self.wait(std::slice::from_ref(&job), sleep(backoff)).await;
         Some(job)
     }
