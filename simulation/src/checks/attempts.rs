@@ -1,0 +1,180 @@
+//! Only a failure spends an attempt, a retry waits for its delay, and a dead letter follows the last attempt.
+
+use std::time::Duration;
+
+use aftercommit_core::FailureClass;
+use aftercommit_inbox::failures::State;
+
+use super::view::{Entry, MessageView, View};
+use super::{RETRY_DELAYS, Rule, Violation};
+use crate::history::{CallEnd, Event, Kind, Step};
+use crate::run::MAX_HELD;
+use crate::scenario::faults::Fault;
+use crate::scenario::traffic::NAMED_DELAY;
+
+const ATTEMPTS: u32 = 4;
+/// The first crash and the default crash limit.
+const CRASHES: usize = 4;
+/// A lost connection after the handler ran is a failure after 3 reruns in a batch and 3 alone.
+const RUNS_PER_ATTEMPT: usize = 8;
+
+pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
+    let Kind::Message(number, step) = event.kind else { return Ok(()) };
+    let message = &view.messages[number];
+    match step {
+        Step::AttemptSpent(count) => {
+            Rule::Attempts
+                .require(has_cause(view, message, event.instance), "it spent an attempt without failing")?;
+            Rule::Attempts.require(
+                count <= ATTEMPTS || !has_exact_counts(view, message),
+                "it exceeded the attempt limit",
+            )
+        }
+        Step::Called(_) => check_reruns(message).and_then(|()| check_retry(view, message)),
+        Step::DeadLetterReported(class, attempts) => check_dead_letter(view, message, class, attempts),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn finish(view: &View<'_>) -> impl Iterator<Item = Violation> {
+    let unreported = view
+        .messages
+        .iter()
+        .enumerate()
+        .filter(|(_, message)| unreported(message) > 0 && has_exact_counts(view, message));
+    unreported.map(|(number, _)| Rule::DeadLetters.violated("on_dead_letter did not run").involving(number))
+}
+
+/// The delay that follows an attempt, if one does.
+pub(super) fn delay_after(message: &MessageView, count: u32) -> Option<Duration> {
+    let delay = *RETRY_DELAYS.get((count as usize).checked_sub(1)?)?;
+    match message.steps.last(Step::is_failure).map(|entry| entry.step) {
+        Some(Step::CallEnded(CallEnd::NamedDelay)) => Some(NAMED_DELAY),
+        _ => Some(delay),
+    }
+}
+
+const fn is_attempt(step: Step) -> bool {
+    matches!(step, Step::AttemptSpent(_))
+}
+
+fn has_cause(view: &View<'_>, message: &MessageView, instance: Option<usize>) -> bool {
+    message.steps.count(Step::is_failure) > message.steps.count(is_attempt)
+ || message.steps.after(is_attempt).iter().any(|entry| entry.step.is_failure())
+        // Repeated connection losses are a failure, and an unanswered count is repeated.
+        || view.had(&[Fault::LossyDatabase], view.ago(super::RECOVERY_TIME))
+ || message.steps.has(is_attempt) && view.had(&[Fault::LossyDatabase, Fault::DatabaseOutage], message.published_at())
+        // The server aborts the transaction of a frozen instance.
+        || instance.is_some_and(|it| view.had_on(it, &[Fault::Freeze], view.ago(super::RECOVERY_TIME)))
+        || view.scenario.settings.is_sequenced && has_gap_timed_out(view, message)
+}
+
+/// The timeout of an early event begins when its aggregate stops making progress.
+fn has_gap_timed_out(view: &View<'_>, message: &MessageView) -> bool {
+    let Some(Entry { number, .. }) = message.steps.0.first() else { return false };
+    let limit = view.ago(RETRY_DELAYS.iter().sum());
+    (0..=*number).any(|earlier| {
+        let other = &view.messages[earlier];
+        view.key(earlier) == view.key(*number)
+            && other.published_at() <= limit
+            && other.steps.last(|step| step == Step::Applied).is_none_or(|applied| applied.at >= limit)
+    })
+}
+
+/// Counts and delays are exact unless the message had several copies, or a fault interrupted the recording of a failure.
+fn has_exact_counts(view: &View<'_>, message: &MessageView) -> bool {
+    const MARGIN: Duration = Duration::from_secs(2);
+    let steps = &message.steps;
+    let has_one_copy = steps.count(|step| step == Step::Published) == 1
+        && !steps.has(|step| step == Step::Delivered { is_repeat: true })
+        // A copy whose confirmation was lost is published again.
+        && steps.0.windows(2).all(|pair| !matches!(pair[0].step, Step::Copied(_)) || matches!(pair[1].step, Step::Acknowledged(_) | Step::DeadLetterReported(..)))
+        && steps.count(|step| step == Step::Replayed) <= steps.count(Step::is_dead_letter);
+    let was_interrupted = |attempt: &Entry| {
+        let (from, to) = (attempt.at.saturating_sub(super::RECOVERY_TIME * 2), attempt.at + MARGIN);
+        view.faults_since(&[Fault::LossyDatabase, Fault::DatabaseOutage, Fault::Freeze], from)
+            .any(|fault| fault.began <= to)
+            || attempt
+                .instance
+                .and_then(|it| view.instances[it].exit.as_ref())
+                .is_some_and(|(at, _)| *at <= to)
+    };
+    has_one_copy && !steps.0.iter().filter(|entry| is_attempt(entry.step)).any(was_interrupted)
+}
+
+/// Crashes and lost connections spend no attempt at first, but have limits. Both have a margin here, because other faults add reruns.
+fn check_reruns(message: &MessageView) -> Result<(), Violation> {
+    const CRASH: Step = Step::CallEnded(CallEnd::Crashed);
+    let count = |entries: &[Entry], step| entries.iter().filter(|entry| entry.step == step).count();
+    let since_result =
+        message.steps.after(|step| is_attempt(step) || matches!(step, Step::CallEnded(_)) && step != CRASH);
+    Rule::CrashLimit.require(count(since_result, CRASH) < CRASHES + 3, "it keeps crashing its process")?;
+    // A probe in the client, or in a row, is repeated without a step in between.
+    let since_start = message.steps.after(|step| {
+        !matches!(step, Step::Called(_) | Step::CallEnded(CallEnd::Succeeded) | Step::WriteFailed)
+    });
+    let last_run = since_start
+        .chunk_by(|earlier, later| later.at < earlier.at + RETRY_DELAYS[0] / 2)
+        .last()
+        .unwrap_or_default();
+    let reruns = count(last_run, Step::WriteFailed).min(count(last_run, Step::CallEnded(CallEnd::Succeeded)));
+    Rule::Attempts.require(reruns <= RUNS_PER_ATTEMPT * 2, "it is rerun without spending an attempt")
+}
+
+fn check_retry(view: &View<'_>, message: &MessageView) -> Result<(), Violation> {
+    let since_attempt = message.steps.after(is_attempt);
+    let Some(&Entry { at, step: Step::AttemptSpent(attempt), .. }) = message.steps.last(is_attempt) else {
+        return Ok(());
+    };
+    // An early event runs as soon as its predecessor has.
+    let is_first_retry = !since_attempt
+        .iter()
+        .any(|it| matches!(it.step, Step::Called(_) | Step::Replayed | Step::Stored(State::Early)));
+    let Some(delay) = delay_after(message, attempt).filter(|_| is_first_retry) else { return Ok(()) };
+    let is_durable =
+        since_attempt.iter().any(|entry| matches!(entry.step, Step::Copied(_) | Step::Stored(_)));
+    let delay = if is_durable { delay } else { delay.min(MAX_HELD) * 9 / 10 };
+    Rule::RetryDelay.require(
+        view.now >= at + delay || !has_exact_counts(view, message),
+        "it was retried before its delay ended",
+    )
+}
+
+fn unreported(message: &MessageView) -> usize {
+    let reported = message.steps.count(|step| matches!(step, Step::DeadLetterReported(..)));
+    message.steps.count(Step::is_dead_letter).saturating_sub(reported)
+}
+
+fn check_dead_letter(
+    view: &View<'_>,
+    message: &MessageView,
+    class: FailureClass,
+    attempts: u32,
+) -> Result<(), Violation> {
+    let has = |step| message.steps.has(|it| it == step);
+    // A second copy of a message replaces its dead letter in the database.
+    let is_stored =
+        unreported(message) > 0 || has(Step::Stored(State::Dead)) && !has_exact_counts(view, message);
+    Rule::DeadLetters.require(is_stored, "on_dead_letter ran without a new dead letter")?;
+    let has_reason = match class {
+        FailureClass::Crash => {
+            return Rule::CrashLimit.require(
+                has(Step::CallEnded(CallEnd::Crashed)),
+                "it was dead-lettered for crashes that it did not cause",
+            );
+        }
+        FailureClass::Poison => has(Step::DecodingFailed),
+        // A failed completion is retried without counting.
+        _ => {
+            attempts >= ATTEMPTS || has(Step::WriteFailed) && has(Step::LeaseAcquired { is_takeover: false })
+        }
+    };
+    Rule::DeadLetters.require(has_reason, "it was dead-lettered with attempts left")?;
+    let outage = Step::CallEnded(CallEnd::DependencyUnavailable);
+    let is_good = message.steps.count(|step| step == outage) >= attempts as usize
+        && !message.steps.has(|step| step.is_failure() && step != outage);
+    let has_breaker =
+        view.instances_since(message.published_at()).all(|instance| instance.settings.has_breaker);
+    Rule::SurvivesOutage
+        .require(!is_good || !has_breaker, "an outage dead-lettered it despite the circuit breaker")
+}

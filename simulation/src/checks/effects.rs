@@ -1,0 +1,34 @@
+//! Every message has exactly one effect, and is acknowledged only once something durable replaces its delivery.
+
+use super::view::View;
+use super::{Rule, Violation};
+use crate::history::{Event, Kind, Step};
+
+pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
+    let Kind::Message(number, step) = event.kind else { return Ok(()) };
+    let message = &view.messages[number];
+    match step {
+        Step::Applied => Rule::OneEffect.require(!message.is_applied, "it was applied twice"),
+        Step::Called(call) => {
+            Rule::Unchanged.require(call.is_intact, "the handler received a changed message")
+        }
+        Step::Acknowledged(_) if !message.is_applied && message.row.is_none() => {
+            let copies = message.steps.count(|step| matches!(step, Step::Copied(_)));
+            let acknowledged = message.steps.count(|step| matches!(step, Step::Acknowledged(_)));
+            Rule::NoLoss
+                .require(copies > acknowledged, "it was acknowledged without a commit, a row or a copy")
+        }
+        Step::LeftOver => {
+            Err(Rule::Progress.violated("it remains although every cause of failure was fixed"))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn finish(view: &View<'_>) -> impl Iterator<Item = Violation> {
+    let lost = view
+        .pending
+        .iter()
+        .filter(|number| !view.messages[**number].steps.has(|step| step == Step::LeftOver));
+    lost.map(|number| Rule::NoLoss.violated("it was never applied, and no copy remains").involving(*number))
+}

@@ -1,0 +1,129 @@
+//! An instance that cannot work is not ready, and one that is not ready has a cause.
+
+use std::time::Duration;
+
+use super::view::{InstanceView, View};
+use super::{RECOVERY_TIME, RETRY_DELAYS, Rule, TICK, Violation};
+use crate::history::{CallEnd, Step};
+use crate::scenario::faults::Fault;
+
+/// The pool waits this long for a connection before a call fails.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
+const DEADLINE: Duration = Duration::from_secs(60);
+
+pub(super) fn tick(view: &View<'_>) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    for instance in view.running() {
+        let mut report = |rule: Rule, part, description: &str| {
+            let violation = rule.violated(format!("{description}: {part}"));
+            violations.push(Violation { instance: Some(instance.number), part: Some(part), ..violation });
+        };
+        for (part, since) in &instance.not_ready_since {
+            if *since < view.ago(TICK) && !has_cause(view, instance, part, *since) {
+                report(Rule::ReportsRecovery, *part, "the instance is not ready without a cause");
+            }
+        }
+        if instance.is_paused()
+            && !view.had(&[Fault::Pause, Fault::DatabaseOutage, Fault::Freeze], view.ago(RECOVERY_TIME))
+        {
+            report(Rule::ReportsRecovery, "consumer", "the instance is still paused");
+        }
+        if instance.not_ready_since.is_empty()
+            && let Some(part) = unreported_fault(view, instance)
+        {
+            report(Rule::ReportsFault, part, "the instance is ready during an outage");
+        }
+    }
+    violations
+}
+
+fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Duration) -> bool {
+    let recently = view.ago(RECOVERY_TIME + TICK);
+    let had = |kinds: &[Fault], since| view.had_on(instance.number, kinds, since);
+    let broker = had(&[Fault::BrokerOutage, Fault::Disconnect, Fault::LossyBroker], recently);
+    // The state clears when the call that follows the outage has finished.
+    let before_call = recently.saturating_sub(DEADLINE);
+    let is_calling = !instance.calls.is_empty()
+        || instance.steps.since(recently).iter().any(|it| matches!(it.step, Step::CallEnded(_)));
+    let until_success = if is_calling { before_call } else { recently };
+    let database = had(&[Fault::DatabaseOutage, Fault::LossyDatabase], until_success)
+        || view.had(&[Fault::Freeze], until_success)
+        || instance.steps.since(until_success).iter().any(|entry| entry.step == Step::WriteFailed);
+    had(&[Fault::Freeze], recently)
+        || match part {
+            "source" | "tiers" | "dead letters" => broker,
+            "database" | "stored failures" | "lease completion" => database,
+            "consumer" => broker || database || had(&[Fault::Pause], recently),
+            "handler" => had(&[Fault::ReportedOutage], until_success) || database,
+            "prefetch" => !view.pending.is_empty() || view.applied_at.last() >= Some(&recently),
+            // Only a success tells bad messages from an outage, and an instance needs one retry delay to find that it has no probe.
+            "circuit breaker" => {
+                let outages = view.faults_since(
+                    &[Fault::DependencyOutage, Fault::ReportedOutage, Fault::DatabaseOutage, Fault::Freeze],
+                    since,
+                );
+                let from = outages.map(|outage| outage.ended.unwrap_or(view.now)).fold(since, Duration::max);
+                let success = view.applied_at.get(view.applied_at.partition_point(|at| *at <= from));
+                success.is_none_or(|at| *at + RETRY_DELAYS[0] >= until_success)
+            }
+            _ => false,
+        }
+}
+
+/// Returns the part that should be reported.
+fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static str> {
+    let began = |fault| {
+        let kinds = [fault];
+        let mut active = view.faults_since(&kinds, view.now);
+        let fault = active
+            .find(|it| it.ended.is_none() && it.instance.is_none_or(|number| number == instance.number))?;
+        // A paused instance is ready.
+        let may_be_paused = instance.is_paused()
+            || view.had_on(
+                instance.number,
+                &[Fault::Pause, Fault::Freeze],
+                fault.began.saturating_sub(DEADLINE),
+            );
+        (!may_be_paused).then_some(fault.began.max(instance.launched_at))
+    };
+    let has_step = |from, age, select: &dyn Fn(Step, usize) -> bool| {
+        instance
+            .steps
+            .since(from)
+            .iter()
+            .take_while(|it| it.at < view.ago(age))
+            .any(|it| select(it.step, it.number))
+    };
+    let holds = |number| {
+        instance.deliveries.contains(&number)
+            && !view.messages[number].steps.has(|step| step == Step::Returned)
+    };
+    // An instance finds out about the database and the dependency only when it has work.
+    let is_work = |step, number| {
+        matches!(step, Step::Delivered { .. }) && holds(number) && view.predecessors(number).next().is_none()
+    };
+    let is_reported = |step, number| step == Step::CallEnded(CallEnd::ReportedOutage) && holds(number);
+    let is_failure = |step, _| step == Step::CallEnded(CallEnd::DependencyUnavailable);
+    if [Fault::BrokerOutage, Fault::Disconnect]
+        .into_iter()
+        .filter_map(began)
+        .any(|at| at < view.ago(RECOVERY_TIME))
+    {
+        Some("source")
+    } else if began(Fault::DatabaseOutage)
+        .is_some_and(|at| has_step(at, ACQUIRE_TIMEOUT + DEADLINE + TICK, &is_work))
+    {
+        Some("database")
+    } else if began(Fault::ReportedOutage).is_some_and(|at| has_step(at, TICK, &is_reported)) {
+        Some("handler")
+    } else if instance.settings.has_breaker
+        && view
+            .instances_since(view.ago(DEADLINE * 2))
+            .all(|it| it.not_ready_since.is_empty() && it.exit.is_none())
+        && began(Fault::DependencyOutage).is_some_and(|at| has_step(at, DEADLINE * 2, &is_failure))
+    {
+        Some("circuit breaker")
+    } else {
+        None
+    }
+}

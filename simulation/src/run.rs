@@ -1,0 +1,102 @@
+//! Runs a scenario on one thread, with tokio's clock paused. The clock jumps to the next timer whenever every task is waiting.
+
+mod application;
+mod deployment;
+mod injection;
+mod operator;
+mod process;
+mod recorder;
+mod servers;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use aftercommit_core::{BoxError, Broker as _, Destination, Outgoing, environment};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use self::application::Application;
+use self::deployment::Deployment;
+use self::process::Process;
+use self::recorder::Recorder;
+pub(crate) use self::servers::MAX_HELD;
+use self::servers::Servers;
+use crate::history::{Event, Step};
+use crate::scenario::Scenario;
+use crate::scenario::settings::SOURCE;
+
+/// How long the operator tries to get every message applied. It exceeds the longest wait, that of an early event and its retries.
+const MAX_DRAIN: Duration = Duration::from_hours(2);
+/// The idle time at the end of a run, in which health has to recover without traffic.
+const IDLE: Duration = Duration::from_mins(2);
+
+/// The parts of a run, which its tasks share.
+struct World {
+    scenario: Arc<Scenario>,
+    recorder: Arc<Recorder>,
+    servers: Servers,
+    application: Application,
+    deployment: Deployment,
+}
+
+/// Returns the history. An error means that the simulation itself could not run.
+pub(crate) fn run(scenario: &Arc<Scenario>) -> Result<Vec<Event>, BoxError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
+    let recorder = runtime.block_on(async { Arc::new(Recorder::new(scenario.seed)) });
+    environment::scope(Process::new(&recorder, None), || {
+        runtime.block_on(async {
+            let world = Arc::new(World {
+                scenario: Arc::clone(scenario),
+                recorder: Arc::clone(&recorder),
+                servers: Servers::start(scenario, &recorder).await?,
+                application: Application::default(),
+                deployment: Deployment::new(scenario.settings),
+            });
+            drive(&world).await?;
+            Ok(recorder.take())
+        })
+    })
+}
+
+async fn drive(world: &Arc<World>) -> Result<(), BoxError> {
+    tokio::spawn(deployment::supervise(Arc::clone(world)));
+    let mut tasks = JoinSet::new();
+    tasks.spawn(produce(Arc::clone(world)));
+    for fault in &world.scenario.faults {
+        tasks.spawn(injection::inject(Arc::clone(world), *fault));
+    }
+    while let Some(result) = tasks.join_next().await {
+        result??;
+    }
+    // After a timeout, the checks report the messages that are left over.
+    timeout(MAX_DRAIN, operator::drain(world)).await.unwrap_or(Ok(()))?;
+    sleep(IDLE).await;
+    for number in world.servers.remaining() {
+        world.recorder.step(number, Step::LeftOver);
+    }
+    world.deployment.shut_down().await;
+    Ok(())
+}
+
+async fn produce(world: Arc<World>) -> Result<(), BoxError> {
+    let (traffic, publisher) = (&world.scenario.traffic, world.servers.producer.publisher().await?);
+    for (at, number) in &traffic.publishes {
+        world.recorder.sleep_until(*at).await;
+        let outgoing =
+            || Outgoing::new(Destination::new("").with_routing_key(SOURCE), traffic.message(*number));
+        until_success(|| publisher.publish(outgoing())).await;
+        world.application.mark_published(*number);
+    }
+    Ok(())
+}
+
+/// Repeats a call of the producer or the operator through an outage.
+async fn until_success<T, E, F: Future<Output = Result<T, E>>>(call: impl Fn() -> F) {
+    while call().await.is_err() {
+        sleep(Duration::from_secs(2)).await;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,240 @@
+//! The simulated application: the shipped consumer, with a handler that calls a dependency and writes one row.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, Failure, Message};
+use aftercommit_inbox::{BatchHandler, Consumer, Handled, Handler, Lease, LeaseHandler, sequenced};
+use aftercommit_model_store::{Connection, ModelStore};
+use async_trait::async_trait;
+
+use super::process::Process;
+use super::recorder::Recorder;
+use super::{World, lock};
+use crate::history::{Call, CallEnd, Exit, Step};
+use crate::scenario::faults::Fault;
+use crate::scenario::settings::{Mode, RETENTION, Settings};
+use crate::scenario::traffic::{Behaviour, NAMED_DELAY, number_of};
+
+const MAX_BATCH: usize = 10;
+
+/// What decides the result of a call, on any instance.
+#[derive(Default)]
+pub(super) struct Application(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    unrepaired: BTreeSet<usize>,
+    failures: BTreeMap<usize, u32>,
+}
+
+impl Application {
+    pub(super) fn mark_published(&self, number: usize) {
+        lock(&self.0).unrepaired.insert(number);
+    }
+
+    /// Makes all messages so far good.
+    pub(super) fn repair(&self) {
+        lock(&self.0).unrepaired.clear();
+    }
+
+    /// Returns `true` the first `times` for each message.
+    fn fails(&self, number: usize, times: u32) -> bool {
+        *lock(&self.0).failures.entry(number).and_modify(|failures| *failures += 1).or_insert(1) <= times
+    }
+}
+
+pub(super) fn consumer(
+    world: &Arc<World>,
+    process: &Arc<Process>,
+    settings: Settings,
+    name: &ConsumerName,
+) -> Consumer<ModelStore> {
+    let store = world.servers.connect_database(process.instance);
+    let handler = Billing { world: Arc::clone(world), process: Arc::clone(process) };
+    let mut consumer = match settings.mode {
+        Mode::Leased => Consumer::leased(store, handler),
+        Mode::BatchHandler => Consumer::batch(store, handler),
+        _ if settings.is_sequenced => Consumer::new(store.clone(), sequenced(store, name, handler)),
+        _ => Consumer::new(store, handler),
+    };
+    if matches!(settings.mode, Mode::SharedTransaction | Mode::BatchHandler) {
+        consumer = consumer.max_batch(MAX_BATCH);
+    }
+    if let Some(lanes) = settings.lanes {
+        consumer = consumer.lanes(lanes);
+    }
+    if let Some(limit) = settings.rate_limit {
+        consumer = consumer.rate_limit(limit, Duration::from_secs(1));
+    }
+    if settings.has_breaker {
+        consumer = consumer.circuit_breaker();
+    }
+    if settings.has_retention {
+        consumer = consumer.retention(RETENTION);
+    }
+    if settings.derives_key {
+        consumer = consumer.key_from(|message| message.aggregate_id.clone());
+    }
+    // Reading the pause every second is much of the cost of a run.
+    let has_pauses = world.scenario.faults.iter().any(|it| it.fault == Fault::Pause);
+    let recorder = Arc::clone(&world.recorder);
+    consumer.operator_control(has_pauses).on_dead_letter(move |dead| {
+        if let Some(number) = dead.message_id.as_ref().and_then(|id| id.parse().ok()) {
+            recorder.step(number, Step::DeadLetterReported(dead.class, dead.attempts));
+        }
+    })
+}
+
+struct Billing {
+    world: Arc<World>,
+    process: Arc<Process>,
+}
+
+/// Records the end of a call, also of one that is dropped.
+struct CallGuard<'a> {
+    recorder: &'a Recorder,
+    number: usize,
+    end: CallEnd,
+}
+
+impl Drop for CallGuard<'_> {
+    fn drop(&mut self) {
+        self.recorder.step(self.number, Step::CallEnded(self.end));
+    }
+}
+
+impl Billing {
+    fn identify(&self, message: &Message) -> Result<(usize, Behaviour), Failure> {
+        let number = number_of(message).ok_or_else(|| Failure::poison("the message has lost its id"))?;
+        let is_repaired = !lock(&self.world.application.0).unrepaired.contains(&number);
+        Ok((
+            number,
+            if is_repaired {
+                Behaviour::Good
+            } else {
+                self.world.scenario.traffic.messages[number].behaviour
+            },
+        ))
+    }
+
+    fn validate(&self, message: &Message) -> Result<(), Failure> {
+        let (number, Behaviour::Undecodable) = self.identify(message)? else { return Ok(()) };
+        self.world.recorder.step(number, Step::DecodingFailed);
+        Err(Failure::poison("the body is invalid"))
+    }
+
+    async fn call(
+        &self,
+        message: &Message,
+        lease: Option<&Lease>,
+        continues_batch: bool,
+    ) -> Result<(), Failure> {
+        let World { scenario, recorder, application, .. } = &*self.world;
+        let (number, behaviour) = self.identify(message)?;
+        let is_intact = is_copy_of(message, &scenario.traffic.message(number))
+            && lease.is_none_or(|lease| lease.idempotency_key() == number.to_string());
+        recorder.step(
+            number,
+            Step::Called(Call { is_intact, lease_attempt: lease.map(Lease::attempt), continues_batch }),
+        );
+        let mut guard = CallGuard { recorder, number, end: CallEnd::Interrupted };
+        // The dependency decides when the request arrives, so a slow call can succeed during an outage.
+        let end = match behaviour {
+            _ if recorder.is_active(Fault::ReportedOutage) => CallEnd::ReportedOutage,
+            _ if recorder.is_active(Fault::DependencyOutage) => CallEnd::DependencyUnavailable,
+            Behaviour::AlwaysFails => CallEnd::Failed,
+            Behaviour::Flaky if application.fails(number, 2) => CallEnd::Failed,
+            Behaviour::NamesDelay if application.fails(number, 1) => CallEnd::NamedDelay,
+            Behaviour::Hangs if application.fails(number, 1) => std::future::pending().await,
+            // Unlike `panic!`, this prints nothing.
+            Behaviour::Panics if application.fails(number, 1) => std::panic::resume_unwind(Box::new("a bug")),
+            Behaviour::CrashesProcess => CallEnd::Crashed,
+            _ => CallEnd::Succeeded,
+        };
+        tokio::time::sleep(scenario.traffic.messages[number].work).await;
+        guard.end = end;
+        match end {
+            CallEnd::Succeeded => Ok(()),
+            CallEnd::NamedDelay => Err(Failure::transient("too many requests").retry_after(NAMED_DELAY)),
+            CallEnd::ReportedOutage => Err(Failure::infrastructure("the dependency is unavailable")),
+            CallEnd::Crashed => {
+                self.process.exit(Exit::Killed);
+                std::future::pending().await
+            }
+            _ => Err(Failure::transient("the request failed")),
+        }
+    }
+
+    async fn write(&self, db: &mut Connection, message: &Message) -> Result<Handled, Failure> {
+        let World { recorder, servers, application, .. } = &*self.world;
+        let (number, behaviour) = self.identify(message)?;
+        db.write(number.to_string()).await?;
+        match behaviour {
+            Behaviour::Rejected => return Ok(Handled::Rejected),
+            Behaviour::WriteFails if application.fails(number, 1) => {
+                recorder.step(number, Step::WriteFailed);
+                return Err(Failure::transient("the second statement failed"));
+            }
+            Behaviour::BreaksConnection => {
+                recorder.step(number, Step::WriteFailed);
+                servers.lose_next_statement();
+                db.write("a statement that ends its server process").await?;
+            }
+            _ => {}
+        }
+        Ok(Handled::Applied)
+    }
+}
+
+fn is_copy_of(message: &Message, original: &Message) -> bool {
+    (&message.body, &message.key, &message.aggregate_id)
+        == (&original.body, &original.key, &original.aggregate_id)
+        && original.headers.iter().all(|(name, value)| message.headers.get(name) == Some(value))
+}
+
+#[async_trait]
+impl Handler<ModelStore> for Billing {
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
+        self.validate(message)
+    }
+
+    async fn handle(&self, db: &mut Connection, message: &Message) -> Result<Handled, Failure> {
+        self.call(message, None, false).await?;
+        self.write(db, message).await
+    }
+}
+
+#[async_trait]
+impl BatchHandler<ModelStore> for Billing {
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
+        self.validate(message)
+    }
+
+    async fn handle(&self, db: &mut Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
+        let mut results = Vec::new();
+        for message in messages {
+            self.call(message, None, !results.is_empty()).await?;
+            results.push(self.write(db, message).await?);
+        }
+        Ok(results)
+    }
+}
+
+#[async_trait]
+impl LeaseHandler<ModelStore> for Billing {
+    type Output = ();
+
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
+        self.validate(message)
+    }
+
+    async fn handle(&self, lease: &Lease) -> Result<(), Failure> {
+        self.call(lease.message(), Some(lease), false).await
+    }
+
+    async fn complete(&self, db: &mut Connection, (): &(), message: &Message) -> Result<Handled, Failure> {
+        self.write(db, message).await
+    }
+}

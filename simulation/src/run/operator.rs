@@ -1,0 +1,70 @@
+//! The operator, who replays dead letters with the shipped tools.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::BoxError;
+use aftercommit_inbox::DeadLetters;
+use aftercommit_inbox::failures::{Query, StoredFailures};
+use aftercommit_inbox::letters::{Bulk, Filter, IfHandled, Letter, Objection, Outcome, Summary};
+use tokio::time::sleep;
+
+use super::World;
+use crate::scenario::settings::{Settings, Storage};
+
+const DRAIN_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Fixes every cause of failure, and replays until no message remains.
+pub(super) async fn drain(world: &World) -> Result<(), BoxError> {
+    world.application.repair();
+    while !world.servers.remaining().is_empty() {
+        let settings = world.deployment.settings();
+        if settings.storage == Storage::Broker && !world.servers.database.stored_messages().is_empty() {
+            world.deployment.deploy(Settings { storage: Storage::Database, ..settings });
+        }
+        replay(world).await?;
+        sleep(DRAIN_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Where an inbox record may have been pruned, the operator looks for the message's effect, and discards or forces accordingly.
+pub(super) async fn replay(world: &World) -> Result<(), BoxError> {
+    for storage in [Storage::Broker, Storage::Database] {
+        for number in
+            run(world, storage, Filter::new(), &Bulk::replay().if_handled(IfHandled::Discard)).await?
+        {
+            let bulk = if world.recorder.is_applied(number) {
+                Bulk::discard()
+            } else {
+                Bulk::replay().if_handled(IfHandled::Replay)
+            };
+            run(world, storage, Filter::new().message_id(number.to_string()).limit(1), &bulk).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the messages that were kept because of a pruned record.
+async fn run(world: &World, storage: Storage, filter: Filter, bulk: &Bulk) -> Result<Vec<usize>, BoxError> {
+    let (store, mut kept) = (world.servers.connect_database(None), Vec::new());
+    let progress = |letter: &Letter, outcome: Outcome, _: &Summary| {
+        if let (Outcome::Kept(Objection::Forgotten | Objection::Blocked), Some(id)) =
+            (outcome, &letter.message_id)
+        {
+            kept.extend(id.as_str().parse::<usize>());
+        }
+    };
+    // A fault may interrupt the command. A later one continues its work.
+    let _incomplete = match storage {
+        Storage::Database => StoredFailures::new(&store)?.run(&Query::new(filter), bulk, progress).await,
+        Storage::Broker => {
+            let subscription = Settings { storage, ..world.scenario.settings }.subscription()?;
+            DeadLetters::new(Arc::new(world.servers.broker.clone()), subscription)
+                .inbox(store)
+                .run(&filter, bulk, progress)
+                .await
+        }
+    };
+    Ok(kept)
+}

@@ -1,0 +1,120 @@
+//! A simulated process: a group of tasks that are frozen and killed together.
+
+use std::any::Any;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::{Context, Poll, Waker};
+
+use aftercommit_core::BoxFuture;
+use aftercommit_core::environment::{self, Environment};
+use rand::Rng;
+use time::OffsetDateTime;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::lock;
+use super::recorder::Recorder;
+use crate::history::{Exit, Kind};
+
+/// A process that is polled this often at one instant is in a busy loop, which would stop the clock for ever.
+const MAX_POLLS: u64 = 200_000;
+
+pub(super) struct Process {
+    pub(super) instance: Option<usize>,
+    recorder: Arc<Recorder>,
+    exited: CancellationToken,
+    state: Mutex<State>,
+    statics: OnceLock<Box<dyn Any + Send + Sync>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// While it is frozen, the tasks that were woken.
+    suspended: Option<Vec<Waker>>,
+    polls: u64,
+    checked_at: Option<Instant>,
+}
+
+impl Process {
+    pub(super) fn new(recorder: &Arc<Recorder>, instance: Option<usize>) -> Arc<Self> {
+        let (recorder, exited) = (Arc::clone(recorder), CancellationToken::new());
+        Arc::new(Self { instance, recorder, exited, state: Mutex::default(), statics: OnceLock::new() })
+    }
+
+    /// No task is polled again. Dropping them closes the process's connections, as its kernel would.
+    pub(super) fn exit(&self, exit: Exit) {
+        if !self.has_exited() {
+            self.recorder.record(self.instance, Kind::Exited(exit));
+            self.exited.cancel();
+        }
+    }
+
+    pub(super) fn has_exited(&self) -> bool {
+        self.exited.is_cancelled()
+    }
+
+    pub(super) fn freeze(&self) {
+        lock(&self.state).suspended.get_or_insert_default();
+    }
+
+    pub(super) fn resume(&self) {
+        lock(&self.state).suspended.take().into_iter().flatten().for_each(Waker::wake);
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        lock(&self.state).suspended.is_some()
+    }
+
+    fn may_run(&self, context: &Context<'_>) -> bool {
+        let mut state = lock(&self.state);
+        if let Some(suspended) = &mut state.suspended {
+            suspended.push(context.waker().clone());
+            return false;
+        }
+        state.polls += 1;
+        if state.polls.is_multiple_of(MAX_POLLS)
+            && state.checked_at.replace(Instant::now()) == Some(Instant::now())
+        {
+            self.exit(Exit::Failed("it is in a busy loop".to_owned()));
+        }
+        !self.has_exited()
+    }
+
+    fn enter<T>(self: &Arc<Self>, run: impl FnOnce() -> T) -> T {
+        self.recorder.set_running(self.instance);
+        let result = environment::scope(self.clone(), run);
+        self.recorder.set_running(None);
+        result
+    }
+}
+
+impl Environment for Process {
+    fn now_utc(&self) -> OffsetDateTime {
+        self.recorder.now_utc()
+    }
+
+    fn with_rng(&self, draw: &mut dyn FnMut(&mut dyn Rng)) {
+        draw(&mut *self.recorder.random());
+    }
+
+    fn adopt<'a>(self: Arc<Self>, mut task: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let polling = poll_fn(|context| {
+                if !self.may_run(context) {
+                    return Poll::Pending;
+                }
+                let poll = std::panic::AssertUnwindSafe(|| task.as_mut().poll(context));
+                self.enter(|| std::panic::catch_unwind(poll)).unwrap_or_else(|_| {
+                    self.exit(Exit::Failed("a task panicked".to_owned()));
+                    Poll::Ready(())
+                })
+            });
+            self.exited.run_until_cancelled(polling).await;
+            self.enter(|| drop(task));
+        })
+    }
+
+    fn process_state(&self) -> &OnceLock<Box<dyn Any + Send + Sync>> {
+        &self.statics
+    }
+}

@@ -1,0 +1,95 @@
+//! A run's clock, random numbers and history.
+
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use rand::SeedableRng as _;
+use time::OffsetDateTime;
+use tokio::time::Instant;
+
+use super::lock;
+use crate::history::{Event, Kind, Step};
+use crate::scenario::Random;
+use crate::scenario::faults::Fault;
+
+/// The wall time at the start of every run, since the Unix epoch.
+const START: Duration = Duration::from_secs(1_700_000_000);
+
+pub(super) struct Recorder {
+    began: Instant,
+    random: Mutex<Random>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    events: Vec<Event>,
+    /// The instance whose task is being polled.
+    running: Option<usize>,
+    active: Vec<Fault>,
+}
+
+impl Recorder {
+    pub(super) fn new(seed: u64) -> Self {
+        // Inverted, so that the run does not repeat the numbers that chose its scenario.
+        Self {
+            began: Instant::now(),
+            random: Mutex::new(Random::seed_from_u64(!seed)),
+            state: Mutex::default(),
+        }
+    }
+
+    pub(super) fn now_utc(&self) -> OffsetDateTime {
+        OffsetDateTime::UNIX_EPOCH + START + self.began.elapsed()
+    }
+
+    pub(super) async fn sleep_until(&self, at: Duration) {
+        tokio::time::sleep_until(self.began + at).await;
+    }
+
+    pub(super) fn random(&self) -> MutexGuard<'_, Random> {
+        lock(&self.random)
+    }
+
+    pub(super) fn running(&self) -> Option<usize> {
+        lock(&self.state).running
+    }
+
+    pub(super) fn set_running(&self, instance: Option<usize>) {
+        lock(&self.state).running = instance;
+    }
+
+    pub(super) fn record(&self, instance: Option<usize>, kind: Kind) {
+        let mut state = lock(&self.state);
+        match kind {
+            Kind::FaultBegan(fault) => state.active.push(fault),
+            Kind::FaultEnded(fault) => state.active.retain(|active| *active != fault),
+            _ => {}
+        }
+        state.events.push(Event { at: self.began.elapsed(), instance, kind });
+    }
+
+    /// Records a step that the running instance took.
+    pub(super) fn step(&self, number: usize, step: Step) {
+        self.record(self.running(), Kind::Message(number, step));
+    }
+
+    pub(super) fn is_active(&self, fault: Fault) -> bool {
+        lock(&self.state).active.contains(&fault)
+    }
+
+    pub(super) fn idle_for(&self) -> Duration {
+        self.began.elapsed() - lock(&self.state).events.last().map_or(Duration::ZERO, |event| event.at)
+    }
+
+    pub(super) fn is_applied(&self, number: usize) -> bool {
+        lock(&self.state)
+            .events
+            .iter()
+            .any(|event| matches!(event.kind, Kind::Message(it, Step::Applied) if it == number))
+    }
+
+    pub(super) fn take(&self) -> Vec<Event> {
+        std::mem::take(&mut lock(&self.state).events)
+    }
+}

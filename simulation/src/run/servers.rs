@@ -1,0 +1,163 @@
+//! The broker and the database, and the recording of what they see.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_core::{BoxError, Broker as _, Delay};
+use aftercommit_memory::{self as memory, Activity, MemoryBroker, QueueKind};
+use aftercommit_model_store::{Change, ClientId, Database, Loss, ModelStore, Reply, Statement};
+use rand::RngExt as _;
+
+use super::lock;
+use super::recorder::Recorder;
+use crate::history::{Kind, Step};
+use crate::scenario::Scenario;
+use crate::scenario::faults::Fault;
+use crate::scenario::settings::{Blocking, SOURCE, Settings, Storage};
+use crate::scenario::traffic::number_of;
+
+/// The longest delay in the client; the default on RabbitMQ, Kafka and Pulsar.
+pub(crate) const MAX_HELD: Duration = Duration::from_mins(10);
+/// The default of sqlx.
+const POOL_SIZE: usize = 10;
+/// For how many round trips after any event the database has latency.
+const BUSY_ROUND_TRIPS: u32 = 12;
+
+pub(super) struct Servers {
+    /// The operator's connection.
+    pub(super) broker: MemoryBroker,
+    pub(super) producer: MemoryBroker,
+    pub(super) database: Database,
+    /// The instance of each client.
+    broker_clients: Arc<Mutex<BTreeMap<memory::ClientId, usize>>>,
+    database_clients: Arc<Mutex<BTreeMap<ClientId, usize>>>,
+    loses_next_statement: Arc<AtomicBool>,
+}
+
+impl Servers {
+    pub(super) async fn start(scenario: &Scenario, recorder: &Arc<Recorder>) -> Result<Self, BoxError> {
+        let settings = memory::Settings {
+            time: memory::Time::Real,
+            delay: Delay::Held { longest: MAX_HELD },
+            ..Default::default()
+        };
+        let broker = MemoryBroker::with_distribution(settings, scenario.distribution);
+        // These settings need every queue that any deployment does.
+        broker
+            .declare(
+                &Settings { storage: Storage::Broker, blocking: Blocking::Nothing, ..scenario.settings }
+                    .subscription()?,
+            )
+            .await?;
+        let servers = Self {
+            producer: broker.connect(),
+            broker,
+            database: Database::new(recorder.now_utc()),
+            broker_clients: Arc::default(),
+            database_clients: Arc::default(),
+            loses_next_statement: Arc::default(),
+        };
+        servers.observe_broker(Arc::clone(recorder));
+        servers.observe_database(Arc::clone(recorder));
+        servers.intercept_statements(Arc::clone(recorder), scenario.latency);
+        Ok(servers)
+    }
+
+    pub(super) fn connect_broker(&self, instance: usize) -> MemoryBroker {
+        let broker = self.broker.connect();
+        lock(&self.broker_clients).insert(broker.client_id(), instance);
+        broker
+    }
+
+    pub(super) fn connect_database(&self, instance: Option<usize>) -> ModelStore {
+        let store = self.database.connect(POOL_SIZE);
+        lock(&self.database_clients).extend(instance.map(|instance| (store.client_id(), instance)));
+        store
+    }
+
+    pub(super) fn lose_next_statement(&self) {
+        self.loses_next_statement.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the messages that are in any queue or in the failure table.
+    pub(super) fn remaining(&self) -> BTreeSet<usize> {
+        let queued = self.broker.messages().into_iter().filter_map(|entry| number_of(&entry.message));
+        queued
+            .chain(self.database.stored_messages().iter().filter_map(|row| row.id.parse::<usize>().ok()))
+            .collect()
+    }
+
+    fn observe_broker(&self, recorder: Arc<Recorder>) {
+        let (instances, producer, mut delivered) =
+            (Arc::clone(&self.broker_clients), self.producer.client_id(), BTreeSet::new());
+        self.broker.observe(move |activity| {
+            let (client, change, entry) = match activity {
+                Activity::Message { client, change, entry, .. } => (client, change, entry),
+                Activity::Rebalanced { queue, .. } if queue == SOURCE => {
+                    return recorder.record(None, Kind::Rebalanced);
+                }
+                _ => return,
+            };
+            let instance = lock(&instances).get(client).copied();
+            let step = match (change, instance) {
+                (memory::Change::Stored, None) if *client == producer => Step::Published,
+                (memory::Change::Stored, None) if entry.kind != QueueKind::DeadLetters => Step::Replayed,
+                (memory::Change::Stored, Some(_)) => Step::Copied(entry.kind),
+                (memory::Change::Delivered(_), Some(_)) => {
+                    Step::Delivered { is_repeat: !delivered.insert(entry.position) }
+                }
+                (memory::Change::Acknowledged(settled), Some(_)) => Step::Acknowledged(*settled),
+                (memory::Change::Released(_) | memory::Change::Requeued, Some(_)) => Step::Returned,
+                _ => return,
+            };
+            if let Some(number) = number_of(&entry.message) {
+                recorder.record(instance, Kind::Message(number, step));
+            }
+        });
+    }
+
+    fn observe_database(&self, recorder: Arc<Recorder>) {
+        let instances = Arc::clone(&self.database_clients);
+        self.database.set_observer(move |client, change| {
+            let instance = lock(&instances).get(&client).copied();
+            let (id, step) = match change {
+                Change::Write { value } => (value, Step::Applied),
+                Change::Pruned { id } => (id, Step::Pruned),
+                Change::FailureCounted { id, count } => (id, Step::AttemptSpent(count)),
+                Change::Stored { id, .. } if instance.is_none() => (id, Step::Replayed),
+                Change::Stored { id, state, .. } => (id, Step::Stored(state)),
+                Change::Removed { id } => (id, Step::RowRemoved),
+                Change::LeaseAcquired { id, is_takeover } => (id, Step::LeaseAcquired { is_takeover }),
+                Change::Record { .. } => return,
+            };
+            if let Ok(number) = id.parse() {
+                recorder.record(instance, Kind::Message(number, step));
+            }
+        });
+    }
+
+    fn intercept_statements(&self, recorder: Arc<Recorder>, max_latency: Duration) {
+        let loses_next = Arc::clone(&self.loses_next_statement);
+        self.database.set_interceptor(move |Statement { commits, .. }| {
+            let mut random = recorder.random();
+            // Most statements are the polls of idle instances, where latency would cost two timers and change nothing.
+            let is_idle = recorder.idle_for() > max_latency * BUSY_ROUND_TRIPS;
+            let latency = if is_idle { Duration::ZERO } else { max_latency * random.random_range(1..=4) / 4 };
+            let loss = if loses_next.swap(false, Ordering::Relaxed) {
+                Some(Loss::Request)
+            } else if recorder.is_active(Fault::LossyDatabase)
+                && random.random_bool(if commits { 0.2 } else { 0.03 })
+            {
+                Some(if random.random() { Loss::Request } else { Loss::Response })
+            } else {
+                None
+            };
+            if commits && loss.is_some() {
+                recorder.record(recorder.running(), Kind::UnansweredCommit);
+            }
+            Reply { latency, loss }
+        });
+    }
+}

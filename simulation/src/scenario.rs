@@ -1,0 +1,84 @@
+//! What a seed chooses. All of it is chosen before the run, so a change to the consumer does not change a seed's scenario.
+
+pub(crate) mod faults;
+pub(crate) mod settings;
+pub(crate) mod traffic;
+
+use std::time::Duration;
+
+use aftercommit_memory::Distribution;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+
+use self::faults::Scheduled;
+use self::settings::Settings;
+use self::traffic::Traffic;
+
+/// Unlike `StdRng`, its output is the same in every version of rand.
+pub(crate) type Random = Xoshiro256PlusPlus;
+
+/// How long messages are published and faults occur, with weights. Only the longer time outlasts the retention.
+const DURATIONS: [(u32, Duration); 2] = [(3, Duration::from_mins(60)), (1, Duration::from_mins(150))];
+
+pub(crate) struct Scenario {
+    pub(crate) seed: u64,
+    pub(crate) distribution: Distribution,
+    /// The maximum time of a round trip to the database.
+    pub(crate) latency: Duration,
+    pub(crate) settings: Settings,
+    pub(crate) faults: Vec<Scheduled>,
+    pub(crate) traffic: Traffic,
+}
+
+impl Scenario {
+    pub(crate) fn new(seed: u64) -> Self {
+        let random = &mut Random::seed_from_u64(seed);
+        let partitioned = Distribution::Partitioned(pick(random, &[1, 3, 8]));
+        let distribution = weighted(
+            random,
+            &[(1, Distribution::Competing), (2, Distribution::SingleActive), (2, partitioned)],
+        );
+        let latency = Duration::from_millis(pick(random, &[0, 4, 4, 30]));
+        let settings = Settings::choose(random);
+        let end = weighted(random, &DURATIONS);
+        let faults = faults::schedule(random, end, settings);
+        let traffic = Traffic::choose(random, end, settings.is_sequenced, &faults);
+        Self { seed, distribution, latency, settings, faults, traffic }
+    }
+}
+
+impl std::fmt::Display for Scenario {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { distribution, latency, traffic: Traffic { messages, keys, .. }, .. } = self;
+        write!(
+            f,
+            "{distribution:?} broker, {} messages of {keys} keys, database latency up to {latency:?}",
+            messages.len()
+        )
+    }
+}
+
+fn pick<T: Copy, const N: usize>(random: &mut Random, choices: &[T; N]) -> T {
+    choices[random.random_range(0..N)]
+}
+
+fn weighted<T: Copy, const N: usize>(random: &mut Random, choices: &[(u32, T); N]) -> T {
+    let mut point = random.random_range(0..choices.iter().map(|(weight, _)| weight).sum::<u32>().max(1));
+    for (weight, choice) in choices {
+        match point.checked_sub(*weight) {
+            Some(rest) => point = rest,
+            None => return *choice,
+        }
+    }
+    choices[0].1
+}
+
+/// Disables about half of the choices. A run with every kind of fault seldom reaches the states that need many of one kind.
+fn some_of<T, const N: usize>(random: &mut Random, choices: [(u32, T); N]) -> [(u32, T); N] {
+    choices.map(|(weight, choice)| (weight * u32::from(random.random_bool(0.55)), choice))
+}
+
+/// Returns a duration within this range of seconds.
+fn seconds(random: &mut Random, range: std::ops::Range<u64>) -> Duration {
+    Duration::from_millis(random.random_range(range.start * 1000..range.end * 1000))
+}

@@ -1,0 +1,95 @@
+//! The schedule of faults and operators' actions.
+
+use std::time::Duration;
+
+use rand::RngExt as _;
+
+use super::settings::Settings;
+use super::{Random, seconds, some_of, weighted};
+
+/// After this long, the broker disconnects a frozen instance. It is the default on Kafka.
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Kill,
+    Freeze,
+    Deploy,
+    BrokerOutage,
+    /// One instance cannot reach the broker.
+    Disconnect,
+    /// Some acknowledgements, publishes and confirmations are lost.
+    LossyBroker,
+    DatabaseOutage,
+    /// Some statements, above all commits, are lost or get no response.
+    LossyDatabase,
+    /// The handler's dependency is unavailable, and the handler returns transient failures.
+    DependencyOutage,
+    /// The same, and the handler returns infrastructure failures.
+    ReportedOutage,
+    Pause,
+    /// The operator replays the dead letters, although they still fail.
+    Replay,
+    /// The operator fixes the handler for the messages so far, and replays the dead letters.
+    Repair,
+}
+
+impl Fault {
+    /// With their weights.
+    pub(crate) const ALL: [(u32, Self); 13] = [
+        (3, Self::Kill),
+        (3, Self::Freeze),
+        (5, Self::Deploy),
+        (2, Self::BrokerOutage),
+        (2, Self::Disconnect),
+        (2, Self::LossyBroker),
+        (2, Self::DatabaseOutage),
+        (3, Self::LossyDatabase),
+        (3, Self::DependencyOutage),
+        (2, Self::ReportedOutage),
+        (2, Self::Pause),
+        (1, Self::Replay),
+        (3, Self::Repair),
+    ];
+
+    fn duration(self, random: &mut Random) -> Duration {
+        match self {
+            Self::Kill | Self::Deploy | Self::Replay | Self::Repair => Duration::ZERO,
+            // Longer than the retry delays, and sometimes than the retention.
+            Self::DependencyOutage if random.random_bool(0.15) => seconds(random, 2200..4200),
+            Self::Pause | Self::BrokerOutage if random.random_bool(0.04) => seconds(random, 3600..4500),
+            _ if random.random_bool(0.3) => seconds(random, 0..10),
+            _ => seconds(random, 10..240),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Scheduled {
+    pub(crate) fault: Fault,
+    pub(crate) at: Duration,
+    pub(crate) duration: Duration,
+    /// Selects the instance, for a fault that affects one.
+    pub(crate) target: usize,
+    /// The settings from then on.
+    pub(crate) settings: Settings,
+}
+
+/// Faults of different kinds may overlap.
+pub(super) fn schedule(random: &mut Random, end: Duration, mut settings: Settings) -> Vec<Scheduled> {
+    let (kinds, mut faults) = (some_of(random, Fault::ALL), Vec::<Scheduled>::new());
+    let mut at = seconds(random, 60..300);
+    while at < end {
+        let fault = weighted(random, &kinds);
+        let duration = fault.duration(random).min(end - at);
+        if !faults.iter().any(|other| other.fault == fault && other.at + other.duration >= at) {
+            if fault == Fault::Deploy {
+                settings = settings.next(random);
+            }
+            faults.push(Scheduled { fault, at, duration, target: random.random_range(0..6), settings });
+        }
+        let max_gap = if random.random_bool(0.25) { 15 } else { 500 };
+        at += seconds(random, 0..max_gap);
+    }
+    faults
+}

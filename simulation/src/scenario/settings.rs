@@ -1,0 +1,133 @@
+//! The settings of a deployment. Every delay and timeout keeps its default.
+
+use std::time::Duration;
+
+use aftercommit_core::{ConfigError, RetryPolicy, Subscription};
+use rand::RngExt as _;
+
+use super::{Random, pick};
+
+pub(crate) const SOURCE: &str = "orders";
+pub(crate) const RETENTION: Duration = Duration::from_hours(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Single,
+    SharedTransaction,
+    BatchHandler,
+    Leased,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Storage {
+    Broker,
+    Database,
+}
+
+/// What the later messages of a key wait for, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Blocking {
+    Nothing,
+    Retries,
+    DeadLetters,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Settings {
+    pub(crate) instances: usize,
+    pub(crate) lanes: Option<usize>,
+    pub(crate) mode: Mode,
+    pub(crate) storage: Storage,
+    pub(crate) blocking: Blocking,
+    pub(crate) has_breaker: bool,
+    /// Messages per second.
+    pub(crate) rate_limit: Option<u32>,
+    pub(crate) has_retention: bool,
+    /// Whether the ordering key is the aggregate id, which groups the messages as their own key does.
+    pub(crate) derives_key: bool,
+    pub(crate) is_sequenced: bool,
+}
+
+impl Settings {
+    pub(super) fn choose(random: &mut Random) -> Self {
+        loop {
+            let settings = Self {
+                instances: random.random_range(1..=3),
+                lanes: pick(random, &[None, None, Some(1), Some(2)]),
+                mode: pick(
+                    random,
+                    &[Mode::Single, Mode::SharedTransaction, Mode::BatchHandler, Mode::Leased],
+                ),
+                storage: pick(random, &[Storage::Broker, Storage::Database]),
+                blocking: pick(random, &[Blocking::Nothing, Blocking::Retries, Blocking::DeadLetters]),
+                has_breaker: random.random(),
+                rate_limit: pick(random, &[None, None, None, None, Some(3), Some(50)]),
+                has_retention: random.random(),
+                derives_key: random.random_bool(0.2),
+                is_sequenced: random.random_bool(0.3),
+            };
+            if settings.is_valid() {
+                return settings;
+            }
+        }
+    }
+
+    /// Returns the settings of a later deployment, which changes at most one.
+    pub(super) fn next(self, random: &mut Random) -> Self {
+        let other = Self::choose(random);
+        let next = pick(
+            random,
+            &[
+                Self { instances: other.instances, ..self },
+                Self { lanes: other.lanes, ..self },
+                Self { mode: other.mode, ..self },
+                Self { storage: other.storage, ..self },
+                Self { blocking: other.blocking, ..self },
+                Self { has_breaker: other.has_breaker, ..self },
+                Self { rate_limit: other.rate_limit, ..self },
+                Self { has_retention: other.has_retention, ..self },
+                Self { derives_key: other.derives_key, ..self },
+            ],
+        );
+        if next.is_valid() { next } else { self }
+    }
+
+    fn is_valid(self) -> bool {
+        (self.blocking != Blocking::DeadLetters || self.storage == Storage::Database)
+            && (!self.is_sequenced || matches!(self.mode, Mode::Single | Mode::SharedTransaction))
+    }
+
+    /// The manual requires stopping the old instances before blocked keys move to another storage.
+    pub(crate) fn can_run_beside(self, other: Self) -> bool {
+        self.storage == other.storage || self.blocking.max(other.blocking) == Blocking::Nothing
+    }
+
+    pub(crate) fn subscription(self) -> Result<Subscription, ConfigError> {
+        let retry = match self.blocking {
+            Blocking::Nothing => RetryPolicy::default(),
+            Blocking::Retries => RetryPolicy::default().blocking_keys(),
+            Blocking::DeadLetters => RetryPolicy::default().blocking_dead_letters(),
+        };
+        let subscription = Subscription::new("billing", SOURCE)?.with_retry(retry);
+        Ok(match self.storage {
+            Storage::Broker => subscription,
+            Storage::Database => subscription.failures_in_database(),
+        })
+    }
+}
+
+impl std::fmt::Display for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { instances, mode, storage, blocking, .. } = self;
+        write!(f, "instances={instances} mode={mode:?} failures={storage:?} blocking={blocking:?}")?;
+        self.lanes.map_or(Ok(()), |lanes| write!(f, " lanes={lanes}"))?;
+        self.rate_limit.map_or(Ok(()), |limit| write!(f, " rate_limit={limit}/s"))?;
+        let flags = [
+            (self.has_breaker, "breaker"),
+            (self.has_retention, "retention"),
+            (self.derives_key, "derived_key"),
+            (self.is_sequenced, "sequenced"),
+        ];
+        flags.iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, name)| write!(f, " {name}"))
+    }
+}

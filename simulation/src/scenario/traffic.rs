@@ -1,0 +1,145 @@
+//! The messages of a run, and when they are published.
+
+use std::time::Duration;
+
+use aftercommit_core::Message;
+use aftercommit_core::envelope::header;
+use rand::RngExt as _;
+
+use super::faults::Scheduled;
+use super::{Random, pick, seconds, some_of, weighted};
+
+/// The delay that [`Behaviour::NamesDelay`] asks for. It needs several retry tiers and a wait in the client.
+pub(crate) const NAMED_DELAY: Duration = Duration::from_secs(350);
+
+/// How the handler treats a message until the operator repairs it. A repaired message is good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Behaviour {
+    Good,
+    Rejected,
+    Slow,
+    /// Its first two calls fail.
+    Flaky,
+    /// Its first call fails with `retry_after`.
+    NamesDelay,
+    /// Its first call exceeds the deadline.
+    Hangs,
+    /// Its first call panics.
+    Panics,
+    /// Its first write fails, which in lease mode follows a successful call.
+    WriteFails,
+    AlwaysFails,
+    Undecodable,
+    BreaksConnection,
+    CrashesProcess,
+}
+
+impl Behaviour {
+    /// With their weights.
+    pub(crate) const UNUSUAL: [(u32, Self); 11] = [
+        (4, Self::Rejected),
+        (8, Self::Slow),
+        (12, Self::Flaky),
+        (4, Self::NamesDelay),
+        (2, Self::Hangs),
+        (4, Self::Panics),
+        (4, Self::WriteFails),
+        (12, Self::AlwaysFails),
+        (6, Self::Undecodable),
+        (2, Self::BreaksConnection),
+        (1, Self::CrashesProcess),
+    ];
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Planned {
+    pub(crate) key: Option<usize>,
+    /// Its number within the key, from 1.
+    sequence: u32,
+    pub(crate) behaviour: Behaviour,
+    /// How long a call takes.
+    pub(crate) work: Duration,
+}
+
+pub(crate) struct Traffic {
+    pub(crate) keys: usize,
+    /// In the order in which a key's messages are to be applied. The index is a message's number.
+    pub(crate) messages: Vec<Planned>,
+    /// By time, including the producer's resends.
+    pub(crate) publishes: Vec<(Duration, usize)>,
+}
+
+impl Traffic {
+    pub(super) fn choose(
+        random: &mut Random,
+        end: Duration,
+        is_sequenced: bool,
+        faults: &[Scheduled],
+    ) -> Self {
+        let keys = pick(random, &[1, 6, 40, 40, 300, 300]);
+        let (keyless_share, unusual_share) =
+            (pick(random, &[0.0, 0.0, 0.2]), pick(random, &[0.0, 0.004, 0.015, 0.05]));
+        let (behaviours, max_work) = (some_of(random, Behaviour::UNUSUAL), pick(random, &[5, 60, 400]));
+        let (mut messages, mut publishes, mut sequences) = (Vec::new(), Vec::new(), vec![0; keys]);
+        for (number, mut at) in arrivals(random, end, faults).into_iter().enumerate() {
+            let key = (!random.random_bool(keyless_share)).then(|| random.random_range(0..keys));
+            let sequence = key.map_or(0, |key| {
+                sequences[key] += 1;
+                sequences[key]
+            });
+            let behaviour = if random.random_bool(unusual_share) {
+                weighted(random, &behaviours)
+            } else {
+                Behaviour::Good
+            };
+            let work = match behaviour {
+                Behaviour::Slow => seconds(random, 2..45),
+                _ => Duration::from_millis(random.random_range(1..=max_work)),
+            };
+            messages.push(Planned { key, sequence, behaviour, work });
+            if is_sequenced && random.random_bool(0.05) {
+                at += seconds(random, 0..90);
+            }
+            publishes.push((at, number));
+            if random.random_bool(0.03) {
+                let max_delay = pick(random, &[1, 600]);
+                publishes.push((at + seconds(random, 0..max_delay), number));
+            }
+        }
+        publishes.sort_unstable();
+        Self { keys, messages, publishes }
+    }
+
+    pub(crate) fn message(&self, number: usize) -> Message {
+        let Planned { key, sequence, .. } = self.messages[number];
+        let mut message = Message::new(format!("body of {number}")).with_id(number.to_string());
+        message.headers.set("tenant", "north");
+        if let Some(key) = key {
+            message = message.with_key(format!("key-{key}"));
+            message.aggregate_id = Some(format!("order-{key}"));
+            message.headers.set(header::SEQUENCE, sequence.to_string());
+        }
+        message
+    }
+}
+
+/// Returns the number of a message that the producer created.
+pub(crate) fn number_of(message: &Message) -> Option<usize> {
+    str::from_utf8(message.id.as_deref()?).ok()?.parse().ok()
+}
+
+/// A steady rate, and a burst just before most faults so that those find messages in flight.
+fn arrivals(random: &mut Random, end: Duration, faults: &[Scheduled]) -> Vec<Duration> {
+    let (max_gap, mut times, mut at) = (pick(random, &[20, 40, 240]), Vec::new(), Duration::ZERO);
+    while at < end {
+        times.push(at);
+        at += seconds(random, 0..max_gap);
+    }
+    for fault in faults {
+        let max_lead = pick(random, &[30, 1000]);
+        let at = fault.at - Duration::from_millis(random.random_range(0..max_lead));
+        times.extend(std::iter::repeat_n(at, weighted(random, &[(8, 0), (14, 8), (7, 25), (1, 130)])));
+    }
+    times.sort_unstable();
+    times
+}
