@@ -30,7 +30,7 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                 "it exceeded the attempt limit",
             )
         }
-        Step::Called(_) => check_reruns(message).and_then(|()| check_retry(view, message)),
+        Step::Called(_) => check_reruns(view, message).and_then(|()| check_retry(view, message)),
         Step::DeadLetterReported(class, attempts) => check_dead_letter(view, message, class, attempts),
         _ => Ok(()),
     }
@@ -103,12 +103,22 @@ fn has_exact_counts(view: &View<'_>, message: &MessageView) -> bool {
 }
 
 /// Crashes and lost connections spend no attempt at first, but have limits. Both have a margin here, because other faults add reruns.
-fn check_reruns(message: &MessageView) -> Result<(), Violation> {
+fn check_reruns(view: &View<'_>, message: &MessageView) -> Result<(), Violation> {
     const CRASH: Step = Step::CallEnded(CallEnd::Crashed);
     let count = |entries: &[Entry], step| entries.iter().filter(|entry| entry.step == step).count();
     let since_result =
         message.steps.after(|step| is_attempt(step) || matches!(step, Step::CallEnded(_)) && step != CRASH);
-    Rule::CrashLimit.require(count(since_result, CRASH) < CRASHES + 3, "it keeps crashing its process")?;
+    // A graceful shutdown clears the count, and a message runs if its count gets no response.
+    let was_uncounted = || {
+        since_result
+            .iter()
+            .find(|entry| entry.step == CRASH)
+            .is_some_and(|first| view.had(&[Fault::Deploy, Fault::LossyDatabase], first.at))
+    };
+    Rule::CrashLimit.require(
+        count(since_result, CRASH) < CRASHES + 3 || was_uncounted(),
+        "it keeps crashing its process",
+    )?;
     // A probe in the client, or in a row, is repeated without a step in between.
     let since_start = message.steps.after(|step| {
         !matches!(step, Step::Called(_) | Step::CallEnded(CallEnd::Succeeded) | Step::WriteFailed)
