@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{FailureClass, StoreError};
 use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{Attempt, FailureSession, KeyId, Record, Scope, Transition};
 use async_trait::async_trait;
@@ -86,6 +86,10 @@ impl FailureSession for ModelSession {
                 transition.gap.as_ref().map_or((0, None), |gap| (gap.sequence, Some(gap.last_applied)));
             if let Some(attempt) = &transition.attempt {
                 add_attempt(&mut row, attempt);
+            } else if let Some(error) = &transition.error {
+                (row.class, row.last_error) = (Some(FailureClass::Transient), Some(error.clone()));
+                row.last_failed_at = Some(db.now());
+                row.first_failed_at = row.first_failed_at.or(row.last_failed_at);
             }
             table::put(db, row)
         })

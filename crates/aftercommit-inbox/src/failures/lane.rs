@@ -92,7 +92,7 @@ impl<S: InboxStore> Lane<S> {
         if stored_rows(&job.deliveries).any(|row| row.expired_gap == Some(gap.last_applied)) {
             return Some(job);
         }
-        let transition = Transition { delay: Some(timeout), attempt: None, gap: Some(gap) };
+        let transition = Transition { delay: Some(timeout), attempt: None, gap: Some(gap), error: None };
         self.store_job(storage, job, &transition, |lane| lane.metrics.deferred(1)).await;
         None
     }

@@ -210,13 +210,15 @@ pub struct Transition {
     pub attempt: Option<Attempt>,
     /// For an early event, the gap whose end makes it run before the delay is over.
     pub gap: Option<Gap>,
+    /// The error of a transient failure that spent no attempt, in the form of [`Attempt::error`].
+    pub error: Option<String>,
 }
 
 impl Transition {
     /// Creates a retry after `delay`, or a dead letter for `None`.
     #[must_use]
     pub const fn failed(attempt: Attempt, delay: Option<Duration>) -> Self {
-        Self { delay, attempt: Some(attempt), gap: None }
+        Self { delay, attempt: Some(attempt), gap: None, error: None }
     }
 
     /// The row's new state.

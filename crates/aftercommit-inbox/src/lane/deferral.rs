@@ -39,7 +39,7 @@ impl<S: InboxStore> Lane<S> {
 
     async fn defer_for(&mut self, job: Job, failed: &Failed, delay: Duration) {
         if let Some(storage) = self.storage.clone() {
-            let transition = Transition { delay: Some(delay), attempt: None, gap: None };
+            let transition = Transition { delay: Some(delay), attempt: None, gap: None, error: None };
             return self.store_job(&storage, job, &transition, |_| {}).await;
         }
         let diagnostics = self.diagnostics(&job, failed, uncounted(0));

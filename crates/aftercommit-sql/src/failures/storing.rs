@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
-use aftercommit_core::{MessageId, StoreError};
+use aftercommit_core::{FailureClass, MessageId, StoreError};
 use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, cause};
 use time::format_description::well_known::Rfc3339;
 
@@ -66,16 +66,22 @@ impl Columns {
         self.set("attempts", failures.count);
         self.set("first_failed_at", dialect.clock.at(failures.first_at));
         self.set("last_failed_at", dialect.clock.at(failures.last_at));
+        self.error(*class, error);
+        self.bind("history", Value::text(format!("{entry}\n")));
+    }
+
+    fn error(&mut self, class: FailureClass, error: &str) {
         self.set("failure_class", format!("'{class}'"));
         self.bind("cause", Value::text(cause(error)));
         self.bind("last_error", Value::text(error));
-        self.bind("history", Value::text(format!("{entry}\n")));
     }
 
     /// The SET list that writes the columns to the existing row.
     fn assignments(&self, dialect: &Dialect) -> String {
         let length = format!("{}({{failures}}.history)", dialect.char_length());
+        let has_attempt = self.columns.iter().any(|(column, _)| *column == "attempts");
         list(self.columns.iter().map(|(column, new)| match *column {
+            "first_failed_at" if !has_attempt => format!("{column} = coalesce({{failures}}.{column}, {new})"),
             "history" => format!(
                 "history = substr({{failures}}.history, CASE WHEN {length} > {MAX_HISTORY} THEN {length} - {MAX_HISTORY} ELSE 1 END) || {new}"
             ),
@@ -120,6 +126,10 @@ pub(crate) async fn store(
     columns.bind("last_applied", Value::Int(gap.map(|gap| gap.last_applied)));
     if let Some(attempt) = &transition.attempt {
         columns.attempt(dialect, attempt);
+    } else if let Some(error) = &transition.error {
+        columns.set("first_failed_at", dialect.clock.now);
+        columns.set("last_failed_at", dialect.clock.now);
+        columns.error(FailureClass::Transient, error);
     }
     let assignments = columns.assignments(dialect);
     let sql = if let Some(row) = row {
