@@ -44,7 +44,8 @@ fn entry(db: &Engine, (key, state, at): Listed<'_>) -> Entry {
     }
     if let Some(row) = db.attempts.get(key).cloned() {
         (entry.failures, entry.starts, entry.last_error) = (row.failures, row.starts, row.last_error);
-        (entry.first_failed_at, entry.last_failed_at) = (row.first_failed_at, row.last_failed_at);
+        (entry.first_failed_at, entry.last_failed_at) =
+            (row.first_failed_at, row.first_failed_at.and(row.last_failed_at));
     }
     entry
 }

@@ -1,10 +1,17 @@
 //! The statements of the failure and start counters.
 
 use aftercommit_inbox::Failures;
+use aftercommit_inbox::store::Counters;
 
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::{AttemptRow, MessageKey};
+
+pub(crate) fn read(db: &Engine, key: &MessageKey) -> Counters {
+    let (mut counters, row) = (Counters::default(), db.attempts.get(key).cloned().unwrap_or_default());
+    (counters.failures, counters.starts, counters.last_error) = (row.failures, row.starts, row.last_error);
+    counters
+}
 
 pub(crate) fn record_failure(db: &mut Engine, key: &MessageKey, error: &str) -> Executed<Failures> {
     let now = db.now();
@@ -21,16 +28,20 @@ pub(crate) fn record_start(db: &mut Engine, key: &MessageKey) -> Executed<u32> {
     if db.records.contains(key) {
         return Ok(0);
     }
+    let now = db.now();
     db.attempts.upsert(key, AttemptRow::default(), |row| {
-        row.starts += 1;
+        (row.starts, row.last_failed_at) = (row.starts + 1, Some(now));
         row.starts
     })
 }
 
 pub(crate) fn record_first_start(db: &mut Engine, key: &MessageKey) -> Executed<bool> {
+    let now = db.now();
     db.attempts.upsert(key, AttemptRow::default(), |row| {
         let is_first = row.starts == 0;
-        row.starts = row.starts.max(1);
+        if is_first {
+            (row.starts, row.last_failed_at) = (1, Some(now));
+        }
         is_first
     })
 }

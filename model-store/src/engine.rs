@@ -196,8 +196,11 @@ impl Engine {
 
     /// After an error, PostgreSQL releases the locks at once, without waiting for ROLLBACK.
     pub(crate) fn fail(&mut self) {
+        if self.transaction.began_at.is_none() {
+            return self.roll_back();
+        }
         self.roll_back_from(self.transaction.savepoints.last().copied().unwrap_or(0));
-        self.transaction.has_failed = self.transaction.began_at.is_some();
+        self.transaction.has_failed = true;
     }
 
     pub(crate) fn roll_back(&mut self) {

@@ -1,6 +1,9 @@
 //! The errors of the server and the driver, classified as the PostgreSQL store classifies them.
 
+use std::error::Error as _;
+
 use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::store::ClaimHeld;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
@@ -68,6 +71,12 @@ impl Error {
     pub(crate) fn in_call(self, call: &str, classify: fn(Self) -> Fault) -> StoreError {
         StoreError::new(classify(self), format!("{call} failed")).with_source(self)
     }
+}
+
+/// Reports the lock timeout of a claim or a lease acquisition as [`ClaimHeld`].
+pub(crate) fn claim_error(error: StoreError) -> StoreError {
+    let is_held = error.source().and_then(|source| source.downcast_ref()) == Some(&Error::LockTimeout);
+    if is_held { error.with_source(ClaimHeld::default()) } else { error }
 }
 
 /// Identifies a connection, and thereby its transaction.

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
+use aftercommit_inbox::store::CLAIM_LOCK_TIMEOUT;
 use aftercommit_inbox::{LeaseStore, StoreError};
 use async_trait::async_trait;
 
 use crate::connection::Connection;
 use crate::engine::Engine;
-use crate::error::Executed;
+use crate::error::{Executed, claim_error};
 use crate::rows::{LeaseRow, MessageKey};
 use crate::session::ModelSession;
 use crate::store::ModelStore;
@@ -90,13 +91,14 @@ impl LeaseStore for ModelStore {
         }
         let (wanted, mut snapshot) = (Vec::from_iter(keys.iter().copied().map(holder)), None);
         let statements = move |db: &mut Engine| {
+            db.transaction.lock_timeout = Some(CLAIM_LOCK_TIMEOUT);
             // The INSERT does not see an inbox record that is committed while it waits.
             for holder in snapshot.get_or_insert_with(|| available(db, &wanted)) {
                 acquire(db, holder, duration)?;
             }
             Ok(wanted.iter().map(|holder| status(db, holder)).collect())
         };
-        session.autocommit("acquiring leases", statements).await
+        session.autocommit("acquiring leases", statements).await.map_err(claim_error)
     }
 
     async fn renew_lease(&self, key: &LeaseKey, duration: Duration) -> Result<bool, StoreError> {

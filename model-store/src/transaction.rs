@@ -3,24 +3,31 @@
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::{BATCH_LOCK_TIMEOUT, NextClaim};
+use aftercommit_inbox::store::{BATCH_LOCK_TIMEOUT, CLAIM_LOCK_TIMEOUT, Counters, NextClaim};
 use aftercommit_inbox::{Failures, Session};
 use async_trait::async_trait;
 
 use crate::connection::Connection;
 use crate::counters;
 use crate::engine::Engine;
-use crate::error::{Error, Executed};
+use crate::error::{Error, Executed, claim_error};
 use crate::rows::{MessageKey, message_keys};
 use crate::session::{Call, ModelSession, Phase};
 
 const IN_TRANSACTION: &[Phase] = &[Phase::Open, Phase::Proved];
 const ROLLBACK: Call = Call::new("rollback", &[Phase::Open, Phase::Proved, Phase::Failed], Phase::Idle);
 
-fn begin_and_claim(db: &mut Engine, keys: &[MessageKey]) -> Executed<Vec<bool>> {
+fn insert_claims(db: &mut Engine, keys: &[MessageKey]) -> Executed<Vec<bool>> {
     let began_at = db.begin();
     db.transaction.is_marked = true;
     keys.iter().map(|key| db.records.insert(key, began_at)).collect()
+}
+
+fn begin_and_claim(db: &mut Engine, keys: &[MessageKey]) -> Executed<Vec<bool>> {
+    db.transaction.lock_timeout = Some(CLAIM_LOCK_TIMEOUT);
+    let claimed = insert_claims(db, keys)?;
+    db.transaction.lock_timeout = (keys.len() > 1).then_some(BATCH_LOCK_TIMEOUT);
+    Ok(claimed)
 }
 
 fn prove(db: &Engine, keys: &[MessageKey], claims: usize) -> Executed {
@@ -36,12 +43,9 @@ impl ModelSession {
         keys: Vec<MessageKey>,
     ) -> Result<Vec<bool>, StoreError> {
         let is_batch = keys.len() > 1;
-        let claimed = self.call(Call::new(name, &[Phase::Idle], Phase::Open), move |db| {
-            let claimed = begin_and_claim(db, &keys)?;
-            db.transaction.lock_timeout = is_batch.then_some(BATCH_LOCK_TIMEOUT);
-            Ok(claimed)
-        });
-        let claimed = claimed.await?;
+        let claimed =
+            self.call(Call::new(name, &[Phase::Idle], Phase::Open), move |db| begin_and_claim(db, &keys));
+        let claimed = claimed.await.map_err(claim_error)?;
         self.claims = claimed.iter().filter(|is_new| **is_new).count();
         (self.connection.is_in_batch, self.connection.has_handler_committed) = (is_batch, false);
         Ok(claimed)
@@ -58,7 +62,7 @@ impl Session for ModelSession {
 
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         let keys = message_keys(consumer, ids);
-        let claim = move |db: &mut Engine| db.expect_intact().and_then(|()| begin_and_claim(db, &keys));
+        let claim = move |db: &mut Engine| db.expect_intact().and_then(|()| insert_claims(db, &keys));
         let claimed = self.call(Call::in_transaction("claim"), claim).await?;
         self.claims += claimed.iter().filter(|is_new| **is_new).count();
         Ok(claimed)
@@ -190,6 +194,11 @@ impl Session for ModelSession {
             .await
     }
 
+    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
+        let key = (consumer.clone(), id.clone());
+        self.read("reading attempt counters", |db| counters::read(db, &key)).await
+    }
+
     async fn record_failure(
         &mut self,
         consumer: &ConsumerName,
@@ -197,12 +206,12 @@ impl Session for ModelSession {
         error: &str,
     ) -> Result<Failures, StoreError> {
         let (key, error) = ((consumer.clone(), id.clone()), readable(error, MAX_ERROR));
-        self.change("counting a failure", move |db| counters::record_failure(db, &key, &error)).await
+        self.autocommit("counting a failure", move |db| counters::record_failure(db, &key, &error)).await
     }
 
     async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
         let key = (consumer.clone(), id.clone());
-        self.change("counting a start", move |db| counters::record_start(db, &key)).await
+        self.autocommit("counting a start", move |db| counters::record_start(db, &key)).await
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
@@ -215,7 +224,7 @@ impl Session for ModelSession {
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
         let keys = message_keys(consumer, ids);
-        self.change("recording starts", move |db| {
+        self.autocommit("recording starts", move |db| {
             keys.iter().map(|key| counters::record_first_start(db, key)).collect()
         })
         .await
@@ -227,7 +236,7 @@ impl Session for ModelSession {
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
         let keys = message_keys(consumer, ids);
-        self.change("clearing start counters", move |db| {
+        self.autocommit("clearing start counters", move |db| {
             keys.iter().try_for_each(|key| counters::forget_starts(db, key))
         })
         .await
@@ -243,7 +252,7 @@ impl Session for ModelSession {
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
         let keys = message_keys(consumer, ids);
-        self.change("clearing attempt counters", move |db| {
+        self.autocommit("clearing attempt counters", move |db| {
             keys.iter().try_for_each(|key| db.attempts.delete(key))
         })
         .await
@@ -255,7 +264,7 @@ impl Session for ModelSession {
         id: &MessageId,
     ) -> Result<(), StoreError> {
         let key = (consumer.clone(), id.clone());
-        self.change("clearing attempt counters", move |db| counters::reset(db, &key)).await
+        self.autocommit("clearing attempt counters", move |db| counters::reset(db, &key)).await
     }
 
     fn failures(&mut self) -> Option<&mut dyn FailureSession> {

@@ -21,11 +21,32 @@ pub type NextClaim<'a> = dyn FnMut() -> Option<MessageId> + Send + 'a;
 /// messages cannot, and this ends the wait much sooner than a database's deadlock detection.
 pub const BATCH_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// How long a claim waits for another transaction before it fails with [`ClaimHeld`]. A store rounds it up to what its database supports.
+pub const CLAIM_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The source of a [`Fault::Conflict`] error about a claim or a lease that another open transaction has locked.
+///
+/// That transaction may belong to a frozen instance, so the consumer handles other messages meanwhile. For a call with several
+/// messages, it applies to at least one.
+#[derive(Clone, Copy, Debug, Default, thiserror::Error)]
+#[error("another open transaction has claimed the message")]
+#[non_exhaustive]
+pub struct ClaimHeld;
+
+impl ClaimHeld {
+    pub(crate) fn is_cause_of(error: &StoreError) -> bool {
+        error.source().is_some_and(<dyn Error>::is::<Self>)
+    }
+}
+
 /// The source of a [`Fault::Aborted`] error about a message whose claim a handler has committed, with only part of its writes.
 ///
 /// A store that can tell such a claim from an inbox record returns this from every later claim of the message. The consumer then
 /// dead-letters the message without running its handler.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, thiserror::Error)]
+#[error(
+    "the message may be partly applied; to handle it again, undo its writes and delete its row from inbox_messages"
+)]
 #[non_exhaustive]
 pub struct PartlyApplied;
 
@@ -35,15 +56,17 @@ impl PartlyApplied {
     }
 }
 
-impl std::fmt::Display for PartlyApplied {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(
-            "the message may be partly applied; to handle it again, undo its writes and delete its row from inbox_messages",
-        )
-    }
+/// What [`Session::counters`] returns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counters {
+    /// The failed attempts since the first delivery or the last dead-lettering.
+    pub failures: u32,
+    /// The recorded starts that have not ended.
+    pub starts: u32,
+    /// The error of the last failure. It remains after the message is dead-lettered.
+    pub last_error: Option<String>,
 }
-
-impl Error for PartlyApplied {}
 
 /// A database that records handled messages in the same transaction as the handler's writes.
 ///
@@ -179,7 +202,7 @@ pub trait Session: Send {
     /// unhandled messages, and limit handlers' lock waits to [`BATCH_LOCK_TIMEOUT`].
     ///
     /// # Errors
-    /// Those of the two calls.
+    /// Those of the two calls. A store with row locks should wait only for [`CLAIM_LOCK_TIMEOUT`], and then fail with [`ClaimHeld`].
     async fn begin_and_claim(
         &mut self,
         consumer: &ConsumerName,
@@ -274,7 +297,7 @@ pub trait Session: Send {
     /// calls [`begin_and_claim`](Self::begin_and_claim) for that id alone, which needs no round trip, or [`rollback`](Self::rollback).
     ///
     /// # Errors
-    /// Those of `prove_and_commit`. A failed claim is not an error.
+    /// Those of `prove_and_commit`. The claim waits as briefly as in `begin_and_claim`, and its failure is not an error.
     async fn commit_and_claim(
         &mut self,
         consumer: &ConsumerName,
@@ -310,6 +333,15 @@ pub trait Session: Send {
         let claimed = self.claim(consumer, ids).await?;
         self.rollback().await?;
         Ok(claimed.into_iter().map(|is_new| !is_new).collect())
+    }
+
+    /// Reads a message's counters outside a transaction, without waiting for a row lock. Default: none are recorded.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
+        let _ = (consumer, id);
+        Ok(Counters::default())
     }
 
     /// Records one failure of a message, and returns its failures so far.

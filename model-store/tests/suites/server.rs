@@ -60,6 +60,14 @@ async fn claim(store: &ModelStore, ids: &[&str]) -> Result<ModelSession, StoreEr
     Ok(session)
 }
 
+/// Unlike [`claim`], it waits for the whole lock timeout.
+async fn wait_for_claim(store: &ModelStore, message: &str) -> Result<(), StoreError> {
+    let mut session = store.open().await?;
+    session.begin().await?;
+    assert_eq!(session.claim(&billing(), &[&id(message)]).await?, [true]);
+    Ok(())
+}
+
 async fn advance(store: &ModelStore, session: &mut ModelSession, aggregate: &str) -> Result<(), StoreError> {
     store.advance(session.connection(), &billing(), aggregate, 1, false).await.map(drop)
 }
@@ -81,9 +89,9 @@ async fn freeze_after(time: Duration, call: &mut (impl Future + Unpin)) {
 
 async fn idle_timeout_releases_the_claim_of_a_frozen_client(_: &Database, store: &ModelStore) {
     let mut frozen = claim(store, &["1"]).await.unwrap();
-    assert_eq!(measure(claim(store, &["1"])).await, (Some(Fault::Conflict), 10 * SECOND));
+    assert_eq!(measure(wait_for_claim(store, "1")).await, (Some(Fault::Conflict), 10 * SECOND));
     sleep(45 * SECOND).await;
-    assert_eq!(measure(claim(store, &["1"])).await, (None, 5 * SECOND));
+    assert_eq!(measure(wait_for_claim(store, "1")).await, (None, 5 * SECOND));
     assert_eq!(frozen.prove_and_commit(&billing(), &[&id("1")]).await.unwrap_err().fault(), Fault::Aborted);
     assert_eq!(frozen.rollback().await.unwrap_err().fault(), Fault::Unavailable);
 }
@@ -92,7 +100,7 @@ async fn statement_of_a_frozen_client_times_out_and_releases_its_locks(_: &Datab
     let (mut holder, mut batch) =
         (claim(store, &["1"]).await.unwrap(), claim(store, &["2", "3"]).await.unwrap());
     advance(store, &mut holder, "a").await.unwrap();
-    let (mut waiting, mut frozen) = (pin!(claim(store, &["2"])), pin!(advance(store, &mut batch, "a")));
+    let (mut waiting, mut frozen) = (pin!(wait_for_claim(store, "2")), pin!(advance(store, &mut batch, "a")));
     freeze_after(2 * SECOND, &mut waiting).await;
     freeze_after(Duration::ZERO, &mut frozen).await;
     assert_eq!(measure(waiting).await, (None, Duration::from_millis(50)));
@@ -145,7 +153,7 @@ async fn locked_key_is_skipped_until_its_client_is_killed(database: &Database, s
 }
 
 async fn outage_ends_transactions_and_refuses_connections(database: &Database, store: &ModelStore) {
-    let (mut holder, mut waiting) = (claim(store, &["1"]).await.unwrap(), pin!(claim(store, &["1"])));
+    let (mut holder, mut waiting) = (claim(store, &["1"]).await.unwrap(), pin!(wait_for_claim(store, "1")));
     freeze_after(2 * SECOND, &mut waiting).await;
     database.set_available(false);
     assert_eq!(measure(waiting).await, (Some(Fault::Unavailable), Duration::ZERO));

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::NextClaim;
+use aftercommit_inbox::store::{Counters, NextClaim};
 use aftercommit_inbox::{Failures, Session, StoreError};
 use async_trait::async_trait;
 
@@ -94,6 +94,7 @@ session! {
     commit_and_claim(consumer: &ConsumerName, ids: &[&MessageId], next: &mut NextClaim<'_>) -> bool;
     rollback() -> ();
     has_records(consumer: &ConsumerName, ids: &[&MessageId]) -> Vec<bool>;
+    counters(consumer: &ConsumerName, id: &MessageId) -> Counters;
     record_failure(consumer: &ConsumerName, id: &MessageId, error: &str) -> Failures;
     record_start(consumer: &ConsumerName, id: &MessageId) -> u32;
     forget_starts(consumer: &ConsumerName, id: &MessageId) -> ();

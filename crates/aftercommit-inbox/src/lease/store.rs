@@ -34,6 +34,7 @@ pub trait LeaseStore: InboxStore {
     ///
     /// # Errors
     /// [`StoreError`]: the leases may have been granted. Repeating the call with the same keys finds out.
+    /// [`ClaimHeld`](crate::store::ClaimHeld), after a brief wait, if a completion has locked one of them. None is then granted.
     ///
     /// # Cancel safety
     /// Not cancel safe, see [`Session`](crate::Session).

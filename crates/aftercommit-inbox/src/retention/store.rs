@@ -38,7 +38,7 @@ pub trait RetentionStore: Send + Sync + 'static {
     /// [`StoreError`]: the batch may or may not have been deleted.
     async fn prune_records(&self, prune: &Prune, cursor: &mut Option<String>) -> Result<u64, StoreError>;
 
-    /// Deletes one small batch of attempt counters that have no failure since the cutoff, and returns how many. A dry run
+    /// Deletes one small batch of attempt counters that have no failure or start since the cutoff, and returns how many. A dry run
     /// counts all of them.
     ///
     /// # Errors

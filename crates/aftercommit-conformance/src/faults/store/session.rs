@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::failures::{FailureSession, KeyId, Record, Scope, Transition};
-use aftercommit_inbox::store::NextClaim;
+use aftercommit_inbox::store::{Counters, NextClaim};
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 
@@ -138,6 +138,11 @@ impl<T: Session> Session for FaultySession<T> {
     ) -> Result<Vec<bool>, StoreError> {
         self.outage.check()?;
         self.inner.has_records(consumer, ids).await
+    }
+
+    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
+        self.outage.check()?;
+        self.inner.counters(consumer, id).await
     }
 
     async fn record_failure(

@@ -2,6 +2,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use aftercommit_core::{ConsumerName, MessageId};
+use aftercommit_inbox::store::Counters;
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
@@ -200,6 +201,11 @@ impl<X: Session + 'static> Session for BrokenSession<X> {
             Store(Broken::RollsBackAnything) => self.inner().rollback().await.or(Ok(())),
             _ => self.inner().rollback().await,
         }
+    }
+
+    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
+        let (consumer, id) = (self.consumer(consumer), self.id(id));
+        self.inner().counters(&consumer, &id).await
     }
 
     async fn record_failure(
