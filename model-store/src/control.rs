@@ -1,4 +1,6 @@
-//! Pauses, heartbeats and activity.
+//! Pauses, heartbeats, activity and successes.
+
+use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{ConsumerName, StoreError};
@@ -110,5 +112,29 @@ impl ConsumerControl for Tables {
 
     async fn activity(&self) -> Result<Vec<Activity>, StoreError> {
         self.0.read("reading the activity", activity).await
+    }
+
+    async fn record_success(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+        age: Duration,
+    ) -> Result<(), StoreError> {
+        let key = (consumer.clone(), source.to_owned());
+        let record = move |db: &mut Engine| {
+            let began = db.ago(age);
+            db.successes.upsert(&key, began, |latest| *latest = began.max(*latest))
+        };
+        self.0.session().await?.autocommit("recording a success", record).await
+    }
+
+    async fn last_success(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+    ) -> Result<Option<Duration>, StoreError> {
+        let key = (consumer.clone(), source.to_owned());
+        let age = |db: &Engine| Some((db.now() - *db.successes.get(&key)?).try_into().unwrap_or_default());
+        self.0.read("reading the last success", age).await
     }
 }

@@ -95,6 +95,8 @@ pub(crate) struct Engine {
     /// By source and instance.
     pub(crate) sources: Table<(SourceKey, String), SourceRow>,
     pub(crate) pauses: Table<ConsumerName, Pause>,
+    /// By consumer and source.
+    pub(crate) successes: Table<(ConsumerName, String), OffsetDateTime>,
     /// By consumer, source and instance.
     pub(crate) instances: Table<[String; 3], Instance>,
     /// By consumer, source and minute.
@@ -121,6 +123,7 @@ impl Engine {
         visit(&mut self.retention);
         visit(&mut self.sources);
         visit(&mut self.pauses);
+        visit(&mut self.successes);
         visit(&mut self.instances);
         visit(&mut self.activity);
     }

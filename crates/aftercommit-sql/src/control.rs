@@ -1,4 +1,6 @@
-//! Pauses in `inbox_pauses`, heartbeats in `inbox_instances`, and counts in `inbox_activity`.
+//! Pauses in `inbox_pauses`, heartbeats in `inbox_instances`, counts in `inbox_activity`, and `inbox_successes`.
+
+use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
@@ -6,6 +8,11 @@ use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceSt
 use async_trait::async_trait;
 
 use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, list, or_null};
+
+/// A statement's time is fixed when it arrives, so a concurrent one may have stored a slightly later time.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
+
+const UPSERT: &[&str] = &["SELECT", "INSERT", "UPDATE"];
 
 pub(crate) struct ControlTables(pub(crate) Box<dyn Database>);
 
@@ -139,6 +146,43 @@ impl ConsumerControl for ControlTables {
             self.current_minute()
         );
         Ok(self.0.select("reading the activity", &sql, &[]).await?.iter().map(decode_activity).collect())
+    }
+
+    async fn record_success(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+        age: Duration,
+    ) -> Result<(), StoreError> {
+        let dialect = self.0.dialect();
+        let [consumer, source] = [consumer.as_str(), source].map(dialect.text);
+        let (began, on_duplicate) = (dialect.clock.ago(age), dialect.on_duplicate("consumer_name, source"));
+        // A time in the future is replaced, so that a clock that was set back does not hide an outage.
+        let sql = format!(
+            "INSERT INTO {{successes}} (consumer_name, source, began_at) VALUES ({consumer}, {source}, {began}) {on_duplicate} \
+             began_at = CASE WHEN {{successes}}.began_at BETWEEN {began} AND {} THEN {{successes}}.began_at ELSE {began} END",
+            dialect.clock.after(CLOCK_TOLERANCE)
+        );
+        self.0.require("{successes}", UPSERT).await?;
+        self.0.change("recording a success", &sql, Durability::Unsynced).await.map(drop)
+    }
+
+    async fn last_success(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+    ) -> Result<Option<Duration>, StoreError> {
+        let Dialect { clock, text, .. } = self.0.dialect();
+        let sql = format!(
+            "SELECT {} FROM {{successes}} WHERE {} AND source = {} AND began_at <= {}",
+            clock.micros_between("began_at", clock.now),
+            self.of(Some(consumer)),
+            text(source),
+            clock.after(CLOCK_TOLERANCE)
+        );
+        self.0.require("{successes}", UPSERT).await?;
+        let rows = self.0.select("reading the last success", &sql, &[]).await?;
+        Ok(rows.first().map(|row| Duration::from_micros(row.count(0))))
     }
 }
 

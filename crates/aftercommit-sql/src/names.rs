@@ -30,6 +30,7 @@ pub(crate) struct Tables {
     pauses: String,
     sources: String,
     routes: String,
+    successes: String,
 }
 
 impl Tables {
@@ -68,6 +69,7 @@ impl Tables {
             pauses: table("inbox_pauses"),
             sources: table("inbox_sources"),
             routes: table("outbox_routes"),
+            successes: table("inbox_successes"),
         }
     }
 
@@ -93,6 +95,7 @@ impl Tables {
             .replace("{pauses}", &self.pauses)
             .replace("{sources}", &self.sources)
             .replace("{routes}", &self.routes)
+            .replace("{successes}", &self.successes)
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.

@@ -42,6 +42,28 @@ pub trait ConsumerControl: Send + Sync {
     /// Returns the recorded minutes, sorted by consumer, source and time. A consumer that has stopped keeps its last ones. There are none
     /// without their table, and a role that cannot read it gets an error.
     async fn activity(&self) -> Result<Vec<Activity>, StoreError>;
+
+    /// Records that a handler call which began `age` ago has succeeded, unless a later one is recorded. A server crash may lose it.
+    /// A missing table or privilege is a [`Fault::Schema`](crate::Fault::Schema). Default: records nothing.
+    async fn record_success(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+        age: Duration,
+    ) -> Result<(), StoreError> {
+        let _ = (consumer, source, age);
+        Ok(())
+    }
+
+    /// Returns how long ago the latest [recorded](Self::record_success) call began, on any instance. Default: `None`.
+    async fn last_success(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+    ) -> Result<Option<Duration>, StoreError> {
+        let _ = (consumer, source);
+        Ok(None)
+    }
 }
 
 /// What the instances of one subscription did in one minute.

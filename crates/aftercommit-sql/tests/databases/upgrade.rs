@@ -9,7 +9,7 @@ use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 use crate::database::{HOUR, SqlStore, billing, key};
 use crate::stage::postgres;
 
-const ADDED: [&str; 13] = [
+const ADDED: [&str; 14] = [
     "inbox_leases",
     "inbox_retention",
     "inbox_archive",
@@ -23,6 +23,7 @@ const ADDED: [&str; 13] = [
     "inbox_activity",
     "inbox_audit",
     "outbox_routes",
+    "inbox_successes",
 ];
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.
