@@ -1,13 +1,16 @@
 //! Retries and dead letters, and the leases of their keys.
 
 mod admin;
+mod blocking_rows;
 mod changes;
 mod keys;
 mod leasing;
 mod storing;
 pub(crate) mod table;
 
-// These two have no SQL, so the model runs the product's code. A dependency on that crate would need them to be public.
+// These have no SQL, so the model runs the product's code. A dependency on that crate would need them to be public.
+#[path = "../../crates/aftercommit-sql/src/failures/changed_keys.rs"]
+mod changed_keys;
 #[path = "../../crates/aftercommit-sql/src/failures/envelope.rs"]
 mod envelope;
 #[path = "../../crates/aftercommit-sql/src/failures/selection.rs"]

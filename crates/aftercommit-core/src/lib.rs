@@ -41,6 +41,7 @@ mod fault;
 pub mod headers;
 pub mod health;
 pub mod identity;
+pub mod key_rule;
 pub mod message;
 pub mod origin;
 pub mod progress;

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use aftercommit_core::cloud_events::{self, Attributes};
 use aftercommit_core::dead_letter::header;
-use aftercommit_core::{ConsumerName, Delivery, HeaderValue, IdSource, Message, chain, inert, origin};
+use aftercommit_core::{
+    ConsumerName, Delivery, HeaderValue, IdSource, Message, chain, inert, key_rule, origin,
+};
 use sha2::{Digest as _, Sha256};
 
 use crate::consumer::settings::Settings;
@@ -53,8 +55,7 @@ pub(crate) fn set_ordering_key(delivery: &mut Delivery, settings: &Settings, con
         let is_too_long = key.len() > MAX_DERIVED_KEY && delivery.message.key.as_ref() != Some(&key);
         delivery.set_ordering_key(if is_too_long { hex::encode(Sha256::digest(&key)).into() } else { key });
     } else if settings.ordered_keyless && delivery.message.key.is_none() {
-        // Databases store it, so it must not change.
-        delivery.set_ordering_key(format!("keyless:{:x}", delivery.partition_hash().unwrap_or(0)));
+        delivery.set_ordering_key(key_rule::keyless(delivery.partition_hash().unwrap_or(0)));
     }
 }
 

@@ -48,7 +48,7 @@ use crate::lease::{Completions, Held};
 use crate::metrics::Metrics;
 use crate::rate_limit::Limiter;
 use crate::settle::Settler;
-use crate::store::{InboxStore, Session, StoreError};
+use crate::store::{InboxStore, StoreError};
 
 /// The maximum number of messages that a lane takes at once in order to record their starts together.
 const MAX_LOOKAHEAD: usize = 32;
@@ -62,7 +62,7 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) consumer: ConsumerName,
     pub(crate) settings: Arc<Settings>,
     pub(crate) retry: RetryPolicy,
-    /// Set if failures are stored in the database.
+    /// Set if the failure tables can be used.
     pub(crate) storage: Option<Arc<Storage>>,
     /// Where early events wait otherwise.
     pub(crate) early: EarlyEvents,
@@ -93,8 +93,8 @@ pub(crate) struct Lane<S: InboxStore> {
     pub(crate) health: SubscriptionHealth,
     /// The lane's connection, while it has one that is in a known state.
     pub(crate) session: Option<S::Session>,
-    /// Where the lane borrows its connection, if it has none of its own.
-    pub(crate) sessions: Option<Sessions<S::Session>>,
+    /// Where the lane borrows its connection.
+    pub(crate) sessions: Sessions<S::Session>,
     /// In lease mode, the lease of the current message.
     pub(crate) held: Option<Held>,
     /// How many times in a row the database was unavailable.
@@ -133,27 +133,19 @@ impl<S: InboxStore> Lane<S> {
                 self.process(next).await;
             }
             self.undo_claim_ahead().await;
+            self.return_session(true);
             if self.stop.is_cancelled() {
                 return;
             }
         }
     }
 
-    /// Waits for deliveries, and drops the session when it expires.
+    /// Waits for deliveries.
     async fn take(&mut self) -> Option<Vec<Delivery>> {
         let max = self.batch_size.get().max(self.lookahead).min(self.take_limit);
         let max = if self.breaker.is_open() { 1 } else { max };
         self.take_limit = self.take_limit.saturating_mul(2);
-        let mut take = std::pin::pin!(self.dispatch.take(self.index, max, self.settings.max_wait));
-        if let Some(expiry) = self.session.as_ref().and_then(Session::expires_at) {
-            if Instant::now().into_std() < expiry
-                && let Ok(taken) = tokio::time::timeout_at(expiry.into(), &mut take).await
-            {
-                return taken;
-            }
-            self.session = None;
-        }
-        take.await
+        self.dispatch.take(self.index, max, self.settings.max_wait).await
     }
 
     async fn process(&mut self, Begun { mut batch, ids }: Begun) {
@@ -176,7 +168,9 @@ impl<S: InboxStore> Lane<S> {
             }
             self.metrics.decided(self.admitted_at.elapsed());
         }
-        self.return_session(true);
+        if self.claimed_ahead.is_none() {
+            self.return_session(true);
+        }
         if !self.returned.is_empty() {
             self.dispatch.put_back(self.returned.drain(..).flat_map(|job| job.deliveries).collect());
         }
@@ -204,8 +198,8 @@ impl<S: InboxStore> Lane<S> {
     /// Takes a connection from the pool, unless the lane has one.
     pub(crate) async fn ensure_session(&mut self) -> Result<(), StoreError> {
         self.undo_claim_ahead().await;
-        if let (None, Some(sessions)) = (&self.session, &mut self.sessions) {
-            self.session = sessions.take().await;
+        if self.session.is_none() {
+            self.session = self.sessions.take().await;
         }
         if self.session.is_none() {
             self.session = Some(self.store.open().await?);
@@ -215,9 +209,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Passes a borrowed connection on to the other lanes; see [`Sessions::put`].
     pub(crate) fn return_session(&mut self, keep_new: bool) {
-        if let Some(sessions) = &mut self.sessions {
-            sessions.put(self.session.take(), keep_new);
-        }
+        self.sessions.put(self.session.take(), keep_new);
     }
 
     /// Ends the pause after a successful database operation.

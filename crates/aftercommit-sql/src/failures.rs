@@ -5,6 +5,8 @@
 //! knows the retry policy, and sets the exact time.
 
 pub(crate) mod admin;
+mod blocking_rows;
+mod changed_keys;
 mod envelope;
 mod keys;
 mod leasing;
@@ -20,7 +22,8 @@ use aftercommit_inbox::failures::{
 use async_trait::async_trait;
 
 use self::keys::{LAST_APPLIED, has_key, in_scope, key_ids};
-use crate::executor::{Database, Dialect, Durability};
+use crate::executor::{Database, Dialect, Durability, Row};
+use crate::sharing::queries;
 
 /// The failure tables of a store.
 pub(crate) struct FailureTables(pub(crate) Box<dyn Database>);
@@ -40,10 +43,13 @@ impl FailureStore for FailureTables {
         let keys = format!("FROM {{failure_keys}} WHERE {}", in_scope(dialect, scope));
         let until_due = dialect.clock.micros_between(dialect.clock.now, "due_at");
         let sql = format!(
-            "SELECT (SELECT {until_due} {keys} ORDER BY due_at LIMIT 1), EXISTS (SELECT 1 {keys} AND aggregate_id IS NOT NULL)"
+            "SELECT (SELECT {until_due} {keys} ORDER BY due_at LIMIT 1) AS next_due, \
+             EXISTS (SELECT 1 {keys} AND aggregate_id IS NOT NULL) AS has_early"
         );
         let mut pending = Pending::default();
-        if let Some(row) = self.0.select("polling stored messages", &sql, &[]).await?.first() {
+        let has_no_keys = |rows: &[Row]| rows.iter().all(|row| row.int(0).is_none());
+        if let Some(row) = queries::poll(&*self.0, "polling stored messages", sql, has_no_keys).await?.first()
+        {
             (pending.next_due, pending.has_early) = (row.int(0).map(duration), row.is_true(1));
         }
         Ok(pending)
@@ -84,7 +90,7 @@ impl FailureStore for FailureTables {
              UNION ALL SELECT NULL, {overdue} FROM {{failure_keys}} WHERE consumer_name = {consumer}"
         );
         let mut totals = Totals::default();
-        for row in self.0.select("counting stored messages", &sql, &[]).await? {
+        for row in queries::select(&*self.0, "counting stored messages", sql).await? {
             match (row.text(0).and_then(State::parse), row.int(1).unwrap_or(0)) {
                 (Some(state), rows) => totals.rows.push((state, rows.unsigned_abs())),
                 (None, micros) => totals.overdue = duration(micros),

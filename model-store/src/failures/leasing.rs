@@ -8,7 +8,7 @@ use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey
 
 use super::keys::{self, Order};
 use super::selection::{self, Candidate, Head, Rule};
-use super::table;
+use super::{changed_keys, table};
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::{FailureRow, KeyRow};
@@ -24,6 +24,7 @@ pub(super) async fn lease(
     scope: &Scope,
     request: &LeaseRequest,
 ) -> Result<Leased, StoreError> {
+    changed_keys::before_lease(session, scope, request).await?;
     let leasing = Arc::new(Leasing { scope: scope.clone(), request: request.clone() });
     let (limits, mut leased, mut due) = (request.limits, Leased::default(), Vec::new());
     if !request.keep.is_empty() || !request.release.is_empty() {
@@ -45,7 +46,8 @@ pub(super) async fn lease(
             leased.rows = session.write(CALL, load).await?;
         }
     }
-    session.commit_plainly(CALL).await.map(|()| leased)
+    session.commit_plainly(CALL).await?;
+    changed_keys::after_lease(session, scope, &request.owner, leased).await
 }
 
 struct Leasing {

@@ -8,7 +8,8 @@ use aftercommit_inbox::failures::{Attempt, FailureSession, KeyId, Record, Scope,
 use async_trait::async_trait;
 use time::format_description::well_known::Rfc3339;
 
-use super::{keys, table};
+use super::changed_keys::{ChangedKeys, NEWEST};
+use super::{blocking_rows, envelope, keys, table};
 use crate::counters;
 use crate::engine::Engine;
 use crate::error::Executed;
@@ -77,7 +78,12 @@ impl FailureSession for ModelSession {
         }
         let (scope, record, transition) = (scope.clone(), record.clone(), transition.clone());
         self.write(CALL, move |db| {
+            let is_copy = row.is_none();
             let Some(mut row) = row_to_store(db, &scope, &record, row)? else { return Ok(()) };
+            if is_copy && row.key_id != key {
+                row.ordering_key.clone_from(&record.ordering_key);
+                row.envelope = envelope::encode(&scope, &record).into();
+            }
             row.message_id = record.message_id.clone().or(row.message_id);
             row.event_type = table::event_type(&record).or(row.event_type);
             (row.key_id, row.state) = (key, transition.state());
@@ -98,17 +104,25 @@ impl FailureSession for ModelSession {
     }
 
     async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError> {
+        const CALL: &str = "looking up blocked keys";
         if keys.is_empty() {
             return Ok(Vec::new());
         }
         let blocked =
             |db: &Engine| keys.iter().copied().filter(|key| keys::is_blocked(db, scope, *key)).collect();
-        self.read("looking up blocked keys", blocked).await
+        let Some(mut changed) = ChangedKeys::lock(scope).await else { return self.read(CALL, blocked).await };
+        let (mut found, newest): (Vec<KeyId>, _) =
+            self.read(CALL, |db| (blocked(db), blocking_rows::list(db, scope, &NEWEST))).await?;
+        changed.refresh(self, newest).await?;
+        found.extend(keys.iter().filter(|key| changed.blocks(**key)));
+        Ok(found)
     }
 
     async fn append(&mut self, scope: &Scope, records: &[Record]) -> Result<bool, StoreError> {
         const CALL: &str = "storing messages of a blocked key";
         let Some(&Record { key_id, partition, .. }) = records.first() else { return Ok(true) };
+        let is_blocked_elsewhere =
+            ChangedKeys::lock(scope).await.is_some_and(|changed| changed.blocks(key_id));
         let find_unhandled = {
             let (scope, records) = (scope.clone(), records.to_vec());
             move |db: &mut Engine| {
@@ -119,7 +133,8 @@ impl FailureSession for ModelSession {
                         .clone()
                         .is_none_or(|id| !db.records.contains(&(scope.consumer.clone(), id)))
                 });
-                Ok(keys::is_blocked(db, &scope, key_id).then(|| Vec::from_iter(unhandled.cloned())))
+                Ok((is_blocked_elsewhere || keys::is_blocked(db, &scope, key_id))
+                    .then(|| Vec::from_iter(unhandled.cloned())))
             }
         };
         let Some(unhandled) = self.write(CALL, find_unhandled).await? else {

@@ -36,7 +36,7 @@ pub(super) fn new_row(db: &mut Engine, scope: &Scope, record: &Record) -> Failur
         last_error: None,
         history: Vec::new(),
         ordering_key: record.ordering_key.clone(),
-        envelope: envelope::encode(record).into(),
+        envelope: envelope::encode(scope, record).into(),
         body: record.message.body.clone(),
     }
 }

@@ -57,6 +57,9 @@ pub(super) fn install<S: InboxStore>(
         });
     if !mapping.key.is_empty() {
         consumer = consumer.key_from(move |message| read(&for_keys, message).ok()?.mapped.key.clone());
+        // A key can consist of the id or the type.
+        let Mapping { key, id, event_type, tombstone, .. } = &**mapping;
+        consumer = consumer.key_version(format!("{:?}", (key, id, event_type, tombstone)));
     }
     mapping.former_ids().into_iter().fold(consumer, Consumer::former_ids)
 }

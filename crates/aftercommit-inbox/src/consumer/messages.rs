@@ -61,6 +61,14 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
+    /// Names the [key function](Self::key_from), so that an instance need not run it on the blocking messages that others have stored
+    /// under this version. Change it whenever the function or a converter changes a key. Default: each instance has its own version.
+    #[must_use]
+    pub fn key_version(mut self, version: impl Into<String>) -> Self {
+        self.settings.hooks.key_version = Some(version.into());
+        self
+    }
+
     /// Treats the messages without a key of each queue or partition as one key, so that they run one at a time and in order.
     /// With [blocking keys](aftercommit_core::RetryPolicy::blocking_keys), they also wait for each other's retries.
     /// Default: they run concurrently.

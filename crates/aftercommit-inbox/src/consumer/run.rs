@@ -19,14 +19,13 @@ use crate::dispatch::blocked::Blocked;
 use crate::early::EarlyEvents;
 use crate::environment;
 use crate::error::ConsumerError;
-use crate::failures::{Poller, Scope, Storage};
+use crate::failures::{Poller, Storage};
 use crate::handler::call::Spans;
 use crate::handler::sequence::CurrentSource;
 use crate::health::gate::Gate;
 use crate::health::{Busy, RunHealth};
 use crate::lane::Lane;
 use crate::lane::batch_size::BatchSize;
-use crate::lane::sessions::Sessions;
 use crate::lease::Completions;
 use crate::settle::waiting::Waiting;
 use crate::settle::{Dependencies, ResetAttempts, Settler};
@@ -34,14 +33,10 @@ use crate::store::{InboxStore, Session as _};
 
 impl<S: InboxStore> Worker<S> {
     /// Cancel safe.
-    pub(super) async fn open(&mut self) -> Result<Opened<S>, ConsumerError> {
-        let Shared { consumer: Consumer { store, settings, .. }, broker, .. } = &*self.shared;
-        // Opened now, so that a pool that is too small fails at startup, and first, because dropping a source counts deliveries.
-        let mut sessions = Vec::new();
-        while self.shared.sessions.is_none() && sessions.len() < self.sizes.lanes {
-            sessions.push(store.open().await?);
-        }
-        let publisher = if self.failures.is_none() { Some(broker.publisher().await?) } else { None };
+    pub(super) async fn open(&mut self) -> Result<Opened, ConsumerError> {
+        let Shared { consumer: Consumer { settings, .. }, broker, .. } = &*self.shared;
+        let publisher =
+            if self.subscription.has_failures_at_broker() { Some(broker.publisher().await?) } else { None };
         self.subscription.is_new_consumer &= !self.has_opened;
         let source = broker.source(&self.subscription).await?;
         self.has_opened = true;
@@ -50,23 +45,22 @@ impl<S: InboxStore> Worker<S> {
                 format!("messages on {} have no unique position; choose another IdSource", broker.product());
             return Err(ConfigError::Invalid { what: "IdSource::Position", reason }.into());
         }
-        Ok(Opened { publisher, source, sessions })
+        Ok(Opened { publisher, source })
     }
 
     /// Spawns the lanes, which are idle until the supervisor runs.
-    pub(super) fn start_run(&self, opened: Opened<S>) -> Supervisor {
+    pub(super) fn start_run(&self, opened: Opened) -> Supervisor {
         let Self { shared, subscription, health, metrics, breaker, .. } = self;
         let Shared { consumer: Consumer { store, mode, settings, on_dead_letter, .. }, broker, .. } =
             &**shared;
-        let (Opened { publisher, source, mut sessions }, sizes) = (opened, self.sizes);
-        let storage =
-            self.failures.clone().map(|(store, bytes)| (Storage::new(store, Scope::of(subscription)), bytes));
+        let (Opened { publisher, source }, sizes) = (opened, self.sizes);
+        let storage = self.failures.as_ref().map(Storage::for_run);
         let capabilities = source.capabilities();
         let max_delay = capabilities.delay.longest();
         let dispatch = Arc::new(Dispatch::new(sizes.lanes));
         let waiting = Waiting::new(&capabilities, Arc::clone(&dispatch));
-        let has_tiers = storage.is_none() && has_tiers(&**broker, subscription);
-        if storage.is_none() {
+        let has_tiers = subscription.has_failures_at_broker() && has_tiers(&**broker, subscription);
+        if subscription.has_failures_at_broker() {
             warn_of_shortened_delays(&subscription.retry, has_tiers, max_delay);
         }
 
@@ -90,10 +84,9 @@ impl<S: InboxStore> Worker<S> {
             waiting: waiting.clone(),
             on_dead_letter: on_dead_letter.clone(),
         });
-        let poller = storage.clone().map(|(storage, bytes)| {
-            Poller::new(storage, Arc::clone(&dispatch), metrics.clone(), settings, sizes, bytes)
-        });
-        let storage = storage.map(|(storage, _)| storage);
+        let poller = storage
+            .clone()
+            .map(|it| Poller::new(it, Arc::clone(&dispatch), metrics.clone(), settings, sizes));
         let early = EarlyEvents::new(&capabilities, &retry);
         let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
         health.status().order = Some(capabilities.order);
@@ -146,8 +139,8 @@ impl<S: InboxStore> Worker<S> {
                 limiter: shared.limiter.clone(),
                 returned: Vec::new(),
                 completions: Arc::clone(&completions),
-                session: sessions.pop(),
-                sessions: shared.sessions.as_ref().map(Sessions::for_lane),
+                session: None,
+                sessions: shared.sessions.for_lane(),
                 held: None,
                 consecutive_failures: 0,
                 paused: None,
@@ -168,13 +161,12 @@ impl<S: InboxStore> Worker<S> {
         }
         lanes.close();
         let background = TaskTracker::new();
-        environment::spawn_tracked(
-            &background,
-            lane_failure.watch(match poller {
-                Some(poller) => poller.run(stop.clone(), lanes.clone()),
-                None => early.run(Arc::clone(&dispatch), settler.clone(), metrics.clone(), lanes.clone()),
-            }),
-        );
+        let early = subscription
+            .has_failures_at_broker()
+            .then(|| early.run(Arc::clone(&dispatch), settler.clone(), metrics.clone(), lanes.clone()));
+        for task in poller.map(|poller| poller.run(stop.clone(), lanes.clone())).into_iter().chain(early) {
+            environment::spawn_tracked(&background, lane_failure.watch(task));
+        }
         background.close();
         tracing::info!(
             consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,

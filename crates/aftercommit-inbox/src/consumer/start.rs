@@ -3,25 +3,25 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit_core::{Broker, ConfigError, ConsumerName, Signal, Subscription};
 
 use crate::breaker::Breaker;
 use crate::consumer::Consumer;
-use crate::consumer::advice::Load;
+use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::running::Running;
 use crate::consumer::settings::Sizes;
-use crate::consumer::topology::check_topology;
 use crate::consumer::worker::{Shared, Worker};
-use crate::control::Agent;
 use crate::error::ConsumerError;
-use crate::failures::FailureStore;
+use crate::failures::Storage;
 use crate::handler::mode::Mode;
 use crate::health::SubscriptionHealth;
 use crate::lane::sessions::Sessions;
 use crate::lease::new_token;
+use crate::maintenance::topology::check_topology;
+use crate::maintenance::{Maintenance, Ticks};
 use crate::metrics::Metrics;
 use crate::rate_limit::Limiter;
+use crate::retention::Intake;
 use crate::store::InboxStore;
 
 impl<S: InboxStore> Consumer<S> {
@@ -122,10 +122,8 @@ async fn start<S: InboxStore>(
         subscriptions.iter_mut().try_for_each(|subscription| retention.apply_to(subscription))?;
         store.check_retention().await?;
     }
-    // Where lanes can outnumber the connections, they borrow them, so that the pool keeps its reserve.
-    let max_sessions = consumer.store.max_sessions();
-    let sessions = (consumer.mode.is_leased() || subscriptions.len() > max_sessions)
-        .then(|| Sessions::new(max_sessions));
+    consumer.settings.ticks = Ticks(consumer.store.shared_state().first_tick);
+    let sessions = Sessions::new(&*consumer.store, !consumer.mode.is_leased());
     let limiter = consumer.settings.rate_limit.map(Limiter::new).transpose()?.map(Arc::new);
     let shared = Arc::new(Shared { consumer, broker, sessions, limiter });
     // Nothing is consumed until every subscription has passed its checks.
@@ -133,23 +131,12 @@ async fn start<S: InboxStore>(
     for (subscription, sizes) in subscriptions.iter().zip(sizes) {
         let shares_inbox =
             subscriptions.iter().filter(|other| other.consumer == subscription.consumer).count() > 1;
-        let mut worker = prepare(Arc::clone(&shared), subscription.clone(), sizes, shares_inbox).await?;
-        let agent = match shared
-            .consumer
-            .store
-            .consumer_control()
-            .filter(|_| shared.consumer.settings.operator_control)
-        {
-            Some(store) => Some(
-                Agent::start(store, subscription, &instance, worker.health.clone(), worker.metrics.counts())
-                    .await?,
-            ),
-            None => None,
-        };
+        let (mut worker, maintenance) =
+            prepare(Arc::clone(&shared), subscription.clone(), &instance, sizes, shares_inbox).await?;
         let opened = if worker.health.pause.any() { None } else { Some(worker.open().await?) };
-        prepared.push((worker, agent, opened));
+        prepared.push((worker, maintenance, opened));
     }
-    let running = prepared.into_iter().map(|(worker, agent, opened)| worker.spawn(agent, opened));
+    let running = prepared.into_iter().map(|(worker, maintenance, opened)| worker.spawn(maintenance, opened));
     running.reduce(Running::join).ok_or(ConfigError::Empty { what: "the list of subscriptions" }.into())
 }
 
@@ -182,15 +169,17 @@ fn share_limits<S: InboxStore>(
     subscriptions.iter_mut().map(share).collect()
 }
 
-/// Checks a subscription's tables and topology.
+/// Checks a subscription's tables and topology, and reads its pause.
 async fn prepare<S: InboxStore>(
     shared: Arc<Shared<S>>,
     mut subscription: Subscription,
+    instance: &str,
     sizes: Sizes,
     shares_inbox: bool,
-) -> Result<Worker<S>, ConsumerError> {
+) -> Result<(Worker<S>, Maintenance), ConsumerError> {
     let Shared { consumer, broker, .. } = &*shared;
-    let failures = open_storage(&*consumer.store, &mut subscription).await?;
+    let failures =
+        Storage::open(consumer.store.failure_store(), &mut subscription, &consumer.settings).await?;
     subscription.is_new_consumer = !has_history(consumer, &subscription.consumer).await;
     subscription.orders_keyless = consumer.settings.ordered_keyless || consumer.settings.hooks.key.is_some();
     let topology = Signal::new("topology", "not checked yet");
@@ -199,48 +188,49 @@ async fn prepare<S: InboxStore>(
         return Err(ConsumerError::Topology(refused));
     }
     let name = format!("{} on {}", subscription.consumer, subscription.source);
-    Ok(Worker {
-        health: SubscriptionHealth::new(name, vec![topology.clone()], consumer.settings.stuck_after),
+    let Consumer { store, settings, retention, mode, .. } = consumer;
+    let limits = Limits {
+        lanes: sizes.lanes,
+        max_batch: settings.max_batch,
+        prefetch: sizes.prefetch,
+        can_add_lanes: store.max_sessions() > 1,
+        ordered_keyless: settings.ordered_keyless,
+    };
+    // In lease mode the lanes wait for their handlers, and with a rate limit a growing lag is intended.
+    let has_advice = !mode.is_leased() && settings.rate_limit.is_none();
+    let reports_progress = retention.is_some() || settings.lag_every.is_some();
+    let (load, intake) = (Load::default(), Arc::new(Intake::new(reports_progress)));
+    let mut maintenance = Maintenance {
+        broker: Arc::clone(broker),
+        subscription: subscription.clone(),
+        instance: instance.to_owned(),
+        settings: settings.clone(),
+        health: SubscriptionHealth::new(name, vec![topology.clone()], settings.stuck_after),
         metrics: Metrics::new(&subscription.consumer, broker.product()),
+        topology,
+        advisor: has_advice.then(|| Advisor::new(load.clone(), limits)),
+        intake: reports_progress.then(|| Arc::clone(&intake)),
+        control: store.consumer_control().filter(|_| settings.operator_control),
+        has_control_tables: false,
+        failures: failures.clone().filter(|it| it.stores_failures).map(|it| it.store),
+        progress: store.progress_store(),
+        retention: retention.clone(),
+    };
+    maintenance.read_first_pause().await?;
+    let worker = Worker {
+        health: maintenance.health.clone(),
+        metrics: maintenance.metrics.clone(),
         breaker: Arc::new(Breaker::new(consumer.settings.breaker, &subscription, broker.product())),
-        intake: Arc::default(),
-        load: Load::default(),
+        intake,
+        load,
         has_opened: false,
         shared,
         subscription,
         sizes,
         shares_inbox,
         failures,
-        topology,
-    })
-}
-
-/// Checks the failure tables if the subscription uses them, and takes their part of its memory budget.
-async fn open_storage(
-    store: &impl InboxStore,
-    subscription: &mut Subscription,
-) -> Result<Option<(Arc<dyn FailureStore>, usize)>, ConsumerError> {
-    if subscription.has_failures_at_broker() {
-        if subscription.retry.dead_letters_block() {
-            let reason =
-                "a dead letter at the broker cannot block its key; add Subscription::failures_in_database"
-                    .to_owned();
-            return Err(ConfigError::Invalid { what: "blocking_dead_letters", reason }.into());
-        }
-        return Ok(None);
-    }
-    let Some(failures) = store.failure_store() else {
-        let reason = format!(
-            "the {} store has no failure table; implement InboxStore::failure_store, or remove the call",
-            store.product()
-        );
-        return Err(ConfigError::Invalid { what: "failures_in_database", reason }.into());
     };
-    failures.check().await?;
-    let budget = subscription.memory_budget.get_or_insert(DEFAULT_MEMORY_BUDGET);
-    let for_rows = *budget / 4;
-    *budget -= for_rows;
-    Ok(Some((failures, for_rows)))
+    Ok((worker, maintenance))
 }
 
 /// Whether the inbox shows that the consumer has handled a message. An unreadable inbox does not prevent the start: the lanes report

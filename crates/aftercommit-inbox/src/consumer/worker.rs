@@ -10,20 +10,19 @@ use tokio::time::{sleep, timeout};
 use crate::backoff::outage_backoff;
 use crate::breaker::Breaker;
 use crate::consumer::Consumer;
-use crate::consumer::advice::{Advisor, Limits, Load};
-use crate::consumer::monitors::Monitors;
+use crate::consumer::advice::Load;
 use crate::consumer::running::Running;
 use crate::consumer::settings::Sizes;
 use crate::consumer::supervisor::Supervisor;
-use crate::control::Agent;
 use crate::environment;
 use crate::error::ConsumerError;
-use crate::failures::FailureStore;
+use crate::failures::Storage;
 use crate::health::{RunHealth, SubscriptionHealth};
 use crate::lane::sessions::Sessions;
+use crate::maintenance::Maintenance;
 use crate::metrics::{Metrics, name, source_gauge};
 use crate::rate_limit::Limiter;
-use crate::retention::{Intake, Reporter};
+use crate::retention::Intake;
 use crate::store::InboxStore;
 
 /// How long the last reports to the database may delay a shutdown. Without them, the instance's rows expire.
@@ -33,8 +32,7 @@ const DEREGISTRATION_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct Shared<S: InboxStore> {
     pub(super) consumer: Consumer<S>,
     pub(super) broker: Arc<dyn Broker>,
-    /// Set if lanes borrow their connections.
-    pub(super) sessions: Option<Sessions<S::Session>>,
+    pub(super) sessions: Sessions<S::Session>,
     pub(super) limiter: Option<Arc<Limiter>>,
 }
 
@@ -49,26 +47,24 @@ pub(super) struct Worker<S: InboxStore> {
     pub(super) load: Load,
     /// Whether another subscription has the same consumer name.
     pub(super) shares_inbox: bool,
-    /// With the part of the memory budget that is for its rows.
-    pub(super) failures: Option<(Arc<dyn FailureStore>, usize)>,
-    pub(super) topology: Signal,
+    pub(super) failures: Option<Storage>,
     pub(super) breaker: Arc<Breaker>,
     pub(super) has_opened: bool,
 }
 
 /// The connections of a run that has consumed nothing yet.
-pub(super) struct Opened<S: InboxStore> {
+pub(super) struct Opened {
     pub(super) publisher: Option<Box<dyn Publisher>>,
     pub(super) source: Box<dyn Source>,
-    /// One for each lane, unless the lanes share theirs.
-    pub(super) sessions: Vec<S::Session>,
 }
 
 impl<S: InboxStore> Worker<S> {
     /// `opened` is `None` if the subscription starts paused.
-    pub(super) fn spawn(mut self, agent: Option<Agent>, opened: Option<Opened<S>>) -> Running {
+    pub(super) fn spawn(mut self, maintenance: Maintenance, opened: Option<Opened>) -> Running {
         let first = opened.map(|opened| self.start_run(opened));
-        let reports = self.monitors(agent).spawn();
+        let reports = maintenance.spawn();
+        let idleness = Arc::clone(&self.breaker).monitor_idleness();
+        environment::spawn(self.health.stop.clone().run_until_cancelled_owned(idleness));
         let paused = source_gauge(name::PAUSED, &self.subscription, self.shared.broker.product());
         let (health, counts) = (self.health.clone(), self.metrics.counts());
         let task = environment::spawn(async move {
@@ -79,45 +75,6 @@ impl<S: InboxStore> Worker<S> {
             result.inspect(|()| tracing::info!("the consumer has stopped; all finished messages are settled"))
         });
         Running::new(health, counts, task)
-    }
-
-    fn monitors(&self, agent: Option<Agent>) -> Monitors<'_> {
-        let Self { shared, subscription, health, topology, breaker, .. } = self;
-        let settings = &shared.consumer.settings;
-        let limits = Limits {
-            lanes: self.sizes.lanes,
-            max_batch: settings.max_batch,
-            prefetch: self.sizes.prefetch,
-            can_add_lanes: shared.consumer.store.max_sessions() > 1,
-            ordered_keyless: settings.ordered_keyless,
-        };
-        // In lease mode the lanes wait for their handlers, and with a rate limit a growing lag is intended.
-        let has_advice = !shared.consumer.mode.is_leased() && settings.rate_limit.is_none();
-        let has_reporter = shared.consumer.retention.is_some() || settings.lag_every.is_some();
-        Monitors {
-            broker: &shared.broker,
-            subscription,
-            settings,
-            health,
-            topology,
-            breaker,
-            failures: self.failures.clone().map(|(store, _)| store),
-            advisor: has_advice.then(|| Advisor::new(self.load.clone(), limits)),
-            agent,
-            reporter: has_reporter.then(|| {
-                let (progress, retention) =
-                    (shared.consumer.store.progress_store(), shared.consumer.retention.clone());
-                Reporter::new(
-                    &shared.broker,
-                    subscription,
-                    health,
-                    &self.intake,
-                    &self.metrics,
-                    progress,
-                    retention,
-                )
-            }),
-        }
     }
 
     async fn run(&mut self, mut next: Option<Supervisor>, paused: &Gauge) -> Result<(), ConsumerError> {
@@ -164,7 +121,7 @@ impl<S: InboxStore> Worker<S> {
     }
 
     /// Retries as an open source would. Cancel safe.
-    async fn reopen(&mut self) -> Result<Opened<S>, ConsumerError> {
+    async fn reopen(&mut self) -> Result<Opened, ConsumerError> {
         let signal = Signal::new("consumer", "resuming");
         self.health.status().run = Some(RunHealth { signals: vec![signal.clone()], ..RunHealth::default() });
         let mut failures = 0;

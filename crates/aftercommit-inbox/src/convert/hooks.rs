@@ -14,6 +14,7 @@ use crate::panic::panic_text;
 pub(crate) struct Hooks {
     pub(crate) converters: Vec<Arc<dyn Converter>>,
     pub(crate) key: Option<Arc<dyn Fn(&Message) -> Option<Bytes> + Send + Sync>>,
+    pub(crate) key_version: Option<String>,
     pub(crate) on_committed: Option<Arc<dyn Fn(&Message) + Send + Sync>>,
 }
 

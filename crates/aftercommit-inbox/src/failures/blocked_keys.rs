@@ -14,7 +14,7 @@ use super::{FailureSession, Scope};
 use crate::dispatch::{Dispatch, key_of};
 
 #[derive(Default)]
-pub(super) struct BlockedKeys(Mutex<Snapshot>);
+pub(crate) struct BlockedKeys(Mutex<Snapshot>);
 
 #[derive(Default)]
 struct Snapshot {

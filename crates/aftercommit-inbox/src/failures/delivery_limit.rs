@@ -17,7 +17,7 @@ impl Storage {
         settings: &Settings,
     ) -> Vec<Delivery> {
         let is_near = |delivery: &Delivery| delivery.context::<NearDeliveryLimit>().is_some();
-        let near = deliveries.iter().filter(|delivery| is_near(delivery));
+        let near = deliveries.iter().filter(|delivery| self.stores_failures && is_near(delivery));
         let records = Vec::from_iter(near.map(|delivery| unhandled_record(&self.scope, delivery, settings)));
         if records.is_empty() {
             return Vec::new();

@@ -19,9 +19,13 @@ use crate::settle::Action;
 use crate::store::{InboxStore, failures_of};
 
 impl<S: InboxStore> Lane<S> {
+    pub(crate) fn storage_of(&self, job: &Job) -> Option<Arc<Storage>> {
+        self.storage.clone().filter(|storage| storage.stores(&job.deliveries))
+    }
+
     /// Stores the broker's deliveries whose key is blocked, and returns the others.
     pub(crate) async fn store_blocked(&mut self, mut deliveries: Vec<Delivery>) -> Vec<Delivery> {
-        let Some(storage) = self.storage.clone().filter(|storage| storage.scope.blocks_keys) else {
+        let Some(storage) = self.storage.clone().filter(|storage| storage.may_block_keys()) else {
             return deliveries;
         };
         if self.append_blocked(&storage, &mut deliveries).await.is_none() {

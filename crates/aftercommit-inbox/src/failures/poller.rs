@@ -18,6 +18,7 @@ use crate::consumer::settings::{Settings, Sizes};
 use crate::convert::hooks::Hooks;
 use crate::dispatch::Dispatch;
 use crate::lease::new_token;
+use crate::maintenance::Ticks;
 use crate::metrics::Metrics;
 
 /// The longest time for which finished keys are collected while the lanes have enough rows.
@@ -29,15 +30,17 @@ const MAX_LEASE: Duration = Duration::from_secs(10);
 /// The minimum interval of the search for closed gaps, as a multiple of its duration, which grows with the number of gaps.
 const EARLY_IDLE_FACTOR: u32 = 10;
 
+/// How often a subscription with failures at the broker checks for its first row.
+const INACTIVE_INTERVAL: Duration = Duration::from_secs(5);
+
 pub(crate) struct Poller {
     storage: Arc<Storage>,
     dispatch: Arc<Dispatch>,
     metrics: Metrics,
     hooks: Hooks,
+    ticks: Ticks,
     health: Signal,
     window: Window,
-    /// The size limit for all rows in memory.
-    max_bytes: usize,
     loaded: Arc<Loaded>,
     leases: BTreeMap<KeyId, Weak<KeyLease>>,
     /// Keeps what is to be released until a call has succeeded.
@@ -54,7 +57,6 @@ impl Poller {
         metrics: Metrics,
         settings: &Settings,
         sizes: Sizes,
-        bytes: usize,
     ) -> Self {
         let health = Signal::new("stored failures", "not read yet");
         health.set_up();
@@ -63,9 +65,9 @@ impl Poller {
             dispatch,
             metrics,
             hooks: settings.hooks.clone(),
+            ticks: settings.ticks.clone(),
             health,
             window: Window::new(sizes.lanes, settings.max_batch, sizes.prefetch.into()),
-            max_bytes: bytes,
             loaded: Arc::default(),
             leases: BTreeMap::new(),
             request: LeaseRequest {
@@ -88,8 +90,9 @@ impl Poller {
     /// Loads rows until `stop`. Keeps the leases until the lanes have ended, and then releases them.
     pub(crate) fn run(mut self, stop: CancellationToken, lanes: TaskTracker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            stop.run_until_cancelled(self.wait_until_active()).await;
             let mut has_failed = false;
-            while !lanes.is_empty() {
+            while !lanes.is_empty() && self.storage.is_active.load(Ordering::Acquire) {
                 self.storage.schedule.next.send_replace(None);
                 let result = self.poll(stop.is_cancelled()).await;
                 match &result {
@@ -100,7 +103,7 @@ impl Poller {
                 }
                 has_failed = result.is_err();
                 self.storage.schedule.poll_within(if self.leases.is_empty() {
-                    MAX_INTERVAL
+                    self.ticks.next(MAX_INTERVAL) - Instant::now()
                 } else {
                     self.request.duration / 3
                 });
@@ -118,6 +121,16 @@ impl Poller {
                 self.report(&error);
             }
         })
+    }
+
+    /// Ignores errors, which the lanes report if they affect a message.
+    async fn wait_until_active(&self) {
+        let Storage { store, scope, is_active, .. } = &*self.storage;
+        while !is_active.load(Ordering::Acquire) {
+            tokio::time::sleep(INACTIVE_INTERVAL).await;
+            let has_rows = store.pending(scope).await.is_ok_and(|pending| pending.next_due.is_some());
+            is_active.fetch_or(has_rows, Ordering::AcqRel);
+        }
     }
 
     fn report(&self, error: &StoreError) {
@@ -186,7 +199,7 @@ impl Poller {
             (self.loaded.rows.load(Ordering::Acquire), self.loaded.bytes.load(Ordering::Acquire));
         let (keys, is_serial) = (self.unfinished_keys(), self.request.limits.is_serial);
         // One lane keeps the order across keys, so all keys must be released before the next rows are chosen.
-        if bytes >= self.max_bytes || keys >= self.window.keys() || is_serial && keys > 0 {
+        if bytes >= self.storage.max_bytes || keys >= self.window.keys() || is_serial && keys > 0 {
             return self.no_room();
         }
         let rows = self.window.room(rows, keys);
@@ -195,7 +208,7 @@ impl Poller {
             keys: if is_serial { rows } else { rows.min(self.window.keys() - keys) },
             rows,
             rows_per_key: self.window.rows_per_key(),
-            bytes: self.max_bytes - bytes,
+            bytes: self.storage.max_bytes - bytes,
             is_serial,
         }
     }

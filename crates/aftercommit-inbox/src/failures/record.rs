@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::key_rule::KeyRule;
 use aftercommit_core::{ConsumerName, FailureClass, Message, MessageId, Subscription};
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -23,6 +24,8 @@ pub struct Scope {
     pub blocks_keys: bool,
     /// Whether it also waits for the earlier dead letters of its key.
     pub dead_letters_block: bool,
+    /// Set by a consumer. A row that blocks its own key also blocks the key that this rule gives its message.
+    pub key_rule: Option<Arc<KeyRule>>,
 }
 
 impl Scope {
@@ -34,6 +37,7 @@ impl Scope {
             source: subscription.source.clone(),
             blocks_keys: subscription.retry.blocks_keys(),
             dead_letters_block: subscription.retry.dead_letters_block(),
+            key_rule: None,
         }
     }
 
@@ -125,8 +129,7 @@ impl State {
 pub struct Record {
     /// Equal for redeliveries, so that they share one row.
     pub fingerprint: String,
-    /// The key by which it is ordered. It cannot be derived again, because a row has no partition and the consumer's settings may
-    /// have changed.
+    /// The key by which it is ordered. A row keeps it when the consumer's [rule](Scope::key_rule) changes.
     pub ordering_key: Option<Bytes>,
     /// The id of that key. A message without a key has an id of its own.
     pub key_id: KeyId,
@@ -162,7 +165,7 @@ impl Record {
 
     /// Orders it by `key`, if that is given, instead of the message's own.
     pub(super) fn ordered_by(self, scope: &Scope, key: Option<Bytes>) -> Self {
-        let Some(key) = key else { return self };
+        let Some(key) = key.filter(|key| self.ordering_key.as_ref() != Some(key)) else { return self };
         Self { key_id: scope.key_id(&key), ordering_key: Some(key), ..self }
     }
 }

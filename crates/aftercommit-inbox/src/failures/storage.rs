@@ -1,20 +1,101 @@
+//! A subscription's access to its rows. One with failures at the broker can have rows from an earlier deployment.
+
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
+use aftercommit_core::key_rule::{DeriveKeys, KeyRule};
+use aftercommit_core::{ConfigError, Delivery, Subscription};
 
 use super::blocked_keys::BlockedKeys;
-use super::record::Scope;
+use super::delivery::KeyLease;
 use super::schedule::Schedule;
-use super::store::FailureStore;
+use super::{DueRow, FailureStore, LeasedKey, Scope, stored_rows};
+use crate::consumer::settings::Settings;
+use crate::convert::set_ordering_key;
+use crate::error::ConsumerError;
+use crate::lease::new_token;
 
 /// The state that one subscription's lanes and poller share.
+#[derive(Clone)]
 pub(crate) struct Storage {
     pub(crate) store: Arc<dyn FailureStore>,
     pub(crate) scope: Scope,
-    pub(crate) schedule: Schedule,
-    pub(super) blocked_keys: BlockedKeys,
+    pub(crate) schedule: Arc<Schedule>,
+    pub(crate) blocked_keys: Arc<BlockedKeys>,
+    /// Whether failed deliveries from the broker become rows.
+    pub(crate) stores_failures: bool,
+    /// Whether it stores failures or has had rows. It is never cleared, because a lane may be about to add a row.
+    pub(super) is_active: Arc<AtomicBool>,
+    /// The size limit for all rows in memory.
+    pub(super) max_bytes: usize,
 }
 
 impl Storage {
-    pub(crate) fn new(store: Arc<dyn FailureStore>, scope: Scope) -> Arc<Self> {
-        Arc::new(Self { store, scope, schedule: Schedule::default(), blocked_keys: Default::default() })
+    /// Checks the tables and takes their part of the memory budget. They are optional with failures at the broker.
+    pub(crate) async fn open(
+        store: Option<Arc<dyn FailureStore>>,
+        subscription: &mut Subscription,
+        settings: &Settings,
+    ) -> Result<Option<Self>, ConsumerError> {
+        let stores_failures = !subscription.has_failures_at_broker();
+        let invalid = |what, reason: &str| Err(ConfigError::Invalid { what, reason: reason.into() }.into());
+        if !stores_failures && subscription.retry.dead_letters_block() {
+            let reason =
+                "a dead letter at the broker cannot block its key; add Subscription::failures_in_database";
+            return invalid("blocking_dead_letters", reason);
+        }
+        let Some(store) = store else {
+            let reason =
+                "the store has no failure table; implement InboxStore::failure_store, or remove the call";
+            return if stores_failures { invalid("failures_in_database", reason) } else { Ok(None) };
+        };
+        match store.check().await {
+            Err(error) if !stores_failures && !error.is_retryable() => return Ok(None),
+            checked => checked?,
+        }
+        // Dead letters count, because they can be replayed at any time.
+        let is_active = stores_failures || !store.totals(&subscription.consumer).await?.rows.is_empty();
+        let budget = subscription.memory_budget.get_or_insert(DEFAULT_MEMORY_BUDGET);
+        let max_bytes = *budget / 4;
+        *budget -= if is_active { max_bytes } else { 0 };
+        let mut scope = Scope::of(subscription);
+        scope.key_rule = Some(KeyRule::new(key_function(&scope, settings), settings.ordered_keyless));
+        let (is_active, schedule, blocked_keys) =
+            (Arc::new(is_active.into()), Arc::default(), Arc::default());
+        Ok(Some(Self { store, scope, schedule, blocked_keys, stores_failures, is_active, max_bytes }))
     }
+
+    pub(crate) fn for_run(&self) -> Arc<Self> {
+        Arc::new(Self { schedule: Arc::default(), blocked_keys: Arc::default(), ..self.clone() })
+    }
+
+    /// Whether a job with these deliveries is stored if it fails.
+    pub(crate) fn stores(&self, deliveries: &[Delivery]) -> bool {
+        self.stores_failures || stored_rows(deliveries).next().is_some()
+    }
+
+    /// Whether a delivery's key has to be looked up.
+    pub(crate) fn may_block_keys(&self) -> bool {
+        self.scope.blocks_keys && self.is_active.load(Ordering::Acquire)
+    }
+}
+
+fn key_function(scope: &Scope, settings: &Settings) -> Option<(String, DeriveKeys)> {
+    settings.hooks.key.as_ref()?;
+    let shared = Arc::new((scope.clone(), Settings { ordered_keyless: false, ..settings.clone() }));
+    let derive: DeriveKeys = Box::new(move |messages| {
+        let shared = Arc::clone(&shared);
+        Box::pin(async move {
+            // The hooks take deliveries. No poller knows this lease, so dropping them has no effect.
+            let ((scope, settings), key) = (&*shared, shared.0.key_id(b""));
+            let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
+            let mut rows =
+                Vec::from_iter(messages.into_iter().map(|it| lease.deliver(DueRow::new(0, key, it))));
+            settings.hooks.load(&rows).await?;
+            rows.iter_mut().for_each(|row| set_ordering_key(row, settings, &scope.consumer));
+            Ok(rows.iter().map(|row| row.ordering_key().cloned()).collect())
+        })
+    });
+    Some((settings.hooks.key_version.clone().unwrap_or_else(new_token), derive))
 }

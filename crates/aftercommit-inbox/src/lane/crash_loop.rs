@@ -75,7 +75,7 @@ impl<S: InboxStore> Lane<S> {
             }
             match self.decode(&job) {
                 Ok(()) => batch.push(job),
-                Err(failed) if self.keeps_order(&job) || self.storage.is_some() => {
+                Err(failed) if self.keeps_order(&job) || self.storage_of(&job).is_some() => {
                     self.run_jobs(std::mem::take(&mut batch)).await;
                     self.settle_undecodable(job, failed).await;
                 }

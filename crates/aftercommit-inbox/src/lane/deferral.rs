@@ -28,7 +28,7 @@ impl<S: InboxStore> Lane<S> {
     pub(super) async fn defer(&mut self, job: Job, failed: &Failed) {
         let named = self.named_delay(failed);
         let delay = named.unwrap_or(self.breaker.probe_delay);
-        let would_be_held = self.storage.is_none() && self.has_tiers && !self.retry.is_tier(delay);
+        let would_be_held = self.storage_of(&job).is_none() && self.has_tiers && !self.retry.is_tier(delay);
         if would_be_held && named.is_none() && !self.keeps_order(&job) {
             // In the client, bad messages would fill the prefetch and never run out of attempts.
             let diagnostics = self.diagnostics(&job, failed, uncounted(0));
@@ -38,7 +38,7 @@ impl<S: InboxStore> Lane<S> {
     }
 
     async fn defer_for(&mut self, job: Job, failed: &Failed, delay: Duration) {
-        if let Some(storage) = self.storage.clone() {
+        if let Some(storage) = self.storage_of(&job) {
             let transition = Transition { delay: Some(delay), attempt: None, gap: None, error: None };
             return self.store_job(&storage, job, &transition, |_| {}).await;
         }

@@ -34,7 +34,8 @@ impl<S: InboxStore> Lane<S> {
         let is_duplicate = |(delivery, action): &(Delivery, Action)| {
             matches!(action, Action::Duplicate) && StoredRow::of(delivery).is_none()
         };
-        if self.storage.is_some() && !actions.is_empty() && actions.iter().all(is_duplicate) {
+        let stores_failures = self.storage.as_ref().is_some_and(|storage| storage.stores_failures);
+        if stores_failures && !actions.is_empty() && actions.iter().all(is_duplicate) {
             self.dispatch
                 .refund_turns(&Vec::from_iter(actions.iter().map(|(delivery, _)| delivery.partition_hash())));
         }

@@ -62,7 +62,7 @@ impl<S: InboxStore> Lane<S> {
             return Some(job);
         };
         let timeout = early.timeout(&self.retry);
-        if let Some(storage) = self.storage.clone() {
+        if let Some(storage) = self.storage_of(&job) {
             return self.store_early(&storage, job, early.gap.clone(), timeout).await;
         }
         if self.early.is_overdue(&early.gap, timeout, &job.deliveries) {
@@ -84,7 +84,7 @@ impl<S: InboxStore> Lane<S> {
             class = failed.class.as_str(), error = %inert(&failed.error), delay = ?delay, blocks_key,
             "failed to handle the message; retrying"
         );
-        if let Some(storage) = self.storage.clone() {
+        if let Some(storage) = self.storage_of(&job) {
             let retry = Transition::failed(Attempt::new(failed.class, &failed.error, failures), Some(delay));
             let retry = Transition { gap: failed.early.map(|early| early.gap), ..retry };
             self.store_job(&storage, job, &retry, |lane| lane.metrics.outcome(Outcome::Retried)).await;
@@ -118,7 +118,7 @@ impl<S: InboxStore> Lane<S> {
             tracing::error!(consumer = %self.consumer, error = %inert(&failed.error), "the message has no usable id; dead-lettering it");
         }
         let diagnostics = self.diagnostics(&job, &failed, failures);
-        if let Some(storage) = self.storage.clone() {
+        if let Some(storage) = self.storage_of(&job) {
             let dead = Transition::failed(Attempt::new(failed.class, &failed.error, failures), None);
             return self
                 .store_job(&storage, job, &dead, |lane| lane.settler.report_stored_dead_letter(&diagnostics))

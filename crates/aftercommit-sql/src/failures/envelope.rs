@@ -1,15 +1,36 @@
 //! The columns `message_key` and `envelope`.
 //!
 //! `message_key` has the ordering key, so that its index serves a search by key. If the message's own key differs, the envelope has it.
+//! A consumer begins the envelope with the fields `key_rule` and `partition`, which earlier releases lack and ignore.
 
 use aftercommit_core::{HeaderValue, Message, message};
-use aftercommit_inbox::failures::Record;
+use aftercommit_inbox::failures::{Record, Scope};
 use bytes::Bytes;
 
 /// The native property with the message's own key, which is null if it has none.
 const OWN_KEY: &str = "aftercommit_own_key";
 
-pub(super) fn encode(Record { message, ordering_key, .. }: &Record) -> String {
+/// Precedes the 16 hexadecimal digits of the key rule's id. Their fixed position lets SQL read them without parsing JSON.
+pub(super) const BEFORE_RULE: &str = r#"{"key_rule":""#;
+const BEFORE_PARTITION: &str = r#"","partition":"#;
+
+pub(super) fn encode(scope: &Scope, record: &Record) -> String {
+    let json = encode_message(record);
+    match (&scope.key_rule, json.strip_prefix('{')) {
+        (Some(rule), Some(fields)) => {
+            format!("{BEFORE_RULE}{:016x}{BEFORE_PARTITION}{},{fields}", rule.id(), record.partition)
+        }
+        _ => json,
+    }
+}
+
+/// Returns the id of the rule that chose the row's key, and the message's partition.
+pub(super) fn rule_and_partition(envelope: &str) -> Option<(u64, i64)> {
+    let (rule, rest) = envelope.strip_prefix(BEFORE_RULE)?.split_once(BEFORE_PARTITION)?;
+    Some((u64::from_str_radix(rule, 16).ok()?, rest.split_once(',')?.0.parse().ok()?))
+}
+
+fn encode_message(Record { message, ordering_key, .. }: &Record) -> String {
     if message.key == *ordering_key {
         return message::json::encode(message);
     }

@@ -10,7 +10,7 @@ use super::keys::{
     reschedule,
 };
 use super::selection::{self, Candidate, Head, Rule};
-use super::{envelope, storing};
+use super::{changed_keys, envelope, storing};
 use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
 
 const CALL: &str = "leasing stored messages";
@@ -23,6 +23,7 @@ pub(super) async fn lease(
     scope: &Scope,
     request: &LeaseRequest,
 ) -> Result<Leased, StoreError> {
+    changed_keys::before_lease(db, scope, request).await?;
     let mut leased = Leased::default();
     if !request.keep.is_empty() || !request.release.is_empty() {
         let sql = release_and_renew(db.dialect(), scope, request);
@@ -50,7 +51,7 @@ pub(super) async fn lease(
         leased.rows = load(db, &chosen).await?;
     }
     db.commit(CALL, Durability::Unsynced).await?;
-    Ok(leased)
+    changed_keys::after_lease(db, scope, &request.owner, leased).await
 }
 
 /// Returns the keys that the instance still owned.

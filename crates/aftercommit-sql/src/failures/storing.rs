@@ -8,6 +8,8 @@ use aftercommit_core::{FailureClass, MessageId, StoreError};
 use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, cause};
 use time::format_description::well_known::Rfc3339;
 
+use super::blocking_rows::{listed, listing};
+use super::changed_keys::{ChangedKeys, NEWEST};
 use super::envelope;
 use super::keys::{IN_ORDER, first_dead, first_waiting, key_ids, reschedule};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
@@ -45,7 +47,7 @@ impl Columns {
         self.set("stored_at", dialect.clock.now);
         self.set("size", record.message.size());
         self.bind("message_key", Value::Bytes(record.ordering_key.clone()));
-        self.bind("envelope", Value::text(envelope::encode(record)));
+        self.bind("envelope", Value::text(envelope::encode(scope, record)));
         self.bind("body", Value::Bytes(record.message.body.clone()));
     }
 
@@ -137,8 +139,15 @@ pub(crate) async fn store(
     } else {
         columns.message(dialect, scope, record);
         let (names, row) = columns.take_row();
+        // A copy that has another key moves the row there. These come first, so that MySQL compares the old key.
+        let moved = list(["message_key", "envelope"].map(|column| {
+            let new = dialect.inserted(column);
+            format!(
+                "{column} = CASE WHEN {{failures}}.key_id = '{key}' THEN {{failures}}.{column} ELSE {new} END"
+            )
+        }));
         format!(
-            "INSERT INTO {{failures}} {names} VALUES {row} {} {assignments}",
+            "INSERT INTO {{failures}} {names} VALUES {row} {} {moved}, {assignments}",
             dialect.on_duplicate("fingerprint")
         )
     };
@@ -186,6 +195,7 @@ pub(crate) async fn blocked(
     scope: &Scope,
     keys: &[KeyId],
 ) -> Result<Vec<KeyId>, StoreError> {
+    const CALL: &str = "looking up blocked keys";
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -194,7 +204,12 @@ pub(crate) async fn blocked(
         "WITH w (wanted) AS ({wanted}) SELECT wanted FROM w WHERE {}",
         is_blocked(db.dialect(), scope, "w.wanted")
     );
-    Ok(key_ids(&db.read("looking up blocked keys", &sql, &[]).await?))
+    let Some(mut changed) = ChangedKeys::lock(scope).await else {
+        return Ok(key_ids(&db.read(CALL, &sql, &[]).await?));
+    };
+    let rows = db.read(CALL, &format!("{sql}; {}", listing(db.dialect(), scope, &NEWEST)), &[]).await?;
+    changed.refresh(db, listed(&rows)).await?;
+    Ok(key_ids(&rows).into_iter().chain(keys.iter().copied().filter(|key| changed.blocks(*key))).collect())
 }
 
 pub(crate) async fn append(
@@ -206,10 +221,11 @@ pub(crate) async fn append(
     let (dialect, Some(&Record { key_id: key, partition, .. })) = (db.dialect(), records.first()) else {
         return Ok(true);
     };
+    let is_blocked_elsewhere = ChangedKeys::lock(scope).await.is_some_and(|changed| changed.blocks(key));
     let ids = records.iter().filter_map(|record| record.message_id.as_ref());
     // A duplicate could otherwise wait until its inbox record is pruned.
     let sql = format!(
-        "{}; SELECT {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({}) AND {} IS NOT NULL",
+        "{}; SELECT {is_blocked_elsewhere} OR {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({}) AND {} IS NOT NULL",
         lock_key(dialect, scope, key, partition, None, None),
         is_blocked(dialect, scope, &format!("'{key}'")),
         (dialect.text)(scope.consumer.as_str()),

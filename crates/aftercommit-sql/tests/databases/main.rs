@@ -4,7 +4,9 @@
 #[macro_use]
 mod database;
 
+mod claims;
 mod consumers;
+mod counters;
 mod deduplicator;
 mod edits;
 mod functions;
@@ -19,12 +21,14 @@ mod postgres;
 mod producer;
 mod producer_store;
 mod progress;
+mod reconfiguration;
 mod retention;
 mod routes;
 mod scheduled;
 mod sea_orm_handlers;
 mod semisync;
 mod sequences;
+mod shared_pool;
 mod sqlite;
 mod sqlite_files;
 mod stored_failures;

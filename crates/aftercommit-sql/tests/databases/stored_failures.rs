@@ -4,9 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::store::Act;
-use aftercommit_core::{Failure, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription};
+use aftercommit_core::{
+    Failure, FailureClass, IdPolicy, Message, MessageId, MissingId, RetryPolicy, Subscription,
+};
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
-use aftercommit_inbox::failures::{LeaseRequest, Record, Scope};
+use aftercommit_inbox::failures::{Attempt, LeaseRequest, Query, Record, Scope, StoredFailures, Transition};
+use aftercommit_inbox::letters::Filter;
+use aftercommit_inbox::store::Failures;
 use aftercommit_inbox::{
     Consumer, Fault, Handled, InboxStore as _, Outcome, Session as _, handler_fn, lease_fn,
 };
@@ -25,6 +29,7 @@ on_each_database!(
         dead_letter_blocks_its_key_if_the_policy_specifies_it,
         equal_messages_without_an_id_keep_their_own_rows,
         corrupt_row_becomes_a_dead_letter,
+        failure_without_an_attempt_records_its_error,
         key_blocked_by_another_instance_is_not_cached_as_unblocked,
         failing_copies_share_one_row_for_each_consumer,
         one_lane_handles_rows_in_their_order_across_keys,
@@ -36,7 +41,7 @@ on_each_database!(
     missing_table_or_contradictory_policy_prevents_startup,
 );
 
-fn orders(retry: RetryPolicy) -> Subscription {
+pub(crate) fn orders(retry: RetryPolicy) -> Subscription {
     Subscription::new("billing", "orders")
         .unwrap()
         .with_prefetch(20)
@@ -45,11 +50,14 @@ fn orders(retry: RetryPolicy) -> Subscription {
         .with_retry(retry)
 }
 
-fn hourly() -> RetryPolicy {
+pub(crate) fn hourly() -> RetryPolicy {
     RetryPolicy::new([HOUR; 2]).unwrap()
 }
 
-async fn enqueue<S: Store>(harness: &Harness<'_, S>, messages: impl IntoIterator<Item = Message>) -> Scope {
+pub(crate) async fn enqueue<S: Store>(
+    harness: &Harness<'_, S>,
+    messages: impl IntoIterator<Item = Message>,
+) -> Scope {
     let scope = Scope::of(&harness.subscription);
     let record = |message: Message| Record::new(&scope, Arc::new(message.clone()), message.resolved_id());
     let records = Vec::from_iter(messages.into_iter().map(record));
@@ -214,6 +222,36 @@ async fn failing_copies_share_one_row_for_each_consumer<S: Store>(database: &Dat
     let totals = database.store.failure_store().unwrap().totals(&other.subscription.consumer).await.unwrap();
     assert_eq!(totals.rows, [(Dead, 1)]);
     stop(running).await;
+}
+
+async fn failure_without_an_attempt_records_its_error<S: Store>(database: &Database<S>) {
+    let (scope, earlier) = (Scope::of(&orders(hourly())), time::OffsetDateTime::UNIX_EPOCH + HOUR);
+    let record = Record::new(&scope, Arc::new(message("a", 0)), MessageId::new("a-0").ok());
+    let attempt = Attempt::new(FailureClass::Invariant, "missing", Failures::new(1, earlier, earlier));
+    let counted = Transition::failed(attempt, Some(HOUR));
+    let mut uncounted = counted.clone();
+    (uncounted.attempt, uncounted.error) = (None, Some("timed out".to_owned()));
+    let mut query = Query::new(Filter::new());
+    query.state = Retrying;
+    let store = async |transition| {
+        let mut session = database.store.open().await.unwrap();
+        session.failures().unwrap().store(&scope, &record, None, transition).await.unwrap();
+        drop(session);
+        StoredFailures::new(&database.store)
+            .unwrap()
+            .list(&query, None)
+            .await
+            .unwrap()
+            .letters
+            .remove(0)
+            .letter
+    };
+    assert!(store(&uncounted).await.first_failed_at > Some(earlier));
+    store(&counted).await;
+    let row = store(&uncounted).await;
+    assert_eq!((row.class, row.error.as_deref()), (Some(FailureClass::Transient), Some("timed out")));
+    assert_eq!((row.attempts, row.first_failed_at), (Some(1), Some(earlier)));
+    assert!(row.last_failed_at > Some(earlier));
 }
 
 async fn corrupt_row_becomes_a_dead_letter<S: Store>(database: &Database<S>) {
