@@ -78,9 +78,14 @@ impl<S: InboxStore, Q: Queues> Harness<S, Q> {
         Ok(consumer.max_batch(batch).shutdown_timeout(Duration::from_secs(5)))
     }
 
-    /// Whether the source, its retry tiers and the failure table have no message left.
+    /// Whether the source, its retry tiers and the failure table have no message left. Cancel safe.
     pub async fn is_drained(&self) -> Result<bool, BoxError> {
-        Ok(self.queues.depth(&self.subscription).await? == 0 && self.ledger.waiting().await? == 0)
+        if self.queues.depth(&self.subscription).await? > 0 {
+            return Ok(false);
+        }
+        // A crash cancels the caller. sqlx cannot reuse a MySQL connection after a cancelled PREPARE, and the ledger has only one.
+        let ledger = Arc::clone(&self.ledger);
+        Ok(tokio::spawn(async move { ledger.waiting().await }).await?? == 0)
     }
 
     /// Waits until nothing is left, or the consumer exits, or it is inactive for `idle`. Inactivity before the fault only means

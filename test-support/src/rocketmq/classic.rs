@@ -1,13 +1,16 @@
 //! A producer that writes what the classic clients write. They bypass the proxy and its limits.
 
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
+use aftercommit_conformance::poll::Pacer;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 const SEND_MESSAGE: i32 = 10;
 const GET_ROUTE: i32 = 105;
+/// The response of a broker whose flow control refused the request without storing anything.
+const SYSTEM_BUSY: i32 = 2;
 
 /// A body and its properties.
 pub type Record<'a> = (&'a str, &'a [(&'a str, &'a str)]);
@@ -43,6 +46,19 @@ fn length(length: usize) -> [u8; 4] {
 }
 
 async fn call(address: &str, code: i32, fields: Value, body: &[u8]) -> Vec<u8> {
+    let (began, mut pacer) = (Instant::now(), Pacer::start());
+    loop {
+        let (header, response) = call_once(address, code, &fields, body).await;
+        if header["code"] == 0 {
+            return response;
+        }
+        assert!(header["code"] == SYSTEM_BUSY && began.elapsed() < super::DEADLINE, "{header}");
+        pacer.pause().await;
+    }
+}
+
+/// Returns the response's header and body.
+async fn call_once(address: &str, code: i32, fields: &Value, body: &[u8]) -> (Value, Vec<u8>) {
     let header = json!({"code": code, "language": "JAVA", "version": 413, "extFields": fields}).to_string();
     let lengths = [4 + header.len() + body.len(), header.len()].map(length).concat();
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -51,6 +67,5 @@ async fn call(address: &str, code: i32, fields: Value, body: &[u8]) -> Vec<u8> {
     let header_length = stream.read_u32().await.unwrap() as usize;
     stream.read_exact(&mut response).await.unwrap();
     let header: Value = serde_json::from_slice(&response[..header_length]).unwrap();
-    assert_eq!(header["code"], 0, "{header}");
-    response.split_off(header_length)
+    (header, response.split_off(header_length))
 }
