@@ -1,7 +1,6 @@
 //! The fixtures of the model store, and the virtual time in which its tests run.
 
 use std::any::Any;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -26,7 +25,6 @@ pub fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
     let process = Process {
         epoch: OffsetDateTime::now_utc(),
         started_at: runtime.block_on(async { Instant::now() }),
-        readings: AtomicU64::new(0),
         random: Mutex::new(StdRng::seed_from_u64(0)),
         state: OnceLock::new(),
     };
@@ -36,17 +34,13 @@ pub fn in_virtual_time<T>(test: impl Future<Output = T>) -> T {
 struct Process {
     epoch: OffsetDateTime,
     started_at: Instant,
-    readings: AtomicU64,
     random: Mutex<StdRng>,
     state: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl Environment for Process {
     fn now_utc(&self) -> OffsetDateTime {
-        // A real clock moves between two readings.
-        self.epoch
-            + self.started_at.elapsed()
-            + Duration::from_nanos(self.readings.fetch_add(1, Ordering::Relaxed))
+        self.epoch + self.started_at.elapsed()
     }
 
     fn with_rng(&self, draw: &mut dyn FnMut(&mut dyn Rng)) {

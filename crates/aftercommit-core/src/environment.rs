@@ -17,9 +17,7 @@ pub trait Environment: Send + Sync {
     fn now_utc(&self) -> OffsetDateTime;
 
     /// Calls `draw` with the random number generator.
-    fn with_rng(&self, draw: &mut dyn FnMut(&mut dyn Rng)) {
-        draw(&mut rand::rng());
-    }
+    fn with_rng(&self, draw: &mut dyn FnMut(&mut dyn Rng));
 
     /// Wraps a task that this process spawns. The result may suspend the task, or drop it and return.
     fn adopt<'a>(self: Arc<Self>, task: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {

@@ -11,6 +11,7 @@ use crate::topology::is_dead_letters;
 
 /// Identifies a connection. See [`MemoryBroker::client_id`](crate::MemoryBroker::client_id).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
 pub struct ClientId(pub(crate) u64);
 
 /// What a queue is for.
