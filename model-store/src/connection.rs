@@ -149,12 +149,16 @@ impl Connection {
 
     async fn round_trip(&self, statement: Statement, timeout: Duration, work: Work) -> Result<Rows, Error> {
         let reply = self.send(statement, timeout).await?;
-        // The statement of a cancelled handler may still be running.
-        self.until_ready().await;
-        let immediate = {
-            let mut server = self.database.server();
-            server.submit(self.id, work)?;
-            server.wait_of(self.id).is_none().then(|| server.take_response(self.id))
+        let immediate = loop {
+            {
+                let mut server = self.database.server();
+                if server.wait_of(self.id).is_none() {
+                    server.submit(self.id, work)?;
+                    break server.wait_of(self.id).is_none().then(|| server.take_response(self.id));
+                }
+            }
+            // The statement of a cancelled handler is still running.
+            self.until_ready().await;
         };
         let Response { result, waited } = if let Some(response) = immediate {
             response?

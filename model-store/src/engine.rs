@@ -38,6 +38,13 @@ pub enum Change {
         /// The counter's new value.
         count: u32,
     },
+    /// A start counter was incremented, reset or deleted.
+    StartsChanged {
+        /// The message id.
+        id: String,
+        /// The counter's new value.
+        count: u32,
+    },
     /// A failure row was inserted, or its state or attempts changed.
     Stored {
         /// The message id.
@@ -250,6 +257,10 @@ impl Engine {
         for ((_, id), old, new) in self.attempts.changes() {
             if let Some(new) = new.filter(|new| new.failures > old.map_or(0, |old| old.failures)) {
                 observe(Change::FailureCounted { id: id.to_string(), count: new.failures });
+            }
+            let [before, count] = [old, new].map(|row| row.map_or(0, |row| row.starts));
+            if count != before {
+                observe(Change::StartsChanged { id: id.to_string(), count });
             }
         }
         for (_, old, new) in self.failures.changes() {

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use time::OffsetDateTime;
@@ -34,8 +34,16 @@ struct Query {
     work: Work,
     received_at: Instant,
     timestamp: OffsetDateTime,
-    /// Tells the client that the query has ended, or that the next deadline has changed.
-    changed: Arc<Notify>,
+    /// Once the query has waited, tells the client that it has ended, or that the next deadline has changed.
+    changed: OnceLock<Arc<Notify>>,
+}
+
+impl Query {
+    fn notify_client(&self) {
+        if let Some(changed) = self.changed.get() {
+            changed.notify_one();
+        }
+    }
 }
 
 struct Waiter {
@@ -67,7 +75,8 @@ pub(crate) struct Server {
     epoch: OffsetDateTime,
     started_at: Instant,
     now: Instant,
-    last_timestamp: OffsetDateTime,
+    /// Since `epoch`.
+    last_timestamp: Duration,
     last_connection: u64,
     last_client: u64,
     backends: BTreeMap<ConnectionId, Backend>,
@@ -85,7 +94,7 @@ impl Server {
             epoch,
             started_at: now,
             now,
-            last_timestamp: epoch,
+            last_timestamp: Duration::ZERO,
             last_connection: 0,
             last_client: 0,
             backends: BTreeMap::new(),
@@ -96,9 +105,8 @@ impl Server {
 
     /// Virtual time stands still between statements, but on a real server no two have the same timestamp.
     fn timestamp(&mut self) -> OffsetDateTime {
-        let next = self.last_timestamp + Duration::from_nanos(1);
-        self.last_timestamp = next.max(self.epoch + (self.now - self.started_at));
-        self.last_timestamp
+        self.last_timestamp = (self.last_timestamp + Duration::from_nanos(1)).max(self.now - self.started_at);
+        self.epoch + self.last_timestamp
     }
 
     /// Applies the timeouts up to `now`, each at its own time.
@@ -168,7 +176,7 @@ impl Server {
         self.backends.remove(&connection);
         let waiter = self.waiters.extract_if(.., |waiter| waiter.query.connection == connection).next();
         if self.idle_deadlines.remove(&connection).is_some() || waiter.is_some() {
-            self.engine.enter(connection, self.last_timestamp);
+            self.engine.enter(connection, self.epoch + self.last_timestamp);
             self.engine.roll_back();
             self.resume_waiters();
         }
@@ -178,7 +186,7 @@ impl Server {
         // No waiter may run when its holder's connection is closed.
         for Waiter { query, .. } in self.waiters.drain(..) {
             self.idle_deadlines.insert(query.connection, self.now);
-            query.changed.notify_one();
+            query.notify_client();
         }
         std::mem::take(&mut self.backends).into_keys().for_each(|connection| self.close(connection));
     }
@@ -201,14 +209,17 @@ impl Server {
     pub(crate) fn submit(&mut self, connection: ConnectionId, work: Work) -> Result<(), Error> {
         self.expect_open(connection)?;
         let timestamp = self.timestamp();
-        self.run(Query { connection, work, received_at: self.now, timestamp, changed: Arc::default() });
+        self.run(Query { connection, work, received_at: self.now, timestamp, changed: OnceLock::new() });
         self.resume_waiters();
         Ok(())
     }
 
     /// If the connection's query is waiting: what notifies its client, and when that must [advance](Self::advance) the server.
     pub(crate) fn wait_of(&self, connection: ConnectionId) -> Option<(Arc<Notify>, Instant)> {
-        Some((Arc::clone(&self.waiter(connection)?.query.changed), self.next_deadline()?.0))
+        Some((
+            Arc::clone(self.waiter(connection)?.query.changed.get_or_init(Arc::default)),
+            self.next_deadline()?.0,
+        ))
     }
 
     pub(crate) fn take_response(&mut self, connection: ConnectionId) -> Result<Response, Error> {
@@ -240,14 +251,14 @@ impl Server {
                 let deadlock_check_at = Some(self.now + DEADLOCK_TIMEOUT);
                 self.waiters.push(Waiter { query, holder, deadlock_check_at, timeout_at });
                 // If this client freezes, the others must apply its timeouts.
-                return self.waiters.iter().for_each(|waiter| waiter.query.changed.notify_one());
+                return self.waiters.iter().for_each(|waiter| waiter.query.notify_client());
             }
         };
         if backend.transaction.began_at.is_some() {
             self.idle_deadlines.insert(query.connection, self.now + IDLE_IN_TRANSACTION_TIMEOUT);
         }
         backend.response = Some(Response { result, waited: self.now - query.received_at });
-        query.changed.notify_one();
+        query.notify_client();
     }
 
     fn resume_waiters(&mut self) {

@@ -15,11 +15,15 @@ use self::view::View;
 use crate::expected::ExpectedFailure;
 use crate::history::{Event, Kind};
 use crate::scenario::Scenario;
+use crate::scenario::faults::Fault;
 
 /// How often progress and health are checked.
 const TICK: Duration = Duration::from_secs(5);
 /// How long the consumer may take to resume after a fault has ended, and to report one or its end.
 const RECOVERY_TIME: Duration = Duration::from_secs(30);
+
+/// The faults that can delay any statement.
+const DATABASE_FAULTS: [Fault; 3] = [Fault::DatabaseOutage, Fault::LossyDatabase, Fault::Freeze];
 
 /// The documented defaults.
 pub(crate) const RETRY_DELAYS: [Duration; 3] =

@@ -63,6 +63,8 @@ pub(crate) enum Step {
     LeaseAcquired {
         is_takeover: bool,
     },
+    /// The new value of the counter that detects crash loops.
+    StartsChanged(u32),
     Called(Call),
     CallEnded(CallEnd),
     DecodingFailed,
@@ -79,7 +81,8 @@ pub(crate) enum Step {
 pub(crate) struct Call {
     /// Whether the message is as it was published, and in lease mode has its id as the idempotency key.
     pub(crate) is_intact: bool,
-    pub(crate) lease_attempt: Option<u32>,
+    /// In lease mode, what the lease reports.
+    pub(crate) may_have_run: Option<bool>,
     /// Whether a batch handler has already begun with another message.
     pub(crate) continues_batch: bool,
 }
@@ -167,6 +170,8 @@ impl fmt::Display for Step {
             Self::LeaseAcquired { is_takeover } => {
                 f.write_str(if *is_takeover { "lease taken over" } else { "leased" })
             }
+            Self::StartsChanged(0) => f.write_str("start counter reset"),
+            Self::StartsChanged(count) => write!(f, "start {count} counted"),
             Self::Called(_) => f.write_str("handler called"),
             Self::CallEnded(end) => write!(f, "call ended: {end:?}"),
             Self::DecodingFailed => f.write_str("decoding failed"),

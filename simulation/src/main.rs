@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::num::NonZero;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{BoxError, chain};
@@ -29,14 +29,19 @@ use self::scenario::Scenario;
 const QUICK_SEEDS: &[u64] = &[680, 699, 456, 38, 119, 50, 7, 11, 55, 65, 68, 122, 176];
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The system's allocator takes a tenth of a run. In a test build, this one is unoptimised and slower.
+#[cfg(not(debug_assertions))]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs the consumer in virtual time under faults, and checks its guarantees.
 #[derive(Parser)]
 #[command(name = "cargo xtask simulate", bin_name = "cargo xtask simulate")]
 struct Arguments {
-    /// Run one seed, and explain its expected failures too
-    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "from", "quick"])]
-    seed: Option<u64>,
-    /// Print every event of that seed
+    /// Run these seeds, separated by commas, and explain their failures
+    #[arg(long, value_name = "N", value_delimiter = ',', conflicts_with_all = ["seeds", "from", "quick"])]
+    seed: Vec<u64>,
+    /// Print every event of those seeds
     #[arg(long, requires = "seed", conflicts_with_all = ["seeds", "from", "quick"])]
     trace: bool,
     /// Run the fixed seeds of the quick tier
@@ -52,10 +57,12 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let Arguments { seed, trace, quick, seeds, from } = Arguments::parse();
-    let result = match seed {
-        Some(seed) => run_one(seed, trace),
-        None if quick => run_many(&mut QUICK_SEEDS.iter().copied()),
-        None => run_many(&mut (from..from.saturating_add(seeds.get()))),
+    let result = if !seed.is_empty() {
+        run_listed(&seed, trace)
+    } else if quick {
+        run_many(&mut QUICK_SEEDS.iter().copied())
+    } else {
+        run_many(&mut (from..from.saturating_add(seeds.get())))
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -75,49 +82,62 @@ fn simulate(seed: u64) -> Result<(Arc<Scenario>, Vec<Event>, Vec<Violation>), Bo
     Ok((scenario, history, violations))
 }
 
-/// Its standard output depends only on the seed.
-fn run_one(seed: u64, trace: bool) -> Result<bool, BoxError> {
-    let (began, mut summary, mut shown) = (Instant::now(), Summary::default(), BTreeSet::new());
-    let (scenario, history, violations) = simulate(seed)?;
+/// Its standard output depends only on the seeds.
+fn run_listed(seeds: &[u64], trace: bool) -> Result<bool, BoxError> {
+    let (began, mut summary) = (Instant::now(), Summary::default());
     let mut out = std::io::BufWriter::new(std::io::stdout());
-    writeln!(out, "{scenario}")?;
-    history.iter().filter(|_| trace).try_for_each(|event| writeln!(out, "{event}"))?;
-    for violation in violations.iter().filter(|it| shown.insert((it.rule, it.expected.map(|it| it.name)))) {
-        writeln!(out, "{}", report::explain(&scenario, &history, violation))?;
+    for seed in seeds {
+        let (scenario, history, violations) = simulate(*seed)?;
+        writeln!(out, "{scenario}")?;
+        history.iter().filter(|_| trace).try_for_each(|event| writeln!(out, "{event}"))?;
+        let mut shown = BTreeSet::new();
+        for violation in violations.iter().filter(|it| shown.insert((it.rule, it.expected.map(|it| it.name))))
+        {
+            writeln!(out, "{}", report::explain(&scenario, &history, violation))?;
+        }
+        out.flush()?;
+        summary.add(&scenario, &history, &violations);
     }
-    out.flush()?;
-    summary.add(&scenario, &history, &violations);
     eprintln!("{}", summary.totals(began.elapsed()));
     Ok(summary.failed.is_empty())
 }
 
 /// Each seed runs on one thread, and each core runs one seed at a time.
 fn run_many(seeds: &mut (dyn Iterator<Item = u64> + Send)) -> Result<bool, BoxError> {
-    let seeds = &Mutex::new(seeds);
-    let (began, mut summary, mut next_progress) = (Instant::now(), Summary::default(), PROGRESS_INTERVAL);
-    std::thread::scope(|scope| {
-        let (sender, results) = mpsc::sync_channel(1);
-        for sender in
-            std::iter::repeat_n(sender, std::thread::available_parallelism().map_or(1, NonZero::get))
-        {
-            let seeds = std::iter::from_fn(|| seeds.lock().ok()?.next());
-            scope.spawn(move || seeds.map(simulate).all(|result| sender.send(result).is_ok()));
-        }
-        for result in results {
-            let (scenario, history, violations) = result?;
-            let mut shown = BTreeSet::new();
-            for violation in violations.iter().filter(|it| it.expected.is_none() && shown.insert(it.rule)) {
-                println!("{}", report::explain(&scenario, &history, violation));
+    let (began, seeds) = (Instant::now(), Mutex::new(Some(seeds)));
+    let results = Mutex::new((Summary::default(), PROGRESS_INTERVAL));
+    let work = || -> Result<(), BoxError> {
+        for seed in std::iter::from_fn(|| lock(&seeds).as_mut()?.next()) {
+            // An error ends the other threads too.
+            let (scenario, history, violations) = simulate(seed).inspect_err(|_| *lock(&seeds) = None)?;
+            if let Some(violation) = violations.iter().find(|it| it.expected.is_none()) {
+                println!("{}", report::headline(seed, violation));
             }
+            let (summary, next_progress) = &mut *lock(&results);
             summary.add(&scenario, &history, &violations);
-            if began.elapsed() >= next_progress {
-                next_progress += PROGRESS_INTERVAL;
+            if began.elapsed() >= *next_progress {
+                *next_progress += PROGRESS_INTERVAL;
                 eprintln!("so far: {}", summary.totals(began.elapsed()));
             }
         }
-        Ok::<_, BoxError>(())
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        let others = Vec::from_iter((1..cores).map(|_| scope.spawn(work)));
+        work()?;
+        others.into_iter().try_for_each(|thread| thread.join().map_err(|_| "a seed panicked")?)
     })?;
+    let (summary, _) = &*lock(&results);
     let is_covered = summary.print_coverage();
+    if !summary.failed.is_empty() {
+        let failed = Vec::from_iter(summary.failed.iter().map(u64::to_string));
+        println!("to explain the failures: cargo xtask simulate --seed {}", failed.join(","));
+    }
     println!("{}", summary.totals(began.elapsed()));
     Ok(is_covered && summary.failed.is_empty())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,21 +13,25 @@ const INSTANCE_HISTORY: Duration = Duration::from_mins(3);
 /// The lines that are shown from the beginning and from the end of a long history.
 const SHOWN: (usize, usize) = (10, 40);
 
-/// Returns the violation, with the history of its messages and the faults and deploys around them.
-pub(crate) fn explain(scenario: &Scenario, history: &[Event], violation: &Violation) -> String {
+/// Returns the violation in one line.
+pub(crate) fn headline(seed: u64, violation: &Violation) -> String {
     let Violation { rule, description, at, messages, instance, expected, .. } = violation;
     let result = expected.map_or_else(|| "FAILED".to_owned(), |it| format!("expected failure `{}`", it.name));
     let subject = messages
         .first()
         .map(|it| format!("message {it}"))
         .or_else(|| instance.map(|it| format!("instance {it}")));
-    let mut lines = vec![format!(
-        "seed {}: {result}: {rule:?} at {}, {}: {description}",
-        scenario.seed,
+    format!(
+        "seed {seed}: {result}: {rule:?} at {}, {}: {description}",
         Time(*at),
         subject.unwrap_or_default()
-    )];
-    lines.push(scenario.to_string());
+    )
+}
+
+/// Returns the violation, with the history of its messages and the faults and deploys around them.
+pub(crate) fn explain(scenario: &Scenario, history: &[Event], violation: &Violation) -> String {
+    let Violation { at, messages, instance, .. } = violation;
+    let mut lines = vec![headline(scenario.seed, violation), scenario.to_string()];
     for (number, message) in messages.iter().map(|number| (number, scenario.traffic.messages[*number])) {
         let key = message.key.map_or_else(|| "no key".to_owned(), |key| format!("key {key}"));
         lines.push(format!("message {number} has {key} and the behaviour {:?}", message.behaviour));

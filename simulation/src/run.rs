@@ -8,7 +8,7 @@ mod process;
 mod recorder;
 mod servers;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Broker as _, Destination, Outgoing, environment};
@@ -22,6 +22,7 @@ use self::recorder::Recorder;
 pub(crate) use self::servers::MAX_HELD;
 use self::servers::Servers;
 use crate::history::{Event, Step};
+use crate::lock;
 use crate::scenario::Scenario;
 use crate::scenario::settings::SOURCE;
 
@@ -95,8 +96,4 @@ async fn until_success<T, E, F: Future<Output = Result<T, E>>>(call: impl Fn() -
     while call().await.is_err() {
         sleep(Duration::from_secs(2)).await;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -17,13 +17,12 @@ fn fixed_seeds_cover_every_mechanism_and_have_only_the_expected_failures() {
 }
 
 #[test]
-fn seed_gives_the_same_trace_in_two_processes() {
-    for seed in ["50", "122"] {
-        let [first, second] = [(); 2].map(|()| simulate(&["--seed", seed, "--trace"]).1);
-        assert!(first.lines().count() > 1000, "{first}");
-        assert_eq!(first.lines().zip(second.lines()).find(|(first, second)| first != second), None);
-        assert_eq!(first.len(), second.len());
-    }
+fn seed_gives_the_same_trace_alone_and_in_a_list() {
+    let trace = |seeds| simulate(&["--seed", seeds, "--trace"]).1;
+    let (first, second) = (trace("50,122"), trace("50") + &trace("122"));
+    assert!(first.lines().count() > 2000, "{first}");
+    assert_eq!(first.lines().zip(second.lines()).find(|(first, second)| first != second), None);
+    assert_eq!(first.len(), second.len());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use aftercommit_core::FailureClass;
 use aftercommit_inbox::failures::State;
 
 use super::view::{Entry, MessageView, View};
-use super::{RETRY_DELAYS, Rule, Violation};
+use super::{DATABASE_FAULTS, RETRY_DELAYS, Rule, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
 use crate::run::MAX_HELD;
 use crate::scenario::faults::Fault;
@@ -30,7 +30,7 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                 "it exceeded the attempt limit",
             )
         }
-        Step::Called(_) => check_reruns(view, message).and_then(|()| check_retry(view, message)),
+        Step::Called(_) => check_reruns(message).and_then(|()| check_retry(view, message)),
         Step::DeadLetterReported(class, attempts) => check_dead_letter(view, message, class, attempts),
         _ => Ok(()),
     }
@@ -60,10 +60,10 @@ const fn is_attempt(step: Step) -> bool {
 
 fn has_cause(view: &View<'_>, message: &MessageView, instance: Option<usize>) -> bool {
     message.steps.count(Step::is_failure) > message.steps.count(is_attempt)
- || message.steps.after(is_attempt).iter().any(|entry| entry.step.is_failure())
+        || message.steps.after(is_attempt).iter().any(|entry| entry.step.is_failure())
         // Repeated connection losses are a failure, and an unanswered count is repeated.
         || view.had(&[Fault::LossyDatabase], view.ago(super::RECOVERY_TIME))
- || message.steps.has(is_attempt) && view.had(&[Fault::LossyDatabase, Fault::DatabaseOutage], message.published_at())
+        || message.steps.has(is_attempt) && view.had(&[Fault::LossyDatabase, Fault::DatabaseOutage], message.published_at())
         // The server aborts the transaction of a frozen instance.
         || instance.is_some_and(|it| view.had_on(it, &[Fault::Freeze], view.ago(super::RECOVERY_TIME)))
         || view.scenario.settings.is_sequenced && has_gap_timed_out(view, message)
@@ -92,8 +92,7 @@ fn has_exact_counts(view: &View<'_>, message: &MessageView) -> bool {
         && steps.count(|step| step == Step::Replayed) <= steps.count(Step::is_dead_letter);
     let was_interrupted = |attempt: &Entry| {
         let (from, to) = (attempt.at.saturating_sub(super::RECOVERY_TIME * 2), attempt.at + MARGIN);
-        view.faults_since(&[Fault::LossyDatabase, Fault::DatabaseOutage, Fault::Freeze], from)
-            .any(|fault| fault.began <= to)
+        view.faults_since(&DATABASE_FAULTS, from).any(|fault| fault.began <= to)
             || attempt
                 .instance
                 .and_then(|it| view.instances[it].exit.as_ref())
@@ -103,22 +102,9 @@ fn has_exact_counts(view: &View<'_>, message: &MessageView) -> bool {
 }
 
 /// Crashes and lost connections spend no attempt at first, but have limits. Both have a margin here, because other faults add reruns.
-fn check_reruns(view: &View<'_>, message: &MessageView) -> Result<(), Violation> {
-    const CRASH: Step = Step::CallEnded(CallEnd::Crashed);
+fn check_reruns(message: &MessageView) -> Result<(), Violation> {
     let count = |entries: &[Entry], step| entries.iter().filter(|entry| entry.step == step).count();
-    let since_result =
-        message.steps.after(|step| is_attempt(step) || matches!(step, Step::CallEnded(_)) && step != CRASH);
-    // A graceful shutdown clears the count, and a message runs if its count gets no response.
-    let was_uncounted = || {
-        since_result
-            .iter()
-            .find(|entry| entry.step == CRASH)
-            .is_some_and(|first| view.had(&[Fault::Deploy, Fault::LossyDatabase], first.at))
-    };
-    Rule::CrashLimit.require(
-        count(since_result, CRASH) < CRASHES + 3 || was_uncounted(),
-        "it keeps crashing its process",
-    )?;
+    Rule::CrashLimit.require(message.crashes < CRASHES + 3, "it keeps crashing its process")?;
     // A probe in the client, or in a row, is repeated without a step in between.
     let since_start = message.steps.after(|step| {
         !matches!(step, Step::Called(_) | Step::CallEnded(CallEnd::Succeeded) | Step::WriteFailed)
@@ -133,7 +119,7 @@ fn check_reruns(view: &View<'_>, message: &MessageView) -> Result<(), Violation>
 
 fn check_retry(view: &View<'_>, message: &MessageView) -> Result<(), Violation> {
     let since_attempt = message.steps.after(is_attempt);
-    let Some(&Entry { at, step: Step::AttemptSpent(attempt), .. }) = message.steps.last(is_attempt) else {
+    let Some((attempt, at)) = message.last_attempt() else {
         return Ok(());
     };
     // An early event runs as soon as its predecessor has.

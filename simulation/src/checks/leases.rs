@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::view::View;
-use super::{LEASE, Rule, Violation};
+use super::{DATABASE_FAULTS, LEASE, Rule, Violation};
 use crate::history::{Call, CallEnd, Event, Exit, Kind, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::Mode;
@@ -12,20 +12,16 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(65);
 
 pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
     let Kind::Message(number, step) = event.kind else { return Ok(()) };
-    let steps = &view.messages[number].steps;
-    let is_leased_call = |step| matches!(step, Step::Called(Call { lease_attempt: Some(_), .. }));
+    let message = &view.messages[number];
+    let steps = &message.steps;
+    let is_leased_call = |step| matches!(step, Step::Called(Call { may_have_run: Some(_), .. }));
     match step {
         Step::LeaseAcquired { is_takeover: true } => {
-            let Some(grant) = steps.last(|step| matches!(step, Step::LeaseAcquired { .. })) else {
+            let Some(grant) = message.last_grant() else {
                 return Ok(());
             };
             let was_interrupted = grant.instance.is_some_and(|holder| {
-                view.instances[holder].exit.is_some()
-                    || view.had_on(
-                        holder,
-                        &[Fault::Freeze, Fault::DatabaseOutage, Fault::LossyDatabase],
-                        grant.at,
-                    )
+                view.instances[holder].exit.is_some() || view.had_on(holder, &DATABASE_FAULTS, grant.at)
             });
             Rule::Lease.require(
                 view.now >= grant.at + LEASE && was_interrupted,
@@ -35,35 +31,33 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
         Step::Applied
             if event.instance.is_some_and(|it| view.instances[it].settings.mode == Mode::Leased) =>
         {
-            let grant = steps.last(|step| matches!(step, Step::LeaseAcquired { .. }));
+            let grant = message.last_grant();
             Rule::Lease.require(
                 grant.is_some_and(|grant| grant.instance == event.instance),
                 "a stale holder completed it",
             )
         }
-        Step::Called(Call { lease_attempt: Some(attempt), .. }) => {
+        Step::Called(Call { may_have_run: Some(may_have_run), .. }) => {
             Rule::Lease.require(
-                attempt > 1 || !steps.has(is_leased_call),
+                may_have_run || !steps.has(is_leased_call),
                 "may_have_run is false after an earlier call",
             )?;
             // Replaying the dead letter of a failed completion repeats the call.
             let finished = steps
-                .after(Step::is_dead_letter)
-                .iter()
-                .rfind(|it| it.step == Step::CallEnded(CallEnd::Succeeded));
+                .last(|step| step == Step::CallEnded(CallEnd::Succeeded) || step.is_dead_letter())
+                .filter(|it| !it.step.is_dead_letter());
             let Some(holder) = finished.and_then(|it| it.instance).map(|it| &view.instances[it]) else {
                 return Ok(());
             };
             let has_lost_result = matches!(holder.exit, Some((_, Exit::Killed)))
                 || holder.stopping_at.is_some_and(|at| at + SHUTDOWN_TIMEOUT <= view.now)
-                || view.had_on(holder.number, &[Fault::Freeze], view.messages[number].published_at());
+                || view.had_on(holder.number, &[Fault::Freeze], message.published_at());
             // A second delivery takes over a lease that expired in an outage.
-            let is_takeover =
-                steps.last(|step| matches!(step, Step::LeaseAcquired { .. })).is_some_and(|grant| {
-                    grant.step == Step::LeaseAcquired { is_takeover: true }
-                        && grant.instance != Some(holder.number)
-                        && view.messages[number].row.is_none()
-                });
+            let is_takeover = message.last_grant().is_some_and(|grant| {
+                grant.step == Step::LeaseAcquired { is_takeover: true }
+                    && grant.instance != Some(holder.number)
+                    && message.row.is_none()
+            });
             Rule::NoRepeatedCall.require(
                 holder.settings.mode != Mode::Leased || has_lost_result || is_takeover,
                 "a finished call was repeated",

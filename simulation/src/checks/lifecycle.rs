@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::view::{InstanceView, View};
-use super::{RECOVERY_TIME, Rule, Violation};
+use super::{DATABASE_FAULTS, RECOVERY_TIME, Rule, Violation};
 use crate::history::{CallEnd, Event, Exit, Kind, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::Mode;
@@ -12,8 +12,6 @@ use crate::scenario::settings::Mode;
 const PAUSE_DELAY: Duration = Duration::from_secs(2);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const RATE_WINDOW_SECONDS: u32 = 20;
-/// The faults that can delay any statement.
-const DATABASE_FAULTS: [Fault; 3] = [Fault::DatabaseOutage, Fault::LossyDatabase, Fault::Freeze];
 
 pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
     let Some(instance) = event.instance.and_then(|number| view.instances.get(number)) else { return Ok(()) };

@@ -123,12 +123,10 @@ fn delay_from(view: &View<'_>, number: usize, step: Step, has_breaker: bool) -> 
         Step::AttemptSpent(count) => delay_after(message, count)?,
         Step::Copied(QueueKind::RetryTier(delay)) => delay,
         // A fault can delay the row, and the retry with it.
-        Step::Stored(State::Retrying) => {
-            match message.steps.last(|step| matches!(step, Step::AttemptSpent(_))).map(|it| it.step) {
-                Some(Step::AttemptSpent(count)) => delay_after(message, count)?,
-                _ => RETRY_DELAYS[0],
-            }
-        }
+        Step::Stored(State::Retrying) => match message.last_attempt() {
+            Some((count, _)) => delay_after(message, count)?,
+            None => RETRY_DELAYS[0],
+        },
         _ => return None,
     };
     // With a circuit breaker, an outage does not lengthen the delay.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use aftercommit_inbox::failures::State;
 
-use crate::history::{Event, Exit, Health, Kind, Step};
+use super::RECOVERY_TIME;
+use crate::history::{CallEnd, Event, Exit, Health, Kind, Step};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::Settings;
@@ -34,9 +35,16 @@ pub(crate) struct Entry {
     pub(crate) step: Step,
 }
 
-/// Steps in the order of time.
+/// Steps in the order of time, and an index of the distinct ones. A message can have thousands of steps, but few distinct ones.
 #[derive(Clone, Default)]
-pub(crate) struct Steps(pub(crate) Vec<Entry>);
+pub(crate) struct Steps(pub(crate) Vec<Entry>, Vec<Occurrences>);
+
+#[derive(Clone)]
+struct Occurrences {
+    step: Step,
+    count: usize,
+    last_index: usize,
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct MessageView {
@@ -45,6 +53,10 @@ pub(crate) struct MessageView {
     /// Whether it was dead-lettered after its last replay.
     pub(crate) is_dead: bool,
     pub(crate) row: Option<State>,
+    /// Its consecutive crashes that the consumer must have counted.
+    pub(crate) crashes: usize,
+    /// Whether a start was counted after its last call ended.
+    has_counted_start: bool,
 }
 
 pub(crate) struct InstanceView {
@@ -72,8 +84,21 @@ pub(crate) struct FaultView {
 }
 
 impl Steps {
+    fn push(&mut self, entry: Entry) {
+        let last_index = self.0.len();
+        self.0.push(entry);
+        match self.1.iter_mut().find(|it| it.step == entry.step) {
+            Some(it) => (it.count, it.last_index) = (it.count + 1, last_index),
+            None => self.1.push(Occurrences { step: entry.step, count: 1, last_index }),
+        }
+    }
+
+    fn last_index(&self, select: impl Fn(Step) -> bool) -> Option<usize> {
+        self.1.iter().filter(|it| select(it.step)).map(|it| it.last_index).max()
+    }
+
     pub(crate) fn last(&self, select: impl Fn(Step) -> bool) -> Option<&Entry> {
-        self.0.iter().rfind(|entry| select(entry.step))
+        self.last_index(select).map(|index| &self.0[index])
     }
 
     pub(crate) fn has(&self, select: impl Fn(Step) -> bool) -> bool {
@@ -81,12 +106,12 @@ impl Steps {
     }
 
     pub(crate) fn count(&self, select: impl Fn(Step) -> bool) -> usize {
-        self.0.iter().filter(|entry| select(entry.step)).count()
+        self.1.iter().filter(|it| select(it.step)).map(|it| it.count).sum()
     }
 
     /// The steps after the last selected one, or else all.
     pub(crate) fn after(&self, select: impl Fn(Step) -> bool) -> &[Entry] {
-        &self.0[self.0.iter().rposition(|entry| select(entry.step)).map_or(0, |index| index + 1)..]
+        &self.0[self.last_index(select).map_or(0, |index| index + 1)..]
     }
 
     pub(crate) fn since(&self, at: Duration) -> &[Entry] {
@@ -95,6 +120,19 @@ impl Steps {
 }
 
 impl MessageView {
+    /// The number of the latest attempt that it spent, and when.
+    pub(crate) fn last_attempt(&self) -> Option<(u32, Duration)> {
+        match *self.steps.last(|step| matches!(step, Step::AttemptSpent(_)))? {
+            Entry { step: Step::AttemptSpent(count), at, .. } => Some((count, at)),
+            _ => None,
+        }
+    }
+
+    /// The latest grant of its lease.
+    pub(crate) fn last_grant(&self) -> Option<&Entry> {
+        self.steps.last(|step| matches!(step, Step::LeaseAcquired { .. }))
+    }
+
     pub(crate) fn published_at(&self) -> Duration {
         self.steps.0.first().map_or(Duration::MAX, |first| first.at)
     }
@@ -213,10 +251,36 @@ impl<'a> View<'a> {
         }
     }
 
+    fn count_crashes(&mut self, Entry { number, step, instance, .. }: Entry) {
+        let MessageView { crashes, has_counted_start, .. } = self.messages[number];
+        let (crashes, has_counted_start) = match step {
+            // A graceful shutdown may reset the counter of a message in flight. Other resets, such as a prune, excuse nothing.
+            Step::StartsChanged(0) if instance.is_some_and(|it| self.instances[it].stopping_at.is_some()) => {
+                (0, false)
+            }
+            Step::StartsChanged(1..) => (crashes, true),
+            Step::CallEnded(CallEnd::Crashed) => {
+                // A message runs even if the request that counts its start is lost.
+                let is_uncounted =
+                    !has_counted_start && self.had(&[Fault::LossyDatabase], self.ago(RECOVERY_TIME));
+                (crashes + usize::from(!is_uncounted), false)
+            }
+            Step::CallEnded(_) | Step::AttemptSpent(_) => (0, false),
+            _ => return,
+        };
+        let message = &mut self.messages[number];
+        (message.crashes, message.has_counted_start) = (crashes, has_counted_start);
+    }
+
     fn record_step(&mut self, entry: Entry) {
         let Entry { number, step, .. } = entry;
+        self.count_crashes(entry);
+        // The counter changes between steps that other rules expect to be adjacent.
+        if matches!(step, Step::StartsChanged(_)) {
+            return;
+        }
         let (key, message) = (self.key(number), &mut self.messages[number]);
-        message.steps.0.push(entry);
+        message.steps.push(entry);
         message.is_dead |= step.is_dead_letter();
         match step {
             Step::Published if !message.is_applied => self.pending.extend([number]),
@@ -239,7 +303,7 @@ impl<'a> View<'a> {
             self.dead_rows.remove(&number);
         }
         let Some(instance) = entry.instance.map(|it| &mut self.instances[it]) else { return };
-        instance.steps.0.push(entry);
+        instance.steps.push(entry);
         match step {
             Step::Delivered { .. } => instance.deliveries.push(number),
             Step::Acknowledged(_) | Step::Returned => remove_one(&mut instance.deliveries, number),

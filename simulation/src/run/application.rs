@@ -137,7 +137,7 @@ impl Billing {
             && lease.is_none_or(|lease| lease.idempotency_key() == number.to_string());
         recorder.step(
             number,
-            Step::Called(Call { is_intact, lease_attempt: lease.map(Lease::attempt), continues_batch }),
+            Step::Called(Call { is_intact, may_have_run: lease.map(Lease::may_have_run), continues_batch }),
         );
         let mut guard = CallGuard { recorder, number, end: CallEnd::Interrupted };
         // The dependency decides when the request arrives, so a slow call can succeed during an outage.

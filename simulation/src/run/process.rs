@@ -2,6 +2,8 @@
 
 use std::any::Any;
 use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
@@ -13,7 +15,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::lock;
-use super::recorder::Recorder;
+use super::recorder::{RUNNING, Recorder};
 use crate::history::{Exit, Kind};
 
 /// A process that is polled this often at one instant is in a busy loop, which would stop the clock for ever.
@@ -23,6 +25,8 @@ pub(super) struct Process {
     pub(super) instance: Option<usize>,
     recorder: Arc<Recorder>,
     exited: CancellationToken,
+    /// Every poll reads this, and the token would take a lock.
+    has_exited: AtomicBool,
     state: Mutex<State>,
     statics: OnceLock<Box<dyn Any + Send + Sync>>,
 }
@@ -38,19 +42,26 @@ struct State {
 impl Process {
     pub(super) fn new(recorder: &Arc<Recorder>, instance: Option<usize>) -> Arc<Self> {
         let (recorder, exited) = (Arc::clone(recorder), CancellationToken::new());
-        Arc::new(Self { instance, recorder, exited, state: Mutex::default(), statics: OnceLock::new() })
+        Arc::new(Self {
+            instance,
+            recorder,
+            exited,
+            has_exited: AtomicBool::new(false),
+            state: Mutex::default(),
+            statics: OnceLock::new(),
+        })
     }
 
     /// No task is polled again. Dropping them closes the process's connections, as its kernel would.
     pub(super) fn exit(&self, exit: Exit) {
-        if !self.has_exited() {
+        if !self.has_exited.swap(true, Ordering::Relaxed) {
             self.recorder.record(self.instance, Kind::Exited(exit));
             self.exited.cancel();
         }
     }
 
     pub(super) fn has_exited(&self) -> bool {
-        self.exited.is_cancelled()
+        self.has_exited.load(Ordering::Relaxed)
     }
 
     pub(super) fn freeze(&self) {
@@ -80,10 +91,18 @@ impl Process {
         !self.has_exited()
     }
 
+    fn poll_task(self: &Arc<Self>, task: &mut BoxFuture<'_, ()>, context: &mut Context<'_>) -> Poll<()> {
+        let poll = std::panic::AssertUnwindSafe(|| task.as_mut().poll(context));
+        self.enter(|| std::panic::catch_unwind(poll)).unwrap_or_else(|_| {
+            self.exit(Exit::Failed("a task panicked".to_owned()));
+            Poll::Ready(())
+        })
+    }
+
     fn enter<T>(self: &Arc<Self>, run: impl FnOnce() -> T) -> T {
-        self.recorder.set_running(self.instance);
+        RUNNING.set(self.instance);
         let result = environment::scope(self.clone(), run);
-        self.recorder.set_running(None);
+        RUNNING.set(None);
         result
     }
 }
@@ -99,17 +118,20 @@ impl Environment for Process {
 
     fn adopt<'a>(self: Arc<Self>, mut task: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let polling = poll_fn(|context| {
-                if !self.may_run(context) {
-                    return Poll::Pending;
+            let (mut exited, mut is_registered) = (pin!(self.exited.cancelled()), false);
+            poll_fn(|context| {
+                if self.may_run(context) && self.poll_task(&mut task, context).is_ready() || self.has_exited()
+                {
+                    return Poll::Ready(());
                 }
-                let poll = std::panic::AssertUnwindSafe(|| task.as_mut().poll(context));
-                self.enter(|| std::panic::catch_unwind(poll)).unwrap_or_else(|_| {
-                    self.exit(Exit::Failed("a task panicked".to_owned()));
-                    Poll::Ready(())
-                })
-            });
-            self.exited.run_until_cancelled(polling).await;
+                // A task's waker never changes, so one registration is enough.
+                if std::mem::replace(&mut is_registered, true) {
+                    Poll::Pending
+                } else {
+                    exited.as_mut().poll(context)
+                }
+            })
+            .await;
             self.enter(|| drop(task));
         })
     }

@@ -1,5 +1,7 @@
 //! A run's clock, random numbers and history.
 
+use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -15,6 +17,11 @@ use crate::scenario::faults::Fault;
 /// The wall time at the start of every run, since the Unix epoch.
 const START: Duration = Duration::from_secs(1_700_000_000);
 
+thread_local! {
+    /// The instance whose task is being polled.
+    pub(super) static RUNNING: Cell<Option<usize>> = const { Cell::new(None) };
+}
+
 pub(super) struct Recorder {
     began: Instant,
     random: Mutex<Random>,
@@ -24,8 +31,7 @@ pub(super) struct Recorder {
 #[derive(Default)]
 struct State {
     events: Vec<Event>,
-    /// The instance whose task is being polled.
-    running: Option<usize>,
+    applied: BTreeSet<usize>,
     active: Vec<Fault>,
 }
 
@@ -51,19 +57,12 @@ impl Recorder {
         lock(&self.random)
     }
 
-    pub(super) fn running(&self) -> Option<usize> {
-        lock(&self.state).running
-    }
-
-    pub(super) fn set_running(&self, instance: Option<usize>) {
-        lock(&self.state).running = instance;
-    }
-
     pub(super) fn record(&self, instance: Option<usize>, kind: Kind) {
         let mut state = lock(&self.state);
         match kind {
             Kind::FaultBegan(fault) => state.active.push(fault),
             Kind::FaultEnded(fault) => state.active.retain(|active| *active != fault),
+            Kind::Message(number, Step::Applied) => state.applied.extend([number]),
             _ => {}
         }
         state.events.push(Event { at: self.began.elapsed(), instance, kind });
@@ -71,7 +70,7 @@ impl Recorder {
 
     /// Records a step that the running instance took.
     pub(super) fn step(&self, number: usize, step: Step) {
-        self.record(self.running(), Kind::Message(number, step));
+        self.record(RUNNING.get(), Kind::Message(number, step));
     }
 
     pub(super) fn is_active(&self, fault: Fault) -> bool {
@@ -83,10 +82,7 @@ impl Recorder {
     }
 
     pub(super) fn is_applied(&self, number: usize) -> bool {
-        lock(&self.state)
-            .events
-            .iter()
-            .any(|event| matches!(event.kind, Kind::Message(it, Step::Applied) if it == number))
+        lock(&self.state).applied.contains(&number)
     }
 
     pub(super) fn take(&self) -> Vec<Event> {

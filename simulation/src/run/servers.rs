@@ -11,7 +11,7 @@ use aftercommit_model_store::{Change, ClientId, Database, Loss, ModelStore, Repl
 use rand::RngExt as _;
 
 use super::lock;
-use super::recorder::Recorder;
+use super::recorder::{RUNNING, Recorder};
 use crate::history::{Kind, Step};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
@@ -126,6 +126,7 @@ impl Servers {
                 Change::Write { value } => (value, Step::Applied),
                 Change::Pruned { id } => (id, Step::Pruned),
                 Change::FailureCounted { id, count } => (id, Step::AttemptSpent(count)),
+                Change::StartsChanged { id, count } => (id, Step::StartsChanged(count)),
                 Change::Stored { id, .. } if instance.is_none() => (id, Step::Replayed),
                 Change::Stored { id, state, .. } => (id, Step::Stored(state)),
                 Change::Removed { id } => (id, Step::RowRemoved),
@@ -141,21 +142,22 @@ impl Servers {
     fn intercept_statements(&self, recorder: Arc<Recorder>, max_latency: Duration) {
         let loses_next = Arc::clone(&self.loses_next_statement);
         self.database.set_interceptor(move |Statement { commits, .. }| {
-            let mut random = recorder.random();
+            let random = || recorder.random();
             // Most statements are the polls of idle instances, where latency would cost two timers and change nothing.
             let is_idle = recorder.idle_for() > max_latency * BUSY_ROUND_TRIPS;
-            let latency = if is_idle { Duration::ZERO } else { max_latency * random.random_range(1..=4) / 4 };
+            let latency =
+                if is_idle { Duration::ZERO } else { max_latency * random().random_range(1..=4) / 4 };
             let loss = if loses_next.swap(false, Ordering::Relaxed) {
                 Some(Loss::Request)
             } else if recorder.is_active(Fault::LossyDatabase)
-                && random.random_bool(if commits { 0.2 } else { 0.03 })
+                && random().random_bool(if commits { 0.2 } else { 0.03 })
             {
-                Some(if random.random() { Loss::Request } else { Loss::Response })
+                Some(if random().random() { Loss::Request } else { Loss::Response })
             } else {
                 None
             };
             if commits && loss.is_some() {
-                recorder.record(recorder.running(), Kind::UnansweredCommit);
+                recorder.record(RUNNING.get(), Kind::UnansweredCommit);
             }
             Reply { latency, loss }
         });

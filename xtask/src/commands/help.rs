@@ -48,7 +48,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "cargo xtask matrix",
     ),
     (
-        "simulate [--seed N [--trace] | --seeds N [--from N] | --quick]",
+        "simulate [--seed N,... [--trace] | --seeds N [--from N] | --quick]",
         "hours of traffic and faults for each seed, in virtual time and without servers",
         "cargo xtask simulate --seeds 500",
     ),

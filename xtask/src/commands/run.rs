@@ -21,7 +21,7 @@ pub(crate) fn bench(args: &[String]) -> Result<bool> {
     succeeds(bench.args(args).current_dir(root()))
 }
 
-/// `cargo xtask simulate [--seed N [--trace] | --seeds N [--from N] | --quick]`
+/// `cargo xtask simulate [--seed N,... [--trace] | --seeds N [--from N] | --quick]`
 pub(crate) fn simulate(args: &[String]) -> Result<bool> {
     let run = ["run", "--profile", "simulation", "--package", "aftercommit-simulation", "--"];
     succeeds(cargo(&run).args(args))
