@@ -97,17 +97,29 @@ impl ConsumerControl for Tables {
 
     async fn heartbeat(&self, instance: &Instance) -> Result<(), StoreError> {
         let instance = instance.clone();
-        self.0.change("recording a heartbeat", move |db| heartbeat(db, instance.clone())).await
+        self.0
+            .session()
+            .await?
+            .autocommit("recording a heartbeat", move |db| heartbeat(db, instance.clone()))
+            .await
     }
 
     async fn deregister(&self, instance: &Instance) -> Result<(), StoreError> {
         let key = key_of(instance);
-        self.0.change("deregistering an instance", move |db| db.instances.delete(&key)).await
+        self.0
+            .session()
+            .await?
+            .autocommit("deregistering an instance", move |db| db.instances.delete(&key))
+            .await
     }
 
     async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError> {
         let activity = activity.clone();
-        self.0.change("recording the activity", move |db| record_activity(db, activity.clone())).await
+        self.0
+            .session()
+            .await?
+            .autocommit("recording the activity", move |db| record_activity(db, activity.clone()))
+            .await
     }
 
     async fn activity(&self) -> Result<Vec<Activity>, StoreError> {

@@ -95,7 +95,11 @@ impl ProgressStore for Tables {
 
     async fn record(&self, report: &ProgressReport) -> Result<Recorded, StoreError> {
         let report = report.clone();
-        self.0.change("recording the source's progress", move |db| record(db, &report)).await
+        self.0
+            .session()
+            .await?
+            .autocommit("recording the source's progress", move |db| record(db, &report))
+            .await
     }
 
     async fn sources(&self, consumer: &ConsumerName) -> Result<Vec<SourceProgress>, StoreError> {

@@ -8,6 +8,7 @@ use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
 use aftercommit_inbox::retention::ProgressStore;
+use aftercommit_inbox::store::SharedState;
 use async_trait::async_trait;
 use time::OffsetDateTime;
 use tokio::sync::Semaphore;
@@ -34,12 +35,19 @@ pub struct ModelStore {
     pool: Arc<Semaphore>,
     pool_size: usize,
     client: ClientId,
+    shared: SharedState,
 }
 
 impl ModelStore {
     pub(crate) fn new(database: Database, pool_size: usize) -> Self {
         let client = database.server().new_client();
-        Self { database, pool: Arc::new(Semaphore::new(pool_size)), pool_size, client }
+        Self {
+            database,
+            pool: Arc::new(Semaphore::new(pool_size)),
+            pool_size,
+            client,
+            shared: SharedState::default(),
+        }
     }
 
     /// Returns the id with which the [observer](Database::set_observer) receives this client's changes.
@@ -135,6 +143,10 @@ impl InboxStore for ModelStore {
     fn classify(&self, error: &(dyn std::error::Error + 'static)) -> Option<Fault> {
         std::iter::successors(Some(error), |&error| error.source())
             .find_map(|error| error.downcast_ref::<Error>()?.of_handler())
+    }
+
+    fn shared_state(&self) -> SharedState {
+        self.shared.clone()
     }
 
     fn failure_store(&self) -> Option<Arc<dyn FailureStore>> {

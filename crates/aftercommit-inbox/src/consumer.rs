@@ -1,31 +1,28 @@
 //! The consumer and its builder methods.
 
 pub(crate) mod advice;
-mod lag;
 mod messages;
-mod monitors;
 mod run;
 pub(crate) mod running;
 pub(crate) mod settings;
 pub(crate) mod shutdown;
 mod start;
 pub(crate) mod supervisor;
-mod topology;
 mod worker;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::Failure;
+use aftercommit_core::{Failure, Message};
 
 use self::settings::Settings;
-use crate::breaker::Selection;
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
 use crate::handler::{BatchHandler, Handler};
 use crate::lease::{LeaseHandler, LeaseStore, Leasing};
 use crate::rate_limit::RateLimit;
 use crate::retention::{Retention, RetentionStore};
+use crate::scheduler::breaker::Selection;
 use crate::settle::parked::{OnDeadLetter, Parked};
 use crate::store::InboxStore;
 
@@ -146,12 +143,11 @@ impl<S: InboxStore> Consumer<S> {
 
     /// Keeps the backlog through an outage of what the handler calls. Default: off.
     ///
-    /// The breaker opens when five different messages fail transiently with no success in between. The consumer is then not ready,
-    /// and probes with one message at a time, with backoff, until one succeeds. The other messages wait in order.
+    /// A transient failure then spends an attempt only if another message of the source has succeeded, on any instance, since this
+    /// one first failed or last spent one. Otherwise it is retried within 5 s. Five such failures in a row open the breaker: the
+    /// consumer is not ready, and its retries take turns until a message succeeds.
     ///
-    /// A failed probe is retried without spending an attempt, and the next probe takes the next message, so that bad messages do not
-    /// block good ones. With [blocking keys](aftercommit_core::RetryPolicy::blocking_keys), one key at a time does spend attempts,
-    /// because only a dead letter lets its later messages run.
+    /// A bad message therefore counts as an outage until another succeeds. Return [`Failure::poison`] if the message is at fault.
     ///
     /// ```no_run
     /// # use aftercommit_inbox::{Consumer, InboxStore};
@@ -173,7 +169,18 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// How many different messages must fail in a row to open the [circuit breaker](Self::circuit_breaker). Default: 5.
+    /// Selects the messages that the handler accepts without doing its work, such as event types that it ignores. They also succeed
+    /// during an outage, so the [circuit breaker](Self::circuit_breaker) must not count them. It never counts rejections and duplicates.
+    #[must_use]
+    pub fn circuit_breaker_ignores(
+        mut self,
+        is_ignored: impl Fn(&Message) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.hooks.ignored = Some(Arc::new(is_ignored));
+        self
+    }
+
+    /// How many calls must fail in a row to open the [circuit breaker](Self::circuit_breaker). Default: 5.
     #[must_use]
     pub const fn circuit_breaker_threshold(mut self, messages: u32) -> Self {
         self.settings.breaker.threshold = messages;
@@ -192,7 +199,7 @@ impl<S: InboxStore> Consumer<S> {
 
     /// How many handlers run concurrently.
     ///
-    /// In transactional mode each has its own connection. Default: 4, or the pool's size less two if that is smaller. In lease
+    /// In transactional mode each borrows a connection while it works. Default: 4, or the pool's size less two if that is smaller. In lease
     /// mode the pool does not limit it. Default: 16.
     #[must_use]
     pub const fn lanes(mut self, lanes: usize) -> Self {

@@ -14,13 +14,11 @@
 //! # Ok(()) }
 //! ```
 
-mod agent;
 mod store;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use agent::Agent;
 pub use store::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 
 /// Pauses and resumes a [`Running`](crate::Running) consumer from another task. Clones control the same consumer.
@@ -89,7 +87,7 @@ impl PauseRequests {
     }
 
     /// Returns whether that is a change.
-    fn set_by_operator(&self, is_paused: bool) -> bool {
+    pub(crate) fn set_by_operator(&self, is_paused: bool) -> bool {
         self.update(|requests| std::mem::replace(&mut requests.by_operator, is_paused) != is_paused)
     }
 

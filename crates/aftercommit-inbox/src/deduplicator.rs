@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Failure, Fault, MessageId, StoreError, backoff};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::DropGuard;
 
@@ -50,6 +51,7 @@ struct Shared<S: InboxStore> {
     consumer: ConsumerName,
     deadline: Duration,
     sessions: Sessions<S::Session>,
+    lanes: Semaphore,
     in_flight: InFlight,
     metrics: Metrics,
     _pruning: DropGuard,
@@ -94,6 +96,7 @@ impl<S: InboxStore> Shared<S> {
         id: &MessageId,
         effect: impl AsyncFnOnce(&mut S::Connection) -> Result<T, Failure>,
     ) -> Result<Option<T>, OnceError> {
+        let _permit = self.lanes.acquire().await;
         let mut lane = self.sessions.for_lane();
         let (mut session, is_new) = self.claim(lane.take().await, id).await?;
         if !is_new {

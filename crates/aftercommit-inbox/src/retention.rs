@@ -14,7 +14,6 @@ mod intake;
 mod progress;
 mod prune;
 mod pruner;
-mod reporter;
 mod store;
 mod watermark;
 
@@ -26,19 +25,19 @@ pub(crate) use intake::Intake;
 pub use progress::{ProgressReport, ProgressStore, Recorded, SourceProgress};
 pub use prune::Pruned;
 pub(crate) use pruner::Pruner;
-pub(crate) use reporter::Reporter;
 pub use store::{Prune, Report, RetentionStore};
+pub(crate) use watermark::Watermark;
 
 /// The longest age that is subtracted from a timestamp: 100 years.
 pub const MAX_AGE: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// Brokers can take this long to notice a dead consumer and redeliver its messages.
-const REDELIVERY_TIME: Duration = Duration::from_hours(1);
+pub(crate) const REDELIVERY_TIME: Duration = Duration::from_hours(1);
 
 const WHAT: &str = "the inbox retention";
 
 const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(250);
-const MAX_REPORT_INTERVAL: Duration = Duration::from_mins(1);
+pub(crate) const MAX_REPORT_INTERVAL: Duration = Duration::from_mins(1);
 
 /// How long a consumer keeps its inbox records; see [`Consumer::retention`](crate::Consumer::retention).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

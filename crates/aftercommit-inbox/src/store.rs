@@ -1,7 +1,8 @@
 //! The database interface of the inbox.
 
+use std::any::Any;
 use std::error::Error;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
@@ -68,6 +69,15 @@ pub struct Counters {
     pub last_error: Option<String>,
 }
 
+/// What the consumers and deduplicators of one store share; see [`InboxStore::shared_state`]. Clones refer to the same state.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct SharedState {
+    /// Weak, because sessions refer to their store.
+    pub(crate) budget: Arc<Mutex<Option<Weak<dyn Any + Send + Sync>>>>,
+    pub(crate) first_tick: Arc<OnceLock<tokio::time::Instant>>,
+}
+
 /// A database that records handled messages in the same transaction as the handler's writes.
 ///
 /// # What every implementation guarantees
@@ -92,11 +102,16 @@ pub trait InboxStore: Send + Sync + 'static {
     /// The database's name in logs, metrics and docs.
     fn product(&self) -> &'static str;
 
-    /// How many sessions the consumer may hold permanently.
+    /// How many sessions the lanes may hold at once.
     ///
     /// At most the pool size less two, so that bookkeeping and the application can always get a connection. It is 1 for
     /// a database with a single writer.
     fn max_sessions(&self) -> usize;
+
+    /// Consumers that get the same state share [`max_sessions`](Self::max_sessions) and reuse each other's sessions. Default: a new one.
+    fn shared_state(&self) -> SharedState {
+        SharedState::default()
+    }
 
     /// Checks the schema and the database's settings before anything is consumed.
     ///

@@ -1,16 +1,20 @@
 //! Pauses in `inbox_pauses`, heartbeats in `inbox_instances`, counts in `inbox_activity`, and `inbox_successes`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
+use aftercommit_core::{BoxFuture, ConsumerName, FailureStorage, StoreError};
 use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 use async_trait::async_trait;
 
-use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, list, or_null};
+use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, Value, list, or_null};
+use crate::sharing::{lock, queries};
 
 /// A statement's time is fixed when it arrives, so a concurrent one may have stored a slightly later time.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
+
+const HEARTBEAT: &str = "recording a heartbeat";
 
 const UPSERT: &[&str] = &["SELECT", "INSERT", "UPDATE"];
 
@@ -29,6 +33,49 @@ impl ControlTables {
         format!("{} {} 60000000", (clock.micros_of)(clock.now), dialect.divided_by())
     }
 
+    /// Runs a periodic statement on an optional table. The server would log each failure, so the privileges are checked before the
+    /// first statement and after a failed one.
+    async fn if_allowed(
+        &self,
+        table: &'static str,
+        privileges: &[&str],
+        statement: BoxFuture<'_, Result<Vec<Row>, StoreError>>,
+    ) -> Result<Vec<Row>, StoreError> {
+        let allowed = &self.0.sharing().allowed;
+        if !lock(allowed).contains(table) {
+            self.0.require(table, privileges).await?;
+            lock(allowed).insert(table);
+        }
+        statement.await.inspect_err(|_| {
+            lock(allowed).remove(table);
+        })
+    }
+
+    async fn record_heartbeats(&self, instances: Vec<Instance>) -> Result<(), StoreError> {
+        const STATUS: [&str; 5] = ["state", "\"lag\"", "last_error", "last_error_at", "seen_at"];
+        let dialect @ Dialect { clock, text, .. } = self.0.dialect();
+        // One statement cannot change a row twice.
+        let latest = BTreeMap::from_iter(instances.iter().map(|instance| (self.key(instance), instance)));
+        let rows = list(latest.iter().map(|(key, instance)| {
+            let status = [
+                text(instance.state.as_str()),
+                or_null(instance.lag.and_then(|lag| i64::try_from(lag).ok())),
+                or_null(instance.last_error.as_ref().map(|error| text(&readable(error, MAX_ERROR)))),
+                or_null(instance.last_error_at.map(|at| clock.at(at))),
+            ];
+            format!("({}, {}, {now}, {now})", list(key), list(status), now = clock.now)
+        }));
+        let consumers = list(latest.keys().map(|[consumer, ..]| consumer));
+        let changes = list(STATUS.map(|column| format!("{column} = {}", dialect.inserted(column))));
+        let (columns, expired) = (list(STATUS), clock.ago(Instance::EXPIRES_AFTER));
+        let sql = format!(
+            "DELETE FROM {{instances}} WHERE consumer_name IN ({consumers}) AND seen_at < {expired}; \
+             INSERT INTO {{instances}} (consumer_name, source, instance, {columns}, started_at) VALUES {rows} {} {changes}",
+            dialect.on_duplicate("consumer_name, source, instance")
+        );
+        self.0.change(HEARTBEAT, &sql, Durability::Unsynced).await.map(drop)
+    }
+
     fn key(&self, instance: &Instance) -> [String; 3] {
         [&*instance.consumer, &instance.source, &instance.id].map(self.0.dialect().text)
     }
@@ -42,14 +89,16 @@ impl ConsumerControl for ControlTables {
     }
 
     async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError> {
-        let Dialect { clock, text, .. } = self.0.dialect();
-        let (consumer, reason, now) =
-            (text(consumer.as_str()), text(&readable(reason, MAX_ERROR)), clock.now);
+        const CALL: &str = "pausing a consumer";
         let sql = format!(
-            "INSERT INTO {{pauses}} (consumer_name, reason, paused_at) VALUES ({consumer}, {reason}, {now}) {} reason = {reason}",
+            "INSERT INTO {{pauses}} (consumer_name, reason, paused_at) VALUES ($1, $2, {}) {} reason = $2",
+            self.0.dialect().clock.now,
             self.0.dialect().on_duplicate("consumer_name")
         );
-        self.0.change("pausing a consumer", &sql, Durability::Full).await.map(drop)
+        let mut db = self.0.writer().await?;
+        db.write(CALL, &sql, &[Value::text(consumer.as_str()), Value::text(readable(reason, MAX_ERROR))])
+            .await?;
+        db.commit(CALL, Durability::Full).await
     }
 
     async fn resume(&self, consumer: &ConsumerName) -> Result<bool, StoreError> {
@@ -59,9 +108,10 @@ impl ConsumerControl for ControlTables {
     }
 
     async fn pauses(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Pause>, StoreError> {
+        const CALL: &str = "reading pauses";
         let since = (self.0.dialect().clock.micros_of)("paused_at");
         let sql = format!(
-            "SELECT consumer_name, reason, {since} FROM {{pauses}} WHERE {} ORDER BY 1",
+            "SELECT consumer_name, reason, {since} AS since FROM {{pauses}} WHERE {} ORDER BY 1",
             self.of(consumer)
         );
         let decode = |row: &Row| {
@@ -69,7 +119,11 @@ impl ConsumerControl for ControlTables {
             (pause.consumer, pause.reason, pause.since) = (row.string(0), row.string(1), row.time(2));
             pause
         };
-        Ok(self.0.select("reading pauses", &sql, &[]).await?.iter().map(decode).collect())
+        let rows = match consumer {
+            Some(_) => queries::poll(&*self.0, CALL, sql, <[Row]>::is_empty).await?,
+            None => self.0.select(CALL, &sql, &[]).await?,
+        };
+        Ok(rows.iter().map(decode).collect())
     }
 
     async fn instances(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Instance>, StoreError> {
@@ -88,24 +142,8 @@ impl ConsumerControl for ControlTables {
     }
 
     async fn heartbeat(&self, instance: &Instance) -> Result<(), StoreError> {
-        let Dialect { clock, text, .. } = self.0.dialect();
-        let ([consumer, source, id], now) = (self.key(instance), clock.now);
-        let status = [
-            text(instance.state.as_str()),
-            or_null(instance.lag.and_then(|lag| i64::try_from(lag).ok())),
-            or_null(instance.last_error.as_ref().map(|error| text(&readable(error, MAX_ERROR)))),
-            or_null(instance.last_error_at.map(|at| clock.at(at))),
-        ];
-        let columns = ["state", "\"lag\"", "last_error", "last_error_at"];
-        let changes = list(columns.iter().zip(&status).map(|(column, value)| format!("{column} = {value}")));
-        let (columns, status, expired) = (list(columns), list(status), clock.ago(Instance::EXPIRES_AFTER));
-        let sql = format!(
-            "DELETE FROM {{instances}} WHERE consumer_name = {consumer} AND seen_at < {expired}; \
-             INSERT INTO {{instances}} (consumer_name, source, instance, {columns}, started_at, seen_at) \
-             VALUES ({consumer}, {source}, {id}, {status}, {now}, {now}) {} {changes}, seen_at = {now}",
-            self.0.dialect().on_duplicate("consumer_name, source, instance")
-        );
-        self.0.change("recording a heartbeat", &sql, Durability::Unsynced).await.map(drop)
+        let record = |instances| self.record_heartbeats(instances);
+        self.0.sharing().heartbeats.run(HEARTBEAT, instance.clone(), record).await.map(drop)
     }
 
     async fn deregister(&self, instance: &Instance) -> Result<(), StoreError> {
@@ -117,8 +155,6 @@ impl ConsumerControl for ControlTables {
     }
 
     async fn record_activity(&self, activity: &Activity) -> Result<(), StoreError> {
-        // A failed statement would be logged by the server with every heartbeat.
-        self.0.require("{activity}", READ_WRITE).await?;
         let Activity { consumer, source, failures, handled, retried, dead_lettered, .. } = activity;
         let ([consumer, source], minute) =
             ([&**consumer, source].map(self.0.dialect().text), self.current_minute());
@@ -133,7 +169,8 @@ impl ConsumerControl for ControlTables {
             Activity::MINUTES,
             self.0.dialect().on_duplicate("consumer_name, source, minute")
         );
-        self.0.change("recording the activity", &sql, Durability::Unsynced).await.map(drop)
+        let record = self.0.change("recording the activity", &sql, Durability::Unsynced);
+        self.if_allowed("{activity}", READ_WRITE, record).await.map(drop)
     }
 
     async fn activity(&self) -> Result<Vec<Activity>, StoreError> {
@@ -163,8 +200,8 @@ impl ConsumerControl for ControlTables {
              began_at = CASE WHEN {{successes}}.began_at BETWEEN {began} AND {} THEN {{successes}}.began_at ELSE {began} END",
             dialect.clock.after(CLOCK_TOLERANCE)
         );
-        self.0.require("{successes}", UPSERT).await?;
-        self.0.change("recording a success", &sql, Durability::Unsynced).await.map(drop)
+        let record = self.0.change("recording a success", &sql, Durability::Unsynced);
+        self.if_allowed("{successes}", UPSERT, record).await.map(drop)
     }
 
     async fn last_success(
@@ -180,8 +217,8 @@ impl ConsumerControl for ControlTables {
             text(source),
             clock.after(CLOCK_TOLERANCE)
         );
-        self.0.require("{successes}", UPSERT).await?;
-        let rows = self.0.select("reading the last success", &sql, &[]).await?;
+        let read = self.0.select("reading the last success", &sql, &[]);
+        let rows = self.if_allowed("{successes}", UPSERT, read).await?;
         Ok(rows.first().map(|row| Duration::from_micros(row.count(0))))
     }
 }

@@ -9,7 +9,9 @@ use sqlx::query::Query;
 use sqlx::{Encode, Type};
 use time::OffsetDateTime;
 
+use crate::clock::parse_time;
 use crate::names::{Name, Tables};
+use crate::sharing::Sharing;
 pub(crate) use crate::syntax::{Dialect, list, or_null};
 
 pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
@@ -18,6 +20,8 @@ pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"]
 #[async_trait]
 pub(crate) trait Database: Send + Sync {
     fn dialect(&self) -> &'static Dialect;
+
+    fn sharing(&self) -> &Sharing;
 
     async fn check_failure_tables(&self) -> Result<(), StoreError>;
 
@@ -63,6 +67,22 @@ pub(crate) trait Database: Send + Sync {
     /// As [`Executor::read`], on any connection.
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError>;
 
+    /// Runs a cheap query without the server-side timeouts and planner settings, where those need further statements. After an error,
+    /// use [`select`](Self::select) until it succeeds: the server may still be running this one.
+    async fn select_unguarded(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.select(call, sql, &[]).await
+    }
+
+    /// Runs one query that may read whole tables, with the planner's default settings. Its rows may have timestamp columns.
+    async fn scan(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
+        self.select(call, sql, values).await
+    }
+
+    /// Names a missing table of lease mode or retention, on a database whose own error would not give the fix.
+    async fn check_admin_tables(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError>;
 
     /// An executor for a write that may have to wait for a handler, which may itself need a connection.
@@ -90,6 +110,20 @@ pub(crate) trait Executor: Send {
 
     async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError>;
 
+    /// Runs SQL and commits it in one round trip, so that a frozen client holds no lock. The session stays usable after an error,
+    /// unless the connection is lost. A full commit is synced but not confirmed, so no acknowledgement may depend on it.
+    async fn autocommit(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        durability: Durability,
+    ) -> Result<Vec<Row>, StoreError>;
+
+    /// A [`read`](Self::read) that leaves the session as usable as [`autocommit`](Self::autocommit) does.
+    async fn read_and_recover(&mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.autocommit(call, sql, Durability::Full).await
+    }
+
     /// Follows a [full](Durability::Full) commit that changed no row, and waits until the inbox records that it read are durable.
     async fn confirm_records(&mut self) -> Result<(), StoreError> {
         Ok(())
@@ -113,6 +147,10 @@ pub(crate) enum Value {
 }
 
 impl Value {
+    pub(crate) fn time(time: OffsetDateTime) -> Self {
+        Self::Int((time.unix_timestamp_nanos() / 1000).try_into().ok())
+    }
+
     pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Text(Some(text.into()))
     }
@@ -145,7 +183,7 @@ impl Row {
         usize: sqlx::ColumnIndex<R>,
         bool: for<'r> sqlx::Decode<'r, R::Database>,
         i64: for<'r> sqlx::Decode<'r, R::Database>,
-        String: for<'r> sqlx::Decode<'r, R::Database>,
+        OffsetDateTime: for<'r> sqlx::Decode<'r, R::Database>,
         Vec<u8>: for<'r> sqlx::Decode<'r, R::Database>,
     {
         use sqlx::{TypeInfo as _, ValueRef as _};
@@ -156,7 +194,11 @@ impl Row {
                 _ if raw.is_null() => Value::Int(None),
                 "BOOL" => Value::Int(Some(row.try_get_unchecked::<bool, _>(index)?.into())),
                 "INT4" | "INT8" | "INTEGER" => Value::Int(Some(row.try_get_unchecked(index)?)),
-                "TEXT" => Value::Text(Some(row.try_get_unchecked(index)?)),
+                // SQLite does not validate text that another program writes.
+                "TEXT" => String::from_utf8(row.try_get_unchecked(index)?)
+                    .map_or_else(|invalid| Value::Bytes(Some(invalid.into_bytes().into())), Value::text),
+                // Only for prepared statements: sqlx decodes the text format correctly only in UTC.
+                "TIMESTAMPTZ" => Value::time(row.try_get_unchecked(index)?),
                 "BYTEA" | "BLOB" => Value::Bytes(Some(row.try_get_unchecked::<Vec<u8>, _>(index)?.into())),
                 other => return Err(sqlx::Error::TypeNotFound { type_name: other.to_owned() }),
             })
@@ -175,7 +217,15 @@ impl Row {
         self.int(index).and_then(|count| count.try_into().ok()).unwrap_or(0)
     }
 
+    /// A [count](Self::count) that saturates.
+    pub(crate) fn small_count(&self, index: usize) -> u32 {
+        self.count(index).try_into().unwrap_or(u32::MAX)
+    }
+
     pub(crate) fn time(&self, index: usize) -> Option<OffsetDateTime> {
+        if let Some(text) = self.text(index) {
+            return parse_time(text);
+        }
         OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.int(index)?) * 1000).ok()
     }
 

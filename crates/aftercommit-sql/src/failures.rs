@@ -12,6 +12,7 @@ mod keys;
 mod leasing;
 mod selection;
 pub(crate) mod storing;
+mod successors;
 
 use std::time::Duration;
 

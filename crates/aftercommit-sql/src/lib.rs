@@ -76,7 +76,7 @@ mod outbox_admin;
 mod outbox_claim;
 #[cfg(feature = "_database")]
 mod outbox_routes;
-#[cfg(any(feature = "mysql", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod outbox_row;
 mod outbox_sql;
 #[cfg(feature = "_database")]
@@ -95,6 +95,8 @@ mod sequences;
 mod server;
 #[cfg(feature = "_database")]
 mod session;
+#[cfg(feature = "_database")]
+mod sharing;
 #[cfg(feature = "_database")]
 mod syntax;
 #[cfg(any(feature = "postgres", feature = "mysql"))]

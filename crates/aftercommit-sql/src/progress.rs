@@ -31,15 +31,9 @@ impl ProgressStore for ProgressTables {
         let (retention, expires_at) =
             (or_null(report.retention.map(|age| age.as_millis())), clock.after(report.expires_in));
         let (now, of_source) = (clock.now, of_source(&consumer, &broker, &source));
-        let is_due = report
-            .prune_interval
-            .map_or_else(|| "false".to_owned(), |interval| is_prune_due(clock, interval));
-        let (on_duplicate, may_prune) = (
-            dialect.on_duplicate("consumer_name, broker, source, instance"),
-            format!("consumer_name = {consumer} AND caught_up_at IS NOT NULL AND {is_due}"),
-        );
+        let on_duplicate = dialect.on_duplicate("consumer_name, broker, source, instance");
         // MySQL reads the table that a statement changes only through a derived table.
-        let sql = [
+        let mut sql = vec![
             lock(dialect, &consumer, report.retention.map(|_| report.archives)),
             format!(
                 "INSERT INTO {{sources}} (consumer_name, broker, source, instance, retention_ms, delivered_through, \
@@ -55,10 +49,14 @@ impl ProgressStore for ProgressTables {
             ),
             summarise(&consumer),
             select_sources(clock, &consumer),
-            // If the turn comes between these two statements, it is recorded but not taken, and pruning waits for the next.
-            format!("SELECT 1 FROM {{retention}} WHERE {may_prune}"),
-            format!("UPDATE {{retention}} SET prune_started_at = {now} WHERE {may_prune}"),
         ];
+        if let Some(interval) = report.prune_interval {
+            let is_due = is_prune_due(clock, interval);
+            let may_prune = format!("consumer_name = {consumer} AND caught_up_at IS NOT NULL AND {is_due}");
+            // If the turn comes between these two statements, it is recorded but not taken, and pruning waits for the next.
+            sql.push(format!("SELECT 1 FROM {{retention}} WHERE {may_prune}"));
+            sql.push(format!("UPDATE {{retention}} SET prune_started_at = {now} WHERE {may_prune}"));
+        }
         // A lost report only leaves an earlier time. A lost first report is followed by no commit that survives.
         let mut rows = self.0.change(CALL, &sql.join("; "), Durability::Unsynced).await?;
         let may_prune = rows.pop_if(|row| row.is_true(0)).is_some();

@@ -12,6 +12,7 @@ use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::retention::{ProgressStore, Prune, Report};
+use aftercommit_inbox::store::SharedState;
 use aftercommit_inbox::{
     Advance, Fault, InboxAdmin, InboxStore, LeaseStore, RetentionStore, SequenceStore, StoreError,
 };
@@ -78,6 +79,7 @@ erase! {
     }
     fn product() -> &'static str;
     fn max_sessions() -> usize;
+    fn shared_state() -> SharedState;
     fn classify(error: &(dyn Error + 'static)) -> Option<Fault>;
     fn failure_store() -> Option<Arc<dyn FailureStore>>;
     fn failure_admin() -> Option<Arc<dyn FailureAdmin>>;

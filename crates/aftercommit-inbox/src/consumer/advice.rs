@@ -36,16 +36,16 @@ impl Load {
 
 /// The settings that limit a subscription's rate.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
-    pub(super) lanes: usize,
-    pub(super) max_batch: usize,
-    pub(super) prefetch: u16,
+pub(crate) struct Limits {
+    pub(crate) lanes: usize,
+    pub(crate) max_batch: usize,
+    pub(crate) prefetch: u16,
     /// `false` for a database with a single writer.
-    pub(super) can_add_lanes: bool,
-    pub(super) ordered_keyless: bool,
+    pub(crate) can_add_lanes: bool,
+    pub(crate) ordered_keyless: bool,
 }
 
-pub(super) struct Advisor {
+pub(crate) struct Advisor {
     load: Load,
     limits: Limits,
     /// The previous measurement of the lag.
@@ -53,12 +53,12 @@ pub(super) struct Advisor {
 }
 
 impl Advisor {
-    pub(super) const fn new(load: Load, limits: Limits) -> Self {
+    pub(crate) const fn new(load: Load, limits: Limits) -> Self {
         Self { load, limits, previous: None }
     }
 
     /// Returns advice if the lag has grown since the previous call while the lanes were fully used.
-    pub(super) fn observe(&mut self, lag: Option<u64>) -> Option<String> {
+    pub(crate) fn observe(&mut self, lag: Option<u64>) -> Option<String> {
         let totals = std::mem::take(&mut *self.load.lock());
         let (at, before) = std::mem::replace(&mut self.previous, lag.map(|lag| (Instant::now(), lag)))?;
         let Limits { lanes, max_batch, prefetch, can_add_lanes, ordered_keyless } = self.limits;

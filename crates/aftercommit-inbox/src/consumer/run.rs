@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, ConfigError, ConsumerName, Hint, IdSource, Message, MessageId, RetryPolicy, Subscription, inert,
+    Broker, ConfigError, ConsumerName, IdSource, Message, MessageId, RetryPolicy, Subscription, inert,
 };
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -14,9 +14,8 @@ use crate::batch_members::acknowledgements::Acknowledgements;
 use crate::consumer::Consumer;
 use crate::consumer::supervisor::{LaneFailure, Supervisor};
 use crate::consumer::worker::{Opened, Shared, Worker};
+use crate::decide::Policy;
 use crate::dispatch::Dispatch;
-use crate::dispatch::blocked::Blocked;
-use crate::early::EarlyEvents;
 use crate::environment;
 use crate::error::ConsumerError;
 use crate::failures::{Poller, Storage};
@@ -26,7 +25,11 @@ use crate::health::gate::Gate;
 use crate::health::{Busy, RunHealth};
 use crate::lane::Lane;
 use crate::lane::batch_size::BatchSize;
-use crate::lease::Completions;
+use crate::lane::context::Context;
+use crate::lease::stalled::Completions;
+use crate::maintenance;
+use crate::scheduler::Scheduler;
+use crate::scheduler::breaker::Breaker;
 use crate::settle::waiting::Waiting;
 use crate::settle::{Dependencies, ResetAttempts, Settler};
 use crate::store::{InboxStore, Session as _};
@@ -50,14 +53,18 @@ impl<S: InboxStore> Worker<S> {
 
     /// Spawns the lanes, which are idle until the supervisor runs.
     pub(super) fn start_run(&self, opened: Opened) -> Supervisor {
-        let Self { shared, subscription, health, metrics, breaker, .. } = self;
+        let Self { shared, subscription, health, metrics, .. } = self;
         let Shared { consumer: Consumer { store, mode, settings, on_dead_letter, .. }, broker, .. } =
             &**shared;
         let (Opened { publisher, source }, sizes) = (opened, self.sizes);
         let storage = self.failures.as_ref().map(Storage::for_run);
         let capabilities = source.capabilities();
         let max_delay = capabilities.delay.longest();
-        let dispatch = Arc::new(Dispatch::new(sizes.lanes));
+        let (retry, now) = (subscription.retry.clone(), Instant::now());
+        let breaker = Breaker::new(settings.breaker, subscription, broker.product(), now);
+        let mut signals = vec![breaker.signal(), source.health()];
+        let scheduler = Scheduler::new(sizes.lanes, &capabilities, &retry, breaker, metrics.clone(), now);
+        let dispatch = Arc::new(Dispatch::new(scheduler, sizes.lanes));
         let waiting = Waiting::new(&capabilities, Arc::clone(&dispatch));
         let has_tiers = subscription.has_failures_at_broker() && has_tiers(&**broker, subscription);
         if subscription.has_failures_at_broker() {
@@ -66,12 +73,11 @@ impl<S: InboxStore> Worker<S> {
 
         let stop = health.stop.child_token();
         health.pause.attach(stop.clone());
-        let (gate, handler_gate) = (Gate::new("database"), Gate::new("handler"));
-        let converter_gate = Gate::new("converter");
-        let completions = Arc::new(Completions::new(sizes.lanes, &subscription.retry));
+        let [database_gate, handler_gate, converter_gate] =
+            ["database", "handler", "converter"].map(Gate::new);
+        let completions = Completions::new(sizes.lanes, &retry);
         let name = subscription.consumer.clone();
         let reset_attempts = reset_attempts(Arc::clone(store), name.clone());
-        let retry = subscription.retry.clone();
         let settler = Settler::new(Dependencies {
             broker: Arc::clone(broker),
             publisher,
@@ -87,87 +93,52 @@ impl<S: InboxStore> Worker<S> {
         let poller = storage
             .clone()
             .map(|it| Poller::new(it, Arc::clone(&dispatch), metrics.clone(), settings, sizes));
-        let early = EarlyEvents::new(&capabilities, &retry);
+        signals.extend([
+            database_gate.signal(),
+            handler_gate.signal(),
+            converter_gate.signal(),
+            completions.signal(),
+        ]);
+        signals.extend(settler.signals().into_iter().chain(poller.as_ref().map(Poller::health)));
         let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
         health.status().order = Some(capabilities.order);
-        health.status().run = Some(RunHealth {
-            signals: [
-                breaker.signal(),
-                source.health(),
-                gate.signal(),
-                handler_gate.signal(),
-                converter_gate.signal(),
-                completions.signal(),
-            ]
-            .into_iter()
-            .chain(settler.signals())
-            .chain(poller.as_ref().map(Poller::health))
-            .collect(),
-            lanes: busy.clone(),
-            waiting: Some(waiting.clone()),
-        });
+        health.status().run =
+            Some(RunHealth { signals, lanes: busy.clone(), waiting: Some(waiting.clone()) });
 
-        let batch_size = Arc::new(BatchSize::new(settings.max_batch));
-        let settings = Arc::new(settings.clone());
-        let spans = Arc::new(Spans { system: broker.product(), subscription: subscription.clone() });
+        let context = Arc::new(Context {
+            consumer: name.clone(),
+            settings: settings.clone(),
+            policy: Policy { retry, capabilities, has_tiers, max_retry_after: settings.max_retry_after },
+            dispatch,
+            settler,
+            storage,
+            limiter: shared.limiter.clone(),
+            batch_size: BatchSize::new(settings.max_batch),
+            completions,
+            calls: Arc::default(),
+            last_applied: Default::default(),
+            early_event: Default::default(),
+            breaker_result: Default::default(),
+            database_gate,
+            handler_gate,
+            stop: stop.clone(),
+            health: health.clone(),
+            metrics: metrics.clone(),
+            spans: Spans { system: broker.product(), subscription: subscription.clone() },
+            load: self.load.clone(),
+        });
         let lanes = TaskTracker::new();
         let lane_failure = LaneFailure::new(health.stop.clone());
         for (index, busy) in busy.into_iter().enumerate() {
-            let lane = Lane {
-                index,
-                dispatch: Arc::clone(&dispatch),
-                store: Arc::clone(store),
-                mode: mode.clone(),
-                consumer: name.clone(),
-                settings: Arc::clone(&settings),
-                retry: retry.clone(),
-                storage: storage.clone(),
-                early: early.clone(),
-                has_tiers,
-                has_redelivery_hint: capabilities.hint != Hint::Never,
-                max_delay,
-                metrics: metrics.clone(),
-                spans: Arc::clone(&spans),
-                gate: gate.clone(),
-                stop: stop.clone(),
-                health: health.clone(),
-                handler_gate: handler_gate.clone(),
-                outage: None,
-                breaker: Arc::clone(breaker),
-                probe: None,
-                admitted_at: Instant::now(),
-                limiter: shared.limiter.clone(),
-                returned: Vec::new(),
-                completions: Arc::clone(&completions),
-                session: None,
-                sessions: shared.sessions.for_lane(),
-                held: None,
-                consecutive_failures: 0,
-                paused: None,
-                settler: settler.clone(),
-                busy,
-                load: self.load.clone(),
-                blocked: Blocked::default(),
-                batch_size: Arc::clone(&batch_size),
-                lookahead: 0,
-                take_limit: usize::MAX,
-                is_single: false,
-                next: None,
-                claimed_ahead: None,
-            };
+            let (store, sessions) = (Arc::clone(store), shared.sessions.for_lane());
+            let lane = Lane::new(index, Arc::clone(&context), mode.clone(), store, sessions, busy);
             let source =
                 CurrentSource { name: subscription.source.as_str().into(), shares_inbox: self.shares_inbox };
             environment::spawn_tracked(&lanes, lane_failure.watch(source.scope(Box::pin(lane.run()))));
         }
         lanes.close();
-        let background = TaskTracker::new();
-        let early = subscription
-            .has_failures_at_broker()
-            .then(|| early.run(Arc::clone(&dispatch), settler.clone(), metrics.clone(), lanes.clone()));
-        for task in poller.map(|poller| poller.run(stop.clone(), lanes.clone())).into_iter().chain(early) {
-            environment::spawn_tracked(&background, lane_failure.watch(task));
-        }
-        background.close();
+        let background =
+            maintenance::spawn_for_run(&context, poller, store.consumer_control(), &lanes, &lane_failure);
         tracing::info!(
             consumer = %name, lanes = sizes.lanes, max_batch = settings.max_batch, prefetch = sizes.prefetch,
             "the consumer is running"
@@ -175,23 +146,15 @@ impl<S: InboxStore> Worker<S> {
 
         Supervisor {
             source,
-            dispatch,
+            context,
             lanes,
             background,
-            settler,
-            gates: [gate, handler_gate],
             converter_gate,
-            receipts: Receipts::new(Arc::clone(store), name.clone(), stop.clone()),
+            receipts: Receipts::new(Arc::clone(store), name, stop),
             unloaded: Vec::new(),
-            consumer: name,
-            metrics: metrics.clone(),
             intake: Arc::clone(&self.intake),
             lane_failure,
             waiting,
-            stop,
-            health: health.clone(),
-            storage,
-            settings,
         }
     }
 }

@@ -6,10 +6,11 @@ use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit_core::message::UNREADABLE;
 use aftercommit_core::{ConfigError, HeaderValue, IdPolicy, Message, MissingId};
 
-use crate::breaker;
 use crate::convert::hooks::Hooks;
+use crate::maintenance::Ticks;
 use crate::rate_limit::RateLimit;
 use crate::retention::Retention;
+use crate::scheduler::breaker;
 
 /// Settings of a consumer. The defaults suit a service that writes a few rows per message.
 #[derive(Clone, Debug)]
@@ -35,6 +36,7 @@ pub(crate) struct Settings {
     pub(crate) rate_limit: Option<RateLimit>,
     /// The limit of the delay that a failure names.
     pub(crate) max_retry_after: Duration,
+    pub(crate) ticks: Ticks,
 }
 
 impl Default for Settings {
@@ -60,6 +62,7 @@ impl Default for Settings {
             breaker: breaker::Settings::default(),
             rate_limit: None,
             operator_control: true,
+            ticks: Ticks::default(),
             max_retry_after: Duration::from_hours(24),
         }
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use aftercommit_core::{Broker, ConfigError, ConsumerName, Signal, Subscription};
 
-use crate::breaker::Breaker;
 use crate::consumer::Consumer;
 use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::running::Running;
@@ -220,7 +219,6 @@ async fn prepare<S: InboxStore>(
     let worker = Worker {
         health: maintenance.health.clone(),
         metrics: maintenance.metrics.clone(),
-        breaker: Arc::new(Breaker::new(consumer.settings.breaker, &subscription, broker.product())),
         intake,
         load,
         has_opened: false,

@@ -6,9 +6,9 @@ use std::time::Duration;
 use aftercommit_core::{Broker, Publisher, Signal, Source, Subscription, chain, inert};
 use metrics::Gauge;
 use tokio::time::{sleep, timeout};
+use tokio_util::task::TaskTracker;
 
 use crate::backoff::outage_backoff;
-use crate::breaker::Breaker;
 use crate::consumer::Consumer;
 use crate::consumer::advice::Load;
 use crate::consumer::running::Running;
@@ -48,7 +48,6 @@ pub(super) struct Worker<S: InboxStore> {
     /// Whether another subscription has the same consumer name.
     pub(super) shares_inbox: bool,
     pub(super) failures: Option<Storage>,
-    pub(super) breaker: Arc<Breaker>,
     pub(super) has_opened: bool,
 }
 
@@ -63,8 +62,6 @@ impl<S: InboxStore> Worker<S> {
     pub(super) fn spawn(mut self, maintenance: Maintenance, opened: Option<Opened>) -> Running {
         let first = opened.map(|opened| self.start_run(opened));
         let reports = maintenance.spawn();
-        let idleness = Arc::clone(&self.breaker).monitor_idleness();
-        environment::spawn(self.health.stop.clone().run_until_cancelled_owned(idleness));
         let paused = source_gauge(name::PAUSED, &self.subscription, self.shared.broker.product());
         let (health, counts) = (self.health.clone(), self.metrics.counts());
         let task = environment::spawn(async move {
@@ -77,20 +74,44 @@ impl<S: InboxStore> Worker<S> {
         Running::new(health, counts, task)
     }
 
-    async fn run(&mut self, mut next: Option<Supervisor>, paused: &Gauge) -> Result<(), ConsumerError> {
+    /// A run's handlers can outlast it. The next run treats their messages like those of another instance, but a pause and the
+    /// shutdown wait for them.
+    async fn run(&mut self, first: Option<Supervisor>, paused: &Gauge) -> Result<(), ConsumerError> {
+        let (stop, limit, earlier) =
+            (self.health.stop.clone(), self.shared.consumer.settings.shutdown, TaskTracker::new());
+        earlier.close();
+        let finished = async {
+            stop.cancelled().await;
+            timeout(limit, earlier.wait()).await.map_err(|_| ConsumerError::ShutdownTimedOut(limit))
+        };
+        let (result, finished) = tokio::join!(self.run_between_pauses(first, paused, &earlier), finished);
+        result.and(finished)
+    }
+
+    async fn run_between_pauses(
+        &mut self,
+        mut next: Option<Supervisor>,
+        paused: &Gauge,
+        earlier: &TaskTracker,
+    ) -> Result<(), ConsumerError> {
         let SubscriptionHealth { stop, pause, .. } = self.health.clone();
+        let _stop = stop.clone().drop_guard();
         loop {
             if let Some(supervisor) = next {
-                self.supervise(supervisor).await?;
+                self.supervise(supervisor, earlier).await?;
             }
-            if stop.is_cancelled() {
-                return Ok(());
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return Ok(()),
+                () = earlier.wait() => {
+                    self.health.status().run = None;
+                    tracing::info!(consumer = %self.subscription.consumer, "the consumer is paused");
+                    paused.set(1);
+                    stop.run_until_cancelled(pause.until(false)).await;
+                    paused.set(0);
+                }
+                () = pause.until(false) => {}
             }
-            self.health.status().run = None;
-            tracing::info!(consumer = %self.subscription.consumer, "the consumer is paused");
-            paused.set(1);
-            stop.run_until_cancelled(pause.until(false)).await;
-            paused.set(0);
             let opened = tokio::select! {
                 biased;
                 () = stop.cancelled() => None,
@@ -101,9 +122,9 @@ impl<S: InboxStore> Worker<S> {
         }
     }
 
-    /// Returns when the run has ended. Only a shutdown leaves handlers running.
-    async fn supervise(&self, supervisor: Supervisor) -> Result<(), ConsumerError> {
-        let (lanes, dispatch) = (supervisor.lanes.clone(), Arc::clone(&supervisor.dispatch));
+    /// Returns when the run has ended.
+    async fn supervise(&self, supervisor: Supervisor, earlier: &TaskTracker) -> Result<(), ConsumerError> {
+        let (lanes, context) = (supervisor.lanes.clone(), Arc::clone(&supervisor.context));
         let result = supervisor.supervise(self.sizes.prefetch.into()).await;
         if self.health.stop.is_cancelled() {
             return result;
@@ -112,11 +133,10 @@ impl<S: InboxStore> Worker<S> {
             tracing::warn!(error = %inert(chain(&error)), "failed to settle all messages before the pause; the broker will redeliver them");
         }
         self.intake.record_loss();
-        if self.health.stop.run_until_cancelled(lanes.wait()).await.is_none() {
-            let limit = self.shared.consumer.settings.shutdown;
-            timeout(limit, lanes.wait()).await.map_err(|_| ConsumerError::ShutdownTimedOut(limit))?;
-        }
-        self.metrics.lost(dispatch.close().len());
+        environment::spawn_tracked(earlier, async move {
+            lanes.wait().await;
+            context.metrics.lost(context.dispatch.close().len());
+        });
         Ok(())
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConfigError, Subscription};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::in_flight::InFlight;
@@ -97,10 +98,11 @@ impl<S: InboxStore> DeduplicatorBuilder<S> {
             pruning::spawn(retention, records, progress, &subscription, metrics.clone(), stop.clone());
         }
         Ok(Deduplicator(Arc::new(Shared {
+            sessions: Sessions::new(&*store, true),
             store,
             consumer: subscription.consumer,
             deadline,
-            sessions: Sessions::new(lanes),
+            lanes: Semaphore::new(lanes.min(Semaphore::MAX_PERMITS)),
             in_flight: InFlight::default(),
             metrics,
             _pruning: stop.drop_guard(),

@@ -9,7 +9,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::environment;
-use crate::lease::new_token;
 use crate::metrics::Metrics;
 use crate::retention::{ProgressReport, ProgressStore, Pruner, Retention, RetentionStore};
 
@@ -26,12 +25,8 @@ pub(super) fn spawn(
 ) {
     let interval = retention.report_interval();
     let mut pruner = Pruner::new(retention, records, subscription, BROKER, metrics, stop.clone());
-    let mut report = ProgressReport {
-        retention: Some(retention.age),
-        archives: retention.archive,
-        expires_in: interval * 3,
-        ..ProgressReport::new(subscription.consumer.clone(), BROKER, &subscription.source, &new_token())
-    };
+    let mut report = ProgressReport::first(subscription, BROKER, Some(retention));
+    report.expires_in = interval * 3;
     environment::spawn(async move {
         loop {
             report.prune_interval = pruner.request();

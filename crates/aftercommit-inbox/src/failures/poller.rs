@@ -127,7 +127,7 @@ impl Poller {
     async fn wait_until_active(&self) {
         let Storage { store, scope, is_active, .. } = &*self.storage;
         while !is_active.load(Ordering::Acquire) {
-            tokio::time::sleep(INACTIVE_INTERVAL).await;
+            sleep_until(self.ticks.next(INACTIVE_INTERVAL)).await;
             let has_rows = store.pending(scope).await.is_ok_and(|pending| pending.next_due.is_some());
             is_active.fetch_or(has_rows, Ordering::AcqRel);
         }

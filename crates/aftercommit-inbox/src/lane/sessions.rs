@@ -1,84 +1,114 @@
-//! Sessions shared by lanes that outnumber the pool's connections: in lease mode, or with many subscriptions.
+//! Lends a store's sessions to the lanes of all its consumers and deduplicators, in the order of their requests.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::environment;
-use crate::store::Session;
+use crate::store::{InboxStore, Session};
 
 /// How long an unused session is kept. Dropping one that has run a handler closes its connection, which is too expensive to do
 /// for every message.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One lane's access to the shared sessions.
-pub(crate) struct Sessions<T> {
+/// The same for the last session in use, which serves sparse traffic.
+const LAST_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
+struct Budget<T> {
+    max: usize,
     permits: Arc<Semaphore>,
     /// Lanes queue here, so that only one waits for a permit and an urgent lane can pass the others.
-    queue: Arc<tokio::sync::Mutex<()>>,
-    /// The most recently used last, so that surplus sessions time out.
-    idle: Arc<Mutex<Vec<(Instant, T)>>>,
+    queue: tokio::sync::Mutex<()>,
+    /// Has a clone for each lane that waits for a permit.
+    waiting: Arc<()>,
+    /// With their deadlines, the most recently used last, so that surplus sessions time out. `Some` while [`close_idle`] runs.
+    idle: Mutex<Option<Vec<(Instant, T)>>>,
+}
+
+/// One lane's access to the shared sessions.
+pub(crate) struct Sessions<T> {
+    budget: Arc<Budget<T>>,
+    keeps_last: bool,
     permit: Option<OwnedSemaphorePermit>,
     is_reused: bool,
 }
 
 impl<T: Session + 'static> Sessions<T> {
-    pub(crate) fn new(max: usize) -> Self {
-        let idle: Arc<Mutex<Vec<(Instant, T)>>> = Arc::default();
-        let weak = Arc::downgrade(&idle);
-        environment::spawn(async move {
-            loop {
-                tokio::time::sleep(IDLE_TIMEOUT / 4).await;
-                let Some(idle) = weak.upgrade() else { return };
-                lock(&idle).retain(|(since, _)| since.elapsed() < IDLE_TIMEOUT);
-            }
+    /// `keeps_last` enables [`LAST_IDLE_TIMEOUT`].
+    pub(crate) fn new(store: &impl InboxStore<Session = T>, keeps_last: bool) -> Self {
+        let (state, max) = (store.shared_state(), store.max_sessions().clamp(1, Semaphore::MAX_PERMITS));
+        let mut shared = lock(&state.budget);
+        let budget = shared.as_ref().and_then(|it| it.upgrade()?.downcast().ok()).unwrap_or_else(|| {
+            let (queue, waiting, idle) = Default::default();
+            Arc::new(Budget { max, permits: Arc::new(Semaphore::new(max)), queue, waiting, idle })
         });
-        let permits = Arc::new(Semaphore::new(max.clamp(1, Semaphore::MAX_PERMITS)));
-        Self { permits, queue: Arc::default(), idle, permit: None, is_reused: false }
+        *shared = Some(Arc::<Budget<T>>::downgrade(&budget));
+        Self { budget, keeps_last, permit: None, is_reused: false }
     }
 
     pub(crate) fn for_lane(&self) -> Self {
-        Self {
-            permits: Arc::clone(&self.permits),
-            queue: Arc::clone(&self.queue),
-            idle: Arc::clone(&self.idle),
-            permit: None,
-            is_reused: false,
-        }
+        Self { budget: Arc::clone(&self.budget), permit: None, is_reused: false, ..*self }
     }
 
-    /// Reserves a session for [`take`](Self::take), ahead of the lanes that are waiting.
-    ///
-    /// Cancel safe.
+    /// Whether another lane is waiting for a session.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.budget.permits.available_permits() == 0 && Arc::strong_count(&self.budget.waiting) > 1
+    }
+
+    /// Reserves a session for [`take`](Self::take), ahead of the lanes that are waiting. Cancel safe.
     pub(crate) async fn reserve_first(&mut self) {
         if self.permit.is_none() {
-            self.permit = Arc::clone(&self.permits).acquire_owned().await.ok();
+            let _waiting = Arc::clone(&self.budget.waiting);
+            self.permit = Arc::clone(&self.budget.permits).acquire_owned().await.ok();
         }
     }
 
-    /// Waits until the lane may have a session. Returns an idle one, or `None` if the lane is to open one.
-    ///
-    /// Cancel safe.
+    /// Waits until the lane may have a session. Returns an idle one, or `None` if the lane is to open one. Cancel safe.
     pub(crate) async fn take(&mut self) -> Option<T> {
+        let budget = Arc::clone(&self.budget);
         if self.permit.is_none() {
-            let _first = Arc::clone(&self.queue).lock_owned().await;
+            let _first = budget.queue.lock().await;
             self.reserve_first().await;
+        } else if std::mem::take(&mut self.is_reused) {
+            // The lane has lost its session, and the idle ones may be broken too.
+            return None;
         }
-        let session = lock(&self.idle).pop().map(|(_, session)| session);
-        let session =
-            session.filter(|session| session.expires_at().is_none_or(|at| Instant::now().into_std() < at));
-        self.is_reused = session.is_some();
-        session
+        let idle = lock(&budget.idle).as_mut()?.pop().filter(|(deadline, _)| Instant::now() < *deadline);
+        self.is_reused = idle.is_some();
+        idle.map(|(_, session)| session)
     }
 
     /// Lets the next lane have a session. One that this lane opened is kept only with `keep_new`.
     pub(crate) fn put(&mut self, session: Option<T>, keep_new: bool) {
+        let mut idle = lock(&self.budget.idle);
         if let Some(session) = session.filter(|_| keep_new || self.is_reused) {
-            lock(&self.idle).push((Instant::now(), session));
+            let is_last = self.keeps_last && self.budget.permits.available_permits() + 1 == self.budget.max;
+            let deadline = Instant::now() + if is_last { LAST_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
+            let deadline = session.expires_at().map_or(deadline, |at| deadline.min(at.into()));
+            if idle.is_none() {
+                environment::spawn(close_idle(Arc::downgrade(&self.budget)));
+            }
+            idle.get_or_insert_default().push((deadline, session));
+        } else if self.is_reused {
+            // A lost session, as in `take`.
+            idle.iter_mut().for_each(Vec::clear);
         }
-        self.permit = None;
+        (self.permit, self.is_reused) = (None, false);
+    }
+}
+
+/// Runs until no session is idle.
+async fn close_idle<T>(budget: Weak<Budget<T>>) {
+    loop {
+        sleep(IDLE_TIMEOUT).await;
+        let Some(budget) = budget.upgrade() else { return };
+        let mut idle = lock(&budget.idle);
+        idle.get_or_insert_default().retain(|(deadline, _)| Instant::now() < *deadline);
+        if idle.take_if(|idle| idle.is_empty()).is_some() {
+            return;
+        }
     }
 }
 

@@ -13,11 +13,11 @@ use async_trait::async_trait;
 /// A source passes on what it has buffered well within this time, once nothing is unsettled.
 const IDLE_TIME: Duration = Duration::from_millis(100);
 
-#[derive(Default)]
 pub(crate) struct Intake(Mutex<State>);
 
 #[derive(Default)]
 struct State {
+    is_enabled: bool,
     counts: Counts,
     is_fifo: bool,
     /// Numbered in the order of receipt.
@@ -52,21 +52,25 @@ impl Numbers {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
+pub(crate) struct Counts {
     /// The limit of what the source has taken from the broker and not yet passed on.
-    pub(super) prefetch: u64,
-    pub(super) received: u64,
+    pub(crate) prefetch: u64,
+    pub(crate) received: u64,
     /// Those that left the queue after all older messages.
-    pub(super) received_in_order: u64,
+    pub(crate) received_in_order: u64,
     /// The first this many deliveries are settled or lost.
-    pub(super) settled: u64,
+    pub(crate) settled: u64,
     /// Increases when deliveries may have returned to the broker unhandled.
-    pub(super) losses: u64,
+    pub(crate) losses: u64,
     /// Whether neither the consumer nor its source holds a delivery.
-    pub(super) is_idle: bool,
+    pub(crate) is_idle: bool,
 }
 
 impl Intake {
+    pub(crate) fn new(is_enabled: bool) -> Self {
+        Self(Mutex::new(State { is_enabled, ..State::default() }))
+    }
+
     pub(crate) fn set_capabilities(&self, capabilities: &Capabilities) {
         let mut state = self.state();
         (state.counts.prefetch, state.is_fifo) =
@@ -74,10 +78,12 @@ impl Intake {
     }
 
     pub(crate) fn track(self: &Arc<Self>, deliveries: Vec<Delivery>) -> Vec<Delivery> {
+        let State { is_enabled: true, counts, is_fifo, unsettled } = &mut *self.state() else {
+            return deliveries;
+        };
         let track = |delivery: Delivery| {
             let has_priority =
                 delivery.message.native.get("priority").and_then(HeaderValue::as_i64) > Some(0);
-            let State { counts, is_fifo, unsettled } = &mut *self.state();
             let guard = Unsettled { intake: Arc::clone(self), number: counts.received, is_lost: true };
             unsettled.insert(guard.number);
             counts.received += 1;
@@ -92,7 +98,7 @@ impl Intake {
         self.state().counts.losses += 1;
     }
 
-    pub(super) async fn counts(&self) -> Counts {
+    pub(crate) async fn counts(&self) -> Counts {
         let before = self.snapshot();
         if before.settled < before.received {
             return before;
@@ -102,7 +108,7 @@ impl Intake {
         Counts { is_idle: after.received == before.received, ..after }
     }
 
-    pub(super) fn snapshot(&self) -> Counts {
+    pub(crate) fn snapshot(&self) -> Counts {
         let State { counts, unsettled, .. } = &*self.state();
         Counts { settled: unsettled.first().unwrap_or(counts.received), ..*counts }
     }

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_core::{ConsumerName, StoreError, Subscription};
 use async_trait::async_trait;
 use time::OffsetDateTime;
+
+use super::Retention;
+use crate::lease::new_token;
 
 /// Keeps the latest [`ProgressReport`] of each instance. All times are on the database's clock.
 ///
@@ -59,6 +62,14 @@ pub struct ProgressReport {
 }
 
 impl ProgressReport {
+    pub(crate) fn first(subscription: &Subscription, broker: &str, retention: Option<Retention>) -> Self {
+        Self {
+            retention: retention.map(|retention| retention.age),
+            archives: retention.is_some_and(|retention| retention.archive),
+            ..Self::new(subscription.consumer.clone(), broker, &subscription.source, &new_token())
+        }
+    }
+
     /// Creates the report of an instance that knows nothing and has no retention.
     #[must_use]
     pub fn new(consumer: ConsumerName, broker: &str, source: &str, instance: &str) -> Self {

@@ -16,12 +16,12 @@ use super::intake::Counts;
 const MAX_SAMPLES: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Watermark {
-    pub(super) delivered_through: Option<OffsetDateTime>,
-    pub(super) consumed_through: Option<OffsetDateTime>,
+pub(crate) struct Watermark {
+    pub(crate) delivered_through: Option<OffsetDateTime>,
+    pub(crate) consumed_through: Option<OffsetDateTime>,
     /// Whether the broker's progress counts unsettled deliveries as not consumed.
-    pub(super) is_acknowledged: bool,
-    pub(super) redelivery_delay: Duration,
+    pub(crate) is_acknowledged: bool,
+    pub(crate) redelivery_delay: Duration,
     /// Those that the subscription has not passed, the oldest first.
     samples: VecDeque<(OffsetDateTime, End)>,
     /// The last known position of each partition with a backlog. An unavailable one may be missing from a sample.
@@ -49,23 +49,23 @@ struct Settling {
 
 impl Watermark {
     /// Notes that the instance is not ready, and so may be losing deliveries that it has not seen.
-    pub(super) const fn interrupt(&mut self) {
+    pub(crate) const fn interrupt(&mut self) {
         (self.is_interrupted, self.settling) = (true, None);
     }
 
-    pub(super) const fn has_unreported_loss(&self, counts: Counts) -> bool {
+    pub(crate) const fn has_unreported_loss(&self, counts: Counts) -> bool {
         !self.is_acknowledged && self.losses != counts.losses
     }
 
     /// Returns whether the instance must continue under a new id, as if it had restarted. Any instance may receive what it has lost,
     /// so its last report has to stand until all of them have passed the time of the loss.
-    pub(super) fn take_interruption(&mut self) -> bool {
+    pub(crate) fn take_interruption(&mut self) -> bool {
         std::mem::take(&mut self.is_interrupted)
     }
 
     /// `at` is a time between the previous call and the broker's `progress`, which in turn precedes `counts`. `delivered` is the
     /// latest time that any instance has reported.
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         at: OffsetDateTime,
         progress: Progress,

@@ -3,6 +3,10 @@
 /// The methods of `InboxStore` that return its optional stores.
 macro_rules! optional_stores {
     () => {
+        fn shared_state(&self) -> aftercommit_inbox::store::SharedState {
+            self.0.sharing.consumers.clone()
+        }
+
         fn failure_store(&self) -> Option<Arc<dyn aftercommit_inbox::failures::FailureStore>> {
             Some(Arc::new($crate::failures::FailureTables(Box::new(self.clone()))))
         }
@@ -56,17 +60,56 @@ macro_rules! impl_failure_session {
     };
 }
 
-/// Implements `OutboxAdmin` for an outbox that has the methods `fetch` and `change`. The other arguments decode its rows.
-macro_rules! impl_outbox_admin {
-    ($outbox:ty, $entry:path, $with_message:path, $counts:path) => {
+/// Implements `InboxAdmin` for a `Database`. `$diagnose` returns its findings.
+macro_rules! impl_inbox_admin {
+    ($inbox:ty, $diagnose:path) => {
         const _: () = {
-            use aftercommit_outbox::admin::Filter;
-            use $crate::outbox_admin::row_limit;
+            use aftercommit_core::{Finding, StoreError};
+            use aftercommit_inbox::admin::{Entry, Filter, Summary};
+            use $crate::inbox_admin;
+
+            #[async_trait::async_trait]
+            impl aftercommit_inbox::InboxAdmin for $inbox {
+                async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+                    inbox_admin::list(self, filter, limit).await
+                }
+
+                async fn stats(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
+                    inbox_admin::stats(self, consumer).await
+                }
+
+                async fn retention_states(&self, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
+                    inbox_admin::retention_states(self, consumer).await
+                }
+
+                async fn consumers(&self) -> Result<Vec<String>, StoreError> {
+                    inbox_admin::consumers(self).await
+                }
+
+                async fn diagnose(&self) -> Result<Vec<Finding>, StoreError> {
+                    $diagnose(self).await
+                }
+
+                fn audit_log(&self) -> Option<Arc<dyn aftercommit_inbox::audit::AuditLog>> {
+                    Some(Arc::new($crate::audit::AuditTable(Box::new(self.clone()))))
+                }
+            }
+        };
+    };
+}
+
+/// Implements `OutboxAdmin` for an `AdminOutbox`.
+macro_rules! impl_outbox_admin {
+    ($outbox:ty) => {
+        const _: () = {
+            use aftercommit_core::Message;
+            use aftercommit_outbox::admin::{Batch, Entry, Filter, Group};
+            use $crate::outbox_admin::{self, Action};
 
             #[async_trait::async_trait]
             impl aftercommit_outbox::OutboxAdmin for $outbox {
                 async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-                    self.fetch("listing events", |sql| sql.list(filter, row_limit(limit)), $entry).await
+                    outbox_admin::list(self.database(), filter, limit).await
                 }
 
                 async fn list_scheduled(
@@ -74,33 +117,31 @@ macro_rules! impl_outbox_admin {
                     filter: &Filter,
                     limit: usize,
                 ) -> Result<Vec<Entry>, StoreError> {
-                    let limit = row_limit(limit);
-                    self.fetch("listing scheduled events", |sql| sql.list_scheduled(filter, limit), $entry)
-                        .await
+                    outbox_admin::list_scheduled(self.database(), filter, limit).await
                 }
 
                 async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
-                    Ok(self.fetch("reading an event", |sql| sql.show(id), $with_message).await?.pop())
+                    outbox_admin::show(self.database(), id).await
                 }
 
                 async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-                    self.change("retrying events", Action::Retry, batch).await
+                    outbox_admin::change(self, Action::Retry, batch).await
                 }
 
                 async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-                    self.change("discarding events", Action::Discard, batch).await
+                    outbox_admin::change(self, Action::Discard, batch).await
                 }
 
                 async fn discard_pending(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
-                    self.change("discarding events", Action::DiscardPending, batch).await
+                    outbox_admin::change(self, Action::DiscardPending, batch).await
                 }
 
                 async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
-                    self.fetch("counting events", |sql| sql.stats(filter), $counts).await
+                    outbox_admin::stats(self.database(), filter).await
                 }
             }
         };
     };
 }
 
-pub(super) use {impl_failure_session, impl_outbox_admin, optional_stores};
+pub(super) use {impl_failure_session, impl_inbox_admin, impl_outbox_admin, optional_stores};

@@ -22,6 +22,7 @@ mod producer;
 mod producer_store;
 mod progress;
 mod reconfiguration;
+mod repairs;
 mod retention;
 mod routes;
 mod scheduled;

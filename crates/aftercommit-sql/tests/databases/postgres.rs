@@ -5,6 +5,7 @@ mod claim_ahead;
 mod conflicts;
 mod consumer;
 mod hosted;
+mod idle;
 mod outbox_plans;
 mod outbox_standby;
 mod search_path;

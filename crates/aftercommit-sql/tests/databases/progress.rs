@@ -1,25 +1,31 @@
 //! The progress reports and heartbeats of instances.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::{ConsumerName, Fault, MessageId, Subscription};
 use aftercommit_inbox::Session as _;
 use aftercommit_inbox::control::{Instance, InstanceState};
+use aftercommit_inbox::failures::{Record, Scope};
 use aftercommit_inbox::retention::ProgressReport;
 use aftercommit_model_store::Edit;
 
-use crate::database::{Database, HOUR, Store, billing};
+use crate::database::{Database, HOUR, SqlStore, Store, billing};
 
 on_each_database!(
     with_model [
         cutoff_follows_the_slowest_source_and_the_longest_retention,
         successor_replaces_a_report_once_it_has_consumed_past_its_expiry,
         expired_report_stays_until_every_instance_has_passed_it,
+        latest_success_of_each_source_is_kept,
+        concurrent_calls_get_their_own_results,
         one_instance_gets_the_turn_to_prune,
         turn_to_prune_is_not_repeated_by_a_report_that_started_before_it,
         pruning_resumes_after_the_clock_is_set_back,
         heartbeats_do_not_exhaust_the_pool_during_an_open_transaction,
         instance_without_heartbeats_is_unresponsive_and_then_expires,
     ],
+    missing_success_table_is_named,
 );
 
 fn report(source: &str, instance: &str, hours: Option<u64>) -> ProgressReport {
@@ -130,4 +136,52 @@ async fn heartbeats_do_not_exhaust_the_pool_during_an_open_transaction<S: Store>
         handler.rollback().await
     };
     tokio::try_join!(heartbeats, reading).unwrap();
+}
+
+async fn latest_success_of_each_source_is_kept<S: Store>(db: &Database<S>) {
+    let control = db.store.consumer_control().unwrap();
+    for (hours, expected) in [(2, 2), (3, 2), (1, 1), (0, 0)] {
+        control.record_success(&billing(), "orders", hours * HOUR).await.unwrap();
+        let age = control.last_success(&billing(), "orders").await.unwrap().unwrap();
+        assert!(age.abs_diff(expected * HOUR) < Duration::from_mins(1), "{age:?}");
+    }
+    assert_eq!(control.last_success(&billing(), "Orders").await.unwrap(), None);
+    assert_eq!(control.last_success(&ConsumerName::new("mail").unwrap(), "orders").await.unwrap(), None);
+}
+
+async fn missing_success_table_is_named<S: SqlStore>(db: &Database<S>) {
+    db.store.execute("DROP TABLE {s}.inbox_successes").await;
+    let control = db.store.consumer_control().unwrap();
+    control.check().await.unwrap();
+    for error in [
+        control.record_success(&billing(), "orders", HOUR).await.unwrap_err(),
+        control.last_success(&billing(), "orders").await.unwrap_err(),
+    ] {
+        assert!(error.fault() == Fault::Schema && error.to_string().contains("inbox_successes"), "{error:?}");
+    }
+}
+
+async fn concurrent_calls_get_their_own_results<S: Store>(db: &Database<S>) {
+    let (control, failures) = (db.store.consumer_control().unwrap(), db.store.failure_store().unwrap());
+    let scopes = ["a", "b", "c", "b"].map(|name| Scope::of(&Subscription::new(name, "orders").unwrap()));
+    let call = async |scope: &Scope| {
+        let mut instance = Instance::default();
+        instance.consumer = scope.consumer.to_string();
+        let ((), mut pauses, pending, totals) = tokio::try_join!(
+            control.heartbeat(&instance),
+            control.pauses(Some(&scope.consumer)),
+            failures.pending(scope),
+            failures.totals(&scope.consumer),
+        )
+        .unwrap();
+        (pauses.pop().map(|pause| pause.reason), pending.next_due.is_some(), totals.rows.len())
+    };
+    let call_all = || futures_util::future::join_all(scopes.iter().map(&call));
+    assert_eq!(call_all().await, vec![(None, false, 0); 4]);
+    control.pause(&scopes[1].consumer, "it's é {pauses} $1").await.unwrap();
+    let record = Record::new(&scopes[2], Arc::default(), MessageId::new("1").ok());
+    failures.enqueue(&scopes[2], &[record]).await.unwrap();
+    let paused = (Some("it's é {pauses} $1".to_owned()), false, 0);
+    assert_eq!(call_all().await, [(None, false, 0), paused.clone(), (None, true, 1), paused]);
+    assert_eq!(control.instances(None).await.unwrap().len(), 3);
 }

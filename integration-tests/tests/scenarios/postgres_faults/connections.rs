@@ -96,7 +96,7 @@ async fn backend_killed_during_a_transaction_costs_no_attempt() {
     fixture.finish_clean([running], &ids).await;
 }
 
-/// The lanes' connections die, and other users of the pool take the free slots first.
+/// Other users take the whole pool while the consumer is idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pool_exhausted_by_the_application_is_back_pressure() {
     let fixture = Fixture::new("pool").await;
@@ -108,28 +108,12 @@ async fn pool_exhausted_by_the_application_is_back_pressure() {
         starting.await.map_err(|error| error.to_string())
     })
     .await;
-    let schema = fixture.db.schema();
-    let lanes = format!("FROM pg_stat_activity WHERE application_name = '{schema}'");
-    let are_open = async |wanted: i64, what: &str| {
-        until(what, TIMEOUT, || async {
-            let open = fixture.db.number(&format!("SELECT count(*) {lanes}")).await;
-            if open == wanted { Ok(()) } else { Err(format!("{open} are open")) }
-        })
-        .await;
-    };
-    are_open(2, "each lane has its connection").await;
-
-    let taking: Vec<_> = (0..4).map(|_| tokio::spawn(take(pool.clone()))).collect();
-    are_open(4, "the application holds half of the pool").await;
-    let oldest = format!("SELECT pid {lanes} ORDER BY backend_start LIMIT 2");
-    let ended = format!("SELECT count(pg_terminate_backend(pid, 60000)) FROM ({oldest}) AS lane");
-    assert_eq!(fixture.db.number(&ended).await, 2);
+    let mut held = Vec::new();
+    for _ in 0..4 {
+        held.push(timeout(TIMEOUT, take(pool.clone())).await.unwrap());
+    }
     let ids = ids(50);
     fixture.queue.publish(&ids).await;
-    let mut held = Vec::new();
-    for taking in taking {
-        held.push(timeout(TIMEOUT, taking).await.unwrap().unwrap());
-    }
     fixture.wait_for_database_health(false, &running).await;
     let (applied, faults) =
         (fixture.db.number("SELECT count(*) FROM effects").await, fixture.faults("unavailable"));

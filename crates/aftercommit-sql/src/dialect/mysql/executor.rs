@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use aftercommit_inbox::{Fault, InboxStore as _, StoreError};
+use aftercommit_inbox::{Fault, StoreError};
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 use sqlx::mysql::{MySql, MySqlArguments, MySqlRow};
@@ -18,6 +18,7 @@ use super::{fault, packet};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
 use crate::server::Feature;
 use crate::session::Phase;
+use crate::sharing::Sharing;
 use crate::timeout::with_timeout;
 
 /// The purpose of the lock that [`Database::writer`] releases.
@@ -94,7 +95,7 @@ impl MySqlSession {
     }
 
     /// The same for a statement with parameters, whose table names are filled in.
-    pub(super) async fn write_query(
+    async fn write_query(
         &mut self,
         call: &'static str,
         query: Query<'_, MySql, MySqlArguments>,
@@ -179,6 +180,15 @@ impl Executor for MySqlSession {
         self.finish_call(call, decode(rows), Phase::Open)
     }
 
+    async fn autocommit(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        _: Durability,
+    ) -> Result<Vec<Row>, StoreError> {
+        self.script(call, sql).await
+    }
+
     async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], call)?;
         let started = Instant::now();
@@ -197,13 +207,17 @@ impl Database for MySqlInbox {
         &DIALECT
     }
 
+    fn sharing(&self) -> &Sharing {
+        &self.0.sharing
+    }
+
     async fn check_failure_tables(&self) -> Result<(), StoreError> {
         check::run(self, Feature::Failures).await
     }
 
     /// The server reports a missing table only to a user who could read it.
     async fn can_read(&self, table: &str) -> Result<bool, StoreError> {
-        let read = self.open().await?.try_script(&format!("SELECT * FROM {table} WHERE false")).await;
+        let read = self.open_in_turn().await?.try_script(&format!("SELECT * FROM {table} WHERE false")).await;
         match read {
             Ok(_) => Ok(true),
             Err(source) if fault::is_denied(&source) => {
@@ -238,7 +252,7 @@ impl Database for MySqlInbox {
             "{ROLLBACK}; {}DEALLOCATE PREPARE aftercommit",
             String::from_iter(privileges.iter().map(prepare))
         );
-        match self.open().await?.try_script(&sql).await {
+        match self.open_in_turn().await?.try_script(&sql).await {
             Ok(_) => Ok(true),
             Err(source) if fault::is_inaccessible(&source) => Ok(false),
             Err(source) => Err(fault::error("checking privileges", source)),
@@ -251,21 +265,21 @@ impl Database for MySqlInbox {
         sql: &str,
         durability: Durability,
     ) -> Result<Vec<Row>, StoreError> {
-        let mut session = self.open().await?;
+        let mut session = self.open_in_turn().await?;
         session.script(call, &format!("{sql}; {}", session.before_commit(durability))).await
     }
 
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
-        self.open().await?.read(call, sql, values).await
+        self.open_in_turn().await?.read(call, sql, values).await
     }
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
-        Ok(Box::new(self.open().await?))
+        Ok(Box::new(self.open_in_turn().await?))
     }
 
     /// Its commit releases [`WRITER_LOCK`], because MySQL has no lock that ends with a transaction.
     async fn writer(&self) -> Result<Box<dyn Executor>, StoreError> {
-        let mut session = self.open().await?;
+        let mut session = self.open_in_turn().await?;
         session.is_writer = true;
         Ok(Box::new(session))
     }

@@ -8,6 +8,7 @@ use sqlx::mysql::MySqlPool;
 use super::options::MySqlInboxOptions;
 use super::statements::Statements;
 use crate::names::Tables;
+use crate::sharing::Sharing;
 
 /// A transactional inbox in MySQL or MariaDB. Cheap to clone.
 ///
@@ -30,6 +31,8 @@ use crate::names::Tables;
 pub struct MySqlInbox(pub(super) Arc<Shared>);
 
 pub(super) struct Shared {
+    /// Dropped before the pool, whose address identifies it.
+    pub(super) sharing: Arc<Sharing>,
     pub(super) pool: MySqlPool,
     pub(super) options: MySqlInboxOptions,
     /// `None` if each connection selects its database after connecting.

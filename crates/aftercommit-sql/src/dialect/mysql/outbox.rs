@@ -2,7 +2,6 @@
 //!
 //! A relay's transactions lock no gaps, and wait for no row that a producer has locked. So it cannot deadlock with a producer.
 
-mod admin;
 mod append;
 mod claim;
 mod replication;
@@ -25,8 +24,9 @@ use super::executor::WRITER_LOCK;
 use super::inbox::MySqlInbox;
 use super::options::MySqlOutboxOptions;
 use super::syntax::{DIALECT, NO_OP, NOW, text};
+use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Database, Durability, Executor as _, list, or_null};
-use crate::outbox_admin::row_limit;
+use crate::outbox_admin::AdminOutbox;
 use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::outbox_row::EventRow;
@@ -34,6 +34,7 @@ use crate::outbox_sql::{Backend, OutboxSql};
 use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use crate::server::Feature;
+use crate::syntax::row_limit;
 use replication::WaitingCommits;
 
 /// Unpublished and due, with no lease or an expired one.
@@ -41,7 +42,7 @@ const DUE: &str = "outcome IS NULL AND next_attempt_at <= utc_timestamp(6) AND (
 
 /// A transactional outbox in MySQL or MariaDB. Cheap to clone.
 ///
-/// A producer or relay opens it directly; a consumer gets it from [`MySqlInbox::outbox`]. A relay needs a pool of at least
+/// A producer or relay opens it directly; a consumer gets it from [`MySqlInbox::outbox`]. A relay borrows up to
 /// one connection per lane plus four.
 ///
 /// ```no_run
@@ -296,6 +297,10 @@ impl RouteOutbox for MySqlOutbox {
         self.commit_durably(&mut session, CALL, &delete).await.map(|_| old.len())
     }
 }
+
+impl_outbox_admin!(MySqlOutbox);
+
+impl AdminOutbox for MySqlOutbox {}
 
 impl std::fmt::Debug for MySqlOutbox {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

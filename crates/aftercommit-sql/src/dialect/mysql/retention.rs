@@ -4,13 +4,13 @@
 //! pay for.
 
 use aftercommit_inbox::retention::{Prune, Report};
-use aftercommit_inbox::{InboxStore as _, RetentionStore, StoreError};
+use aftercommit_inbox::{RetentionStore, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use super::check;
 use super::inbox::MySqlInbox;
-use super::syntax::{DIALECT, NOW, delete_messages, text};
+use super::syntax::{DIALECT, NOW, text};
 use crate::executor::{Database as _, Durability, Executor as _, Row, list};
 use crate::retention;
 use crate::server::Feature;
@@ -58,7 +58,7 @@ impl RetentionStore for MySqlInbox {
             DIALECT.clock.at(prune.before),
             retention::is_not_needed(self).await?
         );
-        let mut session = self.open().await?;
+        let mut session = self.open_in_turn().await?;
         // With an equality on the consumer, the server may read from its first record.
         let scan = format!(
             "SELECT message_id, {is_expired} FROM (SELECT consumer_name, message_id, processed_at FROM {{messages}} FORCE INDEX (PRIMARY) \
@@ -80,7 +80,7 @@ impl RetentionStore for MySqlInbox {
                 of(&rows)
             );
             rows = session.write(CALL, &lock, &[]).await?;
-            let mut sql = vec![delete_messages("{leases}", &prune.consumer, ids(&rows))];
+            let mut sql = vec![DIALECT.delete_messages("{leases}", &prune.consumer, ids(&rows))];
             if let Some(newest) =
                 rows.iter().filter_map(|row| row.time(1)).max().map(|time| DIALECT.clock.at(time))
             {
@@ -96,7 +96,7 @@ impl RetentionStore for MySqlInbox {
                     of(&rows)
                 ));
             }
-            sql.push(delete_messages("{messages}", &prune.consumer, ids(&rows)));
+            sql.push(DIALECT.delete_messages("{messages}", &prune.consumer, ids(&rows)));
             session.write_and_commit(CALL, &sql.join("; ")).await?;
         }
         *cursor = last;
@@ -114,7 +114,7 @@ impl RetentionStore for MySqlInbox {
                 .first()
                 .map_or(0, |row| row.count(0)));
         }
-        let mut session = self.open().await?;
+        let mut session = self.open_in_turn().await?;
         let rows = session
             .write(
                 CALL,
@@ -122,7 +122,9 @@ impl RetentionStore for MySqlInbox {
                 &[],
             )
             .await?;
-        session.write_and_commit(CALL, &delete_messages("{attempts}", &prune.consumer, ids(&rows))).await?;
+        session
+            .write_and_commit(CALL, &DIALECT.delete_messages("{attempts}", &prune.consumer, ids(&rows)))
+            .await?;
         Ok(rows.len() as u64)
     }
 }

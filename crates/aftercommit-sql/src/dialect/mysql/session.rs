@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::NextClaim;
+use aftercommit_inbox::store::{Counters, NextClaim};
 use aftercommit_inbox::{Failures, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::mysql::{MySql, MySqlConnection, MySqlRow, MySqlTransactionManager};
@@ -15,9 +15,11 @@ use super::driver::fetch;
 use super::fault;
 use super::inbox::Shared;
 use super::plain::Plain;
-use super::syntax::{DIALECT, of_messages};
+use super::syntax::DIALECT;
+use crate::counters;
 use crate::server::session_expiry;
 use crate::session::{NestingChecks, Phase, claim_results, roll_back_to_savepoint};
+use crate::sharing::turns::Turn;
 use crate::timeout::with_timeout;
 
 /// A [`Session`] on one MySQL or MariaDB connection.
@@ -40,6 +42,7 @@ pub struct MySqlSession {
     /// Whether its commit releases [`WRITER_LOCK`](super::executor::WRITER_LOCK).
     pub(super) is_writer: bool,
     expires_at: Option<Instant>,
+    pub(super) turn: Option<Turn>,
 }
 
 impl MySqlSession {
@@ -55,6 +58,7 @@ impl MySqlSession {
             claimed_ahead: None,
             is_writer: false,
             expires_at,
+            turn: None,
         }
     }
 
@@ -110,7 +114,7 @@ impl Session for MySqlSession {
 
     async fn claim(&mut self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<Vec<bool>, StoreError> {
         let transaction = self.current(&[Phase::Open], "claim")?;
-        self.claim_after(Vec::new(), transaction, Some((consumer, ids))).await
+        self.claim_after(Vec::new(), transaction, Some((consumer, ids)), None).await
     }
 
     /// A batch keeps the usual lock timeout: MySQL's is whole seconds, and InnoDB detects a deadlock at once.
@@ -125,7 +129,7 @@ impl Session for MySqlSession {
         if let Some(conn) = &mut self.conn {
             conn.close_on_drop();
         }
-        self.start(Some((consumer, ids))).await
+        self.start(Some((consumer, ids))).await.map_err(fault::claim_error)
     }
 
     fn before_handler(&mut self, id: &MessageId) {
@@ -209,7 +213,7 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        let (rows, record) = (of_messages(consumer, ids), DIALECT.record());
+        let (rows, record) = (DIALECT.of_messages(consumer, ids), DIALECT.record());
         let sql = format!("SELECT message_id FROM {{messages}} WHERE {rows} AND {record} IS NOT NULL");
         let found = self.script("looking up inbox records", &sql).await?;
         if !found.is_empty() {
@@ -218,21 +222,29 @@ impl Session for MySqlSession {
         Ok(claim_results(ids, found.iter().map(|row| row.string(0)).collect()))
     }
 
+    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
+        counters::read(self, consumer, id).await
+    }
+
     async fn record_failure(
         &mut self,
         consumer: &ConsumerName,
         id: &MessageId,
         error: &str,
     ) -> Result<Failures, StoreError> {
-        self.count_failure(consumer, id, error).await
+        counters::record_failure(self, consumer, id, error).await
     }
 
     async fn record_start(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<u32, StoreError> {
-        self.count_start(consumer, id).await
+        let starts = counters::record_start(self, consumer, id).await?;
+        if starts == 0 {
+            self.confirm_duplicate().await?;
+        }
+        Ok(starts)
     }
 
     async fn forget_starts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.clear_starts(consumer, &[id]).await
+        counters::forget_starts(self, consumer, &[id]).await
     }
 
     async fn record_first_starts(
@@ -240,7 +252,7 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
-        self.count_first_starts(consumer, ids).await
+        counters::record_first_starts(self, consumer, ids).await
     }
 
     async fn forget_starts_of(
@@ -248,7 +260,7 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        self.clear_starts(consumer, ids).await
+        counters::forget_starts(self, consumer, ids).await
     }
 
     async fn record_dead_letter(
@@ -256,11 +268,11 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         id: &MessageId,
     ) -> Result<(), StoreError> {
-        self.clear_counters(consumer, id).await
+        counters::record_dead_letter(self, consumer, id).await
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
-        self.delete_counters(consumer, &[id]).await
+        counters::forget(self, consumer, &[id]).await
     }
 
     async fn forget_attempts_of(
@@ -268,7 +280,7 @@ impl Session for MySqlSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        self.delete_counters(consumer, ids).await
+        counters::forget(self, consumer, ids).await
     }
 
     fn expires_at(&self) -> Option<Instant> {

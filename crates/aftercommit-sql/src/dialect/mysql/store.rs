@@ -21,12 +21,12 @@ use super::session::MySqlSession;
 use super::statements::{ROLLBACK, Statements};
 use super::syntax::text;
 use super::{fault, migrate};
-use crate::dialect::forwarding::optional_stores;
+use crate::dialect::forwarding::{impl_inbox_admin, optional_stores};
 use crate::executor::Database as _;
-use crate::failures::admin::AdminDatabase as _;
 use crate::fault::classify_chain;
 use crate::names::{Name, Tables, backquoted};
 use crate::server::{self, Feature};
+use crate::sharing::Sharing;
 use crate::timeout::with_timeout;
 use crate::url::MySqlUrl;
 
@@ -46,6 +46,7 @@ impl MySqlInbox {
         let server = pool.connect_options();
         let schema = options.schema.as_ref().map(Name::as_str).or(server.get_database());
         Self(Arc::new(Shared {
+            sharing: Sharing::of(&pool, &options),
             tables: Tables::quoted_by(backquoted, schema, &options.prefix),
             schema: schema.map(str::to_owned),
             sql: Statements::new(&options),
@@ -153,6 +154,13 @@ impl MySqlInbox {
         MySqlOutbox::from_inbox(self.clone())
     }
 
+    /// Opens a session for a relay's or the store's own statements; see [`turns`](crate::sharing::turns).
+    pub(super) async fn open_in_turn(&self) -> Result<MySqlSession, StoreError> {
+        let (mut session, turn) = self.0.sharing.turns.acquire(&self.0.pool, self.open()).await?;
+        session.turn = turn;
+        Ok(session)
+    }
+
     /// Returns the connection pool.
     #[must_use]
     pub fn pool(&self) -> &MySqlPool {
@@ -186,7 +194,9 @@ impl MySqlInbox {
         let what = match source {
             // The pool reports a timeout whatever the cause, so connect directly to get the real error.
             sqlx::Error::PoolTimedOut => match reach(&self.0.pool.connect_options(), TIMEOUT).await {
-                Ok(()) => "the connection pool is exhausted; it needs one connection per lane plus two",
+                Ok(()) => {
+                    "the connection pool is exhausted; enlarge it, or hold its connections for less time"
+                }
                 Err(error) => return error,
             },
             _ => "failed to acquire a MySQL connection",
@@ -233,6 +243,8 @@ fn reach(server: &MySqlConnectOptions, timeout: Duration) -> BoxFuture<'_, Resul
     })
 }
 
+impl_inbox_admin!(MySqlInbox, check::diagnose);
+
 #[async_trait]
 impl InboxStore for MySqlInbox {
     type Connection = MySqlConnection;
@@ -267,6 +279,6 @@ impl InboxStore for MySqlInbox {
     }
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        self.newest_pruned_record(consumer).await
+        crate::retention::pruned_through(self, consumer).await
     }
 }

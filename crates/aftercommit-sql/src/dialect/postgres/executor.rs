@@ -1,21 +1,29 @@
 //! [`Executor`] for PostgreSQL.
 
-use aftercommit_inbox::{Fault, InboxStore as _, StoreError};
+use std::time::Duration;
+
+use aftercommit_inbox::{Fault, StoreError};
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
 
 use super::driver::with_timeout;
-use super::fault;
 use super::inbox::PgInbox;
 use super::session::PgSession;
+use super::statements::{Setting, set_local, timeouts};
 use super::syntax::DIALECT;
+use super::{fault, standalone};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
 use crate::server::Feature;
 use crate::session::Phase;
+use crate::sharing::Sharing;
 
 /// These tables grow from nothing to very many rows of one key faster than their statistics follow, and the statements have indexes
 /// in the order that they need. A discouraged plan node raises the estimated cost, which would turn JIT compilation on.
-const USE_INDEXES: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off";
+const USE_INDEXES: [Setting; 4] =
+    [("enable_seqscan", 0), ("enable_bitmapscan", 0), ("enable_sort", 0), ("jit", 0)];
+
+/// An unguarded query gets the lock timeout on the client, plus this for its round trip.
+const ROUND_TRIP: Duration = Duration::from_secs(2);
 
 /// Whether the policies of table `t` let the role read every row. Only the constant `true` is known to.
 const ALLOWS_ALL_ROWS: &str = "SELECT coalesce(bool_or(polpermissive AND is_true) AND bool_and(polpermissive OR is_true), false) \
@@ -42,7 +50,22 @@ impl PgSession {
     }
 
     fn begin_sql(&self) -> String {
-        format!("{}; {USE_INDEXES}", self.installed.sql.begin_durable.as_str())
+        format!("{}; {}", self.installed.sql.begin_durable.as_str(), set_local(&USE_INDEXES))
+    }
+
+    /// Runs SQL in the implicit transaction of one query, whose commit is not flushed. That takes the fewest statements, and a client
+    /// that freezes holds no lock.
+    async fn run_unsynced(mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        let settings =
+            timeouts(&self.shared.options).into_iter().chain(USE_INDEXES).chain([("synchronous_commit", 0)]);
+        let settings =
+            Vec::from_iter(settings.map(|(name, value)| format!("set_config('{name}', '{value}', true)")));
+        let sql = format!(
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT WHERE concat({}) = ''; {}",
+            settings.join(", "),
+            self.installed.tables.fill(sql)
+        );
+        self.send(call, sql, &[], Phase::Idle).await
     }
 }
 
@@ -83,6 +106,19 @@ impl Executor for PgSession {
         self.send(call, sql, values, Phase::Open).await
     }
 
+    async fn autocommit(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        durability: Durability,
+    ) -> Result<Vec<Row>, StoreError> {
+        let mut sql = self.installed.tables.fill(sql);
+        if durability == Durability::Unsynced {
+            sql += "; SET LOCAL synchronous_commit = off";
+        }
+        standalone::decode_rows(call, standalone::script(self, call, &sql).await?)
+    }
+
     async fn commit(&mut self, call: &'static str, durability: Durability) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], call)?;
         match durability {
@@ -99,6 +135,10 @@ impl Executor for PgSession {
 impl Database for PgInbox {
     fn dialect(&self) -> &'static Dialect {
         &DIALECT
+    }
+
+    fn sharing(&self) -> &Sharing {
+        &self.0.sharing
     }
 
     async fn check_failure_tables(&self) -> Result<(), StoreError> {
@@ -136,10 +176,44 @@ impl Database for PgInbox {
     }
 
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
-        self.open().await?.read(call, sql, values).await
+        let mut session = self.open_in_turn().await?;
+        if values.is_empty() {
+            session.run_unsynced(call, sql).await
+        } else {
+            session.read(call, sql, values).await
+        }
+    }
+
+    async fn select_unguarded(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        let mut session = self.open_unchecked().await?;
+        let (sql, limit) = (session.installed.tables.fill(sql), self.options().lock_timeout + ROUND_TRIP);
+        tokio::time::timeout(limit, session.send(call, sql, &[], Phase::Idle)).await.unwrap_or_else(|_| {
+            Err(StoreError::new(Fault::Unavailable, format!("{call} failed: no response within {limit:?}")))
+        })
+    }
+
+    async fn change(
+        &self,
+        call: &'static str,
+        sql: &str,
+        durability: Durability,
+    ) -> Result<Vec<Row>, StoreError> {
+        let mut session = self.open_in_turn().await?;
+        if durability == Durability::Unsynced {
+            return session.run_unsynced(call, sql).await;
+        }
+        let rows = session.write(call, sql, &[]).await?;
+        session.commit(call, durability).await.map(|()| rows)
+    }
+
+    async fn scan(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
+        let mut session = self.open_in_turn().await?;
+        let (begin, sql) = (session.installed.sql.begin_durable.clone(), session.installed.tables.fill(sql));
+        let query = bind(sqlx::query(AssertSqlSafe(sql)), values).persistent(false);
+        standalone::decode_rows(call, standalone::run(&mut session, call, begin, query).await?)
     }
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
-        Ok(Box::new(self.open().await?))
+        Ok(Box::new(self.open_in_turn().await?))
     }
 }

@@ -8,6 +8,7 @@ use super::installation::Installation;
 use super::options::PgInboxOptions;
 use super::servers::Servers;
 use super::time_settings::TimeSettingsCache;
+use crate::sharing::Sharing;
 
 /// A transactional inbox in PostgreSQL. Cheap to clone.
 ///
@@ -25,6 +26,8 @@ use super::time_settings::TimeSettingsCache;
 pub struct PgInbox(pub(super) Arc<Shared>);
 
 pub(super) struct Shared {
+    /// Dropped before the pool, whose address identifies it.
+    pub(super) sharing: Arc<Sharing>,
     pub(super) pool: PgPool,
     pub(super) options: PgInboxOptions,
     /// `None` for a pool that the application opened.

@@ -1,6 +1,5 @@
 //! The outbox in PostgreSQL.
 
-mod admin;
 mod append;
 mod claim;
 mod claim_sql;
@@ -26,7 +25,9 @@ use time::OffsetDateTime;
 use super::inbox::PgInbox;
 use super::options::PgOutboxOptions;
 use super::{fault, standalone};
-use crate::executor::Database;
+use crate::dialect::forwarding::impl_outbox_admin;
+use crate::executor::{Database, Row, Value, bind};
+use crate::outbox_admin::AdminOutbox;
 use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::row::UnsentUpdate;
@@ -38,7 +39,7 @@ use replication::UnconfirmedCommits;
 
 /// A transactional outbox in PostgreSQL. Cheap to clone.
 ///
-/// A producer or relay opens it directly; a consumer gets it from [`PgInbox::outbox`]. A relay needs a pool of at least
+/// A producer or relay opens it directly; a consumer gets it from [`PgInbox::outbox`]. A relay borrows up to
 /// one connection per lane plus four.
 ///
 /// ```no_run
@@ -139,7 +140,7 @@ impl PgOutbox {
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, StoreError> {
         let query = query.persistent(self.inbox.options().named_statements);
-        standalone::run(&mut self.inbox.open().await?, call, begin, query).await
+        standalone::run(&mut self.inbox.open_in_turn().await?, call, begin, query).await
     }
 
     /// Runs a statement that returns the number of changed rows, and commits it durably.
@@ -302,6 +303,22 @@ impl RouteOutbox for PgOutbox {
         let (count, last) = self.fetch_one("deleting published events", begin, query, row::pruned).await?;
         self.prune_hint.record(last);
         Ok(count)
+    }
+}
+
+impl_outbox_admin!(PgOutbox);
+
+#[async_trait]
+impl AdminOutbox for PgOutbox {
+    async fn change_events(
+        &self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        let sql = AssertSqlSafe(self.inbox.installation().await?.tables.fill(sql));
+        let query = bind(sqlx::query(sql), values).persistent(false);
+        standalone::decode_rows(call, self.run_for_operator(call, query).await?)
     }
 }
 

@@ -3,9 +3,8 @@
 //! A prune walks the table's pages in order. That needs no index on `processed_at`, which every insert would pay for and a
 //! migration would have to build.
 
-use aftercommit_core::ConsumerName;
 use aftercommit_inbox::retention::{Prune, Report};
-use aftercommit_inbox::{Fault, InboxStore as _, RetentionStore, StoreError};
+use aftercommit_inbox::{Fault, RetentionStore, StoreError};
 use async_trait::async_trait;
 use sqlx::postgres::{PgArguments, PgRow, Postgres};
 use sqlx::query::Query;
@@ -15,8 +14,7 @@ use time::OffsetDateTime;
 use super::inbox::PgInbox;
 use super::standalone;
 use crate::clock::Clock;
-use crate::executor::Database as _;
-use crate::retention::{self, PRUNED_THROUGH};
+use crate::retention;
 use crate::server::Feature;
 
 /// The maximum number of records that one transaction deletes.
@@ -43,22 +41,10 @@ impl PgInbox {
         sql: &str,
         bind: impl FnOnce(PgQuery) -> PgQuery + Send,
     ) -> Result<Vec<T>, StoreError> {
-        let mut session = self.open().await?;
+        let mut session = self.open_in_turn().await?;
         let query = bind(sqlx::query(AssertSqlSafe(session.installed.tables.fill(sql)))).persistent(false);
         let begin = session.installed.sql.begin_durable.clone();
         standalone::decode(call, &standalone::run(&mut session, call, begin, query).await?)
-    }
-
-    pub(super) async fn newest_pruned(
-        &self,
-        consumer: &ConsumerName,
-    ) -> Result<Option<OffsetDateTime>, StoreError> {
-        const CALL: &str = "reading the retention state";
-        if !self.can_read("{retention}").await? {
-            return Ok(None);
-        }
-        let found = self.fetch(CALL, PRUNED_THROUGH, |query| query.bind(consumer.as_str())).await?;
-        Ok(found.into_iter().find_map(|(time,)| time))
     }
 
     /// Sums the counts that a statement over one consumer's expired rows returns.

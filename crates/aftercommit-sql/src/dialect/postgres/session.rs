@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::failures::FailureSession;
-use aftercommit_inbox::store::NextClaim;
+use aftercommit_inbox::store::{Counters, NextClaim};
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -26,10 +26,11 @@ use super::proof::{self, Claims};
 use super::protocol::{Protocol, READ_WRITE_AGAIN};
 use super::removal::Preparation;
 use super::time_settings::TimeSettings;
-use crate::counters::{self, Counters as _, Update};
+use crate::counters;
 use crate::names::shared_sql;
 use crate::server::session_expiry;
 use crate::session::{IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to_savepoint};
+use crate::sharing::turns::Turn;
 
 /// A [`Session`] on one PostgreSQL connection.
 ///
@@ -58,6 +59,7 @@ pub struct PgSession {
     /// The id that the last COMMIT's query has claimed, and whether it was new.
     claimed_ahead: Option<(MessageId, bool)>,
     expires_at: Option<Instant>,
+    pub(super) turn: Option<Turn>,
 }
 
 impl PgSession {
@@ -86,6 +88,7 @@ impl PgSession {
             removal: Preparation::Unused,
             claimed_ahead: None,
             expires_at,
+            turn: None,
         }
     }
 
@@ -159,7 +162,7 @@ impl PgSession {
     ) -> Result<bool, StoreError> {
         self.reset(false).await?;
         let arguments = [consumer.as_str(), id.as_str()].map(Literal::text);
-        let claim = self.protocol.claim_one.call(self.is_prepared, &self.installed.tables, &arguments);
+        let claim = self.protocol.claim_one(self.is_prepared, &self.installed.tables, &arguments);
         let begin = self.time_settings.after(&self.protocol.begin_one);
         let response =
             with_timeout(self.start_call(), driver::begin_and_execute(self.conn(), begin, claim)).await;
@@ -235,11 +238,13 @@ impl Session for PgSession {
         }
         self.prepare().await?;
         if let [id] = ids {
-            Ok(vec![self.begin_and_claim_one(consumer, id).await?])
+            Ok(vec![self.begin_and_claim_one(consumer, id).await.map_err(fault::claim_error)?])
         } else {
             self.begin_with(self.protocol.begin_batch.clone(), true).await?;
             self.claims.are_counted = true;
-            self.claim_with(self.protocol.claim_batch.clone(), consumer, ids).await
+            self.claim_with(self.protocol.claim_batch.clone(), consumer, ids)
+                .await
+                .map_err(fault::claim_error)
         }
     }
 
@@ -370,6 +375,10 @@ impl Session for PgSession {
         self.look_up(consumer, ids).await
     }
 
+    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
+        counters::read(self, consumer, id).await
+    }
+
     async fn record_failure(
         &mut self,
         consumer: &ConsumerName,
@@ -404,7 +413,7 @@ impl Session for PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        self.update(consumer, Update::ForgetStarts(ids)).await.map(drop)
+        counters::forget_starts(self, consumer, ids).await
     }
 
     async fn record_dead_letter(
@@ -412,7 +421,7 @@ impl Session for PgSession {
         consumer: &ConsumerName,
         id: &MessageId,
     ) -> Result<(), StoreError> {
-        self.update(consumer, Update::DeadLetter(id)).await.map(drop)
+        counters::record_dead_letter(self, consumer, id).await
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
@@ -424,7 +433,7 @@ impl Session for PgSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        self.update(consumer, Update::Forget(ids)).await.map(drop)
+        counters::forget(self, consumer, ids).await
     }
 
     fn expires_at(&self) -> Option<Instant> {
@@ -440,7 +449,7 @@ impl Session for PgSession {
     }
 }
 
-pub(super) fn texts<'a>(ids: &[&'a MessageId]) -> Vec<&'a str> {
+fn texts<'a>(ids: &[&'a MessageId]) -> Vec<&'a str> {
     ids.iter().map(|id| id.as_str()).collect()
 }
 

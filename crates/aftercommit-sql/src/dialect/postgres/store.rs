@@ -22,9 +22,10 @@ use super::servers::{self, Servers, address};
 use super::session::PgSession;
 use super::time_settings::{TimeSettings, TimeSettingsCache};
 use super::{check, fault, migrate, pooler};
-use crate::dialect::forwarding::optional_stores;
+use crate::dialect::forwarding::{impl_inbox_admin, optional_stores};
 use crate::fault::classify_chain;
 use crate::server::{self, Feature};
+use crate::sharing::Sharing;
 use crate::url::PgUrl;
 
 impl PgInbox {
@@ -46,7 +47,14 @@ impl PgInbox {
         let timeout = servers.as_ref().map_or(servers::TIMEOUT, |servers| servers.timeout);
         let time_settings =
             options.server_time_settings.then(|| TimeSettingsCache::new(servers.is_some(), timeout));
-        Self(Arc::new(Shared { pool, options, servers, time_settings, installation }))
+        Self(Arc::new(Shared {
+            sharing: Sharing::of(&pool, &options),
+            pool,
+            options,
+            servers,
+            time_settings,
+            installation,
+        }))
     }
 
     /// Connects with a new pool of ten connections and default options.
@@ -177,6 +185,13 @@ impl PgInbox {
         PgOutbox::from_inbox(self.clone())
     }
 
+    /// Opens a session for a relay's or the store's own statements; see [`turns`](crate::sharing::turns).
+    pub(super) async fn open_in_turn(&self) -> Result<PgSession, StoreError> {
+        let (mut session, turn) = self.0.sharing.turns.acquire(&self.0.pool, self.open()).await?;
+        session.turn = turn;
+        Ok(session)
+    }
+
     /// Returns the connection pool.
     #[must_use]
     pub fn pool(&self) -> &PgPool {
@@ -218,6 +233,14 @@ impl PgInbox {
             Some(cache) => cache.get(&self.0.pool.connect_options()).await,
             None => Ok(TimeSettings::default()),
         }
+    }
+
+    /// Skips the query with which [`open`](InboxStore::open) checks the connection, so the session may only read.
+    pub(super) async fn open_unchecked(&self) -> Result<PgSession, StoreError> {
+        let (conn, turn) = self.0.sharing.turns.acquire(&self.0.pool, Box::pin(self.acquire())).await?;
+        let mut session = self.session(conn, String::new()).await?;
+        session.turn = turn;
+        Ok(session)
     }
 
     async fn session(
@@ -290,12 +313,14 @@ impl PgInbox {
 fn not_acquired(source: sqlx::Error) -> StoreError {
     let what = match source {
         sqlx::Error::PoolTimedOut => {
-            "the connection pool is exhausted; it needs one connection per lane plus two"
+            "the connection pool is exhausted; enlarge it, or hold its connections for less time"
         }
         _ => "failed to acquire a PostgreSQL connection",
     };
     StoreError::new(Fault::Unavailable, what).with_source(source)
 }
+
+impl_inbox_admin!(PgInbox, PgInbox::durability_findings);
 
 #[async_trait]
 impl InboxStore for PgInbox {
@@ -359,6 +384,6 @@ impl InboxStore for PgInbox {
     }
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        self.newest_pruned(consumer).await
+        crate::retention::pruned_through(self, consumer).await
     }
 }

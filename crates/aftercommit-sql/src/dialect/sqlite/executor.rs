@@ -4,21 +4,13 @@ use aftercommit_inbox::{InboxStore as _, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
-use super::fault;
 use super::inbox::SqliteInbox;
 use super::session::SqliteSession;
-use crate::clock::Clock;
+use super::syntax::DIALECT;
+use super::{fault, standalone};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
 use crate::session::Phase;
-
-pub(super) const DIALECT: Dialect = Dialect {
-    clock: Clock::SQLITE,
-    text: |text| format!("CAST(x'{}' AS TEXT)", hex::encode(text)),
-    any_of: Some(|query| format!("IN ({query})")),
-    for_update: "",
-    for_update_skip_locked: "",
-    is_mysql: false,
-};
+use crate::sharing::Sharing;
 
 /// How long the holder of the write lock waits for a connection. All of them may be waiting for that lock.
 const CONNECTION_WAIT: std::time::Duration = std::time::Duration::from_millis(50);
@@ -69,6 +61,27 @@ impl Executor for SqliteSession {
         self.send(call, sql, values).await
     }
 
+    async fn autocommit(
+        &mut self,
+        call: &'static str,
+        sql: &str,
+        _: Durability,
+    ) -> Result<Vec<Row>, StoreError> {
+        let query = sqlx::query(AssertSqlSafe(self.shared.tables.fill(sql))).persistent(false);
+        let rows = standalone::run(self, call, query).await?;
+        self.finish_call(call, Row::decode_all(rows), fault::of_own, Phase::Idle)
+    }
+
+    /// Takes no write lock, and so has no transaction to roll back.
+    async fn read_and_recover(&mut self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.phase.expect(&[Phase::Idle], call)?;
+        let result = self.send(call, sql, &[]).await;
+        if self.phase == Phase::Failed {
+            self.phase = Phase::Idle;
+        }
+        result
+    }
+
     async fn commit(&mut self, call: &'static str, _: Durability) -> Result<(), StoreError> {
         self.phase.expect(&[Phase::Open], call)?;
         // No handler has run, so there is nothing to prove.
@@ -81,6 +94,10 @@ impl Executor for SqliteSession {
 impl Database for SqliteInbox {
     fn dialect(&self) -> &'static Dialect {
         &DIALECT
+    }
+
+    fn sharing(&self) -> &Sharing {
+        &self.0.sharing
     }
 
     async fn check_failure_tables(&self) -> Result<(), StoreError> {
@@ -100,6 +117,10 @@ impl Database for SqliteInbox {
         fetch(&mut *self.acquire().await?, self.tables().fill(sql), values)
             .await
             .map_err(|source| self.error(call, source))
+    }
+
+    async fn check_admin_tables(&self) -> Result<(), StoreError> {
+        self.check_additions().await
     }
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {

@@ -12,6 +12,7 @@ use super::statements::Statements;
 use super::{fault, sequence_sql};
 use crate::lease;
 use crate::names::Tables;
+use crate::sharing::Sharing;
 
 /// A transactional inbox in an SQLite file. Cheap to clone.
 ///
@@ -30,6 +31,8 @@ use crate::names::Tables;
 pub struct SqliteInbox(pub(super) Arc<Shared>);
 
 pub(super) struct Shared {
+    /// Dropped before the pool, whose address identifies it.
+    pub(super) sharing: Arc<Sharing>,
     pub(super) pool: SqlitePool,
     pub(super) options: SqliteInboxOptions,
     pub(super) sql: Statements,

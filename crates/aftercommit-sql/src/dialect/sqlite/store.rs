@@ -25,11 +25,12 @@ use super::session::SqliteSession;
 use super::statements::Statements;
 use super::{check, fault, migrate, sequence_sql};
 use crate::clock::Clock;
-use crate::dialect::forwarding::optional_stores;
+use crate::dialect::forwarding::{impl_inbox_admin, optional_stores};
 use crate::fault::classify_chain;
 use crate::lease;
 use crate::migration::missing_table;
 use crate::names::Tables;
+use crate::sharing::Sharing;
 
 /// Each consumer keeps one connection, and a writer keeps one while it waits for the write lock.
 const POOL_SIZE: u32 = 10;
@@ -95,7 +96,16 @@ impl SqliteInbox {
     pub fn with_options(pool: SqlitePool, options: SqliteInboxOptions) -> Self {
         let (sql, sequences) = (Statements::new(&options), sequence_sql::Statements::new(&options));
         let (leases, tables) = (lease::Statements::new(&Clock::SQLITE, "(0, $1, $2, $3)"), options.tables());
-        Self(Arc::new(Shared { pool, options, sql, sequences, leases, tables, db_file: OnceLock::new() }))
+        Self(Arc::new(Shared {
+            sharing: Sharing::of(&pool, &options),
+            pool,
+            options,
+            sql,
+            sequences,
+            leases,
+            tables,
+            db_file: OnceLock::new(),
+        }))
     }
 
     /// Creates or upgrades the inbox and outbox tables.
@@ -242,6 +252,8 @@ impl SqliteInbox {
     }
 }
 
+impl_inbox_admin!(SqliteInbox, SqliteInbox::durability_findings);
+
 #[async_trait]
 impl InboxStore for SqliteInbox {
     type Connection = SqliteConnection;
@@ -288,6 +300,6 @@ impl InboxStore for SqliteInbox {
     }
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        self.newest_pruned(consumer).await
+        crate::retention::pruned_through(self, consumer).await
     }
 }

@@ -8,7 +8,6 @@ use std::error::Error as _;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::InboxStore as _;
 use sqlx::Row as _;
 use sqlx::mysql::MySqlRow;
 
@@ -34,7 +33,7 @@ impl WaitingCommits {
 impl MySqlOutbox {
     /// Opens a session, unless the server still runs a commit that got no response.
     pub(super) async fn open_to_write(&self) -> Result<MySqlSession, StoreError> {
-        let mut session = self.inbox.open().await?;
+        let mut session = self.inbox.open_in_turn().await?;
         let tags = self.waiting.tags().clone();
         for tag in tags {
             // A user sees its own threads without a privilege. `concat` keeps this query from matching its own text.

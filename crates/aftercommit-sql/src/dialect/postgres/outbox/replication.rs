@@ -10,7 +10,6 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::InboxStore as _;
 use sqlx::postgres::{PgArguments, PgRow, Postgres};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, SqlStr};
@@ -55,7 +54,7 @@ impl PgOutbox {
         call: &'static str,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, StoreError> {
-        let mut session = self.inbox.open().await?;
+        let mut session = self.inbox.open_in_turn().await?;
         self.unconfirmed.confirm(&mut session).await?;
         let begin = session.installed.outbox.begin_durable.clone();
         let rows = run(&mut session, call, begin, query, &self.unconfirmed).await?;
@@ -72,7 +71,7 @@ impl PgOutbox {
         call: &'static str,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, StoreError> {
-        let mut session = self.inbox.open().await?;
+        let mut session = self.inbox.open_in_turn().await?;
         let begin = format!("{}; SELECT WHERE {HAS_STANDBYS}", session.installed.sql.begin_durable.as_str());
         run(&mut session, call, crate::names::shared_sql(begin), query, &UnconfirmedCommits::default()).await
     }

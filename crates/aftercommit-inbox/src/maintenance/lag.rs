@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Subscription, chain, inert};
+use aftercommit_core::{chain, inert};
 
+use super::Maintenance;
 use crate::consumer::advice::Advisor;
-use crate::health::SubscriptionHealth;
 use crate::metrics::{name, source_gauge};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -14,21 +14,16 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Early enough for an operator who lists the instances after a deploy.
 const FIRST_DELAY: Duration = Duration::from_secs(3);
 
-/// Runs until the shutdown. The gauge is NaN while the lag is unknown, so that an old value does not pass for a current one.
-pub(super) async fn monitor_lag(
-    broker: Arc<dyn Broker>,
-    subscription: Subscription,
-    every: Option<Duration>,
-    mut advisor: Option<Advisor>,
-    health: SubscriptionHealth,
-) {
-    let Some(every) = every else { return };
-    let gauge = source_gauge(name::LAG, &subscription, broker.product());
-    gauge.set(f64::NAN);
-    let measuring = async {
+impl Maintenance {
+    /// The gauge is NaN while the lag is unknown, so that an old value does not pass for a current one.
+    pub(super) async fn measure_lag(self: Arc<Self>, mut advisor: Option<Advisor>) {
+        let Self { broker, subscription, health, .. } = &*self;
+        let Some(every) = self.settings.lag_every else { return };
+        let gauge = source_gauge(name::LAG, subscription, broker.product());
+        gauge.set(f64::NAN);
         tokio::time::sleep(every.min(FIRST_DELAY)).await;
         loop {
-            let lag = tokio::time::timeout(TIMEOUT, broker.lag(&subscription)).await.unwrap_or(Ok(None));
+            let lag = tokio::time::timeout(TIMEOUT, broker.lag(subscription)).await.unwrap_or(Ok(None));
             // The source's health already reports an unavailable broker.
             let lag = lag.inspect_err(
                 |error| tracing::debug!(error = %inert(chain(error)), "failed to measure the lag"),
@@ -43,6 +38,5 @@ pub(super) async fn monitor_lag(
             }
             tokio::time::sleep(every).await;
         }
-    };
-    health.stop.run_until_cancelled(measuring).await;
+    }
 }

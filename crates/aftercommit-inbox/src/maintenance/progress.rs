@@ -1,35 +1,27 @@
-//! Samples the broker's progress, and records one subscription's [watermark](super::watermark).
+//! Samples the broker's progress, and records one subscription's [`Watermark`].
 //!
 //! An instance without a retention reports too, for `inbox prune` and for other sources of the same consumer.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Progress, Subscription, chain};
+use aftercommit_core::{Progress, chain};
 use tokio::time::{sleep, timeout};
 
-use super::pruner::Pruner;
-use super::watermark::Watermark;
-use super::{
-    Intake, MAX_REPORT_INTERVAL, ProgressReport, ProgressStore, REDELIVERY_TIME, Recorded, Retention,
-    RetentionStore,
-};
-use crate::health::SubscriptionHealth;
+use super::Maintenance;
 use crate::lease::new_token;
-use crate::metrics::Metrics;
+use crate::retention::{
+    Intake, MAX_REPORT_INTERVAL, ProgressReport, Pruner, REDELIVERY_TIME, Recorded, Watermark,
+};
 
-/// The interval grows from this, so that an instance that lives for a minute records progress too.
+/// The interval doubles from this, so that an instance that lives for a minute records progress too.
 const FIRST_INTERVAL: Duration = Duration::from_secs(3);
 
 const BROKER_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) struct Reporter {
-    store: Option<Arc<dyn ProgressStore>>,
-    broker: Arc<dyn Broker>,
-    subscription: Subscription,
-    health: SubscriptionHealth,
-    intake: Arc<Intake>,
-    pruner: Option<Pruner>,
+struct ProgressRecorder<'a> {
+    context: &'a Maintenance,
+    intake: &'a Intake,
     interval: Duration,
     watermark: Watermark,
     report: ProgressReport,
@@ -38,70 +30,47 @@ pub(crate) struct Reporter {
     has_tables: bool,
 }
 
-impl Reporter {
-    pub(crate) fn new(
-        broker: &Arc<dyn Broker>,
-        subscription: &Subscription,
-        health: &SubscriptionHealth,
-        intake: &Arc<Intake>,
-        metrics: &Metrics,
-        store: Option<Arc<dyn ProgressStore>>,
-        pruning: Option<(Retention, Arc<dyn RetentionStore>)>,
-    ) -> Self {
-        let retention = pruning.as_ref().map(|(retention, _)| *retention);
-        Self {
-            store,
-            broker: Arc::clone(broker),
-            subscription: subscription.clone(),
-            health: health.clone(),
-            intake: Arc::clone(intake),
-            pruner: pruning.map(|(retention, store)| {
-                Pruner::new(
-                    retention,
-                    store,
-                    subscription,
-                    broker.product(),
-                    metrics.clone(),
-                    health.stop.clone(),
-                )
-            }),
+impl Maintenance {
+    /// Runs until the subscription has ended.
+    pub(super) async fn report_progress(self: Arc<Self>) {
+        let Self { subscription, metrics, health, intake: Some(intake), .. } = &*self else { return };
+        let (retention, broker) = (self.retention.as_ref().map(|(it, _)| *it), self.broker.product());
+        let pruner = self.retention.clone().map(|(retention, store)| {
+            Pruner::new(retention, store, subscription, broker, metrics.clone(), health.stop.clone())
+        });
+        let recorder = ProgressRecorder {
+            context: &self,
+            intake,
             interval: retention.map_or(MAX_REPORT_INTERVAL, |retention| retention.report_interval()),
             watermark: Watermark::default(),
-            report: ProgressReport {
-                retention: retention.map(|retention| retention.age),
-                archives: retention.is_some_and(|retention| retention.archive),
-                ..ProgressReport::new(
-                    subscription.consumer.clone(),
-                    broker.product(),
-                    &subscription.source,
-                    &new_token(),
-                )
-            },
+            report: ProgressReport::first(subscription, broker, retention),
             superseded: None,
             has_tables: false,
-        }
+        };
+        recorder.run(pruner).await;
     }
+}
 
-    /// Runs until the subscription has ended.
-    pub(crate) async fn run(mut self) {
-        let (stop, mut wait) = (self.health.stop.clone(), FIRST_INTERVAL.min(self.interval));
+impl ProgressRecorder<'_> {
+    async fn run(mut self, mut pruner: Option<Pruner>) {
+        let (stop, mut wait) = (self.context.health.stop.clone(), FIRST_INTERVAL.min(self.interval));
         // A new source must prevent pruning at once.
-        let mut recorded = if self.pruner.is_some() { self.record().await.ok() } else { None };
+        let mut recorded = if pruner.is_some() { self.record().await.ok() } else { None };
         while stop.run_until_cancelled(sleep(wait)).await.is_some() {
-            wait = (wait + wait / 4).min(self.interval);
+            wait = (wait * 2).min(self.interval);
             if recorded.is_none() {
                 recorded = self.record().await.ok();
             }
             let Some(sampled) = stop.run_until_cancelled(self.sample(recorded.as_ref())).await else { break };
-            self.report.prune_interval = self.pruner.as_ref().and_then(Pruner::request);
+            self.report.prune_interval = pruner.as_ref().and_then(Pruner::request);
             let result = self.record().await;
             self.report.prune_interval = None;
-            if let Some(pruner) = &mut self.pruner {
+            if let Some(pruner) = &mut pruner {
                 pruner.update(&result, sampled.err());
             }
             recorded = result.ok();
         }
-        self.health.ended.cancelled().await;
+        self.context.health.ended.cancelled().await;
         if self.has_tables {
             // If this fails, the previous report only expires later.
             let _ = self.record().await;
@@ -112,7 +81,8 @@ impl Reporter {
     async fn sample(&mut self, previous: Option<&Recorded>) -> Result<(), String> {
         let Some(Recorded { now, sources, .. }) = previous else { return Ok(()) };
         self.require_ready()?;
-        let progress = match timeout(BROKER_TIMEOUT, self.broker.progress(&self.subscription)).await {
+        let Maintenance { broker, subscription, .. } = self.context;
+        let progress = match timeout(BROKER_TIMEOUT, broker.progress(subscription)).await {
             Ok(Ok(Progress::Unknown(reason))) => return Err(reason),
             Ok(progress) => progress.map_err(|error| chain(&error))?,
             Err(_) => {
@@ -135,9 +105,9 @@ impl Reporter {
     }
 
     fn require_ready(&mut self) -> Result<(), String> {
-        let reason = match self.health.not_ready().first() {
+        let reason = match self.context.health.not_ready().first() {
             Some(issue) => format!("this instance is not ready: {}: {}", issue.part, issue.reason),
-            None if self.health.pause.any() && !self.health.is_paused() => {
+            None if self.context.health.pause.any() && !self.context.health.is_paused() => {
                 "this instance is pausing".to_owned()
             }
             None => return Ok(()),
@@ -147,15 +117,14 @@ impl Reporter {
     }
 
     async fn record(&mut self) -> Result<Recorded, String> {
-        let store = self
-            .store
-            .as_ref()
-            .ok_or("the store cannot record progress; implement InboxStore::progress_store")?;
+        let Some(store) = &self.context.progress else {
+            return Err("the store cannot record progress; implement InboxStore::progress_store".to_owned());
+        };
         if !self.has_tables {
             store.check().await.map_err(|error| chain(&error))?;
             self.has_tables = true;
         }
-        let holding_time = match self.health.ended.is_cancelled() {
+        let holding_time = match self.context.health.ended.is_cancelled() {
             false => self.holding_time(),
             true if self.watermark.has_unreported_loss(self.intake.snapshot()) => self.clock_margin(),
             true => Duration::ZERO,

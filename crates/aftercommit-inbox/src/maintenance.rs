@@ -1,0 +1,108 @@
+//! A subscription's background work. [`Maintenance`] continues during a pause; [`spawn_for_run`] starts what feeds one run's scheduler.
+//!
+//! Nothing here is generic over the store, so these tasks are compiled once with this crate and not again in each application.
+
+mod heartbeat;
+mod lag;
+mod pause;
+mod progress;
+mod successes;
+pub(crate) mod topology;
+mod totals;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use aftercommit_core::{Broker, Signal, Subscription};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::TaskTracker;
+
+use crate::consumer::advice::Advisor;
+use crate::consumer::settings::Settings;
+use crate::consumer::supervisor::LaneFailure;
+use crate::control::ConsumerControl;
+use crate::early::poll_sequences;
+use crate::environment::{spawn, spawn_tracked};
+use crate::failures::{FailureStore, Poller};
+use crate::health::SubscriptionHealth;
+use crate::lane::context::Context;
+use crate::metrics::Metrics;
+use crate::retention::{Intake, ProgressStore, Retention, RetentionStore};
+
+/// Gives all subscriptions of a store the same instants for their periodic queries, so that the store can combine them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Ticks(pub(crate) Arc<OnceLock<Instant>>);
+
+impl Ticks {
+    pub(crate) fn next(&self, period: Duration) -> Instant {
+        let (first, now) = (*self.0.get_or_init(Instant::now), Instant::now());
+        now + period - Duration::from_nanos_u128((now - first).as_nanos() % period.as_nanos())
+    }
+}
+
+pub(crate) struct Maintenance {
+    pub(crate) broker: Arc<dyn Broker>,
+    pub(crate) subscription: Subscription,
+    pub(crate) instance: String,
+    pub(crate) settings: Settings,
+    pub(crate) health: SubscriptionHealth,
+    pub(crate) metrics: Metrics,
+    pub(crate) topology: Signal,
+    pub(crate) advisor: Option<Advisor>,
+    /// `None` if the subscription reports no progress.
+    pub(crate) intake: Option<Arc<Intake>>,
+    pub(crate) control: Option<Arc<dyn ConsumerControl>>,
+    pub(crate) has_control_tables: bool,
+    pub(crate) failures: Option<Arc<dyn FailureStore>>,
+    pub(crate) progress: Option<Arc<dyn ProgressStore>>,
+    pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
+}
+
+impl Maintenance {
+    /// Returns the tasks that report to the database once more when the subscription has ended.
+    pub(crate) fn spawn(mut self) -> TaskTracker {
+        let (advisor, this, reports) = (self.advisor.take(), Arc::new(self), TaskTracker::new());
+        spawn(Arc::clone(&this).count_stored_messages());
+        spawn(this.health.stop.clone().run_until_cancelled_owned(Arc::clone(&this).measure_lag(advisor)));
+        spawn(Arc::clone(&this).recheck_topology());
+        spawn_tracked(&reports, Arc::clone(&this).serve_operators());
+        spawn_tracked(&reports, this.report_progress());
+        reports.close();
+        reports
+    }
+
+    async fn serve_operators(self: Arc<Self>) {
+        let Some(store) = self.control.as_deref() else { return };
+        let mut has_tables = self.has_control_tables;
+        while !has_tables && self.tick(heartbeat::INTERVAL).await {
+            has_tables = store.check().await.is_ok();
+        }
+        if has_tables {
+            // Separately, because a heartbeat may wait for SQLite's write lock.
+            tokio::join!(self.follow_pause(store), self.send_heartbeats(store));
+        }
+    }
+
+    /// Waits for the next tick. Returns `false` when the subscription has ended.
+    async fn tick(&self, period: Duration) -> bool {
+        self.health.ended.run_until_cancelled(sleep_until(self.settings.ticks.next(period))).await.is_some()
+    }
+}
+
+/// Returns the tasks, which end after the `lanes`.
+pub(crate) fn spawn_for_run(
+    context: &Arc<Context>,
+    poller: Option<Poller>,
+    control: Option<Arc<dyn ConsumerControl>>,
+    lanes: &TaskTracker,
+    failure: &LaneFailure,
+) -> TaskTracker {
+    let tasks = TaskTracker::new();
+    spawn_tracked(&tasks, failure.watch(poll_sequences(Arc::clone(context))));
+    spawn(failure.watch(successes::share(Arc::clone(context), control)));
+    if let Some(poller) = poller {
+        spawn_tracked(&tasks, failure.watch(poller.run(context.stop.clone(), lanes.clone())));
+    }
+    tasks.close();
+    tasks
+}

@@ -1,0 +1,53 @@
+//! Follows the operator's pause.
+
+use std::time::Duration;
+
+use aftercommit_core::{Fault, StoreError, chain, inert};
+
+use super::Maintenance;
+use crate::control::ConsumerControl;
+
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+
+impl Maintenance {
+    /// Called before the source is opened, so that a restart during a pause receives nothing.
+    pub(crate) async fn read_first_pause(&mut self) -> Result<(), StoreError> {
+        let Some(store) = self.control.as_deref() else { return Ok(()) };
+        match store.check().await {
+            Ok(()) => self.read_pause(store).await.map(|()| self.has_control_tables = true),
+            Err(error) if error.fault() == Fault::Schema => {
+                tracing::warn!(consumer = %self.subscription.consumer, error = %inert(chain(&error)), "operators can neither list nor pause this instance");
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn follow_pause(&self, store: &dyn ConsumerControl) {
+        let mut failures = 0_u64;
+        while self.tick(INTERVAL).await {
+            let result = self.read_pause(store).await;
+            failures = if result.is_ok() { 0 } else { failures + 1 };
+            // One dead connection is not yet an outage.
+            if let (Err(error), 2) = (result, failures) {
+                tracing::warn!(
+                    consumer = %self.subscription.consumer, error = %inert(chain(&error)),
+                    "failed to read whether the consumer is paused; keeping its state"
+                );
+            }
+        }
+    }
+
+    async fn read_pause(&self, store: &dyn ConsumerControl) -> Result<(), StoreError> {
+        let pause = store.pauses(Some(&self.subscription.consumer)).await?.pop();
+        if self.health.pause.set_by_operator(pause.is_some())
+            && let Some(pause) = pause
+        {
+            tracing::warn!(
+                consumer = %pause.consumer, reason = %inert(&pause.reason),
+                "an operator has paused the consumer; `aftercommit consumer resume` ends the pause"
+            );
+        }
+        Ok(())
+    }
+}

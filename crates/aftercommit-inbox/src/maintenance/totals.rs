@@ -1,0 +1,45 @@
+//! Counts the stored messages periodically.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{chain, inert};
+use metrics::gauge;
+use tokio::time::Instant;
+
+use super::Maintenance;
+use crate::failures::State;
+use crate::metrics::name;
+
+const MIN_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The interval as a multiple of the query's duration, which grows with the table.
+const IDLE_FACTOR: u32 = 200;
+
+impl Maintenance {
+    /// The gauges are NaN while the counts are unknown.
+    pub(super) async fn count_stored_messages(self: Arc<Self>) {
+        let Some(store) = &self.failures else { return };
+        let (consumer, product) = (&self.subscription.consumer, self.broker.product());
+        while !self.health.stop.is_cancelled() {
+            let (began, totals) = (Instant::now(), store.totals(consumer).await);
+            if let Err(error) = &totals {
+                // The poller's health already reports an unavailable database.
+                tracing::debug!(error = %inert(chain(error)), "failed to count the stored messages");
+            }
+            for state in State::ALL {
+                #[expect(clippy::cast_precision_loss, reason = "a table has far fewer than 2^52 rows")]
+                let rows = totals.as_ref().map(|totals| {
+                    totals.rows.iter().find(|(of, _)| of == state).map_or(0.0, |(_, rows)| *rows as f64)
+                });
+                gauge!(name::STORED, "consumer" => consumer.to_string(), "product" => product, "state" => state.as_str())
+                    .set(rows.unwrap_or(f64::NAN));
+            }
+            gauge!(name::STORED_OVERDUE, "consumer" => consumer.to_string(), "product" => product)
+                .set(totals.map_or(f64::NAN, |totals| totals.overdue.as_secs_f64()));
+            let interval = (began.elapsed() * IDLE_FACTOR).min(MAX_INTERVAL);
+            while self.tick(MIN_INTERVAL).await && began.elapsed() + MIN_INTERVAL < interval {}
+        }
+    }
+}

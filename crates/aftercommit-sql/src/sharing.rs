@@ -1,0 +1,48 @@
+//! What the consumers, relays and deduplicators of one store share.
+
+mod group;
+pub(crate) mod queries;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+pub(crate) mod turns;
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use aftercommit_inbox::control::Instance;
+use aftercommit_inbox::store::SharedState;
+use sqlx::Pool;
+
+use self::group::Groups;
+use crate::executor::Row;
+
+#[derive(Default)]
+pub(crate) struct Sharing {
+    pub(crate) consumers: SharedState,
+    #[cfg(any(feature = "postgres", feature = "mysql"))]
+    pub(crate) turns: turns::Turns,
+    pub(crate) heartbeats: Groups<Instance, ()>,
+    /// The optional tables whose privileges were checked, and on which no statement has failed since.
+    pub(crate) allowed: Mutex<HashSet<&'static str>>,
+    queries: Groups<String, Vec<Row>>,
+    /// The polls that found nothing the last time.
+    idle_polls: Mutex<HashSet<String>>,
+}
+
+impl Sharing {
+    /// Stores with the same pool and options are interchangeable, so they share as clones do.
+    pub(crate) fn of(pool: &Pool<impl sqlx::Database>, options: &dyn Debug) -> Arc<Self> {
+        static STORES: Mutex<BTreeMap<(usize, String), Weak<Sharing>>> = Mutex::new(BTreeMap::new());
+        // A pool has no id, but its clones return the same reference.
+        let key = (std::ptr::from_ref(pool.options()).addr(), format!("{options:?}"));
+        let mut stores = lock(&STORES);
+        stores.retain(|_, sharing| sharing.strong_count() > 0);
+        let sharing = stores.get(&key).and_then(Weak::upgrade).unwrap_or_default();
+        stores.insert(key, Arc::downgrade(&sharing));
+        sharing
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,86 @@
+//! The statements of idle consumers in their first minute, which has the most.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_core::Subscription;
+use aftercommit_inbox::{Consumer, Retention, Running};
+use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::sleep;
+
+use super::shared_stage;
+use crate::harness::{Recorder, stop};
+
+/// The server ends each statement with `CommandComplete` or `ErrorResponse`.
+async fn count_responses(
+    mut server: OwnedReadHalf,
+    mut client: OwnedWriteHalf,
+    count: Arc<AtomicUsize>,
+) -> std::io::Result<()> {
+    loop {
+        let (tag, length) = (server.read_u8().await?, server.read_u32().await?);
+        let mut body = vec![0; length as usize - 4];
+        server.read_exact(&mut body).await?;
+        count.fetch_add(matches!(tag, b'C' | b'E').into(), SeqCst);
+        client.write_all(&[&[tag][..], &length.to_be_bytes(), &body].concat()).await?;
+    }
+}
+
+async fn counting_proxy(server: PgConnectOptions, count: Arc<AtomicUsize>) -> PgConnectOptions {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (port, upstream) =
+        (listener.local_addr().unwrap().port(), (server.get_host().to_owned(), server.get_port()));
+    tokio::spawn(async move {
+        loop {
+            let client = listener.accept().await.unwrap().0;
+            client.set_nodelay(true).unwrap();
+            let (mut from_client, to_client) = client.into_split();
+            let (from_server, mut to_server) = TcpStream::connect(&upstream).await.unwrap().into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_server).await });
+            tokio::spawn(count_responses(from_server, to_client, Arc::clone(&count)));
+        }
+    });
+    server.host("127.0.0.1").port(port).ssl_mode(PgSslMode::Disable)
+}
+
+async fn statements_per_minute(consumers: usize, sources: usize) -> usize {
+    let (stage, broker, count) = (shared_stage().await, crate::stage::broker(), Arc::default());
+    let server = counting_proxy(stage.server(), Arc::clone(&count)).await;
+    let (store, mut running) = (stage.store_at(server, 10, stage.options()).await.unwrap(), Vec::new());
+    store.migrate().await.unwrap();
+    for name in (0..consumers).map(|number| format!("consumer-{number}")) {
+        let subscribe = |source| Subscription::new(name.as_str(), format!("{name}-{source}")).unwrap();
+        let subscriptions =
+            Vec::from_iter((0..sources).map(|source| subscribe(source).failures_in_database()));
+        for subscription in &subscriptions {
+            broker.declare(subscription).await.unwrap();
+        }
+        let consumer =
+            Consumer::new(store.clone(), Recorder::default()).circuit_breaker().retention(Retention::days(7));
+        running.push(consumer.start_all(Arc::clone(&broker), subscriptions).await.unwrap());
+    }
+    let running = running.into_iter().reduce(Running::join).unwrap();
+    // Excludes the background tasks' startup checks.
+    sleep(Duration::from_secs(2)).await;
+    count.store(0, SeqCst);
+    sleep(Duration::from_mins(1)).await;
+    let statements = count.load(SeqCst);
+    assert_eq!(running.health().not_ready(), []);
+    stop(running).await;
+    stage.strike().await.unwrap();
+    statements
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_subscriptions_share_their_statements() {
+    let (one, sources, consumers) =
+        tokio::join!(statements_per_minute(1, 1), statements_per_minute(1, 10), statements_per_minute(10, 1));
+    let counts = format!("one subscription: {one}; ten sources: {sources}; ten consumers: {consumers}");
+    println!("{counts}");
+    assert!((60..=400).contains(&one) && sources <= 800 && consumers <= 800, "{counts}");
+}
