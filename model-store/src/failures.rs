@@ -6,6 +6,7 @@ mod changes;
 mod keys;
 mod leasing;
 mod storing;
+mod successors;
 pub(crate) mod table;
 
 // These have no SQL, so the model runs the product's code. A dependency on that crate would need them to be public.

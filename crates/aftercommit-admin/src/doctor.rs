@@ -84,7 +84,9 @@ impl Admin {
         }
         let is_readable = uses.may_be_operator && self.inbox.consumers().await.is_ok();
         let mut others = if consumer.is_ok() || is_readable {
-            self.check_backlogs(uses.subscriptions).await
+            self.check_stored(uses.subscriptions).await.unwrap_or_else(|error| {
+                vec![Finding::unchecked("stored messages", self.explain(&error).0, "fix the cause named")]
+            })
         } else {
             Vec::new()
         };
@@ -126,33 +128,27 @@ impl Admin {
         self.inbox.check_start().await.is_ok()
     }
 
-    async fn check_backlogs(&self, subscriptions: &[Subscription]) -> Vec<Finding> {
+    async fn check_stored(&self, subscriptions: &[Subscription]) -> Result<Vec<Finding>, StoreError> {
+        if !self.failures.exists().await? {
+            return Ok(Vec::new());
+        }
         let mut query = Query::default();
         query.consumer = subscriptions.first().map(|subscription| subscription.consumer.to_string());
-        let backlogs = async {
-            if self.failures.exists().await? { self.failures.backlogs(&query).await } else { Ok(Vec::new()) }
-        };
-        match backlogs.await {
-            Ok(backlogs) => {
-                backlogs.iter().filter_map(|backlog| check_backlog(backlog, subscriptions)).collect()
-            }
-            Err(error) => {
-                vec![Finding::unchecked("stored messages", self.explain(&error).0, "fix the cause named")]
-            }
-        }
+        let mut unread = self.unread_sources(subscriptions).await?;
+        unread.retain(|it| query.consumer.as_ref().is_none_or(|consumer| *consumer == it.consumer));
+        let mut backlogs = self.failures.backlogs(&query).await?;
+        backlogs.retain(|backlog| {
+            !unread.iter().any(|it| it.consumer == backlog.consumer && it.source == backlog.source)
+        });
+        let unread = unread.iter().map(|it| Finding::warn("an unread source", it.to_string(), it.fix()));
+        Ok(unread.chain(backlogs.iter().filter_map(check_backlog)).collect())
     }
 }
 
-fn check_backlog(backlog: &Backlog, subscriptions: &[Subscription]) -> Option<Finding> {
-    const FIX: &str = "run this consumer on this source with failures in the database until `aftercommit dlq stats` shows none waiting";
+fn check_backlog(backlog: &Backlog) -> Option<Finding> {
+    const FIX: &str = "run this consumer on this source until `aftercommit dlq stats` shows none waiting; if the source was renamed, run `aftercommit dlq move`";
     let place = format!("the stored messages of {} from {}", backlog.consumer, backlog.source);
     let count = backlog.waiting + backlog.retrying + backlog.early;
-    if subscriptions.iter().any(|it| it.has_failures_at_broker() && it.source == backlog.source) {
-        let what = format!(
-            "the database has {count} waiting, and a consumer with failures at the broker never handles them"
-        );
-        return Some(Finding::risk(place, what, FIX));
-    }
     let overdue = backlog.overdue_seconds;
     let what = format!(
         "the database has {count} waiting, and no instance has taken one that has been due for {overdue}s"

@@ -22,6 +22,8 @@ pub mod doctor;
 mod events;
 mod operation;
 mod recording;
+mod sources;
+mod stored;
 mod trace;
 
 use std::sync::Arc;
@@ -30,7 +32,7 @@ use std::time::Duration;
 use aftercommit_core::{BoxFuture, Fault, StoreError, chain};
 use aftercommit_inbox::audit::AuditLog;
 use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::failures::{FailureStore, StoredFailures};
+use aftercommit_inbox::failures::{FailureAdmin, FailureStore, StoredFailures};
 use aftercommit_inbox::retention::ProgressStore;
 use aftercommit_inbox::{InboxAdmin, InboxStore};
 use aftercommit_outbox::{Backlog, OutboxAdmin, OutboxStore};
@@ -39,6 +41,7 @@ pub use consumers::ConsumerReport;
 pub use events::{EventAction, EventSelection};
 pub use operation::{Operation, Operator};
 pub use recording::Recording;
+pub use sources::UnreadSource;
 pub use trace::Trace;
 
 /// Describes an error in one line, and gives specific advice if there is any.
@@ -51,6 +54,7 @@ pub struct Admin {
     inbox: Arc<dyn Inbox>,
     outbox: Arc<dyn Outbox>,
     failures: StoredFailures,
+    failure_admin: Arc<dyn FailureAdmin>,
     failure_store: Arc<dyn FailureStore>,
     control: Arc<dyn ConsumerControl>,
     progress: Arc<dyn ProgressStore>,
@@ -74,6 +78,7 @@ impl Admin {
         };
         Ok(Self {
             failures: StoredFailures::new(&inbox)?,
+            failure_admin: inbox.failure_admin().ok_or_else(|| missing("failure_admin"))?,
             failure_store: inbox.failure_store().ok_or_else(|| missing("failure_store"))?,
             control: inbox.consumer_control().ok_or_else(|| missing("consumer_control"))?,
             progress: inbox.progress_store().ok_or_else(|| missing("progress_store"))?,

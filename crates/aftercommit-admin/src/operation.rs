@@ -50,6 +50,10 @@ pub enum Operation<'a> {
     Prune(&'a str, OffsetDateTime),
     /// Forgets a consumer's source.
     Forget(&'a str, &'a str),
+    /// Dead-letters retrying messages.
+    DeadLetter(&'a Query),
+    /// Moves a consumer's stored messages from one source to another.
+    Move(&'a str, &'a str, &'a str),
 }
 
 impl Operation<'_> {
@@ -67,6 +71,10 @@ impl Operation<'_> {
             }
             Self::Replay(query, storage, _) | Self::Discard(query, storage) => messages(query, storage),
             Self::Import(query) => messages(query, FailureStorage::Broker),
+            Self::DeadLetter(query) => messages(query, FailureStorage::Database),
+            Self::Move(consumer, from, to) => {
+                format!("stored messages of {consumer} from {from:?} to {to:?}")
+            }
             Self::Events(_, filter) => events(filter),
             Self::Prune(consumer, cutoff) => {
                 format!("inbox records of {consumer} before {}", cutoff.format(&Rfc3339).unwrap_or_default())
@@ -86,6 +94,8 @@ impl Operation<'_> {
             Self::Events(EventAction::Discard | EventAction::DiscardPending, filter) => {
                 ("discard", filter.id.clone())
             }
+            Self::DeadLetter(query) => ("dead-letter", query.message_id.clone()),
+            Self::Move(..) => ("move", None),
             Self::Prune(..) => ("prune", None),
             Self::Forget(..) => ("forget", None),
         };

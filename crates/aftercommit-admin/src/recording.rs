@@ -79,6 +79,10 @@ impl Recording {
             Outcome::Kept(Objection::Applied) => "already handled",
             Outcome::Kept(Objection::Forgotten) => "older than the inbox's retention or of unknown age",
             Outcome::Kept(Objection::Blocked) => "behind a kept dead letter of the same key",
+            Outcome::Kept(Objection::Overtaken) => "overtaken by a newer message of the same key",
+            Outcome::Kept(Objection::MaybeOvertaken) => {
+                "possibly overtaken by a newer message of the same key"
+            }
             Outcome::Kept(_) => "failed again during the run",
             _ => "not changed because of an error",
         };

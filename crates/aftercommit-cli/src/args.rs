@@ -25,7 +25,8 @@ pub(crate) use audit::AuditArgs;
 pub(crate) use console::ConsoleArgs;
 pub(crate) use consume::{ConsumeArgs, SampleArgs};
 pub(crate) use dlq::{
-    ActionArgs, DlqArgs, DlqCommand, LettersArgs, ListArgs, ReplayArgs, ShowArgs, StatsArgs, TransferArgs,
+    ActionArgs, DeadLetterArgs, DlqArgs, DlqCommand, LettersArgs, LettersCommand, ListArgs, MoveArgs,
+    ReplayArgs, ShowArgs, StatsArgs, TransferArgs,
 };
 pub(crate) use doctor::DoctorArgs;
 pub(crate) use duration::{format_age, format_duration, parse_duration};
@@ -110,7 +111,7 @@ impl Command {
             Self::Audit(args) => args.json,
             Self::Publish(args) => args.json,
             Self::Doctor(args) => args.json,
-            Self::Dlq(args) => args.command.letters().json,
+            Self::Dlq(args) => args.command.json(),
             Self::Outbox(args) => args.command.events().json,
             Self::Inbox(args) => match &args.command {
                 InboxCommand::Records(command) => command.records().json,

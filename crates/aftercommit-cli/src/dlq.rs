@@ -5,10 +5,13 @@ mod end;
 pub(crate) mod format;
 mod inbox;
 mod inspect;
+mod order;
 mod report;
 mod stats;
+mod stored;
 mod target;
 mod transfer;
+mod unread;
 
 use std::time::Duration;
 
@@ -16,7 +19,7 @@ use aftercommit::core::{BrokerError, StoreError};
 use aftercommit::inbox::letters::LettersError;
 
 use self::target::Target;
-use crate::args::DlqCommand;
+use crate::args::{DlqCommand, LettersCommand};
 use crate::error::CliError;
 use crate::inbox::error::TABLES_ADVICE;
 use crate::interrupt::stoppable;
@@ -28,15 +31,20 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) async fn run(command: DlqCommand) -> Result<u8, CliError> {
     // Safe to abort at any point: at worst, a dead letter that was already replayed or imported remains queued.
     stoppable(ON_INTERRUPT, async |stop| {
+        let command = match &command {
+            DlqCommand::Letters(command) => &**command,
+            DlqCommand::Move(args) => return stored::move_messages(args, stop).await,
+        };
         let target = &Target::new(command.letters(), stop)?;
-        match &command {
-            DlqCommand::Stats(args) => stats::run(args, target).await,
-            DlqCommand::List(args) => inspect::list(args, target).await,
-            DlqCommand::Show(args) => inspect::show(args, target).await,
-            DlqCommand::Replay(args) => action::replay(args, target).await,
-            DlqCommand::Discard(args) => action::discard(args, target).await,
-            DlqCommand::Export(args) => transfer::export(args, target).await,
-            DlqCommand::Import(args) => transfer::import(args, target).await,
+        match command {
+            LettersCommand::Stats(args) => stats::run(args, target).await,
+            LettersCommand::List(args) => inspect::list(args, target).await,
+            LettersCommand::Show(args) => inspect::show(args, target).await,
+            LettersCommand::Replay(args) => action::replay(args, target).await,
+            LettersCommand::Discard(args) => action::discard(args, target).await,
+            LettersCommand::Export(args) => transfer::export(args, target).await,
+            LettersCommand::Import(args) => transfer::import(args, target).await,
+            LettersCommand::DeadLetter(args) => stored::dead_letter(args, target).await,
         }
     })
     .await

@@ -51,6 +51,19 @@ pub(crate) fn error_object(error: &str, advice: Option<&str>, code: u8) -> serde
     serde_json::json!({ "error": error, "remedy": advice, "exitCode": code })
 }
 
+/// Adds the keys of [`error_object`] to a command's totals. `failure` is the reason for [`FAILED`], if there is no error.
+pub(crate) fn with_result(
+    mut totals: serde_json::Value,
+    error: Option<&CliError>,
+    failure: Option<&str>,
+    code: u8,
+) -> serde_json::Value {
+    totals["error"] = error.map(CliError::to_string).or(failure.map(str::to_owned)).into();
+    totals["remedy"] = error.and_then(CliError::advice).into();
+    totals["exitCode"] = code.into();
+    totals
+}
+
 /// Masks the password of every URL in `text`.
 pub(crate) fn without_passwords(text: &str) -> String {
     let mut parts = text.split("://");

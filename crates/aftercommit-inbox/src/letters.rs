@@ -33,7 +33,11 @@ use crate::store::InboxStore;
 use inbox::{AnyInbox, StoreInbox};
 use reader::Reader;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const DEFAULT_RETENTION: Duration = Duration::from_hours(7 * 24);
+/// The maximum number of dead letters in a batch.
+pub(crate) const MAX_BATCH: usize = 500;
+/// No further dead letter is added to a batch of this size.
+pub(crate) const BATCH_BYTES: usize = 8 << 20;
 /// The source's memory budget. Its half for deliveries exceeds what a scan holds for sorting and republishing.
 const MEMORY_BUDGET: usize = 1 << 30;
 
@@ -84,7 +88,7 @@ impl DeadLetters {
     /// ignored.
     #[must_use]
     pub fn new(broker: Arc<dyn Broker>, subscription: Subscription) -> Self {
-        let (retention, idle_timeout) = (7 * DAY, Duration::from_secs(1));
+        let (retention, idle_timeout) = (DEFAULT_RETENTION, Duration::from_secs(1));
         Self { broker, subscription, inbox: None, retention, idle_timeout, max_skipped: u16::MAX }
     }
 
@@ -92,7 +96,7 @@ impl DeadLetters {
     /// attempts of replayed messages. Without it, neither happens.
     #[must_use]
     pub fn inbox<S: InboxStore>(mut self, store: S) -> Self {
-        self.inbox = Some(Arc::new(StoreInbox::new(store, self.subscription.consumer.clone())));
+        self.inbox = Some(Arc::new(StoreInbox { store, consumer: self.subscription.consumer.clone() }));
         self
     }
 
@@ -144,7 +148,7 @@ impl DeadLetters {
     /// # Cancel safety
     /// Cancel safe.
     pub async fn browse(&self, filter: &Filter) -> Result<Browsing, LettersError> {
-        Ok(Browsing::new(self.open(filter, filter.browsing_window()).await?))
+        Ok(Browsing { reader: self.open(filter, filter.browsing_window()).await? })
     }
 
     async fn open(&self, filter: &Filter, window: usize) -> Result<Reader, LettersError> {

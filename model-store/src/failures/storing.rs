@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use time::format_description::well_known::Rfc3339;
 
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::{blocking_rows, envelope, keys, table};
+use super::{blocking_rows, envelope, keys, successors, table};
 use crate::counters;
 use crate::engine::Engine;
 use crate::error::Executed;
@@ -108,8 +108,12 @@ impl FailureSession for ModelSession {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let blocked =
-            |db: &Engine| keys.iter().copied().filter(|key| keys::is_blocked(db, scope, *key)).collect();
+        let blocked = |db: &Engine| {
+            keys.iter()
+                .copied()
+                .filter(|key| keys::is_blocked(db, scope, *key) || successors::awaiting(db, *key).is_some())
+                .collect()
+        };
         let Some(mut changed) = ChangedKeys::lock(scope).await else { return self.read(CALL, blocked).await };
         let (mut found, newest): (Vec<KeyId>, _) =
             self.read(CALL, |db| (blocked(db), blocking_rows::list(db, scope, &NEWEST))).await?;
@@ -133,8 +137,9 @@ impl FailureSession for ModelSession {
                         .clone()
                         .is_none_or(|id| !db.records.contains(&(scope.consumer.clone(), id)))
                 });
-                Ok((is_blocked_elsewhere || keys::is_blocked(db, &scope, key_id))
-                    .then(|| Vec::from_iter(unhandled.cloned())))
+                let unhandled = Vec::from_iter(unhandled.cloned());
+                successors::record_arrived(db, key_id, &unhandled)?;
+                Ok((is_blocked_elsewhere || keys::is_blocked(db, &scope, key_id)).then_some(unhandled))
             }
         };
         let Some(unhandled) = self.write(CALL, find_unhandled).await? else {

@@ -36,6 +36,16 @@ pub(crate) struct DlqArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DlqCommand {
+    #[command(flatten)]
+    Letters(Box<LettersCommand>),
+    /// Move all stored messages of a source that was renamed or retired to another source of their consumer
+    #[command(after_help = MOVE_EXAMPLES)]
+    Move(Box<MoveArgs>),
+}
+
+/// The commands that select messages with a filter.
+#[derive(Debug, Subcommand)]
+pub(crate) enum LettersCommand {
     /// Count dead letters by cause, and the messages that wait in the database
     #[command(after_help = STATS_EXAMPLES)]
     Stats(StatsArgs),
@@ -45,7 +55,7 @@ pub(crate) enum DlqCommand {
     /// Show one dead letter with its headers and body, without removing it
     #[command(after_help = SHOW_EXAMPLES)]
     Show(ShowArgs),
-    /// Have their consumer handle dead letters again, in their original order
+    /// Have their consumer handle dead letters again, each key's oldest first
     #[command(after_help = REPLAY_EXAMPLES)]
     Replay(ReplayArgs),
     /// Delete dead letters permanently
@@ -57,6 +67,9 @@ pub(crate) enum DlqCommand {
     /// Move dead letters from the broker to the database
     #[command(after_help = IMPORT_EXAMPLES)]
     Import(TransferArgs),
+    /// Stop retrying messages in the database, and keep them as dead letters
+    #[command(after_help = DEAD_LETTER_EXAMPLES)]
+    DeadLetter(DeadLetterArgs),
 }
 
 const STATS_EXAMPLES: &str = "\
@@ -88,8 +101,14 @@ const IMPORT_EXAMPLES: &str = "\
 Examples:
   aftercommit dlq import --config stock.toml
   aftercommit dlq import --broker sqlqueue:orders.db --source orders --consumer billing --database sqlite:billing.db";
+const DEAD_LETTER_EXAMPLES: &str = "\
+Examples:
+  aftercommit dlq dead-letter --database sqlite:billing.db --consumer billing --id evt-17";
+const MOVE_EXAMPLES: &str = "\
+Examples:
+  aftercommit dlq move --database sqlite:billing.db --consumer billing --source orders --to orders-v2";
 
-impl DlqCommand {
+impl LettersCommand {
     pub(crate) const fn letters(&self) -> &LettersArgs {
         match self {
             Self::Stats(args) => &args.letters,
@@ -98,11 +117,25 @@ impl DlqCommand {
             Self::Show(args) => &args.letters,
             Self::Replay(args) => &args.action.letters,
             Self::Discard(args) => &args.letters,
+            Self::DeadLetter(args) => &args.letters,
+        }
+    }
+}
+
+impl DlqCommand {
+    pub(super) const fn json(&self) -> bool {
+        match self {
+            Self::Letters(command) => command.letters().json,
+            Self::Move(args) => args.json,
         }
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let LettersArgs { config: None, broker, database, .. } = self.letters() else { return Vec::new() };
+        let letters = match self {
+            Self::Letters(command) => command.letters(),
+            Self::Move(args) => return Vec::from_iter(url::DATABASE.note(args.database.as_deref())),
+        };
+        let LettersArgs { config: None, broker, database, .. } = letters else { return Vec::new() };
         url::BROKER
             .note(broker.as_deref())
             .into_iter()
@@ -306,6 +339,40 @@ pub(crate) struct ReplayArgs {
     /// Replay without checking the inbox. A message whose inbox record was pruned may be handled twice
     #[arg(long)]
     pub(crate) force: bool,
+    /// In a database: keep the dead letters of which a newer message with the same key was, or may have been, applied
+    #[arg(long)]
+    pub(crate) skip_overtaken: bool,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(mut_arg("state", |state| state.default_value("retrying").hide(true)))]
+pub(crate) struct DeadLetterArgs {
+    #[command(flatten)]
+    pub(crate) letters: LettersArgs,
+    /// Select all retrying messages; required if no filter is given
+    #[arg(long)]
+    pub(crate) all: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct MoveArgs {
+    /// The consumer's database: `postgres://…`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    #[arg(long, value_name = "URL")]
+    pub(crate) database: Option<url::SecretUrl>,
+    /// The consumer's name
+    #[arg(long, value_name = "NAME")]
+    pub(crate) consumer: String,
+    /// The queue or topic that it no longer reads
+    #[arg(long, value_name = "NAME")]
+    pub(crate) source: String,
+    /// The queue or topic whose instances are to handle the messages
+    #[arg(long, value_name = "NAME")]
+    pub(crate) to: String,
+    /// Print one JSON object, also on failure
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
 }
 
 #[derive(Debug, clap::Args)]

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use aftercommit::admin::{Admin, Operation, Recording};
+use aftercommit::admin::{Admin, Operation, Recording, UnreadSource};
 use aftercommit::core::FailureStorage;
 use aftercommit::inbox::failures::{Query, StoredFailures};
 use aftercommit::inbox::letters::{Bulk, End, Filter, IfHandled, Incomplete, Letter, Outcome, Summary};
 
 use super::report::{Action, Report};
 use super::target::Target;
-use super::{failed, inbox, store_failed};
+use super::{failed, inbox, store_failed, unread};
 use crate::args::{ActionArgs, ReplayArgs};
 use crate::database::Purpose;
 use crate::error::CliError;
@@ -23,12 +23,27 @@ pub(super) async fn replay(args: &ReplayArgs, target: &Target<'_>) -> Result<u8,
         (_, true) => IfHandled::Discard,
         _ => IfHandled::Keep,
     };
+    if args.skip_overtaken && !target.is_database {
+        let what =
+            "a broker has no record of the messages that overtook a dead letter; omit --skip-overtaken";
+        return Err(CliError::Usage(what.to_owned()));
+    }
     let retention = args.retention.or_else(|| target.retention()).unwrap_or(DEFAULT_RETENTION);
-    Job { args: &args.action, target, action: Action::Replay(handled), retention }.run().await
+    Job {
+        args: &args.action,
+        target,
+        action: Action::Replay(handled),
+        retention,
+        skips_overtaken: args.skip_overtaken,
+    }
+    .run()
+    .await
 }
 
 pub(super) async fn discard(args: &ActionArgs, target: &Target<'_>) -> Result<u8, CliError> {
-    Job { args, target, action: Action::Discard, retention: DEFAULT_RETENTION }.run().await
+    Job { args, target, action: Action::Discard, retention: DEFAULT_RETENTION, skips_overtaken: false }
+        .run()
+        .await
 }
 
 struct Job<'a> {
@@ -36,11 +51,12 @@ struct Job<'a> {
     target: &'a Target<'a>,
     action: Action,
     retention: Duration,
+    skips_overtaken: bool,
 }
 
 impl Job<'_> {
     async fn run(&self) -> Result<u8, CliError> {
-        let Self { args, target, action, retention } = *self;
+        let Self { args, target, action, .. } = *self;
         let filter = args.filter()?;
         let bulk = match action {
             Action::Replay(if_handled) => Bulk::replay().if_handled(if_handled),
@@ -49,19 +65,16 @@ impl Job<'_> {
         let bulk =
             args.rate.into_iter().fold(bulk, Bulk::rate).dry_run(args.dry_run).stop_on(target.stop.clone());
         let mut report = Report::new(args, target, action);
-        let progress = |letter: &Letter, outcome, summary: &Summary| report.record(letter, outcome, summary);
         let ran = if target.is_database {
-            let ran = target.with_admin(Purpose::Operator, async |admin| {
-                let admin = admin.retention(retention);
-                let Some(query) = self.select(admin.failures(), filter).await? else {
-                    return Ok(Ok(self.nothing()));
-                };
-                let recording = self.record(&admin, &query, FailureStorage::Database).await?;
-                Ok(recording.run(admin.failures().run(&query, &bulk, counting(&recording, progress))).await)
-            });
-            ran.await?
+            let run = async |admin: Admin| {
+                self.run_in_database(&admin.retention(self.retention), filter, bulk, &mut report).await
+            };
+            target.with_admin(Purpose::Operator, run).await?
         } else {
-            self.run_at_broker(&filter, &bulk, progress).await?
+            self.run_at_broker(&filter, &bulk, |letter, outcome, summary| {
+                report.record(letter, outcome, summary)
+            })
+            .await?
         };
         Ok(match ran {
             Ok(summary) => report.finish(&summary, summary.end.is_none().then_some(&CliError::Interrupted)),
@@ -69,25 +82,40 @@ impl Job<'_> {
         })
     }
 
-    /// Prints whose messages match, and returns `None` if none does. Consumers share message ids, so changing those of several has
-    /// to be explicit.
-    async fn select(&self, failures: &StoredFailures, filter: Filter) -> Result<Option<Query>, CliError> {
-        let query = self.target.query(filter);
-        let counts = self
-            .target
-            .wait_for_database(async { failures.count(&query).await.map_err(store_failed) })
-            .await?;
-        let each =
-            counts.iter().map(|(consumer, count)| format!("{} of {consumer}", self.target.count(*count)));
-        let found = format!("found {}", Vec::from_iter(each).join(", "));
-        let query = match &counts[..] {
-            [] => return Ok(None),
-            _ if self.args.all_consumers => query,
-            [(consumer, _)] => query.consumer(consumer),
-            _ => return Err(CliError::Usage(format!("{found}; pass --consumer NAME or --all-consumers"))),
+    async fn run_in_database(
+        &self,
+        admin: &Admin,
+        filter: Filter,
+        mut bulk: Bulk,
+        report: &mut Report<'_>,
+    ) -> Result<Result<Summary, Incomplete>, CliError> {
+        let (target, is_replay) = (self.target, self.action != Action::Discard);
+        if is_replay {
+            report.unread = unread::find(admin, target).await?;
+        }
+        let if_several = (!self.args.all_consumers).then_some("--consumer NAME or --all-consumers");
+        let Some(query) = select(admin.failures(), target, filter, if_several).await? else {
+            return Ok(Ok(self.nothing()));
         };
-        output::err(found);
-        Ok(Some(query))
+        if is_replay {
+            let check = async {
+                for it in report.unread.iter().filter(|it| is_selected(it, &query)) {
+                    let of_source = query.clone().consumer(&it.consumer).source(&it.source);
+                    report.selects_unread |=
+                        !admin.failures().count(&of_source).await.map_err(store_failed)?.is_empty();
+                }
+                admin.overtaken(&query).await.map_err(store_failed)
+            };
+            let overtaken = target.wait_for_database(check).await?;
+            if self.skips_overtaken {
+                bulk = bulk.keep(overtaken.clone());
+            }
+            report.order.rows = Some(overtaken);
+        }
+        let recording = self.record(admin, &query, FailureStorage::Database).await?;
+        let progress =
+            counting(&recording, |letter, outcome, summary| report.record(letter, outcome, summary));
+        Ok(recording.run(admin.failures().run(&query, &bulk, progress)).await)
     }
 
     async fn record(
@@ -154,6 +182,37 @@ impl Job<'_> {
         }
         ran
     }
+}
+
+/// Prints whose messages match, and limits the query to them. Returns `None` if none does.
+///
+/// Consumers share message ids, so changing those of several has to be explicit. `if_several` has the options to ask for then.
+pub(super) async fn select(
+    failures: &StoredFailures,
+    target: &Target<'_>,
+    filter: Filter,
+    if_several: Option<&str>,
+) -> Result<Option<Query>, CliError> {
+    let mut query = target.query(filter);
+    let matches =
+        target.wait_for_database(async { failures.select(&query).await.map_err(store_failed) }).await?;
+    let each =
+        matches.consumers.iter().map(|(consumer, count)| format!("{} of {consumer}", target.count(*count)));
+    let found = format!("found {}", Vec::from_iter(each).join(", "));
+    query.span = matches.span;
+    let query = match (&matches.consumers[..], if_several) {
+        ([], _) => return Ok(None),
+        (_, None) => query,
+        ([(consumer, _)], _) => query.consumer(consumer),
+        (_, Some(options)) => return Err(CliError::Usage(format!("{found}; pass {options}"))),
+    };
+    output::err(found);
+    Ok(Some(query))
+}
+
+fn is_selected(unread: &UnreadSource, query: &Query) -> bool {
+    query.consumer.as_ref().is_none_or(|consumer| *consumer == unread.consumer)
+        && query.source.as_ref().is_none_or(|source| *source == unread.source)
 }
 
 /// Also reports each outcome to the audit log.

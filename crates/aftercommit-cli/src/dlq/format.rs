@@ -72,8 +72,10 @@ pub(crate) fn history_fields(history: &[HistoryItem]) -> impl Iterator<Item = (&
     let lines = history.iter().cloned().map(|item| {
         let [at, attempt, class, error] =
             [item.at, item.attempt.map(|n| n.to_string()), item.class, item.error].map(or_dash);
+        let successor =
+            item.successor.map(|id| format!(" by {}", readable(&id, MAX_FIELD))).unwrap_or_default();
         format!(
-            "{at} {}",
+            "{at} {}{successor}",
             item.action.unwrap_or_else(|| format!("attempt {attempt} failed ({class}): {error}"))
         )
     });

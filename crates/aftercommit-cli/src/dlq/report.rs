@@ -2,15 +2,19 @@
 
 use std::time::Instant;
 
+use aftercommit::admin::UnreadSource;
 use aftercommit::inbox::letters::{End, IfHandled, Letter, Objection, Outcome, Summary};
 use serde_json::{Value, json};
 
 use super::end::{self, Scan};
+use super::order::Order;
 use super::target::Target;
-use super::{PROGRESS_INTERVAL, failed};
+use super::{PROGRESS_INTERVAL, failed, unread};
 use crate::args::ActionArgs;
 use crate::error::CliError;
 use crate::{exit, output};
+
+const UNREAD: &str = "a replayed message is not handled while no instance reads its source";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
@@ -36,17 +40,31 @@ pub(super) struct Report<'a> {
     letters: Vec<Value>,
     has_stopped: bool,
     last_progress: Instant,
+    pub(super) order: Order,
+    pub(super) unread: Vec<UnreadSource>,
+    /// Whether a selected message is from one of those sources.
+    pub(super) selects_unread: bool,
 }
 
 impl<'a> Report<'a> {
     pub(super) fn new(args: &'a ActionArgs, target: &'a Target<'a>, action: Action) -> Self {
-        Self { args, target, action, letters: Vec::new(), has_stopped: false, last_progress: Instant::now() }
+        Self {
+            args,
+            target,
+            action,
+            letters: Vec::new(),
+            has_stopped: false,
+            last_progress: Instant::now(),
+            order: Order::default(),
+            unread: Vec::new(),
+            selects_unread: false,
+        }
     }
 
     pub(super) fn record(&mut self, letter: &Letter, outcome: Outcome, summary: &Summary) {
         match outcome {
-            Outcome::Replayed | Outcome::Discarded if !self.args.dry_run => {}
-            Outcome::Replayed => self.line(letter, json!({ "would": "replay" }), "would replay"),
+            Outcome::Replayed => self.replayed(letter),
+            Outcome::Discarded if !self.args.dry_run => {}
             Outcome::Discarded => self.line(letter, json!({ "would": "discard" }), "would discard"),
             Outcome::Kept(objection) => {
                 self.line(
@@ -66,6 +84,23 @@ impl<'a> Report<'a> {
         if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
             self.last_progress = Instant::now();
             output::err(format!("{} so far", self.totals(summary)));
+        }
+    }
+
+    fn replayed(&mut self, letter: &Letter) {
+        let is_overtaken = self.order.count(letter);
+        let order = match is_overtaken {
+            Some(true) => " after a newer message of its key:",
+            Some(false) | None => "",
+        };
+        if self.args.dry_run {
+            self.line(
+                letter,
+                json!({ "would": "replay", "overtaken": is_overtaken }),
+                &format!("would replay{order}"),
+            );
+        } else if is_overtaken == Some(true) {
+            output::err(format!("replayed{order} {}", label(letter)));
         }
     }
 
@@ -107,14 +142,15 @@ impl<'a> Report<'a> {
         let letters = &self.args.letters;
         let Summary { replayed, discarded, left, end, complete, .. } = *summary;
         let is_missing = error.is_none() && letters.selects_one() && replayed + discarded + left == 0;
+        let is_unread = self.selects_unread && replayed > 0;
+        let failure = is_missing.then_some(end::missing(complete)).or(is_unread.then_some(UNREAD));
         let code = match error {
             Some(error) => exit::code(error),
-            None if left == 0 && end != Some(End::Full) && !is_missing => exit::OK,
+            None if left == 0 && end != Some(End::Full) && failure.is_none() => exit::OK,
             None => exit::FAILED,
         };
-        let missing = is_missing.then_some(end::missing(complete));
         if letters.json {
-            output::out(json!({
+            let totals = json!({
                 // For `dlq discard`, the next entry has the same key and overwrites this one.
                 "discarded": discarded,
                 (self.action.verbs().0): self.done(summary),
@@ -124,13 +160,16 @@ impl<'a> Report<'a> {
                 "end": end,
                 "complete": complete,
                 "storage": self.target.storage(),
-                "error": error.map(CliError::to_string).or(missing.map(str::to_owned)),
-                "remedy": error.and_then(CliError::advice),
-                "exitCode": code,
-            }));
+                "overtaken": self.order.overtaken,
+                "maybeOvertaken": self.order.unknown,
+                "unreadSources": self.unread,
+            });
+            output::out(exit::with_result(totals, error, failure, code));
         } else {
             output::out(self.totals(summary));
-            missing.into_iter().for_each(output::err);
+            self.order.warn();
+            failure.into_iter().for_each(output::err);
+            unread::warn(&self.unread);
             output::err(Scan { end, complete }.note(self.target));
         }
         if let Some(error) = error {
@@ -148,6 +187,12 @@ const fn advice(objection: Objection) -> &'static str {
             "older than the inbox's retention or of unknown age (--force replays it, and may handle it twice)"
         }
         Objection::Blocked => "an earlier dead letter of its key was kept (replay or discard that first)",
+        Objection::Overtaken => {
+            "a newer message of its key was applied (discard it, or omit --skip-overtaken)"
+        }
+        Objection::MaybeOvertaken => {
+            "a newer message of its key may have been applied (check that, then discard it or omit --skip-overtaken)"
+        }
         _ => "already replayed in this run, so it failed again or is a copy (inspect it, then replay again)",
     }
 }

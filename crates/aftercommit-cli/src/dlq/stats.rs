@@ -5,18 +5,27 @@ use aftercommit::inbox::failures::admin::{Backlog, Cause, Stats, StatsBuilder};
 use serde_json::json;
 
 use super::end::Scan;
-use super::inspect::{browse, query};
+use super::inspect::browse;
 use super::target::Target;
+use super::{store_failed, unread};
 use crate::args::StatsArgs;
+use crate::database::Purpose;
 use crate::error::CliError;
 use crate::table::{MAX_CELL, aligned, or_dash, to_the_second};
 use crate::{exit, output};
 
 pub(super) async fn run(args: &StatsArgs, target: &Target<'_>) -> Result<u8, CliError> {
     let (filter, limit) = (args.letters.filter(), args.limit.get());
+    let mut unread = Vec::new();
     let (stats, scan) = if target.is_database {
         let selected = target.query(filter.limit(limit));
-        (query(target, async |failures| failures.stats(&selected).await).await?, Scan::of_database(false))
+        let stats = target.with_admin(Purpose::Operator, async |admin| {
+            unread = unread::find(&admin, target).await?;
+            target
+                .wait_for_database(async { admin.failures().stats(&selected).await.map_err(store_failed) })
+                .await
+        });
+        (stats.await?, Scan::of_database(false))
     } else {
         let mut stats = StatsBuilder::default();
         let scan = browse(target, &filter, |detail| {
@@ -26,7 +35,9 @@ pub(super) async fn run(args: &StatsArgs, target: &Target<'_>) -> Result<u8, Cli
         (stats.finish(limit), scan)
     };
     if args.letters.json {
-        output::out(scan.add_to(json!(stats), target));
+        let mut object = scan.add_to(json!(stats), target);
+        object["unreadSources"] = json!(unread);
+        output::out(object);
         return Ok(exit::OK);
     }
     print(&stats);
@@ -35,6 +46,7 @@ pub(super) async fn run(args: &StatsArgs, target: &Target<'_>) -> Result<u8, Cli
         others => format!(", {others} of them with other causes (--limit)"),
     };
     output::err(format!("{}{omitted}; {}", target.count(stats.total), scan.note(target)));
+    unread::warn(&unread);
     Ok(exit::OK)
 }
 

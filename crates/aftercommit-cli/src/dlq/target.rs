@@ -15,7 +15,8 @@ use crate::database::{Database, DatabaseLabel, Purpose, require_queue_file};
 use crate::error::CliError;
 use crate::interrupt::unless_stopped;
 
-const LABEL: DatabaseLabel = DatabaseLabel { name: "the consumer's database", advice: super::TABLES_ADVICE };
+pub(super) const LABEL: DatabaseLabel =
+    DatabaseLabel { name: "the consumer's database", advice: super::TABLES_ADVICE };
 
 pub(super) struct Target<'a> {
     pub(super) args: &'a LettersArgs,
@@ -46,6 +47,11 @@ impl<'a> Target<'a> {
 
     pub(super) fn source(&self) -> Option<&str> {
         self.args.source.as_deref().or_else(|| self.config.as_ref()?.only_source())
+    }
+
+    /// Those of the config file.
+    pub(super) fn subscriptions(&self) -> &[Subscription] {
+        self.config.as_ref().map_or(&[], |config| &config.subscriptions)
     }
 
     pub(super) fn retention(&self) -> Option<Duration> {

@@ -88,11 +88,7 @@ fn report(target: &Target<'_>, totals: &Imported, error: Option<&CliError>) -> u
         exit::code,
     );
     if target.args.json {
-        let mut object = json!(totals);
-        object["error"] = error.map(CliError::to_string).or(missing.map(str::to_owned)).into();
-        object["remedy"] = error.and_then(CliError::advice).into();
-        object["exitCode"] = code.into();
-        output::out(object);
+        output::out(exit::with_result(json!(totals), error, missing, code));
     } else {
         output::out(format!("imported {imported}, already in the database {duplicates}"));
         missing.into_iter().for_each(output::err);

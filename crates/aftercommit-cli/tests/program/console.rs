@@ -4,7 +4,9 @@ mod access;
 mod appearance;
 #[cfg(feature = "postgres")]
 mod flow;
+#[macro_use]
 mod pages;
+mod repairs;
 mod webdriver;
 
 use std::fs::{self, File};

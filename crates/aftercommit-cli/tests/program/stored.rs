@@ -96,6 +96,8 @@ pub(crate) fn switch_and_replay(database: Option<String>) {
     ledger.assert_prints("dlq list --database DB", 0, "no dead letters; used the database, not the broker");
     ledger.assert_prints("dlq import --config c.toml", 2, "set failures = \"database\"");
     let at_broker = results();
+    assert_eq!(at_broker[5]["maybeOvertaken"], 3);
+    ledger.assert_prints("dlq replay --config c.toml --all --skip-overtaken", 2, "no record");
 
     ledger.consume(BLOCKING, &["a3"], ("inbox_failures", 1));
     ledger.assert_prints(
@@ -116,7 +118,6 @@ pub(crate) fn switch_and_replay(database: Option<String>) {
         ledger.json(&format!("dlq list --database DB --after {}", next.as_str().unwrap()), 0)["letters"][0]["messageId"],
         "a3"
     );
-    ledger.assert_prints("doctor --database DB --consumer ledger --source entries", 1, "never handles them");
     query(
         &ledger.database,
         "UPDATE inbox_failure_keys SET due_at = '2020-01-01T00:00:00.000Z'; INSERT INTO accounts VALUES ('a')",

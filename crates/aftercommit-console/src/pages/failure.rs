@@ -91,6 +91,9 @@ pub(super) fn describe(item: &HistoryItem) -> String {
     match item.action.as_deref() {
         Some("replayed") => "Replayed".to_owned(),
         Some("imported") => "Imported from the broker".to_owned(),
+        Some("moved") => "Moved from another source".to_owned(),
+        Some("dead-lettered") => "Dead-lettered by an operator".to_owned(),
+        Some("followed") => format!("The next message of its key arrived: {}", item.successor.or_dash()),
         Some(action) => action.to_owned(),
         None => {
             let subject =

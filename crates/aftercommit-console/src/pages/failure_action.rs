@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use aftercommit_admin::Operation;
-use aftercommit_core::FailureStorage;
+use aftercommit_admin::{Admin, Operation, UnreadSource};
+use aftercommit_core::{FailureStorage, StoreError};
 use aftercommit_inbox::failures::admin::{Matches, Span};
 use aftercommit_inbox::failures::{Query, State};
-use aftercommit_inbox::letters::{Bulk, IfHandled};
+use aftercommit_inbox::letters::{Bulk, IfHandled, Objection};
 use askama::Template;
 use serde::Deserialize;
 use time::OffsetDateTime;
@@ -19,7 +19,7 @@ use crate::error::PageError;
 use crate::format::Number as _;
 use crate::request::{Exact, Params, Session, parse};
 
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Action {
     Replay,
@@ -41,6 +41,29 @@ struct Form {
     failed_by: i64,
     #[serde(default)]
     handled: String,
+    #[serde(default)]
+    skip_overtaken: bool,
+}
+
+/// What the operator has to know before confirming.
+#[derive(Default)]
+struct Preview {
+    matches: Matches,
+    overtaken: u64,
+    maybe_overtaken: u64,
+    unread: Vec<UnreadSource>,
+}
+
+async fn preview(admin: Admin, action: Action, mut query: Query) -> Result<Preview, StoreError> {
+    let matches = admin.failures().select(&query).await?;
+    if action == Action::Discard {
+        return Ok(Preview { matches, ..Preview::default() });
+    }
+    query.span = matches.span;
+    let (rows, mut unread) = (admin.overtaken(&query).await?, admin.unread_sources(&[]).await?);
+    unread.retain(|it| matches.consumers.iter().any(|(consumer, _)| *consumer == it.consumer));
+    let overtaken = rows.values().filter(|it| **it == Objection::Overtaken).count() as u64;
+    Ok(Preview { matches, overtaken, maybe_overtaken: rows.len() as u64 - overtaken, unread })
 }
 
 #[derive(Template)]
@@ -52,8 +75,8 @@ struct Confirmation {
     /// Such as `Replay 12 dead letters`.
     command: String,
     target: String,
-    /// `None` while they are being counted.
-    matches: Option<Arc<Matches>>,
+    /// `None` while the messages are being counted.
+    preview: Option<Arc<Preview>>,
     count: u64,
     back: String,
 }
@@ -73,26 +96,26 @@ pub(super) async fn confirm(
     Exact(selection): Exact<Selection>,
 ) -> PageResult {
     session.require_changes()?;
-    let (query, failures) = (selection.query()?, session.admin().failures().clone());
+    let query = selection.query()?;
     let (target, state) = (action.operation(&query, IfHandled::Keep).target(), query.state);
-    let matches = session
+    let preview = session
         .console
         .reads
-        .get(format!("select {query:?}"), async move { failures.select(&query).await })
+        .get(format!("{action:?} {query:?}"), preview(session.admin().clone(), action, query))
         .await?
         .current();
-    let count: u64 = matches.iter().flat_map(|it| &it.consumers).map(|(_, count)| count).sum();
+    let count: u64 = preview.iter().flat_map(|it| &it.matches.consumers).map(|(_, count)| count).sum();
     let verb = if action == Action::Discard { "Discard" } else { names(state).replay.unwrap_or("Replay") };
     let command = format!("{verb} {}", count.of(names(state).noun));
     let title = if count > 0 { format!("{command}?") } else { format!("{verb} {}s", names(state).noun) };
     Ok(render(&Confirmation {
-        layout: Layout::new(&session, "failures", &title).pending(matches.is_none()),
+        layout: Layout::new(&session, "failures", &title).pending(preview.is_none()),
         is_discard: action == Action::Discard,
         is_dead: state == State::Dead,
         back: Selection { row: None, id: None, ..selection }.link(),
         command,
         target,
-        matches,
+        preview,
         count,
     }))
 }
@@ -122,9 +145,14 @@ pub(super) async fn start(
     let recording = Arc::new(recording.map_err(|error| PageError::not_changed(session.admin(), error))?);
     let bulk =
         if action == Action::Discard { Bulk::discard() } else { Bulk::replay().if_handled(if_handled) };
-    let (bulk, failures) = (bulk.stop_on(recording.stop().clone()), session.admin().failures().clone());
+    let (mut bulk, admin) = (bulk.stop_on(recording.stop().clone()), session.admin().clone());
     Ok(audit::follow(&session, Arc::clone(&recording), async move {
-        failures.run(&query, &bulk, |_, outcome, _| recording.count(&outcome)).await.map(drop)
+        if form.skip_overtaken {
+            // Checked again, because the confirmation may be old.
+            bulk = bulk.keep(admin.overtaken(&query).await?);
+        }
+        let ran = admin.failures().run(&query, &bulk, |_, outcome, _| recording.count(&outcome)).await;
+        ran.map(drop).map_err(|incomplete| incomplete.error)
     }))
 }
 

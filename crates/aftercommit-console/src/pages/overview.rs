@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use aftercommit_admin::ConsumerReport;
 use aftercommit_admin::doctor::MIN_OVERDUE_SECONDS;
+use aftercommit_admin::{ConsumerReport, UnreadSource};
 use aftercommit_inbox::control::InstanceState;
 use aftercommit_inbox::failures::{State, Totals};
 use aftercommit_outbox::Backlog;
@@ -65,7 +65,8 @@ pub(super) async fn show(session: Session) -> PageResult {
     let (reads, [for_totals, for_backlog]) =
         (&session.console.reads, [(); 2].map(|()| session.admin().clone()));
     let consumers = part(session.admin(), "the consumers", session.admin().consumers().await)?;
-    let totals = reads.get("totals".to_owned(), async move { for_totals.stored_totals().await }).await;
+    let count = async move { Ok((for_totals.stored_totals().await?, for_totals.unread_sources(&[]).await?)) };
+    let totals = reads.get("totals".to_owned(), count).await;
     let backlog = reads.get("backlog".to_owned(), async move { for_backlog.backlog().await }).await;
     let (totals, backlog) = (
         part(session.admin(), "the stored messages", totals)?,
@@ -81,7 +82,7 @@ pub(super) async fn show(session: Session) -> PageResult {
     let counts = totals.as_ref().and_then(|it| it.value.as_deref());
     let card = |report: ConsumerReport| Card {
         state: state(&report),
-        totals: counts.map(|counts| counts.get(&report.name).cloned().unwrap_or_default()),
+        totals: counts.map(|(counts, _)| counts.get(&report.name).cloned().unwrap_or_default()),
         at_broker: AtBroker::of(&report),
         chart: Chart::new(&report.activity),
         report,
@@ -91,6 +92,7 @@ pub(super) async fn show(session: Session) -> PageResult {
     let mut alerts = Vec::from_iter(
         consumers.iter().flatten().flat_map(Card::alerts).chain(outbox.into_iter().flat_map(outbox_alerts)),
     );
+    alerts.extend(counts.into_iter().flat_map(|(_, unread)| unread).map(unread_alert));
     alerts.sort_by_key(|alert| alert.tone);
     let is_pending =
         totals.as_ref().is_some_and(Reading::is_pending) || backlog.as_ref().is_some_and(Reading::is_pending);
@@ -222,6 +224,15 @@ impl Card {
             add(Tone::Warning, text, None, &dead_letters);
         }
         alerts
+    }
+}
+
+fn unread_alert(unread: &UnreadSource) -> Alert {
+    Alert {
+        tone: Tone::Bad,
+        text: unread.to_string(),
+        detail: Some(unread.fix()),
+        link: format!("#consumer-{}", hex::encode(&unread.consumer)),
     }
 }
 

@@ -148,7 +148,9 @@ fn stored_steps(Detail { entry, history, .. }: &Detail) -> impl Iterator<Item = 
     });
     let (at, text) = match entry.state {
         State::Dead => {
-            (history.last().and_then(time_of).or(entry.stored_at), "Stored as a dead letter".to_owned())
+            let last =
+                history.iter().rfind(|item| !matches!(item.action.as_deref(), Some("followed" | "moved")));
+            (last.and_then(time_of).or(entry.stored_at), "Stored as a dead letter".to_owned())
         }
         State::Retrying => (entry.due_at, "Next attempt".to_owned()),
         _ => (None, format!("Stored as: {}", names.noun)),

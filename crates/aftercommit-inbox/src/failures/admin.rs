@@ -21,10 +21,9 @@ pub use stats::{Backlog, Cause, Stats, StatsBuilder};
 pub use store::{FailureAdmin, Matches};
 
 use crate::InboxStore;
+use crate::letters::{BATCH_BYTES, DEFAULT_RETENTION, MAX_BATCH};
 
 const DEFAULT_LIMIT: usize = 100;
-const BATCH_ROWS: usize = 500;
-const BATCH_BYTES: usize = 8 << 20;
 
 /// The dead letters and waiting messages in a database. Only an import needs a broker.
 ///
@@ -67,10 +66,7 @@ impl StoredFailures {
                 "this store cannot keep failures; use letters::DeadLetters for those at the broker",
             )
         };
-        Ok(Self {
-            store: store.failure_admin().ok_or_else(unsupported)?,
-            retention: std::time::Duration::from_hours(7 * 24),
-        })
+        Ok(Self { store: store.failure_admin().ok_or_else(unsupported)?, retention: DEFAULT_RETENTION })
     }
 
     /// As [`DeadLetters::retention`](crate::letters::DeadLetters::retention). Default: 7 days.
@@ -113,7 +109,7 @@ impl StoredFailures {
         found.truncate(limit);
         let next = has_more.then(|| found.last().copied().or(after).unwrap_or(Cursor::START));
         let mut letters = Vec::new();
-        for batch in found.chunks(BATCH_ROWS) {
+        for batch in found.chunks(MAX_BATCH) {
             letters.extend(self.store.entries(&Vec::from_iter(batch.iter().map(|at| at.row))).await?);
         }
         Ok(Page { letters, next })
@@ -190,7 +186,7 @@ impl StoredFailures {
             stream::try_unfold((None, query.limit.unwrap_or(usize::MAX)), move |(span, left)| async move {
                 let span = if span.is_some() { span } else { self.span(query).await? };
                 let Some(mut span) = span else { return Ok::<_, StoreError>(None) };
-                let (entries, mut bytes) = (self.store.scan(query, span, left.min(BATCH_ROWS)).await?, 0);
+                let (entries, mut bytes) = (self.store.scan(query, span, left.min(MAX_BATCH)).await?, 0);
                 let fitting = entries.iter().take_while(|entry| {
                     let has_room = bytes < BATCH_BYTES;
                     bytes += entry.letter.size.unwrap_or(0);

@@ -29,7 +29,7 @@ pub trait FailureSession: Send {
         transition: &Transition,
     ) -> Result<(), StoreError>;
 
-    /// Returns those of `keys` whose new messages have to wait.
+    /// Returns those of `keys` whose new messages have to wait, and any others whose next messages `append` needs to see.
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.

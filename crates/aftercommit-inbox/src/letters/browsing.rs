@@ -8,7 +8,7 @@ use super::reader::{End, Entry, Reader};
 
 /// A read-only scan of dead letters.
 pub struct Browsing {
-    reader: Reader,
+    pub(super) reader: Reader,
 }
 
 /// A dead letter returned by [`Browsing::next`].
@@ -22,10 +22,6 @@ pub struct Seen {
 }
 
 impl Browsing {
-    pub(super) const fn new(reader: Reader) -> Self {
-        Self { reader }
-    }
-
     /// Returns the next matching dead letter, or `None` when the scan has ended; [`end`](Self::end) gives the reason.
     ///
     /// # Errors

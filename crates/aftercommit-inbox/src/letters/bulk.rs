@@ -1,18 +1,16 @@
 //! Replays or discards all selected dead letters, in batches.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use aftercommit_core::MessageId;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::objection::is_forgotten;
-use super::taking::{MAX_BATCH, Removal, fingerprint};
+use super::taking::{Removal, fingerprint};
 use super::{
-    DeadLetters, Filter, Incomplete, Letter, LettersError, Objection, Outcome, Seen, Summary, Taking,
-    pipeline,
+    DeadLetters, Filter, Incomplete, Letter, LettersError, MAX_BATCH, Objection, Outcome, Seen, Summary,
+    Taking, pipeline,
 };
 
 const FIRST_BATCH: usize = 32;
@@ -38,21 +36,23 @@ pub enum IfHandled {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Bulk {
-    pub(crate) is_discard: bool,
-    pub(crate) if_handled: IfHandled,
-    pub(crate) rate: Option<NonZeroU32>,
+    is_discard: bool,
+    if_handled: IfHandled,
+    rate: Option<NonZeroU32>,
+    pub(crate) kept: BTreeMap<i64, Objection>,
     pub(crate) dry_run: bool,
     pub(crate) stop: CancellationToken,
 }
 
 impl Bulk {
-    /// Replays the dead letters, each key's in their original order.
+    /// Replays the dead letters, each key's oldest first. They follow any newer message that was applied.
     #[must_use]
     pub fn replay() -> Self {
         Self {
             is_discard: false,
             if_handled: IfHandled::Keep,
             rate: None,
+            kept: BTreeMap::new(),
             dry_run: false,
             stop: CancellationToken::new(),
         }
@@ -69,6 +69,12 @@ impl Bulk {
     pub const fn if_handled(mut self, choice: IfHandled) -> Self {
         self.if_handled = choice;
         self
+    }
+
+    /// In a database, a replay keeps these rows, such as the [overtaken](crate::failures::FailureAdmin::overtaken) ones.
+    #[must_use]
+    pub fn keep(self, rows: BTreeMap<i64, Objection>) -> Self {
+        Self { kept: rows, ..self }
     }
 
     /// Limits the removed dead letters per second. Default: no limit.
@@ -90,6 +96,37 @@ impl Bulk {
     pub fn stop_on(mut self, stop: CancellationToken) -> Self {
         self.stop = stop;
         self
+    }
+
+    pub(crate) fn checks_inbox(&self) -> bool {
+        !self.is_discard && self.if_handled != IfHandled::Replay
+    }
+
+    /// The maximum size of a batch, and the time between two removals.
+    pub(crate) fn pace(&self) -> (usize, Duration) {
+        self.rate.filter(|_| !self.dry_run).map(NonZeroU32::get).map_or((MAX_BATCH, Duration::ZERO), |rate| {
+            ((rate as usize / BATCHES_PER_SECOND).clamp(1, MAX_BATCH), Duration::from_secs(1) / rate)
+        })
+    }
+
+    /// Returns a dead letter's intended outcome. `blocked` has the keys of which one was kept that may have to run first.
+    pub(crate) fn decide<K: Ord>(
+        &self,
+        objection: Option<Objection>,
+        key: Option<K>,
+        blocked: &mut BTreeSet<K>,
+    ) -> Outcome {
+        match objection {
+            _ if self.is_discard => Outcome::Discarded,
+            Some(Objection::Applied) if self.if_handled == IfHandled::Discard => Outcome::Discarded,
+            Some(objection @ (Objection::Forgotten | Objection::MaybeOvertaken)) => {
+                blocked.extend(key);
+                Outcome::Kept(objection)
+            }
+            Some(objection) => Outcome::Kept(objection),
+            None if key.is_some_and(|key| blocked.contains(&key)) => Outcome::Kept(Objection::Blocked),
+            None => Outcome::Replayed,
+        }
     }
 }
 
@@ -130,7 +167,7 @@ impl Taking {
         progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<Summary, Incomplete> {
         let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
-        let mut run = Run { taking: self, bulk, summary, blocked: HashSet::new() };
+        let mut run = Run { taking: self, bulk, summary, blocked: BTreeSet::new() };
         let processed = run.process(progress).await;
         let Run { taking, summary, .. } = run;
         let (end, complete) = (taking.end(), taking.is_complete());
@@ -146,8 +183,7 @@ struct Run<'a> {
     taking: Taking,
     bulk: &'a Bulk,
     summary: Summary,
-    /// The keys of which an unhandled dead letter was kept.
-    blocked: HashSet<Vec<u8>>,
+    blocked: BTreeSet<Vec<u8>>,
 }
 
 impl Run<'_> {
@@ -155,8 +191,7 @@ impl Run<'_> {
         &mut self,
         mut progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<(), LettersError> {
-        let rate = self.bulk.rate.filter(|_| !self.bulk.dry_run).map(NonZeroU32::get);
-        let max = rate.map_or(MAX_BATCH, |rate| (rate as usize / BATCHES_PER_SECOND).clamp(1, MAX_BATCH));
+        let (max, interval) = self.bulk.pace();
         let (mut size, mut due) = (FIRST_BATCH.min(max), Instant::now());
         loop {
             let next = async {
@@ -172,10 +207,7 @@ impl Run<'_> {
             let applied = self.apply(&batch, &mut outcomes).await;
             due = began;
             for (seen, outcome) in batch.iter().zip(outcomes) {
-                if let (Some(rate), Outcome::Replayed | Outcome::Discarded) = (rate, &outcome) {
-                    due += Duration::from_secs(1) / rate;
-                }
-                self.summary.count(&outcome);
+                due += interval * self.summary.count(&outcome);
                 progress(&seen.letter, outcome, &self.summary);
             }
             applied?;
@@ -185,38 +217,18 @@ impl Run<'_> {
 
     /// Returns the intended outcome of each dead letter.
     async fn plan(&mut self, batch: &[Seen]) -> Result<Vec<Outcome>, LettersError> {
-        if self.bulk.is_discard {
-            return Ok(batch.iter().map(|_| Outcome::Discarded).collect());
-        }
         let DeadLetters { inbox, retention, .. } = &self.taking.dead_letters;
-        let records = match inbox.as_ref().filter(|_| self.bulk.if_handled != IfHandled::Replay) {
-            Some(inbox) => {
-                let ids = ids(batch.iter());
-                // In this order, so that a prune in between is seen.
-                Some((inbox.handled(&ids).await?, inbox.pruned_through().await?))
-            }
-            None => None,
+        let letters = Vec::from_iter(batch.iter().map(|seen| &seen.letter));
+        let objections = match inbox {
+            Some(inbox) if self.bulk.checks_inbox() => inbox.objections(&letters, *retention).await?,
+            _ => vec![None; batch.len()],
         };
-        let plan = batch.iter().map(|Seen { letter, message }| {
+        let plan = batch.iter().zip(objections).map(|(Seen { letter, message }, objection)| {
             let fingerprint = fingerprint(letter, message);
-            match records.as_ref().zip(letter.message_id.as_ref()) {
-                _ if self.taking.replayed.contains(&fingerprint) => Outcome::Kept(Objection::Again),
-                Some(((handled, _), id)) if handled.contains(id) => match self.bulk.if_handled {
-                    IfHandled::Discard => Outcome::Discarded,
-                    _ => Outcome::Kept(Objection::Applied),
-                },
-                Some(((_, pruned), _)) if is_forgotten(letter, *retention, *pruned) => {
-                    self.blocked.extend(letter.ordering_key.clone());
-                    Outcome::Kept(Objection::Forgotten)
-                }
-                _ if letter.ordering_key.as_ref().is_some_and(|key| self.blocked.contains(key)) => {
-                    Outcome::Kept(Objection::Blocked)
-                }
-                _ => {
-                    self.taking.replayed.insert(fingerprint);
-                    Outcome::Replayed
-                }
-            }
+            let objection = self.taking.replayed.get(&fingerprint).map(|_| Objection::Again).or(objection);
+            let outcome = self.bulk.decide(objection, letter.ordering_key.clone(), &mut self.blocked);
+            self.taking.replayed.extend(matches!(outcome, Outcome::Replayed).then_some(fingerprint));
+            outcome
         });
         Ok(plan.collect())
     }
@@ -235,15 +247,9 @@ impl Run<'_> {
             return Ok(());
         }
         self.taking.check_held()?;
-        self.taking.requeue_skipped().await?;
+        let letters = |of: &[usize]| Vec::from_iter(of.iter().map(|index| &batch[*index].letter));
+        self.taking.prepare(&letters(&replays), &letters(&discards)).await?;
         let dead_letters = &self.taking.dead_letters;
-        if let Some(inbox) = &dead_letters.inbox {
-            let [replayed, discarded] =
-                [&replays, &discards].map(|of| ids(of.iter().map(|index| &batch[*index])));
-            // Before publishing, or a replayed message would be dead-lettered at its first failure.
-            inbox.reset_attempts(&replayed).await?;
-            inbox.forget(&discarded).await?;
-        }
         let messages: Result<_, _> =
             replays.iter().map(|index| dead_letters.replay_message(&batch[*index].message)).collect();
         let published = pipeline::publish(&*self.taking.publisher, messages?).await;
@@ -274,12 +280,4 @@ impl Run<'_> {
         }
         failure.map_or(Ok(()), Err)
     }
-}
-
-/// The ids, sorted and distinct as the store requires.
-fn ids<'a>(letters: impl Iterator<Item = &'a Seen>) -> Vec<&'a MessageId> {
-    let mut ids: Vec<_> = letters.filter_map(|seen| seen.letter.message_id.as_ref()).collect();
-    ids.sort_unstable();
-    ids.dedup();
-    ids
 }

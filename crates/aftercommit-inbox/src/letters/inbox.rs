@@ -1,40 +1,32 @@
 //! The inbox queries that a replay needs.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, MessageId, backoff};
+use aftercommit_core::{ConsumerName, MessageId};
 use async_trait::async_trait;
-use time::OffsetDateTime;
-use tokio::time::sleep;
 
-use crate::store::{Fault, InboxStore, Session as _, StoreError};
+use super::{Letter, Objection, objection};
+use crate::failures::admin::retry_conflicts;
+use crate::store::{InboxStore, Session as _, StoreError};
 
-/// A type-erased inbox of one consumer. Ids must be sorted and distinct.
+/// A type-erased inbox of one consumer.
 #[async_trait]
 pub(super) trait AnyInbox: Send + Sync {
     async fn check(&self) -> Result<(), StoreError>;
-    /// The ids that have an inbox record.
-    async fn handled(&self, ids: &[&MessageId]) -> Result<HashSet<MessageId>, StoreError>;
-    async fn pruned_through(&self) -> Result<Option<OffsetDateTime>, StoreError>;
-    /// Resets failures and starts, so that a replayed message has all its attempts.
-    async fn reset_attempts(&self, ids: &[&MessageId]) -> Result<(), StoreError>;
-    /// Deletes the attempts and leases of discarded messages.
-    async fn forget(&self, ids: &[&MessageId]) -> Result<(), StoreError>;
+    /// Returns a result for each dead letter.
+    async fn objections(
+        &self,
+        letters: &[&Letter],
+        retention: Duration,
+    ) -> Result<Vec<Option<Objection>>, StoreError>;
+    /// Deletes the attempts of both, so that a replayed message has all of its own, and the leases of the discarded ones.
+    async fn reset(&self, replayed: &[&Letter], discarded: &[&Letter]) -> Result<(), StoreError>;
 }
 
 pub(super) struct StoreInbox<S> {
-    store: S,
-    consumer: ConsumerName,
-}
-
-/// How often a conflict is retried; the backoff totals about 10 s.
-const MAX_CONFLICTS: u32 = 16;
-
-impl<S: InboxStore> StoreInbox<S> {
-    pub(super) const fn new(store: S, consumer: ConsumerName) -> Self {
-        Self { store, consumer }
-    }
+    pub(super) store: S,
+    pub(super) consumer: ConsumerName,
 }
 
 #[async_trait]
@@ -43,44 +35,35 @@ impl<S: InboxStore> AnyInbox for StoreInbox<S> {
         self.store.check().await
     }
 
-    async fn handled(&self, ids: &[&MessageId]) -> Result<HashSet<MessageId>, StoreError> {
-        let found = query(ids, || async {
+    async fn objections(
+        &self,
+        letters: &[&Letter],
+        retention: Duration,
+    ) -> Result<Vec<Option<Objection>>, StoreError> {
+        let Some(ids) = ids(letters) else { return Ok(vec![None; letters.len()]) };
+        let found = retry_conflicts(|| async {
             let mut session = self.store.open().await?;
-            session.has_records(&self.consumer, ids).await.inspect_err(|_| session.discard())
+            session.has_records(&self.consumer, &ids).await.inspect_err(|_| session.discard())
         });
-        let found = found.await?;
-        Ok(ids.iter().zip(found).filter(|(_, is_found)| *is_found).map(|(id, _)| (*id).clone()).collect())
+        let (found, pruned) = (found.await?, self.store.pruned_through(&self.consumer).await?);
+        let objections = letters.iter().map(|letter| {
+            let index = ids.binary_search(&letter.message_id.as_ref()?).ok()?;
+            objection::of_inbox(letter, found[index], retention, pruned)
+        });
+        Ok(objections.collect())
     }
 
-    async fn pruned_through(&self) -> Result<Option<OffsetDateTime>, StoreError> {
-        self.store.pruned_through(&self.consumer).await
-    }
-
-    async fn reset_attempts(&self, ids: &[&MessageId]) -> Result<(), StoreError> {
-        query(ids, || async { self.store.open().await?.forget_attempts_of(&self.consumer, ids).await }).await
-    }
-
-    async fn forget(&self, ids: &[&MessageId]) -> Result<(), StoreError> {
-        self.reset_attempts(ids).await?;
-        let Some(admin) = self.store.failure_admin() else { return Ok(()) };
-        query(ids, || admin.forget_leases(&self.consumer, ids)).await
+    async fn reset(&self, replayed: &[&Letter], discarded: &[&Letter]) -> Result<(), StoreError> {
+        let Self { store, consumer } = self;
+        let Some(all) = ids(&[replayed, discarded].concat()) else { return Ok(()) };
+        retry_conflicts(|| async { store.open().await?.forget_attempts_of(consumer, &all).await }).await?;
+        let Some((admin, ids)) = store.failure_admin().zip(ids(discarded)) else { return Ok(()) };
+        retry_conflicts(|| admin.forget_leases(consumer, &ids)).await
     }
 }
 
-/// Runs a query about `ids`, if there are any. Retries a conflict: a running consumer may be using the same rows or SQLite file.
-async fn query<T: Default, F: Future<Output = Result<T, StoreError>>>(
-    ids: &[&MessageId],
-    run: impl Fn() -> F,
-) -> Result<T, StoreError> {
-    if ids.is_empty() {
-        return Ok(T::default());
-    }
-    for conflicts in 0..MAX_CONFLICTS {
-        match run().await {
-            Err(error) if error.fault() == Fault::Conflict => {}
-            result => return result,
-        }
-        sleep(backoff::delay(conflicts, Duration::from_millis(10), Duration::from_secs(1))).await;
-    }
-    run().await
+/// The ids, if there are any, sorted and distinct as the store requires.
+fn ids<'a>(letters: &[&'a Letter]) -> Option<Vec<&'a MessageId>> {
+    let ids = BTreeSet::from_iter(letters.iter().filter_map(|letter| letter.message_id.as_ref()));
+    (!ids.is_empty()).then(|| Vec::from_iter(ids))
 }

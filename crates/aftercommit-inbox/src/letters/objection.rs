@@ -18,6 +18,10 @@ pub enum Objection {
     Again,
     /// A [bulk replay](super::DeadLetters::run) kept an earlier dead letter of the same key, which this one would overtake.
     Blocked,
+    /// A newer message of its key was applied, whose effect a replay may overwrite.
+    Overtaken,
+    /// It is unknown whether it was [overtaken](Self::Overtaken).
+    MaybeOvertaken,
 }
 
 impl Objection {
@@ -29,17 +33,27 @@ impl Objection {
             Self::Forgotten => "forgotten",
             Self::Again => "again",
             Self::Blocked => "blocked",
+            Self::Overtaken => "overtaken",
+            Self::MaybeOvertaken => "maybeOvertaken",
         }
     }
 }
 
-/// Whether the message's inbox record, if it ever had one, may have been pruned.
-pub(crate) fn is_forgotten(
+/// What the inbox objects to. Read `pruned_through` after `has_record`, so that a prune in between is seen.
+pub(crate) fn of_inbox(
     letter: &Letter,
+    has_record: bool,
     retention: Duration,
     pruned_through: Option<OffsetDateTime>,
-) -> bool {
+) -> Option<Objection> {
+    // A message without an id has no inbox record.
+    letter.message_id.as_ref()?;
     // It had no record when it failed, so any record is newer than that.
     let since = letter.first_failed_at.or(letter.last_failed_at).or(letter.occurred_at);
-    since.is_none_or(|since| environment::now_utc() - since > retention || Some(since) <= pruned_through)
+    let is_old = |since| environment::now_utc() - since > retention || Some(since) <= pruned_through;
+    if has_record {
+        Some(Objection::Applied)
+    } else {
+        since.is_none_or(is_old).then_some(Objection::Forgotten)
+    }
 }

@@ -21,7 +21,6 @@ use crate::evidence::{Evidence, settle};
 const MAX_BYTES: usize = 256 << 20;
 /// How many copies are in flight. A crash can duplicate that many dead letters, and loses none.
 const GROUP: usize = 200;
-const GROUP_BYTES: usize = 8 << 20;
 
 #[derive(Debug)]
 pub(super) struct Skipped {
@@ -61,7 +60,7 @@ impl Skipped {
             let group = self.by_rank.range(..rank).take(GROUP).take_while(|(_, entry)| {
                 let before = bytes;
                 bytes += entry.delivery.message.size();
-                before < GROUP_BYTES
+                before < super::BATCH_BYTES
             });
             let copies: Vec<_> = group.map(|(_, entry)| copy(entry, &self.to, publisher)).collect();
             if copies.is_empty() {

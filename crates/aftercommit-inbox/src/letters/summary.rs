@@ -43,12 +43,14 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub(crate) const fn count(&mut self, outcome: &Outcome) {
+    /// Returns the number of dead letters that the outcome removed.
+    pub(crate) fn count(&mut self, outcome: &Outcome) -> u32 {
         match outcome {
             Outcome::Replayed => self.replayed += 1,
             Outcome::Discarded => self.discarded += 1,
             Outcome::Kept(_) | Outcome::Failed(_) | Outcome::Stopped => self.left += 1,
         }
+        matches!(outcome, Outcome::Replayed | Outcome::Discarded).into()
     }
 }
 

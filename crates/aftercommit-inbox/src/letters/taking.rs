@@ -7,20 +7,10 @@ use aftercommit_core::dead_letter::{ordering_key, remove_diagnostics};
 use aftercommit_core::{Message, Outgoing, PublishError, Publisher, Receipt, Settlement};
 use futures_util::future::join_all;
 
-use super::DeadLetters;
-use super::browsing::Seen;
-use super::error::LettersError;
-use super::filter::Filter;
-use super::letter::Letter;
-use super::objection::{Objection, is_forgotten};
 use super::reader::{End, Entry, Reader};
 use super::skipped::Skipped;
+use super::{BATCH_BYTES, DeadLetters, Filter, Letter, LettersError, MAX_BATCH, Objection, Seen};
 use crate::evidence::{Evidence, settle};
-
-/// The maximum number of dead letters in a batch.
-pub(super) const MAX_BATCH: usize = 500;
-/// No further dead letter is added to a batch of this size.
-const BATCH_BYTES: usize = 8 << 20;
 
 /// A scan in which each dead letter can be replayed or discarded. Skipped dead letters remain queued.
 pub struct Taking {
@@ -102,7 +92,7 @@ impl Taking {
             }
             self.check_held()?;
             store(batch).await?;
-            self.remove(vec![Some(Removal::Stored); count]).await.into_iter().collect::<Result<(), _>>()?;
+            self.remove_all(Removal::Stored).await?;
             total += count as u64;
         }
     }
@@ -182,9 +172,20 @@ impl Taking {
         }
     }
 
-    /// Moves the skipped dead letters that precede the current ones.
-    pub(super) async fn requeue_skipped(&mut self) -> Result<(), LettersError> {
-        self.move_before(self.current.first().map_or(0, |entry| entry.rank)).await
+    /// Moves the skipped dead letters that precede the current ones, and resets the inbox. It precedes publishing, or a replayed
+    /// message would be dead-lettered at its first failure.
+    pub(super) async fn prepare(
+        &mut self,
+        replay: &[&Letter],
+        discard: &[&Letter],
+    ) -> Result<(), LettersError> {
+        self.move_before(self.current.first().map_or(0, |entry| entry.rank)).await?;
+        let Some(inbox) = &self.dead_letters.inbox else { return Ok(()) };
+        Ok(inbox.reset(replay, discard).await?)
+    }
+
+    async fn remove_all(&mut self, removal: Removal) -> Result<(), LettersError> {
+        self.remove(vec![Some(removal); self.current.len()]).await.into_iter().collect()
     }
 
     async fn move_before(&mut self, rank: u64) -> Result<(), LettersError> {
@@ -239,17 +240,10 @@ impl Taken<'_> {
         if self.was_replayed() {
             return Ok(Some(Objection::Again));
         }
-        // A message without an id has no inbox record.
-        let (Some(inbox), Some(id)) = (&self.taking.dead_letters.inbox, &self.letter.message_id) else {
+        let DeadLetters { inbox: Some(inbox), retention, .. } = &self.taking.dead_letters else {
             return Ok(None);
         };
-        if inbox.handled(&[id]).await?.contains(id) {
-            return Ok(Some(Objection::Applied));
-        }
-        // Read after the record, so that a prune in between is seen.
-        let is_forgotten =
-            is_forgotten(&self.letter, self.taking.dead_letters.retention, inbox.pruned_through().await?);
-        Ok(is_forgotten.then_some(Objection::Forgotten))
+        Ok(inbox.objections(&[&self.letter], *retention).await?.pop().flatten())
     }
 
     /// Replays the message, unless there is an [`Objection`].
@@ -291,11 +285,8 @@ impl Taken<'_> {
     /// # Cancel safety
     /// If cancelled, the dead letter may or may not have been deleted.
     pub async fn discard(self) -> Result<(), LettersError> {
-        self.taking.requeue_skipped().await?;
-        if let (Some(inbox), Some(id)) = (&self.taking.dead_letters.inbox, &self.letter.message_id) {
-            inbox.forget(&[id]).await?;
-        }
-        self.taking.remove(vec![Some(Removal::Discarded)]).await.into_iter().collect()
+        self.taking.prepare(&[], &[&self.letter]).await?;
+        self.taking.remove_all(Removal::Discarded).await
     }
 
     fn was_replayed(&self) -> bool {
@@ -304,19 +295,11 @@ impl Taken<'_> {
 
     async fn send(self) -> Result<Replayed, LettersError> {
         let Self { taking, letter, message } = self;
-        taking.requeue_skipped().await?;
-        // Reset before publishing, or the replayed message would be dead-lettered at its first failure.
-        if let (Some(inbox), Some(id)) = (&taking.dead_letters.inbox, &letter.message_id) {
-            inbox.reset_attempts(&[id]).await?;
-        }
+        taking.prepare(&[&letter], &[]).await?;
         taking.replayed.insert(fingerprint(&letter, &message));
         let sent = taking.publisher.publish(taking.dead_letters.replay_message(&message)?).await;
         let receipt = sent.map_err(LettersError::NotSent)?;
-        taking
-            .remove(vec![Some(Removal::Replayed(receipt.clone()))])
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
+        taking.remove_all(Removal::Replayed(receipt.clone())).await?;
         Ok(Replayed::Sent(receipt))
     }
 }

@@ -3,23 +3,25 @@
 mod changes;
 mod conditions;
 mod database;
+mod moving;
+mod overtaken;
 mod rows;
 mod search;
 mod stats;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::failures::admin::{
     Backlog, Cursor, Detail, Entry, FailureAdmin, Matches, Query, Span, Stats,
 };
 use aftercommit_inbox::failures::{Record, Scope, State};
-use aftercommit_inbox::letters::Letter;
+use aftercommit_inbox::letters::{Letter, Objection};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-pub(crate) use self::database::{Admin, AdminDatabase, Syntax};
-use crate::executor::list;
+pub(crate) use self::database::Admin;
+use crate::executor::{Row, list};
 
 #[async_trait]
 impl FailureAdmin for Admin {
@@ -71,16 +73,8 @@ impl FailureAdmin for Admin {
     }
 
     async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        let sql = format!(
-            "SELECT {} FROM {{failures}} WHERE id BETWEEN {} AND {} AND {} AND {} ORDER BY id LIMIT {}",
-            rows::columns(self.0.dialect()),
-            span.first,
-            span.last,
-            conditions::is_unchanged(self.0.dialect(), query.state, span),
-            conditions::filters(&*self.0, query),
-            bounded(limit),
-        );
-        Ok(self.read(&sql).await?.iter().map(rows::entry).collect())
+        let columns = rows::columns(self.0.dialect());
+        Ok(self.scan_columns(&columns, query, span, limit).await?.iter().map(rows::entry).collect())
     }
 
     async fn causes(&self, query: &Query, limit: usize) -> Result<Stats, StoreError> {
@@ -103,7 +97,7 @@ impl FailureAdmin for Admin {
     }
 
     async fn pruned_through(&self, consumer: &ConsumerName) -> Result<Option<OffsetDateTime>, StoreError> {
-        self.0.newest_pruned_record(consumer).await
+        crate::retention::pruned_through(&*self.0, consumer).await
     }
 
     async fn apply(
@@ -122,6 +116,43 @@ impl FailureAdmin for Admin {
 
     async fn forget_leases(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {
         changes::forget_leases(&*self.0, consumer, ids).await
+    }
+
+    async fn overtaken(&self, query: &Query, limit: usize) -> Result<BTreeMap<i64, Objection>, StoreError> {
+        overtaken::find(self, query, limit).await
+    }
+
+    async fn sources(&self) -> Result<Vec<(String, String, u64)>, StoreError> {
+        let sql = "SELECT consumer_name || '', source, count(*) FROM {failures} GROUP BY 1, 2 ORDER BY 1, 2";
+        Ok(self.read(sql).await?.iter().map(|row| (row.string(0), row.string(1), row.count(2))).collect())
+    }
+
+    async fn dead_letter(&self, ids: &[i64]) -> Result<Vec<i64>, StoreError> {
+        changes::dead_letter(&mut *self.0.executor().await?, ids).await
+    }
+
+    async fn move_rows(&self, from: &Scope, to: &Scope, after: i64) -> Result<Vec<i64>, StoreError> {
+        moving::next_batch(self, from, to, after).await
+    }
+}
+
+impl Admin {
+    async fn scan_columns(
+        &self,
+        columns: &str,
+        query: &Query,
+        span: Span,
+        limit: usize,
+    ) -> Result<Vec<Row>, StoreError> {
+        let sql = format!(
+            "SELECT {columns} FROM {{failures}} WHERE id BETWEEN {} AND {} AND {} AND {} ORDER BY id LIMIT {}",
+            span.first,
+            span.last,
+            conditions::is_unchanged(self.0.dialect(), query.state, span),
+            conditions::filters(&*self.0, query),
+            bounded(limit),
+        );
+        self.read(&sql).await
     }
 }
 

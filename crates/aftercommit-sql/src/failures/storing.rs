@@ -10,8 +10,8 @@ use time::format_description::well_known::Rfc3339;
 
 use super::blocking_rows::{listed, listing};
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::envelope;
 use super::keys::{IN_ORDER, first_dead, first_waiting, key_ids, reschedule};
+use super::{envelope, successors};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
 /// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
@@ -61,10 +61,11 @@ impl Columns {
         self.set("key_id", format!("'{key}'"));
     }
 
-    pub(super) fn attempt(&mut self, dialect: &Dialect, attempt: &Attempt) {
+    pub(super) fn attempt(&mut self, dialect: &Dialect, attempt: &Attempt, is_tracked: bool) {
         let Attempt { class, error, failures, .. } = attempt;
         let at = failures.last_at.format(&Rfc3339).ok();
-        let entry = serde_json::json!({ "at": at, "attempt": failures.count, "class": class.as_str(), "error": error });
+        let mut entry = serde_json::json!({ "at": at, "attempt": failures.count, "class": class.as_str(), "error": error });
+        entry[successors::IS_TRACKED] = is_tracked.into();
         self.set("attempts", failures.count);
         self.set("first_failed_at", dialect.clock.at(failures.first_at));
         self.set("last_failed_at", dialect.clock.at(failures.last_at));
@@ -109,6 +110,12 @@ pub(crate) async fn store(
     const CALL: &str = "storing a failed message";
     let (dialect, gap) = (db.dialect(), transition.gap.as_ref());
     let key = gap.map_or(record.key_id, |gap| scope.aggregate_key_id(&gap.aggregate));
+    let may_have_successor = transition.delay.is_none() && row.is_some() && scope.blocks_keys;
+    if may_have_successor {
+        // Otherwise neither this transaction nor a concurrent append would see the other's row.
+        let lock = format!("SELECT 1 FROM {{failure_keys}} WHERE key_id = '{key}' {}", dialect.for_update);
+        db.write(CALL, &lock, &[]).await?;
+    }
     if let Some(delay) = transition.delay {
         db.write(CALL, &lock_key(dialect, scope, key, record.partition, Some(delay), gap), &[]).await?;
     } else if let Some(id) = &record.message_id {
@@ -127,7 +134,7 @@ pub(crate) async fn store(
     columns.set("sequence", gap.map_or(0, |gap| gap.sequence));
     columns.bind("last_applied", Value::Int(gap.map(|gap| gap.last_applied)));
     if let Some(attempt) = &transition.attempt {
-        columns.attempt(dialect, attempt);
+        columns.attempt(dialect, attempt, scope.blocks_keys && gap.is_none());
     } else if let Some(error) = &transition.error {
         columns.set("first_failed_at", dialect.clock.now);
         columns.set("last_failed_at", dialect.clock.now);
@@ -135,7 +142,11 @@ pub(crate) async fn store(
     }
     let assignments = columns.assignments(dialect);
     let sql = if let Some(row) = row {
-        format!("UPDATE {{failures}} SET {assignments} WHERE id = {row} AND {IS_NOT_DEAD}")
+        // An operator may have moved the row since its lease expired.
+        let source = (dialect.text)(&scope.source);
+        format!(
+            "UPDATE {{failures}} SET {assignments} WHERE id = {row} AND source = {source} AND {IS_NOT_DEAD}"
+        )
     } else {
         columns.message(dialect, scope, record);
         let (names, row) = columns.take_row();
@@ -152,6 +163,9 @@ pub(crate) async fn store(
         )
     };
     db.write(CALL, &sql, &columns.values).await?;
+    if may_have_successor {
+        successors::record_waiting(db, &[key]).await?;
+    }
     db.commit(CALL, Durability::Full).await
 }
 
@@ -200,10 +214,11 @@ pub(crate) async fn blocked(
         return Ok(Vec::new());
     }
     let wanted = db.dialect().rows(keys.iter().map(|key| (db.dialect().text)(&key.to_string())));
-    let sql = format!(
-        "WITH w (wanted) AS ({wanted}) SELECT wanted FROM w WHERE {}",
-        is_blocked(db.dialect(), scope, "w.wanted")
-    );
+    let mut needs_append = is_blocked(db.dialect(), scope, "w.wanted");
+    if !scope.dead_letters_block {
+        needs_append += &format!(" OR {} IS NOT NULL", successors::awaiting(db.dialect(), "w.wanted"));
+    }
+    let sql = format!("WITH w (wanted) AS ({wanted}) SELECT wanted FROM w WHERE {needs_append}");
     let Some(mut changed) = ChangedKeys::lock(scope).await else {
         return Ok(key_ids(&db.read(CALL, &sql, &[]).await?));
     };
@@ -225,23 +240,27 @@ pub(crate) async fn append(
     let ids = records.iter().filter_map(|record| record.message_id.as_ref());
     // A duplicate could otherwise wait until its inbox record is pruned.
     let sql = format!(
-        "{}; SELECT {is_blocked_elsewhere} OR {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({}) AND {} IS NOT NULL",
+        "{}; SELECT {is_blocked_elsewhere} OR {}, {}; SELECT message_id FROM {{messages}} WHERE consumer_name = {} AND message_id IN ({}) AND {} IS NOT NULL",
         lock_key(dialect, scope, key, partition, None, None),
         is_blocked(dialect, scope, &format!("'{key}'")),
+        successors::awaiting(dialect, &format!("'{key}'")),
         (dialect.text)(scope.consumer.as_str()),
         list(ids.map(|id| (dialect.text)(id.as_str()))),
         dialect.record(),
     );
     let found = db.write(CALL, &sql, &[]).await?;
-    let Some((_, handled)) = found.split_first().filter(|(is_blocked, _)| is_blocked.is_true(0)) else {
-        return db.commit(CALL, Durability::Unsynced).await.map(|()| false);
-    };
-    let handled: HashSet<_> = handled.iter().filter_map(|row| row.text(0)).collect();
+    let handled: HashSet<_> = found.iter().skip(1).filter_map(|row| row.text(0)).collect();
     let new = Vec::from_iter(
         records
             .iter()
             .filter(|record| record.message_id.as_ref().is_none_or(|id| !handled.contains(id.as_str()))),
     );
+    if let Some(dead_letter) = found.first().and_then(|key| key.int(1)) {
+        successors::record_arrived(db, dead_letter, &new).await?;
+    }
+    if !found.first().is_some_and(|key| key.is_true(0)) {
+        return db.commit(CALL, Durability::Unsynced).await.map(|()| false);
+    }
     write_waiting(db, CALL, scope, &new).await?;
     db.commit(CALL, Durability::Full).await?;
     if new.is_empty() {
@@ -265,6 +284,7 @@ pub(super) async fn enqueue(
     // The keys become due in the order of their rows.
     let keys = Vec::from_iter(keys.into_keys());
     db.write(CALL, &reschedule(db.dialect(), scope, true, &keys, "owner IS NULL"), &[]).await?;
+    successors::record_waiting(db, &keys).await?;
     db.commit(CALL, Durability::Full).await
 }
 

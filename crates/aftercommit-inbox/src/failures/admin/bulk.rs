@@ -1,19 +1,14 @@
 //! Replays or discards stored messages in batches.
 
-use std::collections::{HashMap, HashSet};
-use std::num::NonZeroU32;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Fault, StoreError, backoff};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{BATCH_ROWS, Entry, Query, Span, StoredFailures};
+use super::{Entry, Query, Span, StoredFailures};
 use crate::failures::State;
-use crate::letters::objection::is_forgotten;
-use crate::letters::{Bulk, End, IfHandled, Incomplete, Letter, Objection, Outcome, Summary};
-
-/// With a rate, a batch is at most this fraction of a second's messages.
-const BATCHES_PER_SECOND: usize = 10;
+use crate::letters::{Bulk, End, Incomplete, Letter, Objection, Outcome, Summary, objection};
 
 /// How often a conflict is retried; the backoff totals about 10 s.
 const MAX_CONFLICTS: u32 = 16;
@@ -37,7 +32,7 @@ impl StoredFailures {
         progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<Summary, Incomplete> {
         let summary = Summary { dry_run: bulk.dry_run, ..Summary::default() };
-        let mut run = Run { failures: self, query, bulk, summary, blocked: HashSet::new() };
+        let mut run = Run { failures: self, query, bulk, summary, blocked: BTreeSet::new() };
         match run.process(progress).await {
             Ok(end) => Ok(Summary { end, complete: end == Some(End::Silence), ..run.summary }),
             Err(error) => Err(Incomplete { summary: run.summary, error: error.into() }),
@@ -50,8 +45,8 @@ struct Run<'a> {
     query: &'a Query,
     bulk: &'a Bulk,
     summary: Summary,
-    /// The consumers, sources and keys of which an unhandled dead letter was kept.
-    blocked: HashSet<(Option<String>, String, Vec<u8>)>,
+    /// Each key with its consumer and source.
+    blocked: BTreeSet<(Option<String>, String, Vec<u8>)>,
 }
 
 impl Run<'_> {
@@ -65,8 +60,7 @@ impl Run<'_> {
             return Ok(None);
         };
         let Some(mut span) = span? else { return Ok(Some(End::Silence)) };
-        let rate = bulk.rate.filter(|_| !bulk.dry_run).map(NonZeroU32::get);
-        let size = rate.map_or(BATCH_ROWS, |rate| (rate as usize / BATCHES_PER_SECOND).clamp(1, BATCH_ROWS));
+        let (size, interval) = bulk.pace();
         let (mut left, mut due) = (query.limit.unwrap_or(usize::MAX), Instant::now());
         while span.first <= span.last {
             if left == 0 {
@@ -81,10 +75,7 @@ impl Run<'_> {
             let Some(last) = batch.last() else { break };
             due = began;
             for (entry, outcome) in self.apply(&batch, span).await? {
-                if let (Some(rate), Outcome::Replayed | Outcome::Discarded) = (rate, &outcome) {
-                    due += Duration::from_secs(1) / rate;
-                }
-                self.summary.count(&outcome);
+                due += interval * self.summary.count(&outcome);
                 progress(&entry.letter, outcome, &self.summary);
             }
             (span.first, left) = (last.row + 1, left - batch.len());
@@ -98,21 +89,25 @@ impl Run<'_> {
         batch: &'b [Entry],
         span: Span,
     ) -> Result<Vec<(&'b Entry, Outcome)>, StoreError> {
-        let plan = self.plan(batch).await?;
-        let mut planned = Vec::from_iter(batch.iter().zip(plan));
-        let (mut replay, mut discard) = (Vec::new(), Vec::new());
-        for (entry, outcome) in &planned {
+        let (mut planned, mut replay, mut discard) = (Vec::new(), Vec::new(), Vec::new());
+        for (entry @ Entry { row, letter, source, .. }, objection) in
+            batch.iter().zip(self.objections(batch).await?)
+        {
+            let key = letter.ordering_key.clone().map(|key| (letter.consumer.clone(), source.clone(), key));
+            let objection = objection.or_else(|| self.bulk.kept.get(row).copied());
+            let outcome = self.bulk.decide(objection, key, &mut self.blocked);
             match outcome {
-                Outcome::Replayed => replay.push(entry.row),
-                Outcome::Discarded => discard.push(entry.row),
+                Outcome::Replayed => replay.push(*row),
+                Outcome::Discarded => discard.push(*row),
                 _ => {}
             }
+            planned.push((entry, outcome));
         }
         if !self.bulk.dry_run && replay.len() + discard.len() > 0 {
             let changed =
                 retry_conflicts(|| self.failures.store.apply(self.query.state, span, &replay, &discard))
                     .await?;
-            let changed: HashSet<_> = changed.into_iter().collect();
+            let changed: BTreeSet<_> = changed.into_iter().collect();
             planned.retain(|(entry, outcome)| {
                 matches!(outcome, Outcome::Kept(_)) || changed.contains(&entry.row)
             });
@@ -120,44 +115,29 @@ impl Run<'_> {
         Ok(planned)
     }
 
-    async fn plan(&mut self, batch: &[Entry]) -> Result<Vec<Outcome>, StoreError> {
-        if self.bulk.is_discard {
-            return Ok(batch.iter().map(|_| Outcome::Discarded).collect());
-        }
-        if self.bulk.if_handled == IfHandled::Replay || self.query.state != State::Dead {
-            return Ok(batch.iter().map(|_| Outcome::Replayed).collect());
+    async fn objections(&self, batch: &[Entry]) -> Result<Vec<Option<Objection>>, StoreError> {
+        if !self.bulk.checks_inbox() || self.query.state != State::Dead {
+            return Ok(vec![None; batch.len()]);
         }
         let StoredFailures { store, retention } = self.failures;
-        // In this order, so that a prune in between is seen.
         let rows = Vec::from_iter(batch.iter().map(|entry| entry.row));
-        let handled: HashSet<_> = store.handled(&rows).await?.into_iter().collect();
-        let mut pruned: HashMap<_, _> =
+        let handled: BTreeSet<_> = store.handled(&rows).await?.into_iter().collect();
+        let mut pruned: BTreeMap<_, _> =
             batch.iter().map(|entry| (entry.letter.consumer.as_deref(), None)).collect();
         for (consumer, through) in &mut pruned {
             if let Some(Ok(consumer)) = consumer.map(ConsumerName::new) {
                 *through = store.pruned_through(&consumer).await?;
             }
         }
-        let plan = batch.iter().map(|Entry { row, letter, source, .. }| {
-            let key = letter.ordering_key.clone().map(|key| (letter.consumer.clone(), source.clone(), key));
-            if handled.contains(row) {
-                if self.bulk.if_handled == IfHandled::Discard {
-                    Outcome::Discarded
-                } else {
-                    Outcome::Kept(Objection::Applied)
-                }
-            } else if letter.message_id.is_some()
-                && is_forgotten(letter, *retention, pruned[&letter.consumer.as_deref()])
-            {
-                self.blocked.extend(key);
-                Outcome::Kept(Objection::Forgotten)
-            } else if key.is_some_and(|key| self.blocked.contains(&key)) {
-                Outcome::Kept(Objection::Blocked)
-            } else {
-                Outcome::Replayed
-            }
+        let objections = batch.iter().map(|Entry { row, letter, .. }| {
+            objection::of_inbox(
+                letter,
+                handled.contains(row),
+                *retention,
+                pruned[&letter.consumer.as_deref()],
+            )
         });
-        Ok(plan.collect())
+        Ok(objections.collect())
     }
 }
 

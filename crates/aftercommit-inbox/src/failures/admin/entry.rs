@@ -88,13 +88,13 @@ impl Detail {
     }
 }
 
-/// A failed attempt, or an operator's action.
+/// A failed attempt, an operator's action, or the arrival of the next message of a dead letter's key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HistoryItem {
     /// When it happened, in RFC 3339.
     pub at: Option<String>,
-    /// `replayed` or `imported`. `None` for a failed attempt.
+    /// `replayed`, `imported`, `moved`, `dead-lettered` or `followed`. `None` for a failed attempt.
     pub action: Option<String>,
     /// The attempt's number since the first delivery or the last replay.
     pub attempt: Option<i64>,
@@ -102,6 +102,9 @@ pub struct HistoryItem {
     pub class: Option<String>,
     /// The error.
     pub error: Option<String>,
+    /// For `followed`: the id of that next message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub successor: Option<String>,
 }
 
 impl HistoryItem {
@@ -117,10 +120,10 @@ impl HistoryItem {
         let class = Some(letter.class?.to_string());
         Some(Self {
             at: rfc3339(letter.last_failed_at),
-            action: None,
             attempt: letter.attempts,
             class,
             error: letter.error.clone(),
+            ..Self::default()
         })
     }
 }

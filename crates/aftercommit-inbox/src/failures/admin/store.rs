@@ -1,12 +1,14 @@
 //! The database interface of the operator's calls.
 
-use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use std::collections::BTreeMap;
+
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use super::{Backlog, Cursor, Detail, Entry, Query, Span, Stats};
 use crate::failures::{Record, Scope, State};
-use crate::letters::Letter;
+use crate::letters::{Letter, Objection};
 
 /// What [`StoredFailures`](super::StoredFailures) needs from a store. The methods ignore [`Query::limit`].
 ///
@@ -20,7 +22,7 @@ pub trait FailureAdmin: Send + Sync {
     /// Whether the failure table exists and the role may read it.
     async fn is_readable(&self) -> Result<bool, StoreError>;
 
-    /// Whether the failure table exists. Fails with [`Fault::Schema`](crate::Fault::Schema) if it may hold rows that the role cannot read.
+    /// Whether the failure table exists. Fails with [`Fault::Schema`] if it may hold rows that the role cannot read.
     async fn exists(&self) -> Result<bool, StoreError> {
         self.is_readable().await
     }
@@ -76,6 +78,29 @@ pub trait FailureAdmin: Send + Sync {
     /// Deletes the ended leases of messages that were discarded at a broker. It needs no failure table, and does nothing without
     /// access to the lease table.
     async fn forget_leases(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError>;
+
+    /// Returns those of the first `limit` matching dead letters, by id, that are [`Objection::Overtaken`] or may be. By default, all may.
+    async fn overtaken(&self, query: &Query, _limit: usize) -> Result<BTreeMap<i64, Objection>, StoreError> {
+        let matches = self.search(query, None, usize::MAX).await?;
+        Ok(matches.iter().map(|at| (at.row, Objection::MaybeOvertaken)).collect())
+    }
+
+    /// Returns each consumer and source that has rows, with their number, sorted. The default omits dead letters.
+    async fn sources(&self) -> Result<Vec<(String, String, u64)>, StoreError> {
+        let backlogs = self.backlogs(&Query::default()).await?.into_iter();
+        Ok(backlogs.map(|it| (it.consumer, it.source, it.waiting + it.retrying + it.early)).collect())
+    }
+
+    /// Dead-letters those of the rows that are retrying, leased or not, durably, and returns them.
+    async fn dead_letter(&self, _rows: &[i64]) -> Result<Vec<i64>, StoreError> {
+        Err(StoreError::new(Fault::Schema, "this store cannot dead-letter a retry; implement `dead_letter`"))
+    }
+
+    /// Moves the next batch of rows after an id to another source of their consumer, durably, and returns them in order. A leased
+    /// key is a [`Fault::Conflict`].
+    async fn move_rows(&self, _from: &Scope, _to: &Scope, _after: i64) -> Result<Vec<i64>, StoreError> {
+        Err(StoreError::new(Fault::Schema, "this store cannot move messages; implement `move_rows`"))
+    }
 }
 
 /// The result of [`FailureAdmin::matches`].

@@ -1,4 +1,4 @@
-//! Replays, discards and imports rows, keeping the [invariant of key rows](crate::failures).
+//! Replays, discards, dead-letters and imports rows, keeping the [invariant of key rows](crate::failures).
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,23 @@ use aftercommit_inbox::failures::admin::{HistoryItem, Span};
 use aftercommit_inbox::failures::{KeyId, Record, Scope, State, cause};
 use aftercommit_inbox::letters::Letter;
 
-use super::database::AdminDatabase;
 use super::{conditions, rows};
-use crate::executor::{Dialect, Durability, Executor, Row, Value, list, or_null};
+use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list, or_null};
 use crate::failures::keys::{delete_empty_keys, key_ids};
 use crate::failures::storing::Columns;
+use crate::failures::successors;
 
 /// The migration starts the ids above this. Imports subtract it, so that they precede the other rows and no id is reused.
 const IMPORT_OFFSET: i64 = 1_000_000_000_000;
 
 const MAX_INSERT_ROWS: usize = 50;
 
+/// Actions in a history.
+pub(super) const REPLAYED: &str = "replayed";
+pub(super) const DEAD_LETTERED: &str = "dead-lettered";
+
 pub(super) async fn apply(
-    database: &dyn AdminDatabase,
+    database: &dyn Database,
     state: State,
     span: Span,
     replay: &[i64],
@@ -32,14 +36,7 @@ pub(super) async fn apply(
         |ids: &[i64]| format!("id IN ({}) AND {}", list(ids), conditions::is_unchanged(dialect, state, span));
     let keys = lock_keys(&mut *db, &selected(&[replay, discard].concat())).await?;
     let by_id = dialect.using("PRIMARY");
-    let lock = |ids: &[i64]| {
-        format!(
-            "SELECT id, consumer_name, message_id FROM {{failures}} {by_id} WHERE {} AND key_id || '' IN ({}) {}",
-            selected(ids),
-            list(keys.iter().map(|key| format!("'{key}'"))),
-            dialect.for_update
-        )
-    };
+    let lock = |ids: &[i64]| lock_rows(dialect, &selected(ids), &keys);
     let (mut changed, mut sql) = (Vec::new(), Vec::new());
     if !replay.is_empty() {
         let rows = db.write(CALL, &lock(replay), &[]).await?;
@@ -69,8 +66,40 @@ pub(super) async fn apply(
     db.commit(CALL, Durability::Full).await.map(|()| changed)
 }
 
+/// An instance that has loaded one of the rows neither deletes nor updates it once it is dead, and rolls its handler back.
+pub(super) async fn dead_letter(db: &mut dyn Executor, ids: &[i64]) -> Result<Vec<i64>, StoreError> {
+    const CALL: &str = "dead-lettering stored messages";
+    let (dialect, selected) = (db.dialect(), format!("id IN ({}) AND state || '' = 'retrying'", list(ids)));
+    let keys = lock_keys(db, &selected).await?;
+    let rows = db.write(CALL, &lock_rows(dialect, &selected, &keys), &[]).await?;
+    let (changed, now) = (rows::ids(&rows), dialect.clock.now);
+    let mut sql = vec![format!(
+        "UPDATE {{failures}} {} SET state = 'dead', due_at = {now}, last_failed_at = coalesce(last_failed_at, stored_at), {} \
+         WHERE id IN ({})",
+        dialect.using("PRIMARY"),
+        noted(dialect, DEAD_LETTERED),
+        list(&changed)
+    )];
+    let reset = |messages| format!("UPDATE {{attempts}} SET failures = 0, starts = 0 WHERE {messages}");
+    sql.extend(messages(dialect, &rows).into_iter().map(reset));
+    sql.push(delete_empty_keys(dialect, &keys, "owner IS NULL"));
+    db.write(CALL, &sql.join("; "), &[]).await?;
+    successors::record_waiting(db, &keys).await?;
+    db.commit(CALL, Durability::Full).await.map(|()| changed)
+}
+
+/// Locks those of the selected rows that still have one of the locked keys.
+fn lock_rows(dialect: &Dialect, selected: &str, keys: &[KeyId]) -> String {
+    format!(
+        "SELECT id, consumer_name, message_id FROM {{failures}} {} WHERE {selected} AND key_id || '' IN ({}) {}",
+        dialect.using("PRIMARY"),
+        list(keys.iter().map(|key| format!("'{key}'"))),
+        dialect.for_update
+    )
+}
+
 /// Creates or locks the rows' keys, sorted to avoid deadlocks, and makes them due. An owner reschedules its key when it releases it.
-async fn lock_keys(db: &mut dyn Executor, rows: &str) -> Result<Vec<KeyId>, StoreError> {
+pub(super) async fn lock_keys(db: &mut dyn Executor, rows: &str) -> Result<Vec<KeyId>, StoreError> {
     const CALL: &str = "locking the keys of stored messages";
     let (dialect, k) = (db.dialect(), "{failure_keys}");
     let select = format!(
@@ -108,10 +137,13 @@ fn replayed(dialect: &Dialect, state: State) -> String {
     if state != State::Dead {
         return format!("due_at = CASE WHEN due_at > {now} THEN {now} ELSE due_at END");
     }
-    let note = (dialect.text)(&history([HistoryItem::action("replayed")]));
-    format!(
-        "state = 'waiting', due_at = {now}, attempts = 0, sequence = 0, last_applied = NULL, history = history || {note}"
-    )
+    let note = noted(dialect, REPLAYED);
+    format!("state = 'waiting', due_at = {now}, attempts = 0, sequence = 0, last_applied = NULL, {note}")
+}
+
+/// The assignment that adds an action to a row's history.
+pub(super) fn noted(dialect: &Dialect, action: &str) -> String {
+    format!("history = history || {}", (dialect.text)(&history([HistoryItem::action(action)])))
 }
 
 fn history(items: impl IntoIterator<Item = HistoryItem>) -> String {
@@ -148,12 +180,12 @@ fn delete_leases(dialect: &Dialect, messages: &str) -> String {
 }
 
 /// The role of a transactional consumer needs no access to the lease table.
-async fn may_delete_leases(database: &dyn AdminDatabase) -> Result<bool, StoreError> {
+async fn may_delete_leases(database: &dyn Database) -> Result<bool, StoreError> {
     database.allows("{leases}", &["SELECT", "DELETE"]).await
 }
 
 pub(super) async fn forget_leases(
-    database: &dyn AdminDatabase,
+    database: &dyn Database,
     consumer: &ConsumerName,
     ids: &[&MessageId],
 ) -> Result<(), StoreError> {

@@ -1,0 +1,66 @@
+//! Finds overtaken dead letters, and dead-letters retries.
+
+use std::collections::BTreeMap;
+
+use aftercommit_core::StoreError;
+use aftercommit_inbox::failures::admin::{Span, retry_conflicts};
+use aftercommit_inbox::failures::{Query, State};
+use aftercommit_inbox::letters::Objection;
+use aftercommit_inbox::retention::MAX_AGE;
+
+use crate::{Admin, Recording};
+
+const BATCH_ROWS: usize = 500;
+
+impl Admin {
+    /// Returns the rows of the matching dead letters that a replay would apply after a newer message of their key
+    /// ([`Objection::Overtaken`]), and those for which that is unknown ([`Objection::MaybeOvertaken`]). Pass them to
+    /// [`Bulk::keep`](aftercommit_inbox::letters::Bulk::keep) to leave them out. It reads every later dead letter of their keys.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only reads.
+    pub async fn overtaken(&self, query: &Query) -> Result<BTreeMap<i64, Objection>, StoreError> {
+        if query.state != State::Dead {
+            return Ok(BTreeMap::new());
+        }
+        self.failure_admin.overtaken(query, query.limit.unwrap_or(usize::MAX)).await
+    }
+
+    /// Dead-letters the retrying messages that match, whatever the query's state, and completes the recording. `progress` receives
+    /// their number so far. A transactional handler that is running one of them is rolled back.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a statement fails. Earlier batches are committed.
+    ///
+    /// # Cancel safety
+    /// As [`Recording::run`]. Each batch is atomic.
+    pub async fn dead_letter(
+        &self,
+        query: &Query,
+        recording: Recording,
+        mut progress: impl FnMut(u64),
+    ) -> Result<u64, StoreError> {
+        let (store, query) = (&self.failure_admin, query.clone().state(State::Retrying));
+        let change = async {
+            let Some(found) = store.matches(&query).await?.span else { return Ok(0) };
+            // A message stays selected although it fails again meanwhile.
+            let any_time = found.failed_by + MAX_AGE;
+            let mut span = Span::new(found.first, found.last, any_time.max(found.due_by), any_time);
+            let (mut left, mut changed) = (query.limit.unwrap_or(usize::MAX), 0);
+            while !recording.stop().is_cancelled() {
+                let entries = store.scan(&query, span, left.min(BATCH_ROWS)).await?;
+                let rows = Vec::from_iter(entries.iter().map(|entry| entry.row));
+                let Some(last) = rows.last() else { break };
+                changed += retry_conflicts(|| store.dead_letter(&rows)).await?.len() as u64;
+                (span.first, left) = (last + 1, left - rows.len());
+                recording.set_changed(changed);
+                progress(changed);
+            }
+            Ok(changed)
+        };
+        recording.run(change).await
+    }
+}

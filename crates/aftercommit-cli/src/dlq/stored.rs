@@ -1,0 +1,119 @@
+//! `dlq dead-letter` and `dlq move`.
+
+use std::time::Instant;
+
+use aftercommit::Subscription;
+use aftercommit::admin::Operation;
+use aftercommit::core::{Fault, StoreError};
+use aftercommit::inbox::failures::State;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::action::select;
+use super::target::{LABEL, Target};
+use super::{PROGRESS_INTERVAL, RETRY_ADVICE, store_failed, unread};
+use crate::args::{DeadLetterArgs, MoveArgs};
+use crate::config::required_database_url;
+use crate::database::{Database, Purpose};
+use crate::error::CliError;
+use crate::interrupt::unless_stopped;
+use crate::{audit, exit, output};
+
+pub(super) async fn dead_letter(args: &DeadLetterArgs, target: &Target<'_>) -> Result<u8, CliError> {
+    const MISSING: &str = "retrying message not found; `aftercommit dlq list --state retrying` lists them";
+    let (filter, usage) = (args.letters.filter(), |what: &str| Err(CliError::Usage(what.to_owned())));
+    if !target.is_database {
+        return usage(
+            "only a retry in a database can be dead-lettered; pass --database URL and --failures database",
+        );
+    }
+    if args.letters.state != State::Retrying {
+        return usage("only a retrying message can be dead-lettered; omit --state");
+    }
+    if filter.is_all() && !args.all {
+        return usage("no retrying messages selected; pass --id, another filter or --all");
+    }
+    let mut total = Total::new("dead-lettered", "deadLettered", args.letters.json);
+    let changed = target.with_admin(Purpose::Operator, async |admin| {
+        let Some(query) = select(admin.failures(), target, filter, Some("--consumer NAME")).await? else {
+            return Ok(Ok(0));
+        };
+        let recording = audit::record(&admin, &Operation::DeadLetter(&query), false, target.stop).await?;
+        Ok(admin.dead_letter(&query, recording, |count| total.set(count)).await)
+    });
+    let error = changed.await?.err();
+    Ok(total.finish(error, target.stop, args.letters.selects_one().then_some(MISSING)))
+}
+
+pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> Result<u8, CliError> {
+    const MISSING: &str =
+        "this consumer has no stored message from that source; check --consumer and --source";
+    let (consumer, source) = (args.consumer.as_str(), args.source.as_str());
+    let (from, to) =
+        (Subscription::new(consumer, source)?, Subscription::new(consumer, args.to.as_str())?.source);
+    if source == to {
+        return Err(CliError::Usage(
+            "--source and --to are the same; pass the new source as --to".to_owned(),
+        ));
+    }
+    let url = required_database_url(args.database.as_deref(), None)?;
+    let open = Database::open_for(Purpose::Operator, &url, &args.store, LABEL);
+    let database = unless_stopped(stop, "the database", open).await?;
+    let code = async {
+        let (admin, mut total) = (database.admin()?, Total::new("moved", "moved", args.json));
+        let recording = audit::record(&admin, &Operation::Move(consumer, source, &to), false, stop).await?;
+        let moved = async {
+            admin.move_messages(&from, &to, recording, |count| total.set(count)).await?;
+            // Shows a misspelt name.
+            let mut unread = admin.unread_sources(&[]).await?;
+            unread.retain(|it| it.consumer == consumer);
+            unread::warn(&unread);
+            Ok(())
+        };
+        let error = moved.await.err();
+        Ok(total.finish(error, stop, Some(MISSING)))
+    }
+    .await;
+    database.close().await;
+    code
+}
+
+/// Reports the number of changed messages.
+struct Total {
+    verb: &'static str,
+    json_key: Option<&'static str>,
+    count: u64,
+    reported_at: Instant,
+}
+
+impl Total {
+    fn new(verb: &'static str, json_key: &'static str, is_json: bool) -> Self {
+        Self { verb, json_key: is_json.then_some(json_key), count: 0, reported_at: Instant::now() }
+    }
+
+    fn set(&mut self, count: u64) {
+        self.count = count;
+        if self.reported_at.elapsed() >= PROGRESS_INTERVAL {
+            self.reported_at = Instant::now();
+            output::err(format!("{} {count} so far", self.verb));
+        }
+    }
+
+    /// Prints the result, and returns the exit code. `missing` is the error if nothing was changed.
+    fn finish(self, error: Option<StoreError>, stop: &CancellationToken, missing: Option<&str>) -> u8 {
+        let error = match error {
+            Some(error) if error.fault() == Fault::Refused => Some(CliError::new(error, Some(RETRY_ADVICE))),
+            Some(error) => Some(store_failed(error)),
+            None => stop.is_cancelled().then_some(CliError::Interrupted),
+        };
+        let missing = missing.filter(|_| error.is_none() && self.count == 0);
+        let code = error.as_ref().map_or(missing.map_or(exit::OK, |_| exit::FAILED), exit::code);
+        if let Some(key) = self.json_key {
+            output::out(exit::with_result(json!({ key: self.count }), error.as_ref(), missing, code));
+        } else {
+            output::out(format!("{} {}", self.verb, self.count));
+            missing.into_iter().for_each(output::err);
+        }
+        error.map_or(code, |error| exit::print_error(&error, &[]))
+    }
+}

@@ -1,0 +1,119 @@
+//! Moves rows to another source. They keep their ids, and so their order.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use aftercommit_core::{Fault, MessageId, StoreError};
+use aftercommit_inbox::failures::{Record, Scope};
+
+use super::changes::{lock_keys, noted};
+use super::{Admin, rows};
+use crate::executor::{Dialect, Durability, Executor, Row, list};
+use crate::failures::envelope;
+use crate::failures::keys::{delete_empty_keys, has_key};
+
+const CALL: &str = "moving stored messages";
+
+/// A fingerprint depends on the body, so a batch is also limited by size.
+const BATCH_ROWS: usize = 200;
+const BATCH_BYTES: u64 = 8 << 20;
+
+pub(super) async fn next_batch(
+    admin: &Admin,
+    from: &Scope,
+    to: &Scope,
+    after: i64,
+) -> Result<Vec<i64>, StoreError> {
+    let [consumer, source] = [from.consumer.as_str(), &from.source].map(admin.0.dialect().text);
+    let is_unmoved = format!("consumer_name || '' = {consumer} AND source = {source}");
+    let next = format!(
+        "SELECT id, size FROM {{failures}} WHERE id > {after} AND {is_unmoved} ORDER BY id LIMIT {BATCH_ROWS}"
+    );
+    loop {
+        let (mut batch, mut bytes) = (admin.read(&next).await?, 0);
+        if batch.is_empty() {
+            return Ok(Vec::new());
+        }
+        batch.retain(|row| {
+            let has_room = bytes < BATCH_BYTES;
+            bytes += row.count(1);
+            has_room
+        });
+        let selected = format!("id IN ({}) AND {is_unmoved}", list(rows::ids(&batch)));
+        let moved = move_rows(&mut *admin.0.executor().await?, from, to, &selected).await?;
+        // Another run may have moved this batch.
+        if !moved.is_empty() {
+            return Ok(moved);
+        }
+    }
+}
+
+async fn move_rows(
+    db: &mut dyn Executor,
+    from: &Scope,
+    to: &Scope,
+    selected: &str,
+) -> Result<Vec<i64>, StoreError> {
+    let dialect @ Dialect { clock, text, for_update, .. } = db.dialect();
+    let old_keys = lock_keys(db, selected).await?;
+    let leased = format!(
+        "SELECT 1 FROM {{failure_keys}} WHERE {} AND owner IS NOT NULL AND due_at > {}",
+        has_key(&old_keys),
+        clock.now
+    );
+    if !db.write(CALL, &leased, &[]).await?.is_empty() {
+        return Err(StoreError::new(
+            Fault::Conflict,
+            format!("{CALL}: an instance on the old source is handling them; stop it"),
+        ));
+    }
+    let lock = format!(
+        "SELECT id, fingerprint, message_id, envelope, message_key, body, state = 'early', state = 'dead' AND sequence <> 0 \
+         FROM {{failures}} {} WHERE {selected} ORDER BY id {for_update}",
+        dialect.using("PRIMARY")
+    );
+    let locked = db.write(CALL, &lock, &[]).await?;
+    let records = Vec::from_iter(locked.iter().map(|row| record(row, from, to)));
+    let fingerprints = list(records.iter().map(|record| text(&record.fingerprint)));
+    let find = format!("SELECT fingerprint FROM {{failures}} WHERE fingerprint IN ({fingerprints})");
+    let taken: HashSet<_> = db.write(CALL, &find, &[]).await?.iter().map(|row| row.string(0)).collect();
+    let mut sql = Vec::from_iter(locked.iter().zip(records).map(|(row, record)| {
+        // If both sources delivered a message, each copy keeps its place and history, and the inbox deduplicates them.
+        let record =
+            if taken.contains(&record.fingerprint) { Record::new(to, record.message, None) } else { record };
+        update(dialect, row, to, &record)
+    }));
+    sql.push(delete_empty_keys(dialect, &old_keys, "true"));
+    db.write(CALL, &sql.join("; "), &[]).await?;
+    let ids = rows::ids(&locked);
+    lock_keys(db, &format!("id IN ({}) AND state || '' <> 'dead'", list(&ids))).await?;
+    db.commit(CALL, Durability::Full).await.map(|()| ids)
+}
+
+/// The row's record in the new scope. A fingerprint that was not derived from the message's id stays unique.
+fn record(row: &Row, from: &Scope, to: &Scope) -> Record {
+    let mut message = envelope::decode(row.text(3), row.bytes(4)).0;
+    message.body = row.bytes(5);
+    let (message, id) = (Arc::new(message), row.text(2).and_then(|id| MessageId::new(id).ok()));
+    let is_derived = Record::new(from, Arc::clone(&message), id.clone()).fingerprint == row.string(1);
+    Record::new(to, message, id.filter(|_| is_derived))
+}
+
+fn update(dialect: &Dialect, row: &Row, to: &Scope, Record { fingerprint, .. }: &Record) -> String {
+    let (id, is_early, was_early) = (row.count(0), row.is_true(6), row.is_true(7));
+    // Under its message key, the dead letter of an early event would block the missing event.
+    let key = row.bytes(4).filter(|_| !was_early);
+    let key_id = key.map_or_else(|| fingerprint.clone(), |key| to.key_id(&key).to_string());
+    let mut changes = vec![
+        format!(
+            "source = {}, fingerprint = '{fingerprint}', key_id = '{key_id}'",
+            (dialect.text)(&to.source)
+        ),
+        noted(dialect, "moved"),
+    ];
+    // An aggregate's name may depend on the source, so an instance has to find the gap again.
+    changes.extend(is_early.then(|| {
+        format!("state = 'waiting', due_at = {}, sequence = 0, last_applied = NULL", dialect.clock.now)
+    }));
+    format!("UPDATE {{failures}} SET {} WHERE id = {id}", list(changes))
+}

@@ -1,0 +1,154 @@
+//! Finds the dead letters that a newer message of their key has overtaken, from their [successors](crate::failures::successors).
+//!
+//! A dead letter is overtaken if its successor, or that of a later dead letter of its key, has an inbox record.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use aftercommit_core::StoreError;
+use aftercommit_inbox::failures::KeyId;
+use aftercommit_inbox::failures::admin::{Query, Span};
+use aftercommit_inbox::letters::Objection;
+use serde_json::Value;
+
+use super::{Admin, changes, conditions, rows, stats};
+use crate::executor::{Row, list};
+use crate::failures::successors::{self, FOLLOWED, IS_TRACKED};
+
+const BATCH_ROWS: usize = 500;
+
+/// The highest ids of a key's dead letters that are overtaken, and that may be.
+#[derive(Default)]
+struct Highest {
+    overtaken: i64,
+    maybe: i64,
+}
+
+/// What a history shows about the later messages of its key.
+struct History {
+    successor: Option<String>,
+    /// Whether the next message would have been recorded with its id.
+    is_complete: bool,
+}
+
+impl History {
+    fn of(history: &str) -> Self {
+        let items =
+            Vec::from_iter(history.lines().map(|line| serde_json::from_str(line).unwrap_or(Value::Null)));
+        let is_tracked = |item: &Value| match item["action"].as_str() {
+            Some(FOLLOWED) => item["successor"].is_string(),
+            Some(changes::REPLAYED | changes::DEAD_LETTERED) => true,
+            _ => item[IS_TRACKED] == true,
+        };
+        Self {
+            successor: items.iter().find_map(|item| Some(item["successor"].as_str()?.to_owned())),
+            is_complete: items.first().is_some_and(|item| item[IS_TRACKED] == true)
+                && items.iter().all(is_tracked),
+        }
+    }
+}
+
+pub(super) async fn find(
+    admin: &Admin,
+    query: &Query,
+    mut limit: usize,
+) -> Result<BTreeMap<i64, Objection>, StoreError> {
+    let (mut found, mut keys) = (BTreeMap::new(), HashMap::<KeyId, Highest>::new());
+    let span = if query.span.is_some() { query.span } else { stats::matches(admin, query).await?.span };
+    let Some(mut span) = span else { return Ok(found) };
+    loop {
+        let columns = "id, CASE WHEN message_key IS NOT NULL THEN key_id END";
+        let batch = admin.scan_columns(columns, query, span, limit.min(BATCH_ROWS)).await?;
+        let Some(last) = batch.last().and_then(|row| row.int(0)) else { return Ok(found) };
+        let keyed = Vec::from_iter(batch.iter().filter_map(id_and_key));
+        let new =
+            BTreeSet::from_iter(keyed.iter().map(|(_, key)| *key).filter(|key| !keys.contains_key(key)));
+        for ids in dead_letters(admin, &new, span).await?.chunks(BATCH_ROWS) {
+            inspect(admin, ids, &mut keys).await?;
+        }
+        for (id, key) in keyed {
+            let highest = keys.entry(key).or_default();
+            if id <= highest.overtaken {
+                found.insert(id, Objection::Overtaken);
+            } else if id <= highest.maybe {
+                found.insert(id, Objection::MaybeOvertaken);
+            }
+        }
+        (span.first, limit) = (last + 1, limit - batch.len());
+    }
+}
+
+fn id_and_key(row: &Row) -> Option<(i64, KeyId)> {
+    Some((row.int(0)?, KeyId::parse(row.text(1)?)?))
+}
+
+/// The keys' dead letters from the beginning of the span on.
+async fn dead_letters(admin: &Admin, keys: &BTreeSet<KeyId>, span: Span) -> Result<Vec<i64>, StoreError> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let column = if admin.0.dialect().is_mysql { "dead_key" } else { "state = 'dead' AND key_id" };
+    let keys = list(keys.iter().map(|key| format!("'{key}'")));
+    // The sum keeps the planner from scanning the primary key.
+    let sql = format!("SELECT id FROM {{failures}} WHERE {column} IN ({keys}) AND id + 0 >= {}", span.first);
+    Ok(rows::ids(&admin.read(&sql).await?))
+}
+
+/// Looks up the successors of these dead letters.
+async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>) -> Result<(), StoreError> {
+    let sql =
+        format!("SELECT id, key_id, consumer_name, history FROM {{failures}} WHERE id IN ({})", list(ids));
+    let mut consumers = BTreeMap::<_, Vec<_>>::new();
+    for row in admin.read(&sql).await? {
+        let history = History::of(row.text(3).unwrap_or_default());
+        consumers.entry(row.string(2)).or_default().extend(id_and_key(&row).map(|row| (row, history)));
+    }
+    for (consumer, dead_letters) in consumers {
+        let ids = Vec::from_iter(dead_letters.iter().filter_map(|(_, history)| history.successor.as_deref()));
+        let Successors { applied, stored } = Successors::read(admin, &consumer, &ids).await?;
+        for ((id, key), History { successor, is_complete }) in dead_letters {
+            let highest = keys.entry(key).or_default();
+            if successor.as_ref().is_some_and(|next| applied.contains(next)) {
+                highest.overtaken = highest.overtaken.max(id);
+            } else if !is_complete || successor.is_some_and(|next| !stored.contains(&(next, key))) {
+                // A successor without a row or a record is running, or was discarded or pruned.
+                highest.maybe = highest.maybe.max(id);
+            }
+        }
+    }
+    Ok(())
+}
+
+#[derive(Default)]
+struct Successors {
+    applied: BTreeSet<String>,
+    /// Those that still block their key, and the dead ones, whose own successors are inspected.
+    stored: BTreeSet<(String, KeyId)>,
+}
+
+impl Successors {
+    async fn read(admin: &Admin, consumer: &str, ids: &[&str]) -> Result<Self, StoreError> {
+        let (dialect, mut found) = (admin.0.dialect(), Self::default());
+        if ids.is_empty() {
+            return Ok(found);
+        }
+        let (consumer, ids) =
+            ((dialect.text)(consumer), list(ids.iter().map(|id| conditions::text(dialect, id))));
+        let rows = format!(
+            "SELECT message_id, key_id FROM {{failures}} WHERE message_id IN ({ids}) AND message_id IS NOT NULL"
+        );
+        // One statement, so that a message that is being handled is seen in one of the tables.
+        let sql = format!(
+            "{rows} AND state = 'dead' UNION ALL {rows} AND state <> 'dead' AND {} UNION ALL SELECT message_id, NULL \
+             FROM {{messages}} WHERE consumer_name = {consumer} AND message_id IN ({ids}) AND {} IS NOT NULL",
+            successors::has_none(),
+            dialect.record()
+        );
+        for row in admin.read(&sql).await? {
+            match row.text(1).and_then(KeyId::parse) {
+                Some(key) => found.stored.insert((row.string(0), key)),
+                None => found.applied.insert(row.string(0)),
+            };
+        }
+        Ok(found)
+    }
+}

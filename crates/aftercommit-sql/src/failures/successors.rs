@@ -1,0 +1,82 @@
+//! Records a dead letter's successor, which is the next message of its key, in its history.
+//!
+//! The inbox then shows whether the dead letter was overtaken, so no handler's transaction has to record that. The successor is
+//! recorded once, under the key's lock, and before it can run. That needs blocking keys, whose lookup every message passes.
+
+use std::collections::HashSet;
+
+use aftercommit_core::{MessageId, StoreError};
+use aftercommit_inbox::failures::admin::HistoryItem;
+use aftercommit_inbox::failures::{KeyId, Record};
+
+use super::keys::{IN_ORDER, first_waiting};
+use crate::executor::{Dialect, Executor, list};
+
+const CALL: &str = "recording the message that follows a dead letter";
+
+/// The action of the history item.
+pub(super) const FOLLOWED: &str = "followed";
+
+/// A failed attempt's field that is true if its instance records successors.
+pub(super) const IS_TRACKED: &str = "tracked";
+
+/// Whether a row has no successor. Quotes are escaped inside a JSON string, so no error can match.
+pub(super) fn has_none() -> String {
+    format!(r#"history NOT LIKE '%"action":"{FOLLOWED}"%'"#)
+}
+
+/// The id of a key's newest dead letter, if that has no successor. It reads the index as [`first_dead`](super::keys::first_dead) does.
+pub(super) fn awaiting(dialect: &Dialect, key: &str) -> String {
+    let rows = if dialect.is_mysql {
+        format!("dead_key = {key} ORDER BY /*!80000 dead_key DESC, */")
+    } else {
+        format!("key_id BETWEEN {key} AND {key} AND state = 'dead' ORDER BY key_id DESC,")
+    };
+    let (has_none, index) = (has_none(), dialect.using("dead_in_order"));
+    format!(
+        "(SELECT CASE WHEN {has_none} THEN id END FROM {{failures}} {index} WHERE {rows} id DESC LIMIT 1)"
+    )
+}
+
+/// Records the first of a key's unhandled messages as the successor of an [`awaiting`] dead letter.
+pub(super) async fn record_arrived(
+    db: &mut dyn Executor,
+    dead_letter: i64,
+    unhandled: &[&Record],
+) -> Result<(), StoreError> {
+    // A redelivery of a stored message is not newer.
+    let fingerprints = list(unhandled.iter().map(|record| (db.dialect().text)(&record.fingerprint)));
+    let find = format!("SELECT fingerprint FROM {{failures}} WHERE fingerprint IN ({fingerprints})");
+    let stored: HashSet<_> = db.write(CALL, &find, &[]).await?.iter().map(|row| row.string(0)).collect();
+    let Some(next) = unhandled.iter().find(|record| !stored.contains(&record.fingerprint)) else {
+        return Ok(());
+    };
+    let sql = record(db.dialect(), dead_letter, next.message_id.as_ref().map(MessageId::as_str));
+    db.write(CALL, &sql, &[]).await.map(drop)
+}
+
+/// Records the first waiting row of each key as the successor of its [`awaiting`] dead letter.
+pub(super) async fn record_waiting(db: &mut dyn Executor, keys: &[KeyId]) -> Result<(), StoreError> {
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let dialect = db.dialect();
+    let wanted = dialect.rows(keys.iter().map(|key| (dialect.text)(&key.to_string())));
+    let [row, message] =
+        ["id", "message_id"].map(|column| first_waiting(dialect, column, "w.wanted", IN_ORDER, 1));
+    let find = format!(
+        "WITH w (wanted) AS ({wanted}) SELECT {}, ({row}), ({message}) FROM w",
+        awaiting(dialect, "w.wanted")
+    );
+    let found = db.write(CALL, &find, &[]).await?;
+    let behind = found.iter().filter(|row| row.int(0) < row.int(1));
+    let sql = Vec::from_iter(behind.filter_map(|row| Some(record(dialect, row.int(0)?, row.text(2)))));
+    if sql.is_empty() { Ok(()) } else { db.write(CALL, &sql.join("; "), &[]).await.map(drop) }
+}
+
+fn record(dialect: &Dialect, dead_letter: i64, successor: Option<&str>) -> String {
+    let mut item = HistoryItem::action(FOLLOWED);
+    item.successor = successor.map(str::to_owned);
+    let line = (dialect.text)(&format!("{}\n", serde_json::json!(item)));
+    format!("UPDATE {{failures}} SET history = history || {line} WHERE id = {dead_letter}")
+}
