@@ -117,7 +117,7 @@ pub struct Entry {
     pub id: String,
     /// The processing state.
     pub state: State,
-    /// When it was handled; otherwise when it was last leased, or last failed.
+    /// When it was handled; otherwise when it was last leased, or last failed or started after a redelivery.
     pub at: Option<OffsetDateTime>,
     /// How often it was leased. `None` in transactional mode, and once the first lease has completed it.
     pub leases: Option<u32>,
@@ -133,7 +133,7 @@ pub struct Entry {
     pub starts: u32,
     /// When it first failed.
     pub first_failed_at: Option<OffsetDateTime>,
-    /// When it last failed.
+    /// When it last failed, or was started after a later redelivery.
     pub last_failed_at: Option<OffsetDateTime>,
     /// The last error.
     pub last_error: Option<String>,

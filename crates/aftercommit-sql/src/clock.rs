@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aftercommit_inbox::retention::MAX_AGE;
 use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 pub(crate) struct Clock {
     /// The current time. It does not change within a statement.
@@ -69,4 +70,10 @@ impl Clock {
     pub(crate) fn ago(&self, age: Duration) -> String {
         (self.plus_seconds)(&format!("-{:.3}", age.min(MAX_AGE).as_secs_f64()))
     }
+}
+
+/// Parses RFC 3339, or the format of SQLite's date functions as UTC. Any other format, written by another program, gives `None`.
+pub(crate) fn parse_time(text: &str) -> Option<OffsetDateTime> {
+    let (text, parse) = (text.replacen(' ', "T", 1), |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok());
+    parse(&text).or_else(|| parse(&format!("{text}Z")))
 }

@@ -184,6 +184,7 @@ impl Row {
         bool: for<'r> sqlx::Decode<'r, R::Database>,
         i64: for<'r> sqlx::Decode<'r, R::Database>,
         OffsetDateTime: for<'r> sqlx::Decode<'r, R::Database>,
+        String: for<'r> sqlx::Decode<'r, R::Database>,
         Vec<u8>: for<'r> sqlx::Decode<'r, R::Database>,
     {
         use sqlx::{TypeInfo as _, ValueRef as _};
@@ -195,8 +196,10 @@ impl Row {
                 "BOOL" => Value::Int(Some(row.try_get_unchecked::<bool, _>(index)?.into())),
                 "INT4" | "INT8" | "INTEGER" => Value::Int(Some(row.try_get_unchecked(index)?)),
                 // SQLite does not validate text that another program writes.
-                "TEXT" => String::from_utf8(row.try_get_unchecked(index)?)
-                    .map_or_else(|invalid| Value::Bytes(Some(invalid.into_bytes().into())), Value::text),
+                "TEXT" => match row.try_get_unchecked(index) {
+                    Ok(text) => Value::Text(Some(text)),
+                    Err(_) => Value::Bytes(Some(row.try_get_unchecked::<Vec<u8>, _>(index)?.into())),
+                },
                 // Only for prepared statements: sqlx decodes the text format correctly only in UTC.
                 "TIMESTAMPTZ" => Value::time(row.try_get_unchecked(index)?),
                 "BYTEA" | "BLOB" => Value::Bytes(Some(row.try_get_unchecked::<Vec<u8>, _>(index)?.into())),

@@ -37,3 +37,13 @@ pub(crate) fn classify_chain(
     }
     None
 }
+
+/// Reports the lock timeout of a claim or a lease acquisition as [`ClaimHeld`](aftercommit_inbox::store::ClaimHeld).
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+pub(crate) fn claim_error(
+    error: aftercommit_core::StoreError,
+    is_lock_timeout: fn(&sqlx::Error) -> bool,
+) -> aftercommit_core::StoreError {
+    let is_held = error.source().and_then(|source| source.downcast_ref()).is_some_and(is_lock_timeout);
+    if is_held { error.with_source(aftercommit_inbox::store::ClaimHeld::default()) } else { error }
+}

@@ -1,21 +1,12 @@
-//! The SQL of `InboxAdmin`. `$1` is the consumer and `$2` the message id; either may be NULL.
+//! `InboxAdmin` for every database. `$1` is the consumer and `$2` the message id; either may be NULL.
 
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::admin::{Entry, Filter, State, Summary};
-use time::OffsetDateTime;
 
-use crate::executor::{Database, Dialect, Row};
+use crate::executor::{Database, Dialect, Row, Value};
 use crate::progress;
-
-type Time = Option<OffsetDateTime>;
-type Text = Option<String>;
-
-pub(crate) type EntryRow =
-    (String, String, String, Time, Option<i32>, Text, Time, Text, Option<i32>, Option<i32>, Time, Time, Text);
-pub(crate) type SummaryRow =
-    (String, OffsetDateTime, i64, i64, i64, i64, Time, Time, Option<f64>, Time, Time, Option<bool>);
 
 /// One row for each inbox record, unfinished message and archived record.
 fn states(dialect: &Dialect) -> String {
@@ -43,7 +34,7 @@ fn equals(column: &str, parameter: &str, value: Option<&str>) -> String {
     if value.is_some() { format!("{column} = {parameter}") } else { format!("{parameter} IS NULL") }
 }
 
-pub(crate) fn list(dialect: &Dialect, filter: &Filter, limit: usize) -> String {
+fn list_sql(dialect: &Dialect, filter: &Filter, limit: usize) -> String {
     let clock = &dialect.clock;
     let conditions = [
         Some(equals("consumer_name", "$1", filter.consumer.as_deref())),
@@ -63,33 +54,43 @@ pub(crate) fn list(dialect: &Dialect, filter: &Filter, limit: usize) -> String {
     format!(
         "SELECT e.consumer_name, e.message_id, e.state, e.at, l.attempts, l.token, \
          CASE WHEN l.token IS NOT NULL THEN l.expires_at END, l.taken_from, \
-         a.failures, a.starts, a.first_failed_at, a.last_failed_at, a.last_error \
+         a.failures, a.starts, a.first_failed_at, CASE WHEN a.first_failed_at IS NOT NULL THEN a.last_failed_at END, a.last_error \
          FROM (SELECT * FROM ({states}) AS s WHERE {conditions} ORDER BY at IS NULL DESC, at DESC, 1, 2 LIMIT {limit}) AS e \
          {} ORDER BY e.at IS NULL DESC, e.at DESC, 1, 2",
         joins.join(" ")
     )
 }
 
-pub(crate) fn entry(row: EntryRow) -> Entry {
-    let mut entry = Entry::default();
-    (entry.consumer, entry.id, entry.at) = (row.0, row.1, row.3);
-    entry.state = State::ALL.iter().copied().find(|state| state.as_str() == row.2).unwrap_or_default();
-    (entry.leases, entry.holder, entry.lease_expires_at, entry.taken_from) =
-        (row.4.map(i32::unsigned_abs), row.5, row.6, row.7);
-    [entry.failures, entry.starts] = [row.8, row.9].map(|count| count.map_or(0, i32::unsigned_abs));
-    (entry.first_failed_at, entry.last_failed_at, entry.last_error) = (row.10, row.11, row.12);
+pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    db.check_admin_tables().await?;
+    let values = [filter.consumer.clone(), filter.id.clone()].map(Value::Text);
+    let rows = db.scan("listing the inbox", &list_sql(db.dialect(), filter, limit), &values).await?;
+    db.confirm_empty("{messages}", rows.is_empty()).await?;
+    Ok(rows.iter().map(entry).collect())
+}
+
+fn entry(row: &Row) -> Entry {
+    let (mut entry, text) = (Entry::default(), |column| row.text(column).map(str::to_owned));
+    (entry.consumer, entry.id, entry.at) = (row.string(0), row.string(1), row.time(3));
+    entry.state =
+        State::ALL.iter().copied().find(|state| row.text(2) == Some(state.as_str())).unwrap_or_default();
+    entry.leases = row.int(4).map(|_| row.small_count(4));
+    (entry.holder, entry.lease_expires_at, entry.taken_from) = (text(5), row.time(6), text(7));
+    (entry.failures, entry.starts) = (row.small_count(8), row.small_count(9));
+    (entry.first_failed_at, entry.last_failed_at, entry.last_error) = (row.time(10), row.time(11), text(12));
     entry
 }
 
-pub(crate) fn stats(dialect: &Dialect, consumer: Option<&str>) -> String {
+fn stats_sql(dialect: &Dialect, consumer: Option<&str>) -> String {
     let (now, states, condition) =
         (dialect.clock.now, states(dialect), equals("consumer_name", "$1", consumer));
+    let millis = dialect.to_integer("round(r.retention_seconds * 1000)");
     let counts = ["done", "processing", "unfinished", "archived"]
         .map(|state| format!("count(CASE WHEN state = '{state}' THEN 1 END) AS {state}"))
         .join(", ");
     format!(
         "SELECT c.consumer_name, {now}, done, processing, unfinished, archived, oldest, newest, \
-         r.retention_seconds, r.caught_up_at, r.pruned_through, r.archives FROM (SELECT consumer_name, \
+         {millis}, r.caught_up_at, r.pruned_through, r.archives FROM (SELECT consumer_name, \
          {counts}, min(CASE WHEN state = 'done' THEN at END) AS oldest, max(CASE WHEN state = 'done' THEN at END) AS newest \
          FROM ({states} UNION ALL SELECT consumer_name, NULL, NULL, NULL FROM {{retention}}) AS s \
          WHERE {condition} GROUP BY consumer_name) AS c \
@@ -97,21 +98,25 @@ pub(crate) fn stats(dialect: &Dialect, consumer: Option<&str>) -> String {
     )
 }
 
-pub(crate) fn summary(row: SummaryRow) -> Summary {
-    let mut summary = Summary::new(row.0, row.1);
-    [summary.done, summary.processing, summary.unfinished, summary.archived] =
-        [row.2, row.3, row.4, row.5].map(i64::unsigned_abs);
-    (summary.oldest, summary.newest) = (row.6, row.7);
-    summary.retention = row.8.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    (summary.caught_up_at, summary.pruned_through) = (row.9, row.10);
-    summary.archives = row.11.unwrap_or_default();
-    summary
+pub(crate) async fn stats(db: &dyn Database, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
+    db.check_admin_tables().await?;
+    let values = [Value::Text(consumer.map(str::to_owned))];
+    let rows = db.scan("counting the inbox", &stats_sql(db.dialect(), consumer), &values).await?;
+    with_sources(db, rows.iter().filter_map(summary).collect()).await
 }
 
-pub(crate) async fn with_sources(
-    db: &dyn Database,
-    mut summaries: Vec<Summary>,
-) -> Result<Vec<Summary>, StoreError> {
+fn summary(row: &Row) -> Option<Summary> {
+    let mut summary = Summary::new(row.string(0), row.time(1)?);
+    [summary.done, summary.processing, summary.unfinished, summary.archived] =
+        [2, 3, 4, 5].map(|column| row.count(column));
+    (summary.oldest, summary.newest) = (row.time(6), row.time(7));
+    summary.retention = row.int(8).map(|millis| Duration::from_millis(millis.unsigned_abs()));
+    (summary.caught_up_at, summary.pruned_through) = (row.time(9), row.time(10));
+    summary.archives = row.is_true(11);
+    Some(summary)
+}
+
+async fn with_sources(db: &dyn Database, mut summaries: Vec<Summary>) -> Result<Vec<Summary>, StoreError> {
     db.confirm_empty("{messages}", summaries.is_empty()).await?;
     match db.can_read("{sources}").await {
         Ok(true) => {
@@ -131,7 +136,7 @@ pub(crate) async fn with_sources(
 /// Lists the consumers that have rows in these tables, with one index lookup for each consumer and table. In a recursive query, MySQL
 /// would scan the index for each.
 async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>, StoreError> {
-    let mut names = Vec::<String>::new();
+    let (mut db, mut names) = (db.executor().await?, Vec::<String>::new());
     loop {
         let last = (db.dialect().text)(names.last().map_or("", String::as_str));
         let next =
@@ -140,7 +145,7 @@ async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>,
             "SELECT min(name) FROM ({}) AS n",
             Vec::from_iter(tables.iter().map(next)).join(" UNION ALL ")
         );
-        match db.select("listing the consumers", &sql, &[]).await?.first().and_then(|row| row.text(0)) {
+        match db.read("listing the consumers", &sql, &[]).await?.first().and_then(|row| row.text(0)) {
             Some(name) => names.push(name.to_owned()),
             None => return Ok(names),
         }
@@ -163,6 +168,7 @@ pub(crate) async fn retention_states(
     consumer: Option<&str>,
 ) -> Result<Vec<Summary>, StoreError> {
     const CALL: &str = "reading the retention state";
+    db.check_admin_tables().await?;
     let dialect @ Dialect { clock, text, .. } = db.dialect();
     let mut names = consumers_in(db, &["{messages}", "{attempts}", "{retention}"]).await?;
     names.retain(|name| consumer.is_none_or(|consumer| consumer == name));

@@ -1,24 +1,30 @@
-//! Builds the SQL of `OutboxAdmin`.
+//! `OutboxAdmin` for every database.
 
 use std::time::Duration;
 
-use aftercommit_outbox::admin::{Batch, Filter, Group, Status};
-use sqlx::{ColumnIndex, Database, Decode, Encode, QueryBuilder, Row, Type};
+use aftercommit_core::{Fault, Message, StoreError};
+use aftercommit_outbox::admin::{Batch, Entry, Filter, Group, Status};
+use async_trait::async_trait;
 
-use crate::names::Tables;
+use crate::executor::{self, Database, Dialect, Durability, Row, Value};
+use crate::outbox_routes::RouteOutbox;
+use crate::outbox_row::{EventRow as _, NamedRow, claimed, entry};
+use crate::syntax::row_limit;
 
-/// The SQL fragments that differ between the databases.
-pub(crate) struct Dialect {
-    /// The current time, in the format of the columns.
-    pub(crate) now: &'static str,
-    /// The seconds since `occurred_at`.
-    pub(crate) age: &'static str,
-    pub(crate) least: &'static str,
-    /// The types to which integers and texts are cast.
-    pub(crate) bigint: &'static str,
-    pub(crate) text: &'static str,
-    /// Locks rows, skipping those that are already locked.
-    pub(crate) lock: &'static str,
+/// An outbox as its operator uses it.
+#[async_trait]
+pub(crate) trait AdminOutbox: RouteOutbox {
+    /// Runs one statement that returns the events which it changes, and commits it durably.
+    async fn change_events(
+        &self,
+        call: &'static str,
+        sql: &str,
+        values: &[Value],
+    ) -> Result<Vec<Row>, StoreError> {
+        let mut db = self.database().executor().await?;
+        let rows = db.write(call, sql, values).await?;
+        db.commit(call, Durability::Full).await.map(|()| rows)
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,215 +53,210 @@ const BY_ID: Subset = Subset { condition: "true", order: "position", position: "
 /// The events that an operator may change: not claimed by a relay, and not published.
 const IDLE: &str = "status IN ('failed', 'pending')";
 
-/// Uses no table alias, because SQLite does not allow one in RETURNING.
 const ENTRY: &str = "position, event_id, status, destination, routing_key, event_type, aggregate_id, sequence, occurred_at, \
-    attempts, claims, last_error, next_attempt_at, claim_token, locked_until, published_at, \
-    CAST(length(payload) AS {bigint}) AS size, \
-    CASE WHEN status <> 'published' THEN (SELECT other.event_id FROM {events} AS other \
-    WHERE other.aggregate_id = {events}.aggregate_id AND other.destination = {events}.destination \
-    AND other.sequence < {events}.sequence AND other.published_at IS NULL \
-    ORDER BY other.sequence LIMIT 1) END AS waits_for, \
-    CASE WHEN status <> 'published' THEN {next} END AS holds_up";
+    attempts, claims, last_error, next_attempt_at, claim_token, locked_until, published_at, size, waits_for, holds_up";
 
-/// The columns of [`ENTRY`]. `nullif` gives a NULL the type of the dialect's timestamps.
-const SCHEDULED: &str = "SELECT position, event_id, 'pending' AS status, destination, routing_key, event_type, aggregate_id, \
-    CAST(NULL AS {bigint}) AS sequence, occurred_at, 0 AS attempts, 0 AS claims, CAST(NULL AS {text}) AS last_error, \
-    not_before AS next_attempt_at, CAST(NULL AS {text}) AS claim_token, nullif(not_before, not_before) AS locked_until, \
-    nullif(not_before, not_before) AS published_at, CAST(length(payload) AS {bigint}) AS size, CAST(NULL AS {text}) AS waits_for, \
-    CAST(NULL AS {text}) AS holds_up FROM {scheduled}";
+const MESSAGE: &str = "schema_version, trace_id, correlation_id, partition_key, headers, native, payload";
 
-const NEXT: &str = "(SELECT other.event_id FROM {events} AS other \
-    WHERE other.aggregate_id = {events}.aggregate_id AND other.destination = {events}.destination \
-    AND other.sequence > {events}.sequence AND other.published_at IS NULL ORDER BY other.sequence LIMIT 1)";
-
-const MESSAGE: &str = "schema_version, trace_id, correlation_id, partition_key, CAST(headers AS {text}) AS headers, \
-    CAST(native AS {text}) AS native, payload";
-
-/// The status is last, because MySQL assigns from left to right.
-const RETRY: &str = "SET next_attempt_at = CASE status WHEN 'failed' THEN {now} ELSE {least}(next_attempt_at, {now}) END, \
-    attempts = 0, status = 'pending'";
-
-const STATS_ROWS: &str = "SELECT destination, status, attempts, {age} AS age, \
-    CASE WHEN status = 'failed' AND {next} IS NOT NULL THEN aggregate_id END AS waiting FROM {events} WHERE ";
-
-/// A statement builder.
-pub(crate) struct Statement<'a, DB: Database> {
-    query: QueryBuilder<DB>,
-    tables: &'a Tables,
-    dialect: &'a Dialect,
+/// The expressions for these columns of the outbox. They use no table alias, because SQLite does not allow one in RETURNING.
+fn columns(dialect: &Dialect, names: &str) -> String {
+    executor::list(names.split(", ").map(|name| match name {
+        "size" => "length(payload) AS size".to_owned(),
+        "waits_for" => format!("CASE WHEN status <> 'published' THEN {} END AS {name}", unpublished("<")),
+        "holds_up" => format!("CASE WHEN status <> 'published' THEN {} END AS {name}", unpublished(">")),
+        "headers" | "native" => dialect.to_text(name),
+        _ => name.to_owned(),
+    }))
 }
 
-impl<'a, DB: Database> Statement<'a, DB>
-where
-    String: Encode<'static, DB> + Type<DB>,
-    i64: Encode<'static, DB> + Type<DB>,
-    f64: Encode<'static, DB> + Type<DB>,
-{
-    pub(crate) fn new(tables: &'a Tables, dialect: &'a Dialect) -> Self {
-        Self { query: QueryBuilder::new(""), tables, dialect }
-    }
-
-    pub(crate) fn list(mut self, filter: &Filter, limit: i64) -> QueryBuilder<DB> {
-        for (index, subset) in subsets(filter).iter().enumerate() {
-            self.push(if index > 0 { " UNION ALL " } else { "" });
-            self.push("SELECT * FROM (SELECT ")
-                .push(ENTRY)
-                .push(" FROM {events} WHERE ")
-                .push(subset.condition);
-            self.push_filter(filter).push(" ORDER BY ").push(subset.order).push(" LIMIT ").bind(limit);
-            self.push(") AS part");
-        }
-        self.push(" LIMIT ").bind(limit);
-        self.query
-    }
-
-    pub(crate) fn list_scheduled(mut self, filter: &Filter, limit: i64) -> QueryBuilder<DB> {
-        self.push("SELECT * FROM (").push(SCHEDULED).push(") AS scheduled WHERE true").push_filter(filter);
-        self.push(" ORDER BY next_attempt_at, position LIMIT ").bind(limit);
-        self.query
-    }
-
-    pub(crate) fn show(mut self, id: &str) -> QueryBuilder<DB> {
-        self.push("SELECT ").push(ENTRY).push(", ").push(MESSAGE);
-        self.push(" FROM {events} WHERE event_id = ").bind(id.to_owned());
-        self.query
-    }
-
-    /// Changes and returns a batch. `in_subquery` is the text before and after a subquery, to test membership in its result.
-    pub(crate) fn change(
-        mut self,
-        action: Action,
-        batch: &Batch,
-        in_subquery: (&str, &str),
-    ) -> QueryBuilder<DB> {
-        match action {
-            _ if batch.dry_run => self.push("SELECT ").push(ENTRY).push(" FROM {events} WHERE event_id "),
-            Action::Retry => self.push("UPDATE {events} ").push(RETRY).push(" WHERE event_id "),
-            Action::Discard | Action::DiscardPending => self.push("DELETE FROM {events} WHERE event_id "),
-        };
-        let (before, after) = in_subquery;
-        self.push(before).push_batch_ids(action, batch).push(after).push(" AND ").push(IDLE);
-        if !batch.dry_run {
-            self.push(" RETURNING ").push(ENTRY);
-        }
-        self.query
-    }
-
-    /// Locks a batch and returns its ids, for a database without RETURNING.
-    #[cfg(feature = "mysql")]
-    pub(crate) fn batch_ids(mut self, action: Action, batch: &Batch) -> QueryBuilder<DB> {
-        self.push_batch_ids(action, batch);
-        self.query
-    }
-
-    /// Returns the events that match a condition, and first retries them if asked.
-    #[cfg(feature = "mysql")]
-    pub(crate) fn entries(mut self, condition: &str, retry: bool) -> String {
-        if retry {
-            self.push("UPDATE {events} FORCE INDEX (by_id) ")
-                .push(RETRY)
-                .push(" WHERE ")
-                .push(condition)
-                .push("; ");
-        }
-        self.push("SELECT ").push(ENTRY).push(" FROM {events} WHERE ").push(condition);
-        self.query.into_string()
-    }
-
-    pub(crate) fn stats(mut self, filter: &Filter) -> QueryBuilder<DB> {
-        self.push("SELECT destination, status, count(*), max(age), CAST(max(attempts) AS {bigint}), ");
-        self.push("count(DISTINCT waiting) FROM (");
-        for (index, subset) in subsets(filter).iter().enumerate() {
-            self.push(if index > 0 { " UNION ALL " } else { "" });
-            self.push(STATS_ROWS).push(subset.condition).push_filter(filter);
-        }
-        self.push(") AS events GROUP BY destination, status ORDER BY destination, status");
-        self.query
-    }
-
-    fn push_batch_ids(&mut self, action: Action, batch: &Batch) -> &mut Self {
-        let filter = &batch.filter;
-        let subset = match filter.status {
-            _ if filter.id.is_some() => BY_ID,
-            _ if action == Action::DiscardPending => WAITING,
-            Some(Status::Pending) if action == Action::Retry => WAITING,
-            _ => FAILED,
-        };
-        self.push("SELECT event_id FROM {events} WHERE ").push(subset.condition).push(" AND ").push(IDLE);
-        self.push(if action == Action::DiscardPending { " AND status = 'pending'" } else { "" });
-        self.push_filter(filter).push(" AND ").push(subset.position).push(" > ").bind(batch.after);
-        self.push(" ORDER BY ").push(subset.position).push(" LIMIT ").bind(row_limit(batch.most));
-        self.push(if batch.dry_run { "" } else { self.dialect.lock })
-    }
-
-    fn push_filter(&mut self, filter: &Filter) -> &mut Self {
-        for (condition, text) in [
-            (" AND event_id = ", &filter.id),
-            (" AND destination = ", &filter.destination),
-            (" AND event_type = ", &filter.event_type),
-            (" AND aggregate_id = ", &filter.aggregate_id),
-            (" AND status = ", &filter.status.map(|status| status.as_str().to_owned())),
-        ] {
-            if let Some(text) = text {
-                self.push(condition).bind(text.clone());
-            }
-        }
-        for (condition, age) in [(" AND {age} > ", filter.older_than), (" AND {age} <= ", filter.newer_than)]
-        {
-            if let Some(age) = age {
-                self.push(condition).bind(age.as_secs_f64());
-            }
-        }
-        self
-    }
-
-    fn push(&mut self, text: &str) -> &mut Self {
-        let Dialect { now, age, least, bigint, text: text_type, .. } = self.dialect;
-        let text = text.replace("{bigint}", bigint).replace("{text}", text_type);
-        let text = text.replace("{next}", NEXT).replace("{now}", now).replace("{age}", age);
-        self.query.push(self.tables.fill(&text.replace("{least}", least)));
-        self
-    }
-
-    fn bind<T: Encode<'static, DB> + Type<DB>>(&mut self, value: T) -> &mut Self {
-        self.query.push_bind(value);
-        self
-    }
+/// The first unpublished event of the same aggregate whose sequence is lower or higher.
+fn unpublished(comparison: &str) -> String {
+    format!(
+        "(SELECT other.event_id FROM {{events}} AS other \
+         WHERE other.aggregate_id = {{events}}.aggregate_id AND other.destination = {{events}}.destination \
+         AND other.sequence {comparison} {{events}}.sequence AND other.published_at IS NULL ORDER BY other.sequence LIMIT 1)"
+    )
 }
 
-/// Converts a row count to an SQL integer, saturating.
-pub(crate) fn row_limit(limit: usize) -> i64 {
-    i64::try_from(limit).unwrap_or(i64::MAX)
+/// In microseconds.
+fn age(dialect: &Dialect) -> String {
+    dialect.clock.micros_between("occurred_at", dialect.clock.now)
 }
 
-/// The subsets that can contain a filter's events.
-const fn subsets(filter: &Filter) -> &'static [Subset] {
-    match filter.status {
-        _ if filter.id.is_some() => &[BY_ID],
-        None => &[FAILED, WAITING],
-        Some(Status::Failed) => &[FAILED],
-        Some(Status::Pending | Status::Processing) => &[WAITING],
-        Some(Status::Published) => &[PUBLISHED],
-    }
+/// Returns a filter's condition and its parameters.
+fn matching(dialect: &Dialect, filter: &Filter) -> (String, Vec<Value>) {
+    let text = |column, text: Option<&str>| Some((format!("{column} ="), Value::text(text?)));
+    let age = |comparison, limit: Option<Duration>| {
+        let micros = limit?.as_micros().try_into().unwrap_or(i64::MAX);
+        Some((format!("{} {comparison}", age(dialect)), Value::Int(Some(micros))))
+    };
+    let tests = [
+        text("event_id", filter.id.as_deref()),
+        text("destination", filter.destination.as_deref()),
+        text("event_type", filter.event_type.as_deref()),
+        text("aggregate_id", filter.aggregate_id.as_deref()),
+        text("status", filter.status.map(Status::as_str)),
+        age(">", filter.older_than),
+        age("<=", filter.newer_than),
+    ];
+    let numbered = (1..).zip(tests.into_iter().flatten());
+    let (tests, values): (String, _) =
+        numbered.map(|(n, (test, value))| (format!(" AND {test} ${n}"), value)).unzip();
+    (format!("true{tests}"), values)
 }
 
-/// Decodes a row of [`Statement::stats`]. Each dialect decodes the destination itself.
-pub(crate) fn group<R: Row>(row: &R, destination: String) -> Result<Group, sqlx::Error>
-where
-    usize: ColumnIndex<R>,
-    for<'r> String: Decode<'r, R::Database> + Type<R::Database>,
-    for<'r> i64: Decode<'r, R::Database> + Type<R::Database>,
-    for<'r> f64: Decode<'r, R::Database> + Type<R::Database>,
-{
-    let status = row.try_get::<String, _>(1)?;
-    let age = row.try_get::<Option<f64>, _>(3)?.unwrap_or_default();
-    Ok(Group {
-        destination,
-        status: Status::of(&status).ok_or(sqlx::Error::RowNotFound)?,
-        events: row.try_get::<i64, _>(2)?.unsigned_abs(),
-        // An event with a future timestamp has age zero.
-        oldest: Duration::try_from_secs_f64(age).unwrap_or_default(),
-        attempts: row.try_get::<i64, _>(4)?.try_into().unwrap_or(u32::MAX),
-        holds_up: row.try_get::<i64, _>(5)?.unsigned_abs(),
+fn decode<T>(
+    call: &str,
+    rows: &[Row],
+    names: &str,
+    read: fn(&NamedRow<'_>) -> Result<T, sqlx::Error>,
+) -> Result<Vec<T>, StoreError> {
+    let names = Vec::from_iter(names.split(", "));
+    let decoded: Result<_, _> = rows.iter().map(|row| read(&NamedRow { names: &names, row })).collect();
+    decoded.map_err(|source| {
+        let what = format!("{call} failed: the outbox table is of another version; run migrate()");
+        StoreError::new(Fault::Schema, what).with_source(source)
     })
+}
+
+pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    const CALL: &str = "listing events";
+    let ((matches, values), columns, limit) =
+        (matching(db.dialect(), filter), columns(db.dialect(), ENTRY), row_limit(limit));
+    let all = union(filter, |Subset { condition, order, .. }| {
+        format!(
+            "SELECT * FROM (SELECT {columns} FROM {{events}} WHERE {condition} AND {matches} ORDER BY {order} LIMIT {limit}) AS part"
+        )
+    });
+    decode(CALL, &db.scan(CALL, &format!("{all} LIMIT {limit}"), &values).await?, ENTRY, entry)
+}
+
+pub(crate) async fn list_scheduled(
+    db: &dyn Database,
+    filter: &Filter,
+    limit: usize,
+) -> Result<Vec<Entry>, StoreError> {
+    const CALL: &str = "listing scheduled events";
+    const NAMES: &str = "position, event_id, status, destination, routing_key, event_type, aggregate_id, occurred_at, next_attempt_at, size";
+    let ((matches, values), limit) = (matching(db.dialect(), filter), row_limit(limit));
+    let sql = format!(
+        "SELECT {NAMES} FROM (SELECT s.*, 'pending' AS status, not_before AS next_attempt_at, length(payload) AS size \
+         FROM {{scheduled}} AS s) AS scheduled WHERE {matches} ORDER BY next_attempt_at, position LIMIT {limit}"
+    );
+    decode(CALL, &db.scan(CALL, &sql, &values).await?, NAMES, entry)
+}
+
+pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
+    const CALL: &str = "reading an event";
+    let names = format!("{ENTRY}, {MESSAGE}");
+    let sql = format!("SELECT {} FROM {{events}} WHERE event_id = $1", columns(db.dialect(), &names));
+    let rows = db.scan(CALL, &sql, &[Value::text(id)]).await?;
+    Ok(decode(CALL, &rows, &names, |row| Ok((entry(row)?, claimed(row)?.1.outgoing().message)))?.pop())
+}
+
+/// Changes and returns a batch.
+pub(crate) async fn change(
+    outbox: &dyn AdminOutbox,
+    action: Action,
+    batch: &Batch,
+) -> Result<Vec<Entry>, StoreError> {
+    let call = if action == Action::Retry { "retrying events" } else { "discarding events" };
+    let (db, dialect) = (outbox.database(), outbox.database().dialect());
+    let ((ids, values), columns) = (batch_ids(dialect, action, batch), columns(dialect, ENTRY));
+    // The status is last, because MySQL assigns from left to right.
+    let retry = format!(
+        "UPDATE {{events}} {} SET next_attempt_at = CASE status WHEN 'failed' THEN {now} ELSE {}(next_attempt_at, {now}) END, \
+         attempts = 0, status = 'pending'",
+        dialect.using("by_id"),
+        dialect.least,
+        now = dialect.clock.now,
+    );
+    let select = format!("SELECT {columns} FROM {{events}}");
+    let rows = if let Some(any_of) = dialect.any_of {
+        // The subquery is evaluated once, up front, so that no more rows are locked than its limit.
+        let chosen = format!("WHERE event_id {} AND {IDLE}", any_of(&ids));
+        if batch.dry_run {
+            db.scan(call, &format!("{select} {chosen}"), &values).await?
+        } else {
+            let change = if action == Action::Retry { &retry } else { "DELETE FROM {events}" };
+            outbox.change_events(call, &format!("{change} {chosen} RETURNING {columns}"), &values).await?
+        }
+    } else {
+        // MySQL has no RETURNING.
+        let mut db = db.executor().await?;
+        let ids = Vec::from_iter(
+            db.write(call, &ids, &values)
+                .await?
+                .iter()
+                .map(|row| (dialect.bytes)(&row.bytes(0).unwrap_or_default())),
+        );
+        let chosen = format!("WHERE event_id IN ({})", executor::list(&ids));
+        let sql = match action {
+            _ if batch.dry_run => format!("{select} {chosen}"),
+            Action::Retry => format!("{retry} {chosen}; {select} {chosen}"),
+            _ => format!("{select} {chosen}; {}", dialect.delete("{events}", "by_id", "event_id", ids)),
+        };
+        let rows = db.write(call, &sql, &[]).await?;
+        db.commit(call, Durability::Unsynced).await.map(|()| rows)?
+    };
+    let mut changed = decode(call, &rows, ENTRY, entry)?;
+    changed.sort_unstable_by_key(|entry| entry.position);
+    Ok(changed)
+}
+
+/// Returns a query that locks a batch and selects its ids, and its parameters.
+fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> (String, Vec<Value>) {
+    let Subset { condition, position, .. } = match batch.filter.status {
+        _ if batch.filter.id.is_some() => BY_ID,
+        _ if action == Action::DiscardPending => WAITING,
+        Some(Status::Pending) if action == Action::Retry => WAITING,
+        _ => FAILED,
+    };
+    let status = if action == Action::DiscardPending { "status = 'pending'" } else { IDLE };
+    let lock = if batch.dry_run { "" } else { dialect.for_update_skip_locked };
+    let ((matches, values), after, limit) =
+        (matching(dialect, &batch.filter), batch.after, row_limit(batch.most));
+    let sql = format!(
+        "SELECT event_id FROM {{events}} WHERE {condition} AND {status} AND {matches} AND {position} > {after} \
+         ORDER BY {position} LIMIT {limit} {lock}"
+    );
+    (sql, values)
+}
+
+pub(crate) async fn stats(db: &dyn Database, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+    const CALL: &str = "counting events";
+    let ((matches, values), age, next) =
+        (matching(db.dialect(), filter), age(db.dialect()), unpublished(">"));
+    let all = union(filter, |Subset { condition, .. }| {
+        format!(
+            "SELECT destination, status, attempts, {age} AS age, CASE WHEN status = 'failed' AND {next} IS NOT NULL \
+             THEN aggregate_id END AS waiting FROM {{events}} WHERE {condition} AND {matches}"
+        )
+    });
+    let sql = format!(
+        "SELECT destination, status, count(*), max(age), max(attempts), count(DISTINCT waiting) FROM ({all}) AS events \
+         GROUP BY destination, status ORDER BY destination, status"
+    );
+    decode(CALL, &db.scan(CALL, &sql, &values).await?, "destination", |named @ NamedRow { row, .. }| {
+        Ok(Group {
+            destination: named.text("destination")?.unwrap_or_default(),
+            status: row.text(1).and_then(Status::of).ok_or(sqlx::Error::RowNotFound)?,
+            events: row.count(2),
+            // An event with a future timestamp has age zero.
+            oldest: Duration::from_micros(row.count(3)),
+            attempts: row.small_count(4),
+            holds_up: row.count(5),
+        })
+    })
+}
+
+/// Combines a query for each subset that can contain a filter's events.
+fn union(filter: &Filter, query: impl Fn(&Subset) -> String) -> String {
+    match filter.status {
+        _ if filter.id.is_some() => query(&BY_ID),
+        None => format!("{} UNION ALL {}", query(&FAILED), query(&WAITING)),
+        Some(Status::Failed) => query(&FAILED),
+        Some(Status::Pending | Status::Processing) => query(&WAITING),
+        Some(Status::Published) => query(&PUBLISHED),
+    }
 }

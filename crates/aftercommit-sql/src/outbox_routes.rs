@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use time::OffsetDateTime;
 
 use crate::executor::{Database, Dialect, Row, list};
-use crate::outbox_admin::row_limit;
+use crate::syntax::row_limit;
 
 /// Bounds the length of a statement.
 const MAX_IDS: usize = 1000;

@@ -1,4 +1,4 @@
-//! Decodes outbox rows by column name, for the databases that do not guarantee a column's type or encoding.
+//! Decodes outbox rows by column name, without relying on a column's type or encoding.
 
 use aftercommit_core::{Destination, Message};
 use aftercommit_outbox::Claimed;
@@ -6,6 +6,7 @@ use aftercommit_outbox::admin::{Entry, Status};
 use bytes::Bytes;
 use time::OffsetDateTime;
 
+use crate::executor::Row;
 use crate::row::headers;
 
 pub(crate) trait EventRow {
@@ -22,6 +23,32 @@ pub(crate) trait EventRow {
 
     fn count(&self, column: &str) -> Result<u32, sqlx::Error> {
         Ok(self.int(column)?.unwrap_or_default().try_into().unwrap_or(u32::MAX))
+    }
+}
+
+/// An executor's row and the names of its columns. A column that it lacks is NULL.
+pub(crate) struct NamedRow<'a> {
+    pub(crate) names: &'a [&'a str],
+    pub(crate) row: &'a Row,
+}
+
+impl NamedRow<'_> {
+    fn get<T>(&self, column: &str, read: fn(&Row, usize) -> Option<T>) -> Option<T> {
+        read(self.row, self.names.iter().position(|name| *name == column)?)
+    }
+}
+
+impl EventRow for NamedRow<'_> {
+    fn bytes(&self, column: &str) -> Result<Option<Vec<u8>>, sqlx::Error> {
+        Ok(self.get(column, |row, at| row.bytes(at).map(Vec::from).or_else(|| row.text(at).map(Vec::from))))
+    }
+
+    fn int(&self, column: &str) -> Result<Option<i64>, sqlx::Error> {
+        Ok(self.get(column, Row::int))
+    }
+
+    fn time(&self, column: &str) -> Result<Option<OffsetDateTime>, sqlx::Error> {
+        Ok(self.get(column, Row::time))
     }
 }
 
@@ -49,7 +76,7 @@ pub(crate) fn claimed(row: &impl EventRow) -> Result<(i64, Claimed), sqlx::Error
     Ok((row.int("position")?.unwrap_or_default(), event))
 }
 
-pub(crate) fn entry(row: &impl EventRow) -> Result<Entry, sqlx::Error> {
+pub(crate) fn entry(row: &NamedRow<'_>) -> Result<Entry, sqlx::Error> {
     let status = row.text("status")?.as_deref().and_then(Status::of).ok_or(sqlx::Error::RowNotFound)?;
     let destination = Destination {
         name: row.text("destination")?.unwrap_or_default(),

@@ -48,7 +48,7 @@ pub struct OutboxSql {
     prefix: Name,
     append: String,
     schedule: String,
-    cancel: String,
+    pub(crate) cancel: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

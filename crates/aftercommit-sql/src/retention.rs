@@ -1,12 +1,23 @@
 //! The SQL of retention that the dialects share. `$1` is the consumer.
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::retention::Report;
+use time::OffsetDateTime;
 
 use crate::clock::Clock;
-use crate::executor::Database;
+use crate::executor::{Database, Value};
 
-pub(crate) const PRUNED_THROUGH: &str = "SELECT pruned_through FROM {retention} WHERE consumer_name = $1";
+pub(crate) async fn pruned_through(
+    db: &dyn Database,
+    consumer: &ConsumerName,
+) -> Result<Option<OffsetDateTime>, StoreError> {
+    if !db.can_read("{retention}").await? {
+        return Ok(None);
+    }
+    let sql = "SELECT pruned_through FROM {retention} WHERE consumer_name = $1";
+    let rows = db.scan("reading the retention state", sql, &[Value::text(consumer.as_str())]).await?;
+    Ok(rows.first().and_then(|row| row.time(0)))
+}
 
 /// Returns the time if the caller is to prune, else NULL.
 pub(crate) fn report(clock: &Clock, report: &Report) -> String {
@@ -69,8 +80,7 @@ pub(crate) fn delete_leases(records: &str) -> String {
 
 /// The table and the condition of a consumer's stale counters.
 ///
-/// A counter without a failure has no timestamp. It exists only while a redelivered message is handled, or after a crash during
-/// that. Deleting one that is in use allows its message one more start.
+/// A [start](crate::counters) sets the time too. Only a counter that an earlier version wrote has none.
 pub(crate) fn stale_attempts(consumer: &str, cutoff: &str) -> String {
     format!(
         "{{attempts}} WHERE consumer_name = {consumer} AND (last_failed_at IS NULL OR last_failed_at < {cutoff})"

@@ -50,7 +50,7 @@ impl Scheduler {
             Ok(true) => Duration::ZERO,
             Ok(false) => return Ok(()),
             // The other events must still be published while this table is missing, inaccessible or locked.
-            Err(error) if matches!(error.fault(), Fault::Schema | Fault::Refused | Fault::Conflict) => {
+            Err(error) if is_table_unusable(&error) => {
                 self.is_accessible.store(false, Relaxed);
                 if self.failure().replace((error.fault(), chain(&error))).is_none() {
                     tracing::warn!(error = %inert(chain(&error)), "scheduled events cannot be published");
@@ -79,14 +79,14 @@ impl Scheduler {
         db: &dyn Database,
         backlog: Backlog,
     ) -> Result<Backlog, StoreError> {
-        if !db.allows("{scheduled}", &["SELECT"]).await? {
+        if !self.is_accessible.load(Relaxed) && !db.allows("{scheduled}", &["SELECT"]).await? {
             return Ok(backlog);
         }
         let clock = &db.dialect().clock;
         let wait = clock.micros_between("min(not_before)", clock.now);
         let sql = format!("SELECT count(*), {wait} FROM {{scheduled}} WHERE not_before <= {}", clock.now);
         let rows = match db.select("counting scheduled events", &sql, &[]).await {
-            Err(error) if error.fault() == Fault::Conflict => return Ok(backlog),
+            Err(error) if is_table_unusable(&error) => return Ok(backlog),
             rows => rows?,
         };
         let column = |index| rows.first().map_or(0, |row| row.count(index));
@@ -150,6 +150,10 @@ impl Scheduler {
     fn next_check(&self) -> MutexGuard<'_, Option<Instant>> {
         self.next_check.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+const fn is_table_unusable(error: &StoreError) -> bool {
+    matches!(error.fault(), Fault::Schema | Fault::Refused | Fault::Conflict)
 }
 
 /// The first rows, up to the one whose payload reaches the limit.

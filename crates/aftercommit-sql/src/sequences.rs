@@ -7,6 +7,11 @@ use crate::executor::Database;
 pub(crate) const SOURCES: &str =
     "SELECT source FROM {aggregates} WHERE consumer_name = $1 AND aggregate_id = $2 ORDER BY source";
 
+/// Runs after an advance that changed nothing, which has locked the row.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) const LAST: &str =
+    "SELECT last_applied FROM {sequences} WHERE consumer_name = $1 AND aggregate_id = $2";
+
 /// A consumer that was upgraded without a migration or a grant keeps running.
 pub(crate) fn warn_of_unrecorded_sources() {
     tracing::warn!(
@@ -39,4 +44,25 @@ pub(crate) async fn last_applied(
         text(consumer.as_str()),
     );
     Ok(db.select("reading sequences", &sql, &[]).await?.iter().map(|row| row.int(0).unwrap_or(0)).collect())
+}
+
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) async fn skip(
+    db: &dyn Database,
+    consumer: &ConsumerName,
+    aggregate: &str,
+    sequence: i64,
+) -> Result<bool, StoreError> {
+    let ([consumer, aggregate], now) =
+        ([consumer.as_str(), aggregate].map(db.dialect().text), db.dialect().clock.now);
+    let sql = format!(
+        "INSERT INTO {{sequences}} AS s (consumer_name, aggregate_id, last_applied) VALUES ({consumer}, {aggregate}, {sequence}) \
+         ON CONFLICT (consumer_name, aggregate_id) DO UPDATE SET last_applied = {sequence}, updated_at = {now} \
+         WHERE s.last_applied < {sequence} RETURNING 1"
+    );
+    let mut db = db.executor().await?;
+    Ok(!db
+        .autocommit("skipping a sequence number", &sql, crate::executor::Durability::Full)
+        .await?
+        .is_empty())
 }

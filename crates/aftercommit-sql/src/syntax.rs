@@ -2,15 +2,25 @@
 
 use std::fmt::Display;
 
+use aftercommit_core::{ConsumerName, MessageId};
+
 use crate::clock::Clock;
 
 pub(crate) struct Dialect {
     pub(crate) clock: Clock,
     /// An expression for any text. No quote, backslash or brace of the text appears in it.
     pub(crate) text: fn(&str) -> String,
+    /// The function that returns the character of a code point.
+    pub(crate) character: &'static str,
+    /// An expression for any bytes.
+    pub(crate) bytes: fn(&[u8]) -> String,
+    /// Whether a column contains a lower-case expression, ignoring ASCII case.
+    pub(crate) contains: fn(&str, &str) -> String,
     /// Follows a column, and tests it against a correlated subquery with one index lookup per result. `None` where that
     /// subquery cannot have a limit.
     pub(crate) any_of: Option<fn(&str) -> String>,
+    /// The function that returns the smallest of its arguments.
+    pub(crate) least: &'static str,
     pub(crate) for_update: &'static str,
     pub(crate) for_update_skip_locked: &'static str,
     /// PostgreSQL and SQLite agree on the syntax that the methods return.
@@ -87,8 +97,29 @@ impl Dialect {
         )
     }
 
+    /// The condition on the key of the inbox, the attempts and the leases.
+    pub(crate) fn of_messages(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
+        let ids = list(ids.iter().map(|id| (self.text)(id.as_str())));
+        format!("consumer_name = {} AND message_id IN ({ids})", (self.text)(consumer.as_str()))
+    }
+
+    /// Deletes these messages' rows from one of those tables. Further conditions may follow, each after AND.
+    pub(crate) fn delete_messages<'a>(
+        &self,
+        table: &str,
+        consumer: &ConsumerName,
+        ids: impl IntoIterator<Item = &'a str>,
+    ) -> String {
+        let delete = self.delete(table, "PRIMARY", "message_id", ids.into_iter().map(self.text));
+        format!("{delete} AND consumer_name = {}", (self.text)(consumer.as_str()))
+    }
+
     pub(crate) fn to_integer(&self, expression: &str) -> String {
         format!("CAST({expression} AS {})", if self.is_mysql { "SIGNED" } else { "bigint" })
+    }
+
+    pub(crate) fn to_text(&self, expression: &str) -> String {
+        format!("CAST({expression} AS {})", if self.is_mysql { "BINARY" } else { "text" })
     }
 
     /// The operator that divides integers without a fraction.
@@ -110,4 +141,9 @@ pub(crate) fn list(expressions: impl IntoIterator<Item = impl Display>) -> Strin
 
 pub(crate) fn or_null(expression: Option<impl Display>) -> String {
     list(expression)
+}
+
+/// Converts a row count to an SQL integer, saturating.
+pub(crate) fn row_limit(limit: usize) -> i64 {
+    i64::try_from(limit).unwrap_or(i64::MAX)
 }

@@ -1,12 +1,14 @@
 //! Any database, for tests that have one body for all.
 
+use std::error::Error;
 use std::time::Duration;
 
 use aftercommit_conformance::store::{Act, StoreStage};
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::admin::{Entry, Filter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
-use aftercommit_inbox::{InboxAdmin, LeaseStore, Session};
+use aftercommit_inbox::store::ClaimHeld;
+use aftercommit_inbox::{Fault, InboxAdmin, LeaseStore, Session, StoreError};
 use aftercommit_model_store::{Edit, ModelStore};
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox};
 use sqlx::AssertSqlSafe;
@@ -191,7 +193,18 @@ impl<S: Store> Database<S> {
 
     /// Leases for an hour.
     pub(crate) async fn acquire(&self, key: &LeaseKey) -> Acquisition {
-        self.store.acquire_lease(&mut self.store.open().await.unwrap(), key, HOUR).await.unwrap()
+        self.acquire_all(&[key]).await.remove(0)
+    }
+
+    /// Asks again while a concurrent transaction holds one of the leases, as a consumer does.
+    pub(crate) async fn acquire_all(&self, keys: &[&LeaseKey]) -> Vec<Acquisition> {
+        let mut session = self.store.open().await.unwrap();
+        loop {
+            match self.store.acquire_leases(&mut session, keys, HOUR).await {
+                Err(error) if is_held(&error) => {}
+                result => return result.unwrap(),
+            }
+        }
     }
 
     /// Does all of a completion but its commit, with the token as its effect. `None`: the message is done already.
@@ -226,6 +239,10 @@ impl<S: Store> Database<S> {
         change(&mut filter);
         self.store.list(&filter, usize::MAX).await.unwrap()
     }
+}
+
+pub(crate) fn is_held(error: &StoreError) -> bool {
+    error.fault() == Fault::Conflict && error.source().is_some_and(<dyn Error>::is::<ClaimHeld>)
 }
 
 pub(crate) fn billing() -> ConsumerName {

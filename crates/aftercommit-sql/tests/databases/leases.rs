@@ -62,8 +62,7 @@ async fn group_acquisition_returns_a_result_for_each_message<S: Store>(db: &Data
 async fn groups_in_opposite_order_lease_each_message_once<S: Store>(db: &Database<S>) {
     let acquire = async |ids: Vec<u32>| {
         let keys = Vec::from_iter(ids.iter().map(|id| key(&id.to_string())));
-        let mut session = db.store.open().await.unwrap();
-        db.store.acquire_leases(&mut session, &Vec::from_iter(&keys), HOUR).await.unwrap()
+        db.acquire_all(&Vec::from_iter(&keys)).await
     };
     let (up, down) = tokio::join!(acquire((0..500).collect()), acquire((0..500).rev().collect()));
     let is_granted = |result: &Acquisition| matches!(result, Acquisition::Granted { .. });

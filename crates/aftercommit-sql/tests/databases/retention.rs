@@ -17,6 +17,7 @@ on_each_database!(
         prune_deletes_only_its_consumers_old_records_in_small_batches,
         concurrent_prunes_archive_each_record_once,
         prune_clears_stale_attempts_and_keeps_unfinished_leases,
+        prune_keeps_a_crash_count_until_its_last_start_is_old,
         one_instance_prunes_once_all_have_caught_up,
         every_state_is_listed_and_counted,
         prune_keeps_the_record_of_a_stored_message,
@@ -132,6 +133,26 @@ async fn prune_clears_stale_attempts_and_keeps_unfinished_leases<S: Store>(db: &
     assert_eq!(left, ["failing", "dead-lettered"]);
     assert_eq!(db.acquire(&key("dead-lettered")).await, granted(2, Some(&dead_lettered)));
     assert_eq!(db.acquire(&key("retried")).await, granted(1, None));
+}
+
+async fn prune_keeps_a_crash_count_until_its_last_start_is_old<S: Store>(db: &Database<S>) {
+    let ([failed, first, isolated, looping], consumer) =
+        (["1", "2", "3", "4"].map(|id| key(id).id), billing());
+    let mut session = db.store.open().await.unwrap();
+    session.record_failure(&consumer, &failed, "503").await.unwrap();
+    session.record_start(&consumer, &looping).await.unwrap();
+    db.pass(8 * DAY).await;
+    session.record_first_starts(&consumer, &[&failed, &first]).await.unwrap();
+    for id in [&isolated, &looping] {
+        session.record_start(&consumer, id).await.unwrap();
+    }
+    assert_eq!(run(db, &older_than_a_week(db).await).await.attempts, 0);
+    assert_eq!(session.record_start(&consumer, &looping).await.unwrap(), 3);
+    for entry in db.entries(|_| {}).await {
+        assert_eq!(entry.last_failed_at.is_some(), entry.failures > 0, "{entry:?}");
+    }
+    db.pass(8 * DAY).await;
+    assert_eq!(run(db, &older_than_a_week(db).await).await.attempts, 4);
 }
 
 async fn one_instance_prunes_once_all_have_caught_up<S: Store>(db: &Database<S>) {

@@ -22,7 +22,7 @@ const NAME: &str = "postgres_faults::frozen::frozen_process_loses_its_claim_afte
 const ROLE: &str = "AFTERCOMMIT_TEST_FROZEN";
 
 /// The process is stopped between two statements. Its broker connection ends, so that the successor gets the message and
-/// waits for the claim; the server ends the frozen transaction after its idle timeout.
+/// rechecks the claim; the server ends the frozen transaction after its idle timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frozen_process_loses_its_claim_after_the_idle_timeout() {
     if let Ok(role) = std::env::var(ROLE) {
@@ -45,20 +45,8 @@ async fn frozen_process_loses_its_claim_after_the_idle_timeout() {
     signal(&child, Signal::STOP);
     let successor = fixture.start(fixture.consumer(inserting_handler())).await;
     proxy.cut();
-    // Only the session that blocks the claim counts: a heartbeat of either process can be in a transaction too.
-    let blockers = format!(
-        "SELECT count(*) FROM pg_stat_activity waiting \
-         JOIN pg_stat_activity holder ON holder.pid = ANY (pg_blocking_pids(waiting.pid)) \
-         JOIN pg_locks held ON held.pid = holder.pid AND held.relation = 'effects'::regclass \
-         WHERE waiting.application_name = '{}' AND holder.state = 'idle in transaction' \
-         AND held.mode = 'RowExclusiveLock'",
-        fixture.db.schema()
-    );
-    until("the successor waits for the frozen handler's transaction", TIMEOUT, || async {
-        match fixture.db.number(&blockers).await {
-            1 => Ok(()),
-            other => Err(format!("{other} sessions wait for it")),
-        }
+    until("the successor finds the frozen handler's claim", TIMEOUT, || async {
+        if fixture.log_lines("55P03").await.is_empty() { Err("no lock timeout".to_owned()) } else { Ok(()) }
     })
     .await;
     let one = ["X".to_owned()];

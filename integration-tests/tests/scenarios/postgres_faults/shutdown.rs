@@ -1,7 +1,6 @@
 //! Shutdown while the consumer waits for the database.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use aftercommit_core::{Broker, Destination, Message, Outgoing, Subscription};
 use aftercommit_inbox::Consumer;
@@ -34,8 +33,8 @@ async fn message_released_at_shutdown_is_not_overtaken() {
     let mut other = db.connect().await;
     let claim = "BEGIN; INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('stopped', 'first')";
     sqlx::raw_sql(claim).execute(&mut other).await.unwrap();
-    let options = db.options().lock_timeout(Duration::from_secs(2)).unwrap();
-    let consumer = Consumer::new(PgInbox::with_options(db.pool(3), options), inserting_handler()).lanes(1);
+    let consumer =
+        Consumer::new(PgInbox::with_options(db.pool(3), db.options()), inserting_handler()).lanes(1);
     let running = consumer.start(std::sync::Arc::new(broker), subscription).await.unwrap();
     let waiting = format!(
         "SELECT count(*) FROM pg_stat_activity WHERE application_name = '{}' AND wait_event_type = 'Lock'",

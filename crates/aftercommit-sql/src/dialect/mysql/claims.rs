@@ -4,7 +4,7 @@ use aftercommit_core::{ConsumerName, MessageId};
 
 use super::options::MySqlInboxOptions;
 use super::statements::COMMIT;
-use super::syntax::{of_messages, text};
+use super::syntax::{DIALECT, text};
 use crate::executor::list;
 
 /// Only the transaction that has created the savepoint can release it.
@@ -94,7 +94,7 @@ impl Transaction {
         let is_own = self.is_own();
         format!(
             "SELECT message_id, {is_own} FROM {{messages}} WHERE {} AND ({is_own} OR claim_token < 0) LIMIT {}",
-            of_messages(consumer, ids),
+            DIALECT.of_messages(consumer, ids),
             ids.len()
         )
     }
@@ -114,11 +114,11 @@ impl Transaction {
     }
 
     pub(super) fn holds(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
-        format!("{} AND {}", of_messages(consumer, ids), self.is_own())
+        format!("{} AND {}", DIALECT.of_messages(consumer, ids), self.is_own())
     }
 
     pub(super) fn holds_unfinished(self, consumer: &ConsumerName, id: &MessageId) -> String {
-        format!("{} AND claim_token = {}", of_messages(consumer, &[id]), self.unfinished())
+        format!("{} AND claim_token = {}", DIALECT.of_messages(consumer, &[id]), self.unfinished())
     }
 
     /// Fails with [`OUT_OF_RANGE`](super::fault::OUT_OF_RANGE) if a record is missing or `may_commit` is false, so that a COMMIT in the
@@ -127,7 +127,7 @@ impl Transaction {
         format!(
             "SELECT ~0 + (count(*) <> {} OR ({may_commit}) = 0) INTO @aftercommit FROM {{messages}} WHERE {} AND claim_token = {} LIMIT 1",
             ids.len(),
-            of_messages(consumer, ids),
+            DIALECT.of_messages(consumer, ids),
             self.token
         )
     }

@@ -2,7 +2,6 @@
 
 use sqlx::mysql::{MySqlConnection, MySqlRow};
 use sqlx::{AssertSqlSafe, Column as _, Row as _, TypeInfo as _, ValueRef as _};
-use time::OffsetDateTime;
 
 use crate::executor::{Row, Value};
 
@@ -20,8 +19,8 @@ pub(super) fn decode(rows: Vec<MySqlRow>) -> Result<Vec<Row>, sqlx::Error> {
         } else if name.contains("INT") || name == "BOOLEAN" {
             Value::Int(Some(row.try_get_unchecked(index)?))
         } else if name == "DATETIME" {
-            let nanos = row.try_get_unchecked::<OffsetDateTime, _>(index)?.unix_timestamp_nanos();
-            Value::Int((nanos / 1000).try_into().ok())
+            // A session that is not strict can write a date with a zero month or day.
+            row.try_get_unchecked(index).map_or(Value::Int(None), Value::time)
         } else if name == "DOUBLE" {
             Value::text(row.try_get_unchecked::<f64, _>(index)?.to_string())
         } else {

@@ -11,6 +11,7 @@ pub(super) const WRONG_VALUE: u16 = 1231;
 pub(super) const NO_SUCH_SAVEPOINT: u16 = 1305;
 pub(super) const IN_TRANSACTION: u16 = 1568;
 pub(super) const READ_ONLY_TRANSACTION: u16 = 1792;
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
 const NO_DATABASE_SELECTED: u16 = 1046;
 const PACKET_TOO_LARGE: u16 = 1153;
 
@@ -20,7 +21,7 @@ const XA_DEADLOCK: u16 = 1614;
 
 /// A record changed since the snapshot (MariaDB); lock wait timeout; deadlock; the XA transaction was rolled back (three codes); a table
 /// definition changed; Group Replication's certification failed.
-const CONFLICT: [u16; 8] = [1020, 1205, DEADLOCK, 1402, 1613, XA_DEADLOCK, 1412, 3101];
+const CONFLICT: [u16; 8] = [1020, LOCK_WAIT_TIMEOUT, DEADLOCK, 1402, 1613, XA_DEADLOCK, 1412, 3101];
 
 /// Those outside the SQLSTATE classes 08 and 28: out of memory (two codes); the host is blocked or refused; too many connections, queries
 /// or prepared statements; a statement must be prepared again; the connection was killed, lost or idle for too long.
@@ -104,6 +105,10 @@ pub(super) fn with_fault(fault: Fault, call: &str, source: sqlx::Error) -> Store
     };
     let separator = if reason.is_empty() { "" } else { ": " };
     StoreError::new(fault, format!("{call} failed{separator}{reason}")).with_source(source)
+}
+
+pub(super) fn claim_error(error: StoreError) -> StoreError {
+    crate::fault::claim_error(error, |source| number(source) == Some(LOCK_WAIT_TIMEOUT))
 }
 
 pub(super) fn number(error: &sqlx::Error) -> Option<u16> {

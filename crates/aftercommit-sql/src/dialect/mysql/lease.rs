@@ -12,14 +12,15 @@ use super::driver::{decode, fetch};
 use super::fault;
 use super::inbox::MySqlInbox;
 use super::session::MySqlSession;
-use super::syntax::{DIALECT, NOW, of_messages, text};
+use super::statements::SHORT_LOCK_TIMEOUT;
+use super::syntax::{DIALECT, NOW, text};
 use crate::executor::{Row, list};
 use crate::lease::{Status, acquisitions, find, status};
 use crate::server::Feature;
 
 /// The condition that selects a lease, and the one that also requires its token.
 fn conditions(key: &LeaseKey) -> (String, String) {
-    let lease = of_messages(&key.consumer, &[&key.id]);
+    let lease = DIALECT.of_messages(&key.consumer, &[&key.id]);
     let held = format!("{lease} AND token = {}", text(&key.token));
     (lease, held)
 }
@@ -76,13 +77,14 @@ impl LeaseStore for MySqlInbox {
         // The rows are sorted, so that concurrent acquisitions do not deadlock. The second condition spares the callers that poll a live
         // lease from locking its row.
         let sql = format!(
-            "INSERT INTO {{leases}} (consumer_name, message_id, token, expires_at) {wanted} SELECT consumer, id, own, {end} FROM w \
+            "{SHORT_LOCK_TIMEOUT}; \
+             INSERT INTO {{leases}} (consumer_name, message_id, token, expires_at) {wanted} SELECT consumer, id, own, {end} FROM w \
              WHERE {record} IS NULL AND coalesce({} <= {NOW}, true) ORDER BY consumer, id ON DUPLICATE KEY UPDATE {}; {wanted} {}",
             find("expires_at", "leases"),
             list(changes),
             status(&DIALECT.clock, &record),
         );
-        let rows = session.script("acquiring leases", &sql).await?;
+        let rows = session.script("acquiring leases", &sql).await.map_err(fault::claim_error)?;
         let results = acquisitions(rows.iter().map(decode_status).collect(), keys);
         if results.iter().any(|result| matches!(result, Acquisition::Done)) {
             session.confirm_duplicate().await?;

@@ -2,10 +2,8 @@
 //!
 //! Both get the same SQL. Only MySQL runs the text in `/*!80000 … */`, and only MariaDB that in `/*M! … */`.
 
-mod admin;
 mod check;
 mod claims;
-mod counters;
 mod driver;
 mod executor;
 mod failures;

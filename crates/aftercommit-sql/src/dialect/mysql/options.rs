@@ -70,7 +70,7 @@ impl MySqlInboxOptions {
         Ok(Self { statement_timeout: checked("statement_timeout", timeout)?, ..self })
     }
 
-    /// Sets how long a statement may wait for a lock, including another transaction's claim. It is rounded up to whole seconds.
+    /// Sets how long a statement may wait for a lock. It is rounded up to whole seconds. A consumer's claim always has one second.
     ///
     /// # Errors
     /// As for [`statement_timeout`](Self::statement_timeout).

@@ -5,11 +5,16 @@
 
 use std::time::Duration;
 
+use aftercommit_inbox::store::CLAIM_LOCK_TIMEOUT;
+
 use super::options::MySqlInboxOptions;
 
 /// Without the clauses, `completion_type` could begin another transaction or close the connection.
 pub(super) const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
 pub(super) const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
+
+/// Precedes a claim or a lease acquisition. A second is MySQL's minimum, and no hint can set it for one statement.
+pub(super) const SHORT_LOCK_TIMEOUT: &str = "SET innodb_lock_wait_timeout = 1";
 
 /// Whether the server is read-only, which a privileged user's writes ignore. The setting is a number, but from MariaDB 12 a name.
 pub(super) const IS_READ_ONLY: &str = "(concat(@@read_only) NOT IN ('0', 'OFF'))";
@@ -30,6 +35,8 @@ pub(super) struct Statements {
     /// Precedes a handler's transaction. It leaves the settings that give the handler's SQL its meaning. Like `begin`, it makes the
     /// transaction read-only if the server is.
     pub(super) before_handler: String,
+    /// Replaces the [`SHORT_LOCK_TIMEOUT`], which `before_handler` includes, with that of handlers.
+    pub(super) after_claim: String,
     pub(super) after_handler: String,
     /// Begins a transaction of the store's own statements. READ COMMITTED locks no gaps, so it never blocks an insert.
     pub(super) begin: String,
@@ -43,16 +50,23 @@ pub(super) struct Statements {
 impl Statements {
     pub(super) fn new(options: &MySqlInboxOptions) -> Self {
         let seconds = |timeout: Duration| timeout.as_millis().div_ceil(1000).to_string();
-        let timeouts = [
-            (None, "wait_timeout", seconds(options.idle_timeout)),
-            (None, "innodb_lock_wait_timeout", seconds(options.lock_timeout)),
-            (None, "lock_wait_timeout", seconds(options.lock_timeout)),
-            (Some(MYSQL), "max_execution_time", options.statement_timeout.as_millis().to_string()),
-            (Some(MARIADB), "max_statement_time", format!("{:.3}", options.statement_timeout.as_secs_f64())),
-        ];
+        let timeouts = |row_lock_timeout| {
+            [
+                (None, "wait_timeout", seconds(options.idle_timeout)),
+                (None, "innodb_lock_wait_timeout", seconds(row_lock_timeout)),
+                (None, "lock_wait_timeout", seconds(options.lock_timeout)),
+                (Some(MYSQL), "max_execution_time", options.statement_timeout.as_millis().to_string()),
+                (
+                    Some(MARIADB),
+                    "max_statement_time",
+                    format!("{:.3}", options.statement_timeout.as_secs_f64()),
+                ),
+            ]
+        };
         // Otherwise each write that follows an ignored deadlock would commit by itself.
         let autocommit = options.is_plain.then(|| (None, "autocommit", "0".to_owned()));
-        let (before_handler, mut after_handler) = change(&timeouts, autocommit.as_slice());
+        let (before_handler, mut after_handler) =
+            change(&timeouts(CLAIM_LOCK_TIMEOUT), autocommit.as_slice());
         if options.is_plain {
             after_handler += "; SET SESSION TRANSACTION READ WRITE";
         }
@@ -68,12 +82,14 @@ impl Statements {
             // Text is returned as it is stored, also to a connection whose character set lacks some characters.
             ("character_set_results", "NULL"),
         ];
-        let (set, restore) = change(&timeouts, &own.map(|(name, value)| (None, name, value.to_owned())));
+        let (set, restore) =
+            change(&timeouts(options.lock_timeout), &own.map(|(name, value)| (None, name, value.to_owned())));
         let conditions = SAFE_SETTINGS
             .map(|(name, is_safe)| if options.accepted.includes(name) { "true" } else { is_safe });
         let is_durable = format!("({})", conditions.join(" AND "));
         Self {
             before_handler: format!("{before_handler}; {access}"),
+            after_claim: format!("SET innodb_lock_wait_timeout = {}", seconds(options.lock_timeout)),
             after_handler,
             begin: format!(
                 "{set}; SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {access}; START TRANSACTION"

@@ -23,7 +23,7 @@ use super::driver::decode;
 use super::fault;
 use super::plain::{Ended, Plain, rollback_error};
 use super::session::MySqlSession;
-use super::statements::IS_READ_ONLY;
+use super::statements::{IS_READ_ONLY, SHORT_LOCK_TIMEOUT};
 use super::syntax::NO_OP;
 use crate::session::{IN_TRANSACTION, NestingChecks as _, Phase, claim_results};
 use crate::timeout::with_timeout;
@@ -39,7 +39,7 @@ type Claims<'a> = (&'a ConsumerName, &'a [&'a MessageId]);
 pub(super) struct Response {
     /// How many statements succeeded.
     completed: usize,
-    /// How many rows the last statement affected.
+    /// The row count of the last statement that affected any row.
     pub(super) result: Result<u64, sqlx::Error>,
 }
 
@@ -47,10 +47,11 @@ impl MySqlSession {
     pub(super) async fn execute(&mut self, statements: &[String]) -> Response {
         let (sql, limit, mut completed) =
             (self.shared.tables.fill(&statements.join("; ")), self.start_call(), 0);
-        let results = sqlx::raw_sql(AssertSqlSafe(sql)).execute_many(self.conn()).try_fold(0, |_, done| {
-            completed += 1;
-            std::future::ready(Ok(done.rows_affected()))
-        });
+        let results =
+            sqlx::raw_sql(AssertSqlSafe(sql)).execute_many(self.conn()).try_fold(0, |earlier, done| {
+                completed += 1;
+                std::future::ready(Ok(if done.rows_affected() == 0 { earlier } else { done.rows_affected() }))
+            });
         let result = with_timeout(limit, results).await;
         Response { completed, result }
     }
@@ -100,18 +101,20 @@ impl MySqlSession {
                 with_timeout(self.start_call(), MySqlTransactionManager::begin(self.conn(), Some(sql))).await;
             self.finish_call("begin", response, Phase::Open)?;
         }
-        self.claim_after(statements, transaction, claim).await
+        self.claim_after(statements, transaction, claim, Some(self.shared.sql.after_claim.clone())).await
     }
 
-    /// Runs the statements and then the claim, if it has ids.
+    /// Runs the statements, the claim if it has ids, and `last`.
     pub(super) async fn claim_after(
         &mut self,
         mut statements: Vec<String>,
         transaction: Transaction,
         claim: Option<Claims<'_>>,
+        last: Option<String>,
     ) -> Result<Vec<bool>, StoreError> {
         let claim = claim.filter(|(_, ids)| !ids.is_empty());
         statements.extend(claim.map(|(consumer, ids)| transaction.claim(consumer, ids)));
+        statements.extend(last);
         if statements.is_empty() {
             return Ok(Vec::new());
         }
@@ -244,7 +247,12 @@ impl MySqlSession {
         statements.extend(ending.commit(next.is_some()));
         let through_commit = statements.len();
         match &next {
-            Some((next, consumer, id)) => statements.extend([next.follow(), next.claim(consumer, &[id])]),
+            Some((next, consumer, id)) => statements.extend([
+                next.follow(),
+                SHORT_LOCK_TIMEOUT.to_owned(),
+                next.claim(consumer, &[id]),
+                self.shared.sql.after_claim.clone(),
+            ]),
             None => statements.push(self.shared.sql.after_handler.clone()),
         }
         let started = Instant::now();

@@ -95,6 +95,10 @@ pub(super) fn error(fault: Fault, call: &'static str, source: sqlx::Error) -> St
     StoreError::new(fault, what).with_source(source)
 }
 
+pub(super) fn claim_error(error: StoreError) -> StoreError {
+    crate::fault::claim_error(error, |source| code(source) == Some("55P03"))
+}
+
 pub(super) fn code(error: &sqlx::Error) -> Option<&str> {
     of_database(error).map(PgDatabaseError::code)
 }

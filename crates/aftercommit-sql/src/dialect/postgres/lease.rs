@@ -15,6 +15,7 @@ use super::inbox::PgInbox;
 use super::installation::Installation;
 use super::prepared::{Literal, inline};
 use super::session::PgSession;
+use super::statements::{claim_lock_timeout, set_local};
 use super::{fault, standalone};
 use crate::lease::{acquisitions, not_held};
 use crate::server::Feature;
@@ -57,13 +58,14 @@ impl LeaseStore for PgInbox {
             return Ok(Vec::new());
         }
         let leases = &session.installed.leases;
+        let timeout = set_local(&[claim_lock_timeout(self.options())]);
         let sql = sql_for_all(
             &session.installed,
-            &format!("{}; {}", leases.acquire, leases.status),
+            &format!("{timeout}; {}; {}", leases.acquire, leases.status),
             keys,
             duration,
         );
-        let rows = standalone::script(session, CALL, &sql).await?;
+        let rows = standalone::script(session, CALL, &sql).await.map_err(fault::claim_error)?;
         let results = acquisitions(standalone::decode(CALL, &rows)?, keys);
         if results.iter().any(|result| matches!(result, Acquisition::Done)) {
             session.confirm_duplicate("").await?;

@@ -1,8 +1,6 @@
 //! PostgreSQL 13 and later.
 
-mod admin;
 mod check;
-mod counters;
 mod driver;
 mod executor;
 mod fault;

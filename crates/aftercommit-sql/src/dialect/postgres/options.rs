@@ -73,7 +73,7 @@ impl PgInboxOptions {
         Ok(self)
     }
 
-    /// Sets how long a statement may wait for a lock, including another transaction's claim.
+    /// Sets how long a statement may wait for a lock. A consumer's claim waits at most 100 ms.
     ///
     /// # Errors
     /// As for [`statement_timeout`](Self::statement_timeout).

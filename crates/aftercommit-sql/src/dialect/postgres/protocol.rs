@@ -11,10 +11,10 @@ use sqlx::{AssertSqlSafe, Row, SqlStr};
 
 use super::fault;
 use super::options::PgInboxOptions;
-use super::prepared::Prepared;
+use super::prepared::{Literal, Prepared};
 use super::proof::{self, BEGUN, COMMITTED, SAVEPOINT, WRITES};
 use super::removal::Removal;
-use super::statements::{Setting, set_local, timeouts};
+use super::statements::{Setting, claim_lock_timeout, set_local, timeouts};
 use crate::names::{Tables, shared_sql};
 
 /// COMMIT evaluates a held cursor, and this one fails. So only a COMMIT that closes it first succeeds.
@@ -55,7 +55,9 @@ pub(super) struct Protocol {
     pub(super) begin: SqlStr,
     pub(super) claim: SqlStr,
     pub(super) begin_one: SqlStr,
-    pub(super) claim_one: Prepared,
+    claim_one: Prepared,
+    /// Replaces the short lock timeout of `claim_one` with that of handlers.
+    after_claim: String,
     pub(super) begin_batch: SqlStr,
     pub(super) claim_batch: SqlStr,
     pub(super) removal: Removal,
@@ -75,12 +77,14 @@ impl Protocol {
         tables: &Tables,
     ) -> Result<Self, sqlx::Error> {
         let is_dedicated = sqlx::raw_sql(IS_DEDICATED).fetch_one(&mut *conn).await?.try_get(0)?;
-        let timeouts @ [statement_timeout, ..] = timeouts(options);
+        let timeouts @ [statement_timeout, lock_timeout, _] = timeouts(options);
         let mut settings = timeouts.to_vec();
         if accepts(conn, CONNECTION_CHECK).await? {
             settings.push(CONNECTION_CHECK);
         }
-        let local = set_config(&settings);
+        let for_claim =
+            |setting: &Setting| if *setting == lock_timeout { claim_lock_timeout(options) } else { *setting };
+        let local = set_config(&Vec::from_iter(settings.iter().map(for_claim)));
         // The insert that follows is one more write.
         let mut marked = format!("{local}, set_config('{BEGUN}', ({WRITES} + 1)::text, true)");
         if is_dedicated {
@@ -111,6 +115,7 @@ impl Protocol {
             claim: claim("", ""),
             begin_one: shared_sql(format!("BEGIN{claim_timeout}")),
             claim_one,
+            after_claim: format!("; {}", set_local(&[lock_timeout])),
             begin_batch: shared_sql(format!("BEGIN; {before}{DECLARE_GUARD}{claim_timeout}")),
             claim_batch: claim(
                 &format!(" WHERE num_nulls({local}) = 0"),
@@ -125,6 +130,11 @@ impl Protocol {
             check: shared_sql(proof::without_claims(options.allows_unsynced_commit())),
             commit_batch: shared_sql(commit_batch),
         })
+    }
+
+    /// Two statements, of which the first claims one message.
+    pub(super) fn claim_one(&self, is_prepared: bool, tables: &Tables, arguments: &[Literal; 2]) -> String {
+        self.claim_one.call(is_prepared, tables, arguments) + &self.after_claim
     }
 }
 

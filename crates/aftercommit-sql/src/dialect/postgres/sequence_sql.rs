@@ -10,7 +10,6 @@ use crate::sequences;
 pub(super) struct Statements {
     pub(super) advance: SqlStr,
     pub(super) last: SqlStr,
-    pub(super) skip: SqlStr,
     pub(super) advance_from: SqlStr,
     pub(super) sources: SqlStr,
     pub(super) records_sources: OnceLock<bool>,
@@ -27,19 +26,11 @@ const ADVANCE: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id
 const RECORD_SOURCE: &str = "recorded AS (INSERT INTO {aggregates} (consumer_name, aggregate_id, source) \
     SELECT $1, $2, $5 FROM advanced WHERE last_applied = $3 ON CONFLICT DO NOTHING)";
 
-/// Runs after an advance that changed nothing, which has locked the row.
-const LAST: &str = "SELECT last_applied FROM {sequences} WHERE consumer_name = $1 AND aggregate_id = $2";
-
-const SKIP: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, last_applied) VALUES ($1, $2, $3) \
-    ON CONFLICT (consumer_name, aggregate_id) DO UPDATE SET last_applied = excluded.last_applied, updated_at = now() \
-    WHERE s.last_applied < excluded.last_applied RETURNING 1";
-
 impl Statements {
     pub(super) fn new(tables: &Tables) -> Self {
         Self {
             advance: tables.sql(ADVANCE),
-            last: tables.sql(LAST),
-            skip: tables.sql(SKIP),
+            last: tables.sql(sequences::LAST),
             advance_from: tables.sql(&format!(
                 "WITH advanced AS ({ADVANCE}), {RECORD_SOURCE} SELECT last_applied FROM advanced"
             )),

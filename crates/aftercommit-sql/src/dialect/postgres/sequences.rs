@@ -1,12 +1,12 @@
 //! Per-aggregate sequence tracking in PostgreSQL.
 
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::{Advance, InboxStore, SequenceStore, StoreError};
+use aftercommit_inbox::{Advance, SequenceStore, StoreError};
 use async_trait::async_trait;
 use sqlx::postgres::PgConnection;
 
+use super::fault;
 use super::inbox::PgInbox;
-use super::{fault, standalone};
 use crate::sequences;
 
 const MAY_RECORD: &str = "SELECT coalesce(has_table_privilege(to_regclass($1), 'SELECT') AND has_table_privilege(to_regclass($1), 'INSERT'), false)";
@@ -130,15 +130,6 @@ impl SequenceStore for PgInbox {
         aggregate: &str,
         sequence: i64,
     ) -> Result<bool, StoreError> {
-        let installed = self.installation().await?;
-        let query = sqlx::query(installed.sequences.skip.clone())
-            .bind(consumer.as_str())
-            .bind(aggregate)
-            .bind(sequence)
-            .persistent(self.options().named_statements);
-        let begin = installed.sql.begin_durable.clone();
-        let changed =
-            standalone::run(&mut self.open().await?, "skipping a sequence number", begin, query).await?;
-        Ok(!changed.is_empty())
+        sequences::skip(self, consumer, aggregate, sequence).await
     }
 }

@@ -9,6 +9,7 @@ use sqlx_core::transaction::TransactionManager;
 use super::driver::{self, roll_back, with_timeout};
 use super::fault;
 use super::session::PgSession;
+use crate::executor::Row;
 use crate::session::Phase;
 
 /// Runs one statement and commits it.
@@ -51,6 +52,10 @@ pub(super) fn decode_one<T: for<'r> FromRow<'r, PgRow>>(
     rows: &[PgRow],
 ) -> Result<T, StoreError> {
     decode(call, rows)?.pop().ok_or_else(|| fault::error(Fault::Schema, call, sqlx::Error::RowNotFound))
+}
+
+pub(super) fn decode_rows(call: &'static str, rows: Vec<PgRow>) -> Result<Vec<Row>, StoreError> {
+    Row::decode_all(rows).map_err(|source| fault::error(Fault::Schema, call, source))
 }
 
 async fn finish(

@@ -10,6 +10,8 @@ use super::fault;
 use super::options::SqliteInboxOptions;
 use super::sequence_sql::ADVANCE;
 use super::statements::{self, BEGIN};
+use super::syntax::DIALECT;
+use crate::counters::count_failure;
 use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
 
 const MIGRATIONS: &[Migration] = &[
@@ -99,7 +101,7 @@ pub(super) async fn check(
         }
     }
     // An unrelated table may have the same name. Without the expected key, duplicates would go undetected.
-    for statement in [statements::CLAIM, statements::RECORD_FAILURE, statements::RECORD_START, ADVANCE] {
+    for statement in [statements::CLAIM, &count_failure(&DIALECT, "?1, ?2, ?3"), ADVANCE] {
         let sql = format!("EXPLAIN {}", tables.fill(statement));
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *conn).await.map_err(failed)?;
     }

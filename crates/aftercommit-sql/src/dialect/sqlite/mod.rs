@@ -1,8 +1,6 @@
 //! SQLite 3.37 and later, in a file.
 
-mod admin;
 mod check;
-mod counters;
 mod executor;
 mod failures;
 mod fault;
@@ -20,6 +18,7 @@ mod session;
 mod standalone;
 mod statements;
 mod store;
+mod syntax;
 mod write_lock;
 
 pub use inbox::SqliteInbox;

@@ -1,6 +1,5 @@
 //! The outbox in SQLite.
 
-mod admin;
 mod append;
 mod claim;
 mod claim_sql;
@@ -24,7 +23,9 @@ use time::OffsetDateTime;
 use super::inbox::SqliteInbox;
 use super::options::SqliteOutboxOptions;
 use super::{fault, standalone};
+use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Database, Durability};
+use crate::outbox_admin::AdminOutbox;
 use crate::outbox_claim::{self, Cursor, ScanHint};
 use crate::outbox_routes::{RouteOutbox, RouteTable};
 use crate::row::UnsentUpdate;
@@ -247,6 +248,10 @@ impl RouteOutbox for SqliteOutbox {
         Ok(self.run("deleting published events", query).await?.len())
     }
 }
+
+impl_outbox_admin!(SqliteOutbox);
+
+impl AdminOutbox for SqliteOutbox {}
 
 impl std::fmt::Debug for SqliteOutbox {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

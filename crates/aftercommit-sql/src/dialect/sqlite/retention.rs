@@ -3,7 +3,6 @@
 //! A prune walks the primary key, which is the table's physical order. It takes the write lock only for the ranges that have
 //! expired records.
 
-use aftercommit_core::ConsumerName;
 use aftercommit_inbox::retention::{Prune, Report};
 use aftercommit_inbox::{InboxStore as _, RetentionStore, StoreError};
 use async_trait::async_trait;
@@ -13,7 +12,7 @@ use super::inbox::SqliteInbox;
 use super::standalone;
 use super::store::SqliteQuery;
 use crate::clock::Clock;
-use crate::retention::{self, PRUNED_THROUGH};
+use crate::retention;
 
 /// The cutoff, in the format of the stored times.
 const CUTOFF: &str = "strftime('%Y-%m-%dT%H:%M:%fZ', $2)";
@@ -22,19 +21,6 @@ const CUTOFF: &str = "strftime('%Y-%m-%dT%H:%M:%fZ', $2)";
 const WINDOW: u32 = 2000;
 
 impl SqliteInbox {
-    pub(super) async fn newest_pruned(
-        &self,
-        consumer: &ConsumerName,
-    ) -> Result<Option<OffsetDateTime>, StoreError> {
-        if self.pending_tables().await?.contains(&"inbox_retention") {
-            return Ok(None);
-        }
-        let found = self
-            .read("reading the retention state", self.query(PRUNED_THROUGH).bind(consumer.as_str()))
-            .await?;
-        Ok(found.into_iter().find_map(|(time,)| time))
-    }
-
     fn prune_query(&self, sql: &str, prune: &Prune) -> SqliteQuery {
         self.query(sql).bind(prune.consumer.as_str()).bind(prune.before)
     }

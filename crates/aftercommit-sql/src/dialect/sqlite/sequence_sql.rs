@@ -10,7 +10,6 @@ use crate::sequences;
 pub(super) struct Statements {
     pub(super) advance: SqlStr,
     pub(super) last: SqlStr,
-    pub(super) skip: SqlStr,
     pub(super) record_source: SqlStr,
     pub(super) sources: SqlStr,
     pub(super) records_sources: OnceLock<bool>,
@@ -25,21 +24,12 @@ pub(super) const ADVANCE: &str = "INSERT INTO {sequences} AS s (consumer_name, a
 
 const RECORD_SOURCE: &str = "INSERT INTO {aggregates} (consumer_name, aggregate_id, source) VALUES (?1, ?2, ?3) ON CONFLICT DO NOTHING";
 
-/// Runs after an advance that changed nothing.
-const LAST: &str = "SELECT last_applied FROM {sequences} WHERE consumer_name = ?1 AND aggregate_id = ?2";
-
-const SKIP: &str = "INSERT INTO {sequences} AS s (consumer_name, aggregate_id, last_applied) VALUES (?1, ?2, ?3) \
-    ON CONFLICT (consumer_name, aggregate_id) \
-    DO UPDATE SET last_applied = excluded.last_applied, updated_at = strftime('%Y-%m-%dT%H:%M:%fZ', 'now') \
-    WHERE s.last_applied < excluded.last_applied RETURNING 1";
-
 impl Statements {
     pub(super) fn new(options: &SqliteInboxOptions) -> Self {
         let tables = options.tables();
         Self {
             advance: tables.sql(ADVANCE),
-            last: tables.sql(LAST),
-            skip: tables.sql(SKIP),
+            last: tables.sql(sequences::LAST),
             record_source: tables.sql(RECORD_SOURCE),
             sources: tables.sql(sequences::SOURCES),
             records_sources: OnceLock::new(),

@@ -1,12 +1,12 @@
 //! Per-aggregate sequence tracking in SQLite.
 
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::{Advance, InboxStore, SequenceStore, StoreError};
+use aftercommit_inbox::{Advance, SequenceStore, StoreError};
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
 use super::inbox::SqliteInbox;
-use super::{migrate, standalone};
+use super::migrate;
 use crate::sequences;
 
 const CALL: &str = "advancing a sequence";
@@ -99,9 +99,6 @@ impl SequenceStore for SqliteInbox {
         aggregate: &str,
         sequence: i64,
     ) -> Result<bool, StoreError> {
-        let query =
-            sqlx::query(self.sequences().skip.clone()).bind(consumer.as_str()).bind(aggregate).bind(sequence);
-        let changed = standalone::run(&mut self.open().await?, "skipping a sequence number", query).await?;
-        Ok(!changed.is_empty())
+        sequences::skip(self, consumer, aggregate, sequence).await
     }
 }

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::failures::FailureSession;
+use aftercommit_inbox::store::Counters;
 use aftercommit_inbox::{Failures, Fault, Session, StoreError};
 use async_trait::async_trait;
 use sqlx::pool::PoolConnection;
@@ -16,7 +17,7 @@ use super::file::DatabaseFile;
 use super::hooks::Hooks;
 use super::inbox::Shared;
 use super::statements::BEGIN;
-use crate::counters::{self, Counters as _, Update};
+use crate::counters;
 use crate::session::{
     IN_SAVEPOINT, IN_TRANSACTION, NestingChecks, Phase, claim_results, roll_back_to, roll_back_to_savepoint,
 };
@@ -283,6 +284,10 @@ impl Session for SqliteSession {
         self.finish_call("rollback", response, fault::of_statement, Phase::Idle)
     }
 
+    async fn counters(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<Counters, StoreError> {
+        counters::read(self, consumer, id).await
+    }
+
     async fn record_failure(
         &mut self,
         consumer: &ConsumerName,
@@ -313,7 +318,7 @@ impl Session for SqliteSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        self.update(consumer, Update::ForgetStarts(ids)).await.map(drop)
+        counters::forget_starts(self, consumer, ids).await
     }
 
     async fn record_dead_letter(
@@ -321,7 +326,7 @@ impl Session for SqliteSession {
         consumer: &ConsumerName,
         id: &MessageId,
     ) -> Result<(), StoreError> {
-        self.update(consumer, Update::DeadLetter(id)).await.map(drop)
+        counters::record_dead_letter(self, consumer, id).await
     }
 
     async fn forget_attempts(&mut self, consumer: &ConsumerName, id: &MessageId) -> Result<(), StoreError> {
@@ -333,7 +338,7 @@ impl Session for SqliteSession {
         consumer: &ConsumerName,
         ids: &[&MessageId],
     ) -> Result<(), StoreError> {
-        self.update(consumer, Update::Forget(ids)).await.map(drop)
+        counters::forget(self, consumer, ids).await
     }
 
     fn failures(&mut self) -> Option<&mut dyn FailureSession> {
@@ -345,7 +350,7 @@ impl Session for SqliteSession {
     }
 }
 
-pub(super) fn json(ids: &[&MessageId]) -> String {
+fn json(ids: &[&MessageId]) -> String {
     let ids: Vec<_> = ids.iter().map(|id| id.as_str()).collect();
     serde_json::Value::from(ids).to_string()
 }

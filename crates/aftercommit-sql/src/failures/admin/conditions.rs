@@ -3,8 +3,7 @@
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::{Query, Span};
 
-use super::database::AdminDatabase;
-use crate::executor::Dialect;
+use crate::executor::{Database, Dialect};
 
 /// The time by which lists are sorted, as the indexes have it.
 pub(super) const fn time(dialect: &Dialect) -> &'static str {
@@ -29,7 +28,7 @@ fn equals(dialect: &Dialect, column: &str, value: Option<&str>) -> Option<String
 }
 
 /// Every condition of a query, in the form that the partial indexes need.
-pub(super) fn matching(db: &dyn AdminDatabase, query: &Query) -> String {
+pub(super) fn matching(db: &dyn Database, query: &Query) -> String {
     match (query.state, filters(db, query)) {
         (State::Dead, filters) => format!("state = 'dead' AND {filters}"),
         (state, filters) => {
@@ -45,7 +44,7 @@ pub(super) fn is_unchanged(dialect: &Dialect, state: State, span: Span) -> Strin
 }
 
 /// Every condition but the state.
-pub(super) fn filters(db: &dyn AdminDatabase, query: &Query) -> String {
+pub(super) fn filters(db: &dyn Database, query: &Query) -> String {
     let dialect = db.dialect();
     all([
         Some(scope(dialect, query)),
@@ -70,19 +69,19 @@ pub(super) fn scope(dialect: &Dialect, query: &Query) -> String {
 }
 
 /// Selects the key's part of its index. SQLite has no substring of an empty blob.
-pub(super) fn key_prefix(db: &dyn AdminDatabase, query: &Query) -> Option<String> {
+pub(super) fn key_prefix(db: &dyn Database, query: &Query) -> Option<String> {
     let key = query.key.as_deref().filter(|key| !key.is_empty())?;
-    let prefix = (db.syntax().bytes)(&key[..key.len().min(KEY_PREFIX)]);
+    let prefix = (db.dialect().bytes)(&key[..key.len().min(KEY_PREFIX)]);
     Some(format!("message_key IS NOT NULL AND substr(message_key, 1, {KEY_PREFIX}) = {prefix}"))
 }
 
 /// The conditions that the name of a [group](super::search) does not decide.
-pub(super) fn within_group(db: &dyn AdminDatabase, query: &Query) -> String {
-    let (dialect, contains) = (db.dialect(), db.syntax().contains);
+pub(super) fn within_group(db: &dyn Database, query: &Query) -> String {
+    let (dialect, contains) = (db.dialect(), db.dialect().contains);
     let time = time(dialect);
     let error = query.error.as_ref().map(|error| text(dialect, &error.to_ascii_lowercase()));
     all([
-        query.key.as_ref().map(|key| format!("message_key = {}", (db.syntax().bytes)(key))),
+        query.key.as_ref().map(|key| format!("message_key = {}", (db.dialect().bytes)(key))),
         equals(dialect, "coalesce(cause, '')", query.cause.as_deref()),
         query.older_than.map(|age| format!("{time} < {}", dialect.clock.ago(age))),
         query.newer_than.map(|age| format!("{time} >= {}", dialect.clock.ago(age))),

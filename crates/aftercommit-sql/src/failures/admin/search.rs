@@ -12,8 +12,8 @@ use aftercommit_inbox::failures::admin::{Cursor, Query};
 use aftercommit_inbox::failures::{State, may_contain};
 
 use super::conditions;
-use super::database::{Admin, AdminDatabase};
-use crate::executor::{Row, list};
+use super::database::Admin;
+use crate::executor::{Database, Row, list};
 
 /// The columns of a group's name, which tabs separate. The migration has the same expressions.
 const GROUP: [&str; 5] = [
@@ -67,12 +67,12 @@ struct Index {
 }
 
 /// The indexes of groups that suit a query, the best first.
-fn indexes(db: &dyn AdminDatabase, query: &Query) -> Vec<Index> {
+fn indexes(db: &dyn Database, query: &Query) -> Vec<Index> {
     if query.state != State::Dead || query.message_id.is_some() || query.position.is_some() {
         return Vec::new();
     }
     let (key, separator) =
-        (conditions::key_prefix(db, query), format!(" || {}(9) || ", db.syntax().character));
+        (conditions::key_prefix(db, query), format!(" || {}(9) || ", db.dialect().character));
     // With an expression of its own, the key's index is the only one that the planner can use.
     let suffix = if key.is_some() { " || ''" } else { "" };
     let index = |columns| Index {

@@ -48,10 +48,6 @@ pub(super) fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Cl
     rows.iter().map(read).collect()
 }
 
-pub(super) fn read(row: &PgRow) -> Result<Claimed, sqlx::Error> {
-    Ok(read_all(std::slice::from_ref(row))?.pop().ok_or(sqlx::Error::RowNotFound)?.1)
-}
-
 pub(super) fn cursor(row: &PgRow) -> Result<Cursor<OffsetDateTime>, sqlx::Error> {
     Ok((row.try_get("next_attempt_at")?, row.try_get("position")?))
 }

@@ -8,6 +8,7 @@ use super::super::proof::HAS_STANDBYS;
 use super::super::statements::{begin_durable, begin_unsynced};
 use super::claim_sql;
 use crate::names::{Tables, shared_sql};
+use crate::outbox_sql::{Backend, OutboxSql};
 
 pub(in super::super) struct Statements {
     /// For completing and pruning, which are repeated if a crash or failover undoes them.
@@ -99,7 +100,7 @@ impl Statements {
             waiter_key: format!("({})::regclass", Literal::text(&tables.events).into_sql()),
             append: insert("{events}", "sequence", "sequence"),
             schedule: insert("{scheduled}", "not_before", "$15::text::timestamptz"),
-            cancel: sql("DELETE FROM {scheduled} WHERE event_id = $1"),
+            cancel: shared_sql(OutboxSql::for_tables(Backend::Postgres, tables).cancel),
             find: sql("SELECT event_id FROM {events} WHERE event_id = ANY ($1::text[])"),
             scheduler_lock: format!(
                 "(SELECT pg_try_advisory_xact_lock(hashtextextended({}, 0)))",

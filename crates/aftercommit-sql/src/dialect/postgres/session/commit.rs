@@ -61,7 +61,7 @@ impl PgSession {
             || finish.clone(),
             |(arguments, _)| {
                 let begin = self.time_settings.after(&self.protocol.begin_one);
-                let claim = self.protocol.claim_one.call(true, &self.installed.tables, arguments);
+                let claim = self.protocol.claim_one(true, &self.installed.tables, arguments);
                 AssertSqlSafe([finish.as_str(), begin.as_str(), &claim].join("; ")).into_sql_str()
             },
         );
@@ -73,7 +73,7 @@ impl PgSession {
         let warned = if let Some((arguments, id)) = next.filter(|_| completed.len() > proof::QUICK_STATEMENTS)
         {
             if matches!(response, Ok(Warned::No)) {
-                let is_new = completed.last() == Some(&1);
+                let is_new = matches!(completed[..], [.., 1, _]);
                 (self.phase, self.claims) = (Phase::Open, Claims::single(arguments, is_new));
                 self.claimed_ahead = Some((id, is_new));
                 return Ok(true);

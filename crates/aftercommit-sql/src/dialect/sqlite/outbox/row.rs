@@ -6,8 +6,8 @@ use aftercommit_outbox::Backlog;
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
+use crate::clock::parse_time;
 use crate::outbox_claim::Cursor;
 use crate::outbox_row::EventRow;
 
@@ -24,14 +24,8 @@ impl EventRow for SqliteRow {
         self.try_get(column)
     }
 
-    /// Parses RFC 3339, or the format of SQLite's date functions as UTC. Any other format, written by another program,
-    /// gives `None`.
     fn time(&self, column: &str) -> Result<Option<OffsetDateTime>, sqlx::Error> {
-        let parsed = |at: &str| OffsetDateTime::parse(at, &Rfc3339).ok();
-        Ok(self.text(column)?.and_then(|at| {
-            let at = at.replacen(' ', "T", 1);
-            parsed(&at).or_else(|| parsed(&format!("{at}Z")))
-        }))
+        Ok(self.text(column)?.as_deref().and_then(parse_time))
     }
 }
 
