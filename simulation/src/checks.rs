@@ -12,7 +12,6 @@ pub(crate) mod view;
 use std::time::Duration;
 
 use self::view::View;
-use crate::expected::ExpectedFailure;
 use crate::history::{Event, Kind};
 use crate::scenario::Scenario;
 use crate::scenario::faults::Fault;
@@ -59,23 +58,12 @@ pub(crate) struct Violation {
     /// The message concerned, followed by any other that is involved.
     pub(crate) messages: Vec<usize>,
     pub(crate) instance: Option<usize>,
-    /// The part of the health check concerned.
-    pub(crate) part: Option<&'static str>,
-    pub(crate) expected: Option<&'static ExpectedFailure>,
 }
 
 impl Rule {
     fn violated(self, description: impl Into<String>) -> Violation {
         let description = description.into();
-        Violation {
-            rule: self,
-            description,
-            at: Duration::ZERO,
-            messages: Vec::new(),
-            instance: None,
-            part: None,
-            expected: None,
-        }
+        Violation { rule: self, description, at: Duration::ZERO, messages: Vec::new(), instance: None }
     }
 
     fn require(self, holds: bool, description: &str) -> Result<(), Violation> {
@@ -95,11 +83,7 @@ pub(crate) fn check(scenario: &Scenario, history: &[Event]) -> Vec<Violation> {
     let (mut view, mut progress, mut violations) =
         (View::new(scenario), progress::Progress::default(), Vec::new());
     let mut report = |view: &View<'_>, violation: Violation| {
-        violations.push(Violation {
-            at: view.now,
-            expected: ExpectedFailure::find(view, &violation),
-            ..violation
-        });
+        violations.push(Violation { at: view.now, ..violation });
     };
     let mut next_tick = TICK;
     for event in history {

@@ -89,7 +89,7 @@ pub(crate) fn count(scenario: &Scenario, history: &[Event]) -> BTreeMap<String, 
     for (_, fault) in Fault::ALL {
         counts.insert(format!("fault: {fault:?}"), events(&|it| *it == Kind::FaultBegan(fault)));
     }
-    for (_, behaviour) in Behaviour::UNUSUAL {
+    for behaviour in Behaviour::UNUSUAL.map(|(_, it)| it).into_iter().chain([Behaviour::Ignored]) {
         counts.insert(
             format!("message: {behaviour:?}"),
             scenario.traffic.messages.iter().filter(|it| it.behaviour == behaviour).count(),

@@ -4,7 +4,6 @@
 
 mod checks;
 mod coverage;
-mod expected;
 mod history;
 mod report;
 mod run;
@@ -25,7 +24,7 @@ use self::history::Event;
 use self::report::Summary;
 use self::scenario::Scenario;
 
-/// Together they reach every mechanism and fault, and most expected failures, in about a minute without optimisation. The longest are first.
+/// Together they reach every mechanism and fault in about a minute without optimisation. The longest are first.
 const QUICK_SEEDS: &[u64] = &[680, 699, 456, 38, 119, 50, 7, 11, 55, 65, 68, 122, 176];
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -91,8 +90,7 @@ fn run_listed(seeds: &[u64], trace: bool) -> Result<bool, BoxError> {
         writeln!(out, "{scenario}")?;
         history.iter().filter(|_| trace).try_for_each(|event| writeln!(out, "{event}"))?;
         let mut shown = BTreeSet::new();
-        for violation in violations.iter().filter(|it| shown.insert((it.rule, it.expected.map(|it| it.name))))
-        {
+        for violation in violations.iter().filter(|it| shown.insert(it.rule)) {
             writeln!(out, "{}", report::explain(&scenario, &history, violation))?;
         }
         out.flush()?;
@@ -110,7 +108,7 @@ fn run_many(seeds: &mut (dyn Iterator<Item = u64> + Send)) -> Result<bool, BoxEr
         for seed in std::iter::from_fn(|| lock(&seeds).as_mut()?.next()) {
             // An error ends the other threads too.
             let (scenario, history, violations) = simulate(seed).inspect_err(|_| *lock(&seeds) = None)?;
-            if let Some(violation) = violations.iter().find(|it| it.expected.is_none()) {
+            if let Some(violation) = violations.first() {
                 println!("{}", report::headline(seed, violation));
             }
             let (summary, next_progress) = &mut *lock(&results);

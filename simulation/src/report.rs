@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::checks::Violation;
+use crate::coverage;
 use crate::history::{Event, Kind, Time};
 use crate::scenario::Scenario;
-use crate::{coverage, expected};
 
 /// How far back the history of an instance goes, when no message is concerned.
 const INSTANCE_HISTORY: Duration = Duration::from_mins(3);
@@ -15,17 +15,12 @@ const SHOWN: (usize, usize) = (10, 40);
 
 /// Returns the violation in one line.
 pub(crate) fn headline(seed: u64, violation: &Violation) -> String {
-    let Violation { rule, description, at, messages, instance, expected, .. } = violation;
-    let result = expected.map_or_else(|| "FAILED".to_owned(), |it| format!("expected failure `{}`", it.name));
+    let Violation { rule, description, at, messages, instance, .. } = violation;
     let subject = messages
         .first()
         .map(|it| format!("message {it}"))
         .or_else(|| instance.map(|it| format!("instance {it}")));
-    format!(
-        "seed {seed}: {result}: {rule:?} at {}, {}: {description}",
-        Time(*at),
-        subject.unwrap_or_default()
-    )
+    format!("seed {seed}: FAILED: {rule:?} at {}, {}: {description}", Time(*at), subject.unwrap_or_default())
 }
 
 /// Returns the violation, with the history of its messages and the faults and deploys around them.
@@ -78,8 +73,6 @@ pub(crate) struct Summary {
     pub(crate) failed: BTreeSet<u64>,
     simulated: Duration,
     counts: BTreeMap<String, usize>,
-    /// The seeds that showed each expected failure.
-    expected: BTreeMap<&'static str, BTreeSet<u64>>,
 }
 
 impl Summary {
@@ -89,14 +82,12 @@ impl Summary {
         for (name, count) in coverage::count(scenario, history) {
             *self.counts.entry(name).or_default() += count;
         }
-        for violation in violations {
-            let seeds =
-                violation.expected.map_or(&mut self.failed, |it| self.expected.entry(it.name).or_default());
-            seeds.insert(scenario.seed);
+        if !violations.is_empty() {
+            self.failed.insert(scenario.seed);
         }
     }
 
-    /// Prints the counts. Returns whether every mechanism, fault and expected failure occurred.
+    /// Prints the counts. Returns whether every mechanism and fault occurred.
     pub(crate) fn print_coverage(&self) -> bool {
         for (name, count) in &self.counts {
             println!(
@@ -104,19 +95,7 @@ impl Summary {
                 if *count == 0 { ": FAILED: it never occurred; run more seeds" } else { "" }
             );
         }
-        let mut is_complete = self.counts.values().all(|count| *count > 0);
-        for expected::ExpectedFailure { name, seed, .. } in expected::ALL {
-            if let Some(seeds) = self.expected.get(name) {
-                let first = Vec::from_iter(seeds.iter().take(3));
-                println!("{:>9}  expected failure `{name}`, as in seeds {first:?}", seeds.len());
-            } else if self.seeds.contains(seed) {
-                println!(
-                    "FAILED: `{name}` no longer occurs; remove it from expected.rs if it is fixed, or else update its seed"
-                );
-                is_complete = false;
-            }
-        }
-        is_complete
+        self.counts.values().all(|count| *count > 0)
     }
 
     pub(crate) fn totals(&self, elapsed: Duration) -> String {

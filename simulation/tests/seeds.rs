@@ -10,7 +10,7 @@ fn simulate(arguments: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn fixed_seeds_cover_every_mechanism_and_have_only_the_expected_failures() {
+fn fixed_seeds_cover_every_mechanism_and_pass() {
     let (code, output) = simulate(&["--quick"]);
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains(" seeds, 0 failed;"), "{output}");

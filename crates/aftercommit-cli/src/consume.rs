@@ -178,6 +178,7 @@ impl Job<'_> {
             declared.map_err(CliError::context(format!("failed to create the source{others}")))?;
         }
         let (effects, mapping) = (Arc::clone(effects), Arc::clone(self.mapping));
+        let routes = Arc::clone(self.mapping);
         let mut consumer = converter::install(
             store.consumer(handler, config.max_batch),
             self.mapping,
@@ -186,6 +187,7 @@ impl Job<'_> {
         .on_committed(move |message| effects.committed(&mapping, message))
         .max_batch(config.max_batch)
         .lag_every(Some(LAG_INTERVAL))
+        .circuit_breaker_ignores(move |message| handler::had_no_effect(&routes, message))
         .circuit_breaker_if(handler::may_fail_every_message);
         if config.ordered_keyless {
             consumer = consumer.ordered_keyless();

@@ -27,7 +27,8 @@ use sha2::{Digest as _, Sha256};
 use tokio_util::sync::CancellationToken;
 
 use crate::consumer::settings::Settings;
-use crate::lane::Lane;
+use crate::lane::connection::Connection;
+use crate::lane::context::Context;
 use crate::lane::job::{Job, Verdict};
 use crate::lane::transaction::claim;
 use crate::metrics::outcome::Outcome;
@@ -302,45 +303,44 @@ impl Receipts {
     }
 }
 
-impl<S: InboxStore> Lane<S> {
-    /// Takes the duplicates out of their jobs that are to be dead-lettered or checked again.
-    pub(crate) async fn remove_ambiguous(&mut self, mut decided: Vec<(Job, Verdict)>) -> Vec<(Job, Verdict)> {
-        let settings = Arc::clone(&self.settings);
-        let duplicates = decided.iter().flat_map(|(job, verdict)| {
-            job.deliveries.iter().skip(match verdict {
-                Verdict::Duplicate => 0,
-                Verdict::Applied | Verdict::Rejected | Verdict::HandlerDuplicate => 1,
-                _ => usize::MAX,
-            })
-        });
-        let (ids, members): (Vec<_>, Vec<_>) = duplicates
-            .filter_map(|delivery| Some((delivery.id(), (member(delivery, &settings)?, delivery))))
-            .unzip();
-        if members.is_empty() {
-            return decided;
-        }
-        let findings = self
-            .call_with_retry(&members, |session, consumer, members| {
-                Box::pin(check_duplicates(session, consumer, members))
-            })
-            .await
-            .unwrap_or_else(|| vec![Finding::Release(Redelivery::Now); ids.len()]);
-        let findings = HashMap::<_, _>::from_iter(ids.into_iter().zip(findings));
-        let (mut ambiguous, mut released) = (Vec::new(), Vec::new());
-        for (job, _) in &mut decided {
-            for delivery in std::mem::take(&mut job.deliveries) {
-                match findings.get(&delivery.id()) {
-                    None | Some(Finding::Skip) => job.deliveries.push(delivery),
-                    Some(Finding::Ambiguous) => ambiguous.push(into_ambiguous(delivery)),
-                    Some(Finding::Release(when)) => {
-                        self.metrics.outcome(Outcome::InFlight);
-                        released.push((delivery, Action::Release(*when)));
-                    }
+/// Takes the duplicates out of their jobs that are to be dead-lettered or checked again.
+pub(crate) async fn remove_ambiguous<S: InboxStore>(
+    connection: &mut Connection<S>,
+    context: &Context,
+    decided: &mut [(Job, Verdict)],
+) {
+    let Context { settings, dispatch, settler, metrics, .. } = context;
+    let duplicates = decided.iter().flat_map(|(job, verdict)| {
+        job.deliveries.iter().skip(match verdict {
+            Verdict::Duplicate => 0,
+            Verdict::Applied | Verdict::Rejected | Verdict::HandlerDuplicate => 1,
+            _ => usize::MAX,
+        })
+    });
+    let (ids, members): (Vec<_>, Vec<_>) = duplicates
+        .filter_map(|delivery| Some((delivery.id(), (member(delivery, settings)?, delivery))))
+        .unzip();
+    if members.is_empty() {
+        return;
+    }
+    let findings = connection
+        .call(&members, |session, consumer, members| Box::pin(check_duplicates(session, consumer, members)))
+        .await
+        .unwrap_or_else(|| vec![Finding::Release(Redelivery::Now); ids.len()]);
+    let findings = HashMap::<_, _>::from_iter(ids.into_iter().zip(findings));
+    let (mut ambiguous, mut released) = (Vec::new(), Vec::new());
+    for (job, _) in decided {
+        for delivery in std::mem::take(&mut job.deliveries) {
+            match findings.get(&delivery.id()) {
+                None | Some(Finding::Skip) => job.deliveries.push(delivery),
+                Some(Finding::Ambiguous) => ambiguous.push(into_ambiguous(delivery)),
+                Some(Finding::Release(when)) => {
+                    metrics.outcome(Outcome::InFlight);
+                    released.push((delivery, Action::Release(*when)));
                 }
             }
         }
-        self.dispatch.put_back(ambiguous);
-        self.settler.submit(released);
-        decided
     }
+    dispatch.put_back(ambiguous);
+    settler.submit(released);
 }

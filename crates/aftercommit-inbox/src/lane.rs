@@ -25,8 +25,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::inert;
+use aftercommit_core::{MessageId, inert};
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::DropGuard;
 
 use self::connection::Connection;
 use self::context::Context;
@@ -56,8 +57,8 @@ pub(crate) struct Lane<S: InboxStore> {
     held: Option<Held>,
     /// In lease mode, the job that needs a new lease after an infrastructure failure.
     rerun: Option<Job>,
-    /// Whether no other lane may call the handler meanwhile; see [`crash_loop`].
-    is_alone: bool,
+    /// The counter key and the lock of a message that runs in [isolation](crash_loop).
+    isolated: Option<(MessageId, DropGuard)>,
     /// Whether the rate limit's last permit is unused, because its event was early and never reached the application.
     has_permit: bool,
     /// How many deliveries to take next, if that is more than a batch: suspects share their bookkeeping.
@@ -88,7 +89,7 @@ impl<S: InboxStore> Lane<S> {
             outage: None,
             held: None,
             rerun: None,
-            is_alone: false,
+            isolated: None,
             has_permit: false,
             lookahead: 0,
             take_limit: usize::MAX,
@@ -172,9 +173,10 @@ impl<S: InboxStore> Lane<S> {
         self.back_off(jobs, outage_backoff(reruns).max(policy.named_delay(failed).unwrap_or_default())).await;
     }
 
-    /// Waits after a failure that is not the database's, even if it broke the connection.
+    /// Waits after a handler's failure. A crash meanwhile is not the message's fault.
     async fn back_off(&mut self, jobs: &[Job], delay: Duration) {
-        self.connection.stop_trying();
+        self.connection.rule_out_outage();
+        self.end_isolation().await;
         self.wait(jobs, sleep(delay)).await;
     }
 

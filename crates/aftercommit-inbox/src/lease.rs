@@ -8,12 +8,11 @@
 //! modes. Start at [`Consumer::leased`](crate::Consumer::leased).
 
 mod completion;
-mod group;
+pub(crate) mod group;
 mod handler;
-mod heartbeat;
-mod lane;
-mod offload;
-mod stalled;
+pub(crate) mod heartbeat;
+pub(crate) mod offload;
+pub(crate) mod stalled;
 mod store;
 
 use std::sync::Arc;
@@ -24,16 +23,14 @@ use tokio::time::{Instant, timeout_at};
 
 pub(crate) use completion::Leasing;
 pub use handler::{CommitWith, LeaseHandler, Leased, lease_fn, leased};
-pub(crate) use heartbeat::Held;
-pub(crate) use stalled::Completions;
 pub(crate) use store::new_token;
 pub use store::{Acquisition, LeaseKey, LeaseStore, NotHeld};
 
 /// The right to handle one message, for as long as the consumer's heartbeat renews it. Cheap to clone.
 #[derive(Clone)]
 pub struct Lease {
-    key: Arc<LeaseKey>,
-    attempt: u32,
+    pub(crate) key: Arc<LeaseKey>,
+    pub(crate) attempt: u32,
     message: Arc<Message>,
     valid_until: watch::Receiver<Instant>,
 }

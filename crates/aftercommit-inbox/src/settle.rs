@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use self::parked::OnDeadLetter;
 use self::waiting::Waiting;
 use crate::batch_members::acknowledgements::Acknowledgements;
-use crate::dispatch::blocked::DeadLetterGuard;
+use crate::dispatch::DeadLetterGuard;
 use crate::environment;
 use crate::evidence::{Evidence, settle};
 use crate::health::gate::{Gate, Paused};

@@ -1,10 +1,19 @@
-//! A fake broker connection for unit tests.
+//! A fake broker connection and a scheduler for unit tests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_core::{Acker, Delivery, Message, Redelivered, Redelivery, SettleError, Settled};
+use aftercommit_core::{
+    Acker, Capabilities, Delivery, Message, Redelivered, Redelivery, SettleError, Settled, Subscription,
+};
 use async_trait::async_trait;
+use tokio::time::Instant;
+
+use crate::dispatch::Dispatch;
+use crate::metrics::Metrics;
+use crate::scheduler::Scheduler;
+use crate::scheduler::breaker::{Breaker, Settings};
+use crate::scheduler::holds::Until;
 
 /// All deliveries of a connection are lost when it ends.
 #[derive(Clone, Default)]
@@ -58,4 +67,22 @@ pub(crate) fn ids(deliveries: &[Delivery]) -> Vec<String> {
         .iter()
         .map(|delivery| String::from_utf8_lossy(delivery.message.id.as_deref().unwrap_or_default()).into())
         .collect()
+}
+
+pub(crate) fn dispatch(lanes: usize) -> Dispatch {
+    let (subscription, now) = (Subscription::new("billing", "orders").unwrap(), Instant::now());
+    let (breaker, metrics) = (
+        Breaker::new(Settings::default(), &subscription, "any", now),
+        Metrics::new(&subscription.consumer, "any"),
+    );
+    Dispatch::new(
+        Scheduler::new(lanes, &Capabilities::new("any", 100), &subscription.retry, breaker, metrics, now),
+        lanes,
+    )
+}
+
+/// Ends the first lane's batch with the key `k` blocked behind these deliveries.
+pub(crate) fn block(dispatch: &Dispatch, until: Until, deliveries: Vec<Delivery>) {
+    dispatch.lock().hold(0, Some(b"k"), until, deliveries);
+    dispatch.update(|scheduler, now| scheduler.finish(0, &[], None, now));
 }

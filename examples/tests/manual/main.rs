@@ -110,3 +110,19 @@ fn installation_uses_only_the_clone() {
         assert!(!lines.is_empty() && lines.iter().all(is_local), "{}: {lines:?}", page.path);
     }
 }
+
+#[test]
+fn state_diagram_matches_the_enum() {
+    let (page, code) =
+        (Page::read("docs/architecture.md"), Page::read("crates/aftercommit-inbox/src/decide.rs"));
+    let names = |text: &str| {
+        let first_words =
+            text.lines().filter_map(|line| line.trim().split(|c: char| !c.is_alphabetic()).next());
+        std::collections::BTreeSet::from_iter(
+            first_words.filter(|word| word.starts_with(char::is_uppercase)).map(str::to_owned),
+        )
+    };
+    let variants = names(code.text.split_once("enum State {").unwrap().1.split_once("\n}").unwrap().0);
+    assert!(variants.contains("Queued"));
+    assert_eq!(names(page.blocks("mermaid")[0]), variants);
+}

@@ -39,7 +39,6 @@ const KEY_TAKEOVER: Duration = Duration::from_secs(10);
 const PROGRESS: usize = 15;
 /// After this many messages of the slow key, its backlog has had time to fill the prefetch.
 const SLOW_MESSAGES: usize = 4;
-/// Within the retry delays, because the circuit breaker lets one blocked key spend its attempts.
 const OUTAGE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The handlers mostly wait, so several seeds share the broker.

@@ -19,6 +19,7 @@ macro_rules! trials {
 }
 
 mod consumer;
+mod scheduling;
 mod server;
 
 use std::process::ExitCode;
@@ -59,6 +60,7 @@ fn main() -> ExitCode {
     });
     let groups = [
         ("consumer", consumer::trials()),
+        ("scheduling", scheduling::trials()),
         ("server", server::trials()),
         ("store", suites::store(&store)),
         ("store", suites::sequences(&store, new_broker)),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::FailureClass;
 use aftercommit_inbox::failures::State;
+use aftercommit_memory::QueueKind;
 
 use super::view::{Entry, MessageView, View};
 use super::{DATABASE_FAULTS, RETRY_DELAYS, Rule, Violation};
@@ -12,6 +13,7 @@ use crate::run::MAX_HELD;
 use crate::scenario::faults::Fault;
 use crate::scenario::traffic::NAMED_DELAY;
 
+const PROBE_DELAY: Duration = Duration::from_secs(5);
 const ATTEMPTS: u32 = 4;
 /// The first crash and the default crash limit.
 const CRASHES: usize = 4;
@@ -25,12 +27,13 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
         Step::AttemptSpent(count) => {
             Rule::Attempts
                 .require(has_cause(view, message, event.instance), "it spent an attempt without failing")?;
+            check_breaker(view, message, event.instance)?;
             Rule::Attempts.require(
                 count <= ATTEMPTS || !has_exact_counts(view, message),
                 "it exceeded the attempt limit",
             )
         }
-        Step::Called(_) => check_reruns(message).and_then(|()| check_retry(view, message)),
+        Step::Called(_) => check_reruns(view, message).and_then(|()| check_retry(view, message)),
         Step::DeadLetterReported(class, attempts) => check_dead_letter(view, message, class, attempts),
         _ => Ok(()),
     }
@@ -52,6 +55,27 @@ pub(super) fn delay_after(message: &MessageView, count: u32) -> Option<Duration>
         Some(Step::CallEnded(CallEnd::NamedDelay)) => Some(NAMED_DELAY),
         _ => Some(delay),
     }
+}
+
+/// With a circuit breaker, an outage's failure spends an attempt only if another message has succeeded since this one first failed.
+fn check_breaker(view: &View<'_>, message: &MessageView, instance: Option<usize>) -> Result<(), Violation> {
+    let is_outage = message.steps.0.last().is_some_and(|it| {
+        it.step == Step::CallEnded(CallEnd::DependencyUnavailable) && it.instance == instance
+    });
+    let has_success = || {
+        message
+            .steps
+            .0
+            .iter()
+            .find(|it| it.step.is_failure())
+            .is_some_and(|first| !view.successes.since(first.at).is_empty())
+    };
+    // A delayed statement records a success as later than it was.
+    let is_exact = || !view.had(&DATABASE_FAULTS, message.published_at());
+    let is_protected =
+        is_outage && instance.is_some_and(|it| view.instances[it].settings.has_breaker) && is_exact();
+    Rule::SurvivesOutage
+        .require(!is_protected || has_success(), "an outage spent its attempt despite the circuit breaker")
 }
 
 const fn is_attempt(step: Step) -> bool {
@@ -102,15 +126,17 @@ fn has_exact_counts(view: &View<'_>, message: &MessageView) -> bool {
 }
 
 /// Crashes and lost connections spend no attempt at first, but have limits. Both have a margin here, because other faults add reruns.
-fn check_reruns(message: &MessageView) -> Result<(), Violation> {
+fn check_reruns(view: &View<'_>, message: &MessageView) -> Result<(), Violation> {
     let count = |entries: &[Entry], step| entries.iter().filter(|entry| entry.step == step).count();
     Rule::CrashLimit.require(message.crashes < CRASHES + 3, "it keeps crashing its process")?;
     // A probe in the client, or in a row, is repeated without a step in between.
     let since_start = message.steps.after(|step| {
         !matches!(step, Step::Called(_) | Step::CallEnded(CallEnd::Succeeded) | Step::WriteFailed)
     });
-    let last_run = since_start
-        .chunk_by(|earlier, later| later.at < earlier.at + RETRY_DELAYS[0] / 2)
+    let has_breaker = view.instances_since(view.now).any(|it| it.settings.has_breaker);
+    let gap = if has_breaker { PROBE_DELAY } else { RETRY_DELAYS[0] / 2 };
+    let last_run = since_start[since_start.len().saturating_sub(RUNS_PER_ATTEMPT * 8)..]
+        .chunk_by(|earlier, later| later.at < earlier.at + gap)
         .last()
         .unwrap_or_default();
     let reruns = count(last_run, Step::WriteFailed).min(count(last_run, Step::CallEnded(CallEnd::Succeeded)));
@@ -127,6 +153,13 @@ fn check_retry(view: &View<'_>, message: &MessageView) -> Result<(), Violation> 
         .iter()
         .any(|it| matches!(it.step, Step::Called(_) | Step::Replayed | Step::Stored(State::Early)));
     let Some(delay) = delay_after(message, attempt).filter(|_| is_first_retry) else { return Ok(()) };
+    if since_attempt
+        .iter()
+        .any(|it| matches!(it.step, Step::Copied(QueueKind::Source | QueueKind::RetryTier(Duration::ZERO))))
+        && has_gap_timed_out(view, message)
+    {
+        return Ok(());
+    }
     let is_durable =
         since_attempt.iter().any(|entry| matches!(entry.step, Step::Copied(_) | Step::Stored(_)));
     let delay = if is_durable { delay } else { delay.min(MAX_HELD) * 9 / 10 };

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::view::{InstanceView, View};
-use super::{RECOVERY_TIME, RETRY_DELAYS, Rule, TICK, Violation};
+use super::{RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Step};
 use crate::scenario::faults::Fault;
+use crate::scenario::traffic::Behaviour;
 
 /// The pool waits this long for a connection before a call fails.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -14,13 +15,13 @@ const DEADLINE: Duration = Duration::from_secs(60);
 pub(super) fn tick(view: &View<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for instance in view.running() {
-        let mut report = |rule: Rule, part, description: &str| {
+        let mut report = |rule: Rule, part: &str, description: &str| {
             let violation = rule.violated(format!("{description}: {part}"));
-            violations.push(Violation { instance: Some(instance.number), part: Some(part), ..violation });
+            violations.push(Violation { instance: Some(instance.number), ..violation });
         };
         for (part, since) in &instance.not_ready_since {
             if *since < view.ago(TICK) && !has_cause(view, instance, part, *since) {
-                report(Rule::ReportsRecovery, *part, "the instance is not ready without a cause");
+                report(Rule::ReportsRecovery, part, "the instance is not ready without a cause");
             }
         }
         if instance.is_paused()
@@ -56,15 +57,19 @@ fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Durati
             "consumer" => broker || database || had(&[Fault::Pause], recently),
             "handler" => had(&[Fault::ReportedOutage], until_success) || database,
             "prefetch" => !view.pending.is_empty() || view.applied_at.last() >= Some(&recently),
-            // Only a success tells bad messages from an outage, and an instance needs one retry delay to find that it has no probe.
+            // Only a success tells bad messages from an outage. It is shared unless its instance stops or loses the database first.
             "circuit breaker" => {
                 let outages = view.faults_since(
                     &[Fault::DependencyOutage, Fault::ReportedOutage, Fault::DatabaseOutage, Fault::Freeze],
                     since,
                 );
                 let from = outages.map(|outage| outage.ended.unwrap_or(view.now)).fold(since, Duration::max);
-                let success = view.applied_at.get(view.applied_at.partition_point(|at| *at <= from));
-                success.is_none_or(|at| *at + RETRY_DELAYS[0] >= until_success)
+                !view.successes.since(from + TICK).iter().take_while(|it| it.at < recently).any(|it| {
+                    let is_running = it.instance.is_some_and(|it| view.instances[it].exit.is_none());
+                    view.scenario.traffic.messages[it.number].behaviour == Behaviour::Good
+                        && is_running
+                        && !view.had(&[Fault::LossyDatabase], it.at)
+                })
             }
             _ => false,
         }

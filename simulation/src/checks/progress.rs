@@ -43,7 +43,7 @@ impl Progress {
                         | Step::RowRemoved
                         | Step::WriteFailed
                 );
-                if let Some(delay) = delay_from(view, number, step, instance.settings.has_breaker) {
+                if let Some(delay) = delay_from(view, number, step) {
                     self.delay(view, number, delay);
                 }
             }
@@ -113,9 +113,8 @@ impl Progress {
 }
 
 /// How long a message may wait after this step.
-fn delay_from(view: &View<'_>, number: usize, step: Step, has_breaker: bool) -> Option<Duration> {
+fn delay_from(view: &View<'_>, number: usize, step: Step) -> Option<Duration> {
     let message = &view.messages[number];
-    let failure = || message.steps.last(Step::is_failure).map(|entry| entry.step);
     let delay = match step {
         Step::CallEnded(CallEnd::NamedDelay) => return Some(NAMED_DELAY),
         _ if step.is_failure() => return Some(RETRY_DELAYS[0]),
@@ -129,9 +128,7 @@ fn delay_from(view: &View<'_>, number: usize, step: Step, has_breaker: bool) -> 
         },
         _ => return None,
     };
-    // With a circuit breaker, an outage does not lengthen the delay.
-    let is_probe = has_breaker && failure() == Some(Step::CallEnded(CallEnd::DependencyUnavailable));
-    Some(if is_probe { RETRY_DELAYS[0] } else { delay })
+    Some(delay)
 }
 
 fn can_work(view: &View<'_>) -> bool {
@@ -147,6 +144,9 @@ fn can_work(view: &View<'_>) -> bool {
     !view.had(&OUTAGES, since)
         && view.faults_since(&[Fault::Freeze], since).all(|freeze| freeze.began + SESSION_TIMEOUT <= view.now)
         && view.running().any(|instance| !view.had_on(instance.number, &[Fault::Disconnect], since))
+        // A single lane waits for a frozen instance's claims, to keep the order of the source.
+        && (view.running().all(|it| it.settings.lanes != Some(1))
+            || view.faults_since(&[Fault::Freeze], since).all(|freeze| freeze.began + IDLE_IN_TRANSACTION_TIMEOUT <= view.now))
         // A stopping instance keeps its partitions, and one with a full prefetch receives nothing from them.
         && view.instances_since(since).all(|instance| instance.stopping_at.is_none() && !instance.reported_since("prefetch", since))
 }

@@ -25,6 +25,8 @@ pub(crate) struct View<'a> {
     faults: Vec<FaultView>,
     /// When messages were applied.
     pub(crate) applied_at: Vec<Duration>,
+    /// The commits of messages that needed the dependency.
+    pub(crate) successes: Steps,
 }
 
 #[derive(Clone, Copy)]
@@ -167,6 +169,7 @@ impl<'a> View<'a> {
             instances: Vec::new(),
             faults: Vec::new(),
             applied_at: Vec::new(),
+            successes: Steps::default(),
         }
     }
 
@@ -290,6 +293,9 @@ impl<'a> View<'a> {
             Step::Applied => {
                 message.is_applied = true;
                 self.applied_at.push(entry.at);
+                if !self.scenario.traffic.is_ignored(number) {
+                    self.successes.push(entry);
+                }
                 self.pending.remove(&number);
                 if let Some(key) = key {
                     self.unapplied[key].remove(&number);

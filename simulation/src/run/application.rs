@@ -69,7 +69,10 @@ pub(super) fn consumer(
         consumer = consumer.rate_limit(limit, Duration::from_secs(1));
     }
     if settings.has_breaker {
-        consumer = consumer.circuit_breaker();
+        let scenario = Arc::clone(&world.scenario);
+        consumer = consumer.circuit_breaker().circuit_breaker_ignores(move |message| {
+            number_of(message).is_some_and(|it| scenario.traffic.is_ignored(it))
+        });
     }
     if settings.has_retention {
         consumer = consumer.retention(RETENTION);
@@ -142,6 +145,7 @@ impl Billing {
         let mut guard = CallGuard { recorder, number, end: CallEnd::Interrupted };
         // The dependency decides when the request arrives, so a slow call can succeed during an outage.
         let end = match behaviour {
+            _ if scenario.traffic.is_ignored(number) => CallEnd::Succeeded,
             _ if recorder.is_active(Fault::ReportedOutage) => CallEnd::ReportedOutage,
             _ if recorder.is_active(Fault::DependencyOutage) => CallEnd::DependencyUnavailable,
             Behaviour::AlwaysFails => CallEnd::Failed,

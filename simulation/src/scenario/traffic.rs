@@ -17,6 +17,8 @@ pub(crate) const NAMED_DELAY: Duration = Duration::from_secs(350);
 pub(crate) enum Behaviour {
     Good,
     Rejected,
+    /// It needs no dependency, and the circuit breaker is told so.
+    Ignored,
     Slow,
     /// Its first two calls fail.
     Flaky,
@@ -89,6 +91,8 @@ impl Traffic {
             });
             let behaviour = if random.random_bool(unusual_share) {
                 weighted(random, &behaviours)
+            } else if keys == 300 && number % 3 == 0 {
+                Behaviour::Ignored
             } else {
                 Behaviour::Good
             };
@@ -108,6 +112,10 @@ impl Traffic {
         }
         publishes.sort_unstable();
         Self { keys, messages, publishes }
+    }
+
+    pub(crate) fn is_ignored(&self, number: usize) -> bool {
+        self.messages[number].behaviour == Behaviour::Ignored
     }
 
     pub(crate) fn message(&self, number: usize) -> Message {

@@ -30,6 +30,11 @@ pub(super) fn may_fail_every_message(failure: &Failure) -> bool {
     failure.source().is_some_and(|source| source.is::<SchemaFailure>())
 }
 
+/// Whether a committed message had no statement or changed no row, so that its success says nothing about an outage.
+pub(super) fn had_no_effect(mapping: &Mapping, message: &Message) -> bool {
+    converter::read(mapping, message).is_ok_and(|read| !read.has_effect.load(Ordering::Relaxed))
+}
+
 pub(super) struct SqlHandler<S: Dialect> {
     pub(super) mapping: Arc<Mapping>,
     /// Each statement of each route. It is replaced when its tables change.

@@ -4,82 +4,71 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{
-    BoxFuture, ConsumerName, Delivery, Redelivered, Redelivery, Source, SourceError, chain, inert,
-};
+use aftercommit_core::{BoxFuture, Delivery, Redelivered, Redelivery, Source, SourceError, chain, inert};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::backoff::outage_backoff;
 use crate::batch_members::Receipts;
-use crate::consumer::settings::Settings;
 use crate::convert::set_ordering_key;
 use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
-use crate::failures::Storage;
-use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
-use crate::metrics::Metrics;
+use crate::lane::context::Context;
 use crate::retention::Intake;
+use crate::settle::Action;
 use crate::settle::waiting::Waiting;
-use crate::settle::{Action, Settler};
 
 /// The state of the task that receives deliveries and performs the shutdown.
 pub(crate) struct Supervisor {
     pub(crate) source: Box<dyn Source>,
-    pub(crate) dispatch: Arc<Dispatch>,
+    pub(crate) context: Arc<Context>,
     pub(crate) lanes: TaskTracker,
     /// The tasks that hold deliveries outside the lanes. They end after the lanes.
     pub(crate) background: TaskTracker,
-    pub(crate) settler: Settler,
-    /// Those of the database and the handler. Receiving waits while one of them is closed.
-    pub(crate) gates: [Gate; 2],
     /// Closed while a converter cannot load what it needs.
     pub(crate) converter_gate: Gate,
     pub(crate) receipts: Receipts,
     /// The deliveries that were received but not yet dispatched when the run stopped.
     pub(crate) unloaded: Vec<Delivery>,
-    pub(crate) consumer: ConsumerName,
     pub(crate) intake: Arc<Intake>,
-    pub(crate) metrics: Metrics,
     pub(crate) lane_failure: LaneFailure,
     pub(crate) waiting: Waiting,
-    /// Ends this run only.
-    pub(crate) stop: CancellationToken,
-    pub(crate) health: SubscriptionHealth,
-    pub(crate) storage: Option<Arc<Storage>>,
-    pub(crate) settings: Arc<Settings>,
 }
 
 impl Supervisor {
     pub(super) fn supervise(mut self, prefetch: usize) -> BoxFuture<'static, Result<(), ConsumerError>> {
         Box::pin(async move {
             // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
-            let _end = IntakeGuard(Arc::clone(&self.dispatch), self.stop.clone());
+            let _end = IntakeGuard(Arc::clone(&self.context.dispatch), self.context.stop.clone());
             let taken = self.receive(prefetch).await;
             if taken.is_err() {
-                self.health.stop.cancel();
+                self.context.health.stop.cancel();
             }
-            self.stop.cancel();
-            let limit = Instant::now() + self.settings.shutdown;
-            let mut left = self.dispatch.close();
+            self.context.stop.cancel();
+            let limit = Instant::now() + self.context.settings.shutdown;
+            let mut left = self.context.dispatch.close();
             left.append(&mut self.unloaded);
-            let action = if self.health.stop.is_cancelled() { "shutting down" } else { "pausing" };
+            let action = if self.context.health.stop.is_cancelled() { "shutting down" } else { "pausing" };
             tracing::info!(not_started = left.len(), "{action}; finishing messages in flight");
-            self.settler.submit(released(left));
+            self.context.settler.submit(released(left));
             let open = async {
                 self.lanes.wait().await;
                 let _ = tokio::time::timeout(
-                    MAX_BACKGROUND_WAIT.min(self.settings.shutdown / 4),
+                    MAX_BACKGROUND_WAIT.min(self.context.settings.shutdown / 4),
                     self.background.wait(),
                 )
                 .await;
-                self.settler.submit(released(self.dispatch.close()));
-                self.settler.finished().await;
+                self.context.settler.submit(released(self.context.dispatch.close()));
+                self.context.settler.finished().await;
             };
             // The timeout only ends the wait; it does not abort the tasks.
-            let in_time = tokio::time::timeout_at(limit, open).await.is_ok();
+            let in_time = tokio::select! {
+                biased;
+                finished = tokio::time::timeout_at(limit, open) => finished.is_ok(),
+                () = resumed(&self.context) => false,
+            };
             // Closing releases all unsettled deliveries. If the broker does not respond, dropping the connection does.
             let limit = limit.max(Instant::now() + MIN_CLOSE_TIMEOUT);
             let closed = tokio::time::timeout_at(limit, self.source.close()).await;
@@ -89,7 +78,7 @@ impl Supervisor {
             }
             match closed {
                 Ok(closed) if in_time => Ok(closed?),
-                _ => Err(ConsumerError::ShutdownTimedOut(self.settings.shutdown)),
+                _ => Err(ConsumerError::ShutdownTimedOut(self.context.settings.shutdown)),
             }
         })
     }
@@ -98,20 +87,22 @@ impl Supervisor {
         self.intake.set_capabilities(&self.source.capabilities());
         loop {
             let receiving = async {
-                for gate in &self.gates {
+                for gate in [&self.context.database_gate, &self.context.handler_gate] {
                     gate.opened().await;
                 }
                 self.source.recv(prefetch).await
             };
-            let Some(received) = self.stop.run_until_cancelled(receiving).await else { return Ok(()) };
+            let Some(received) = self.context.stop.run_until_cancelled(receiving).await else {
+                return Ok(());
+            };
             let mut deliveries = self.intake.track(received?.into_vec());
             for delivery in &deliveries {
-                self.metrics.received(delivery);
+                self.context.metrics.received(delivery);
                 if delivery.redelivered == Redelivered::Yes {
                     self.waiting.redelivered();
                 }
             }
-            let stop = self.stop.clone();
+            let stop = self.context.stop.clone();
             if !self.check_batch_members(&mut deliveries).await
                 || stop.run_until_cancelled(self.load(&mut deliveries)).await.is_none()
             {
@@ -119,20 +110,22 @@ impl Supervisor {
                 return Ok(());
             }
             for delivery in &mut deliveries {
-                set_ordering_key(delivery, &self.settings, &self.consumer);
+                set_ordering_key(delivery, &self.context.settings, &self.context.consumer);
             }
-            if let Some(storage) = &self.storage {
-                let storing = storage.store_near_limit(&mut deliveries, &self.settings);
-                self.settler
+            if let Some(storage) = &self.context.storage {
+                let storing = storage.store_near_limit(&mut deliveries, &self.context.settings);
+                self.context
+                    .settler
                     .submit(storing.await.into_iter().map(|delivery| (delivery, Action::Stored)).collect());
             }
-            self.metrics.lost(self.dispatch.push(deliveries));
+            self.context.metrics.lost(self.context.dispatch.push(deliveries));
         }
     }
 
     /// Retries until the database responds. Returns `false` if the run stops first.
     fn check_batch_members(&self, deliveries: &mut Vec<Delivery>) -> impl Future<Output = bool> {
-        let Self { receipts, settings, gates: [database, _], consumer, stop, .. } = self;
+        let (receipts, Context { settings, database_gate, consumer, stop, .. }) =
+            (&self.receipts, &*self.context);
         async move {
             let (mut paused, mut failures) = (None, 0_u32);
             while let Err(error) = receipts.check(deliveries, settings).await {
@@ -141,7 +134,7 @@ impl Supervisor {
                 }
                 let reason = chain(&error);
                 tracing::warn!(%consumer, error = %inert(&reason), "failed to check for identical batch members; pausing consumption");
-                paused.get_or_insert_with(|| database.pause(&reason));
+                paused.get_or_insert_with(|| database_gate.pause(&reason));
                 stop.run_until_cancelled(tokio::time::sleep(outage_backoff(failures))).await;
                 failures = failures.saturating_add(1);
             }
@@ -152,7 +145,8 @@ impl Supervisor {
     /// Waits until the converters have loaded what the deliveries need. Cancel safe.
     fn load(&self, deliveries: &mut Vec<Delivery>) -> impl Future<Output = ()> {
         // The source is not `Sync`, so the future must not hold `self`.
-        let Self { settings, metrics, converter_gate, consumer, health, .. } = self;
+        let (converter_gate, Context { settings, metrics, consumer, health, .. }) =
+            (&self.converter_gate, &*self.context);
         async move {
             let (mut paused, mut failures) = (None, 0_u32);
             while let Err(reason) = settings.hooks.load(deliveries).await {
@@ -170,6 +164,17 @@ impl Supervisor {
     }
 }
 
+/// Waits until a pause has been over for so long that its slow messages are left to finish without their deliveries.
+async fn resumed(Context { health, .. }: &Context) {
+    loop {
+        health.pause.until(false).await;
+        tokio::time::sleep(MAX_RESUME_WAIT).await;
+        if !health.stop.is_cancelled() && !health.pause.any() {
+            return;
+        }
+    }
+}
+
 fn released(deliveries: Vec<Delivery>) -> Vec<(Delivery, Action)> {
     deliveries.into_iter().map(|delivery| (delivery, Action::Release(Redelivery::Now))).collect()
 }
@@ -177,6 +182,9 @@ fn released(deliveries: Vec<Delivery>) -> Vec<(Delivery, Action)> {
 /// How long the background tasks may delay a shutdown, as in a database outage. Their leases expire, and closing the source releases
 /// their deliveries.
 const MAX_BACKGROUND_WAIT: Duration = Duration::from_secs(2);
+
+/// How long messages that are still in flight may delay a resume.
+const MAX_RESUME_WAIT: Duration = Duration::from_secs(5);
 
 /// The time allowed for closing the source even after the shutdown timeout has expired.
 const MIN_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -14,6 +14,7 @@ use crate::panic::panic_text;
 pub(crate) struct Hooks {
     pub(crate) converters: Vec<Arc<dyn Converter>>,
     pub(crate) key: Option<Arc<dyn Fn(&Message) -> Option<Bytes> + Send + Sync>>,
+    pub(crate) ignored: Option<Arc<dyn Fn(&Message) -> bool + Send + Sync>>,
     pub(crate) key_version: Option<String>,
     pub(crate) on_committed: Option<Arc<dyn Fn(&Message) + Send + Sync>>,
 }
@@ -29,6 +30,11 @@ impl Hooks {
                 .map_err(|error| chain(&*error))?;
         }
         Ok(())
+    }
+
+    /// The message is already committed, so a panic must not prevent its acknowledgement.
+    pub(crate) fn is_ignored(&self, message: &Message) -> bool {
+        self.ignored.as_ref().is_some_and(|it| catch_unwind(AssertUnwindSafe(|| it(message))).unwrap_or(true))
     }
 
     pub(crate) fn committed(&self, message: &Message) {

@@ -1,15 +1,14 @@
-use aftercommit_core::ConsumerName;
 use futures_util::FutureExt as _;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::metrics::Metrics;
-use crate::testing::{Connection, delivery, ids};
+use crate::scheduler::holds::Until;
+use crate::testing::{Connection, block, delivery, dispatch, ids};
 
 #[tokio::test]
 async fn batches_keep_the_order_of_a_key() {
-    let dispatch = Dispatch::new(3);
+    let dispatch = dispatch(3);
     for n in 0..30 {
         dispatch.push([delivery(&n.to_string(), Some(if n % 2 == 0 { "even" } else { "odd" }))]);
     }
@@ -26,14 +25,12 @@ async fn batches_keep_the_order_of_a_key() {
 
 #[tokio::test]
 async fn burst_is_shared_with_idle_lanes() {
-    let dispatch = Arc::new(Dispatch::new(2));
+    let dispatch = Arc::new(dispatch(2));
     let other = {
         let dispatch = Arc::clone(&dispatch);
         tokio::spawn(async move { dispatch.take(1, 100, Duration::ZERO).await.map(|batch| batch.len()) })
     };
-    while dispatch.lock().idle.is_empty() {
-        tokio::task::yield_now().await;
-    }
+    tokio::task::yield_now().await;
     for n in 0..10 {
         dispatch.push([delivery(&n.to_string(), None)]);
     }
@@ -46,7 +43,7 @@ async fn burst_is_shared_with_idle_lanes() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_partial_batch_waits_for_max_wait() {
-    let dispatch = Dispatch::new(1);
+    let dispatch = dispatch(1);
     let start = Instant::now();
     dispatch.push([delivery("1", None)]);
     let wait = Duration::from_millis(50);
@@ -64,14 +61,12 @@ async fn only_a_partial_batch_waits_for_max_wait() {
 
 #[tokio::test]
 async fn close_wakes_waiting_lanes_and_returns_queued_deliveries() {
-    let dispatch = Arc::new(Dispatch::new(1));
+    let dispatch = Arc::new(dispatch(1));
     let taker = {
         let dispatch = Arc::clone(&dispatch);
         tokio::spawn(async move { dispatch.take(0, 1, Duration::ZERO).await.is_none() })
     };
-    while dispatch.lock().idle.is_empty() {
-        tokio::task::yield_now().await;
-    }
+    tokio::task::yield_now().await;
     assert!(dispatch.close().is_empty());
     assert!(taker.await.unwrap());
     dispatch.push([delivery("late", Some("k"))]);
@@ -80,11 +75,11 @@ async fn close_wakes_waiting_lanes_and_returns_queued_deliveries() {
 
 #[tokio::test(start_paused = true)]
 async fn backlog_counts_keyed_and_unkeyed_deliveries() {
-    let dispatch = Dispatch::new(2);
-    dispatch.push((1..2 * BACKLOG_PER_LANE).map(|n| delivery(&n.to_string(), Some("key"))));
-    assert!(!dispatch.has_backlog());
+    let dispatch = dispatch(2);
+    dispatch.push((1..20).map(|n| delivery(&n.to_string(), Some("key"))));
+    assert!(!dispatch.lock().has_backlog());
     dispatch.push([delivery("unkeyed", None)]);
-    assert!(dispatch.has_backlog());
+    assert!(dispatch.lock().has_backlog());
 }
 
 fn take(dispatch: &Dispatch, lane: usize) -> Option<String> {
@@ -93,7 +88,7 @@ fn take(dispatch: &Dispatch, lane: usize) -> Option<String> {
 
 #[tokio::test]
 async fn busy_lane_delays_only_its_own_key() {
-    let dispatch = Dispatch::new(2);
+    let dispatch = dispatch(2);
     dispatch.push([delivery("a1", Some("a")), delivery("a2", Some("a")), delivery("plain", None)]);
     dispatch.push((0..20).map(|n| delivery(&n.to_string(), Some(&n.to_string()))));
     assert_eq!(take(&dispatch, 0).unwrap(), "a1");
@@ -114,13 +109,10 @@ async fn busy_lane_delays_only_its_own_key() {
 
 #[tokio::test(start_paused = true)]
 async fn blocked_key_keeps_its_order_while_its_lane_handles_others() {
-    let (dispatch, second) = (Dispatch::new(2), Duration::from_secs(1));
-    dispatch.push([delivery("a1", Some("a")), delivery("b1", Some("b")), delivery("a2", Some("a"))]);
+    let (dispatch, second) = (dispatch(2), Duration::from_secs(1));
+    dispatch.push([delivery("a1", Some("k")), delivery("b1", Some("b")), delivery("a2", Some("k"))]);
     let first = dispatch.take(0, 1, Duration::ZERO).await.unwrap();
-    let (mut blocked_keys, metrics) =
-        (Blocked::default(), Metrics::new(&ConsumerName::new("c").unwrap(), "any"));
-    blocked_keys.block(b"a", Until::Due(Instant::now() + second), first, &metrics);
-    dispatch.block(0, &mut blocked_keys);
+    block(&dispatch, Until::Due(Instant::now() + second), first);
     assert_eq!((take(&dispatch, 0).unwrap(), take(&dispatch, 1)), ("b1".to_owned(), None));
     tokio::time::advance(second).await;
     assert_eq!(Vec::from_iter(std::iter::from_fn(|| take(&dispatch, 0))), ["a1", "a2"]);
@@ -128,7 +120,7 @@ async fn blocked_key_keeps_its_order_while_its_lane_handles_others() {
 
 #[tokio::test]
 async fn batch_leaves_keys_for_the_other_lanes() {
-    let dispatch = Dispatch::new(4);
+    let dispatch = dispatch(4);
     dispatch.push((0..400).map(|n| delivery(&n.to_string(), Some(&(n % 8).to_string()))));
     for lane in 0..4 {
         assert_eq!(dispatch.take(lane, 50, Duration::ZERO).now_or_never().flatten().unwrap().len(), 50);
@@ -137,7 +129,7 @@ async fn batch_leaves_keys_for_the_other_lanes() {
 
 #[tokio::test]
 async fn reconnects_do_not_grow_the_queue_of_a_busy_key() {
-    let dispatch = Dispatch::new(1);
+    let dispatch = dispatch(1);
     dispatch.push([delivery("running", Some("k"))]);
     take(&dispatch, 0).unwrap();
     for dropped in [0, 2, 2] {
@@ -153,7 +145,7 @@ async fn reconnects_do_not_grow_the_queue_of_a_busy_key() {
 
 #[tokio::test]
 async fn reassigned_key_waits_for_its_running_handler_and_loses_nothing() {
-    let (dispatch, revoked) = (Dispatch::new(2), Connection::default());
+    let (dispatch, revoked) = (dispatch(2), Connection::default());
     dispatch.push(["1", "2"].map(|id| revoked.delivery(id, "k").with_partition(0)));
     assert_eq!(take(&dispatch, 0).unwrap(), "1");
     revoked.end();
@@ -171,7 +163,7 @@ async fn lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
         let (lanes, keys) = (random.random_range(1..5), random.random_range(1..12));
-        let (dispatch, mut queued, mut running) = (Dispatch::new(lanes), Vec::new(), vec![Vec::new(); lanes]);
+        let (dispatch, mut queued, mut running) = (dispatch(lanes), Vec::new(), vec![Vec::new(); lanes]);
         for id in (0..200).map(|number| number.to_string()) {
             if random.random_bool(0.7) {
                 let key = random.random_bool(0.8).then(|| random.random_range(0..keys).to_string());
@@ -201,7 +193,7 @@ async fn lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
                 running[lane].extend(key);
             }
         }
-        assert_eq!(dispatch.lock().queues.len(), queued.len());
+        assert_eq!(dispatch.lock().has_backlog(), queued.len() >= 10 * lanes);
         assert_eq!(
             ids(&dispatch.close()),
             Vec::from_iter(queued.into_iter().map(|(id, _)| id)),
@@ -212,7 +204,7 @@ async fn lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
 
 #[tokio::test]
 async fn partitions_take_turns_and_each_keeps_its_order() {
-    let dispatch = Dispatch::new(1);
+    let dispatch = dispatch(1);
     let push = |partition: &str, count| {
         dispatch.push((0..count).map(|n| {
             let id = format!("{partition}{n}");
@@ -228,12 +220,12 @@ async fn partitions_take_turns_and_each_keeps_its_order() {
 
 #[tokio::test]
 async fn deliveries_that_are_stored_together_use_one_turn_of_their_partition() {
-    let dispatch = Dispatch::new(1);
+    let dispatch = dispatch(1);
     dispatch.push((0..20).map(|_| delivery("blocked", Some("k")).with_partition("a")));
     dispatch.push([delivery("a1", None), delivery("a2", Some("free"))].map(|new| new.with_partition("a")));
     dispatch.push((0..20).map(|_| delivery("b", None).with_partition("b")));
     assert_eq!(take(&dispatch, 0).unwrap(), "blocked");
-    assert_eq!(dispatch.take_queued(b"k", |_| true).len(), 19);
+    assert_eq!(dispatch.lock().take_queued(b"k", |_| true).len(), 19);
     dispatch.push([delivery("a3", None).with_partition("a")]);
     let next = Vec::from_iter(std::iter::from_fn(|| take(&dispatch, 0)).take(7));
     assert_eq!(next, ["b", "a1", "b", "a2", "b", "b", "a3"]);
@@ -241,7 +233,7 @@ async fn deliveries_that_are_stored_together_use_one_turn_of_their_partition() {
 
 #[tokio::test]
 async fn partition_skips_many_duplicates_in_one_turn() {
-    let dispatch = Dispatch::new(1);
+    let dispatch = dispatch(1);
     dispatch.push((0..100).map(|n| delivery(&n.to_string(), None).with_partition(0)));
     dispatch.push((0..100).map(|_| delivery("new", None).with_partition(1)));
     let (mut duplicates, mut new) = (Vec::new(), 0);
@@ -251,7 +243,7 @@ async fn partition_skips_many_duplicates_in_one_turn() {
             new += 1;
         } else {
             duplicates.extend(ids(&batch));
-            dispatch.refund_turns(&[batch[0].partition_hash()]);
+            dispatch.lock().refund_turns(&[batch[0].partition_hash()]);
         }
     }
     assert_eq!(duplicates, Vec::from_iter((0..100).map(|n| n.to_string())));

@@ -11,7 +11,8 @@ use aftercommit_core::{Delivery, DeliveryId, StoreError};
 use tokio::sync::Mutex;
 
 use super::{FailureSession, Scope};
-use crate::dispatch::{Dispatch, key_of};
+use crate::dispatch::Dispatch;
+use crate::scheduler::key_of;
 
 #[derive(Default)]
 pub(crate) struct BlockedKeys(Mutex<Snapshot>);
@@ -41,11 +42,11 @@ impl Snapshot {
 
 impl BlockedKeys {
     /// Returns the deliveries' keys that may be blocked, or `None` if that needs a [`query`](Self::query).
-    pub(super) async fn cached(&self, deliveries: &[&Delivery]) -> Option<Vec<Arc<[u8]>>> {
+    pub(crate) async fn cached(&self, deliveries: &[&Delivery]) -> Option<Vec<Arc<[u8]>>> {
         self.0.lock().await.find(deliveries)
     }
 
-    pub(super) async fn query(
+    pub(crate) async fn query(
         &self,
         session: &mut dyn FailureSession,
         scope: &Scope,
@@ -57,7 +58,7 @@ impl BlockedKeys {
         if let Some(blocked) = snapshot.find(deliveries) {
             return Ok(blocked);
         }
-        let (through, mut keys) = dispatch.keys();
+        let (through, mut keys) = dispatch.lock().keys();
         let own = Vec::from_iter(deliveries.iter().filter_map(|delivery| key_of(delivery).map(Arc::from)));
         keys.extend(own.iter().cloned());
         let ids = Vec::from_iter(keys.iter().map(|key| scope.key_id(key)));
@@ -70,7 +71,7 @@ impl BlockedKeys {
     }
 
     /// Records what the lane that has the key has just committed or found.
-    pub(super) async fn set(&self, key: &[u8], is_blocked: bool) {
+    pub(crate) async fn set(&self, key: &[u8], is_blocked: bool) {
         if let Some(known) = self.0.lock().await.is_blocked.get_mut(key) {
             *known = is_blocked;
         }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use aftercommit_core::{Acker, Delivery, Redelivered, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::{DueRow, KeyId, LeasedKey};
 use crate::environment;
@@ -65,7 +66,14 @@ impl KeyLease {
             Delivery::new(Arc::new(message), redelivered, Box::new(RowAcker(Arc::clone(self))))
                 // A partition of their own, so that rows and the source take turns.
                 .with_partition("stored failures")
-                .with_context(StoredRow { id, is_corrupt, expired_gap, bytes, lease: Arc::clone(self) });
+                .with_context(StoredRow {
+                    id,
+                    is_corrupt,
+                    expired_gap,
+                    taken_over_at: self.key.is_takeover.then(Instant::now),
+                    bytes,
+                    lease: Arc::clone(self),
+                });
         if let Some(key) = ordering_key {
             delivery.set_ordering_key(key);
         }
@@ -84,7 +92,9 @@ impl Drop for KeyLease {
 pub(crate) struct StoredRow {
     pub(crate) id: i64,
     pub(crate) is_corrupt: bool,
-    pub(super) expired_gap: Option<i64>,
+    pub(crate) expired_gap: Option<i64>,
+    /// When it was loaded, if its key's previous lease had expired.
+    pub(crate) taken_over_at: Option<Instant>,
     bytes: usize,
     lease: Arc<KeyLease>,
 }
@@ -148,12 +158,11 @@ mod tests {
     use aftercommit_core::Message;
 
     use super::*;
-    use crate::dispatch::Dispatch;
-    use crate::testing::delivery;
+    use crate::testing::{delivery, dispatch};
 
     #[tokio::test]
     async fn rows_do_not_wait_for_the_turn_of_a_newer_message_of_their_key() {
-        let (dispatch, key) = (Dispatch::new(1), KeyId::parse("1").unwrap());
+        let (dispatch, key) = (dispatch(1), KeyId::parse("1").unwrap());
         dispatch.push((0..9).map(|n| delivery("new", (n == 8).then_some("k"))));
         let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
         dispatch.push([1, 2].map(|id| lease.deliver(DueRow::new(id, key, Message::default().with_key("k")))));
@@ -164,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn rows_get_half_of_the_turns_with_any_number_of_partitions() {
         for partitions in [1, 4, 16] {
-            let (dispatch, key) = (Dispatch::new(1), KeyId::parse("1").unwrap());
+            let (dispatch, key) = (dispatch(1), KeyId::parse("1").unwrap());
             dispatch.push((0..64).map(|n| delivery("new", None).with_partition(n % partitions)));
             let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
             dispatch.push((0..64).map(|id| lease.deliver(DueRow::new(id, key, Message::default()))));

@@ -164,7 +164,7 @@ impl Record {
     }
 
     /// Orders it by `key`, if that is given, instead of the message's own.
-    pub(super) fn ordered_by(self, scope: &Scope, key: Option<Bytes>) -> Self {
+    pub(crate) fn ordered_by(self, scope: &Scope, key: Option<Bytes>) -> Self {
         let Some(key) = key.filter(|key| self.ordering_key.as_ref() != Some(key)) else { return self };
         Self { key_id: scope.key_id(&key), ordering_key: Some(key), ..self }
     }

@@ -18,7 +18,7 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    pub(super) fn poll_within(&self, delay: Duration) {
+    pub(crate) fn poll_within(&self, delay: Duration) {
         let at = Instant::now() + delay.clamp(MIN_INTERVAL, MAX_INTERVAL);
         self.next.send_if_modified(|next| {
             let is_earlier = next.is_none_or(|next| at < next);
@@ -30,7 +30,7 @@ impl Schedule {
     }
 
     /// Most gaps close within milliseconds, so the search for closed ones starts at its shortest interval.
-    pub(super) fn gap_stored(&self) {
+    pub(crate) fn gap_stored(&self) {
         self.has_new_gap.store(true, Ordering::Release);
         self.poll_within(MIN_INTERVAL);
     }

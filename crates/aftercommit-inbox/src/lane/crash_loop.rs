@@ -6,21 +6,25 @@
 //! 2. A redelivered message is a *suspect*. A start is recorded before it is handled and forgotten afterwards, for many
 //!    suspects at once. They run at full speed, in parallel and in batches.
 //! 3. A suspect that still has a start was in a lane during another crash. It runs in isolation: only one such message at a
-//!    time in the process, so that further crashes are charged to their cause. At the limit it is dead-lettered.
+//!    time in the process, so that further crashes are charged to their cause.
+//! 4. During its last start, the subscription calls no other handler either. If that crashes too, it is dead-lettered.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use aftercommit_core::{FailureClass, MessageId, Redelivered, chain, inert};
+use aftercommit_core::{FailureClass, Hint, MessageId, Redelivered, chain, inert};
 use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::environment;
 use crate::lane::Lane;
+use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::job::{Failed, Job, Verdict, decode_caught};
 use crate::store::{InboxStore, Session as _};
 
+/// The maximum number of messages that a lane takes at once in order to record their starts together.
+const MAX_LOOKAHEAD: usize = 32;
 /// How long one isolated message may delay the next. It may belong to another consumer, whose database is unavailable.
 const MAX_ISOLATION: Duration = Duration::from_secs(60);
 
@@ -46,9 +50,12 @@ async fn admit(started: &[MessageId]) -> Option<OwnedRwLockReadGuard<()>> {
     if started.is_empty() { None } else { Some(locks().suspects.read_owned().await) }
 }
 
-/// Takes the isolation lock, until the guard is dropped or [`MAX_ISOLATION`] has passed.
-async fn lock_isolation() -> DropGuard {
-    let lock = locks().isolation.lock_owned().await;
+/// Takes the isolation lock and any lock of the handler `calls`, until the guard is dropped or [`MAX_ISOLATION`] has passed.
+async fn lock_isolation(calls: Option<Arc<RwLock<()>>>) -> DropGuard {
+    let mut lock = (locks().isolation.lock_owned().await, None);
+    if let Some(calls) = calls {
+        lock.1 = timeout(MAX_ISOLATION, calls.write_owned()).await.ok();
+    }
     let done = CancellationToken::new();
     let ended = done.clone();
     environment::spawn(async move {
@@ -59,9 +66,33 @@ async fn lock_isolation() -> DropGuard {
 }
 
 impl<S: InboxStore> Lane<S> {
+    /// Processes the jobs, with a start on record for each suspect meanwhile.
+    pub(super) async fn process_jobs(&mut self, jobs: Vec<Job>) {
+        let (began, taken) = (Instant::now(), jobs.len());
+        let started = self.record_first_starts(&jobs).await;
+        let _guard = (!started.is_empty()).then(|| self.forget_at_shutdown(started.clone()));
+        self.run_in_order(jobs, &started).await;
+        self.forget_starts(&started).await;
+        // With slow handlers the bookkeeping is negligible, and messages taken early would wait while other lanes are idle.
+        let next = if began.elapsed() < BATCH_BUDGET { taken * 2 } else { taken / 2 };
+        let look_ahead =
+            !started.is_empty() && self.context.settings.max_wait.is_zero() && !self.mode.is_leased();
+        self.lookahead = if look_ahead { next.min(MAX_LOOKAHEAD) } else { 0 };
+    }
+
+    /// Waits while another message has its last start. Returns `None` if the lane is stopping or the jobs are lost.
+    pub(super) async fn enter_call(&mut self, jobs: &[Job]) -> Option<Option<OwnedRwLockReadGuard<()>>> {
+        match Arc::clone(&self.context.calls).try_read_owned() {
+            Err(_) if self.isolated.is_none() => {
+                self.wait(jobs, Arc::clone(&self.context.calls).read_owned()).await.map(Some)
+            }
+            guard => Some(guard.ok()),
+        }
+    }
+
     /// Isolates the suspects that are not in `started`. Messages that fail to decode go last so that they do not split
     /// a batch, unless their key blocks or their rows record the order.
-    pub(super) async fn run_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
+    async fn run_in_order(&mut self, jobs: Vec<Job>, started: &[MessageId]) {
         let mut batch = Vec::with_capacity(jobs.len());
         let mut undecodable = Vec::new();
         let mut admitted = admit(started).await;
@@ -75,7 +106,7 @@ impl<S: InboxStore> Lane<S> {
             }
             match self.decode(&job) {
                 Ok(()) => batch.push(job),
-                Err(failed) if self.keeps_order(&job) || self.storage_of(&job).is_some() => {
+                Err(failed) if self.context.blocks_key(&job) || self.context.storage_for(&job).is_some() => {
                     self.run_jobs(std::mem::take(&mut batch)).await;
                     self.settle_undecodable(job, failed).await;
                 }
@@ -94,7 +125,7 @@ impl<S: InboxStore> Lane<S> {
                 Redelivered::No => false,
                 Redelivered::Yes => true,
                 // Some sources report every delivery as unknown.
-                Redelivered::Unknown => self.has_redelivery_hint,
+                Redelivered::Unknown => self.context.policy.capabilities.hint != Hint::Never,
             }
         })
     }
@@ -102,64 +133,79 @@ impl<S: InboxStore> Lane<S> {
     /// Decoding can kill the process too, so a suspect's start must be recorded first.
     fn decode(&self, job: &Job) -> Result<(), Failed> {
         let error = job.id_error.as_ref().or(job.conversion_error.as_ref());
-        let checked = error.cloned().map_or_else(|| self.settings.check_body(&job.message), Err);
+        let checked = error.cloned().map_or_else(|| self.context.settings.check_body(&job.message), Err);
         checked.map_err(|reason| Failed::new(FailureClass::Poison, reason))?;
         decode_caught(&job.message, |message| self.mode.decode(message))
     }
 
     async fn isolate(&mut self, job: Job) {
-        let Some(job) = self.hold_blocked(vec![job]).pop() else { return };
-        self.return_session(true);
-        let Some(_isolation) = self.stop.run_until_cancelled(lock_isolation()).await else {
+        let Some(job) = self.unblocked(vec![job]).pop() else { return };
+        let key = job.counter_key().clone();
+        let counters =
+            self.connection.call(&key, |session, consumer, key| session.counters(consumer, key)).await;
+        let is_last =
+            counters.is_some_and(|it| it.starts > 0 && it.starts + 1 == self.context.policy.retry.starts());
+        let locking = lock_isolation(is_last.then(|| Arc::clone(&self.context.calls)));
+        let Some(isolation) = self.wait(std::slice::from_ref(&job), locking).await else {
             return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
         };
-        let key = job.counter_key().clone();
         match self.record_start(&key).await {
-            None => return self.settle_jobs(vec![(job, Verdict::Stopped)]).await,
-            Some(0) if job.generated_key.is_none() => self.settle_jobs(vec![(job, Verdict::Duplicate)]).await,
-            Some(starts) if starts > self.retry.starts() => {
+            None => self.settle_jobs(vec![(job, Verdict::Stopped)]).await,
+            Some(0) if job.generated_key.is_none() => {
+                self.settle_jobs(vec![(job, Verdict::Duplicate)]).await;
+                self.forget_starts(&[key]).await;
+            }
+            Some(starts) if starts > self.context.policy.retry.starts() => {
                 let error = format!("the process crashed {starts} times while handling the message");
                 let failed = Failed::new(FailureClass::Crash, error);
                 let _alone = timeout(MAX_DEAD_LETTER_WAIT, locks().suspects.write_owned()).await;
                 self.settle_jobs(vec![(job, Verdict::Failed(failed))]).await;
-                let _ = timeout(MAX_DEAD_LETTER_WAIT, self.settler.dead_letters_finished()).await;
-                return;
+                let _ = timeout(MAX_DEAD_LETTER_WAIT, self.context.settler.dead_letters_finished()).await;
             }
             Some(_) => {
                 let _guard = self.forget_at_shutdown(vec![key.clone()]);
+                self.isolated = Some((key, isolation));
                 match self.decode(&job) {
                     Ok(()) => self.run_jobs(vec![job]).await,
                     Err(failed) => self.settle_undecodable(job, failed).await,
                 }
+                self.end_isolation().await;
             }
         }
-        self.forget_starts(&[key]).await;
+    }
+
+    pub(super) async fn end_isolation(&mut self) {
+        if let Some((key, _lock)) = self.isolated.take() {
+            self.forget_starts(&[key]).await;
+        }
     }
 
     /// Returns the message's starts as [`Session::record_start`] does, or `None` on shutdown.
     ///
     /// A request that got no response may have been counted, so repeating it would invent a crash. The message runs instead.
     async fn record_start(&mut self, key: &MessageId) -> Option<u32> {
-        match self.call_once(key, |session, consumer, key| session.record_start(consumer, key)).await {
-            Ok(starts) => {
-                self.mark_available();
-                Some(starts)
-            }
-            Err(error) => self.wait_for_database(&error).await.then_some(1),
+        match self
+            .connection
+            .call_once(key, |session, consumer, key| session.record_start(consumer, key))
+            .await
+        {
+            Ok(starts) => Some(starts),
+            Err(error) => self.connection.recover(&error, 0).await.then_some(1),
         }
     }
 
     /// Returns the sorted keys of the suspects that had no start on record.
-    pub(super) async fn record_first_starts(&mut self, jobs: &[Job]) -> Vec<MessageId> {
+    async fn record_first_starts(&mut self, jobs: &[Job]) -> Vec<MessageId> {
         let mut keys: Vec<_> = jobs.iter().filter(|job| self.is_suspect(job)).map(Job::counter_key).collect();
         // The last permitted start must be isolated, or a crash would dead-letter the other suspects too.
-        if keys.is_empty() || self.retry.starts() == 1 {
+        if keys.is_empty() || self.context.policy.retry.starts() == 1 {
             return Vec::new();
         }
         keys.sort_unstable();
         keys.dedup();
         let first = self
-            .call_with_retry(&keys, |session, consumer, keys| session.record_first_starts(consumer, keys))
+            .connection
+            .call(&keys, |session, consumer, keys| session.record_first_starts(consumer, keys))
             .await;
         keys.into_iter()
             .zip(first.unwrap_or_default())
@@ -168,18 +214,20 @@ impl<S: InboxStore> Lane<S> {
             .collect()
     }
 
-    pub(super) async fn forget_starts(&mut self, keys: &[MessageId]) {
+    async fn forget_starts(&mut self, keys: &[MessageId]) {
         if !keys.is_empty() {
             let keys = Vec::from_iter(keys);
-            self.call_with_retry(&keys, |session, consumer, keys| session.forget_starts_of(consumer, keys))
+            self.connection
+                .call(&keys, |session, consumer, keys| session.forget_starts_of(consumer, keys))
                 .await;
         }
     }
 
     /// Until the guard is dropped, a shutdown forgets these starts at once, on another connection. The process may exit
     /// before a slow handler returns, and that is not a crash.
-    pub(super) fn forget_at_shutdown(&self, keys: Vec<MessageId>) -> DropGuard {
-        let (store, consumer, stop) = (Arc::clone(&self.store), self.consumer.clone(), self.stop.clone());
+    fn forget_at_shutdown(&self, keys: Vec<MessageId>) -> DropGuard {
+        let (store, consumer, stop) =
+            (Arc::clone(self.connection.store()), self.context.consumer.clone(), self.context.stop.clone());
         let done = CancellationToken::new();
         let guard = done.clone().drop_guard();
         environment::spawn(async move {

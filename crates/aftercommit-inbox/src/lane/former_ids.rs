@@ -13,7 +13,9 @@ impl<S: InboxStore> Lane<S> {
     /// Settles those jobs as duplicates, and returns the others. Former ids are not claimed, because different messages may
     /// share one.
     pub(super) async fn skip_former_ids(&mut self, jobs: Vec<Job>) -> Vec<Job> {
-        if self.settings.ids.source != IdSource::Position && self.settings.former_ids.is_none() {
+        if self.context.settings.ids.source != IdSource::Position
+            && self.context.settings.former_ids.is_none()
+        {
             return jobs;
         }
         let former: Vec<_> = jobs.iter().map(|job| self.former_ids(job)).collect();
@@ -26,8 +28,7 @@ impl<S: InboxStore> Lane<S> {
         ids.sort_unstable();
         ids.dedup();
         let recorded =
-            self.call_with_retry(&ids, |session, consumer, ids| session.has_records(consumer, ids)).await;
-        self.return_session(true);
+            self.connection.call(&ids, |session, consumer, ids| session.has_records(consumer, ids)).await;
         let (mut decided, mut new) = (Vec::new(), Vec::new());
         for (job, former) in jobs.into_iter().zip(&former) {
             let mut indexes = former.iter().filter_map(|id| ids.binary_search(&id).ok());
@@ -43,10 +44,10 @@ impl<S: InboxStore> Lane<S> {
 
     fn former_ids(&self, job: &Job) -> Vec<MessageId> {
         let Some(message) = job.deliveries.first().map(|first| &*first.message) else { return Vec::new() };
-        let is_position = self.settings.ids.source == IdSource::Position;
+        let is_position = self.context.settings.ids.source == IdSource::Position;
         let mut ids = if is_position { position::former_ids(message) } else { Vec::new() };
-        if let Some(policy) = &self.settings.former_ids
-            && self.settings.check_body(message).is_ok()
+        if let Some(policy) = &self.context.settings.former_ids
+            && self.context.settings.check_body(message).is_ok()
             && let Ok(Ok(Resolved::Own(id))) = resolve(policy, message)
             && id != job.id
         {

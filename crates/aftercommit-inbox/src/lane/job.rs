@@ -4,11 +4,18 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, Failure, FailureClass, Message, MessageId};
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{ConsumerName, Delivery, Failure, FailureClass, Message, MessageId};
 use bytes::Bytes;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use crate::early::event::Early;
+use crate::environment;
+use crate::failures::stored_rows;
 use crate::panic::panic_text;
+use crate::scheduler::breaker::Admission;
+use crate::store::Failures;
 
 /// All deliveries of one id in a batch. The first is handled, and its verdict applies to all.
 #[derive(Debug)]
@@ -26,6 +33,7 @@ pub(crate) struct Job {
     pub(crate) id_error: Option<String>,
     /// Why a converter refused the message, or why it is an [ambiguous batch member](crate::batch_members).
     pub(crate) conversion_error: Option<String>,
+    pub(crate) admission: Option<Admission>,
 }
 
 /// The result of a job's transaction.
@@ -37,15 +45,42 @@ pub(crate) enum Verdict {
     /// Claimed, and found by the handler to be a duplicate.
     HandlerDuplicate,
     Failed(Failed),
-    /// Conflicted too often: released without spending an attempt.
+    /// Conflicted too often: run again later without spending an attempt.
     Busy,
-    /// Its lease is live elsewhere: checked again after this time, without spending an attempt.
+    /// Its claim or lease is held elsewhere: checked again after this time, without spending an attempt.
     InFlight(Duration),
     /// Not handled, because of a shutdown or a lost delivery: released without spending an attempt.
     Stopped,
 }
 
 impl Job {
+    pub(crate) fn new(id: MessageId, message: Arc<Message>, delivery: Delivery) -> Self {
+        Self {
+            id,
+            message,
+            key: delivery.ordering_key().cloned(),
+            deliveries: vec![delivery],
+            generated_key: None,
+            has_effect: false,
+            id_error: None,
+            conversion_error: None,
+            admission: None,
+        }
+    }
+
+    /// The error that a retry copy carries.
+    pub(crate) fn recorded_error(&self) -> Option<&str> {
+        self.message.headers.get(header::ERROR)?.as_str()
+    }
+
+    /// When this consumer's retry copy is due.
+    pub(crate) fn not_before(&self, consumer: &ConsumerName) -> Option<OffsetDateTime> {
+        let text = |name| self.message.headers.get(name)?.as_str();
+        let due = OffsetDateTime::parse(text(header::NOT_BEFORE)?, &Rfc3339).ok()?;
+        (text(header::CONSUMER)? == consumer.as_str() && stored_rows(&self.deliveries).next().is_none())
+            .then_some(due)
+    }
+
     /// The id under which its failures and starts are counted.
     pub(crate) fn counter_key(&self) -> &MessageId {
         self.generated_key.as_ref().unwrap_or(&self.id)
@@ -57,7 +92,13 @@ impl Job {
     }
 }
 
-/// A failure that spends an attempt.
+/// For a message that has no counter in the database, so the local clock is used.
+pub(super) fn unrecorded(count: u32) -> Failures {
+    let now = environment::now_utc();
+    Failures::new(count, now, now)
+}
+
+/// A failure that may spend an attempt.
 #[derive(Debug)]
 pub(crate) struct Failed {
     pub(crate) class: FailureClass,
@@ -70,6 +111,8 @@ pub(crate) struct Failed {
     pub(crate) is_final: bool,
     /// What the handler returned, if that is the cause.
     pub(crate) returned: Option<Box<Failure>>,
+    /// Set if its attempt is already counted.
+    pub(crate) recorded: Option<Box<Failures>>,
 }
 
 impl Failed {
@@ -81,6 +124,7 @@ impl Failed {
             early: None,
             is_final: false,
             returned: None,
+            recorded: None,
         }
     }
 

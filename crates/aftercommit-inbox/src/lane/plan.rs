@@ -1,6 +1,7 @@
 //! Plans a batch's transactions: after each one, decides which jobs are finished, run again or split up.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use aftercommit_core::chain;
 
@@ -107,6 +108,19 @@ impl BatchPlan {
         let groups = std::iter::once(group).chain(std::mem::take(&mut self.todo));
         let jobs: Vec<Job> = groups.flat_map(|group| group.jobs).collect();
         self.done.extend(jobs.into_iter().map(|job| (job, Verdict::Stopped)));
+    }
+
+    /// Another transaction holds a claim. The message leaves the lane for the delay from `recheck`, if that returns one.
+    pub(crate) fn after_held_claim(&mut self, mut group: Group, recheck: impl FnOnce() -> Option<Duration>) {
+        group.reruns = group.reruns.saturating_add(1);
+        if group.jobs.len() > 1 {
+            return self.split_into_singles(group);
+        }
+        // After an unanswered COMMIT the holder is this lane's own transaction, whose outcome it has to report.
+        match (!group.unknown).then(recheck).flatten() {
+            Some(delay) => self.close(group, vec![Verdict::InFlight(delay)]),
+            None => self.rerun(group),
+        }
     }
 
     /// The transaction conflicted: a batch is split. One message runs again; in the end it is released, or fails if its

@@ -1,14 +1,15 @@
 //! Groups a batch's deliveries into jobs, one per message id.
 
-use aftercommit_core::{ConsumerName, Delivery, MessageId};
+use aftercommit_core::{Delivery, MessageId, Redelivered};
 use foldhash::{HashMap, HashMapExt as _};
 
+use super::context::Context;
 use super::generated_id::random_id;
 use super::identify::{for_handler, identify};
 use super::job::{Job, PreparedBatch};
 use crate::batch_members::ambiguity;
-use crate::consumer::settings::Settings;
 use crate::convert::convert;
+use crate::failures::StoredRow;
 
 /// A batch whose ids are registered as in flight.
 pub(crate) struct Begun {
@@ -16,12 +17,17 @@ pub(crate) struct Begun {
     pub(super) ids: Vec<MessageId>,
 }
 
-/// Resolves the ids of a batch, and merges deliveries of the same id into one job.
-pub(crate) fn prepare(
-    deliveries: Vec<Delivery>,
-    settings: &Settings,
-    consumer: &ConsumerName,
-) -> PreparedBatch {
+/// Takes the next message of a lane that is about to commit. It is taken that late so that a slow handler delays no other key.
+pub(super) fn begin_ahead(lane: usize, context: &Context) -> Option<Begun> {
+    // The others need the connection before their claim.
+    let select = |it: &Delivery| it.redelivered == Redelivered::No && StoredRow::of(it).is_none();
+    let delivery = context.dispatch.update(|scheduler, now| scheduler.take_ahead(lane, select, now))?;
+    Some(begin(vec![delivery], context))
+}
+
+/// Resolves the ids of a batch, merges deliveries of the same id into one job, and registers the ids.
+pub(super) fn begin(deliveries: Vec<Delivery>, context: &Context) -> Begun {
+    let Context { settings, consumer, dispatch, .. } = context;
     let mut batch = PreparedBatch { jobs: Vec::with_capacity(deliveries.len()), ..PreparedBatch::default() };
     let mut known: HashMap<MessageId, usize> = HashMap::with_capacity(deliveries.len());
     for delivery in deliveries {
@@ -29,22 +35,12 @@ pub(crate) fn prepare(
             batch.lost += 1;
             continue;
         }
-        let (converted, key) = (convert(&delivery, settings, consumer), delivery.ordering_key().cloned());
+        let converted = convert(&delivery, settings, consumer);
         let (id, generated_key) = match identify(&delivery, &converted, settings) {
             Ok(ids) => ids,
             Err(error) => {
-                let (message, deliveries) = (converted.message, vec![delivery]);
-                let id_error = Some(error);
-                batch.jobs.extend(random_id().map(|id| Job {
-                    id,
-                    message,
-                    key,
-                    deliveries,
-                    generated_key: None,
-                    has_effect: false,
-                    id_error,
-                    conversion_error: None,
-                }));
+                let job = random_id().map(|id| Job::new(id, converted.message, delivery));
+                batch.jobs.extend(job.map(|job| Job { id_error: Some(error), ..job }));
                 continue;
             }
         };
@@ -56,16 +52,7 @@ pub(crate) fn prepare(
         let message = for_handler(converted.message, (&id, generated_key.is_some()), settings, consumer);
         let conversion_error = ambiguity(&delivery).map(str::to_owned).or(converted.error);
         batch.generated_ids += usize::from(generated_key.is_some());
-        batch.jobs.push(Job {
-            id,
-            message,
-            key,
-            deliveries: vec![delivery],
-            generated_key,
-            has_effect: false,
-            id_error: None,
-            conversion_error,
-        });
+        batch.jobs.push(Job { generated_key, conversion_error, ..Job::new(id, message, delivery) });
     }
-    batch
+    Begun { ids: dispatch.lock().begin(&mut batch), batch }
 }

@@ -47,14 +47,15 @@ pub(crate) struct Transaction<'a, S: InboxStore> {
 }
 
 impl<S: InboxStore> Transaction<'_, S> {
-    /// Runs the transaction. Any failure rolls all of it back. `next` supplies an id to claim with the COMMIT.
+    /// Runs the transaction. Any failure rolls all of it back. `next` supplies an id to claim with the COMMIT, and
+    /// `slot` gets the session back if it is still usable.
     pub(crate) async fn run(
         &self,
+        mut session: S::Session,
         slot: &mut Option<S::Session>,
         jobs: &[Job],
         next: &mut NextClaim<'_>,
     ) -> TransactionEnd {
-        let Some(mut session) = slot.take() else { return no_session() };
         match self.try_run(&mut session, jobs, next).await {
             Ok(ended) => {
                 *slot = Some(session);
@@ -326,8 +327,4 @@ const fn verdict(handled: Handled) -> Verdict {
         Handled::Rejected => Verdict::Rejected,
         Handled::Duplicate => Verdict::HandlerDuplicate,
     }
-}
-
-fn no_session() -> TransactionEnd {
-    TransactionEnd::Store { error: StoreError::new(Fault::Unavailable, "no connection"), handled: false }
 }

@@ -7,19 +7,19 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use super::group::Groups;
-use super::heartbeat::Renewal;
-use super::{Held, Lease, LeaseHandler, LeaseKey, LeaseStore};
+use super::heartbeat::{Held, Renewal};
+use super::{Lease, LeaseHandler, LeaseKey, LeaseStore};
 use crate::handler::call::{AnyHandler, store_failure};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
 
-pub(super) type AnyLeaseStore<S> =
+pub(crate) type AnyLeaseStore<S> =
     dyn LeaseStore<Connection = <S as InboxStore>::Connection, Session = <S as InboxStore>::Session>;
 
 /// A store and a handler, for code that knows the store only as an [`InboxStore`].
 pub(crate) struct Leasing<S: InboxStore> {
     pub(crate) store: Arc<AnyLeaseStore<S>>,
-    pub(super) groups: Groups,
+    pub(crate) groups: Groups,
     handler: Arc<dyn AnyLeaseHandler<S>>,
 }
 
@@ -35,7 +35,7 @@ impl<S: InboxStore> Leasing<S> {
     }
 
     /// Calls the lease handler, and returns the transactional handler that completes its lease.
-    pub(super) fn call(&self, held: &Held) -> BoxFuture<'static, Result<AnyHandler<S>, Failure>> {
+    pub(crate) fn call(&self, held: &Held) -> BoxFuture<'static, Result<AnyHandler<S>, Failure>> {
         Arc::clone(&self.handler).call(Arc::clone(&self.store), held.lease.clone(), Arc::clone(&held.renewal))
     }
 }

@@ -19,26 +19,26 @@ const MAX_WAIT: Duration = Duration::from_millis(50);
 const LINGER: Duration = Duration::from_millis(2);
 
 /// When the lease was requested, and the result.
-pub(super) type Reply = (Instant, Acquisition);
+pub(crate) type Reply = (Instant, Acquisition);
 
 type Request = (Arc<LeaseKey>, oneshot::Sender<Reply>);
 
 #[derive(Default)]
-pub(super) struct Groups {
+pub(crate) struct Groups {
     /// The group that lanes can join.
     open: Mutex<Option<mpsc::UnboundedSender<Request>>>,
     committing: tokio::sync::Mutex<()>,
 }
 
 /// A leader's group. Dropping it fails the replies of all members.
-pub(super) struct Group {
+pub(crate) struct Group {
     requests: Vec<Request>,
     joined: mpsc::UnboundedReceiver<Request>,
 }
 
 impl Groups {
     /// Joins the open group, or returns a new one that the caller must lead.
-    pub(super) fn join(&self, key: Arc<LeaseKey>) -> (Option<Group>, oneshot::Receiver<Reply>) {
+    pub(crate) fn join(&self, key: Arc<LeaseKey>) -> (Option<Group>, oneshot::Receiver<Reply>) {
         let (sender, reply) = oneshot::channel();
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let sent = match &*open {
@@ -54,7 +54,7 @@ impl Groups {
     }
 
     /// Waits for the previous group. The next one waits until the result is dropped.
-    pub(super) async fn turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+    pub(crate) async fn turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
         if let Ok(turn) = self.committing.try_lock() {
             return Some(turn);
         }
@@ -66,7 +66,7 @@ impl Groups {
 
 impl Group {
     /// Admits no more members, and returns their keys.
-    pub(super) fn close(&mut self) -> Vec<&LeaseKey> {
+    pub(crate) fn close(&mut self) -> Vec<&LeaseKey> {
         self.joined.close();
         while let Ok(request) = self.joined.try_recv() {
             self.requests.push(request);
@@ -74,7 +74,7 @@ impl Group {
         self.requests.iter().map(|(key, _)| &**key).collect()
     }
 
-    pub(super) fn reply(self, requested_at: Instant, results: Vec<Acquisition>) {
+    pub(crate) fn reply(self, requested_at: Instant, results: Vec<Acquisition>) {
         for ((_, member), result) in self.requests.into_iter().zip(results) {
             // The lease of a lane that has ended expires.
             let _ = member.send((requested_at, result));

@@ -15,38 +15,38 @@ use crate::environment;
 
 /// A lease that a lane holds. Dropping it stops the heartbeat.
 pub(crate) struct Held {
-    pub(super) lease: Lease,
+    pub(crate) lease: Lease,
     /// How long the next attempt must wait after this one is released.
-    pub(super) cooldown: Duration,
-    pub(super) stalled: Option<Stalled>,
-    pub(super) renewal: Arc<Renewal>,
+    pub(crate) cooldown: Duration,
+    pub(crate) stalled: Option<Stalled>,
+    pub(crate) renewal: Arc<Renewal>,
     _heartbeat: DropGuard,
 }
 
 #[derive(Default)]
-pub(super) struct Renewal {
+pub(crate) struct Renewal {
     /// Held while a completion has locked the lease's row. A renewal would wait for it, on a connection that other leases need.
-    pub(super) row_lock: Mutex<()>,
+    pub(crate) row_lock: Mutex<()>,
     is_outstanding: AtomicBool,
 }
 
 /// A granted lease.
-pub(super) struct Grant {
-    pub(super) key: Arc<LeaseKey>,
-    pub(super) attempt: u32,
-    pub(super) duration: Duration,
+pub(crate) struct Grant {
+    pub(crate) key: Arc<LeaseKey>,
+    pub(crate) attempt: u32,
+    pub(crate) duration: Duration,
     /// Taken before the request, so that the lease ends here no later than in the database.
-    pub(super) requested_at: Instant,
+    pub(crate) requested_at: Instant,
 }
 
 impl Held {
     /// Whether the lease was lost although its renewal was requested in time, so that the process did not cause it.
-    pub(super) fn is_lost_to_outage(&self) -> bool {
+    pub(crate) fn is_lost_to_outage(&self) -> bool {
         self.lease.is_lost() && self.renewal.is_outstanding.load(Ordering::Acquire)
     }
 
     /// Starts the heartbeat in a task of its own, so that no renewal is dropped half-way.
-    pub(super) fn start<Fut>(
+    pub(crate) fn start<Fut>(
         grant: Grant,
         message: Arc<Message>,
         renew: impl Fn() -> Fut + Send + 'static,

@@ -22,7 +22,7 @@ impl Wake for Woken {
 }
 
 /// A thread is used only during a poll, so handlers that wait for I/O can outnumber the threads.
-pub(super) async fn offload<T: Send + 'static>(
+pub(crate) async fn offload<T: Send + 'static>(
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, JoinError> {
     let (mut future, woken) = (Box::pin(future.with_current_subscriber()), Arc::new(Woken::default()));

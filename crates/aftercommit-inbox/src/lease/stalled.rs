@@ -1,7 +1,5 @@
 //! Retries the completion of a successful call. The lane keeps the lease and the result, because a redelivery would repeat the call.
 
-mod retry;
-
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -31,7 +29,7 @@ struct State {
 }
 
 /// A completion that has failed.
-pub(super) struct Stalled {
+pub(crate) struct Stalled {
     since: Instant,
     failures: u32,
     /// The number of commits at its first and at its previous failure.
@@ -51,7 +49,7 @@ impl Completions {
     }
 
     /// Returns the backoff before the next try, or `None` to dead-letter the message.
-    fn after_failure(&self, stalled: &mut Option<Stalled>, failed: &Failed) -> Option<Duration> {
+    pub(crate) fn after_failure(&self, stalled: &mut Option<Stalled>, failed: &Failed) -> Option<Duration> {
         let mut state = self.state();
         state.stalled += usize::from(stalled.is_none());
         let stalled = stalled.get_or_insert_with(|| Stalled {
@@ -85,7 +83,7 @@ impl Completions {
         Some(outage_backoff(stalled.failures - 1))
     }
 
-    fn finish(&self, stalled: &mut Option<Stalled>, is_committed: bool) {
+    pub(crate) fn finish(&self, stalled: &mut Option<Stalled>, is_committed: bool) {
         let mut state = self.state();
         state.committed += u64::from(is_committed);
         if stalled.take().is_some() {

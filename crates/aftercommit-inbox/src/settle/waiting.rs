@@ -56,13 +56,15 @@ impl Waiting {
     /// Returns the health reason if waiting messages occupy every prefetch slot, or the memory budget's half for deliveries.
     pub(crate) fn full_reason(&self) -> Option<String> {
         let (prefetch, now) = (self.0.prefetch, Instant::now());
-        let (blocked_deliveries, next_key) = self.0.dispatch.blocked_deliveries();
-        let blocked_bytes = self.0.dispatch.blocked_bytes();
+        let scheduler = self.0.dispatch.lock();
+        let ((blocked_deliveries, blocked_bytes), next_key) =
+            (scheduler.holds().size(), scheduler.holds().next_due());
+        let is_partitioned = scheduler.is_partitioned();
+        drop(scheduler);
         let mut due = self.due();
         due.retain(|(due, _)| *due > now);
         let bytes = blocked_bytes + due.iter().map(|(_, bytes)| bytes).sum::<usize>();
         // A source may keep the last fifth for its other partitions.
-        let is_partitioned = self.0.dispatch.is_partitioned();
         let usable = |limit: usize| if is_partitioned { limit - limit / 5 } else { limit };
         let full = match due.len() + blocked_deliveries {
             slots if slots >= prefetch => format!("all {prefetch} prefetch slots hold"),
@@ -96,7 +98,7 @@ mod tests {
     fn waiting(delay: Delay) -> Waiting {
         let mut capabilities = Capabilities::new("any", 2);
         (capabilities.delay, capabilities.memory_budget) = (delay, Some(100));
-        Waiting::new(&capabilities, Arc::new(Dispatch::new(1)))
+        Waiting::new(&capabilities, Arc::new(crate::testing::dispatch(1)))
     }
 
     #[tokio::test(start_paused = true)]
@@ -116,7 +118,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn blocked_partition_is_reported_although_slots_remain_for_others() {
-        let dispatch = Arc::new(Dispatch::new(1));
+        let dispatch = Arc::new(crate::testing::dispatch(1));
         let waiting = Waiting::new(&Capabilities::new("any", 10), Arc::clone(&dispatch));
         (0..8).for_each(|_| waiting.released(MINUTE, 1));
         assert_eq!(waiting.full_reason(), None);

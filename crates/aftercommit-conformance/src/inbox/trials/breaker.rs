@@ -74,7 +74,7 @@ async fn outage<S: InboxStore>(
     ctx.within("the end of the outage", until(|| began.elapsed() >= retry.longest() * 10 && is_reported()))
         .await?;
     let (calls, spent) = (probe.calls().len(), ctx.ledger.failures().await?);
-    ensure!(spent <= 10 * instances as u64, "{calls} calls spent {spent} attempts");
+    ensure!(spent == 0, "{calls} calls spent {spent} attempts");
     is_up.store(true, Ordering::SeqCst);
     let total = |outcome| consumers.iter().map(|consumer| consumer.metrics.outcome(outcome)).sum::<u64>();
     ctx.within(
@@ -90,9 +90,9 @@ async fn outage<S: InboxStore>(
     }
     let effects = ctx.ledger.effects().await?;
     let distinct = effects.iter().map(|effect| &effect.id).collect::<HashSet<_>>().len();
-    ensure!(dead <= messages / 100, "{dead} of {messages} were dead-lettered");
+    ensure!(dead == 0, "{dead} of {messages} were dead-lettered");
     ensure!(
-        [effects.len(), distinct] == [messages - dead; 2],
+        [effects.len(), distinct] == [messages; 2],
         "{} effects of {distinct} messages",
         effects.len()
     );
@@ -134,7 +134,18 @@ async fn bad_messages_of_blocked_keys_do_not_block_good_ones<S: InboxStore>(
     ctx.send_keyed(0..8, 8).await?;
     ctx.until_not_ready(&consumer, "circuit breaker").await?;
     ctx.send_keyed(8..24, 8).await?;
-    ctx.until_effects(16).await?;
+    // With every key blocked, only successes of another key show that this is no outage.
+    let mut end = 24;
+    let traffic = async {
+        while consumer.metrics.outcome(Outcome::Parked) < 8 {
+            ctx.send_keyed(end..end + 1, usize::MAX).await?;
+            end += 1;
+            until(|| probe.calls().iter().any(|call| call.id == id(end - 1))).await;
+        }
+        TestResult::Ok(())
+    };
+    ctx.within("the dead letters", traffic).await??;
+    ctx.until_effects(end - 8).await?;
     ctx.stop(consumer).await?;
-    ctx.expect_each_once(ids(8..24)).await
+    ctx.expect_each_once(ids(8..end)).await
 }

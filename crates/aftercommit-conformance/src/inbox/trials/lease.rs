@@ -317,6 +317,7 @@ async fn service_outage<S: FullStore>(
     let consumer = ctx.start(setup.set(Consumer::circuit_breaker)).await?;
     ctx.send_keyed(0..10, 5).await?;
     ctx.within("a fourth call", until(|| calls.attempts().contains(&4))).await?;
+    ctx.until_not_ready(&consumer, part).await?;
     let issues = consumer.health.not_ready();
     ensure!(
         issues.iter().any(|it| it.part == part) && issues.iter().all(|it| it.part != "database"),

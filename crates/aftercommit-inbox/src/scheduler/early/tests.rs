@@ -6,21 +6,27 @@ use crate::testing::delivery;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-fn held(order: Order) -> HeldEvents {
+fn held(order: Order) -> EarlyEvents {
     let mut capabilities = Capabilities::new("any", 4);
     (capabilities.order, capabilities.delay) = (order, Delay::Held { longest: Duration::from_hours(1) });
-    HeldEvents::new(&capabilities, &RetryPolicy::default())
+    EarlyEvents::new(&capabilities, &RetryPolicy::default(), Instant::now())
 }
 
 fn gap(aggregate: &str, sequence: i64, last_applied: i64) -> Gap {
     Gap { aggregate: aggregate.to_owned(), sequence, last_applied }
 }
 
-fn insert(held: &mut HeldEvents, aggregate: &str, sequences: &[i64]) {
+fn insert(held: &mut EarlyEvents, aggregate: &str, sequences: &[i64]) {
     let diagnostics = Diagnostics::new(ConsumerName::new("c").unwrap(), FailureClass::Transient, "early");
     for &sequence in sequences {
         let event = delivery(&format!("{aggregate}{sequence}"), Some(aggregate));
-        held.insert(&gap(aggregate, sequence, 0), TIMEOUT, event, &diagnostics);
+        held.insert(
+            &gap(aggregate, sequence, 0),
+            [TIMEOUT, Duration::ZERO],
+            event,
+            &diagnostics,
+            Instant::now(),
+        );
     }
 }
 
@@ -28,12 +34,12 @@ fn id(delivery: &Delivery) -> String {
     delivery.message.resolved_id().unwrap().to_string()
 }
 
-fn surplus(held: &mut HeldEvents) -> Vec<String> {
+fn surplus(held: &mut EarlyEvents) -> Vec<String> {
     let describe = |(delivery, action)| match action {
         Action::MoveToTier { delay, .. } => format!("{} for {} s", id(&delivery), delay.as_secs()),
         other => panic!("{other:?}"),
     };
-    held.take_surplus().into_iter().map(describe).collect()
+    held.take_surplus(Instant::now()).into_iter().map(describe).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -41,9 +47,9 @@ async fn consecutive_events_are_ready_when_their_predecessor_is_applied() {
     let mut held = held(Order::PerSource);
     insert(&mut held, "a", &[5, 3, 2]);
     insert(&mut held, "b", &[2]);
-    assert!(held.take_ready().is_empty());
-    held.advance([("a", 1), ("b", 0)]);
-    assert_eq!(Vec::from_iter(held.take_ready().iter().map(id)), ["a2", "a3"]);
+    assert!(held.take_ready(Instant::now()).is_empty());
+    held.advance([("a", 1), ("b", 0)], Instant::now());
+    assert_eq!(Vec::from_iter(held.take_ready(Instant::now()).iter().map(id)), ["a2", "a3"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,10 +76,13 @@ async fn event_is_overdue_only_after_the_timeout_and_a_redelivery() {
         (held(Order::PerSource), delivery("a3", None), delivery("a3", None));
     returned.redelivered = Redelivered::Yes;
     insert(&mut held, "a", &[3]);
-    assert!(!held.is_overdue(&gap("a", 3, 0), TIMEOUT, &returned));
+    assert!(!held.is_overdue(&gap("a", 3, 0), TIMEOUT, &returned, Instant::now()));
     advance(TIMEOUT).await;
-    assert!(!held.is_overdue(&gap("a", 3, 0), TIMEOUT, &original));
+    assert!(!held.is_overdue(&gap("a", 3, 0), TIMEOUT, &original, Instant::now()));
     assert_eq!(surplus(&mut held), ["a3 for 0 s"]);
-    assert!(held.is_overdue(&gap("a", 3, 0), TIMEOUT, &returned));
-    assert!(!held.is_overdue(&gap("a", 3, 1), TIMEOUT, &returned), "progress restarts the timeout");
+    assert!(held.is_overdue(&gap("a", 3, 0), TIMEOUT, &returned, Instant::now()));
+    assert!(
+        !held.is_overdue(&gap("a", 3, 1), TIMEOUT, &returned, Instant::now()),
+        "progress restarts the timeout"
+    );
 }

@@ -115,8 +115,8 @@ impl Queues {
     }
 
     /// Queues deliveries again, ahead of all others.
-    pub(super) fn push_front(&mut self, deliveries: VecDeque<Delivery>) {
-        let since = self.oldest().unwrap_or_else(Instant::now);
+    pub(super) fn push_front(&mut self, deliveries: VecDeque<Delivery>, now: Instant) {
+        let since = deliveries.front().and_then(|_| self.oldest()).unwrap_or(now);
         self.len += deliveries.len();
         for delivery in deliveries.into_iter().rev() {
             self.arrivals.start -= 1;
@@ -222,12 +222,8 @@ impl Queues {
         queue.into_iter().map(|queued| queued.delivery)
     }
 
-    /// Ends a lane's batch, so that any lane may take its keys.
-    pub(super) fn release(&mut self, lane: usize) {
-        self.release_except(lane, None);
-    }
-
-    pub(super) fn release_except(&mut self, lane: usize, kept: Option<&[u8]>) {
+    /// Ends a lane's batch, so that any lane may take its keys apart from `kept`.
+    pub(super) fn release(&mut self, lane: usize, kept: Option<&[u8]>) {
         let mut taken = std::mem::take(&mut self.taken[lane]);
         for key in taken.extract_if(.., |key| Some(&**key) != kept) {
             let Entry::Occupied(queue) = self.by_key.entry(key) else { continue };

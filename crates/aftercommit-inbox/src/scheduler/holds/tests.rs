@@ -1,9 +1,8 @@
-use aftercommit_core::ConsumerName;
 use futures_util::FutureExt as _;
 
 use super::*;
 use crate::dispatch::Dispatch;
-use crate::testing::{Connection, delivery, ids};
+use crate::testing::{Connection, block, delivery, dispatch, ids};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -16,13 +15,9 @@ fn take(dispatch: &Dispatch) -> Vec<String> {
     }
 }
 
-/// Ends a lane's batch with one key blocked and these deliveries held.
-fn block(dispatch: &Dispatch, until: Until, deliveries: Vec<Delivery>) {
-    let metrics = Metrics::new(&ConsumerName::new("billing").unwrap(), "any");
-    let mut blocked_keys = Blocked::default();
-    blocked_keys.block(b"k", until, deliveries, &metrics);
-    dispatch.block(0, &mut blocked_keys);
-    assert!(blocked_keys.is_empty());
+fn dead_letter_guard(dispatch: &Arc<Dispatch>) -> (Arc<DeadLetterGuard>, Until) {
+    let guard = Arc::new(DeadLetterGuard(Arc::clone(dispatch)));
+    (Arc::clone(&guard), Until::DeadLettered(Arc::downgrade(&guard)))
 }
 
 fn in_a_minute() -> Until {
@@ -31,7 +26,7 @@ fn in_a_minute() -> Until {
 
 #[tokio::test(start_paused = true)]
 async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
-    let (dispatch, connection) = (Dispatch::new(1), Connection::default());
+    let (dispatch, connection) = (dispatch(1), Connection::default());
     for (id, key) in [("3", "k"), ("other", "o"), ("4", "k")] {
         dispatch.push([connection.delivery(id, key)]);
     }
@@ -39,7 +34,8 @@ async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
     dispatch.push([connection.delivery("5", "k")]);
     dispatch.push([delivery("without", None)]);
     assert_eq!(take(&dispatch), ["other", "without"]);
-    assert_eq!(dispatch.blocked_deliveries(), (5, Some(Instant::now() + MINUTE)));
+    assert_eq!(dispatch.lock().holds().size().0, 5);
+    assert_eq!(dispatch.lock().holds().next_due(), Some(Instant::now() + MINUTE));
 
     let start = Instant::now();
     let batch = dispatch.take(0, 100, Duration::ZERO).await.unwrap();
@@ -51,10 +47,10 @@ async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
 
 #[tokio::test(start_paused = true)]
 async fn held_deliveries_are_lost_with_their_connection() {
-    let (dispatch, connection) = (Dispatch::new(1), Connection::default());
+    let (dispatch, connection) = (dispatch(1), Connection::default());
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k"), connection.delivery("2", "k")]);
     connection.end();
-    assert_eq!(dispatch.blocked_deliveries().0, 0, "lost deliveries use no prefetch slot");
+    assert_eq!(dispatch.lock().holds().size().0, 0, "lost deliveries use no prefetch slot");
     let connection = Connection::default();
     dispatch.push([connection.delivery("1", "k")]);
     dispatch.push([connection.delivery("2", "k")]);
@@ -65,7 +61,7 @@ async fn held_deliveries_are_lost_with_their_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_key_unblocks_without_a_redelivery() {
-    let (dispatch, connection) = (Dispatch::new(1), Connection::default());
+    let (dispatch, connection) = (dispatch(1), Connection::default());
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k")]);
     let start = Instant::now();
     connection.end();
@@ -77,7 +73,7 @@ async fn lost_key_unblocks_without_a_redelivery() {
 /// Models a queue lease whose loss is detected only when the message is leased again.
 #[tokio::test(start_paused = true)]
 async fn redelivery_precedes_deliveries_not_yet_known_to_be_lost() {
-    let (dispatch, first, others) = (Dispatch::new(1), Connection::default(), Connection::default());
+    let (dispatch, first, others) = (dispatch(1), Connection::default(), Connection::default());
     block(&dispatch, in_a_minute(), vec![first.delivery("1", "k"), others.delivery("2", "k")]);
     first.end();
     dispatch.push([others.delivery("1", "k")]);
@@ -87,7 +83,7 @@ async fn redelivery_precedes_deliveries_not_yet_known_to_be_lost() {
 /// Models a key that moved between partitions, each of which has its own connection.
 #[tokio::test(start_paused = true)]
 async fn later_delivery_does_not_overtake_those_of_a_live_connection() {
-    let (dispatch, ended, other) = (Dispatch::new(1), Connection::default(), Connection::default());
+    let (dispatch, ended, other) = (dispatch(1), Connection::default(), Connection::default());
     block(&dispatch, in_a_minute(), vec![ended.delivery("1", "k"), other.delivery("2", "k")]);
     ended.end();
     dispatch.push([other.delivery("3", "k")]);
@@ -96,8 +92,8 @@ async fn later_delivery_does_not_overtake_those_of_a_live_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn key_unblocks_when_its_dead_letter_is_published() {
-    let (dispatch, connection) = (Arc::new(Dispatch::new(1)), Connection::default());
-    let (key_guard, until) = dispatch.dead_letter_guard(0);
+    let (dispatch, connection) = (Arc::new(dispatch(1)), Connection::default());
+    let (key_guard, until) = dead_letter_guard(&dispatch);
     block(&dispatch, until, Vec::new());
     dispatch.push([connection.delivery("2", "k")]);
     assert!(take(&dispatch).is_empty());
@@ -109,18 +105,18 @@ async fn key_unblocks_when_its_dead_letter_is_published() {
     assert_eq!(ids(&taker.await.unwrap()), ["2"]);
     assert_eq!(start.elapsed(), Duration::ZERO, "the lane is woken");
 
-    let (key_guard, until) = dispatch.dead_letter_guard(0);
+    let (key_guard, until) = dead_letter_guard(&dispatch);
     drop(key_guard);
     block(&dispatch, until, vec![connection.delivery("3", "k")]);
     assert_eq!(take(&dispatch), ["3"], "the dead letter was stored before the batch ended");
 }
 
 #[tokio::test(start_paused = true)]
-async fn stopped_key_stays_blocked_and_is_released_in_order() {
-    let (dispatch, connection) = (Dispatch::new(1), Connection::default());
+async fn closing_returns_a_blocked_key_in_order() {
+    let (dispatch, connection) = (dispatch(1), Connection::default());
     dispatch.push([connection.delivery("2", "k")]);
-    block(&dispatch, Until::Stopped, vec![connection.delivery("1", "k")]);
-    tokio::time::advance(100 * MINUTE).await;
+    block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k")]);
+
     assert!(take(&dispatch).is_empty());
     assert_eq!(ids(&dispatch.close()), ["1", "2"]);
     block(&dispatch, in_a_minute(), vec![connection.delivery("late", "k")]);

@@ -13,7 +13,7 @@ use crate::failures::Gap;
 use crate::settle::Action;
 
 /// How long early events may fill the prefetch without progress. Until then it slows an instance that is ahead of the others.
-const MAX_STALL: Duration = Duration::from_secs(5);
+pub(crate) const MAX_STALL: Duration = Duration::from_secs(5);
 
 /// After this long an event is replaced by a copy, so that it reaches no timeout of the broker and holds back no offset.
 const MAX_HOLD: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ const MAX_ORDERED_HOLD: Duration = Duration::from_millis(200);
 /// The minimum time between an event's returns to the broker, where no retry tier delays it.
 const MIN_CYCLE: Duration = Duration::from_secs(1);
 
-pub(super) struct HeldEvents {
+pub(crate) struct EarlyEvents {
     capabilities: Capabilities,
     shortest_tier: Option<Duration>,
     /// How long the progress of an aggregate is kept after its last event, which may be in any retry tier.
@@ -41,6 +41,8 @@ struct Event {
     sequence: i64,
     timeout: Duration,
     held_at: Instant,
+    /// It spends no further attempt before this time.
+    retry_at: Instant,
     delivery: Delivery,
     diagnostics: Box<Diagnostics>,
 }
@@ -52,30 +54,35 @@ struct Progress {
     seen_at: Instant,
 }
 
-impl HeldEvents {
-    pub(super) fn new(capabilities: &Capabilities, retry: &RetryPolicy) -> Self {
+impl EarlyEvents {
+    pub(crate) fn new(capabilities: &Capabilities, retry: &RetryPolicy, now: Instant) -> Self {
         Self {
             capabilities: *capabilities,
             shortest_tier: retry.tiers().first().copied(),
             progress_expiry: retry.longest().saturating_mul(2).max(Duration::from_hours(1)),
             events: Vec::new(),
             progress: HashMap::new(),
-            active_at: Instant::now(),
-            pruned_at: Instant::now(),
+            active_at: now,
+            pruned_at: now,
         }
     }
 
-    pub(super) const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.events.is_empty()
     }
 
     /// An event must also have returned through the broker, because its predecessor may have been queued behind it.
-    pub(super) fn is_overdue(&mut self, gap: &Gap, timeout: Duration, delivery: &Delivery) -> bool {
-        self.observe(&gap.aggregate, gap.last_applied).since.elapsed() >= timeout && has_returned(delivery)
+    pub(crate) fn is_overdue(
+        &mut self,
+        gap: &Gap,
+        timeout: Duration,
+        delivery: &Delivery,
+        now: Instant,
+    ) -> bool {
+        now - self.observe(&gap.aggregate, gap.last_applied, now).since >= timeout && has_returned(delivery)
     }
 
-    fn observe(&mut self, aggregate: &str, last_applied: i64) -> Progress {
-        let now = Instant::now();
+    fn observe(&mut self, aggregate: &str, last_applied: i64, now: Instant) -> Progress {
         let current = Progress { last_applied, since: now, seen_at: now };
         let known = self.progress.entry(aggregate.to_owned()).or_insert(current);
         if known.last_applied != last_applied {
@@ -85,19 +92,19 @@ impl HeldEvents {
         *known
     }
 
-    pub(super) fn insert(
+    pub(crate) fn insert(
         &mut self,
         gap: &Gap,
-        timeout: Duration,
+        [timeout, retry_delay]: [Duration; 2],
         delivery: Delivery,
         diagnostics: &Diagnostics,
+        now: Instant,
     ) {
-        let now = Instant::now();
         if now - self.pruned_at >= MAX_HOLD {
             self.progress.retain(|_, known| now - known.seen_at < self.progress_expiry);
             self.pruned_at = now;
         }
-        self.observe(&gap.aggregate, gap.last_applied);
+        self.observe(&gap.aggregate, gap.last_applied, now);
         if self.events.is_empty() {
             self.active_at = now;
         }
@@ -107,27 +114,32 @@ impl HeldEvents {
             sequence: gap.sequence,
             timeout,
             held_at: now,
+            retry_at: now + retry_delay,
             delivery,
             diagnostics,
         });
     }
 
-    pub(super) fn aggregates(&self) -> Vec<String> {
+    pub(crate) fn aggregates(&self) -> Vec<String> {
         let distinct: BTreeSet<_> = self.events.iter().map(|event| &event.aggregate).collect();
         distinct.into_iter().cloned().collect()
     }
 
-    pub(super) fn advance<'a>(&mut self, last_applied: impl IntoIterator<Item = (&'a str, i64)>) {
+    pub(crate) fn advance<'a>(
+        &mut self,
+        last_applied: impl IntoIterator<Item = (&'a str, i64)>,
+        now: Instant,
+    ) {
         for (aggregate, last_applied) in last_applied {
-            self.observe(aggregate, last_applied);
+            self.observe(aggregate, last_applied, now);
         }
     }
 
-    pub(super) fn drop_lost(&mut self) -> usize {
+    pub(crate) fn drop_lost(&mut self) -> usize {
         self.events.extract_if(.., |event| event.delivery.is_lost()).count()
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<Delivery> {
+    pub(crate) fn take_all(&mut self) -> Vec<Delivery> {
         self.events.drain(..).map(|event| event.delivery).collect()
     }
 
@@ -136,8 +148,8 @@ impl HeldEvents {
     }
 
     /// Takes the events that are next in their sequence or overdue, in sequence order.
-    pub(super) fn take_ready(&mut self) -> Vec<Delivery> {
-        let (mut ready, mut reached, now) = (Vec::new(), HashMap::new(), Instant::now());
+    pub(crate) fn take_ready(&mut self, now: Instant) -> Vec<Delivery> {
+        let (mut ready, mut reached) = (Vec::new(), HashMap::new());
         self.events.sort_by_key(|event| event.sequence);
         for event in std::mem::take(&mut self.events) {
             let applied = self.progress.get(&event.aggregate).map_or(0, |known| known.last_applied);
@@ -148,7 +160,10 @@ impl HeldEvents {
                     if event.delivery.ordering_key().is_some() { event.sequence } else { 0 },
                 );
                 ready.push(event.delivery);
-            } else if self.stalled_for(&event, now) >= event.timeout && has_returned(&event.delivery) {
+            } else if self.stalled_for(&event, now) >= event.timeout
+                && event.retry_at <= now
+                && has_returned(&event.delivery)
+            {
                 ready.push(event.delivery);
             } else {
                 self.events.push(event);
@@ -161,8 +176,8 @@ impl HeldEvents {
     }
 
     /// Takes the events that have been held for too long, and the stalled ones beyond half of what the source may deliver.
-    pub(super) fn take_surplus(&mut self) -> Vec<(Delivery, Action)> {
-        let (mut events, mut surplus, now) = (std::mem::take(&mut self.events), Vec::new(), Instant::now());
+    pub(crate) fn take_surplus(&mut self, now: Instant) -> Vec<(Delivery, Action)> {
+        let (mut events, mut surplus) = (std::mem::take(&mut self.events), Vec::new());
         // Those that are likely to run first are kept.
         events.sort_by_cached_key(|event| (self.stalled_for(event, now), event.sequence));
         let (max_events, max_bytes) =

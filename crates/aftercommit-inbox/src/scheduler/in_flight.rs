@@ -15,6 +15,10 @@ use crate::lane::job::PreparedBatch;
 pub(super) struct InFlight(HashMap<MessageId, Vec<Delivery>>);
 
 impl InFlight {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Registers a batch's ids. Jobs whose id is already in flight are removed from the batch and held.
     pub(super) fn enter(&mut self, batch: &mut PreparedBatch) -> Vec<MessageId> {
         let mut entered = Vec::with_capacity(batch.jobs.len());

@@ -1,0 +1,270 @@
+//! A lane's database connection: borrowing it, reconnecting, and the claim that is sent ahead.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{ConsumerName, MessageId, backoff, chain, inert};
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::context::Context;
+use super::job::Job;
+use super::sessions::Sessions;
+use super::transaction::{Transaction, TransactionEnd};
+use crate::backoff::outage_backoff;
+use crate::handler::call::AnyHandler;
+use crate::health::Busy;
+use crate::health::gate::Paused;
+use crate::store::{Fault, InboxStore, NextClaim, Session as _, StoreError};
+
+/// A session call that runs outside the handler's transaction.
+type SessionCall<S, A, T> = for<'a> fn(
+    &'a mut <S as InboxStore>::Session,
+    &'a ConsumerName,
+    &'a A,
+) -> BoxFuture<'a, Result<T, StoreError>>;
+
+pub(crate) struct Connection<S: InboxStore> {
+    context: Arc<Context>,
+    store: Arc<S>,
+    sessions: Sessions<S::Session>,
+    /// Set while the lane has borrowed one that is in a known state.
+    session: Option<S::Session>,
+    /// The id that the session's open transaction has claimed ahead.
+    claimed_ahead: Option<MessageId>,
+    /// How many times in a row the database was unavailable.
+    failures: u32,
+    /// Stops receiving, from the first sign of an outage until a call succeeds or the lane stops trying.
+    paused: Option<Paused>,
+    is_completing: bool,
+    busy: Busy,
+}
+
+impl<S: InboxStore> Connection<S> {
+    pub(super) const fn new(
+        context: Arc<Context>,
+        store: Arc<S>,
+        sessions: Sessions<S::Session>,
+        busy: Busy,
+    ) -> Self {
+        Self {
+            context,
+            store,
+            sessions,
+            session: None,
+            claimed_ahead: None,
+            failures: 0,
+            paused: None,
+            is_completing: false,
+            busy,
+        }
+    }
+
+    pub(super) const fn store(&self) -> &Arc<S> {
+        &self.store
+    }
+
+    /// Marks the completion of a lease handler's call. Unless that commits, the call is repeated, so it continues through a pause
+    /// or a graceful shutdown.
+    pub(super) const fn set_completing(&mut self, is_completing: bool) {
+        self.is_completing = is_completing;
+    }
+
+    /// The token that ends the current work.
+    pub(super) fn stop(&self) -> &CancellationToken {
+        if self.is_completing { &self.context.health.ended } else { &self.context.stop }
+    }
+
+    /// Borrows a session, unless the lane has one.
+    pub(super) async fn open(&mut self) -> Result<(), StoreError> {
+        self.session = Some(self.take().await?);
+        Ok(())
+    }
+
+    /// Like [`open`](Self::open), ahead of the lanes that are waiting.
+    pub(super) async fn open_first(&mut self) -> Result<(), StoreError> {
+        self.sessions.reserve_first().await;
+        self.open().await
+    }
+
+    async fn take(&mut self) -> Result<S::Session, StoreError> {
+        self.undo_claim_ahead().await;
+        if let Some(session) = self.session.take() {
+            return Ok(session);
+        }
+        match self.sessions.take().await {
+            Some(session) => Ok(session),
+            None => self.store.open().await,
+        }
+    }
+
+    /// Passes the session on to other lanes.
+    pub(super) async fn release(&mut self) {
+        self.undo_claim_ahead().await;
+        self.sessions.put(self.session.take(), true);
+    }
+
+    /// The same before a lease handler's call, which may be long: a connection that was opened only for the lease returns to the pool.
+    pub(super) fn release_for_call(&mut self) {
+        self.sessions.put(self.session.take(), false);
+    }
+
+    /// Lets the subscription receive again, because only the lane's next call can show whether the database is still unavailable.
+    pub(super) fn stop_trying(&mut self) {
+        self.paused = None;
+    }
+
+    /// Follows a failure that is the handler's, even if it broke the connection.
+    pub(super) fn rule_out_outage(&mut self) {
+        self.mark_available();
+    }
+
+    /// Rolls back a claim that was sent ahead, so that the session is idle and no other instance waits for it.
+    async fn undo_claim_ahead(&mut self) {
+        if self.claimed_ahead.take().is_some()
+            && let Some(mut session) = self.session.take()
+        {
+            match session.rollback().await {
+                Ok(()) => self.session = Some(session),
+                Err(_) => session.discard(),
+            }
+        }
+    }
+
+    /// Runs one transaction. If the lane can keep its session, the id from `next` is claimed with the COMMIT, which saves one of three
+    /// round trips. Any other use of the connection rolls that claim back first.
+    pub(super) async fn transact(
+        &mut self,
+        handler: &AnyHandler<S>,
+        jobs: &[Job],
+        next: &mut NextClaim<'_>,
+    ) -> TransactionEnd {
+        self.claimed_ahead.take_if(|id| matches!(jobs, [job] if job.id == *id));
+        // Other consumers' handlers may have every connection.
+        if self.session.is_none() {
+            let stop = self.stop().clone();
+            let Some(idle) = stop.run_until_cancelled(self.sessions.take()).await else {
+                return TransactionEnd::Committed {
+                    verdicts: Vec::new(),
+                    wrote: false,
+                    has_claimed_next: false,
+                };
+            };
+            self.session = idle;
+        }
+        let session = match self.take().await {
+            Ok(session) => session,
+            Err(error) => return TransactionEnd::Store { error, handled: false },
+        };
+        let (context, sessions) = (&*self.context, &self.sessions);
+        let transaction = Transaction {
+            store: &*self.store,
+            handler,
+            consumer: &context.consumer,
+            spans: (!self.is_completing).then_some(&context.spans),
+            deadline: context.settings.deadline,
+            busy: &self.busy,
+            stop: self.stop(),
+        };
+        let (expiry, mut next_id, mut kept) = (session.expires_at(), None, None);
+        let mut next = || {
+            let is_expired = expiry.is_some_and(|at| Instant::now().into_std() >= at);
+            next_id = (!is_expired && !sessions.is_contended()).then(&mut *next).flatten();
+            next_id.clone()
+        };
+        let ended = transaction.run(session, &mut kept, jobs, &mut next).await;
+        self.session = kept;
+        if let TransactionEnd::Committed { has_claimed_next, .. } = ended {
+            self.claimed_ahead = next_id.filter(|_| has_claimed_next);
+            self.mark_available();
+        }
+        ended
+    }
+
+    pub(super) async fn call_once<A: Sync + ?Sized, T: Send>(
+        &mut self,
+        arguments: &A,
+        call: SessionCall<S, A, T>,
+    ) -> Result<T, StoreError> {
+        let mut session = self.take().await?;
+        let result = call(&mut session, &self.context.consumer, arguments).await;
+        if result.is_ok() {
+            self.session = Some(session);
+            self.mark_available();
+        } else {
+            session.discard();
+        }
+        result
+    }
+
+    /// Retries a call until it succeeds. Returns `None` on shutdown.
+    pub(crate) async fn call<A: Sync + ?Sized, T: Send>(
+        &mut self,
+        arguments: &A,
+        call: SessionCall<S, A, T>,
+    ) -> Option<T> {
+        self.call_unless(|_| false, arguments, call).await?.ok()
+    }
+
+    /// Like [`call`](Self::call), but returns an error for which the lane does not wait.
+    pub(super) async fn call_unless<A: Sync + ?Sized, T: Send>(
+        &mut self,
+        is_final: fn(&StoreError) -> bool,
+        arguments: &A,
+        call: SessionCall<S, A, T>,
+    ) -> Option<Result<T, StoreError>> {
+        let mut errors = 0_u32;
+        loop {
+            errors = errors.saturating_add(1);
+            match self.call_once(arguments, call).await {
+                Err(error) if !is_final(&error) => self.recover(&error, errors).await.then_some(())?,
+                result => return Some(result),
+            }
+        }
+    }
+
+    /// Backs off after the `nth` conflict, or pauses consumption and reconnects after any other error. Returns `false` on shutdown.
+    pub(super) async fn recover(&mut self, error: &StoreError, nth: u32) -> bool {
+        let stop = self.stop().clone();
+        if error.fault() == Fault::Conflict {
+            self.busy.touch();
+            self.release().await;
+            let delay = backoff::delay(nth, Duration::from_millis(2), Duration::from_millis(500));
+            return stop.run_until_cancelled(sleep(delay)).await.is_some();
+        }
+        let (consumer, fault, reason) = (&self.context.consumer, error.fault().as_str(), chain(error));
+        // One dead connection may just have expired, so it is not yet an outage.
+        if self.failures > 0 {
+            tracing::warn!(%consumer, fault, error = %inert(&reason), "the database is unavailable; pausing consumption");
+        } else {
+            tracing::info!(%consumer, fault, error = %inert(&reason), "lost the lane's database connection; reconnecting");
+        }
+        if self.paused.is_none() {
+            self.paused = Some(self.context.database_gate.pause(&reason));
+            self.context.metrics.paused();
+        }
+        stop.run_until_cancelled(self.reconnect()).await.is_some()
+    }
+
+    async fn reconnect(&mut self) {
+        loop {
+            self.busy.touch();
+            // The first reconnect is immediate.
+            if let Some(step) = self.failures.checked_sub(1) {
+                self.release().await;
+                sleep(outage_backoff(step)).await;
+            }
+            self.failures = self.failures.saturating_add(1);
+            let Err(error) = self.open().await else { return };
+            tracing::warn!(error = %inert(chain(&error)), "the database is still unavailable");
+        }
+    }
+
+    fn mark_available(&mut self) {
+        self.failures = 0;
+        if self.paused.take().is_some() {
+            tracing::info!(consumer = %self.context.consumer, "the database is available again");
+        }
+    }
+}

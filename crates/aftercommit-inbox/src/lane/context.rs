@@ -1,0 +1,273 @@
+//! What the tasks of one run share, and the steps of a lane that need no database.
+//!
+//! Nothing here is generic over the store, so it is compiled once with this crate and not again in each application.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use aftercommit_core::dead_letter::header;
+use aftercommit_core::{ConsumerName, Delivery, Diagnostics, FailureClass, IdSource, Redelivery, inert};
+use rand::RngExt as _;
+use tokio::sync::{Notify, RwLock};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::batch_size::BatchSize;
+use super::job::{Job, unrecorded};
+use crate::consumer::advice::Load;
+use crate::consumer::settings::Settings;
+use crate::decide::{Facts, Policy, Reason, State, decide};
+use crate::dispatch::{DeadLetterGuard, Dispatch};
+use crate::early::event::LastApplied;
+use crate::environment;
+use crate::failures::{Storage, StoredRow, stored_rows};
+use crate::handler::call::Spans;
+use crate::health::SubscriptionHealth;
+use crate::health::gate::Gate;
+use crate::lease::stalled::Completions;
+use crate::metrics::Metrics;
+use crate::metrics::outcome::Outcome;
+use crate::rate_limit::Limiter;
+use crate::scheduler::holds::Until;
+use crate::settle::{Action, Settler};
+
+pub(crate) struct Context {
+    pub(crate) consumer: ConsumerName,
+    pub(crate) settings: Settings,
+    pub(crate) policy: Policy,
+    pub(crate) dispatch: Arc<Dispatch>,
+    pub(crate) settler: Settler,
+    /// Set if the failure tables can be used.
+    pub(crate) storage: Option<Arc<Storage>>,
+    pub(crate) limiter: Option<Arc<Limiter>>,
+    pub(crate) batch_size: BatchSize,
+    pub(crate) completions: Completions,
+    /// Shared by the handler calls, and held alone for a message's last start in a [crash loop](super::crash_loop).
+    pub(crate) calls: Arc<RwLock<()>>,
+    /// Set by the first early event, because only the handler has the sequence store.
+    pub(crate) last_applied: OnceLock<LastApplied>,
+    pub(crate) early_event: Notify,
+    /// Notified when the circuit breaker has recorded a success or a failure.
+    pub(crate) breaker_result: Notify,
+    /// Receiving waits while the database is unavailable, or a handler reports an infrastructure failure.
+    pub(crate) database_gate: Gate,
+    pub(crate) handler_gate: Gate,
+    /// Cancelled by a pause or the shutdown.
+    pub(crate) stop: CancellationToken,
+    pub(crate) health: SubscriptionHealth,
+    pub(crate) metrics: Metrics,
+    pub(crate) spans: Spans,
+    pub(crate) load: Load,
+}
+
+impl Context {
+    /// Whether later messages of its key have to wait for this one if it fails.
+    pub(super) const fn blocks_key(&self, job: &Job) -> bool {
+        job.key.is_some() && self.policy.retry.blocks_keys()
+    }
+
+    /// Where the job is stored if it fails, unless that is at the broker.
+    pub(super) fn storage_for(&self, job: &Job) -> Option<&Storage> {
+        self.storage.as_deref().filter(|storage| storage.stores(&job.deliveries))
+    }
+
+    pub(super) fn decide(&self, job: &Job, reason: &Reason) -> State {
+        let facts = Facts {
+            is_stored: self.storage_for(job).is_some(),
+            blocks_key: self.blocks_key(job),
+            is_copy: job.message.headers.get(header::CONSUMER).is_some(),
+            has_room: matches!(reason, Reason::Uncounted(_)) && self.dispatch.lock().has_room(),
+            jitter: environment::random(|rng| rng.random_range(0.9..=1.0)),
+        };
+        decide(reason, &self.policy, facts)
+    }
+
+    /// Removes the jobs that may not run yet, and returns those of them that the lane has to move on.
+    pub(super) fn admit(&self, lane: usize, jobs: &mut Vec<Job>) -> Vec<(Job, Reason)> {
+        let remaining = |job: &Job| self.remaining_delay(job).filter(|_| !self.blocks_key(job));
+        let not_due = jobs.extract_if(.., |job| remaining(job).is_some()).map(|job| {
+            let delay = remaining(&job).unwrap_or_default();
+            (job, Reason::NotDue(delay))
+        });
+        let mut waiting = Vec::from_iter(not_due);
+        // A copy needs the message's own error, which only an earlier copy has.
+        let may_leave = |job: &Job| {
+            self.storage_for(job).is_none()
+                && !self.blocks_key(job)
+                && (job.recorded_error().is_some() || !self.policy.has_tiers)
+        };
+        let surplus = self.dispatch.update(|scheduler, now| scheduler.admit(lane, jobs, may_leave, now));
+        waiting.extend(surplus.into_iter().map(|job| (job, Reason::Surplus)));
+        waiting
+    }
+
+    /// The time until a retry copy is due. A much later time is forged, or from a wrong clock.
+    pub(super) fn remaining_delay(&self, job: &Job) -> Option<Duration> {
+        let remaining = (job.not_before(&self.consumer)? - environment::now_utc()).try_into().ok();
+        remaining.filter(|it: &Duration| !it.is_zero() && *it <= self.settings.max_retry_after * 2)
+    }
+
+    /// Acknowledges jobs whose messages have inbox records.
+    pub(super) fn acknowledge(&self, jobs: Vec<(Job, Outcome)>) {
+        let success = jobs.iter().find_map(|(job, outcome)| {
+            job.admission
+                .filter(|_| *outcome == Outcome::Applied && !self.settings.hooks.is_ignored(&job.message))
+        });
+        if let Some(admission) = success {
+            self.dispatch.update(|scheduler, now| scheduler.record_success(admission.at, false, now));
+            self.breaker_result.notify_one();
+        }
+        let mut actions = Vec::with_capacity(jobs.len());
+        for (job, mut outcome) in jobs {
+            if outcome != Outcome::Duplicate {
+                self.settings.hooks.committed(&job.message);
+            }
+            tracing::debug!(consumer = %self.consumer, message_id = %inert(&job.id), outcome = outcome.as_str(), "handled");
+            stored_rows(&job.deliveries).for_each(StoredRow::mark_handled);
+            for delivery in job.deliveries {
+                self.metrics.outcome(outcome);
+                actions.push((
+                    delivery,
+                    if outcome == Outcome::Duplicate { Action::Duplicate } else { Action::Committed },
+                ));
+                // Further deliveries of the same id in the same batch.
+                outcome = Outcome::Duplicate;
+            }
+        }
+        // Stored rows keep every instance busy, so the duplicates from a rebalance would otherwise delay their partition for minutes.
+        let is_duplicate = |(delivery, action): &(Delivery, Action)| {
+            matches!(action, Action::Duplicate) && StoredRow::of(delivery).is_none()
+        };
+        if self.storage.as_ref().is_some_and(|it| it.stores_failures) && actions.iter().all(is_duplicate) {
+            self.dispatch
+                .lock()
+                .refund_turns(&Vec::from_iter(actions.iter().map(|(delivery, _)| delivery.partition_hash())));
+        }
+        if matches!(&actions[..], [(delivery, _)] if StoredRow::of(delivery).is_none())
+            && self.dispatch.lock().has_backlog()
+        {
+            self.settler.submit_soon(actions);
+        } else {
+            self.settler.submit(actions);
+        }
+    }
+
+    /// Moves a job into a state. If that is in the failure table, its row must have been committed.
+    pub(super) fn enter(&self, lane: usize, job: Job, reason: &Reason, state: State) {
+        self.count(&job, reason, state);
+        let submit = |job: Job, action: &dyn Fn() -> Action| {
+            self.settler.submit(job.deliveries.into_iter().map(|delivery| (delivery, action())).collect());
+        };
+        match state {
+            State::Queued => self.dispatch.lock().requeue(lane, job.deliveries),
+            State::Held { delay, blocks_key } => {
+                let (key, until) =
+                    (job.key.as_deref().filter(|_| blocks_key), Until::Due(Instant::now() + delay));
+                self.dispatch.lock().hold(lane, key, until, job.deliveries);
+            }
+            State::Early => self.hold_early(job, reason),
+            State::Stored(_) => submit(job, &|| Action::Stored),
+            // Every delivery is copied. The inbox deduplicates the copies when they return.
+            State::RetryTier { tier, delay } => {
+                let mut diagnostics = self.diagnostics(&job, reason);
+                diagnostics.not_before = (tier < delay).then(|| environment::now_utc() + delay);
+                submit(job, &|| Action::MoveToTier { diagnostics: diagnostics.clone(), delay: tier });
+            }
+            State::Released(delay) => submit(job, &|| Action::Release(Redelivery::After(delay))),
+            State::DeadLetter { is_stored: true } => {
+                self.settler.report_stored_dead_letter(&self.diagnostics(&job, reason));
+                submit(job, &|| Action::Stored);
+            }
+            State::DeadLetter { is_stored: false } => {
+                let guard =
+                    self.blocks_key(&job).then(|| Arc::new(DeadLetterGuard(Arc::clone(&self.dispatch))));
+                if let Some(guard) = &guard {
+                    self.dispatch.lock().hold(
+                        lane,
+                        job.key.as_deref(),
+                        Until::DeadLettered(Arc::downgrade(guard)),
+                        Vec::new(),
+                    );
+                }
+                let (diagnostics, id) = (
+                    self.diagnostics(&job, reason),
+                    job.id_error.is_none().then(|| job.counter_key().clone()),
+                );
+                submit(job, &|| Action::DeadLetter {
+                    diagnostics: diagnostics.clone(),
+                    id: id.clone(),
+                    key_guard: guard.clone(),
+                });
+            }
+            State::Acknowledged => self.acknowledge(vec![(job, Outcome::Duplicate)]),
+        }
+    }
+
+    fn hold_early(&self, job: Job, reason: &Reason) {
+        let Some(early) = reason.failed().and_then(|failed| failed.early.as_ref()) else { return };
+        self.last_applied.get_or_init(|| Arc::clone(&early.last_applied));
+        let (mut diagnostics, delay) = (self.diagnostics(&job, reason), self.remaining_delay(&job));
+        diagnostics.not_before = delay.and(job.not_before(&self.consumer));
+        let (timeout, delay) = (early.timeout(&self.policy.retry), delay.unwrap_or_default());
+        // A new gap often closes within milliseconds. An event that has returned through the broker needs no faster polling.
+        let is_urgent = job.recorded_error().is_none();
+        for delivery in job.deliveries {
+            self.dispatch.update(|scheduler, now| {
+                if is_urgent || scheduler.early().is_empty() {
+                    self.early_event.notify_one();
+                }
+                scheduler.early().insert(&early.gap, [timeout, delay], delivery, &diagnostics, now)
+            });
+        }
+    }
+
+    /// Logs and counts a transition. The settler counts copies and dead letters when they are confirmed.
+    fn count(&self, job: &Job, reason: &Reason, state: State) {
+        let (consumer, message_id) = (&self.consumer, inert(job.counter_key()));
+        match (reason, state) {
+            (_, State::Acknowledged) => {}
+            (Reason::Attempt(failed, ..), _) if job.id_error.is_some() => {
+                tracing::error!(%consumer, error = %inert(&failed.error), "the message has no usable id; dead-lettering it");
+            }
+            (Reason::Attempt(failed, failures, _), State::DeadLetter { .. }) => tracing::error!(
+                %consumer, %message_id, attempts = failures.count, class = failed.class.as_str(), error = %inert(&failed.error),
+                "failed to handle the message; dead-lettering it"
+            ),
+            (Reason::Attempt(failed, failures, _), _) => tracing::warn!(
+                %consumer, %message_id, attempt = failures.count, class = failed.class.as_str(), error = %inert(&failed.error), next = ?state,
+                "failed to handle the message; retrying"
+            ),
+            (Reason::Uncounted(failed), _) => {
+                tracing::warn!(%consumer, %message_id, error = %inert(&failed.error), "failed to handle the message; retrying without spending an attempt");
+                self.metrics.deferred(1);
+            }
+            (Reason::Early(..), _) => self.metrics.deferred(1),
+            _ => {}
+        }
+        let outcome = match (reason, state) {
+            (Reason::InFlight(_), _) => Outcome::InFlight,
+            (_, State::Queued | State::Held { .. } | State::Released(_))
+            | (Reason::Attempt(..), State::Stored(_)) => Outcome::Retried,
+            _ => return,
+        };
+        job.deliveries.iter().for_each(|_| self.metrics.outcome(outcome));
+    }
+
+    fn diagnostics(&self, job: &Job, reason: &Reason) -> Box<Diagnostics> {
+        let recorded = (FailureClass::Transient, job.recorded_error().unwrap_or_default());
+        let (class, error) = reason.failed().map_or(recorded, |failed| (failed.class, &failed.error));
+        let mut diagnostics = Diagnostics::new(self.consumer.clone(), class, error);
+        if job.id_error.is_none() {
+            diagnostics.message_id = Some(job.counter_key().as_str().to_owned());
+            diagnostics.position_id =
+                (self.settings.ids.source == IdSource::Position).then(|| job.id.clone());
+        }
+        diagnostics.event_type.clone_from(&job.message.event_type);
+        diagnostics.ordering_key.clone_from(&job.key);
+        let failures = if let Reason::Attempt(_, failures, _) = reason { *failures } else { unrecorded(0) };
+        diagnostics.attempts = failures.count;
+        diagnostics.first_failed_at = Some(failures.first_at);
+        diagnostics.last_failed_at = Some(failures.last_at);
+        Box::new(diagnostics)
+    }
+}

@@ -1,0 +1,278 @@
+//! A lane's steps in lease mode.
+//!
+//! The lease is acquired before anything else is done with a message. So only its holder counts starts and failures, or
+//! dead-letters it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{FailureClass, Next, StoreError, chain, inert};
+use tokio::time::Instant;
+use tracing::Instrument as _;
+
+use crate::backoff::outage_backoff;
+use crate::failures::stored_rows;
+use crate::handler::call::{CallError, call_with_deadline, in_span};
+use crate::handler::mode::Mode;
+use crate::lane::Lane;
+use crate::lane::job::{Failed, Job, Verdict, unrecorded};
+use crate::lease::group::{Group, Reply};
+use crate::lease::heartbeat::{Grant, Held};
+use crate::lease::offload::offload;
+use crate::lease::{Acquisition, LeaseKey, Leasing, NotHeld};
+use crate::store::{ClaimHeld, InboxStore, Session as _};
+
+/// Bounds of the wait before a message that is in flight elsewhere is checked again. Its holder usually finishes long before
+/// the lease expires.
+const MIN_RECHECK: Duration = Duration::from_millis(200);
+const MAX_RECHECK: Duration = Duration::from_secs(1);
+const CALL_SUCCEEDED: &str = "the handler's call had succeeded, and a replay repeats it";
+
+impl<S: InboxStore> Lane<S> {
+    pub(super) async fn process_leased(&mut self, leasing: &Leasing<S>, jobs: Vec<Job>) {
+        let mut jobs = jobs.into_iter();
+        while let Some(job) = self.rerun.take().or_else(|| jobs.next()) {
+            match self.acquire(leasing, &job).await {
+                Ok(()) => self.process_jobs(vec![job]).await,
+                Err(verdict) => self.settle_jobs(vec![(job, verdict)]).await,
+            }
+            self.release_lease().await;
+        }
+    }
+
+    /// A grant counts as an attempt that may have run, so every reason not to call the handler is checked first.
+    async fn acquire(&mut self, leasing: &Leasing<S>, job: &Job) -> Result<(), Verdict> {
+        if job.id_error.is_some() {
+            return Ok(());
+        }
+        // A database outage ends the leases of the key and of the message together. Their holder may have finished its call, and gets the
+        // time to renew the second.
+        let grace = |at: Instant| (self.context.settings.lease / 3).checked_sub(at.elapsed());
+        if let Some(remaining) = stored_rows(&job.deliveries).find_map(|row| grace(row.taken_over_at?)) {
+            return Err(in_flight(remaining));
+        }
+        if self.wait_for_rate_limit(std::slice::from_ref(job)).await.is_none()
+            || self.context.stop.is_cancelled()
+            || job.is_lost()
+        {
+            return Err(Verdict::Stopped);
+        }
+        let key = Arc::new(LeaseKey::new(self.context.consumer.clone(), job.id.clone()));
+        let (requested_at, acquisition) = self.request(leasing, &key).await.ok_or(Verdict::Stopped)?;
+        match acquisition {
+            Acquisition::Done => Err(Verdict::Duplicate),
+            Acquisition::InFlight { remaining } => Err(in_flight(remaining)),
+            Acquisition::Granted { attempt, taken_from } => {
+                if let Some(holder) = taken_from {
+                    tracing::warn!(consumer = %self.context.consumer, message_id = %inert(&job.id), attempt, holder, "took over an expired lease");
+                    self.context.metrics.takeover();
+                }
+                let grant = Grant { key, attempt, duration: self.context.settings.lease, requested_at };
+                self.held = Some(hold(leasing, grant, job));
+                if attempt > 1 { self.check_attempts(job).await } else { Ok(()) }
+            }
+        }
+    }
+
+    /// Fails if an earlier holder spent the last attempt but could not dead-letter the message, as after losing its delivery.
+    async fn check_attempts(&mut self, job: &Job) -> Result<(), Verdict> {
+        let counters =
+            self.connection.call(&job.id, |session, consumer, id| session.counters(consumer, id)).await;
+        let counters = counters.ok_or(Verdict::Stopped)?;
+        let Some(error) = counters.last_error.filter(|_| self.is_exhausted(counters.failures)) else {
+            return Ok(());
+        };
+        let recorded = Some(Box::new(unrecorded(counters.failures)));
+        Err(Verdict::Failed(Failed { is_final: true, recorded, ..Failed::transient(error) }))
+    }
+
+    fn is_exhausted(&self, failures: u32) -> bool {
+        let retry = &self.context.policy.retry;
+        failures > 0 && FailureClass::ALL.iter().all(|class| retry.next(*class, failures) == Next::Exhausted)
+    }
+
+    /// Renews a lease that expired before its handler was called. A new grant would report an attempt that never ran.
+    async fn renew_if_expired(&mut self, leasing: &Leasing<S>, job: &Job) -> Result<&Held, Verdict> {
+        while let Some(Held { lease, .. }) = self.held.as_ref().filter(|held| held.lease.is_lost()) {
+            if self.context.stop.is_cancelled() {
+                return Err(Verdict::Stopped);
+            }
+            let (key, attempt, duration) =
+                (Arc::clone(&lease.key), lease.attempt, self.context.settings.lease);
+            let grant = Grant { key, attempt, duration, requested_at: Instant::now() };
+            match leasing.store.renew_lease(&grant.key, duration).await {
+                Ok(is_held) => {
+                    self.connection.stop_trying();
+                    self.held = is_held.then(|| hold(leasing, grant, job));
+                }
+                Err(error) => {
+                    self.connection.recover(&error, 0).await;
+                    self.connection.release_for_call();
+                }
+            }
+        }
+        self.held.as_ref().ok_or_else(|| in_flight(Duration::ZERO))
+    }
+
+    /// Requests a lease in a group, and alone if that fails. Returns `None` on shutdown.
+    async fn request(&mut self, leasing: &Leasing<S>, key: &Arc<LeaseKey>) -> Option<Reply> {
+        // The group's leader needs a connection, so members that kept theirs could wait for ever.
+        self.connection.release().await;
+        let (started_at, (group, reply)) = (Instant::now(), leasing.groups.join(Arc::clone(key)));
+        if let Some(group) = group
+            && let Err(error) = self.lead(leasing, group).await
+        {
+            tracing::debug!(consumer = %self.context.consumer, error = %inert(chain(&error)), "failed to acquire leases; retrying each alone");
+        }
+        if let Ok(reply) = reply.await {
+            return Some(reply);
+        }
+        let arguments = (&leasing.store, key, self.context.settings.lease);
+        let acquired = self.connection.call_unless(
+            ClaimHeld::is_cause_of,
+            &arguments,
+            |session, _, (store, key, duration)| store.acquire_lease(session, key, *duration),
+        );
+        // A request that failed may have been committed, so the lease may have begun with the first.
+        Some((started_at, acquired.await?.unwrap_or(Acquisition::InFlight { remaining: MAX_RECHECK })))
+    }
+
+    async fn lead(&mut self, leasing: &Leasing<S>, mut group: Group) -> Result<(), StoreError> {
+        let _turn = leasing.groups.turn().await;
+        // Behind the completions, all lanes would start and finish together, and the database would idle in between.
+        self.connection.open_first().await?;
+        let (requested_at, arguments) =
+            (Instant::now(), (&leasing.store, group.close(), self.context.settings.lease));
+        let results = self
+            .connection
+            .call_once(&arguments, |session, _, (store, keys, duration)| {
+                store.acquire_leases(session, keys, *duration)
+            })
+            .await?;
+        group.reply(requested_at, results);
+        Ok(())
+    }
+
+    /// Calls the handler without a connection, and commits the completion.
+    pub(super) async fn run_leased(&mut self, leasing: &Leasing<S>, mut job: Job) {
+        self.connection.release_for_call();
+        let Some(calling) = self.enter_call(std::slice::from_ref(&job)).await else {
+            return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
+        };
+        let call = match self.renew_if_expired(leasing, &job).await {
+            Ok(held) => leasing.call(held),
+            Err(verdict) => return self.settle_jobs(vec![(job, verdict)]).await,
+        };
+        self.busy.touch();
+        let span = self.context.spans.process(&[&job.message]);
+        let (call, call_span) = (call_with_deadline(call, self.context.settings.deadline), span.clone());
+        let result = offload(async move { in_span(&call_span, call).await }).await;
+        drop(calling);
+        match result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error)))) {
+            Ok(completion) => {
+                (job.has_effect, self.outage) = (true, None);
+                self.connection.set_completing(true);
+                self.run_transactions(&completion, vec![job]).instrument(span).await;
+                self.connection.set_completing(false);
+            }
+            Err(error) => self.after_failed_call(job, error).await,
+        }
+    }
+
+    async fn after_failed_call(&mut self, job: Job, error: CallError) {
+        if let (CallError::Interrupted(_), Some(held)) = (&error, &mut self.held) {
+            // The external system may still be working on the abandoned request.
+            held.cooldown = self.context.settings.lease;
+        }
+        let failed = match error {
+            CallError::Failed(failure) => Failed::from(failure),
+            CallError::Interrupted(error) => Failed::transient(error),
+        };
+        let verdict = match failed.class {
+            FailureClass::Infrastructure => {
+                self.release_lease().await;
+                self.wait_for_infrastructure(std::slice::from_ref(&job), &failed).await;
+                self.rerun = Some(job);
+                return;
+            }
+            FailureClass::Transient if self.held.as_ref().is_some_and(Held::is_lost_to_outage) => {
+                Verdict::InFlight(self.lease_lost(&failed))
+            }
+            // Releasing the lease shows whether it was taken over.
+            _ => Verdict::Failed(failed),
+        };
+        self.settle_jobs(vec![(job, verdict)]).await;
+    }
+
+    /// If `done` has a completion that is to run again, removes its job and returns it after a backoff.
+    pub(super) async fn retry_completion(&mut self, done: &mut Vec<(Job, Verdict)>) -> Option<Job> {
+        let (held, (job, verdict), context) = (self.held.as_mut()?, done.last_mut()?, &*self.context);
+        let backoff = match verdict {
+            Verdict::Busy | Verdict::InFlight(_) => outage_backoff(0),
+            Verdict::Failed(failed) if !failed.broke_transaction && !failed.is_caused_by::<NotHeld>() => {
+                let Some(backoff) = context.completions.after_failure(&mut held.stalled, failed) else {
+                    context.completions.finish(&mut held.stalled, false);
+                    self.abandon_completion(job, failed).await;
+                    return None;
+                };
+                context.health.record_error(&failed.error);
+                tracing::warn!(
+                    consumer = %context.consumer, message_id = %inert(&job.id), error = %inert(&failed.error),
+                    "failed to commit the result of a successful call; retrying without repeating the call"
+                );
+                backoff
+            }
+            _ => {
+                context
+                    .completions
+                    .finish(&mut held.stalled, matches!(verdict, Verdict::Applied | Verdict::Rejected));
+                return None;
+            }
+        };
+        let (job, _) = done.pop()?;
+        self.back_off(std::slice::from_ref(&job), backoff).await;
+        Some(job)
+    }
+
+    /// Spends all attempts while the lease is still held, so that no other delivery repeats the call.
+    async fn abandon_completion(&mut self, job: &Job, failed: &mut Failed) {
+        (failed.is_final, failed.early) = (true, None);
+        failed.error = format!("{}; {CALL_SUCCEEDED}", failed.error);
+        while let Some(failures) = self.spend_attempt(job, &failed.error).await {
+            failed.recorded.get_or_insert_with(|| Box::new(failures));
+            if self.is_exhausted(failures.count) {
+                return;
+            }
+        }
+    }
+
+    /// Returns `false` if the lane had a lease that another instance has taken over, and `None` on shutdown.
+    pub(super) async fn release_lease(&mut self) -> Option<bool> {
+        let (Some(held), Mode::Leased(leasing)) = (self.held.take(), self.mode.clone()) else {
+            return Some(true);
+        };
+        let arguments = (&leasing.store, &held.lease.key, held.cooldown);
+        self.connection
+            .call(&arguments, |session, _, (store, key, after)| store.release_lease(session, key, *after))
+            .await
+    }
+
+    /// Returns the time until the lease is checked again.
+    pub(super) fn lease_lost(&self, failed: &Failed) -> Duration {
+        tracing::warn!(consumer = %self.context.consumer, error = %inert(&failed.error), "the lease was lost; the attempt does not count");
+        self.context.metrics.lease_lost();
+        MIN_RECHECK
+    }
+}
+
+fn hold<S: InboxStore>(leasing: &Leasing<S>, grant: Grant, job: &Job) -> Held {
+    let (store, key, duration) = (Arc::clone(&leasing.store), Arc::clone(&grant.key), grant.duration);
+    Held::start(grant, Arc::clone(&job.message), move || {
+        let (store, key) = (Arc::clone(&store), Arc::clone(&key));
+        async move { store.renew_lease(&key, duration).await }
+    })
+}
+
+fn in_flight(remaining: Duration) -> Verdict {
+    Verdict::InFlight(remaining.clamp(MIN_RECHECK, MAX_RECHECK))
+}

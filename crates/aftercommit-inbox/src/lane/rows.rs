@@ -1,0 +1,188 @@
+//! A lane's steps with failures in the database.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::dead_letter::{MAX_ERROR, readable};
+use aftercommit_core::{Delivery, Fault, MessageId};
+use tokio::time::Instant;
+
+use crate::batch_members::ambiguity;
+use crate::consumer::settings::Settings;
+use crate::convert::convert;
+use crate::decide::{Reason, State};
+use crate::failures::{Attempt, Record, Scope, Storage, StoredRow, Transition, stored_rows};
+use crate::lane::Lane;
+use crate::lane::identify::identify;
+use crate::lane::job::Job;
+use crate::scheduler::holds::Until;
+use crate::scheduler::{Scheduler, key_of};
+use crate::settle::Action;
+use crate::store::{InboxStore, failures_of};
+
+/// How long a key leaves its lane while another instance has locked its rows. Finding that out takes a lock timeout.
+const LOCKED_KEY_DELAY: Duration = Duration::from_secs(10);
+
+impl<S: InboxStore> Lane<S> {
+    /// Stores the broker's deliveries whose key is blocked, and returns the others.
+    pub(super) async fn store_blocked(&mut self, mut deliveries: Vec<Delivery>) -> Vec<Delivery> {
+        let Some(storage) = self.context.storage.clone().filter(|storage| storage.may_block_keys()) else {
+            return deliveries;
+        };
+        if self.append_blocked(&storage, &mut deliveries).await.is_none() {
+            // The shutdown releases them.
+            self.context.dispatch.put_back(std::mem::take(&mut deliveries));
+        }
+
+        deliveries
+    }
+
+    /// Returns `None` on shutdown.
+    async fn append_blocked(&mut self, storage: &Storage, deliveries: &mut Vec<Delivery>) -> Option<()> {
+        let lost = deliveries.extract_if(.., |delivery| delivery.is_lost()).count();
+        if lost > 0 {
+            self.context.metrics.lost(lost);
+            self.context.dispatch.update(Scheduler::drop_lost);
+        }
+        // As a waiting row, an ambiguous batch member would be handled.
+        let is_new = |delivery: &Delivery| {
+            key_of(delivery).is_some() && StoredRow::of(delivery).is_none() && ambiguity(delivery).is_none()
+        };
+        let new = Vec::from_iter(deliveries.iter().filter(|delivery| is_new(delivery)));
+        for key in self.blocked_keys(storage, &new).await? {
+            let has_key = |delivery: &Delivery| is_new(delivery) && key_of(delivery) == Some(&key);
+            // One commit for all that are queued, or a busy key would fill the prefetch.
+            let queued = self
+                .context
+                .dispatch
+                .lock()
+                .take_queued(&key, |delivery| is_new(delivery) && !delivery.is_lost());
+            let all = deliveries.iter().filter(|delivery| has_key(delivery)).chain(&queued);
+            let records = Vec::from_iter(
+                all.map(|delivery| unhandled_record(&storage.scope, delivery, &self.context.settings)),
+            );
+            let is_stored = self
+                .connection
+                .call_unless(
+                    |error| error.fault() == Fault::Conflict,
+                    &(&storage.scope, &records),
+                    |session, _, (scope, records)| {
+                        Box::pin(async { failures_of(session)?.append(scope, records).await })
+                    },
+                )
+                .await;
+            if matches!(is_stored, Some(Ok(true))) {
+                self.context.metrics.deferred(records.len());
+                let stored = deliveries.extract_if(.., |delivery| has_key(delivery)).chain(queued);
+                self.context.settler.submit(stored.map(|delivery| (delivery, Action::Stored)).collect());
+            } else {
+                self.context.dispatch.put_back(queued);
+                if is_stored?.is_ok() {
+                    storage.blocked_keys.set(&key, false).await;
+                } else {
+                    let held = deliveries.extract_if(.., |delivery| key_of(delivery) == Some(&key)).collect();
+                    self.context.dispatch.lock().hold(
+                        self.index,
+                        Some(&key),
+                        Until::Due(Instant::now() + LOCKED_KEY_DELAY),
+                        held,
+                    );
+                }
+            }
+        }
+        Some(())
+    }
+
+    async fn blocked_keys(&mut self, storage: &Storage, deliveries: &[&Delivery]) -> Option<Vec<Arc<[u8]>>> {
+        if let Some(keys) = storage.blocked_keys.cached(deliveries).await {
+            return Some(keys);
+        }
+        let arguments = (storage, Arc::clone(&self.context.dispatch), deliveries);
+        self.connection
+            .call(&arguments, |session, _, (storage, dispatch, deliveries)| {
+                Box::pin(async {
+                    storage
+                        .blocked_keys
+                        .query(failures_of(session)?, &storage.scope, dispatch, deliveries)
+                        .await
+                })
+            })
+            .await
+    }
+
+    /// Commits the job's rows, if its next state is in the failure table. Returns `None` on shutdown.
+    pub(super) async fn store_rows(&mut self, job: &Job, reason: &Reason, state: State) -> Option<()> {
+        let Some((storage, transition)) = self.context.storage.as_deref().zip(transition(reason, state))
+        else {
+            return Some(());
+        };
+        let scope = &storage.scope;
+        for delivery in &job.deliveries {
+            let ids = job.id_error.is_none().then(|| (job.id.clone(), job.generated_key.clone()));
+            let record =
+                Record { event_type: job.message.event_type.clone(), ..record(scope, delivery, ids) };
+            let arguments = (scope, record, StoredRow::of(delivery).map(|row| row.id), &transition);
+            self.connection
+                .call(&arguments, |session, _, (scope, record, row, transition)| {
+                    Box::pin(async { failures_of(session)?.store(scope, record, *row, transition).await })
+                })
+                .await?;
+        }
+        let blocks_key = match (transition.delay, &transition.gap) {
+            // The store records the next message of a new dead letter's key, and so has to see it.
+            (None, _) => scope.dead_letters_block || stored_rows(&job.deliveries).next().is_none(),
+            (Some(_), Some(_)) => {
+                storage.schedule.gap_stored();
+                false
+            }
+            (Some(delay), None) => {
+                storage.schedule.poll_within(delay);
+                true
+            }
+        };
+        if let Some(key) = job.key.as_deref().filter(|_| blocks_key && scope.blocks_keys) {
+            storage.blocked_keys.set(key, true).await;
+            stored_rows(&job.deliveries).for_each(StoredRow::abandon_key);
+            // Returns the key's other jobs of this batch to the scheduler, from where they are stored too.
+            self.context.dispatch.lock().hold(self.index, Some(key), Until::Due(Instant::now()), Vec::new());
+        }
+        Some(())
+    }
+}
+
+fn transition(reason: &Reason, state: State) -> Option<Transition> {
+    let delay = match state {
+        State::Stored(delay) => Some(delay),
+        State::DeadLetter { is_stored: true } => None,
+        _ => return None,
+    };
+    let (attempt, error) = match reason {
+        Reason::Attempt(failed, failures, _) => {
+            (Some(Attempt::new(failed.class, &failed.error, *failures)), None)
+        }
+        Reason::Uncounted(failed) => (None, Some(readable(&failed.error, MAX_ERROR))),
+        _ => (None, None),
+    };
+    let early = delay.and(reason.failed()).and_then(|failed| failed.early.as_ref());
+    Some(Transition { delay, attempt, error, gap: early.map(|early| early.gap.clone()) })
+}
+
+/// The record of a delivery that no handler has seen.
+pub(crate) fn unhandled_record(scope: &Scope, delivery: &Delivery, settings: &Settings) -> Record {
+    let converted = convert(delivery, settings, &scope.consumer);
+    let record = record(scope, delivery, identify(delivery, &converted, settings).ok());
+    Record { event_type: converted.message.event_type.clone(), ..record }
+}
+
+/// `ids` is the result of [`identify`].
+fn record(scope: &Scope, delivery: &Delivery, ids: Option<(MessageId, Option<MessageId>)>) -> Record {
+    let message = Arc::clone(&delivery.message);
+    let record = match ids {
+        Some((id, None)) => Record::new(scope, message, Some(id)),
+        // Different messages can share a generated key, so it must not decide which row they get.
+        Some((_, counter_key)) => Record { message_id: counter_key, ..Record::new(scope, message, None) },
+        None => Record::new(scope, message, None),
+    };
+    Record { partition: delivery.partition_hash().map_or(0, u64::cast_signed), ..record }
+        .ordered_by(scope, delivery.ordering_key().cloned())
+}

@@ -1,0 +1,142 @@
+//! Acts on verdicts: acknowledges a job, or records its failure and moves it into the state that [`decide`](crate::decide) chooses.
+
+use super::Lane;
+use super::job::{Failed, Job, Verdict, unrecorded};
+use super::transaction::{Recorded, find_record};
+use crate::batch_members::remove_ambiguous;
+use crate::decide::{Reason, State};
+use crate::failures::stored_rows;
+use crate::metrics::outcome::Outcome;
+use crate::store::{Failures, InboxStore, PartlyApplied, Session as _};
+
+const PARTLY_APPLIED: &str =
+    "its inbox record is committed, so the message may be partly applied and a replay will skip it";
+
+impl<S: InboxStore> Lane<S> {
+    /// Acknowledgements go first, because recording a failure may have to wait for the database.
+    pub(super) async fn settle_jobs(&mut self, mut decided: Vec<(Job, Verdict)>) {
+        remove_ambiguous(&mut self.connection, &self.context, &mut decided).await;
+        let (mut handled, mut others) = (Vec::with_capacity(decided.len()), Vec::new());
+        for (job, verdict) in decided {
+            match verdict {
+                Verdict::Applied => handled.push((job, Outcome::Applied)),
+                Verdict::Rejected => handled.push((job, Outcome::Rejected)),
+                Verdict::Duplicate | Verdict::HandlerDuplicate => handled.push((job, Outcome::Duplicate)),
+                Verdict::Failed(failed) => others.push((job, Err(failed))),
+                Verdict::Busy => others.push((job, Ok(Reason::Busy))),
+                Verdict::InFlight(delay) => others.push((job, Ok(Reason::InFlight(delay)))),
+                Verdict::Stopped => others.push((job, Ok(Reason::Stopped))),
+            }
+        }
+        if !handled.is_empty() {
+            // The inbox record supersedes the lease, so there is nothing to release.
+            self.held = None;
+            self.context.acknowledge(handled);
+        }
+        for (job, reason) in others {
+            let reason = match reason {
+                Ok(reason) => reason,
+                Err(failed) => self.record(&job, failed).await.unwrap_or(Reason::Stopped),
+            };
+            self.move_on(job, reason).await;
+        }
+    }
+
+    /// Settles a message that failed to decode. If the inbox has its record it is a duplicate, so that a message that
+    /// was already applied is never dead-lettered.
+    pub(super) async fn settle_undecodable(&mut self, job: Job, failed: Failed) {
+        let Some(job) = self.unblocked(vec![job]).pop() else { return };
+        if job.id_error.is_some() {
+            // It can be neither claimed nor counted.
+            self.context.health.record_error(&failed.error);
+            let failed = Failed { is_final: true, ..failed };
+            return self.move_on(job, Reason::Attempt(failed, unrecorded(1), Recorded::No)).await;
+        }
+        let known = if self.context.stop.is_cancelled() { None } else { self.is_recorded(&job).await };
+        let verdict = match known {
+            Some(Recorded::Yes) => Verdict::Duplicate,
+            Some(Recorded::No | Recorded::Partly) => Verdict::Failed(failed),
+            None => Verdict::Stopped,
+        };
+        self.settle_jobs(vec![(job, verdict)]).await;
+    }
+
+    /// Moves a job that was not applied into its next state.
+    pub(super) async fn move_on(&mut self, mut job: Job, reason: Reason) {
+        // The broker redelivers lost deliveries by itself, and their outcome is counted then.
+        self.context.metrics.lost(job.deliveries.extract_if(.., |delivery| delivery.is_lost()).count());
+        if job.deliveries.is_empty() {
+            return;
+        }
+        let state = self.context.decide(&job, &reason);
+        match self.store_rows(&job, &reason, state).await {
+            Some(()) => self.context.enter(self.index, job, &reason, state),
+            None => self.context.enter(self.index, job, &Reason::Stopped, State::Queued),
+        }
+    }
+
+    /// Records a failure after its transaction has ended, and gathers what the decision needs. Returns `None` on shutdown.
+    async fn record(&mut self, job: &Job, mut failed: Failed) -> Option<Reason> {
+        // A handler's own COMMIT clears the lease too, and the lookup below finds its inbox record.
+        if !self.release_lease().await? && !failed.broke_transaction {
+            return Some(Reason::InFlight(self.lease_lost(&failed)));
+        }
+        let context = &*self.context;
+        if let Some(early) = failed.early.as_ref().filter(|_| !failed.broke_transaction) {
+            let timeout = early.timeout(&context.policy.retry);
+            let is_overdue = if context.storage_for(job).is_some() {
+                stored_rows(&job.deliveries).any(|row| row.expired_gap == Some(early.gap.last_applied))
+            } else {
+                let is_overdue = |delivery| {
+                    context
+                        .dispatch
+                        .update(|it, now| it.early().is_overdue(&early.gap, timeout, delivery, now))
+                };
+                context.remaining_delay(job).is_none() && job.deliveries.iter().any(is_overdue)
+            };
+            if !is_overdue {
+                return Some(Reason::Early(failed, timeout));
+            }
+        }
+        context.health.record_error(&failed.error);
+        if context.settings.breaker.selection.selects(&failed) {
+            let is_counted =
+                context.dispatch.update(|it, now| it.breaker().record_failure(job, &failed.error, now));
+            context.breaker_result.notify_one();
+            if !is_counted {
+                self.connection.rule_out_outage();
+                return Some(Reason::Uncounted(failed));
+            }
+        }
+        let failures = match failed.recorded.take() {
+            Some(failures) => *failures,
+            None => self.spend_attempt(job, &failed.error).await?,
+        };
+        let broke_transaction = failed.broke_transaction;
+        let mut reason = Reason::Attempt(failed, failures, Recorded::No);
+        if (broke_transaction || matches!(self.context.decide(job, &reason), State::DeadLetter { .. }))
+            && let Reason::Attempt(failed, _, recorded) = &mut reason
+        {
+            *recorded = self.is_recorded(job).await?;
+            match recorded {
+                Recorded::No => {}
+                Recorded::Yes => failed.error = format!("{}; {PARTLY_APPLIED}", failed.error),
+                Recorded::Partly => failed.error = format!("{}; {PartlyApplied}", failed.error),
+            }
+        }
+        Some(reason)
+    }
+
+    pub(super) async fn spend_attempt(&mut self, job: &Job, error: &str) -> Option<Failures> {
+        let arguments = (job.counter_key(), error);
+        self.connection
+            .call(&arguments, |session, consumer, (id, error)| session.record_failure(consumer, id, error))
+            .await
+    }
+
+    async fn is_recorded(&mut self, job: &Job) -> Option<Recorded> {
+        self.connection
+            .call(&job.id, |session, consumer, id| Box::pin(find_record(session, consumer, id)))
+            .await
+    }
+}

@@ -1,0 +1,52 @@
+//! Exchanges the time of a source's last success with the other instances, for the [circuit breaker](crate::scheduler::breaker).
+
+use std::sync::Arc;
+
+use aftercommit_core::{Fault, StoreError, chain, inert};
+use tokio::time::{Instant, sleep};
+
+use crate::control::ConsumerControl;
+use crate::lane::context::Context;
+use crate::scheduler::Scheduler;
+use crate::scheduler::breaker::SHARE_INTERVAL;
+
+/// Runs until the run stops. It writes only after a success, and reads only while messages fail.
+pub(super) async fn share(context: Arc<Context>, mut store: Option<Arc<dyn ConsumerControl>>) {
+    let Context { consumer, dispatch, breaker_result, stop, .. } = &*context;
+    while stop.run_until_cancelled(breaker_result.notified()).await.is_some() {
+        let is_failing = dispatch.update(Scheduler::check_breaker);
+        if is_failing {
+            breaker_result.notify_one();
+        }
+        // The lanes report an unavailable database.
+        if let Some(control) = &store
+            && let Err(error) = exchange(&context, &**control, is_failing).await
+            && error.fault() == Fault::Schema
+        {
+            tracing::warn!(%consumer, error = %inert(chain(&error)), "the circuit breaker sees only this instance's successes until it restarts");
+            store = None;
+        }
+        stop.run_until_cancelled(sleep(SHARE_INTERVAL)).await;
+    }
+}
+
+async fn exchange(
+    context: &Context,
+    store: &dyn ConsumerControl,
+    is_failing: bool,
+) -> Result<(), StoreError> {
+    let (consumer, source) = (&context.consumer, &context.spans.subscription.source);
+    let unshared = context.dispatch.lock().breaker().take_unshared();
+    if let Some(began) = unshared {
+        // The statement's own delay must not make a success from before an outage look like one after its first failures.
+        store.record_success(consumer, source, began.elapsed() + SHARE_INTERVAL).await?;
+    }
+    let asked_at = Instant::now();
+    if is_failing
+        && let Some(began) =
+            store.last_success(consumer, source).await?.and_then(|age| asked_at.checked_sub(age))
+    {
+        context.dispatch.update(|scheduler, now| scheduler.record_success(began, true, now));
+    }
+    Ok(())
+}
