@@ -50,7 +50,7 @@ mod audit;
 mod clock;
 #[cfg(feature = "_database")]
 mod control;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(feature = "_database")]
 mod counters;
 #[cfg(feature = "_database")]
 mod dialect;
