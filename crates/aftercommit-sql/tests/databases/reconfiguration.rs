@@ -8,7 +8,6 @@ use aftercommit_inbox::Consumer;
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::{Query, StoredFailures};
 use aftercommit_inbox::letters::{Bulk, Filter};
-use aftercommit_model_store::Edit;
 
 use crate::database::{Database, Store};
 use crate::harness::{Harness, Mode, message, stop};
@@ -61,7 +60,7 @@ async fn messages_wait_for_rows_of_a_former_key<S: Store>(database: &Database<S>
         enqueue(&harness, [message("c", 0)]).await;
         harness.expect(2, &[(state, 1), (Waiting, 1)]).await;
         replay(database).await;
-        database.store.edit(Edit::EndDelays).await;
+        harness.make_due().await;
         harness.expect(4, &[]).await;
         assert_eq!(harness.recorder.order_of("a"), [0, 1], "from {old} to {new}");
         stop(running).await;
@@ -83,7 +82,7 @@ async fn instances_with_different_keys_keep_the_order_side_by_side<S: Store>(dat
         instance.send([message("a", number)]).await;
         instance.expect(1, &[(Retrying, 1), (Waiting, number - 1)]).await;
     }
-    database.store.edit(Edit::EndDelays).await;
+    old.make_due().await;
     old.expect(5, &[]).await;
     assert_eq!(old.recorder.order_of("a"), [0, 1, 2, 3, 4]);
     stop(running).await;
@@ -147,7 +146,7 @@ async fn rows_run_in_order_after_a_return_to_the_broker<S: Store>(database: &Dat
         // The new dead letter is at the broker.
         harness.expect(1, &[(Retrying, 1), (Waiting, 1)]).await;
         harness.recorder.fail("a-0", 0, Failure::transient);
-        database.store.edit(Edit::EndDelays).await;
+        harness.make_due().await;
         harness.expect(3, &[]).await;
         assert_eq!(harness.recorder.order_of("a"), [0, 1], "{mode:?}");
         stop(running).await;
