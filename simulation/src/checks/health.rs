@@ -12,6 +12,10 @@ use crate::scenario::traffic::Behaviour;
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
 const DEADLINE: Duration = Duration::from_secs(60);
 
+/// After one of these, the circuit breaker needs new failures before it reports an outage again.
+const STOPS_PROBES: [Fault; 5] =
+    [Fault::DatabaseOutage, Fault::BrokerOutage, Fault::Disconnect, Fault::ReportedOutage, Fault::Freeze];
+
 pub(super) fn tick(view: &View<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for instance in view.running() {
@@ -122,6 +126,7 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
     } else if began(Fault::ReportedOutage).is_some_and(|at| has_step(at, TICK, &is_reported)) {
         Some("handler")
     } else if instance.settings.has_breaker
+        && !view.had(&STOPS_PROBES, view.ago(RECOVERY_TIME))
         && view
             .instances_since(view.ago(DEADLINE * 2))
             .all(|it| it.not_ready_since.is_empty() && it.exit.is_none())
