@@ -51,7 +51,7 @@ use crate::store::InboxStore;
 /// ```
 pub struct Consumer<S: InboxStore> {
     pub(crate) store: Arc<S>,
-    pub(crate) mode: Mode<S>,
+    pub(crate) mode: Arc<Mode<S>>,
     pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
     pub(crate) settings: Settings,
     pub(crate) on_dead_letter: Option<OnDeadLetter>,
@@ -113,12 +113,12 @@ impl<S: InboxStore> Consumer<S> {
         S: LeaseStore,
     {
         let store = Arc::new(store);
-        let mode = Mode::Leased(Arc::new(Leasing::new(Arc::clone(&store), handler)));
+        let mode = Arc::new(Mode::Leased(Leasing::new(Arc::clone(&store), handler)));
         Self { store, mode, retention: None, settings: Settings::default(), on_dead_letter: None }
     }
 
     fn with(store: S, handler: AnyHandler<S>) -> Self {
-        let (mode, settings) = (Mode::Transactional(Arc::new(handler)), Settings::default());
+        let (mode, settings) = (Arc::new(Mode::Transactional(handler)), Settings::default());
         Self { store: Arc::new(store), mode, retention: None, settings, on_dead_letter: None }
     }
 

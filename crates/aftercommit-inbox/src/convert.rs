@@ -2,7 +2,6 @@
 
 pub(crate) mod hooks;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use aftercommit_core::cloud_events::{self, Attributes};
@@ -13,7 +12,7 @@ use aftercommit_core::{
 use sha2::{Digest as _, Sha256};
 
 use crate::consumer::settings::Settings;
-use crate::panic::panic_text;
+use crate::panic::catch;
 
 /// A longer key is replaced by its digest, because it has to fit a dead letter's header. Databases store it, so it must not change.
 const MAX_DERIVED_KEY: usize = 256;
@@ -32,10 +31,10 @@ pub(crate) fn convert(delivery: &Delivery, settings: &Settings, consumer: &Consu
     }
     restore_fields(&mut message, settings, consumer);
     let copy = Arc::make_mut(&mut message);
-    let result = catch_unwind(AssertUnwindSafe(|| converters.iter().try_for_each(|it| it.convert(copy))));
+    let result = catch(|| converters.iter().try_for_each(|it| it.convert(copy)));
     let error = match result {
         Ok(converted) => converted.err().map(|error| chain(&*error)),
-        Err(panic) => Some(format!("the converter panicked: {}", panic_text(&*panic))),
+        Err(panic) => Some(format!("the converter panicked: {panic}")),
     };
     Converted { message, error }
 }
@@ -46,8 +45,8 @@ pub(crate) fn set_ordering_key(delivery: &mut Delivery, settings: &Settings, con
     let derived = settings.hooks.key.as_ref().and_then(|key_of| {
         let message = convert(delivery, settings, consumer).message;
         settings.check_body(&message).ok()?;
-        catch_unwind(AssertUnwindSafe(|| key_of(&message))).unwrap_or_else(|panic| {
-            tracing::error!(%consumer, panic = %inert(panic_text(&*panic)), "the key function panicked; using the message's own key");
+        catch(|| key_of(&message)).unwrap_or_else(|panic| {
+            tracing::error!(%consumer, panic = %inert(&panic), "the key function panicked; using the message's own key");
             None
         })
     });

@@ -53,7 +53,7 @@ struct Shared<S: InboxStore> {
     sessions: Sessions<S::Session>,
     lanes: Semaphore,
     in_flight: InFlight,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     _pruning: DropGuard,
 }
 

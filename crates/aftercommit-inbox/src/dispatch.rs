@@ -1,12 +1,13 @@
 //! Shares the [`Scheduler`] between tasks: supplies the time, and wakes the lanes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aftercommit_core::Delivery;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::panic::lock;
 use crate::scheduler::{Scheduler, Take};
 
 pub(crate) struct Dispatch {
@@ -43,7 +44,7 @@ impl Dispatch {
 
     /// For queries, and for events that need no time and make no message runnable.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Scheduler> {
-        self.scheduler.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.scheduler)
     }
 
     pub(crate) fn push(&self, deliveries: impl IntoIterator<Item = Delivery>) -> usize {

@@ -21,14 +21,14 @@ pub(crate) async fn poll_sequences(context: Arc<Context>) {
     let Context { dispatch, settler, metrics, early_event, stop, .. } = &*context;
     let mut interval = MIN_POLL;
     loop {
-        let limit = if dispatch.lock().early().is_empty() { Duration::MAX } else { interval - MIN_POLL };
+        let limit = if dispatch.lock().early.is_empty() { Duration::MAX } else { interval - MIN_POLL };
         match stop.run_until_cancelled(timeout(limit, early_event.notified())).await {
             Some(Ok(())) => interval = MIN_POLL,
             Some(Err(_)) => {}
             None => return,
         }
         sleep(MIN_POLL).await;
-        let aggregates = dispatch.lock().early().aggregates();
+        let aggregates = dispatch.lock().early.aggregates();
         let Some(last_applied) = context.last_applied.get().filter(|_| !aggregates.is_empty()) else {
             continue;
         };
@@ -37,7 +37,7 @@ pub(crate) async fn poll_sequences(context: Arc<Context>) {
             tracing::debug!(error = %inert(chain(error)), "failed to read the sequences of early events");
         });
         settler.submit(dispatch.update(|scheduler, now| {
-            let events = scheduler.early();
+            let events = &mut scheduler.early;
             events.advance(aggregates.iter().map(String::as_str).zip(numbers.iter().flatten().copied()), now);
             metrics.lost(events.drop_lost());
             let ready = events.take_ready(now);

@@ -28,24 +28,8 @@ pub enum EvidenceKind {
 }
 
 impl Evidence {
-    pub(crate) const fn committed(delivery: &Delivery) -> Self {
-        Self { delivery: delivery.id(), kind: EvidenceKind::Committed }
-    }
-
-    pub(crate) const fn duplicate(delivery: &Delivery) -> Self {
-        Self { delivery: delivery.id(), kind: EvidenceKind::Duplicate }
-    }
-
-    pub(crate) const fn parked(delivery: &Delivery, receipt: Receipt) -> Self {
-        Self { delivery: delivery.id(), kind: EvidenceKind::Parked(receipt) }
-    }
-
-    pub(crate) const fn stored(delivery: &Delivery) -> Self {
-        Self { delivery: delivery.id(), kind: EvidenceKind::Stored }
-    }
-
-    pub(crate) const fn discarded(delivery: &Delivery) -> Self {
-        Self { delivery: delivery.id(), kind: EvidenceKind::Discarded }
+    pub(crate) const fn new(delivery: &Delivery, kind: EvidenceKind) -> Self {
+        Self { delivery: delivery.id(), kind }
     }
 
     /// The reason for the acknowledgement.
@@ -75,7 +59,7 @@ mod tests {
     async fn evidence_settles_its_own_delivery() {
         let connection = Connection::default();
         let delivery = connection.delivery("1", "k");
-        let evidence = Evidence::committed(&delivery);
+        let evidence = Evidence::new(&delivery, EvidenceKind::Committed);
         assert!(settle(delivery, evidence).await.is_ok());
         assert!(connection.has_acked());
     }
@@ -84,7 +68,7 @@ mod tests {
     async fn evidence_of_another_delivery_settles_nothing() {
         let connection = Connection::default();
         let (one, other) = (connection.delivery("1", "k"), connection.delivery("1", "k"));
-        let evidence = Evidence::committed(&other);
+        let evidence = Evidence::new(&other, EvidenceKind::Committed);
         assert!(matches!(settle(one, evidence).await, Err(SettleError::Lost { .. })));
         assert!(!connection.has_acked());
     }

@@ -2,7 +2,7 @@
 
 pub(crate) mod gate;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use aftercommit_core::Signal;
@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::control::PauseRequests;
 use crate::environment;
+use crate::panic::lock;
 use crate::settle::waiting::Waiting;
 
 /// The health of a running consumer. Clones observe the same consumer, and no method waits.
@@ -21,7 +22,7 @@ use crate::settle::waiting::Waiting;
 #[derive(Clone, Debug)]
 pub struct Health(pub(crate) Vec<SubscriptionHealth>);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SubscriptionHealth {
     /// The consumer and the source.
     name: String,
@@ -49,7 +50,7 @@ pub(crate) struct Status {
 pub(crate) struct RunHealth {
     pub(crate) signals: Vec<Signal>,
     pub(crate) lanes: Vec<Busy>,
-    pub(crate) waiting: Option<Waiting>,
+    pub(crate) waiting: Option<Arc<Waiting>>,
 }
 
 /// The earlier name of [`HealthIssue`].
@@ -119,20 +120,11 @@ impl Health {
 
 impl SubscriptionHealth {
     pub(crate) fn new(name: String, signals: Vec<Signal>, stuck_after: Duration) -> Self {
-        let (stop, ended) = (CancellationToken::new(), CancellationToken::new());
-        Self {
-            name,
-            signals,
-            status: Arc::default(),
-            stuck_after,
-            pause: PauseRequests::default(),
-            stop,
-            ended,
-        }
+        Self { name, signals, stuck_after, ..Self::default() }
     }
 
     pub(crate) fn status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.status)
     }
 
     pub(crate) fn record_error(&self, error: &str) {
@@ -180,21 +172,17 @@ pub(crate) struct Busy(Arc<Mutex<Option<Instant>>>);
 
 impl Busy {
     pub(crate) fn enter(&self) -> BusyGuard {
-        self.set(Some(Instant::now()));
+        self.touch();
         BusyGuard(self.clone())
     }
 
     /// Records progress, which restarts the stuck-lane timer.
     pub(crate) fn touch(&self) {
-        self.set(Some(Instant::now()));
+        *lock(&self.0) = Some(Instant::now());
     }
 
     fn busy_for(&self) -> Option<Duration> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).map(|since| since.elapsed())
-    }
-
-    fn set(&self, since: Option<Instant>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = since;
+        lock(&self.0).map(|since| since.elapsed())
     }
 }
 
@@ -203,7 +191,7 @@ pub(crate) struct BusyGuard(Busy);
 
 impl Drop for BusyGuard {
     fn drop(&mut self) {
-        self.0.set(None);
+        *lock(&self.0.0) = None;
     }
 }
 

@@ -31,12 +31,10 @@ use tokio_util::sync::DropGuard;
 
 use self::connection::Connection;
 use self::context::Context;
-use self::job::{Failed, Job};
-use self::prepare::{Begun, begin};
-use self::sessions::Sessions;
+use self::job::{Failed, Job, PreparedBatch};
+use self::prepare::begin;
 use crate::backoff::outage_backoff;
 use crate::handler::mode::Mode;
-use crate::health::Busy;
 use crate::health::gate::Paused;
 use crate::lease::heartbeat::Held;
 use crate::scheduler::Scheduler;
@@ -48,9 +46,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Lane<S: InboxStore> {
     index: usize,
     context: Arc<Context>,
-    mode: Mode<S>,
+    mode: Arc<Mode<S>>,
     connection: Connection<S>,
-    busy: Busy,
     /// Set from an infrastructure failure until its message has another result, with the number of reruns.
     outage: Option<(Paused, u32)>,
     /// In lease mode, the lease of the current message.
@@ -59,8 +56,8 @@ pub(crate) struct Lane<S: InboxStore> {
     rerun: Option<Job>,
     /// The counter key and the lock of a message that runs in [isolation](crash_loop).
     isolated: Option<(MessageId, DropGuard)>,
-    /// Whether the rate limit's last permit is unused, because its event was early and never reached the application.
-    has_permit: bool,
+    /// The rate limit's permits that an early event has left unused, because it never reached the application.
+    permits: usize,
     /// How many deliveries to take next, if that is more than a batch: suspects share their bookkeeping.
     lookahead: usize,
     /// Limits the next batch after one that exceeded its time budget, because all keys of a batch wait for its slow handlers.
@@ -68,29 +65,26 @@ pub(crate) struct Lane<S: InboxStore> {
     /// Whether the current batch is one message that needed no lookup before its claim, so that the next is likely the same.
     is_single: bool,
     /// The message that was taken in order to [claim it ahead](Connection::transact).
-    next: Option<Begun>,
+    next: Option<PreparedBatch>,
 }
 
 impl<S: InboxStore> Lane<S> {
     pub(crate) fn new(
         index: usize,
         context: Arc<Context>,
-        mode: Mode<S>,
-        store: Arc<S>,
-        sessions: Sessions<S::Session>,
-        busy: Busy,
+        mode: Arc<Mode<S>>,
+        connection: Connection<S>,
     ) -> Self {
         Self {
-            connection: Connection::new(Arc::clone(&context), store, sessions, busy.clone()),
+            connection,
             index,
             context,
             mode,
-            busy,
             outage: None,
             held: None,
             rerun: None,
             isolated: None,
-            has_permit: false,
+            permits: 0,
             lookahead: 0,
             take_limit: usize::MAX,
             is_single: false,
@@ -108,21 +102,21 @@ impl<S: InboxStore> Lane<S> {
             else {
                 return;
             };
-            let _busy = self.busy.enter();
+            let _busy = self.connection.busy.enter();
             let deliveries = self.store_blocked(deliveries).await;
             self.process(begin(deliveries, &context)).await;
             while let Some(mut next) = self.next.take() {
-                for job in &mut next.batch.jobs {
+                for job in &mut next.jobs {
                     job.deliveries = self.store_blocked(std::mem::take(&mut job.deliveries)).await;
                 }
-                next.batch.jobs.retain(|job| !job.deliveries.is_empty());
+                next.jobs.retain(|job| !job.deliveries.is_empty());
                 self.process(next).await;
             }
             self.connection.release().await;
         }
     }
 
-    async fn process(&mut self, Begun { mut batch, ids }: Begun) {
+    async fn process(&mut self, mut batch: PreparedBatch) {
         self.is_single =
             batch.jobs.len() == 1 && self.context.settings.max_batch == 1 && !self.mode.is_leased();
         self.context.metrics.prepared(&batch);
@@ -135,14 +129,14 @@ impl<S: InboxStore> Lane<S> {
         if !batch.jobs.is_empty() {
             let began = Instant::now();
             let jobs = self.skip_former_ids(batch.jobs).await;
-            match self.mode.clone() {
+            match &*Arc::clone(&self.mode) {
                 Mode::Transactional(_) => self.process_jobs(jobs).await,
-                Mode::Leased(leasing) => self.process_leased(&leasing, jobs).await,
+                Mode::Leased(leasing) => self.process_leased(leasing, jobs).await,
             }
-            self.context.metrics.decided(began.elapsed());
+            self.context.metrics.seconds.record(began.elapsed());
         }
-        let next = self.next.as_ref().map(|next| &next.batch);
-        self.context.dispatch.update(|scheduler, now| scheduler.finish(self.index, &ids, next, now));
+        let next = self.next.as_ref();
+        self.context.dispatch.update(|scheduler, now| scheduler.finish(self.index, &batch.ids, next, now));
         self.connection.stop_trying();
         self.outage = None;
     }
@@ -155,7 +149,8 @@ impl<S: InboxStore> Lane<S> {
 
     /// Returns `None` if the lane is stopping or the jobs are lost.
     async fn wait_for_rate_limit(&mut self, jobs: &[Job]) -> Option<()> {
-        let permits = jobs.len().saturating_sub(std::mem::take(&mut self.has_permit).into());
+        let permits = jobs.len().saturating_sub(self.permits);
+        self.permits = self.permits.saturating_sub(jobs.len());
         let Some(limiter) = self.context.limiter.clone().filter(|_| permits > 0) else { return Some(()) };
         self.wait(jobs, limiter.acquire(permits)).await
     }
@@ -166,7 +161,7 @@ impl<S: InboxStore> Lane<S> {
         tracing::warn!(%consumer, lane = self.index, error = %inert(&failed.error), "the handler reports an infrastructure failure; pausing consumption");
         health.record_error(&failed.error);
         if self.outage.is_none() {
-            metrics.paused();
+            metrics.pauses.increment(1);
         }
         let reruns = self.outage.as_ref().map_or(0, |(_, reruns)| reruns.saturating_add(1));
         self.outage = Some((handler_gate.pause(&readable(&failed.error, MAX_ERROR)), reruns));
@@ -185,7 +180,7 @@ impl<S: InboxStore> Lane<S> {
         self.connection.release().await;
         let (mut until, stop) = (std::pin::pin!(until), self.connection.stop());
         while jobs.iter().any(|job| job.has_effect || !job.is_lost()) {
-            self.busy.touch();
+            self.connection.busy.touch();
             if let Ok(result) = stop.run_until_cancelled(timeout(CHECK_INTERVAL, &mut until)).await? {
                 return Some(result);
             }

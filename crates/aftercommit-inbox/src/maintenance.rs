@@ -46,7 +46,7 @@ pub(crate) struct Maintenance {
     pub(crate) instance: String,
     pub(crate) settings: Settings,
     pub(crate) health: SubscriptionHealth,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) topology: Signal,
     pub(crate) advisor: Option<Advisor>,
     /// `None` if the subscription reports no progress.
@@ -101,7 +101,7 @@ pub(crate) fn spawn_for_run(
     spawn_tracked(&tasks, failure.watch(poll_sequences(Arc::clone(context))));
     spawn(failure.watch(successes::share(Arc::clone(context), control)));
     if let Some(poller) = poller {
-        spawn_tracked(&tasks, failure.watch(poller.run(context.stop.clone(), lanes.clone())));
+        spawn_tracked(&tasks, failure.watch(poller.run(lanes.clone())));
     }
     tasks.close();
     tasks

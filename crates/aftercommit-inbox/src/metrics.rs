@@ -3,7 +3,6 @@
 pub(crate) mod outcome;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use aftercommit_core::{
     ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled, Subscription,
@@ -68,29 +67,26 @@ pub mod name {
 }
 
 /// One consumer's metric handles, registered once.
-#[derive(Clone)]
-pub(crate) struct Metrics(Arc<Instruments>);
-
-struct Instruments {
+pub(crate) struct Metrics {
     outcomes: Vec<(Outcome, Counter)>,
     /// The values of `outcomes`, which a counter does not expose.
-    counts: Counts,
+    pub(crate) counts: Counts,
     parked: Vec<(FailureClass, Counter)>,
     faults: Vec<(Fault, Counter)>,
     settled: Vec<(&'static str, Counter)>,
     redelivered: Counter,
     lost: Counter,
     generated_ids: Counter,
-    copy_failed: Counter,
-    pauses: Counter,
+    pub(crate) copy_failed: Counter,
+    pub(crate) pauses: Counter,
     batch: Histogram,
-    seconds: Histogram,
+    pub(crate) seconds: Histogram,
     in_flight: Gauge,
     blocked_keys: Gauge,
-    takeovers: Counter,
-    leases_lost: Counter,
-    pruned: Counter,
-    deferred: Counter,
+    pub(crate) takeovers: Counter,
+    pub(crate) leases_lost: Counter,
+    pub(crate) pruned: Counter,
+    pub(crate) deferred: Counter,
 }
 
 /// Counts one blocked key until it is dropped.
@@ -104,12 +100,12 @@ impl Drop for BlockedKey {
 }
 
 impl Metrics {
-    pub(crate) fn new(consumer: &ConsumerName, product: &'static str) -> Self {
+    pub(crate) fn new(consumer: &ConsumerName, product: &'static str) -> Arc<Self> {
         let labels = [("consumer", consumer.as_str().to_owned()), ("product", product.to_owned())];
-        let with = |key: &'static str, value: &'static str| {
+        let labelled = |name: &'static str, key: &'static str, value: &str| {
             let mut labels = labels.to_vec();
             labels.push((key, value.to_owned()));
-            labels
+            counter!(name, &labels)
         };
         let classes =
             [FailureClass::Transient, FailureClass::Poison, FailureClass::Invariant, FailureClass::Crash];
@@ -124,20 +120,12 @@ impl Metrics {
             Fault::Schema,
         ];
         let settled = ["staged", "sent", "confirmed", "lost", "failed"];
-        Self(Arc::new(Instruments {
-            outcomes: Outcome::ALL
-                .map(|outcome| (outcome, counter!(name::MESSAGES, &with("outcome", outcome.as_str()))))
-                .to_vec(),
+        Arc::new(Self {
+            outcomes: Outcome::ALL.map(|it| (it, labelled(name::MESSAGES, "outcome", it.as_str()))).to_vec(),
             counts: Counts::new(),
-            parked: classes
-                .map(|class| (class, counter!(name::PARKED, &with("class", class.as_str()))))
-                .to_vec(),
-            faults: faults
-                .map(|fault| (fault, counter!(name::FAULTS, &with("fault", fault.as_str()))))
-                .to_vec(),
-            settled: settled
-                .map(|result| (result, counter!(name::SETTLED, &with("result", result))))
-                .to_vec(),
+            parked: classes.map(|it| (it, labelled(name::PARKED, "class", it.as_str()))).to_vec(),
+            faults: faults.map(|it| (it, labelled(name::FAULTS, "fault", it.as_str()))).to_vec(),
+            settled: settled.map(|it| (it, labelled(name::SETTLED, "result", it))).to_vec(),
             redelivered: counter!(name::REDELIVERED, &labels),
             lost: counter!(name::LOST, &labels),
             generated_ids: counter!(name::MADE_UP, &labels),
@@ -151,48 +139,28 @@ impl Metrics {
             leases_lost: counter!(name::LEASES_LOST, &labels),
             deferred: counter!(name::DEFERRED, &labels),
             pruned: counter!(name::PRUNED, &labels),
-        }))
+        })
     }
 
     pub(crate) fn received(&self, delivery: &Delivery) {
-        self.0.in_flight.increment(1.0);
+        self.in_flight.increment(1.0);
         if delivery.redelivered == Redelivered::Yes {
-            self.0.redelivered.increment(1);
+            self.redelivered.increment(1);
         }
     }
 
-    fn dropped(&self, deliveries: usize) {
-        self.0.in_flight.decrement(count(deliveries));
-    }
-
-    pub(crate) fn takeover(&self) {
-        self.0.takeovers.increment(1);
-    }
-
-    pub(crate) fn lease_lost(&self) {
-        self.0.leases_lost.increment(1);
-    }
-
-    pub(crate) fn pruned(&self, records: u64) {
-        self.0.pruned.increment(records);
-    }
-
-    pub(crate) fn deferred(&self, messages: usize) {
-        self.0.deferred.increment(messages as u64);
-    }
-
     pub(crate) fn lost(&self, deliveries: usize) {
-        self.0.lost.increment(deliveries as u64);
-        self.dropped(deliveries);
+        self.lost.increment(deliveries as u64);
+        self.in_flight.decrement(count(deliveries));
     }
 
     pub(crate) fn key_blocked(&self) -> BlockedKey {
-        self.0.blocked_keys.increment(1.0);
-        BlockedKey(self.0.blocked_keys.clone())
+        self.blocked_keys.increment(1.0);
+        BlockedKey(self.blocked_keys.clone())
     }
 
     pub(crate) fn prepared(&self, batch: &PreparedBatch) {
-        self.0.generated_ids.increment(batch.generated_ids as u64);
+        self.generated_ids.increment(batch.generated_ids as u64);
         self.lost(batch.lost);
         if batch.generated_ids > 0 {
             tracing::warn!(
@@ -203,41 +171,25 @@ impl Metrics {
     }
 
     pub(crate) fn committed(&self, messages: usize) {
-        self.0.batch.record(count(messages));
-    }
-
-    pub(crate) fn decided(&self, took: Duration) {
-        self.0.seconds.record(took.as_secs_f64());
+        self.batch.record(count(messages));
     }
 
     pub(crate) fn outcome(&self, outcome: Outcome) {
-        add(&self.0.outcomes, &outcome);
-        self.0.counts.increment(outcome);
-    }
-
-    pub(crate) fn counts(&self) -> Counts {
-        self.0.counts.clone()
+        add(&self.outcomes, &outcome);
+        self.counts.increment(outcome);
     }
 
     pub(crate) fn parked(&self, class: FailureClass) {
         self.outcome(Outcome::Parked);
-        add(&self.0.parked, &class);
-    }
-
-    pub(crate) fn copy_failed(&self) {
-        self.0.copy_failed.increment(1);
+        add(&self.parked, &class);
     }
 
     pub(crate) fn fault(&self, fault: Fault) {
-        add(&self.0.faults, &fault);
-    }
-
-    pub(crate) fn paused(&self) {
-        self.0.pauses.increment(1);
+        add(&self.faults, &fault);
     }
 
     pub(crate) fn settled(&self, settled: &Result<Settled, SettleError>) {
-        self.dropped(1);
+        self.in_flight.decrement(1.0);
         let result = match settled {
             Ok(Settled::Staged) => "staged",
             Ok(Settled::Sent) => "sent",
@@ -245,7 +197,7 @@ impl Metrics {
             Err(SettleError::Lost { .. }) => "lost",
             Err(_) => "failed",
         };
-        add(&self.0.settled, &result);
+        add(&self.settled, &result);
     }
 }
 

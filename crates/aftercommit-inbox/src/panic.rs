@@ -1,4 +1,17 @@
-//! Describes the panics of application code.
+//! Describes the panics of application code, and keeps one from spreading through a mutex.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks a mutex, even if it is poisoned.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The error is the message of a panic.
+pub(crate) fn catch<T>(call: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(call)).map_err(|panic| panic_text(&*panic).to_owned())
+}
 
 /// Returns a panic's message.
 pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> &str {

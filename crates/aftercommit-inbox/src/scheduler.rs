@@ -33,9 +33,9 @@ const BACKLOG_PER_LANE: usize = 10;
 pub(crate) struct Scheduler {
     queues: Queues,
     holds: Holds,
-    early: EarlyEvents,
+    pub(crate) early: EarlyEvents,
     in_flight: InFlight,
-    breaker: Breaker,
+    pub(crate) breaker: Breaker,
     batches: Vec<Batch>,
     /// The longest idle first. A woken lane stays here until it takes a batch.
     idle: VecDeque<Idle>,
@@ -43,7 +43,7 @@ pub(crate) struct Scheduler {
     recheck_at: Instant,
     capabilities: Capabilities,
     blocks_keys: bool,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     is_partitioned: bool,
     newest: Option<DeliveryId>,
     is_closed: bool,
@@ -76,7 +76,7 @@ impl Scheduler {
         capabilities: &Capabilities,
         retry: &RetryPolicy,
         breaker: Breaker,
-        metrics: Metrics,
+        metrics: Arc<Metrics>,
         now: Instant,
     ) -> Self {
         Self {
@@ -165,9 +165,9 @@ impl Scheduler {
         self.queues.take_queued(key, select)
     }
 
-    /// Marks a batch's ids as in flight, and returns them. A job whose id is in another lane is removed until that lane finishes.
-    pub(crate) fn begin(&mut self, batch: &mut PreparedBatch) -> Vec<MessageId> {
-        self.in_flight.enter(batch)
+    /// Marks a batch's ids as in flight. A job whose id is in another lane is removed until that lane finishes.
+    pub(crate) fn begin(&mut self, batch: &mut PreparedBatch) {
+        self.in_flight.enter(batch);
     }
 
     /// Leaves the jobs that the circuit breaker lets run, and holds the others until it is their turn to probe. Returns those that have
@@ -284,14 +284,6 @@ impl Scheduler {
     /// Updates the circuit breaker's health, and returns whether messages are still failing.
     pub(crate) fn check_breaker(&mut self, now: Instant) -> bool {
         self.breaker.check(self.in_flight.is_empty(), now)
-    }
-
-    pub(crate) const fn breaker(&mut self) -> &mut Breaker {
-        &mut self.breaker
-    }
-
-    pub(crate) const fn early(&mut self) -> &mut EarlyEvents {
-        &mut self.early
     }
 
     pub(crate) const fn holds(&self) -> &Holds {

@@ -5,7 +5,7 @@
 pub(crate) mod parked;
 pub(crate) mod waiting;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::Detail;
@@ -22,10 +22,11 @@ use self::waiting::Waiting;
 use crate::batch_members::acknowledgements::Acknowledgements;
 use crate::dispatch::DeadLetterGuard;
 use crate::environment;
-use crate::evidence::{Evidence, settle};
+use crate::evidence::{Evidence, EvidenceKind, settle};
 use crate::health::gate::{Gate, Paused};
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
+use crate::panic::lock;
 
 /// How long [`Settler::submit_soon`] collects settlements.
 const LINGER: Duration = Duration::from_millis(8);
@@ -54,28 +55,23 @@ pub(crate) enum Action {
 /// Resets a message's counters. A callback, so that the settler does not depend on the store's type.
 pub(crate) type ResetAttempts = Arc<dyn Fn(MessageId) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Settles batches of deliveries in background tasks.
-#[derive(Clone)]
-pub(crate) struct Settler {
-    shared: Arc<Shared>,
-}
-
 pub(crate) struct Dependencies {
     pub(crate) broker: Arc<dyn Broker>,
     /// `None` if failures are stored in the database.
     pub(crate) publisher: Option<Box<dyn Publisher>>,
     pub(crate) subscription: Subscription,
-    pub(crate) metrics: Metrics,
+    pub(crate) metrics: Arc<Metrics>,
     pub(crate) stop: CancellationToken,
     pub(crate) reset_attempts: ResetAttempts,
     pub(crate) acknowledgements: Acknowledgements,
     /// The longest redelivery delay that the source supports.
     pub(crate) max_delay: Duration,
-    pub(crate) waiting: Waiting,
+    pub(crate) waiting: Arc<Waiting>,
     pub(crate) on_dead_letter: Option<OnDeadLetter>,
 }
 
-struct Shared {
+/// Settles batches of deliveries in background tasks.
+pub(crate) struct Settler {
     deps: Dependencies,
     dead_letter: Destination,
     tasks: TaskTracker,
@@ -93,40 +89,30 @@ impl Settler {
         let (tasks, lingering) = (TaskTracker::new(), Mutex::default());
         let dead_lettering = TaskTracker::new();
         dead_lettering.close();
-        Self {
-            shared: Arc::new(Shared {
-                deps,
-                dead_letter,
-                tasks,
-                dead_lettering,
-                dead_letter_gate,
-                tier_gate,
-                lingering,
-            }),
-        }
+        Self { deps, dead_letter, tasks, dead_lettering, dead_letter_gate, tier_gate, lingering }
     }
 
     /// Returns the health signals that are down while a dead letter, or a copy for a retry tier, cannot be published.
     pub(crate) fn signals(&self) -> [Signal; 2] {
-        [self.shared.dead_letter_gate.signal(), self.shared.tier_gate.signal()]
+        [self.dead_letter_gate.signal(), self.tier_gate.signal()]
     }
 
     /// Settles a batch. Returns at once.
-    pub(crate) fn submit(&self, actions: Vec<(Delivery, Action)>) {
+    pub(crate) fn submit(self: &Arc<Self>, actions: Vec<(Delivery, Action)>) {
         let mut direct = Vec::with_capacity(actions.len());
         for (delivery, action) in actions {
-            let shared = Arc::clone(&self.shared);
+            let settler = Arc::clone(self);
             match action {
                 Action::DeadLetter { diagnostics, id, key_guard } => {
-                    let in_flight = shared.dead_lettering.token();
-                    environment::spawn_tracked(&self.shared.tasks, async move {
-                        shared.dead_letter(delivery, *diagnostics, id).await;
+                    let in_flight = settler.dead_lettering.token();
+                    environment::spawn_tracked(&self.tasks, async move {
+                        settler.dead_letter(delivery, *diagnostics, id).await;
                         drop((key_guard, in_flight));
                     });
                 }
                 Action::MoveToTier { diagnostics, delay } => {
-                    environment::spawn_tracked(&self.shared.tasks, async move {
-                        shared.move_to_tier(delivery, *diagnostics, delay).await
+                    environment::spawn_tracked(&self.tasks, async move {
+                        settler.move_to_tier(delivery, *diagnostics, delay).await
                     });
                 }
                 Action::Committed | Action::Duplicate | Action::Stored | Action::Release(_) => {
@@ -135,14 +121,14 @@ impl Settler {
             }
         }
         if !direct.is_empty() {
-            let shared = Arc::clone(&self.shared);
+            let settler = Arc::clone(self);
             let has_stored = direct.iter().any(|(_, action)| matches!(action, Action::Stored));
-            let in_flight = has_stored.then(|| shared.dead_lettering.token());
-            environment::spawn_tracked(&self.shared.tasks, async move {
+            let in_flight = has_stored.then(|| settler.dead_lettering.token());
+            environment::spawn_tracked(&self.tasks, async move {
                 // Most settlements finish at once on some brokers, and joining costs more than they do.
                 let mut pending = Vec::new();
                 for (delivery, action) in direct {
-                    let mut settling = Box::pin(shared.settle(delivery, action));
+                    let mut settling = Box::pin(settler.settle(delivery, action));
                     if poll_immediate(&mut settling).await.is_none() {
                         pending.push(settling);
                     }
@@ -155,50 +141,39 @@ impl Settler {
 
     /// Like [`submit`](Self::submit), together with whatever follows within [`LINGER`]. A burst of acknowledgements costs
     /// the client and the broker far less than single ones.
-    pub(crate) fn submit_soon(&self, mut actions: Vec<(Delivery, Action)>) {
-        let mut lingering = self.shared.lingering();
+    pub(crate) fn submit_soon(self: &Arc<Self>, mut actions: Vec<(Delivery, Action)>) {
+        let mut lingering = lock(&self.lingering);
         if lingering.is_empty() {
-            let settler = self.clone();
-            environment::spawn_tracked(&self.shared.tasks, async move {
+            let settler = Arc::clone(self);
+            environment::spawn_tracked(&self.tasks, async move {
                 tokio::time::sleep(LINGER).await;
-                let actions = std::mem::take(&mut *settler.shared.lingering());
+                let actions = std::mem::take(&mut *lock(&settler.lingering));
                 settler.submit(actions);
             });
         }
         lingering.append(&mut actions);
     }
 
-    /// Counts a dead letter in the database, and calls the application's callback.
-    pub(crate) fn report_stored_dead_letter(&self, diagnostics: &Diagnostics) {
-        self.shared.report_dead_letter(diagnostics, &Destination::new("inbox_failures"));
-    }
-
     /// Waits until no dead letter is between its publish or commit and the acknowledgement of its original.
     ///
     /// Cancel safe.
     pub(crate) async fn dead_letters_finished(&self) {
-        self.shared.dead_lettering.wait().await;
+        self.dead_lettering.wait().await;
     }
 
     /// Waits until everything submitted is settled.
     ///
     /// Cancel safe: the tasks continue.
     pub(crate) async fn finished(&self) {
-        self.shared.tasks.close();
-        self.shared.tasks.wait().await;
-    }
-}
-
-impl Shared {
-    fn lingering(&self) -> MutexGuard<'_, Vec<(Delivery, Action)>> {
-        self.lingering.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.close();
+        self.tasks.wait().await;
     }
 
     async fn settle(&self, delivery: Delivery, action: Action) {
-        let evidence = match action {
-            Action::Committed => Evidence::committed(&delivery),
-            Action::Duplicate => Evidence::duplicate(&delivery),
-            Action::Stored => Evidence::stored(&delivery),
+        let kind = match action {
+            Action::Committed => EvidenceKind::Committed,
+            Action::Duplicate => EvidenceKind::Duplicate,
+            Action::Stored => EvidenceKind::Stored,
             Action::Release(when) => {
                 let bytes = delivery.message.size();
                 let released = delivery.release(when).await;
@@ -210,11 +185,12 @@ impl Shared {
             // `submit` handles these separately. An unsettled delivery would be redelivered.
             Action::DeadLetter { .. } | Action::MoveToTier { .. } => return,
         };
-        self.acknowledge(delivery, evidence).await;
+        self.acknowledge(delivery, kind).await;
     }
 
     /// Returns whether it succeeded.
-    async fn acknowledge(&self, delivery: Delivery, evidence: Evidence) -> bool {
+    async fn acknowledge(&self, delivery: Delivery, kind: EvidenceKind) -> bool {
+        let evidence = Evidence::new(&delivery, kind);
         let member = self.deps.acknowledgements.id_of(&delivery);
         let settled = settle(delivery, evidence).await;
         self.record(&settled);
@@ -245,14 +221,15 @@ impl Shared {
         self.report_dead_letter(&diagnostics, &receipt.destination);
         // Reset after the acknowledgement. A crash in between leaves the counters for the replay to reset. In the other
         // order, many originals would wait for the database, and could be redelivered and dead-lettered twice.
-        if self.ack_original(delivery, receipt).await
+        if self.acknowledge(delivery, EvidenceKind::Parked(receipt)).await
             && let Some(id) = id
         {
             (self.deps.reset_attempts)(id).await;
         }
     }
 
-    fn report_dead_letter(&self, diagnostics: &Diagnostics, destination: &Destination) {
+    /// Counts a dead letter, and calls the application's callback.
+    pub(crate) fn report_dead_letter(&self, diagnostics: &Diagnostics, destination: &Destination) {
         self.deps.metrics.parked(diagnostics.class);
         if let Some(on_dead_letter) = &self.deps.on_dead_letter {
             parked::notify(on_dead_letter, diagnostics, destination);
@@ -268,7 +245,7 @@ impl Shared {
             self.publish(delivery, &mut diagnostics, &self.tier_gate, Some(delay), copy).await
         {
             self.deps.metrics.outcome(Outcome::Retried);
-            self.ack_original(delivery, receipt).await;
+            self.acknowledge(delivery, EvidenceKind::Parked(receipt)).await;
         }
     }
 
@@ -324,21 +301,14 @@ impl Shared {
                 break;
             }
         }
-        let released = delivery.release(Redelivery::Now).await;
-        self.record(&released);
+        self.settle(delivery, Action::Release(Redelivery::Now)).await;
         None
-    }
-
-    /// Acknowledges a delivery whose copy the broker has confirmed.
-    async fn ack_original(&self, delivery: Delivery, receipt: Receipt) -> bool {
-        let evidence = Evidence::parked(&delivery, receipt);
-        self.acknowledge(delivery, evidence).await
     }
 
     fn publish_failed(&self, to: &Destination, error: &PublishError) -> String {
         let reason = chain(error);
         tracing::error!(place = %inert(&to), error = %inert(&reason), "failed to publish a dead letter or retry; the original stays unacknowledged");
-        self.deps.metrics.copy_failed();
+        self.deps.metrics.copy_failed.increment(1);
         reason
     }
 }

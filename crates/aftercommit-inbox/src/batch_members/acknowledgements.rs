@@ -1,7 +1,7 @@
 //! Records that a batch member was acknowledged. The broker does not redeliver it, so a later copy is another member.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use aftercommit_core::identity::batch_member::Identical;
 use aftercommit_core::{BoxFuture, ConsumerName, Delivery, MessageId, chain, inert};
@@ -9,6 +9,7 @@ use aftercommit_core::{BoxFuture, ConsumerName, Delivery, MessageId, chain, iner
 use super::{acknowledgement_id, ambiguity, member};
 use crate::consumer::settings::Settings;
 use crate::lane::transaction::claim;
+use crate::panic::lock;
 use crate::store::{InboxStore, Session, StoreError};
 
 type Write = dyn Fn(Vec<MessageId>) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync;
@@ -43,9 +44,9 @@ impl Acknowledgements {
 
     /// After a failure, the next call writes the record. Not cancel safe.
     pub(crate) async fn record(&self, id: MessageId) {
-        self.waiting().push(id);
+        lock(&self.waiting).push(id);
         let mut unwritten = self.unwritten.lock().await;
-        let waiting = std::mem::take(&mut *self.waiting());
+        let waiting = std::mem::take(&mut *lock(&self.waiting));
         if waiting.is_empty() {
             return;
         }
@@ -56,10 +57,6 @@ impl Acknowledgements {
                 tracing::warn!(error = %inert(chain(&error)), "failed to record the acknowledgement of batch members");
             }
         }
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Vec<MessageId>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

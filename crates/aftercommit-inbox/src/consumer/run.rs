@@ -19,12 +19,12 @@ use crate::dispatch::Dispatch;
 use crate::environment;
 use crate::error::ConsumerError;
 use crate::failures::{Poller, Storage};
-use crate::handler::call::Spans;
 use crate::handler::sequence::CurrentSource;
 use crate::health::gate::Gate;
 use crate::health::{Busy, RunHealth};
 use crate::lane::Lane;
 use crate::lane::batch_size::BatchSize;
+use crate::lane::connection::Connection;
 use crate::lane::context::Context;
 use crate::lease::stalled::Completions;
 use crate::maintenance;
@@ -40,9 +40,8 @@ impl<S: InboxStore> Worker<S> {
         let Shared { consumer: Consumer { settings, .. }, broker, .. } = &*self.shared;
         let publisher =
             if self.subscription.has_failures_at_broker() { Some(broker.publisher().await?) } else { None };
-        self.subscription.is_new_consumer &= !self.has_opened;
         let source = broker.source(&self.subscription).await?;
-        self.has_opened = true;
+        self.subscription.is_new_consumer = false;
         if settings.ids.source == IdSource::Position && !source.capabilities().has_positions {
             let reason =
                 format!("messages on {} have no unique position; choose another IdSource", broker.product());
@@ -65,7 +64,7 @@ impl<S: InboxStore> Worker<S> {
         let mut signals = vec![breaker.signal(), source.health()];
         let scheduler = Scheduler::new(sizes.lanes, &capabilities, &retry, breaker, metrics.clone(), now);
         let dispatch = Arc::new(Dispatch::new(scheduler, sizes.lanes));
-        let waiting = Waiting::new(&capabilities, Arc::clone(&dispatch));
+        let waiting = Arc::new(Waiting::new(&capabilities, Arc::clone(&dispatch)));
         let has_tiers = subscription.has_failures_at_broker() && has_tiers(&**broker, subscription);
         if subscription.has_failures_at_broker() {
             warn_of_shortened_delays(&subscription.retry, has_tiers, max_delay);
@@ -90,27 +89,15 @@ impl<S: InboxStore> Worker<S> {
             waiting: waiting.clone(),
             on_dead_letter: on_dead_letter.clone(),
         });
-        let poller = storage
-            .clone()
-            .map(|it| Poller::new(it, Arc::clone(&dispatch), metrics.clone(), settings, sizes));
-        signals.extend([
-            database_gate.signal(),
-            handler_gate.signal(),
-            converter_gate.signal(),
-            completions.signal(),
-        ]);
-        signals.extend(settler.signals().into_iter().chain(poller.as_ref().map(Poller::health)));
-        let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
-        health.status().order = Some(capabilities.order);
-        health.status().run =
-            Some(RunHealth { signals, lanes: busy.clone(), waiting: Some(waiting.clone()) });
-
+        signals.extend([&database_gate, &handler_gate, &converter_gate].map(Gate::signal));
+        signals.push(completions.signal());
+        signals.extend(settler.signals());
         let context = Arc::new(Context {
             consumer: name.clone(),
             settings: settings.clone(),
             policy: Policy { retry, capabilities, has_tiers, max_retry_after: settings.max_retry_after },
             dispatch,
-            settler,
+            settler: Arc::new(settler),
             storage,
             limiter: shared.limiter.clone(),
             batch_size: BatchSize::new(settings.max_batch),
@@ -124,14 +111,23 @@ impl<S: InboxStore> Worker<S> {
             stop: stop.clone(),
             health: health.clone(),
             metrics: metrics.clone(),
-            spans: Spans { system: broker.product(), subscription: subscription.clone() },
+            product: broker.product(),
+            subscription: subscription.clone(),
             load: self.load.clone(),
         });
+        let poller = context.storage.clone().map(|storage| Poller::new(storage, &context, sizes));
+        signals.extend(poller.as_ref().map(|poller| poller.health.clone()));
+        let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
+        health.status().order = Some(capabilities.order);
+        health.status().run =
+            Some(RunHealth { signals, lanes: busy.clone(), waiting: Some(waiting.clone()) });
+
         let lanes = TaskTracker::new();
         let lane_failure = LaneFailure::new(health.stop.clone());
         for (index, busy) in busy.into_iter().enumerate() {
             let (store, sessions) = (Arc::clone(store), shared.sessions.for_lane());
-            let lane = Lane::new(index, Arc::clone(&context), mode.clone(), store, sessions, busy);
+            let connection = Connection::new(Arc::clone(&context), store, sessions, busy);
+            let lane = Lane::new(index, Arc::clone(&context), Arc::clone(mode), connection);
             let source =
                 CurrentSource { name: subscription.source.as_str().into(), shares_inbox: self.shares_inbox };
             environment::spawn_tracked(&lanes, lane_failure.watch(source.scope(Box::pin(lane.run()))));
@@ -187,11 +183,8 @@ fn reset_attempts<S: InboxStore>(store: Arc<S>, consumer: ConsumerName) -> Reset
         let (store, consumer, lock) = (Arc::clone(&store), consumer.clone(), Arc::clone(&lock));
         Box::pin(async move {
             let _guard = lock.lock().await;
-            let result = match store.open().await {
-                Ok(mut session) => session.record_dead_letter(&consumer, &id).await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = result {
+            let reset = async { store.open().await?.record_dead_letter(&consumer, &id).await };
+            if let Err(error) = reset.await {
                 // Harmless: a replay resets the counters too.
                 tracing::warn!(message_id = %inert(&id), error = %inert(&error), "failed to reset the attempts of a dead-lettered message");
             }

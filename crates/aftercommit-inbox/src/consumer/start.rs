@@ -114,7 +114,7 @@ async fn start<S: InboxStore>(
         .resolve(consumer.mode.is_leased(), consumer.retention.as_ref().map(|(retention, _)| retention));
     let sizes = share_limits(&consumer, &mut subscriptions)?;
     consumer.store.check().await?;
-    if let Mode::Leased(leasing) = &consumer.mode {
+    if let Mode::Leased(leasing) = &*consumer.mode {
         leasing.store.check_leases().await?;
     }
     if let Some((retention, store)) = &consumer.retention {
@@ -221,7 +221,6 @@ async fn prepare<S: InboxStore>(
         metrics: maintenance.metrics.clone(),
         intake,
         load,
-        has_opened: false,
         shared,
         subscription,
         sizes,

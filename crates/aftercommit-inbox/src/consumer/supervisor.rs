@@ -1,12 +1,11 @@
 //! The receive loop of a run, and its graceful end for a pause or the shutdown.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, Delivery, Redelivered, Redelivery, Source, SourceError, chain, inert};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::backoff::outage_backoff;
@@ -34,7 +33,7 @@ pub(crate) struct Supervisor {
     pub(crate) unloaded: Vec<Delivery>,
     pub(crate) intake: Arc<Intake>,
     pub(crate) lane_failure: LaneFailure,
-    pub(crate) waiting: Waiting,
+    pub(crate) waiting: Arc<Waiting>,
 }
 
 impl Supervisor {
@@ -73,7 +72,7 @@ impl Supervisor {
             let limit = limit.max(Instant::now() + MIN_CLOSE_TIMEOUT);
             let closed = tokio::time::timeout_at(limit, self.source.close()).await;
             taken?;
-            if self.lane_failure.has_failed() {
+            if self.lane_failure.failed.is_cancelled() {
                 return Err(ConsumerError::LaneEnded);
             }
             match closed {
@@ -84,83 +83,79 @@ impl Supervisor {
     }
 
     async fn receive(&mut self, prefetch: usize) -> Result<(), SourceError> {
+        let (context, stop) = (&*self.context, &self.context.stop);
         self.intake.set_capabilities(&self.source.capabilities());
         loop {
             let receiving = async {
-                for gate in [&self.context.database_gate, &self.context.handler_gate] {
+                for gate in [&context.database_gate, &context.handler_gate] {
                     gate.opened().await;
                 }
                 self.source.recv(prefetch).await
             };
-            let Some(received) = self.context.stop.run_until_cancelled(receiving).await else {
+            let Some(received) = stop.run_until_cancelled(receiving).await else {
                 return Ok(());
             };
             let mut deliveries = self.intake.track(received?.into_vec());
             for delivery in &deliveries {
-                self.context.metrics.received(delivery);
+                context.metrics.received(delivery);
                 if delivery.redelivered == Redelivered::Yes {
                     self.waiting.redelivered();
                 }
             }
-            let stop = self.context.stop.clone();
-            if !self.check_batch_members(&mut deliveries).await
-                || stop.run_until_cancelled(self.load(&mut deliveries)).await.is_none()
+            if !check_batch_members(context, &self.receipts, &mut deliveries).await
+                || stop
+                    .run_until_cancelled(load(context, &self.converter_gate, &mut deliveries))
+                    .await
+                    .is_none()
             {
                 self.unloaded = deliveries;
                 return Ok(());
             }
             for delivery in &mut deliveries {
-                set_ordering_key(delivery, &self.context.settings, &self.context.consumer);
+                set_ordering_key(delivery, &context.settings, &context.consumer);
             }
-            if let Some(storage) = &self.context.storage {
-                let storing = storage.store_near_limit(&mut deliveries, &self.context.settings);
-                self.context
+            if let Some(storage) = &context.storage {
+                let storing = storage.store_near_limit(&mut deliveries, &context.settings);
+                context
                     .settler
                     .submit(storing.await.into_iter().map(|delivery| (delivery, Action::Stored)).collect());
             }
-            self.context.metrics.lost(self.context.dispatch.push(deliveries));
+            context.metrics.lost(context.dispatch.push(deliveries));
         }
     }
+}
 
-    /// Retries until the database responds. Returns `false` if the run stops first.
-    fn check_batch_members(&self, deliveries: &mut Vec<Delivery>) -> impl Future<Output = bool> {
-        let (receipts, Context { settings, database_gate, consumer, stop, .. }) =
-            (&self.receipts, &*self.context);
-        async move {
-            let (mut paused, mut failures) = (None, 0_u32);
-            while let Err(error) = receipts.check(deliveries, settings).await {
-                if stop.is_cancelled() {
-                    return false;
-                }
-                let reason = chain(&error);
-                tracing::warn!(%consumer, error = %inert(&reason), "failed to check for identical batch members; pausing consumption");
-                paused.get_or_insert_with(|| database_gate.pause(&reason));
-                stop.run_until_cancelled(tokio::time::sleep(outage_backoff(failures))).await;
-                failures = failures.saturating_add(1);
-            }
-            true
+/// Retries until the database responds. Returns `false` if the run stops first.
+async fn check_batch_members(context: &Context, receipts: &Receipts, deliveries: &mut Vec<Delivery>) -> bool {
+    let Context { settings, database_gate, consumer, stop, .. } = context;
+    let (mut paused, mut failures) = (None, 0_u32);
+    while let Err(error) = receipts.check(deliveries, settings).await {
+        if stop.is_cancelled() {
+            return false;
         }
+        let reason = chain(&error);
+        tracing::warn!(%consumer, error = %inert(&reason), "failed to check for identical batch members; pausing consumption");
+        paused.get_or_insert_with(|| database_gate.pause(&reason));
+        stop.run_until_cancelled(tokio::time::sleep(outage_backoff(failures))).await;
+        failures = failures.saturating_add(1);
     }
+    true
+}
 
-    /// Waits until the converters have loaded what the deliveries need. Cancel safe.
-    fn load(&self, deliveries: &mut Vec<Delivery>) -> impl Future<Output = ()> {
-        // The source is not `Sync`, so the future must not hold `self`.
-        let (converter_gate, Context { settings, metrics, consumer, health, .. }) =
-            (&self.converter_gate, &*self.context);
-        async move {
-            let (mut paused, mut failures) = (None, 0_u32);
-            while let Err(reason) = settings.hooks.load(deliveries).await {
-                tracing::warn!(%consumer, error = %inert(&reason), "failed to load what the converter needs; pausing consumption");
-                health.record_error(&reason);
-                if paused.replace(converter_gate.pause(&reason)).is_none() {
-                    metrics.paused();
-                }
-                tokio::time::sleep(outage_backoff(failures)).await;
-                failures = failures.saturating_add(1);
-                // A rebalance may be waiting for them.
-                metrics.lost(deliveries.extract_if(.., |delivery| delivery.is_lost()).count());
-            }
+/// Waits until the converters have loaded what the deliveries need. Cancel safe.
+async fn load(context: &Context, converter_gate: &Gate, deliveries: &mut Vec<Delivery>) {
+    let Context { settings, metrics, consumer, health, .. } = context;
+    let (mut paused, mut failures) = (None, 0_u32);
+    while let Err(reason) = settings.hooks.load(deliveries).await {
+        tracing::warn!(%consumer, error = %inert(&reason), "failed to load what the converter needs; pausing consumption");
+        health.record_error(&reason);
+        if paused.replace(converter_gate.pause(&reason)).is_none() {
+            metrics.pauses.increment(1);
         }
+        tokio::time::sleep(outage_backoff(failures)).await;
+        failures = failures.saturating_add(1);
+        // A rebalance may be waiting for them.
+        metrics.lost(deliveries.extract_if(.., |delivery| delivery.is_lost()).count());
     }
 }
 
@@ -202,41 +197,20 @@ impl Drop for IntakeGuard {
 /// Stops the consumer when a lane or a background task panics, so that it does not silently continue without it.
 #[derive(Clone, Debug)]
 pub(crate) struct LaneFailure {
-    failed: Arc<AtomicBool>,
+    failed: CancellationToken,
     stop: CancellationToken,
 }
 
 impl LaneFailure {
     pub(crate) fn new(stop: CancellationToken) -> Self {
-        Self { failed: Arc::new(AtomicBool::new(false)), stop }
+        Self { failed: CancellationToken::new(), stop }
     }
 
     pub(crate) fn watch<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
-        let guard = LaneGuard(Some(self.clone()));
+        let guards = [&self.failed, &self.stop].map(|token| token.clone().drop_guard());
         async move {
             task.await;
-            guard.disarm();
-        }
-    }
-
-    fn has_failed(&self) -> bool {
-        self.failed.load(Ordering::SeqCst)
-    }
-}
-
-struct LaneGuard(Option<LaneFailure>);
-
-impl LaneGuard {
-    fn disarm(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for LaneGuard {
-    fn drop(&mut self) {
-        if let Some(lane_failure) = &self.0 {
-            lane_failure.failed.store(true, Ordering::SeqCst);
-            lane_failure.stop.cancel();
+            drop(guards.map(DropGuard::disarm));
         }
     }
 }

@@ -41,14 +41,13 @@ pub(super) struct Worker<S: InboxStore> {
     pub(super) shared: Arc<Shared<S>>,
     pub(super) subscription: Subscription,
     pub(super) health: SubscriptionHealth,
-    pub(super) metrics: Metrics,
+    pub(super) metrics: Arc<Metrics>,
     pub(super) intake: Arc<Intake>,
     pub(super) sizes: Sizes,
     pub(super) load: Load,
     /// Whether another subscription has the same consumer name.
     pub(super) shares_inbox: bool,
     pub(super) failures: Option<Storage>,
-    pub(super) has_opened: bool,
 }
 
 /// The connections of a run that has consumed nothing yet.
@@ -63,7 +62,7 @@ impl<S: InboxStore> Worker<S> {
         let first = opened.map(|opened| self.start_run(opened));
         let reports = maintenance.spawn();
         let paused = source_gauge(name::PAUSED, &self.subscription, self.shared.broker.product());
-        let (health, counts) = (self.health.clone(), self.metrics.counts());
+        let (health, counts) = (self.health.clone(), self.metrics.counts.clone());
         let task = environment::spawn(async move {
             let guards = [&self.health.stop, &self.health.ended].map(|token| token.clone().drop_guard());
             let result = self.run(first, &paused).await;

@@ -1,13 +1,13 @@
 //! The application's converters and callbacks.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use aftercommit_core::{Converter, Delivery, Message, chain, inert};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 
-use crate::panic::panic_text;
+use crate::panic::{catch, panic_text};
 
 /// The application's functions that see every message.
 #[derive(Clone, Default)]
@@ -34,14 +34,14 @@ impl Hooks {
 
     /// The message is already committed, so a panic must not prevent its acknowledgement.
     pub(crate) fn is_ignored(&self, message: &Message) -> bool {
-        self.ignored.as_ref().is_some_and(|it| catch_unwind(AssertUnwindSafe(|| it(message))).unwrap_or(true))
+        self.ignored.as_ref().is_some_and(|it| catch(|| it(message)).unwrap_or(true))
     }
 
     pub(crate) fn committed(&self, message: &Message) {
         if let Some(callback) = &self.on_committed
-            && let Err(panic) = catch_unwind(AssertUnwindSafe(|| callback(message)))
+            && let Err(panic) = catch(|| callback(message))
         {
-            tracing::error!(panic = %inert(panic_text(&*panic)), "on_committed callback panicked");
+            tracing::error!(panic = %inert(&panic), "on_committed callback panicked");
         }
     }
 }

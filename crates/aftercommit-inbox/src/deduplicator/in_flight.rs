@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use aftercommit_core::MessageId;
 use tokio_util::sync::CancellationToken;
+
+use crate::panic::lock;
 
 /// Each id's token is cancelled when its call has ended.
 #[derive(Default)]
@@ -24,7 +26,7 @@ impl InFlight {
 
     /// Returns the token of the call that has the id, if there is one.
     fn try_enter(&self, id: &MessageId) -> Option<CancellationToken> {
-        match self.calls().entry(id.clone()) {
+        match lock(&self.0).entry(id.clone()) {
             Entry::Occupied(call) => Some(call.get().clone()),
             Entry::Vacant(free) => {
                 free.insert(CancellationToken::new());
@@ -32,15 +34,11 @@ impl InFlight {
             }
         }
     }
-
-    fn calls(&self) -> MutexGuard<'_, HashMap<MessageId, CancellationToken>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let ended = self.0.calls().remove(self.1);
+        let ended = lock(&self.0.0).remove(self.1);
         ended.inspect(CancellationToken::cancel);
     }
 }

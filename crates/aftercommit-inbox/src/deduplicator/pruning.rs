@@ -20,7 +20,7 @@ pub(super) fn spawn(
     records: Arc<dyn RetentionStore>,
     progress: Arc<dyn ProgressStore>,
     subscription: &Subscription,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     stop: CancellationToken,
 ) {
     let interval = retention.report_interval();

@@ -1,7 +1,7 @@
 //! Turns rows into deliveries, so that they take the same path through the lanes as messages from the broker.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use aftercommit_core::{Acker, Delivery, Redelivered, Redelivery, SettleError, Settled};
 use async_trait::async_trait;
@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{DueRow, KeyId, LeasedKey};
 use crate::environment;
+use crate::panic::lock;
 
 /// The rows that are in memory, and what the poller has yet to tell the database about earlier ones.
 #[derive(Default)]
@@ -18,7 +19,7 @@ pub(super) struct Loaded {
     pub(super) bytes: AtomicUsize,
     /// The rows that were handled or stored again since the last poll.
     pub(super) settled: AtomicUsize,
-    finished: Mutex<Finished>,
+    pub(super) finished: Mutex<Finished>,
     /// Notified when a key has finished.
     pub(super) changed: Notify,
 }
@@ -28,12 +29,6 @@ pub(super) struct Finished {
     pub(super) keys: Vec<KeyId>,
     /// Rows whose message has an inbox record.
     pub(super) handled: Vec<i64>,
-}
-
-impl Loaded {
-    pub(super) fn finished(&self) -> MutexGuard<'_, Finished> {
-        self.finished.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// The lease of a key. Its deliveries share it, and it is released after the last of them.
@@ -83,7 +78,7 @@ impl KeyLease {
 
 impl Drop for KeyLease {
     fn drop(&mut self) {
-        self.loaded.finished().keys.push(self.key.id);
+        lock(&self.loaded.finished).keys.push(self.key.id);
         self.loaded.changed.notify_one();
     }
 }
@@ -106,7 +101,7 @@ impl StoredRow {
 
     /// Has the row deleted with the release of its key. A duplicate commits no transaction that could delete it.
     pub(crate) fn mark_handled(&self) {
-        self.lease.loaded.finished().handled.push(self.id);
+        lock(&self.lease.loaded.finished).handled.push(self.id);
     }
 
     pub(crate) fn abandon_key(&self) {

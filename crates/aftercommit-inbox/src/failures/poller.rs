@@ -7,19 +7,16 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxFuture, Fault, Signal, StoreError, chain, inert};
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::delivery::{KeyLease, Loaded};
 use super::schedule::{MAX_INTERVAL, MIN_INTERVAL};
 use super::window::Window;
 use super::{KeyId, LeaseRequest, Limits, Storage};
-use crate::consumer::settings::{Settings, Sizes};
-use crate::convert::hooks::Hooks;
-use crate::dispatch::Dispatch;
+use crate::consumer::settings::Sizes;
+use crate::lane::context::Context;
 use crate::lease::new_token;
-use crate::maintenance::Ticks;
-use crate::metrics::Metrics;
+use crate::panic::lock;
 
 /// The longest time for which finished keys are collected while the lanes have enough rows.
 const MAX_LINGER: Duration = Duration::from_millis(100);
@@ -35,11 +32,9 @@ const INACTIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Poller {
     storage: Arc<Storage>,
-    dispatch: Arc<Dispatch>,
-    metrics: Metrics,
-    hooks: Hooks,
-    ticks: Ticks,
-    health: Signal,
+    context: Arc<Context>,
+    /// Down while the table cannot be used.
+    pub(crate) health: Signal,
     window: Window,
     loaded: Arc<Loaded>,
     leases: BTreeMap<KeyId, Weak<KeyLease>>,
@@ -51,28 +46,19 @@ pub(crate) struct Poller {
 }
 
 impl Poller {
-    pub(crate) fn new(
-        storage: Arc<Storage>,
-        dispatch: Arc<Dispatch>,
-        metrics: Metrics,
-        settings: &Settings,
-        sizes: Sizes,
-    ) -> Self {
+    pub(crate) fn new(storage: Arc<Storage>, context: &Arc<Context>, sizes: Sizes) -> Self {
         let health = Signal::new("stored failures", "not read yet");
         health.set_up();
         Self {
             storage,
-            dispatch,
-            metrics,
-            hooks: settings.hooks.clone(),
-            ticks: settings.ticks.clone(),
+            context: Arc::clone(context),
             health,
-            window: Window::new(sizes.lanes, settings.max_batch, sizes.prefetch.into()),
+            window: Window::new(sizes.lanes, context.settings.max_batch, sizes.prefetch.into()),
             loaded: Arc::default(),
             leases: BTreeMap::new(),
             request: LeaseRequest {
                 owner: new_token(),
-                duration: settings.lease.clamp(MAX_LINGER, MAX_LEASE),
+                duration: context.settings.lease.clamp(MAX_LINGER, MAX_LEASE),
                 limits: Limits { is_serial: sizes.lanes == 1, ..Limits::default() },
                 ..LeaseRequest::default()
             },
@@ -82,19 +68,14 @@ impl Poller {
         }
     }
 
-    /// Returns the signal that is down while the table cannot be used.
-    pub(crate) fn health(&self) -> Signal {
-        self.health.clone()
-    }
-
-    /// Loads rows until `stop`. Keeps the leases until the lanes have ended, and then releases them.
-    pub(crate) fn run(mut self, stop: CancellationToken, lanes: TaskTracker) -> BoxFuture<'static, ()> {
+    /// Loads rows until the run stops. Keeps the leases until the lanes have ended, and then releases them.
+    pub(crate) fn run(mut self, lanes: TaskTracker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            stop.run_until_cancelled(self.wait_until_active()).await;
+            self.context.stop.run_until_cancelled(self.wait_until_active()).await;
             let mut has_failed = false;
             while !lanes.is_empty() && self.storage.is_active.load(Ordering::Acquire) {
                 self.storage.schedule.next.send_replace(None);
-                let result = self.poll(stop.is_cancelled()).await;
+                let result = self.poll(self.context.stop.is_cancelled()).await;
                 match &result {
                     Ok(()) => self.health.set_up(),
                     // One dead connection or conflict is not yet an outage.
@@ -103,7 +84,7 @@ impl Poller {
                 }
                 has_failed = result.is_err();
                 self.storage.schedule.poll_within(if self.leases.is_empty() {
-                    self.ticks.next(MAX_INTERVAL) - Instant::now()
+                    self.context.settings.ticks.next(MAX_INTERVAL) - Instant::now()
                 } else {
                     self.request.duration / 3
                 });
@@ -127,7 +108,7 @@ impl Poller {
     async fn wait_until_active(&self) {
         let Storage { store, scope, is_active, .. } = &*self.storage;
         while !is_active.load(Ordering::Acquire) {
-            sleep_until(self.ticks.next(INACTIVE_INTERVAL)).await;
+            sleep_until(self.context.settings.ticks.next(INACTIVE_INTERVAL)).await;
             let has_rows = store.pending(scope).await.is_ok_and(|pending| pending.next_due.is_some());
             is_active.fetch_or(has_rows, Ordering::AcqRel);
         }
@@ -214,7 +195,7 @@ impl Poller {
     }
 
     fn unfinished_keys(&self) -> usize {
-        self.leases.len().saturating_sub(self.loaded.finished().keys.len())
+        self.leases.len().saturating_sub(lock(&self.loaded.finished).keys.len())
     }
 
     const fn no_room(&self) -> Limits {
@@ -222,7 +203,7 @@ impl Poller {
     }
 
     fn collect_finished(&mut self) {
-        let mut finished = std::mem::take(&mut *self.loaded.finished());
+        let mut finished = std::mem::take(&mut *lock(&self.loaded.finished));
         for key in &finished.keys {
             self.leases.remove(key);
         }
@@ -254,14 +235,14 @@ impl Poller {
             leased.rows.into_iter().filter_map(|row| Some(acquired.get(&row.key_id)?.deliver(row))),
         );
         if !deliveries.is_empty()
-            && let Err(reason) = self.hooks.load(&deliveries).await
+            && let Err(reason) = self.context.settings.hooks.load(&deliveries).await
         {
             // Dropping the deliveries releases their keys, which are then leased again at once.
             tokio::time::sleep(MAX_INTERVAL).await;
             return Err(StoreError::new(Fault::Unavailable, reason));
         }
-        deliveries.iter().for_each(|delivery| self.metrics.received(delivery));
-        self.metrics.lost(self.dispatch.push(deliveries));
+        deliveries.iter().for_each(|delivery| self.context.metrics.received(delivery));
+        self.context.metrics.lost(self.context.dispatch.push(deliveries));
         Ok(())
     }
 }

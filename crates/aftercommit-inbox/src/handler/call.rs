@@ -4,7 +4,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Failure, Message, Subscription, trace};
+use aftercommit_core::{Failure, Message, trace};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::{Instrument as _, Span};
@@ -28,13 +28,6 @@ pub(crate) enum CallError {
 }
 
 impl<S: InboxStore> AnyHandler<S> {
-    pub(super) fn decode(&self, message: &Message) -> Result<(), Failure> {
-        match self {
-            Self::Single(handler) => handler.decode(message),
-            Self::Batch(handler) => handler.decode(message),
-        }
-    }
-
     /// Whether one call takes many messages, so that a failing call is halved.
     pub(crate) const fn is_batch(&self) -> bool {
         matches!(self, Self::Batch(_))
@@ -74,20 +67,6 @@ impl<S: InboxStore> AnyHandler<S> {
                 Ok(handled)
             }
         }
-    }
-}
-
-/// Runs handler calls in `process` spans.
-#[derive(Debug)]
-pub(crate) struct Spans {
-    /// The broker's name.
-    pub(crate) system: &'static str,
-    pub(crate) subscription: Subscription,
-}
-
-impl Spans {
-    pub(crate) fn process(&self, messages: &[&Message]) -> Span {
-        trace::process(self.system, &self.subscription, messages)
     }
 }
 

@@ -1,7 +1,5 @@
 //! Transactional mode and lease mode.
 
-use std::sync::Arc;
-
 use aftercommit_core::{Failure, Message};
 
 use crate::handler::call::AnyHandler;
@@ -10,8 +8,8 @@ use crate::store::InboxStore;
 
 /// How a consumer calls the application.
 pub(crate) enum Mode<S: InboxStore> {
-    Transactional(Arc<AnyHandler<S>>),
-    Leased(Arc<Leasing<S>>),
+    Transactional(AnyHandler<S>),
+    Leased(Leasing<S>),
 }
 
 impl<S: InboxStore> Mode<S> {
@@ -21,17 +19,9 @@ impl<S: InboxStore> Mode<S> {
 
     pub(crate) fn decode(&self, message: &Message) -> Result<(), Failure> {
         match self {
-            Self::Transactional(handler) => handler.decode(message),
-            Self::Leased(leasing) => leasing.decode(message),
-        }
-    }
-}
-
-impl<S: InboxStore> Clone for Mode<S> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Transactional(handler) => Self::Transactional(Arc::clone(handler)),
-            Self::Leased(leasing) => Self::Leased(Arc::clone(leasing)),
+            Self::Transactional(AnyHandler::Single(handler)) => handler.decode(message),
+            Self::Transactional(AnyHandler::Batch(handler)) => handler.decode(message),
+            Self::Leased(leasing) => leasing.handler.decode(message),
         }
     }
 }

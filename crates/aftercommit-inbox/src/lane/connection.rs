@@ -27,7 +27,7 @@ type SessionCall<S, A, T> = for<'a> fn(
 
 pub(crate) struct Connection<S: InboxStore> {
     context: Arc<Context>,
-    store: Arc<S>,
+    pub(super) store: Arc<S>,
     sessions: Sessions<S::Session>,
     /// Set while the lane has borrowed one that is in a known state.
     session: Option<S::Session>,
@@ -38,11 +38,11 @@ pub(crate) struct Connection<S: InboxStore> {
     /// Stops receiving, from the first sign of an outage until a call succeeds or the lane stops trying.
     paused: Option<Paused>,
     is_completing: bool,
-    busy: Busy,
+    pub(super) busy: Busy,
 }
 
 impl<S: InboxStore> Connection<S> {
-    pub(super) const fn new(
+    pub(crate) const fn new(
         context: Arc<Context>,
         store: Arc<S>,
         sessions: Sessions<S::Session>,
@@ -59,10 +59,6 @@ impl<S: InboxStore> Connection<S> {
             is_completing: false,
             busy,
         }
-    }
-
-    pub(super) const fn store(&self) -> &Arc<S> {
-        &self.store
     }
 
     /// Marks the completion of a lease handler's call. Unless that commits, the call is repeated, so it continues through a pause
@@ -115,11 +111,6 @@ impl<S: InboxStore> Connection<S> {
         self.paused = None;
     }
 
-    /// Follows a failure that is the handler's, even if it broke the connection.
-    pub(super) fn rule_out_outage(&mut self) {
-        self.mark_available();
-    }
-
     /// Rolls back a claim that was sent ahead, so that the session is idle and no other instance waits for it.
     async fn undo_claim_ahead(&mut self) {
         if self.claimed_ahead.take().is_some()
@@ -161,23 +152,22 @@ impl<S: InboxStore> Connection<S> {
         let transaction = Transaction {
             store: &*self.store,
             handler,
-            consumer: &context.consumer,
-            spans: (!self.is_completing).then_some(&context.spans),
-            deadline: context.settings.deadline,
+            context,
+            has_span: self.is_completing,
             busy: &self.busy,
             stop: self.stop(),
         };
-        let (expiry, mut next_id, mut kept) = (session.expires_at(), None, None);
+        let (expiry, mut next_id) = (session.expires_at(), None);
         let mut next = || {
             let is_expired = expiry.is_some_and(|at| Instant::now().into_std() >= at);
             next_id = (!is_expired && !sessions.is_contended()).then(&mut *next).flatten();
             next_id.clone()
         };
-        let ended = transaction.run(session, &mut kept, jobs, &mut next).await;
+        let (ended, kept) = transaction.run(session, jobs, &mut next).await;
         self.session = kept;
         if let TransactionEnd::Committed { has_claimed_next, .. } = ended {
             self.claimed_ahead = next_id.filter(|_| has_claimed_next);
-            self.mark_available();
+            self.rule_out_outage();
         }
         ended
     }
@@ -191,7 +181,7 @@ impl<S: InboxStore> Connection<S> {
         let result = call(&mut session, &self.context.consumer, arguments).await;
         if result.is_ok() {
             self.session = Some(session);
-            self.mark_available();
+            self.rule_out_outage();
         } else {
             session.discard();
         }
@@ -242,7 +232,7 @@ impl<S: InboxStore> Connection<S> {
         }
         if self.paused.is_none() {
             self.paused = Some(self.context.database_gate.pause(&reason));
-            self.context.metrics.paused();
+            self.context.metrics.pauses.increment(1);
         }
         stop.run_until_cancelled(self.reconnect()).await.is_some()
     }
@@ -261,7 +251,8 @@ impl<S: InboxStore> Connection<S> {
         }
     }
 
-    fn mark_available(&mut self) {
+    /// Follows a success, or a failure that is the handler's, even if it broke the connection.
+    pub(super) fn rule_out_outage(&mut self) {
         self.failures = 0;
         if self.paused.take().is_some() {
             tracing::info!(consumer = %self.context.consumer, "the database is available again");

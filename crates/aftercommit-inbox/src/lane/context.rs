@@ -6,7 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::header;
-use aftercommit_core::{ConsumerName, Delivery, Diagnostics, FailureClass, IdSource, Redelivery, inert};
+use aftercommit_core::{
+    ConsumerName, Delivery, Destination, Diagnostics, FailureClass, IdSource, Redelivery, Subscription, inert,
+};
 use rand::RngExt as _;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::Instant;
@@ -21,7 +23,6 @@ use crate::dispatch::{DeadLetterGuard, Dispatch};
 use crate::early::event::LastApplied;
 use crate::environment;
 use crate::failures::{Storage, StoredRow, stored_rows};
-use crate::handler::call::Spans;
 use crate::health::SubscriptionHealth;
 use crate::health::gate::Gate;
 use crate::lease::stalled::Completions;
@@ -36,7 +37,7 @@ pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) policy: Policy,
     pub(crate) dispatch: Arc<Dispatch>,
-    pub(crate) settler: Settler,
+    pub(crate) settler: Arc<Settler>,
     /// Set if the failure tables can be used.
     pub(crate) storage: Option<Arc<Storage>>,
     pub(crate) limiter: Option<Arc<Limiter>>,
@@ -55,8 +56,10 @@ pub(crate) struct Context {
     /// Cancelled by a pause or the shutdown.
     pub(crate) stop: CancellationToken,
     pub(crate) health: SubscriptionHealth,
-    pub(crate) metrics: Metrics,
-    pub(crate) spans: Spans,
+    pub(crate) metrics: Arc<Metrics>,
+    /// The broker's name.
+    pub(crate) product: &'static str,
+    pub(crate) subscription: Subscription,
     pub(crate) load: Load,
 }
 
@@ -175,7 +178,8 @@ impl Context {
             }
             State::Released(delay) => submit(job, &|| Action::Release(Redelivery::After(delay))),
             State::DeadLetter { is_stored: true } => {
-                self.settler.report_stored_dead_letter(&self.diagnostics(&job, reason));
+                let table = Destination::new("inbox_failures");
+                self.settler.report_dead_letter(&self.diagnostics(&job, reason), &table);
                 submit(job, &|| Action::Stored);
             }
             State::DeadLetter { is_stored: false } => {
@@ -213,10 +217,10 @@ impl Context {
         let is_urgent = job.recorded_error().is_none();
         for delivery in job.deliveries {
             self.dispatch.update(|scheduler, now| {
-                if is_urgent || scheduler.early().is_empty() {
+                if is_urgent || scheduler.early.is_empty() {
                     self.early_event.notify_one();
                 }
-                scheduler.early().insert(&early.gap, [timeout, delay], delivery, &diagnostics, now)
+                scheduler.early.insert(&early.gap, [timeout, delay], delivery, &diagnostics, now)
             });
         }
     }
@@ -239,9 +243,9 @@ impl Context {
             ),
             (Reason::Uncounted(failed), _) => {
                 tracing::warn!(%consumer, %message_id, error = %inert(&failed.error), "failed to handle the message; retrying without spending an attempt");
-                self.metrics.deferred(1);
+                self.metrics.deferred.increment(1);
             }
-            (Reason::Early(..), _) => self.metrics.deferred(1),
+            (Reason::Early(..), _) => self.metrics.deferred.increment(1),
             _ => {}
         }
         let outcome = match (reason, state) {

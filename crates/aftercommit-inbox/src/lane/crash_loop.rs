@@ -20,7 +20,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::environment;
 use crate::lane::Lane;
 use crate::lane::batch_size::BATCH_BUDGET;
-use crate::lane::job::{Failed, Job, Verdict, decode_caught};
+use crate::lane::job::{Failed, Job, Verdict};
+use crate::panic::catch;
 use crate::store::{InboxStore, Session as _};
 
 /// The maximum number of messages that a lane takes at once in order to record their starts together.
@@ -134,8 +135,10 @@ impl<S: InboxStore> Lane<S> {
     fn decode(&self, job: &Job) -> Result<(), Failed> {
         let error = job.id_error.as_ref().or(job.conversion_error.as_ref());
         let checked = error.cloned().map_or_else(|| self.context.settings.check_body(&job.message), Err);
-        checked.map_err(|reason| Failed::new(FailureClass::Poison, reason))?;
-        decode_caught(&job.message, |message| self.mode.decode(message))
+        let poison = |reason| Failed::new(FailureClass::Poison, reason);
+        checked.map_err(poison)?;
+        let decoded = catch(|| self.mode.decode(&job.message));
+        Ok(decoded.map_err(|panic| poison(format!("decoding panicked: {panic}")))??)
     }
 
     async fn isolate(&mut self, job: Job) {
@@ -227,7 +230,7 @@ impl<S: InboxStore> Lane<S> {
     /// before a slow handler returns, and that is not a crash.
     fn forget_at_shutdown(&self, keys: Vec<MessageId>) -> DropGuard {
         let (store, consumer, stop) =
-            (Arc::clone(self.connection.store()), self.context.consumer.clone(), self.context.stop.clone());
+            (Arc::clone(&self.connection.store), self.context.consumer.clone(), self.context.stop.clone());
         let done = CancellationToken::new();
         let guard = done.clone().drop_guard();
         environment::spawn(async move {

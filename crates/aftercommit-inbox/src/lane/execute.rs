@@ -3,6 +3,7 @@
 //! Order within a key: a key has one lane at a time, and a lane has one batch. So it is enough that the lane starts no job behind
 //! a failed one of the same key, and returns the blocked jobs to the scheduler before it takes the next batch.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{chain, inert};
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 use super::Lane;
 use super::job::{Failed, Job};
 use super::plan::{BatchPlan, Group};
-use super::prepare::{Begun, begin_ahead};
+use super::prepare::begin_ahead;
 use super::transaction::TransactionEnd;
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
@@ -20,11 +21,11 @@ use crate::store::{ClaimHeld, Fault, InboxStore, PartlyApplied, StoreError};
 impl<S: InboxStore> Lane<S> {
     /// Handles decoded jobs and settles them.
     pub(super) async fn run_jobs(&mut self, jobs: Vec<Job>) {
-        match self.mode.clone() {
-            Mode::Transactional(handler) => self.run_transactions(&handler, jobs).await,
+        match &*Arc::clone(&self.mode) {
+            Mode::Transactional(handler) => self.run_transactions(handler, jobs).await,
             Mode::Leased(leasing) => {
                 for job in jobs {
-                    self.run_leased(&leasing, job).await;
+                    self.run_leased(leasing, job).await;
                 }
             }
         }
@@ -61,7 +62,8 @@ impl<S: InboxStore> Lane<S> {
                     plan.close(group, verdicts);
                 }
                 TransactionEnd::Failed { job, failed, slow } => {
-                    self.has_permit = failed.early.is_some();
+                    self.permits +=
+                        failed.early.as_ref().and(job).map_or(0, |index| group.jobs.len() - index);
                     if slow {
                         self.context.batch_size.contended(group.jobs.len());
                     }
@@ -122,27 +124,19 @@ impl<S: InboxStore> Lane<S> {
             self.wait_for_rate_limit(jobs).await?;
             self.enter_call(jobs).await?
         };
-        self.busy.touch();
+        self.connection.busy.touch();
         let (context, began) = (&*self.context, Instant::now());
         let mut next = || {
             let is_wanted = self.is_single && context.limiter.is_none() && !context.stop.is_cancelled();
             self.next = is_wanted.then(|| begin_ahead(self.index, context)).flatten();
-            self.next
-                .as_ref()?
-                .batch
-                .jobs
-                .first()
-                .filter(|job| job.id_error.is_none())
-                .map(|job| job.id.clone())
+            self.next.as_ref()?.jobs.first().filter(|job| job.id_error.is_none()).map(|job| job.id.clone())
         };
         let ended = self.connection.transact(handler, jobs, &mut next).await;
         // The current message has to run again first.
-        if let Some(Begun { batch, ids }) =
-            self.next.take_if(|_| !matches!(ended, TransactionEnd::Committed { .. }))
-        {
+        if let Some(batch) = self.next.take_if(|_| !matches!(ended, TransactionEnd::Committed { .. })) {
             context.metrics.lost(batch.lost);
             context.dispatch.put_back(batch.jobs.into_iter().flat_map(|job| job.deliveries).collect());
-            context.dispatch.update(|scheduler, now| scheduler.leave(&ids, now));
+            context.dispatch.update(|scheduler, now| scheduler.leave(&batch.ids, now));
         }
         Some((ended, began.elapsed()))
     }

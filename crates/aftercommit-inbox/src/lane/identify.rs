@@ -1,6 +1,5 @@
 //! Resolves a delivery's id, and builds the message that its handler sees.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use aftercommit_core::identity::{Field, IdError, Resolved, position};
@@ -10,7 +9,7 @@ use super::generated_id;
 use crate::consumer::settings::Settings;
 use crate::convert::{Converted, restore_fields};
 use crate::failures::StoredRow;
-use crate::panic::panic_text;
+use crate::panic::catch;
 
 const CHOICES: &str = "choose where it is with Consumer::ids: IdPolicy::json(pointer), IdSource::CloudEvents, \
     IdSource::Fields (headers, key), IdPolicy::from_fn, or IdPolicy::position() if the broker has positions; \
@@ -57,8 +56,7 @@ pub(crate) fn identify(
 
 /// The outer error is a panic.
 pub(super) fn resolve(policy: &IdPolicy, message: &Message) -> Result<Result<Resolved, IdError>, String> {
-    catch_unwind(AssertUnwindSafe(|| policy.resolve(message)))
-        .map_err(|panic| format!("the id function panicked: {}", panic_text(&*panic)))
+    catch(|| policy.resolve(message)).map_err(|panic| format!("the id function panicked: {panic}"))
 }
 
 fn field_name(field: &Field) -> String {

@@ -1,6 +1,5 @@
 //! A job, the deliveries of one message id in a batch, and its verdict.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,6 @@ use time::format_description::well_known::Rfc3339;
 use crate::early::event::Early;
 use crate::environment;
 use crate::failures::stored_rows;
-use crate::panic::panic_text;
 use crate::scheduler::breaker::Admission;
 use crate::store::Failures;
 
@@ -150,21 +148,10 @@ impl From<Failure> for Failed {
 pub(crate) struct PreparedBatch {
     /// One job per distinct id.
     pub(crate) jobs: Vec<Job>,
+    /// The ids that are registered as in flight.
+    pub(crate) ids: Vec<MessageId>,
     /// The number of lost deliveries that were dropped.
     pub(crate) lost: usize,
     /// The number of jobs with a generated id.
     pub(crate) generated_ids: usize,
-}
-
-/// Decodes a message, and treats a panic as poison.
-pub(crate) fn decode_caught(
-    message: &Message,
-    decode: impl Fn(&Message) -> Result<(), Failure>,
-) -> Result<(), Failed> {
-    match catch_unwind(AssertUnwindSafe(|| decode(message))) {
-        Ok(decoded) => decoded.map_err(Failed::from),
-        Err(panic) => {
-            Err(Failed::new(FailureClass::Poison, format!("decoding panicked: {}", panic_text(&*panic))))
-        }
-    }
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{FailureClass, Next, StoreError, chain, inert};
+use aftercommit_core::{FailureClass, Next, StoreError, chain, inert, trace};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
@@ -65,7 +65,7 @@ impl<S: InboxStore> Lane<S> {
             Acquisition::Granted { attempt, taken_from } => {
                 if let Some(holder) = taken_from {
                     tracing::warn!(consumer = %self.context.consumer, message_id = %inert(&job.id), attempt, holder, "took over an expired lease");
-                    self.context.metrics.takeover();
+                    self.context.metrics.takeovers.increment(1);
                 }
                 let grant = Grant { key, attempt, duration: self.context.settings.lease, requested_at };
                 self.held = Some(hold(leasing, grant, job));
@@ -160,11 +160,11 @@ impl<S: InboxStore> Lane<S> {
             return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
         };
         let call = match self.renew_if_expired(leasing, &job).await {
-            Ok(held) => leasing.call(held),
+            Ok(held) => Arc::clone(&leasing.handler).call(Arc::clone(&leasing.store), held),
             Err(verdict) => return self.settle_jobs(vec![(job, verdict)]).await,
         };
-        self.busy.touch();
-        let span = self.context.spans.process(&[&job.message]);
+        self.connection.busy.touch();
+        let span = trace::process(self.context.product, &self.context.subscription, &[&job.message]);
         let (call, call_span) = (call_with_deadline(call, self.context.settings.deadline), span.clone());
         let result = offload(async move { in_span(&call_span, call).await }).await;
         drop(calling);
@@ -248,7 +248,7 @@ impl<S: InboxStore> Lane<S> {
 
     /// Returns `false` if the lane had a lease that another instance has taken over, and `None` on shutdown.
     pub(super) async fn release_lease(&mut self) -> Option<bool> {
-        let (Some(held), Mode::Leased(leasing)) = (self.held.take(), self.mode.clone()) else {
+        let (Some(held), Mode::Leased(leasing)) = (self.held.take(), &*self.mode) else {
             return Some(true);
         };
         let arguments = (&leasing.store, &held.lease.key, held.cooldown);
@@ -260,7 +260,7 @@ impl<S: InboxStore> Lane<S> {
     /// Returns the time until the lease is checked again.
     pub(super) fn lease_lost(&self, failed: &Failed) -> Duration {
         tracing::warn!(consumer = %self.context.consumer, error = %inert(&failed.error), "the lease was lost; the attempt does not count");
-        self.context.metrics.lease_lost();
+        self.context.metrics.leases_lost.increment(1);
         MIN_RECHECK
     }
 }

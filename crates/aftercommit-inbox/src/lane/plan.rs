@@ -130,9 +130,7 @@ impl BatchPlan {
         if group.jobs.len() > 1 {
             self.halve(group);
         } else if handled && group.reruns > MAX_HANDLED_RERUNS {
-            let verdicts =
-                group.jobs.iter().map(|_| Verdict::Failed(Failed::transient(chain(error)))).collect();
-            self.close(group, verdicts);
+            self.close(group, vec![Verdict::Failed(Failed::transient(chain(error)))]);
         } else if !handled && group.reruns > MAX_RERUNS {
             tracing::warn!(
                 messages = group.jobs.len(),

@@ -11,14 +11,8 @@ use crate::batch_members::ambiguity;
 use crate::convert::convert;
 use crate::failures::StoredRow;
 
-/// A batch whose ids are registered as in flight.
-pub(crate) struct Begun {
-    pub(super) batch: PreparedBatch,
-    pub(super) ids: Vec<MessageId>,
-}
-
 /// Takes the next message of a lane that is about to commit. It is taken that late so that a slow handler delays no other key.
-pub(super) fn begin_ahead(lane: usize, context: &Context) -> Option<Begun> {
+pub(super) fn begin_ahead(lane: usize, context: &Context) -> Option<PreparedBatch> {
     // The others need the connection before their claim.
     let select = |it: &Delivery| it.redelivered == Redelivered::No && StoredRow::of(it).is_none();
     let delivery = context.dispatch.update(|scheduler, now| scheduler.take_ahead(lane, select, now))?;
@@ -26,7 +20,7 @@ pub(super) fn begin_ahead(lane: usize, context: &Context) -> Option<Begun> {
 }
 
 /// Resolves the ids of a batch, merges deliveries of the same id into one job, and registers the ids.
-pub(super) fn begin(deliveries: Vec<Delivery>, context: &Context) -> Begun {
+pub(super) fn begin(deliveries: Vec<Delivery>, context: &Context) -> PreparedBatch {
     let Context { settings, consumer, dispatch, .. } = context;
     let mut batch = PreparedBatch { jobs: Vec::with_capacity(deliveries.len()), ..PreparedBatch::default() };
     let mut known: HashMap<MessageId, usize> = HashMap::with_capacity(deliveries.len());
@@ -54,5 +48,6 @@ pub(super) fn begin(deliveries: Vec<Delivery>, context: &Context) -> Begun {
         batch.generated_ids += usize::from(generated_key.is_some());
         batch.jobs.push(Job { generated_key, conversion_error, ..Job::new(id, message, delivery) });
     }
-    Begun { ids: dispatch.lock().begin(&mut batch), batch }
+    dispatch.lock().begin(&mut batch);
+    batch
 }

@@ -72,7 +72,7 @@ impl<S: InboxStore> Lane<S> {
                 )
                 .await;
             if matches!(is_stored, Some(Ok(true))) {
-                self.context.metrics.deferred(records.len());
+                self.context.metrics.deferred.increment(records.len() as u64);
                 let stored = deliveries.extract_if(.., |delivery| has_key(delivery)).chain(queued);
                 self.context.settler.submit(stored.map(|delivery| (delivery, Action::Stored)).collect());
             } else {

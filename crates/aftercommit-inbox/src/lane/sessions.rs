@@ -1,12 +1,13 @@
 //! Lends a store's sessions to the lanes of all its consumers and deduplicators, in the order of their requests.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use crate::environment;
+use crate::panic::lock;
 use crate::store::{InboxStore, Session};
 
 /// How long an unused session is kept. Dropping one that has run a handler closes its connection, which is too expensive to do
@@ -110,8 +111,4 @@ async fn close_idle<T>(budget: Weak<Budget<T>>) {
             return;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

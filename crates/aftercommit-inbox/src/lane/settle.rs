@@ -88,9 +88,7 @@ impl<S: InboxStore> Lane<S> {
                 stored_rows(&job.deliveries).any(|row| row.expired_gap == Some(early.gap.last_applied))
             } else {
                 let is_overdue = |delivery| {
-                    context
-                        .dispatch
-                        .update(|it, now| it.early().is_overdue(&early.gap, timeout, delivery, now))
+                    context.dispatch.update(|it, now| it.early.is_overdue(&early.gap, timeout, delivery, now))
                 };
                 context.remaining_delay(job).is_none() && job.deliveries.iter().any(is_overdue)
             };
@@ -101,7 +99,7 @@ impl<S: InboxStore> Lane<S> {
         context.health.record_error(&failed.error);
         if context.settings.breaker.selection.selects(&failed) {
             let is_counted =
-                context.dispatch.update(|it, now| it.breaker().record_failure(job, &failed.error, now));
+                context.dispatch.update(|it, now| it.breaker.record_failure(job, &failed.error, now));
             context.breaker_result.notify_one();
             if !is_counted {
                 self.connection.rule_out_outage();

@@ -1,17 +1,16 @@
 //! One transaction: claim, handle, prove, commit. The [`plan`](crate::lane::plan) decides what follows it.
 
-use std::time::Duration;
-
-use aftercommit_core::{ConsumerName, Failure, FailureClass, Message, MessageId};
+use aftercommit_core::{ConsumerName, Failure, FailureClass, Message, MessageId, trace};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
 
 use crate::failures::{StoredRow, stored_rows};
 use crate::handler::Handled;
-use crate::handler::call::{AnyHandler, CallError, Spans, in_span};
+use crate::handler::call::{AnyHandler, CallError, in_span};
 use crate::health::Busy;
 use crate::lane::batch_size::BATCH_BUDGET;
+use crate::lane::context::Context;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::{
     BATCH_LOCK_TIMEOUT, Fault, InboxStore, NextClaim, PartlyApplied, Session, StoreError, failures_of,
@@ -38,30 +37,25 @@ pub(crate) enum TransactionEnd {
 pub(crate) struct Transaction<'a, S: InboxStore> {
     pub(crate) store: &'a S,
     pub(crate) handler: &'a AnyHandler<S>,
-    pub(crate) consumer: &'a ConsumerName,
-    /// `None` in lease mode, where the span began with the handler's effect.
-    pub(crate) spans: Option<&'a Spans>,
-    pub(crate) deadline: Option<Duration>,
+    pub(crate) context: &'a Context,
+    /// Set in lease mode, where the span began with the handler's effect.
+    pub(crate) has_span: bool,
     pub(crate) busy: &'a Busy,
     pub(crate) stop: &'a CancellationToken,
 }
 
 impl<S: InboxStore> Transaction<'_, S> {
-    /// Runs the transaction. Any failure rolls all of it back. `next` supplies an id to claim with the COMMIT, and
-    /// `slot` gets the session back if it is still usable.
+    /// Runs the transaction. Any failure rolls all of it back. `next` supplies an id to claim with the COMMIT.
+    /// Returns the session too, if it is still usable.
     pub(crate) async fn run(
         &self,
         mut session: S::Session,
-        slot: &mut Option<S::Session>,
         jobs: &[Job],
         next: &mut NextClaim<'_>,
-    ) -> TransactionEnd {
+    ) -> (TransactionEnd, Option<S::Session>) {
         match self.try_run(&mut session, jobs, next).await {
-            Ok(ended) => {
-                *slot = Some(session);
-                ended
-            }
-            Err(abort) => self.end(slot, session, abort).await,
+            Ok(ended) => (ended, Some(session)),
+            Err(abort) => self.end(session, abort).await,
         }
     }
 
@@ -89,14 +83,18 @@ impl<S: InboxStore> Transaction<'_, S> {
             session.rollback().await.map_err(Abort::Claim)?;
         } else {
             if !not_started.is_empty() {
-                session.unclaim(self.consumer, &ids(false)).await?;
+                session.unclaim(&self.context.consumer, &ids(false)).await?;
             }
             remove_rows(session, jobs, done).await?;
-            has_claimed_next = session.commit_and_claim(self.consumer, &ids(true), next).await?;
+            has_claimed_next = session.commit_and_claim(&self.context.consumer, &ids(true), next).await?;
         }
         let mut verdicts: Vec<Verdict> = (0..decided).map(|_| Verdict::Duplicate).collect();
         for (&index, handled) in done.iter().zip(handled) {
-            verdicts[index] = verdict(handled);
+            verdicts[index] = match handled {
+                Handled::Applied => Verdict::Applied,
+                Handled::Rejected => Verdict::Rejected,
+                Handled::Duplicate => Verdict::HandlerDuplicate,
+            };
         }
         Ok(TransactionEnd::Committed { verdicts, wrote: !done.is_empty(), has_claimed_next })
     }
@@ -107,7 +105,7 @@ impl<S: InboxStore> Transaction<'_, S> {
         let mut order: Vec<usize> = (0..jobs.len()).collect();
         order.sort_unstable_by_key(|&index| &jobs[index].id);
         let ids: Vec<&MessageId> = order.iter().map(|&index| &jobs[index].id).collect();
-        let fresh = claim(session, self.consumer, &ids).await?;
+        let fresh = claim(session, &self.context.consumer, &ids).await?;
         Ok(order.into_iter().zip(fresh).filter_map(|(index, fresh)| fresh.then_some(index)).collect())
     }
 
@@ -118,6 +116,7 @@ impl<S: InboxStore> Transaction<'_, S> {
         jobs: &[Job],
         claimed: &[usize],
     ) -> Result<Vec<Handled>, Abort> {
+        let Context { product, subscription, settings, .. } = self.context;
         let messages: Vec<&Message> = claimed.iter().map(|&index| &*jobs[index].message).collect();
         let per_call = if self.handler.is_batch() { jobs.len() } else { 1 };
         let mut handled = Vec::with_capacity(claimed.len());
@@ -137,8 +136,9 @@ impl<S: InboxStore> Transaction<'_, S> {
                 session.before_handler(&jobs[claimed[handled.len()]].id);
             }
             self.busy.touch();
-            let span = self.spans.map_or_else(Span::current, |spans| spans.process(messages));
-            match in_span(&span, self.handler.call(session.connection(), messages, self.deadline)).await {
+            let span =
+                if self.has_span { Span::current() } else { trace::process(product, subscription, messages) };
+            match in_span(&span, self.handler.call(session.connection(), messages, settings.deadline)).await {
                 Ok(results) => handled.extend(results),
                 Err(error) => {
                     let job = (messages.len() == 1 || self.handler.may_stop_early())
@@ -158,16 +158,14 @@ impl<S: InboxStore> Transaction<'_, S> {
         if failure.is_stated() {
             return None;
         }
-        let fault = self.store.classify(failure.source()?)?;
+        // A statement of the store, such as that of a sequence, may have timed out on another instance's lock.
+        let own =
+            failure.source()?.downcast_ref().map(StoreError::fault).filter(|fault| *fault == Fault::Conflict);
+        let fault = own.or(self.store.classify(failure.source()?))?;
         Some(StoreError::new(fault, failure.chain()))
     }
 
-    async fn end(
-        &self,
-        slot: &mut Option<S::Session>,
-        mut session: S::Session,
-        abort: Abort,
-    ) -> TransactionEnd {
+    async fn end(&self, mut session: S::Session, abort: Abort) -> (TransactionEnd, Option<S::Session>) {
         let interrupted = matches!(abort, Abort::Call { error: CallError::Interrupted(_), .. });
         let mut ended = self.ended(abort);
         let usable = match &ended {
@@ -180,7 +178,7 @@ impl<S: InboxStore> Transaction<'_, S> {
         };
         if !usable {
             session.discard();
-            return ended;
+            return (ended, None);
         }
         match session.rollback().await {
             Ok(()) => {
@@ -188,14 +186,12 @@ impl<S: InboxStore> Transaction<'_, S> {
                     let error = StoreError::new(Fault::Conflict, &failed.error);
                     ended = TransactionEnd::Store { error, handled: true };
                 }
-                *slot = Some(session);
+                return (ended, Some(session));
             }
             Err(error) if PartlyApplied::is_cause_of(&error) => {
-                session.discard();
                 ended = TransactionEnd::Store { error, handled: true };
             }
             Err(error) => {
-                session.discard();
                 // The handler's own error may only be a consequence of ending the transaction.
                 if let (Fault::Aborted, TransactionEnd::Failed { failed, .. }) = (error.fault(), &mut ended) {
                     failed.error = format!("{error}: {}", failed.error);
@@ -203,7 +199,8 @@ impl<S: InboxStore> Transaction<'_, S> {
                 }
             }
         }
-        ended
+        session.discard();
+        (ended, None)
     }
 
     fn ended(&self, abort: Abort) -> TransactionEnd {
@@ -318,13 +315,5 @@ enum Abort {
 impl From<StoreError> for Abort {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
-    }
-}
-
-const fn verdict(handled: Handled) -> Verdict {
-    match handled {
-        Handled::Applied => Verdict::Applied,
-        Handled::Rejected => Verdict::Rejected,
-        Handled::Duplicate => Verdict::HandlerDuplicate,
     }
 }

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 
 use super::group::Groups;
 use super::heartbeat::{Held, Renewal};
-use super::{Lease, LeaseHandler, LeaseKey, LeaseStore};
+use super::{LeaseHandler, LeaseKey, LeaseStore};
 use crate::handler::call::{AnyHandler, store_failure};
 use crate::handler::{Handled, Handler};
 use crate::store::InboxStore;
@@ -20,7 +20,7 @@ pub(crate) type AnyLeaseStore<S> =
 pub(crate) struct Leasing<S: InboxStore> {
     pub(crate) store: Arc<AnyLeaseStore<S>>,
     pub(crate) groups: Groups,
-    handler: Arc<dyn AnyLeaseHandler<S>>,
+    pub(crate) handler: Arc<dyn AnyLeaseHandler<S>>,
 }
 
 impl<S: LeaseStore> Leasing<S> {
@@ -29,49 +29,27 @@ impl<S: LeaseStore> Leasing<S> {
     }
 }
 
-impl<S: InboxStore> Leasing<S> {
-    pub(crate) fn decode(&self, message: &Message) -> Result<(), Failure> {
-        self.handler.decode(message)
-    }
+type Call<S> = BoxFuture<'static, Result<AnyHandler<S>, Failure>>;
 
-    /// Calls the lease handler, and returns the transactional handler that completes its lease.
-    pub(crate) fn call(&self, held: &Held) -> BoxFuture<'static, Result<AnyHandler<S>, Failure>> {
-        Arc::clone(&self.handler).call(Arc::clone(&self.store), held.lease.clone(), Arc::clone(&held.renewal))
-    }
-}
-
-#[async_trait]
-trait AnyLeaseHandler<S: InboxStore>: Send + Sync {
+pub(crate) trait AnyLeaseHandler<S: InboxStore>: Send + Sync {
     fn decode(&self, message: &Message) -> Result<(), Failure>;
 
-    async fn call(
-        self: Arc<Self>,
-        store: Arc<AnyLeaseStore<S>>,
-        lease: Lease,
-        renewal: Arc<Renewal>,
-    ) -> Result<AnyHandler<S>, Failure>;
+    /// Calls the lease handler, and returns the transactional handler that completes its lease.
+    fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, held: &Held) -> Call<S>;
 }
 
-#[async_trait]
 impl<S: InboxStore, H: LeaseHandler<S>> AnyLeaseHandler<S> for H {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         LeaseHandler::decode(self, message)
     }
 
-    async fn call(
-        self: Arc<Self>,
-        store: Arc<AnyLeaseStore<S>>,
-        lease: Lease,
-        renewal: Arc<Renewal>,
-    ) -> Result<AnyHandler<S>, Failure> {
-        let output = self.handle(&lease).await?;
-        Ok(AnyHandler::Single(Arc::new(Completion {
-            store,
-            handler: self,
-            key: Arc::clone(&lease.key),
-            renewal,
-            output,
-        })))
+    fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, held: &Held) -> Call<S> {
+        let (lease, renewal) = (held.lease.clone(), Arc::clone(&held.renewal));
+        Box::pin(async move {
+            let output = self.handle(&lease).await?;
+            let completion = Completion { store, handler: self, key: lease.key, renewal, output };
+            Ok(AnyHandler::Single(Arc::new(completion)))
+        })
     }
 }
 

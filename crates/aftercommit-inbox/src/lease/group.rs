@@ -3,7 +3,7 @@
 //! The first lane that needs a lease leads a group, and others join while the previous group commits. So groups grow with the load,
 //! and an idle consumer waits for nothing.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::mpsc::{self, error::SendError};
@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Acquisition, LeaseKey};
+use crate::panic::lock;
 
 /// The longest wait for the previous group, which may itself wait for a row lock.
 const MAX_WAIT: Duration = Duration::from_millis(50);
@@ -40,7 +41,7 @@ impl Groups {
     /// Joins the open group, or returns a new one that the caller must lead.
     pub(crate) fn join(&self, key: Arc<LeaseKey>) -> (Option<Group>, oneshot::Receiver<Reply>) {
         let (sender, reply) = oneshot::channel();
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.open);
         let sent = match &*open {
             Some(group) => group.send((key, sender)),
             None => Err(SendError((key, sender))),

@@ -1,6 +1,6 @@
 //! Retries the completion of a successful call. The lane keeps the lease and the result, because a redelivery would repeat the call.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::backoff::outage_backoff;
 use crate::lane::job::Failed;
+use crate::panic::lock;
 
 /// However short the retry delays are, a completion outlasts a lock or a deploy of this length.
 const MIN_RETRY_TIME: Duration = Duration::from_mins(1);
@@ -50,7 +51,7 @@ impl Completions {
 
     /// Returns the backoff before the next try, or `None` to dead-letter the message.
     pub(crate) fn after_failure(&self, stalled: &mut Option<Stalled>, failed: &Failed) -> Option<Duration> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.stalled += usize::from(stalled.is_none());
         let stalled = stalled.get_or_insert_with(|| Stalled {
             since: Instant::now(),
@@ -84,7 +85,7 @@ impl Completions {
     }
 
     pub(crate) fn finish(&self, stalled: &mut Option<Stalled>, is_committed: bool) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.committed += u64::from(is_committed);
         if stalled.take().is_some() {
             state.stalled -= 1;
@@ -92,10 +93,6 @@ impl Completions {
                 self.signal.set_up();
             }
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

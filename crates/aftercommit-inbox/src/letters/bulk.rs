@@ -7,11 +7,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::taking::{Removal, fingerprint};
+use super::taking::fingerprint;
 use super::{
     DeadLetters, Filter, Incomplete, Letter, LettersError, MAX_BATCH, Objection, Outcome, Seen, Summary,
     Taking, pipeline,
 };
+use crate::evidence::EvidenceKind;
 
 const FIRST_BATCH: usize = 32;
 /// Batches grow while they take less than this. A stop and a progress report wait for the current one.
@@ -255,10 +256,10 @@ impl Run<'_> {
         let published = pipeline::publish(&*self.taking.publisher, messages?).await;
 
         let (mut removals, mut failure) = (vec![None; batch.len()], None);
-        discards.into_iter().for_each(|index| removals[index] = Some(Removal::Discarded));
+        discards.into_iter().for_each(|index| removals[index] = Some(EvidenceKind::Discarded));
         for (index, result) in replays.into_iter().zip(published) {
             match result.map(|result| result.map_err(LettersError::NotSent)) {
-                Some(Ok(receipt)) => removals[index] = Some(Removal::Replayed(receipt)),
+                Some(Ok(receipt)) => removals[index] = Some(EvidenceKind::Parked(receipt)),
                 Some(Err(error)) if error.is_of_one_letter() => {
                     self.blocked.extend(batch[index].letter.ordering_key.clone());
                     outcomes[index] = Outcome::Failed(error);
@@ -273,7 +274,7 @@ impl Run<'_> {
             outcomes.iter_mut().zip(removals).filter_map(|(outcome, removal)| Some((outcome, removal?)));
         for ((outcome, removal), acked) in removed.zip(acked) {
             match (acked, removal) {
-                (Ok(()), Removal::Replayed(_)) => *outcome = Outcome::Replayed,
+                (Ok(()), EvidenceKind::Parked(_)) => *outcome = Outcome::Replayed,
                 (Ok(()), _) => *outcome = Outcome::Discarded,
                 (Err(error), _) => failure = failure.or(Some(error)),
             }

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 
 use super::error::LettersError;
 use super::reader::{Entry, Reader};
-use crate::evidence::{Evidence, settle};
+use crate::evidence::{Evidence, EvidenceKind, settle};
 
 /// The maximum total size of the dead letters held for republishing.
 const MAX_BYTES: usize = 256 << 20;
@@ -76,7 +76,7 @@ impl Skipped {
                         reader.settled();
                         let Some(receipt) = receipt else { continue };
                         reader.copied(receipt.position.clone());
-                        let evidence = Evidence::parked(&delivery, receipt);
+                        let evidence = Evidence::new(&delivery, EvidenceKind::Parked(receipt));
                         acks.push(settle(delivery, evidence));
                     }
                     Err(error) => failure = failure.or(Some(LettersError::NotMoved(error))),

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use super::reader::{End, Entry, Reader};
 use super::skipped::Skipped;
 use super::{BATCH_BYTES, DeadLetters, Filter, Letter, LettersError, MAX_BATCH, Objection, Seen};
-use crate::evidence::{Evidence, settle};
+use crate::evidence::{Evidence, EvidenceKind, settle};
 
 /// A scan in which each dead letter can be replayed or discarded. Skipped dead letters remain queued.
 pub struct Taking {
@@ -23,14 +23,6 @@ pub struct Taking {
     skipped: Option<Skipped>,
     /// The [`fingerprint`] of each replayed message.
     pub(super) replayed: HashSet<u64>,
-}
-
-/// Why a dead letter may be acknowledged.
-#[derive(Clone)]
-pub(super) enum Removal {
-    Replayed(Receipt),
-    Discarded,
-    Stored,
 }
 
 /// The current dead letter of a [`Taking`]. Dropping it leaves the dead letter queued.
@@ -52,12 +44,6 @@ pub enum Replayed {
 }
 
 impl Taking {
-    pub(super) fn new(dead_letters: DeadLetters, publisher: Box<dyn Publisher>, reader: Reader) -> Self {
-        let skipped = (reader.capabilities().settlement == Settlement::UpTo)
-            .then(|| Skipped::new(dead_letters.broker.dead_letter(&dead_letters.subscription)));
-        Self { dead_letters, publisher, reader, current: Vec::new(), skipped, replayed: HashSet::new() }
-    }
-
     /// Returns the next matching dead letter, or `None` when the scan has ended; [`end`](Self::end) gives the reason.
     ///
     /// # Errors
@@ -92,7 +78,7 @@ impl Taking {
             }
             self.check_held()?;
             store(batch).await?;
-            self.remove_all(Removal::Stored).await?;
+            self.remove_all(EvidenceKind::Stored).await?;
             total += count as u64;
         }
     }
@@ -184,7 +170,7 @@ impl Taking {
         Ok(inbox.reset(replay, discard).await?)
     }
 
-    async fn remove_all(&mut self, removal: Removal) -> Result<(), LettersError> {
+    async fn remove_all(&mut self, removal: EvidenceKind) -> Result<(), LettersError> {
         self.remove(vec![Some(removal); self.current.len()]).await.into_iter().collect()
     }
 
@@ -195,7 +181,10 @@ impl Taking {
 
     /// Acknowledges each current dead letter that has a removal, and skips the others. Returns a result for each that has one, or
     /// one error for all.
-    pub(super) async fn remove(&mut self, removals: Vec<Option<Removal>>) -> Vec<Result<(), LettersError>> {
+    pub(super) async fn remove(
+        &mut self,
+        removals: Vec<Option<EvidenceKind>>,
+    ) -> Vec<Result<(), LettersError>> {
         for (entry, removal) in std::mem::take(&mut self.current).into_iter().zip(&removals) {
             match removal {
                 Some(_) => self.current.push(entry),
@@ -209,11 +198,7 @@ impl Taking {
         for (Entry { delivery, arrival, .. }, removal) in
             self.current.drain(..).zip(removals.into_iter().flatten())
         {
-            let evidence = match removal {
-                Removal::Replayed(receipt) => Evidence::parked(&delivery, receipt),
-                Removal::Discarded => Evidence::discarded(&delivery),
-                Removal::Stored => Evidence::stored(&delivery),
-            };
+            let evidence = Evidence::new(&delivery, removal);
             if let Some(skipped) = &mut self.skipped {
                 skipped.last_removed = skipped.last_removed.max(arrival);
             }
@@ -286,7 +271,7 @@ impl Taken<'_> {
     /// If cancelled, the dead letter may or may not have been deleted.
     pub async fn discard(self) -> Result<(), LettersError> {
         self.taking.prepare(&[], &[&self.letter]).await?;
-        self.taking.remove_all(Removal::Discarded).await
+        self.taking.remove_all(EvidenceKind::Discarded).await
     }
 
     fn was_replayed(&self) -> bool {
@@ -299,7 +284,7 @@ impl Taken<'_> {
         taking.replayed.insert(fingerprint(&letter, &message));
         let sent = taking.publisher.publish(taking.dead_letters.replay_message(&message)?).await;
         let receipt = sent.map_err(LettersError::NotSent)?;
-        taking.remove_all(Removal::Replayed(receipt.clone())).await?;
+        taking.remove_all(EvidenceKind::Parked(receipt.clone())).await?;
         Ok(Replayed::Sent(receipt))
     }
 }
@@ -318,7 +303,10 @@ impl DeadLetters {
             inbox.check().await?;
         }
         let publisher = self.broker.publisher().await?;
-        Ok(Taking::new(self.clone(), publisher, self.open(filter, usize::MAX).await?))
+        let (dead_letters, reader) = (self.clone(), self.open(filter, usize::MAX).await?);
+        let skipped = (reader.capabilities().settlement == Settlement::UpTo)
+            .then(|| Skipped::new(self.broker.dead_letter(&self.subscription)));
+        Ok(Taking { dead_letters, publisher, reader, current: Vec::new(), skipped, replayed: HashSet::new() })
     }
 
     /// Builds the message to replay, without the dead-letter headers.

@@ -41,7 +41,7 @@ impl Maintenance {
 
     /// Records the outcomes since those that were `reported`. Without any, the next minute's row is `due`.
     async fn report_activity(&self, store: &dyn ConsumerControl, (reported, due): &mut ([u64; 3], Instant)) {
-        let counts = self.metrics.counts();
+        let counts = self.metrics.counts.clone();
         let [applied, rejected, retried, dead] =
             [Outcome::Applied, Outcome::Rejected, Outcome::Retried, Outcome::Parked].map(|it| counts.get(it));
         let totals = [applied + rejected, retried, dead];

@@ -35,8 +35,8 @@ async fn exchange(
     store: &dyn ConsumerControl,
     is_failing: bool,
 ) -> Result<(), StoreError> {
-    let (consumer, source) = (&context.consumer, &context.spans.subscription.source);
-    let unshared = context.dispatch.lock().breaker().take_unshared();
+    let (consumer, source) = (&context.consumer, &context.subscription.source);
+    let unshared = context.dispatch.lock().breaker.take_unshared();
     if let Some(began) = unshared {
         // The statement's own delay must not make a success from before an outage look like one after its first failures.
         store.record_success(consumer, source, began.elapsed() + SHARE_INTERVAL).await?;

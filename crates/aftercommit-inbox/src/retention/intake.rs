@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{
     Acker, Capabilities, Delivery, HeaderValue, Order, Redelivered, Redelivery, SettleError, Settled,
 };
 use async_trait::async_trait;
+
+use crate::panic::lock;
 
 /// A source passes on what it has buffered well within this time, once nothing is unsettled.
 const IDLE_TIME: Duration = Duration::from_millis(100);
@@ -72,13 +74,13 @@ impl Intake {
     }
 
     pub(crate) fn set_capabilities(&self, capabilities: &Capabilities) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         (state.counts.prefetch, state.is_fifo) =
             (capabilities.prefetch as u64, capabilities.order == Order::PerSource);
     }
 
     pub(crate) fn track(self: &Arc<Self>, deliveries: Vec<Delivery>) -> Vec<Delivery> {
-        let State { is_enabled: true, counts, is_fifo, unsettled } = &mut *self.state() else {
+        let State { is_enabled: true, counts, is_fifo, unsettled } = &mut *lock(&self.0) else {
             return deliveries;
         };
         let track = |delivery: Delivery| {
@@ -95,7 +97,7 @@ impl Intake {
     }
 
     pub(crate) fn record_loss(&self) {
-        self.state().counts.losses += 1;
+        lock(&self.0).counts.losses += 1;
     }
 
     pub(crate) async fn counts(&self) -> Counts {
@@ -109,12 +111,8 @@ impl Intake {
     }
 
     pub(crate) fn snapshot(&self) -> Counts {
-        let State { counts, unsettled, .. } = &*self.state();
+        let State { counts, unsettled, .. } = &*lock(&self.0);
         Counts { settled: unsettled.first().unwrap_or(counts.received), ..*counts }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -132,7 +130,7 @@ impl Unsettled {
 
 impl Drop for Unsettled {
     fn drop(&mut self) {
-        let mut state = self.intake.state();
+        let mut state = lock(&self.intake.0);
         state.unsettled.remove(self.number);
         state.counts.losses += u64::from(self.is_lost);
     }

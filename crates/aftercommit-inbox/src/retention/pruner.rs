@@ -19,7 +19,7 @@ const MIN_WARNING_INTERVAL: Duration = Duration::from_mins(1);
 pub(crate) struct Pruner {
     store: Arc<dyn RetentionStore>,
     settings: Report,
-    metrics: Metrics,
+    metrics: Arc<Metrics>,
     lag: Gauge,
     blocked: Gauge,
     stop: CancellationToken,
@@ -37,7 +37,7 @@ impl Pruner {
         store: Arc<dyn RetentionStore>,
         subscription: &Subscription,
         broker: &'static str,
-        metrics: Metrics,
+        metrics: Arc<Metrics>,
         stop: CancellationToken,
     ) -> Self {
         let settings = Report {
@@ -114,7 +114,7 @@ impl Pruner {
         self.pruning = Some(environment::spawn(async move {
             let (consumer, mut counted) = (&prune.consumer, 0);
             let count = |total: Pruned| {
-                metrics.pruned(total.records - std::mem::replace(&mut counted, total.records))
+                metrics.pruned.increment(total.records - std::mem::replace(&mut counted, total.records))
             };
             let result = prune.run(&*store, &stop, count).await;
             is_refused.store(result.as_ref().is_err_and(|error| !error.is_retryable()), Ordering::Relaxed);

@@ -20,12 +20,12 @@ impl InFlight {
     }
 
     /// Registers a batch's ids. Jobs whose id is already in flight are removed from the batch and held.
-    pub(super) fn enter(&mut self, batch: &mut PreparedBatch) -> Vec<MessageId> {
-        let mut entered = Vec::with_capacity(batch.jobs.len());
+    pub(super) fn enter(&mut self, batch: &mut PreparedBatch) {
+        batch.ids.reserve_exact(batch.jobs.len());
         batch.jobs.retain_mut(|job| match self.0.entry(job.id.clone()) {
             Entry::Vacant(vacant) => {
                 vacant.insert(Vec::new());
-                entered.push(job.id.clone());
+                batch.ids.push(job.id.clone());
                 true
             }
             Entry::Occupied(occupied) => {
@@ -36,7 +36,6 @@ impl InFlight {
                 false
             }
         });
-        entered
     }
 
     /// Unregisters the ids, and returns the redeliveries held for them.

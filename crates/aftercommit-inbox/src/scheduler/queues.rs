@@ -41,7 +41,7 @@ enum Ready {
     Key(Key),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Queues {
     /// What any lane may take, by rank.
     ready: BTreeMap<Rank, Ready>,
@@ -61,16 +61,7 @@ pub(super) struct Queues {
 
 impl Queues {
     pub(super) fn new(lanes: usize) -> Self {
-        Self {
-            ready: BTreeMap::new(),
-            by_key: HashMap::new(),
-            taken: vec![Vec::new(); lanes],
-            round: 0,
-            last_rounds: HashMap::new(),
-            arrivals: 0..0,
-            len: 0,
-            keyless: 0,
-        }
+        Self { taken: vec![Vec::new(); lanes], ..Self::default() }
     }
 
     pub(super) const fn len(&self) -> usize {
@@ -93,48 +84,39 @@ impl Queues {
         *round = self.round.max(*round) + step;
         let queued = Queued { rank: Rank { round: *round, arrival: self.arrivals.end }, since, delivery };
         self.arrivals.end += 1;
+        self.push(queued, |queued, queue| {
+            // A stored row is older than its key's deliveries from the broker, so it does not wait for their turns.
+            let is_stored = |queued: &Queued| StoredRow::of(&queued.delivery).is_some();
+            let is_overtaken =
+                |other: &&Queued| is_stored(queued) && !is_stored(other) && queued.rank < other.rank;
+            queue.len() - queue.iter().rev().take_while(is_overtaken).count()
+        });
+    }
+
+    /// Queues deliveries again, ahead of all others.
+    pub(super) fn push_front(&mut self, deliveries: VecDeque<Delivery>, now: Instant) {
+        let since = deliveries.front().and_then(|_| self.oldest()).unwrap_or(now);
+        for delivery in deliveries.into_iter().rev() {
+            self.arrivals.start -= 1;
+            let queued = Queued { rank: Rank { round: 0, arrival: self.arrivals.start }, since, delivery };
+            self.push(queued, |_, _| 0);
+        }
+    }
+
+    /// `place` returns the delivery's index in its key's queue.
+    fn push(&mut self, queued: Queued, place: impl Fn(&Queued, &VecDeque<Queued>) -> usize) {
         self.len += 1;
         let Some(key) = key_of(&queued.delivery) else {
             self.keyless += 1;
             self.ready.insert(queued.rank, Ready::Keyless(Box::new(queued)));
             return;
         };
-        if let Some(queue) = self.by_key.get_mut(key) {
-            // A stored row is older than its key's deliveries from the broker, so it does not wait for their turns.
-            let is_stored = |queued: &Queued| StoredRow::of(&queued.delivery).is_some();
-            let is_overtaken =
-                |other: &&Queued| is_stored(&queued) && !is_stored(other) && queued.rank < other.rank;
-            let index = queue.len() - queue.iter().rev().take_while(is_overtaken).count();
-            if let Some(ready) = queue.get(index).and_then(|next| self.ready.remove(&next.rank)) {
-                self.ready.insert(queued.rank, ready);
-            }
-            queue.insert(index, queued);
-        } else {
-            self.insert(key.into(), [queued].into());
+        let Some(queue) = self.by_key.get_mut(key) else { return self.insert(key.into(), [queued].into()) };
+        let index = place(&queued, queue);
+        if let Some(ready) = queue.get(index).and_then(|next| self.ready.remove(&next.rank)) {
+            self.ready.insert(queued.rank, ready);
         }
-    }
-
-    /// Queues deliveries again, ahead of all others.
-    pub(super) fn push_front(&mut self, deliveries: VecDeque<Delivery>, now: Instant) {
-        let since = deliveries.front().and_then(|_| self.oldest()).unwrap_or(now);
-        self.len += deliveries.len();
-        for delivery in deliveries.into_iter().rev() {
-            self.arrivals.start -= 1;
-            let queued = Queued { rank: Rank { round: 0, arrival: self.arrivals.start }, since, delivery };
-            let Some(key) = key_of(&queued.delivery) else {
-                self.keyless += 1;
-                self.ready.insert(queued.rank, Ready::Keyless(Box::new(queued)));
-                continue;
-            };
-            let Some(queue) = self.by_key.get_mut(key) else {
-                self.insert(key.into(), [queued].into());
-                continue;
-            };
-            if let Some(ready) = queue.front().and_then(|first| self.ready.remove(&first.rank)) {
-                self.ready.insert(queued.rank, ready);
-            }
-            queue.push_front(queued);
-        }
+        queue.insert(index, queued);
     }
 
     pub(super) fn keys(&self) -> Vec<Key> {

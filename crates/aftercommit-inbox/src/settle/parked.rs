@@ -1,11 +1,10 @@
 //! The `on_dead_letter` callback.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use aftercommit_core::{ConsumerName, Destination, Diagnostics, FailureClass};
 
-use crate::panic::panic_text;
+use crate::panic::catch;
 
 /// A dead-lettered message, as passed to [`Consumer::on_dead_letter`](crate::Consumer::on_dead_letter).
 #[derive(Clone, Debug)]
@@ -36,7 +35,7 @@ pub(crate) fn notify(on_dead_letter: &OnDeadLetter, diagnostics: &Diagnostics, p
         error: diagnostics.error.clone(),
         place: place.clone(),
     };
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| on_dead_letter(&parked))) {
-        tracing::error!(panic = panic_text(&*panic), "on_dead_letter callback panicked");
+    if let Err(panic) = catch(|| on_dead_letter(&parked)) {
+        tracing::error!(panic, "on_dead_letter callback panicked");
     }
 }

@@ -1,23 +1,18 @@
 //! Tracks the retries that wait in the client, where each occupies a prefetch slot and part of the memory budget.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{Capabilities, Delay};
 use tokio::time::Instant;
 
 use crate::dispatch::Dispatch;
+use crate::panic::lock;
 
-/// Counts waiting retries, so that the health check can report a full prefetch. Clones share the count.
-#[derive(Clone, Debug)]
-pub(crate) struct Waiting(Arc<Shared>);
-
+/// Counts waiting retries, so that the health check can report a full prefetch.
 #[derive(Debug)]
-struct Shared {
-    prefetch: usize,
-    memory_budget: Option<usize>,
-    /// Whether the source holds delayed redeliveries in the client. Those that the broker holds occupy no slot.
-    is_held_in_client: bool,
+pub(crate) struct Waiting {
+    capabilities: Capabilities,
     /// With the size of each message.
     due: Mutex<Vec<(Instant, usize)>>,
     /// Holds the deliveries of blocked keys, which occupy slots too.
@@ -26,19 +21,13 @@ struct Shared {
 
 impl Waiting {
     pub(crate) fn new(capabilities: &Capabilities, dispatch: Arc<Dispatch>) -> Self {
-        let is_held_in_client = matches!(capabilities.delay, Delay::Held { .. });
-        Self(Arc::new(Shared {
-            prefetch: capabilities.prefetch,
-            memory_budget: capabilities.memory_budget,
-            is_held_in_client,
-            due: Mutex::default(),
-            dispatch,
-        }))
+        Self { capabilities: *capabilities, due: Mutex::default(), dispatch }
     }
 
     pub(crate) fn released(&self, delay: Duration, bytes: usize) {
-        if self.0.is_held_in_client {
-            let (mut due, now) = (self.due(), Instant::now());
+        // Delayed redeliveries that the broker holds occupy no slot.
+        if matches!(self.capabilities.delay, Delay::Held { .. }) {
+            let (mut due, now) = (lock(&self.due), Instant::now());
             // Bounds the list when health is never polled and the source does not flag redeliveries.
             due.retain(|(due, _)| *due > now);
             due.push((now + delay, bytes));
@@ -47,7 +36,7 @@ impl Waiting {
 
     /// Records a redelivery. It is most likely the earliest waiting retry, which may arrive early after a reconnect.
     pub(crate) fn redelivered(&self) {
-        let mut due = self.due();
+        let mut due = lock(&self.due);
         if let Some((first, _)) = due.iter().enumerate().min_by_key(|(_, due)| **due) {
             due.swap_remove(first);
         }
@@ -55,13 +44,13 @@ impl Waiting {
 
     /// Returns the health reason if waiting messages occupy every prefetch slot, or the memory budget's half for deliveries.
     pub(crate) fn full_reason(&self) -> Option<String> {
-        let (prefetch, now) = (self.0.prefetch, Instant::now());
-        let scheduler = self.0.dispatch.lock();
+        let (prefetch, now) = (self.capabilities.prefetch, Instant::now());
+        let scheduler = self.dispatch.lock();
         let ((blocked_deliveries, blocked_bytes), next_key) =
             (scheduler.holds().size(), scheduler.holds().next_due());
         let is_partitioned = scheduler.is_partitioned();
         drop(scheduler);
-        let mut due = self.due();
+        let mut due = lock(&self.due);
         due.retain(|(due, _)| *due > now);
         let bytes = blocked_bytes + due.iter().map(|(_, bytes)| bytes).sum::<usize>();
         // A source may keep the last fifth for its other partitions.
@@ -71,7 +60,7 @@ impl Waiting {
             slots if slots >= usable(prefetch) => format!("{slots} of {prefetch} prefetch slots hold"),
             _ => format!(
                 "the memory budget of {} bytes is used by",
-                self.0.memory_budget.filter(|budget| bytes >= usable(budget / 2))?
+                self.capabilities.memory_budget.filter(|budget| bytes >= usable(budget / 2))?
             ),
         };
         let effect = if is_partitioned { "a partition is blocked" } else { "no message can be received" };
@@ -82,10 +71,6 @@ impl Waiting {
         });
         let next = next.unwrap_or_default();
         Some(format!("{effect}: {full} messages waiting for a retry{behind}{next}"))
-    }
-
-    fn due(&self) -> MutexGuard<'_, Vec<(Instant, usize)>> {
-        self.0.due.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
