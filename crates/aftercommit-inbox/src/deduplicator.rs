@@ -20,7 +20,7 @@ use crate::lane::sessions::Sessions;
 use crate::lane::transaction::claim;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
-use crate::store::{InboxStore, PartlyApplied, Session};
+use crate::store::{InboxStore, PartlyApplied, Session, is_caused_by};
 
 const CONFLICT_BACKOFF: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(500));
 
@@ -119,7 +119,7 @@ impl<S: InboxStore> Shared<S> {
                 }
                 match session.rollback().await {
                     Ok(()) => {}
-                    Err(ended) if PartlyApplied::is_cause_of(&ended) => return Err(ended.into()),
+                    Err(ended) if is_caused_by::<PartlyApplied>(&ended) => return Err(ended.into()),
                     Err(_) => return Err(error),
                 }
                 let had_conflict = session.had_conflict();

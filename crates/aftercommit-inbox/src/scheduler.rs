@@ -204,7 +204,8 @@ impl Scheduler {
 
     /// Holds deliveries, and behind them all later ones of `key`.
     pub(crate) fn hold(&mut self, lane: usize, key: Option<&[u8]>, until: Until, deliveries: Vec<Delivery>) {
-        self.batches[lane].holds.push(Hold::new(key, until, deliveries, &self.metrics));
+        let key = key.map(|key| (key.into(), self.metrics.key_blocked()));
+        self.batches[lane].holds.push(Hold { key, until, deliveries: deliveries.into() });
     }
 
     pub(crate) fn requeue(&mut self, lane: usize, mut deliveries: Vec<Delivery>) {

@@ -290,7 +290,9 @@ impl Settler {
                         self.settle(delivery, Action::Release(when)).await;
                         return None;
                     }
-                    let reason = self.publish_failed(&to, &error);
+                    let reason = chain(&error);
+                    tracing::error!(place = %inert(&to), error = %inert(&reason), "failed to publish a dead letter or retry; the original stays unacknowledged");
+                    self.deps.metrics.copy_failed.increment(1);
                     stuck.get_or_insert_with(|| gate.pause(&reason));
                 }
             }
@@ -303,12 +305,5 @@ impl Settler {
         }
         self.settle(delivery, Action::Release(Redelivery::Now)).await;
         None
-    }
-
-    fn publish_failed(&self, to: &Destination, error: &PublishError) -> String {
-        let reason = chain(error);
-        tracing::error!(place = %inert(&to), error = %inert(&reason), "failed to publish a dead letter or retry; the original stays unacknowledged");
-        self.deps.metrics.copy_failed.increment(1);
-        reason
     }
 }

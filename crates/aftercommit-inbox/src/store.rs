@@ -34,12 +34,6 @@ pub const CLAIM_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 #[non_exhaustive]
 pub struct ClaimHeld;
 
-impl ClaimHeld {
-    pub(crate) fn is_cause_of(error: &StoreError) -> bool {
-        error.source().is_some_and(<dyn Error>::is::<Self>)
-    }
-}
-
 /// The source of a [`Fault::Aborted`] error about a message whose claim a handler has committed, with only part of its writes.
 ///
 /// A store that can tell such a claim from an inbox record returns this from every later claim of the message. The consumer then
@@ -51,10 +45,8 @@ impl ClaimHeld {
 #[non_exhaustive]
 pub struct PartlyApplied;
 
-impl PartlyApplied {
-    pub(crate) fn is_cause_of(error: &StoreError) -> bool {
-        error.source().is_some_and(<dyn Error>::is::<Self>)
-    }
+pub(crate) fn is_caused_by<E: Error + 'static>(error: &StoreError) -> bool {
+    error.source().is_some_and(<dyn Error>::is::<E>)
 }
 
 /// What [`Session::counters`] returns.

@@ -19,7 +19,7 @@ use crate::dispatch::Dispatch;
 use crate::environment;
 use crate::error::ConsumerError;
 use crate::failures::{Poller, Storage};
-use crate::handler::sequence::CurrentSource;
+use crate::handler::sequence::{CurrentSource, SOURCE};
 use crate::health::gate::Gate;
 use crate::health::{Busy, RunHealth};
 use crate::lane::Lane;
@@ -61,7 +61,7 @@ impl<S: InboxStore> Worker<S> {
         let max_delay = capabilities.delay.longest();
         let (retry, now) = (subscription.retry.clone(), Instant::now());
         let breaker = Breaker::new(settings.breaker, subscription, broker.product(), now);
-        let mut signals = vec![breaker.signal(), source.health()];
+        let mut signals = vec![breaker.signal.clone(), source.health()];
         let scheduler = Scheduler::new(sizes.lanes, &capabilities, &retry, breaker, metrics.clone(), now);
         let dispatch = Arc::new(Dispatch::new(scheduler, sizes.lanes));
         let waiting = Arc::new(Waiting::new(&capabilities, Arc::clone(&dispatch)));
@@ -90,7 +90,7 @@ impl<S: InboxStore> Worker<S> {
             on_dead_letter: on_dead_letter.clone(),
         });
         signals.extend([&database_gate, &handler_gate, &converter_gate].map(Gate::signal));
-        signals.push(completions.signal());
+        signals.push(completions.signal.clone());
         signals.extend(settler.signals());
         let context = Arc::new(Context {
             consumer: name.clone(),
@@ -108,6 +108,7 @@ impl<S: InboxStore> Worker<S> {
             breaker_result: Default::default(),
             database_gate,
             handler_gate,
+            converter_gate,
             stop: stop.clone(),
             health: health.clone(),
             metrics: metrics.clone(),
@@ -130,7 +131,10 @@ impl<S: InboxStore> Worker<S> {
             let lane = Lane::new(index, Arc::clone(&context), Arc::clone(mode), connection);
             let source =
                 CurrentSource { name: subscription.source.as_str().into(), shares_inbox: self.shares_inbox };
-            environment::spawn_tracked(&lanes, lane_failure.watch(source.scope(Box::pin(lane.run()))));
+            environment::spawn_tracked(
+                &lanes,
+                lane_failure.watch(SOURCE.scope(source, Box::pin(lane.run()))),
+            );
         }
         lanes.close();
         let background =
@@ -145,7 +149,6 @@ impl<S: InboxStore> Worker<S> {
             context,
             lanes,
             background,
-            converter_gate,
             receipts: Receipts::new(Arc::clone(store), name, stop),
             unloaded: Vec::new(),
             intake: Arc::clone(&self.intake),

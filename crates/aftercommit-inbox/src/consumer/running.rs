@@ -41,7 +41,7 @@ impl Running {
     #[must_use]
     pub fn join(mut self, mut other: Self) -> Self {
         self.health.0.append(&mut other.health.0);
-        self.counts.append(&mut other.counts);
+        self.counts.0.append(&mut other.counts.0);
         self.tasks.append(&mut other.tasks);
         self
     }

@@ -13,7 +13,6 @@ use crate::batch_members::Receipts;
 use crate::convert::set_ordering_key;
 use crate::dispatch::Dispatch;
 use crate::error::ConsumerError;
-use crate::health::gate::Gate;
 use crate::lane::context::Context;
 use crate::retention::Intake;
 use crate::settle::Action;
@@ -26,8 +25,6 @@ pub(crate) struct Supervisor {
     pub(crate) lanes: TaskTracker,
     /// The tasks that hold deliveries outside the lanes. They end after the lanes.
     pub(crate) background: TaskTracker,
-    /// Closed while a converter cannot load what it needs.
-    pub(crate) converter_gate: Gate,
     pub(crate) receipts: Receipts,
     /// The deliveries that were received but not yet dispatched when the run stopped.
     pub(crate) unloaded: Vec<Delivery>,
@@ -103,10 +100,7 @@ impl Supervisor {
                 }
             }
             if !check_batch_members(context, &self.receipts, &mut deliveries).await
-                || stop
-                    .run_until_cancelled(load(context, &self.converter_gate, &mut deliveries))
-                    .await
-                    .is_none()
+                || stop.run_until_cancelled(load(context, &mut deliveries)).await.is_none()
             {
                 self.unloaded = deliveries;
                 return Ok(());
@@ -143,8 +137,8 @@ async fn check_batch_members(context: &Context, receipts: &Receipts, deliveries:
 }
 
 /// Waits until the converters have loaded what the deliveries need. Cancel safe.
-async fn load(context: &Context, converter_gate: &Gate, deliveries: &mut Vec<Delivery>) {
-    let Context { settings, metrics, consumer, health, .. } = context;
+async fn load(context: &Context, deliveries: &mut Vec<Delivery>) {
+    let Context { settings, metrics, consumer, health, converter_gate, .. } = context;
     let (mut paused, mut failures) = (None, 0_u32);
     while let Err(reason) = settings.hooks.load(deliveries).await {
         tracing::warn!(%consumer, error = %inert(&reason), "failed to load what the converter needs; pausing consumption");

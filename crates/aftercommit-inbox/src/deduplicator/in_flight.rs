@@ -1,7 +1,6 @@
 //! Lets the calls of one process with the same id run one at a time.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::sync::Mutex;
 
 use aftercommit_core::MessageId;
@@ -26,13 +25,8 @@ impl InFlight {
 
     /// Returns the token of the call that has the id, if there is one.
     fn try_enter(&self, id: &MessageId) -> Option<CancellationToken> {
-        match lock(&self.0).entry(id.clone()) {
-            Entry::Occupied(call) => Some(call.get().clone()),
-            Entry::Vacant(free) => {
-                free.insert(CancellationToken::new());
-                None
-            }
-        }
+        let mut calls = lock(&self.0);
+        calls.get(id).cloned().or_else(|| calls.insert(id.clone(), CancellationToken::new()))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::store::InboxStore;
 const MAX_AGGREGATE_ID: usize = 255;
 
 tokio::task_local! {
-    static SOURCE: CurrentSource;
+    pub(crate) static SOURCE: CurrentSource;
 }
 
 /// The source of the lane that calls a handler. A message's origin does not tell: it may be an exchange or a retry tier.
@@ -30,12 +30,6 @@ pub(crate) struct CurrentSource {
     pub(crate) name: Arc<str>,
     /// Whether the consumer reads another source in this process.
     pub(crate) shares_inbox: bool,
-}
-
-impl CurrentSource {
-    pub(crate) fn scope<F: Future>(self, lane: F) -> impl Future<Output = F::Output> {
-        SOURCE.scope(self, lane)
-    }
 }
 
 /// A handler that sees the events of an aggregate in sequence; see [`sequenced`].

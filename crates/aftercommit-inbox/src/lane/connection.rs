@@ -37,7 +37,9 @@ pub(crate) struct Connection<S: InboxStore> {
     failures: u32,
     /// Stops receiving, from the first sign of an outage until a call succeeds or the lane stops trying.
     paused: Option<Paused>,
-    is_completing: bool,
+    /// Set during the completion of a lease handler's call. Unless that commits, the call is repeated, so it continues through a pause
+    /// or a graceful shutdown.
+    pub(super) is_completing: bool,
     pub(super) busy: Busy,
 }
 
@@ -59,12 +61,6 @@ impl<S: InboxStore> Connection<S> {
             is_completing: false,
             busy,
         }
-    }
-
-    /// Marks the completion of a lease handler's call. Unless that commits, the call is repeated, so it continues through a pause
-    /// or a graceful shutdown.
-    pub(super) const fn set_completing(&mut self, is_completing: bool) {
-        self.is_completing = is_completing;
     }
 
     /// The token that ends the current work.
@@ -133,20 +129,20 @@ impl<S: InboxStore> Connection<S> {
     ) -> TransactionEnd {
         self.claimed_ahead.take_if(|id| matches!(jobs, [job] if job.id == *id));
         // Other consumers' handlers may have every connection.
-        if self.session.is_none() {
-            let stop = self.stop().clone();
-            let Some(idle) = stop.run_until_cancelled(self.sessions.take()).await else {
+        let taken = match self.session {
+            Some(_) => Some(self.take().await),
+            None => self.stop().clone().run_until_cancelled(self.take()).await,
+        };
+        let session = match taken {
+            Some(Ok(session)) => session,
+            Some(Err(error)) => return TransactionEnd::Store { error, handled: false },
+            None => {
                 return TransactionEnd::Committed {
                     verdicts: Vec::new(),
                     wrote: false,
                     has_claimed_next: false,
                 };
-            };
-            self.session = idle;
-        }
-        let session = match self.take().await {
-            Ok(session) => session,
-            Err(error) => return TransactionEnd::Store { error, handled: false },
+            }
         };
         let (context, sessions) = (&*self.context, &self.sessions);
         let transaction = Transaction {

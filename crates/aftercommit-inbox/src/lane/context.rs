@@ -53,6 +53,8 @@ pub(crate) struct Context {
     /// Receiving waits while the database is unavailable, or a handler reports an infrastructure failure.
     pub(crate) database_gate: Gate,
     pub(crate) handler_gate: Gate,
+    /// Closed while a converter cannot load what it needs.
+    pub(crate) converter_gate: Gate,
     /// Cancelled by a pause or the shutdown.
     pub(crate) stop: CancellationToken,
     pub(crate) health: SubscriptionHealth,

@@ -16,7 +16,7 @@ use super::prepare::begin_ahead;
 use super::transaction::TransactionEnd;
 use crate::handler::call::AnyHandler;
 use crate::handler::mode::Mode;
-use crate::store::{ClaimHeld, Fault, InboxStore, PartlyApplied, StoreError};
+use crate::store::{ClaimHeld, Fault, InboxStore, PartlyApplied, StoreError, is_caused_by};
 
 impl<S: InboxStore> Lane<S> {
     /// Handles decoded jobs and settles them.
@@ -86,7 +86,7 @@ impl<S: InboxStore> Lane<S> {
                         plan.stop(group);
                     }
                 }
-                TransactionEnd::Store { error, .. } if ClaimHeld::is_cause_of(&error) => {
+                TransactionEnd::Store { error, .. } if is_caused_by::<ClaimHeld>(&error) => {
                     self.context.metrics.fault(error.fault());
                     self.context.batch_size.contended(group.jobs.len());
                     self.connection.stop_trying();
@@ -108,8 +108,7 @@ impl<S: InboxStore> Lane<S> {
             self.settle_jobs(done).await;
         }
         // Jobs that `next` found to be lost, or that the shutdown prevented from starting.
-        let done = plan.take_done();
-        self.settle_jobs(done).await;
+        self.settle_jobs(plan.take_done()).await;
     }
 
     /// Runs a transaction, and measures it. Returns `None` if the lane stops or the jobs are lost before it may begin.
@@ -162,10 +161,10 @@ impl<S: InboxStore> Lane<S> {
             }
             Fault::Aborted | Fault::Refused => {
                 let broke_transaction = error.fault() == Fault::Aborted;
-                let is_partly_applied = PartlyApplied::is_cause_of(&error);
+                let is_partly_applied = is_caused_by::<PartlyApplied>(&error);
                 if is_partly_applied && handled {
                     // The handler has also committed the messages before its own.
-                    group.after_unknown_commit();
+                    group.unknown = true;
                 }
                 // The dead letter adds that source.
                 let cause = if is_partly_applied { error.to_string() } else { chain(&error) };
@@ -173,7 +172,7 @@ impl<S: InboxStore> Lane<S> {
             }
             Fault::Unavailable | Fault::Full | Fault::Unknown | Fault::Unsafe | Fault::Schema => {
                 if error.fault() == Fault::Unknown {
-                    group.after_unknown_commit();
+                    group.unknown = true;
                 }
                 let recovered = self.connection.recover(&error, 0).await;
                 // A handler can kill its connection, but does not cause a bad setting, a missing table or a full disk.

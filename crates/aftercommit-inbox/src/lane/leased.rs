@@ -20,7 +20,7 @@ use crate::lease::group::{Group, Reply};
 use crate::lease::heartbeat::{Grant, Held};
 use crate::lease::offload::offload;
 use crate::lease::{Acquisition, LeaseKey, Leasing, NotHeld};
-use crate::store::{ClaimHeld, InboxStore, Session as _};
+use crate::store::{ClaimHeld, InboxStore, Session as _, is_caused_by};
 
 /// Bounds of the wait before a message that is in flight elsewhere is checked again. Its holder usually finishes long before
 /// the lease expires.
@@ -129,7 +129,7 @@ impl<S: InboxStore> Lane<S> {
         }
         let arguments = (&leasing.store, key, self.context.settings.lease);
         let acquired = self.connection.call_unless(
-            ClaimHeld::is_cause_of,
+            is_caused_by::<ClaimHeld>,
             &arguments,
             |session, _, (store, key, duration)| store.acquire_lease(session, key, *duration),
         );
@@ -171,9 +171,9 @@ impl<S: InboxStore> Lane<S> {
         match result.unwrap_or_else(|error| Err(CallError::Interrupted(chain(&error)))) {
             Ok(completion) => {
                 (job.has_effect, self.outage) = (true, None);
-                self.connection.set_completing(true);
+                self.connection.is_completing = true;
                 self.run_transactions(&completion, vec![job]).instrument(span).await;
-                self.connection.set_completing(false);
+                self.connection.is_completing = false;
             }
             Err(error) => self.after_failed_call(job, error).await,
         }

@@ -29,7 +29,7 @@ pub(crate) struct Group {
     /// Outages that a handler reported explicitly. They split a batch, but never count towards a message's failure.
     reported_outages: u32,
     /// A COMMIT of these jobs had an unknown outcome, so a duplicate found now counts as applied by this consumer.
-    unknown: bool,
+    pub(crate) unknown: bool,
 }
 
 impl Group {
@@ -40,10 +40,6 @@ impl Group {
     /// Creates a subgroup that inherits the outage counts and the unknown commit.
     const fn part(&self, jobs: Vec<Job>) -> Self {
         Self { jobs, reruns: 0, ..*self }
-    }
-
-    pub(crate) fn after_unknown_commit(&mut self) {
-        self.unknown = true;
     }
 }
 

@@ -1,6 +1,6 @@
 //! One transaction: claim, handle, prove, commit. The [`plan`](crate::lane::plan) decides what follows it.
 
-use aftercommit_core::{ConsumerName, Failure, FailureClass, Message, MessageId, trace};
+use aftercommit_core::{BoxFuture, ConsumerName, Failure, FailureClass, Message, MessageId, trace};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::Span;
@@ -13,7 +13,8 @@ use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::context::Context;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::{
-    BATCH_LOCK_TIMEOUT, Fault, InboxStore, NextClaim, PartlyApplied, Session, StoreError, failures_of,
+    BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, InboxStore, NextClaim, PartlyApplied, Session, StoreError,
+    failures_of, is_caused_by,
 };
 
 /// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
@@ -53,10 +54,44 @@ impl<S: InboxStore> Transaction<'_, S> {
         jobs: &[Job],
         next: &mut NextClaim<'_>,
     ) -> (TransactionEnd, Option<S::Session>) {
-        match self.try_run(&mut session, jobs, next).await {
-            Ok(ended) => (ended, Some(session)),
-            Err(abort) => self.end(session, abort).await,
+        let mut ended = match self.try_run(&mut session, jobs, next).await {
+            Ok(ended) => return (ended, Some(session)),
+            Err(ended) => ended,
+        };
+        let usable = match &ended {
+            // A handler that did not return may have been interrupted during a statement.
+            TransactionEnd::Failed { failed, .. } => failed.returned.is_some(),
+            // After an abort, the handler may have left the connection in any state.
+            TransactionEnd::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
+            TransactionEnd::Committed { .. }
+            | TransactionEnd::Unavailable { .. }
+            | TransactionEnd::Infrastructure(_) => false,
+        };
+        if !usable {
+            session.discard();
+            return (ended, None);
         }
+        match session.rollback().await {
+            Ok(()) => {
+                if let (true, TransactionEnd::Failed { failed, .. }) = (session.had_conflict(), &ended) {
+                    let error = StoreError::new(Fault::Conflict, &failed.error);
+                    ended = TransactionEnd::Store { error, handled: true };
+                }
+                return (ended, Some(session));
+            }
+            Err(error) if is_caused_by::<PartlyApplied>(&error) => {
+                ended = TransactionEnd::Store { error, handled: true };
+            }
+            Err(error) => {
+                // The handler's own error may only be a consequence of ending the transaction.
+                if let (Fault::Aborted, TransactionEnd::Failed { failed, .. }) = (error.fault(), &mut ended) {
+                    failed.error = format!("{error}: {}", failed.error);
+                    failed.broke_transaction = true;
+                }
+            }
+        }
+        session.discard();
+        (ended, None)
     }
 
     async fn try_run(
@@ -64,8 +99,8 @@ impl<S: InboxStore> Transaction<'_, S> {
         session: &mut S::Session,
         jobs: &[Job],
         next: &mut NextClaim<'_>,
-    ) -> Result<TransactionEnd, Abort> {
-        let by_id = self.claim(session, jobs).await.map_err(Abort::Claim)?;
+    ) -> Result<TransactionEnd, TransactionEnd> {
+        let by_id = self.claim(session, jobs).await.map_err(unhandled)?;
         let mut claimed = by_id.clone();
         claimed.sort_unstable();
         let handled = self.handle(session, jobs, &claimed).await?;
@@ -80,7 +115,7 @@ impl<S: InboxStore> Transaction<'_, S> {
         };
         let mut has_claimed_next = false;
         if done.is_empty() {
-            session.rollback().await.map_err(Abort::Claim)?;
+            session.rollback().await.map_err(unhandled)?;
         } else {
             if !not_started.is_empty() {
                 session.unclaim(&self.context.consumer, &ids(false)).await?;
@@ -115,7 +150,7 @@ impl<S: InboxStore> Transaction<'_, S> {
         session: &mut S::Session,
         jobs: &[Job],
         claimed: &[usize],
-    ) -> Result<Vec<Handled>, Abort> {
+    ) -> Result<Vec<Handled>, TransactionEnd> {
         let Context { product, subscription, settings, .. } = self.context;
         let messages: Vec<&Message> = claimed.iter().map(|&index| &*jobs[index].message).collect();
         let per_call = if self.handler.is_batch() { jobs.len() } else { 1 };
@@ -143,7 +178,7 @@ impl<S: InboxStore> Transaction<'_, S> {
                 Err(error) => {
                     let job = (messages.len() == 1 || self.handler.may_stop_early())
                         .then(|| claimed[handled.len()]);
-                    return Err(Abort::Call { job, error, slow: called.elapsed() >= BATCH_LOCK_TIMEOUT });
+                    return Err(self.after_failed_call(job, error, called.elapsed() >= BATCH_LOCK_TIMEOUT));
                 }
             }
         }
@@ -158,63 +193,25 @@ impl<S: InboxStore> Transaction<'_, S> {
         if failure.is_stated() {
             return None;
         }
-        // A statement of the store, such as that of a sequence, may have timed out on another instance's lock.
-        let own =
-            failure.source()?.downcast_ref().map(StoreError::fault).filter(|fault| *fault == Fault::Conflict);
-        let fault = own.or(self.store.classify(failure.source()?))?;
+        if std::iter::successors(Some(failure.source()? as &dyn Error), |&it| it.source())
+            .any(<dyn Error>::is::<ClaimHeld>)
+        {
+            return Some(StoreError::new(Fault::Conflict, failure.chain()).with_source(ClaimHeld));
+        }
+        let fault = self.store.classify(failure.source()?)?;
         Some(StoreError::new(fault, failure.chain()))
     }
 
-    async fn end(&self, mut session: S::Session, abort: Abort) -> (TransactionEnd, Option<S::Session>) {
-        let interrupted = matches!(abort, Abort::Call { error: CallError::Interrupted(_), .. });
-        let mut ended = self.ended(abort);
-        let usable = match &ended {
-            TransactionEnd::Failed { .. } => !interrupted,
-            // After an abort, the handler may have left the connection in any state.
-            TransactionEnd::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
-            TransactionEnd::Committed { .. }
-            | TransactionEnd::Unavailable { .. }
-            | TransactionEnd::Infrastructure(_) => false,
-        };
-        if !usable {
-            session.discard();
-            return (ended, None);
-        }
-        match session.rollback().await {
-            Ok(()) => {
-                if let (true, TransactionEnd::Failed { failed, .. }) = (session.had_conflict(), &ended) {
-                    let error = StoreError::new(Fault::Conflict, &failed.error);
-                    ended = TransactionEnd::Store { error, handled: true };
-                }
-                return (ended, Some(session));
-            }
-            Err(error) if PartlyApplied::is_cause_of(&error) => {
-                ended = TransactionEnd::Store { error, handled: true };
-            }
-            Err(error) => {
-                // The handler's own error may only be a consequence of ending the transaction.
-                if let (Fault::Aborted, TransactionEnd::Failed { failed, .. }) = (error.fault(), &mut ended) {
-                    failed.error = format!("{error}: {}", failed.error);
-                    failed.broke_transaction = true;
-                }
-            }
-        }
-        session.discard();
-        (ended, None)
-    }
-
-    fn ended(&self, abort: Abort) -> TransactionEnd {
-        match abort {
-            Abort::Call { error: CallError::Failed(failure), .. }
+    fn after_failed_call(&self, job: Option<usize>, error: CallError, slow: bool) -> TransactionEnd {
+        match error {
+            CallError::Failed(failure)
                 if failure.class() == FailureClass::Infrastructure
                     && !failure.source().is_some_and(|source| source.is::<StoreError>()) =>
             {
                 TransactionEnd::Infrastructure(failure.into())
             }
-            Abort::Call { job, error: CallError::Failed(failure), slow } => match self.fault_of(&failure) {
-                Some(error) if error.fault() == Fault::Conflict => {
-                    TransactionEnd::Store { error, handled: true }
-                }
+            CallError::Failed(failure) => match self.fault_of(&failure) {
+                Some(error) if error.fault() == Fault::Conflict => error.into(),
                 // A full disk affects every message, so this one is not charged.
                 Some(error) => TransactionEnd::Unavailable {
                     explicit: failure.is_stated() || error.fault() == Fault::Full,
@@ -222,11 +219,9 @@ impl<S: InboxStore> Transaction<'_, S> {
                 },
                 None => TransactionEnd::Failed { job, failed: failure.into(), slow },
             },
-            Abort::Call { job, error: CallError::Interrupted(error), slow } => {
+            CallError::Interrupted(error) => {
                 TransactionEnd::Failed { job, failed: Failed::transient(error), slow }
             }
-            Abort::Claim(error) => TransactionEnd::Store { error, handled: false },
-            Abort::Store(error) => TransactionEnd::Store { error, handled: true },
         }
     }
 }
@@ -235,7 +230,11 @@ impl<S: InboxStore> Transaction<'_, S> {
 ///
 /// A row is missing if another instance took its key over and finished or dead-lettered it. Committing could then repeat a message
 /// without an id, or break its key's order, so the transaction runs again without that key.
-async fn remove_rows(session: &mut impl Session, jobs: &[Job], handled: &[usize]) -> Result<(), Abort> {
+async fn remove_rows(
+    session: &mut impl Session,
+    jobs: &[Job],
+    handled: &[usize],
+) -> Result<(), TransactionEnd> {
     let ids = Vec::from_iter(
         handled.iter().flat_map(|&index| stored_rows(&jobs[index].deliveries)).map(|row| row.id),
     );
@@ -254,7 +253,7 @@ async fn remove_rows(session: &mut impl Session, jobs: &[Job], handled: &[usize]
         return Ok(());
     }
     stale.iter().flat_map(|job| stored_rows(&job.deliveries)).for_each(StoredRow::abandon_key);
-    Err(Abort::Claim(StoreError::new(Fault::Conflict, "another instance has taken over a stored message")))
+    Err(unhandled(StoreError::new(Fault::Conflict, "another instance has taken over a stored message")))
 }
 
 /// What the inbox has for a message.
@@ -266,19 +265,21 @@ pub(crate) enum Recorded {
     Partly,
 }
 
-/// Looks up an id with a claim that is rolled back. Waits for any other transaction that has claimed it.
-pub(crate) async fn find_record<S: Session>(
-    session: &mut S,
-    consumer: &ConsumerName,
-    id: &MessageId,
-) -> Result<Recorded, StoreError> {
-    let recorded = match claim(session, consumer, &[id]).await {
-        Ok(claimed) if claimed == [false] => Recorded::Yes,
-        Ok(_) => Recorded::No,
-        Err(error) if PartlyApplied::is_cause_of(&error) => Recorded::Partly,
-        Err(error) => return Err(error),
-    };
-    session.rollback().await.map(|()| recorded)
+/// Looks up an id with a claim that is rolled back.
+pub(crate) fn find_record<'a, S: Session>(
+    session: &'a mut S,
+    consumer: &'a ConsumerName,
+    id: &'a MessageId,
+) -> BoxFuture<'a, Result<Recorded, StoreError>> {
+    Box::pin(async move {
+        let recorded = match claim(session, consumer, &[id]).await {
+            Ok(claimed) if claimed == [false] => Recorded::Yes,
+            Ok(_) => Recorded::No,
+            Err(error) if is_caused_by::<PartlyApplied>(&error) => Recorded::Partly,
+            Err(error) => return Err(error),
+        };
+        session.rollback().await.map(|()| recorded)
+    })
 }
 
 /// Begins a transaction and claims the ids. No handler has run yet, so no message causes a refusal here: a missing
@@ -289,7 +290,7 @@ pub(crate) async fn claim<S: Session>(
     ids: &[&MessageId],
 ) -> Result<Vec<bool>, StoreError> {
     let claimed = session.begin_and_claim(consumer, ids).await.map_err(|error| match error.fault() {
-        Fault::Refused | Fault::Aborted if !PartlyApplied::is_cause_of(&error) => {
+        Fault::Refused | Fault::Aborted if !is_caused_by::<PartlyApplied>(&error) => {
             StoreError::new(Fault::Schema, "the database refused an inbox statement").with_source(error)
         }
         _ => error,
@@ -301,19 +302,13 @@ pub(crate) async fn claim<S: Session>(
     Err(StoreError::new(Fault::Schema, what))
 }
 
-enum Abort {
-    /// Not caused by a handler.
-    Claim(StoreError),
-    Call {
-        job: Option<usize>,
-        error: CallError,
-        slow: bool,
-    },
-    Store(StoreError),
+/// An error that no handler has caused.
+const fn unhandled(error: StoreError) -> TransactionEnd {
+    TransactionEnd::Store { error, handled: false }
 }
 
-impl From<StoreError> for Abort {
+impl From<StoreError> for TransactionEnd {
     fn from(error: StoreError) -> Self {
-        Self::Store(error)
+        Self::Store { error, handled: true }
     }
 }

@@ -19,7 +19,8 @@ pub(crate) struct Completions {
     lanes: usize,
     retry: RetryPolicy,
     state: Mutex<State>,
-    signal: Signal,
+    /// Down while failing completions occupy most lanes.
+    pub(crate) signal: Signal,
 }
 
 #[derive(Default)]
@@ -42,11 +43,6 @@ impl Completions {
         let signal = Signal::new("lease completion", "not used yet");
         signal.set_up();
         Self { lanes, retry: retry.clone(), state: Mutex::default(), signal }
-    }
-
-    /// Returns the signal that is down while failing completions occupy most lanes.
-    pub(crate) fn signal(&self) -> Signal {
-        self.signal.clone()
     }
 
     /// Returns the backoff before the next try, or `None` to dead-letter the message.

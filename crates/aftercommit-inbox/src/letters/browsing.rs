@@ -42,7 +42,7 @@ impl Browsing {
     /// The reason that the scan ended, or `None` if it has not.
     #[must_use]
     pub const fn end(&self) -> Option<End> {
-        self.reader.end()
+        self.reader.end
     }
 
     /// Whether the broker has confirmed that the scan read every dead letter.

@@ -71,7 +71,7 @@ pub(super) struct Reader {
     arrivals: u64,
     returned: u64,
     found: usize,
-    end: Option<End>,
+    pub(super) end: Option<End>,
     /// The result of the latest backlog query.
     is_drained: bool,
 }
@@ -159,15 +159,6 @@ impl Reader {
     /// Records that a delivery was settled.
     pub(super) const fn settled(&mut self) {
         self.unsettled = self.unsettled.saturating_sub(1);
-    }
-
-    /// Ends the scan because no more deliveries can be held.
-    pub(super) const fn mark_full(&mut self) {
-        self.end = Some(End::Full);
-    }
-
-    pub(super) const fn end(&self) -> Option<End> {
-        self.end
     }
 
     pub(super) const fn is_complete(&self) -> bool {

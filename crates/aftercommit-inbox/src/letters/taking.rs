@@ -90,7 +90,8 @@ impl Taking {
         while batch.len() < max && bytes < BATCH_BYTES {
             let next = if batch.is_empty() {
                 if self.skipped.as_ref().is_some_and(Skipped::is_full) {
-                    self.reader.mark_full();
+                    // No more deliveries can be held.
+                    self.reader.end = Some(End::Full);
                 }
                 self.reader.next().await?
             } else {
@@ -121,7 +122,7 @@ impl Taking {
     /// The reason that the scan ended, or `None` if it has not.
     #[must_use]
     pub const fn end(&self) -> Option<End> {
-        self.reader.end()
+        self.reader.end
     }
 
     /// Whether the broker has confirmed that the scan read every dead letter.

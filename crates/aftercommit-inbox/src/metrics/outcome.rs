@@ -49,7 +49,7 @@ impl std::fmt::Display for Outcome {
 /// Live counts of a running consumer's deliveries by outcome. Unlike the metrics, they need no recorder.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Counts(Vec<Arc<[AtomicU64; Outcome::ALL.len()]>>);
+pub struct Counts(pub(crate) Vec<Arc<[AtomicU64; Outcome::ALL.len()]>>);
 
 impl Counts {
     pub(crate) fn new() -> Self {
@@ -66,9 +66,5 @@ impl Counts {
         if let Some(counts) = self.0.first() {
             counts[outcome as usize].fetch_add(1, Ordering::Relaxed);
         }
-    }
-
-    pub(crate) fn append(&mut self, other: &mut Self) {
-        self.0.append(&mut other.0);
     }
 }

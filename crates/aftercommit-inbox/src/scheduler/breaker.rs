@@ -96,7 +96,7 @@ pub(crate) struct Breaker {
     probe: Option<DeliveryId>,
     next_probe: Instant,
     next_start: Instant,
-    signal: Signal,
+    pub(crate) signal: Signal,
     gauge: Gauge,
 }
 
@@ -143,10 +143,6 @@ impl Breaker {
             signal,
             gauge: source_gauge(name::CIRCUIT_OPEN, subscription, product),
         }
-    }
-
-    pub(crate) fn signal(&self) -> Signal {
-        self.signal.clone()
     }
 
     pub(super) const fn is_open(&self) -> bool {

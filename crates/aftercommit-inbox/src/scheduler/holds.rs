@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::breaker::Breaker;
 use super::queues::{Queues, key_of};
 use crate::dispatch::DeadLetterGuard;
-use crate::metrics::{BlockedKey, Metrics};
+use crate::metrics::BlockedKey;
 
 /// How often held deliveries are checked for loss. A partition rebalance waits until they are dropped.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,9 +28,9 @@ pub(crate) enum Until {
 }
 
 pub(super) struct Hold {
-    key: Option<(Arc<[u8]>, BlockedKey)>,
-    until: Until,
-    deliveries: VecDeque<Delivery>,
+    pub(super) key: Option<(Arc<[u8]>, BlockedKey)>,
+    pub(super) until: Until,
+    pub(super) deliveries: VecDeque<Delivery>,
 }
 
 #[derive(Default)]
@@ -41,15 +41,6 @@ pub(crate) struct Holds {
 }
 
 impl Hold {
-    pub(super) fn new(
-        key: Option<&[u8]>,
-        until: Until,
-        deliveries: Vec<Delivery>,
-        metrics: &Metrics,
-    ) -> Self {
-        Self { key: key.map(|key| (key.into(), metrics.key_blocked())), until, deliveries: deliveries.into() }
-    }
-
     pub(super) fn key(&self) -> Option<&[u8]> {
         self.key.as_ref().map(|(key, _)| &**key)
     }

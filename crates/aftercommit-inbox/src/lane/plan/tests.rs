@@ -174,7 +174,7 @@ fn lost_job_whose_effect_has_happened_is_still_committed() {
 fn duplicate_after_an_unknown_commit_counts_as_applied() {
     let mut plan = BatchPlan::new(jobs(2, true));
     let mut group = plan.next(usize::MAX).unwrap();
-    group.after_unknown_commit();
+    group.unknown = true;
     plan.close(group, vec![Verdict::Duplicate, Verdict::Applied]);
     assert!(plan.take_done().iter().all(|(_, verdict)| matches!(verdict, Verdict::Applied)));
 }
