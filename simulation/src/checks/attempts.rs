@@ -140,7 +140,10 @@ fn check_reruns(view: &View<'_>, message: &MessageView) -> Result<(), Violation>
         .last()
         .unwrap_or_default();
     let reruns = count(last_run, Step::WriteFailed).min(count(last_run, Step::CallEnded(CallEnd::Succeeded)));
-    Rule::Attempts.require(reruns <= RUNS_PER_ATTEMPT * 2, "it is rerun without spending an attempt")
+    // The probes of two copies leave no gap.
+    let may_overlap = || has_breaker && !has_exact_counts(view, message);
+    Rule::Attempts
+        .require(reruns <= RUNS_PER_ATTEMPT * 2 || may_overlap(), "it is rerun without spending an attempt")
 }
 
 fn check_retry(view: &View<'_>, message: &MessageView) -> Result<(), Violation> {
@@ -187,8 +190,11 @@ fn check_dead_letter(
     Rule::DeadLetters.require(is_stored, "on_dead_letter ran without a new dead letter")?;
     let has_reason = match class {
         FailureClass::Crash => {
+            // A kill from outside during its last start cannot be told from a crash.
+            let was_killed =
+                message.last_start.is_some_and(|(instance, at)| view.had_on(instance, &[Fault::Kill], at));
             return Rule::CrashLimit.require(
-                has(Step::CallEnded(CallEnd::Crashed)),
+                has(Step::CallEnded(CallEnd::Crashed)) || was_killed,
                 "it was dead-lettered for crashes that it did not cause",
             );
         }

@@ -13,8 +13,14 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(10);
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// After one of these, the circuit breaker needs new failures before it reports an outage again.
-const STOPS_PROBES: [Fault; 5] =
-    [Fault::DatabaseOutage, Fault::BrokerOutage, Fault::Disconnect, Fault::ReportedOutage, Fault::Freeze];
+const STOPS_PROBES: [Fault; 6] = [
+    Fault::LossyDatabase,
+    Fault::DatabaseOutage,
+    Fault::BrokerOutage,
+    Fault::Disconnect,
+    Fault::ReportedOutage,
+    Fault::Freeze,
+];
 
 pub(super) fn tick(view: &View<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -112,7 +118,13 @@ fn unreported_fault(view: &View<'_>, instance: &InstanceView) -> Option<&'static
         matches!(step, Step::Delivered { .. }) && holds(number) && view.predecessors(number).next().is_none()
     };
     let is_reported = |step, number| step == Step::CallEnded(CallEnd::ReportedOutage) && holds(number);
-    let is_failure = |step, _| step == Step::CallEnded(CallEnd::DependencyUnavailable);
+    // A message that is known to be bad waits for its retry delay, and shows nothing meanwhile.
+    let is_failure = |step, number: usize| {
+        step == Step::CallEnded(CallEnd::DependencyUnavailable)
+            && view.messages[number]
+                .last_attempt()
+                .is_none_or(|(_, at)| began(Fault::DependencyOutage) > Some(at))
+    };
     if [Fault::BrokerOutage, Fault::Disconnect]
         .into_iter()
         .filter_map(began)

@@ -59,6 +59,8 @@ pub(crate) struct MessageView {
     pub(crate) crashes: usize,
     /// Whether a start was counted after its last call ended.
     has_counted_start: bool,
+    /// Where and when it had the last start that the crash limit permits.
+    pub(crate) last_start: Option<(usize, Duration)>,
 }
 
 pub(crate) struct InstanceView {
@@ -255,6 +257,9 @@ impl<'a> View<'a> {
     }
 
     fn count_crashes(&mut self, Entry { number, step, instance, .. }: Entry) {
+        if step == Step::StartsChanged(3) {
+            self.messages[number].last_start = instance.map(|it| (it, self.now));
+        }
         let MessageView { crashes, has_counted_start, .. } = self.messages[number];
         let (crashes, has_counted_start) = match step {
             // A graceful shutdown may reset the counter of a message in flight. Other resets, such as a prune, excuse nothing.

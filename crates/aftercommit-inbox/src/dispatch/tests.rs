@@ -249,3 +249,12 @@ async fn partition_skips_many_duplicates_in_one_turn() {
     assert_eq!(duplicates, Vec::from_iter((0..100).map(|n| n.to_string())));
     assert_eq!(new, 4);
 }
+
+#[tokio::test]
+async fn single_lane_takes_ahead_only_in_the_order_of_the_source() {
+    let dispatch = dispatch(1);
+    dispatch.push([("1", "k"), ("2", "k"), ("3", "other")].map(|(id, key)| delivery(id, Some(key))));
+    let ahead = || ids(dispatch.update(|it, now| it.take_ahead(0, |_| true, now)).as_slice());
+    assert_eq!((take(&dispatch, 0).unwrap(), ahead()), ("1".to_owned(), vec![]));
+    assert_eq!((take(&dispatch, 0).unwrap(), ahead()), ("2".to_owned(), vec!["3".to_owned()]));
+}

@@ -7,7 +7,7 @@ use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
 use crate::failures::stored_rows;
 use crate::metrics::outcome::Outcome;
-use crate::store::{Failures, InboxStore, PartlyApplied, Session as _};
+use crate::store::{ClaimHeld, Failures, InboxStore, PartlyApplied, Session as _, is_caused_by};
 
 const PARTLY_APPLIED: &str =
     "its inbox record is committed, so the message may be partly applied and a replay will skip it";
@@ -52,10 +52,15 @@ impl<S: InboxStore> Lane<S> {
             let failed = Failed { is_final: true, ..failed };
             return self.move_on(job, Reason::Attempt(failed, unrecorded(1), Recorded::No)).await;
         }
-        let known = if self.context.stop.is_cancelled() { None } else { self.is_recorded(&job).await };
+        let known = if self.context.stop.is_cancelled() {
+            None
+        } else {
+            self.connection.call_unless(is_caused_by::<ClaimHeld>, &job.id, find_record).await
+        };
         let verdict = match known {
-            Some(Recorded::Yes) => Verdict::Duplicate,
-            Some(Recorded::No | Recorded::Partly) => Verdict::Failed(failed),
+            Some(Ok(Recorded::Yes)) => Verdict::Duplicate,
+            Some(Ok(Recorded::No | Recorded::Partly)) => Verdict::Failed(failed),
+            Some(Err(_)) => Verdict::Busy,
             None => Verdict::Stopped,
         };
         self.settle_jobs(vec![(job, verdict)]).await;
@@ -115,7 +120,7 @@ impl<S: InboxStore> Lane<S> {
         if (broke_transaction || matches!(self.context.decide(job, &reason), State::DeadLetter { .. }))
             && let Reason::Attempt(failed, _, recorded) = &mut reason
         {
-            *recorded = self.is_recorded(job).await?;
+            *recorded = self.connection.call(&job.id, find_record).await?;
             match recorded {
                 Recorded::No => {}
                 Recorded::Yes => failed.error = format!("{}; {PARTLY_APPLIED}", failed.error),
@@ -129,12 +134,6 @@ impl<S: InboxStore> Lane<S> {
         let arguments = (job.counter_key(), error);
         self.connection
             .call(&arguments, |session, consumer, (id, error)| session.record_failure(consumer, id, error))
-            .await
-    }
-
-    async fn is_recorded(&mut self, job: &Job) -> Option<Recorded> {
-        self.connection
-            .call(&job.id, |session, consumer, id| Box::pin(find_record(session, consumer, id)))
             .await
     }
 }

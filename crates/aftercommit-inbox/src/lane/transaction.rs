@@ -1,5 +1,7 @@
 //! One transaction: claim, handle, prove, commit. The [`plan`](crate::lane::plan) decides what follows it.
 
+use std::error::Error;
+
 use aftercommit_core::{BoxFuture, ConsumerName, Failure, FailureClass, Message, MessageId, trace};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -21,7 +21,7 @@ const MAX_HOLD: Duration = Duration::from_secs(60);
 /// The same for an original on a source that orders by key, which may deliver nothing of the key until it is acknowledged.
 const MAX_ORDERED_HOLD: Duration = Duration::from_millis(200);
 
-/// The minimum time between an event's returns to the broker, where no retry tier delays it.
+/// The minimum time between an event's returns to the broker, where no retry tier delays it. It grows in a long stall.
 const MIN_CYCLE: Duration = Duration::from_secs(1);
 
 pub(crate) struct EarlyEvents {
@@ -196,7 +196,7 @@ impl EarlyEvents {
             if let (true, Some(tier)) = (is_surplus, self.shortest_tier) {
                 surplus.push(self.requeue(event, tier));
             } else if held >= max_hold
-                || is_surplus && held >= MIN_CYCLE
+                || is_surplus && held >= (stalled / 60).clamp(MIN_CYCLE, MAX_STALL)
                 || !has_returned && (is_surplus || stalled >= event.timeout)
             {
                 surplus.push(self.requeue(event, Duration::ZERO));

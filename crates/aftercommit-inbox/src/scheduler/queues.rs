@@ -217,9 +217,12 @@ impl Queues {
         self.taken[lane] = taken;
     }
 
-    /// The delivery that a lane would take first.
+    /// The delivery that a lane with a batch may take next. A single lane keeps the source's order, so it passes none of its own keys.
     pub(super) fn first(&self) -> Option<&Delivery> {
-        self.first_ready().map(|queued| &queued.delivery)
+        let first = self.first_ready()?;
+        let is_earlier =
+            |key| self.by_key.get(key).and_then(VecDeque::front).is_some_and(|it| it.rank < first.rank);
+        (!matches!(&self.taken[..], [keys] if keys.iter().any(is_earlier))).then_some(&first.delivery)
     }
 
     fn first_ready(&self) -> Option<&Queued> {

@@ -91,11 +91,7 @@ async fn outage<S: InboxStore>(
     let effects = ctx.ledger.effects().await?;
     let distinct = effects.iter().map(|effect| &effect.id).collect::<HashSet<_>>().len();
     ensure!(dead == 0, "{dead} of {messages} were dead-lettered");
-    ensure!(
-        [effects.len(), distinct] == [messages; 2],
-        "{} effects of {distinct} messages",
-        effects.len()
-    );
+    ensure!([effects.len(), distinct] == [messages; 2], "{} effects of {distinct} messages", effects.len());
     Ok(())
 }
 
