@@ -15,7 +15,7 @@ const SHOWN: (usize, usize) = (10, 40);
 
 /// Returns the violation in one line.
 pub(crate) fn headline(seed: u64, violation: &Violation) -> String {
-    let Violation { rule, description, at, messages, instance, .. } = violation;
+    let Violation { rule, description, at, messages, instance } = violation;
     let subject = messages
         .first()
         .map(|it| format!("message {it}"))

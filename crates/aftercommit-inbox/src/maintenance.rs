@@ -66,7 +66,7 @@ impl Maintenance {
         spawn(this.health.stop.clone().run_until_cancelled_owned(Arc::clone(&this).measure_lag(advisor)));
         spawn(Arc::clone(&this).recheck_topology());
         spawn_tracked(&reports, Arc::clone(&this).serve_operators());
-        spawn_tracked(&reports, this.report_progress());
+        spawn_tracked(&reports, Arc::clone(&this).report_progress(this.pruner()));
         reports.close();
         reports
     }

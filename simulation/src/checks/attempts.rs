@@ -133,7 +133,7 @@ fn check_reruns(view: &View<'_>, message: &MessageView) -> Result<(), Violation>
     let since_start = message.steps.after(|step| {
         !matches!(step, Step::Called(_) | Step::CallEnded(CallEnd::Succeeded) | Step::WriteFailed)
     });
-    let has_breaker = view.instances_since(view.now).any(|it| it.settings.has_breaker);
+    let has_breaker = view.instances_since(view.ago(RETRY_DELAYS[0])).any(|it| it.settings.has_breaker);
     let gap = if has_breaker { PROBE_DELAY } else { RETRY_DELAYS[0] / 2 };
     let last_run = since_start[since_start.len().saturating_sub(RUNS_PER_ATTEMPT * 8)..]
         .chunk_by(|earlier, later| later.at < earlier.at + gap)

@@ -95,6 +95,7 @@ impl<S: InboxStore> Worker<S> {
         let context = Arc::new(Context {
             consumer: name.clone(),
             settings: settings.clone(),
+            is_leased: mode.is_leased(),
             policy: Policy { retry, capabilities, has_tiers, max_retry_after: settings.max_retry_after },
             dispatch,
             settler: Arc::new(settler),

@@ -145,7 +145,12 @@ impl<S: InboxStore> Worker<S> {
         self.health.status().run = Some(RunHealth { signals: vec![signal.clone()], ..RunHealth::default() });
         let mut failures = 0;
         loop {
-            let error = match self.open().await {
+            // Without the database, deliveries would only wait here, while other instances could handle them.
+            let opened = async {
+                drop(self.shared.consumer.store.open().await?);
+                self.open().await
+            };
+            let error = match opened.await {
                 result @ (Ok(_) | Err(ConsumerError::Config(_))) => return result,
                 Err(error) => chain(&error),
             };

@@ -234,6 +234,7 @@ impl<S: InboxStore> Connection<S> {
     }
 
     async fn reconnect(&mut self) {
+        let began = Instant::now();
         loop {
             self.busy.touch();
             // The first reconnect is immediate.
@@ -242,8 +243,13 @@ impl<S: InboxStore> Connection<S> {
                 sleep(outage_backoff(step)).await;
             }
             self.failures = self.failures.saturating_add(1);
-            let Err(error) = self.open().await else { return };
+            let Err(error) = self.open().await else { break };
             tracing::warn!(error = %inert(chain(&error)), "the database is still unavailable");
+        }
+        // Leases may have expired meanwhile. Their holders get the time to renew them, because a takeover repeats a call.
+        if self.context.is_leased && !self.is_completing {
+            self.release().await;
+            sleep(began.elapsed().min(self.context.settings.lease / 6)).await;
         }
     }
 

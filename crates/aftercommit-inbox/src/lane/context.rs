@@ -35,6 +35,7 @@ use crate::settle::{Action, Settler};
 pub(crate) struct Context {
     pub(crate) consumer: ConsumerName,
     pub(crate) settings: Settings,
+    pub(crate) is_leased: bool,
     pub(crate) policy: Policy,
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) settler: Arc<Settler>,

@@ -31,13 +31,23 @@ struct ProgressRecorder<'a> {
 }
 
 impl Maintenance {
+    pub(super) fn pruner(&self) -> Option<Pruner> {
+        let (Self { subscription, broker, metrics, health, .. }, (retention, store)) =
+            (self, self.retention.clone()?);
+        Some(Pruner::new(
+            retention,
+            store,
+            subscription,
+            broker.product(),
+            metrics.clone(),
+            health.stop.clone(),
+        ))
+    }
+
     /// Runs until the subscription has ended.
-    pub(super) async fn report_progress(self: Arc<Self>) {
-        let Self { subscription, metrics, health, intake: Some(intake), .. } = &*self else { return };
+    pub(super) async fn report_progress(self: Arc<Self>, pruner: Option<Pruner>) {
+        let Self { subscription, intake: Some(intake), .. } = &*self else { return };
         let (retention, broker) = (self.retention.as_ref().map(|(it, _)| *it), self.broker.product());
-        let pruner = self.retention.clone().map(|(retention, store)| {
-            Pruner::new(retention, store, subscription, broker, metrics.clone(), health.stop.clone())
-        });
         let recorder = ProgressRecorder {
             context: &self,
             intake,
