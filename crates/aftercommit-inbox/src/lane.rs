@@ -123,7 +123,7 @@ impl<S: InboxStore> Lane<S> {
         if batch.lost > 0 {
             self.context.dispatch.update(Scheduler::drop_lost);
         }
-        for (job, reason) in self.context.admit(self.index, &mut batch.jobs) {
+        for (reason, job) in self.context.admit(self.index, &mut batch.jobs) {
             self.move_on(job, reason).await;
         }
         if !batch.jobs.is_empty() {

@@ -163,7 +163,7 @@ pub trait InboxStore: Send + Sync + 'static {
     }
 }
 
-/// One connection, used by one lane.
+/// One connection, used by one lane at a time.
 ///
 /// # Order of calls
 /// [`begin`](Self::begin) → [`claim`](Self::claim) → handler statements on

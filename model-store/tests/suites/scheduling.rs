@@ -17,6 +17,7 @@ trials!(
     ignored_and_rejected_messages_do_not_hide_an_outage,
     thousand_bad_messages_delay_a_good_one_by_seconds,
     mostly_bad_traffic_starves_no_good_message,
+    instance_with_only_bad_messages_sees_the_successes_of_another,
     probe_without_a_result_is_followed_by_the_next,
     held_claims_delay_only_their_own_keys,
     slow_handler_does_not_delay_a_resume,
@@ -163,6 +164,18 @@ async fn mostly_bad_traffic_starves_no_good_message(database: &Database, _: &Mod
         assert_eq!((service.applied_after(1).await, service.is_open()), (number as u64 + 1, false));
     }
     assert!(attempts(database) >= 50 * 9, "the bad messages follow the retry policy");
+}
+
+async fn instance_with_only_bad_messages_sees_the_successes_of_another(database: &Database, _: &ModelStore) {
+    let active = Service::start(database, AT_BROKER, Duration::ZERO).await;
+    let standby = Service::start(database, AT_BROKER, Duration::ZERO).await;
+    sleep(SECOND * 10).await;
+    standby.publish("bad", 0..20, None).await;
+    for number in 0..60 {
+        active.publish("good", number..number + 1, None).await;
+        assert_eq!((standby.applied_after(1).await, standby.is_open()), (0, false), "after {number} s");
+    }
+    assert_eq!(attempts(database), 20 * 2);
 }
 
 async fn probe_without_a_result_is_followed_by_the_next(database: &Database, store: &ModelStore) {

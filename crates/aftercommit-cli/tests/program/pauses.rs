@@ -74,7 +74,7 @@ impl Deployment {
     }
 }
 
-/// The circuit breaker probes with later messages, so these must be allowed to overtake.
+/// Lets later messages fail too, so that the circuit breaker opens without waiting for retries.
 pub(crate) const PROBING: &str = "blocking_keys = false";
 
 pub(crate) const RENAMES: [[&str; 3]; 2] = [

@@ -76,14 +76,13 @@ impl<S: InboxStore> Worker<S> {
             ["database", "handler", "converter"].map(Gate::new);
         let completions = Completions::new(sizes.lanes, &retry);
         let name = subscription.consumer.clone();
-        let reset_attempts = reset_attempts(Arc::clone(store), name.clone());
         let settler = Settler::new(Dependencies {
             broker: Arc::clone(broker),
             publisher,
             subscription: subscription.clone(),
             metrics: metrics.clone(),
             stop: stop.clone(),
-            reset_attempts,
+            reset_attempts: reset_attempts(Arc::clone(store), name.clone()),
             acknowledgements: Acknowledgements::new(Arc::clone(store), name.clone(), settings.clone()),
             max_delay,
             waiting: waiting.clone(),
@@ -132,10 +131,8 @@ impl<S: InboxStore> Worker<S> {
             let lane = Lane::new(index, Arc::clone(&context), Arc::clone(mode), connection);
             let source =
                 CurrentSource { name: subscription.source.as_str().into(), shares_inbox: self.shares_inbox };
-            environment::spawn_tracked(
-                &lanes,
-                lane_failure.watch(SOURCE.scope(source, Box::pin(lane.run()))),
-            );
+            let task = SOURCE.scope(source, Box::pin(lane.run()));
+            environment::spawn_tracked(&lanes, lane_failure.watch(task));
         }
         lanes.close();
         let background =

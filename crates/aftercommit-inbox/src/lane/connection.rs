@@ -70,8 +70,7 @@ impl<S: InboxStore> Connection<S> {
 
     /// Borrows a session, unless the lane has one.
     pub(super) async fn open(&mut self) -> Result<(), StoreError> {
-        self.session = Some(self.take().await?);
-        Ok(())
+        self.take().await.map(|session| self.session = Some(session))
     }
 
     /// Like [`open`](Self::open), ahead of the lanes that are waiting.

@@ -32,6 +32,9 @@ use crate::rate_limit::Limiter;
 use crate::scheduler::holds::Until;
 use crate::settle::{Action, Settler};
 
+/// The log target of failed messages, which filters name.
+const FAILURES: &str = "aftercommit_inbox::lane::failure";
+
 pub(crate) struct Context {
     pub(crate) consumer: ConsumerName,
     pub(crate) settings: Settings,
@@ -89,13 +92,10 @@ impl Context {
     }
 
     /// Removes the jobs that may not run yet, and returns those of them that the lane has to move on.
-    pub(super) fn admit(&self, lane: usize, jobs: &mut Vec<Job>) -> Vec<(Job, Reason)> {
+    pub(super) fn admit(&self, lane: usize, jobs: &mut Vec<Job>) -> Vec<(Reason, Job)> {
         let remaining = |job: &Job| self.remaining_delay(job).filter(|_| !self.blocks_key(job));
-        let not_due = jobs.extract_if(.., |job| remaining(job).is_some()).map(|job| {
-            let delay = remaining(&job).unwrap_or_default();
-            (job, Reason::NotDue(delay))
-        });
-        let mut waiting = Vec::from_iter(not_due);
+        let not_due = |job| (Reason::NotDue(remaining(&job).unwrap_or_default()), job);
+        let mut waiting = Vec::from_iter(jobs.extract_if(.., |job| remaining(job).is_some()).map(not_due));
         // A copy needs the message's own error, which only an earlier copy has.
         let may_leave = |job: &Job| {
             self.storage_for(job).is_none()
@@ -103,7 +103,7 @@ impl Context {
                 && (job.recorded_error().is_some() || !self.policy.has_tiers)
         };
         let surplus = self.dispatch.update(|scheduler, now| scheduler.admit(lane, jobs, may_leave, now));
-        waiting.extend(surplus.into_iter().map(|job| (job, Reason::Surplus)));
+        waiting.extend(surplus.into_iter().map(|job| (Reason::Surplus, job)));
         waiting
     }
 
@@ -234,18 +234,18 @@ impl Context {
         match (reason, state) {
             (_, State::Acknowledged) => {}
             (Reason::Attempt(failed, ..), _) if job.id_error.is_some() => {
-                tracing::error!(%consumer, error = %inert(&failed.error), "the message has no usable id; dead-lettering it");
+                tracing::error!(target: FAILURES, %consumer, error = %inert(&failed.error), "the message has no usable id; dead-lettering it");
             }
             (Reason::Attempt(failed, failures, _), State::DeadLetter { .. }) => tracing::error!(
-                %consumer, %message_id, attempts = failures.count, class = failed.class.as_str(), error = %inert(&failed.error),
+                target: FAILURES, %consumer, %message_id, attempts = failures.count, class = failed.class.as_str(), error = %inert(&failed.error),
                 "failed to handle the message; dead-lettering it"
             ),
             (Reason::Attempt(failed, failures, _), _) => tracing::warn!(
-                %consumer, %message_id, attempt = failures.count, class = failed.class.as_str(), error = %inert(&failed.error), next = ?state,
+                target: FAILURES, %consumer, %message_id, attempt = failures.count, class = failed.class.as_str(), error = %inert(&failed.error), next = ?state,
                 "failed to handle the message; retrying"
             ),
             (Reason::Uncounted(failed), _) => {
-                tracing::warn!(%consumer, %message_id, error = %inert(&failed.error), "failed to handle the message; retrying without spending an attempt");
+                tracing::warn!(target: FAILURES, %consumer, %message_id, error = %inert(&failed.error), "failed to handle the message; retrying without spending an attempt");
                 self.metrics.deferred.increment(1);
             }
             (Reason::Early(..), _) => self.metrics.deferred.increment(1),

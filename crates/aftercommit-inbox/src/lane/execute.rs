@@ -87,7 +87,6 @@ impl<S: InboxStore> Lane<S> {
                     }
                 }
                 TransactionEnd::Store { error, .. } if is_caused_by::<ClaimHeld>(&error) => {
-                    self.context.metrics.fault(error.fault());
                     self.context.batch_size.contended(group.jobs.len());
                     self.connection.stop_trying();
                     self.connection.recover(&error, group.reruns).await;

@@ -11,7 +11,7 @@ pub enum Outcome {
     Applied,
     /// Already applied, according to the inbox or the handler; it is acknowledged without effect.
     Duplicate,
-    /// Its lease is live elsewhere. It is checked again later, without spending an attempt. Lease mode only.
+    /// Its claim or lease is held elsewhere. It is checked again later, without spending an attempt.
     InFlight,
     /// Failed or interrupted, and released for another attempt.
     Retried,

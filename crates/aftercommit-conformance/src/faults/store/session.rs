@@ -54,6 +54,13 @@ impl<T: Session> Session for FaultySession<T> {
         ids: &[&MessageId],
     ) -> Result<Vec<bool>, StoreError> {
         self.outage.check()?;
+        // Such claims can deadlock, which their short lock timeout would hide.
+        if !ids.is_sorted() {
+            return Err(StoreError::new(
+                aftercommit_core::Fault::Refused,
+                "the claimed ids are not sorted; sort them",
+            ));
+        }
         self.script.across(Seam::Begin, async { Ok(()) }, unavailable).await?;
         self.script.across(Seam::Claim, self.inner.begin_and_claim(consumer, ids), unavailable).await
     }

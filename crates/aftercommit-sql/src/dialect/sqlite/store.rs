@@ -32,7 +32,7 @@ use crate::migration::missing_table;
 use crate::names::Tables;
 use crate::sharing::Sharing;
 
-/// Each consumer keeps one connection, and a writer keeps one while it waits for the write lock.
+/// The consumers share one connection, and a writer keeps one while it waits for the write lock.
 const POOL_SIZE: u32 = 10;
 
 pub(super) type SqliteQuery = Query<'static, Sqlite, SqliteArguments>;
