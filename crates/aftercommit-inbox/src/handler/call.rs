@@ -4,14 +4,14 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Failure, Message, chain, trace};
+use aftercommit_core::{Failure, Message, trace};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tracing::{Instrument as _, Span};
 
 use crate::handler::{BatchHandler, Handled, Handler};
 use crate::panic::panic_text;
-use crate::store::{ClaimHeld, Fault, InboxStore, StoreError};
+use crate::store::{Fault, InboxStore, StoreError};
 
 /// A type-erased handler of either kind.
 pub(crate) enum AnyHandler<S: InboxStore> {
@@ -111,8 +111,6 @@ pub(crate) fn store_failure(error: StoreError) -> Failure {
         Fault::Schema | Fault::Refused => {
             Failure::infrastructure("the database refused an inbox statement").with_source(error)
         }
-        // Another instance has the row of its sequence or lease.
-        Fault::Conflict => Failure::caused_by(chain(&error), ClaimHeld),
         _ => error.into(),
     }
 }

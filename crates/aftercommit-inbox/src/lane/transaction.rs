@@ -1,7 +1,5 @@
 //! One transaction: claim, handle, prove, commit. The [`plan`](crate::lane::plan) decides what follows it.
 
-use std::error::Error;
-
 use aftercommit_core::{BoxFuture, ConsumerName, Failure, FailureClass, Message, MessageId, trace};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -195,13 +193,12 @@ impl<S: InboxStore> Transaction<'_, S> {
         if failure.is_stated() {
             return None;
         }
-        if std::iter::successors(Some(failure.source()? as &dyn Error), |&it| it.source())
-            .any(<dyn Error>::is::<ClaimHeld>)
-        {
-            return Some(StoreError::new(Fault::Conflict, failure.chain()).with_source(ClaimHeld));
+        if let Some(fault) = self.store.classify(failure.source()?) {
+            return Some(StoreError::new(fault, failure.chain()));
         }
-        let fault = self.store.classify(failure.source()?)?;
-        Some(StoreError::new(fault, failure.chain()))
+        // A statement of the store, such as that of a sequence, may have timed out on another instance's lock.
+        let is_locked = failure.source()?.downcast_ref::<StoreError>()?.fault() == Fault::Conflict;
+        is_locked.then(|| StoreError::new(Fault::Conflict, failure.chain()).with_source(ClaimHeld))
     }
 
     fn after_failed_call(&self, job: Option<usize>, error: CallError, slow: bool) -> TransactionEnd {
