@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, Subscription};
-use aftercommit_inbox::{Consumer, Handled, Handler, Running};
+use aftercommit_inbox::{Consumer, Handled, Handler, Outcome, Running};
 use aftercommit_sql::SqliteInbox;
 use aftercommit_sqlqueue::{Config, SqlQueue};
 use async_trait::async_trait;
@@ -197,7 +197,7 @@ async fn consumer_recovers_from_a_moved_file() {
     fixture.assert_recovers(running).await;
 }
 
-/// Longer than the busy timeout: waiting messages are retried, and finally released for a second.
+/// Longer than the busy timeout: waiting messages are retried, and finally held for a second.
 #[tokio::test]
 async fn consumer_recovers_from_a_long_held_lock() {
     let fixture = Fixture::new().await;
@@ -205,7 +205,7 @@ async fn consumer_recovers_from_a_long_held_lock() {
     let mut holder = fixture.connection().await;
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut holder).await.unwrap();
     fixture.publish().await;
-    until("a message is released", async || fixture.queue.depth("orders").await.unwrap().waiting > 0).await;
+    until("a message leaves its lane", async || running.counts().get(Outcome::Retried) > 0).await;
     holder.close().await.unwrap();
     fixture.assert_recovers(running).await;
 }

@@ -6,6 +6,7 @@ use aftercommit_core::{Message, Subscription};
 use aftercommit_inbox::{Handled, Handler, handler_fn};
 use aftercommit_integration_tests::database::effect;
 use aftercommit_integration_tests::queue::Queue;
+use aftercommit_integration_tests::until::{TIMEOUT, until};
 use aftercommit_sql::PgInbox;
 use sqlx::postgres::PgConnection;
 use tokio::time::Instant;
@@ -124,9 +125,14 @@ async fn batches_of_the_same_ids_in_opposite_order_do_not_deadlock() {
         let forwards = &all[first..];
         tokio::join!(fixture.queue.publish(forwards), other.publish(forwards.iter().rev()));
     }
+    let outcomes = || fixture.outcomes("applied") + fixture.outcomes("duplicate");
+    until("both instances have every message", TIMEOUT, || async {
+        if outcomes() >= 2 * all.len() as u64 { Ok(()) } else { Err(format!("{} outcomes", outcomes())) }
+    })
+    .await;
     fixture.finish_clean(running, &all).await;
     other.wait_until_empty().await;
     assert_eq!(fixture.faults("conflict"), 0, "ordered claims must not deadlock");
-    assert_eq!(fixture.outcomes("applied") + fixture.outcomes("duplicate"), 2 * all.len() as u64);
+    assert_eq!(outcomes(), 2 * all.len() as u64);
     assert_eq!(fixture.outcomes("applied"), all.len() as u64);
 }
