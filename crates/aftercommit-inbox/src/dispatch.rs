@@ -47,8 +47,8 @@ impl Dispatch {
         lock(&self.scheduler)
     }
 
-    pub(crate) fn push(&self, deliveries: impl IntoIterator<Item = Delivery>) -> usize {
-        self.update(|scheduler, now| scheduler.push(deliveries, now))
+    pub(crate) fn push(&self, deliveries: impl IntoIterator<Item = Delivery>) {
+        self.update(|scheduler, now| scheduler.push(deliveries, now));
     }
 
     pub(crate) fn put_back(&self, deliveries: Vec<Delivery>) {

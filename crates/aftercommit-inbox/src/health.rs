@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::PauseRequests;
+use crate::dispatch::Dispatch;
 use crate::environment;
 use crate::panic::lock;
-use crate::settle::waiting::Waiting;
 
 /// The health of a running consumer. Clones observe the same consumer, and no method waits.
 ///
@@ -50,7 +50,7 @@ pub(crate) struct Status {
 pub(crate) struct RunHealth {
     pub(crate) signals: Vec<Signal>,
     pub(crate) lanes: Vec<Busy>,
-    pub(crate) waiting: Option<Arc<Waiting>>,
+    pub(crate) dispatch: Option<Arc<Dispatch>>,
 }
 
 /// The earlier name of [`HealthIssue`].
@@ -146,7 +146,7 @@ impl SubscriptionHealth {
         complaints.extend(
             signals.filter_map(|signal| Some(HealthIssue { part: signal.part(), reason: signal.reason()? })),
         );
-        let full = run.and_then(|run| run.waiting.as_ref()?.full_reason());
+        let full = run.and_then(|run| run.dispatch.as_ref()?.lock().full_reason(Instant::now()));
         complaints.extend(full.map(|reason| HealthIssue { part: "prefetch", reason }));
         complaints
     }
@@ -202,7 +202,7 @@ mod tests {
     fn health(signal: &Signal) -> Health {
         let health = SubscriptionHealth::new("billing on orders".into(), Vec::new(), Duration::from_secs(60));
         health.status().run =
-            Some(RunHealth { signals: vec![signal.clone()], lanes: vec![Busy::default()], waiting: None });
+            Some(RunHealth { signals: vec![signal.clone()], lanes: vec![Busy::default()], dispatch: None });
         Health(vec![health])
     }
 

@@ -10,6 +10,7 @@ pub(crate) mod breaker;
 pub(crate) mod early;
 pub(crate) mod holds;
 mod in_flight;
+mod prefetch;
 mod queues;
 
 use std::collections::VecDeque;
@@ -20,31 +21,33 @@ use aftercommit_core::{Capabilities, Delivery, DeliveryId, MessageId, RetryPolic
 use tokio::time::Instant;
 
 use self::breaker::Breaker;
-use self::early::EarlyEvents;
+use self::early::{EarlyEvents, Event};
 use self::holds::{Hold, Holds, Until};
 use self::in_flight::InFlight;
+use self::prefetch::Prefetch;
 use self::queues::Queues;
 pub(crate) use self::queues::key_of;
+use crate::failures::Gap;
 use crate::lane::job::{Job, PreparedBatch};
 use crate::metrics::Metrics;
+use crate::settle::Action;
 
 const BACKLOG_PER_LANE: usize = 10;
 
 pub(crate) struct Scheduler {
     queues: Queues,
     holds: Holds,
-    pub(crate) early: EarlyEvents,
+    early: EarlyEvents,
     in_flight: InFlight,
-    pub(crate) breaker: Breaker,
+    breaker: Breaker,
     batches: Vec<Batch>,
     /// The longest idle first. A woken lane stays here until it takes a batch.
     idle: VecDeque<Idle>,
     /// When the last of the claims that are held elsewhere is checked again.
     recheck_at: Instant,
-    capabilities: Capabilities,
+    prefetch: Prefetch,
     blocks_keys: bool,
     metrics: Arc<Metrics>,
-    is_partitioned: bool,
     newest: Option<DeliveryId>,
     is_closed: bool,
 }
@@ -88,34 +91,35 @@ impl Scheduler {
             batches: (0..lanes).map(|_| Batch::default()).collect(),
             idle: VecDeque::new(),
             recheck_at: now,
-            capabilities: *capabilities,
+            prefetch: Prefetch::new(*capabilities),
             blocks_keys: retry.blocks_keys(),
             metrics,
-            is_partitioned: false,
             newest: None,
             is_closed: false,
         }
     }
 
-    /// Adds new deliveries, and returns how many lost ones it dropped. Only the first looks for those, which is enough to bound the
-    /// queues: a lane skips any that remain.
-    pub(crate) fn push(&mut self, deliveries: impl IntoIterator<Item = Delivery>, now: Instant) -> usize {
-        let mut dropped = 0;
+    /// Adds new deliveries. Only the first looks for lost ones, which is enough to bound the queues: a lane skips any that remain.
+    pub(crate) fn push(&mut self, deliveries: impl IntoIterator<Item = Delivery>, now: Instant) {
         for (index, delivery) in deliveries.into_iter().enumerate() {
             self.newest = self.newest.max(Some(delivery.id()));
-            self.is_partitioned |= delivery.partition_hash().is_some();
             let Some(delivery) = self.holds.end_if_lost(delivery, &mut self.queues, now) else {
-                dropped += 1;
+                self.metrics.lost(1);
                 continue;
             };
             if index == 0 && self.queues.has_lost_before(&delivery) {
-                dropped += self.queues.drop_lost();
+                self.metrics.lost(self.queues.drop_lost());
             }
             if let Some(delivery) = self.holds.append(delivery) {
                 self.queues.push_back(delivery, now);
             }
         }
-        dropped
+    }
+
+    /// Adds deliveries from the source.
+    pub(crate) fn receive(&mut self, deliveries: Vec<Delivery>, now: Instant) {
+        deliveries.iter().for_each(|delivery| self.prefetch.record_delivery(delivery));
+        self.push(deliveries, now);
     }
 
     /// Queues deliveries again, in this order and ahead of the other queued deliveries of their keys.
@@ -190,7 +194,7 @@ impl Scheduler {
                 // A hold would also stop the key's earlier jobs of this batch.
                 } else if !jobs.is_empty() || self.breaker.may_run(&job) {
                     jobs.push(job);
-                } else if may_leave(&job) && !self.holds_less_than(2) {
+                } else if may_leave(&job) && !self.prefetch.is_below(2, &self.holds, now) {
                     self.breaker.record_surplus(now);
                     surplus.push(job);
                 } else {
@@ -248,10 +252,7 @@ impl Scheduler {
     /// Marks ids as no longer in flight, and queues the redeliveries that waited for them.
     pub(crate) fn leave(&mut self, ids: &[MessageId], now: Instant) {
         let waiting = self.in_flight.leave(ids);
-        if !waiting.is_empty() {
-            let lost = self.push(waiting, now);
-            self.metrics.lost(lost);
-        }
+        self.push(waiting, now);
     }
 
     /// Returns the delay for a claim that another transaction holds. `cost` is how long finding that out took. The checks are spread
@@ -263,15 +264,55 @@ impl Scheduler {
     }
 
     /// Whether a failed probe can wait here. It gets less room than a message that is yet to probe, so that all get a turn.
-    pub(crate) fn has_room(&self) -> bool {
-        self.holds_less_than(4)
+    pub(crate) fn has_room(&self, now: Instant) -> bool {
+        self.prefetch.is_below(4, &self.holds, now)
     }
 
-    /// Whether the held deliveries use less than `1 / divisor` of what the source may deliver.
-    fn holds_less_than(&self, divisor: usize) -> bool {
-        let (count, bytes) = self.holds.size();
-        count * divisor < self.capabilities.prefetch
-            && self.capabilities.memory_budget.is_none_or(|budget| bytes * divisor < budget / 2)
+    pub(crate) fn record_release(&mut self, delay: Duration, bytes: usize, now: Instant) {
+        self.prefetch.record_release(delay, bytes, now);
+    }
+
+    pub(crate) fn full_reason(&self, now: Instant) -> Option<String> {
+        self.prefetch.full_reason(&self.holds, now)
+    }
+
+    pub(crate) const fn early(&self) -> &EarlyEvents {
+        &self.early
+    }
+
+    pub(crate) fn hold_early(&mut self, event: Event) {
+        self.early.insert(event);
+    }
+
+    /// How long the gap's aggregate has been without progress.
+    pub(crate) fn record_gap(&mut self, gap: &Gap, now: Instant) -> Duration {
+        self.early.observe(&gap.aggregate, gap.last_applied, now)
+    }
+
+    /// Takes the last applied number of each aggregate, and queues the early events that can run. Returns whether there were any.
+    pub(crate) fn record_sequences(&mut self, aggregates: &[String], applied: &[i64], now: Instant) -> bool {
+        for (aggregate, last_applied) in aggregates.iter().zip(applied) {
+            self.early.observe(aggregate, *last_applied, now);
+        }
+        self.metrics.lost(self.early.drop_lost());
+        let ready = self.early.take_ready(now);
+        let has_ready = !ready.is_empty();
+        self.put_back(ready, now);
+        has_ready
+    }
+
+    /// Takes the early events that have to return to the broker.
+    pub(crate) fn take_surplus(&mut self, now: Instant) -> Vec<(Delivery, Action)> {
+        self.early.take_surplus(self.prefetch.used(&self.holds, now), now)
+    }
+
+    /// Records a failure that may be an outage, and returns whether it spends an attempt.
+    pub(crate) fn record_failure(&mut self, job: &Job, error: &str, now: Instant) -> bool {
+        self.breaker.record_failure(job, error, now)
+    }
+
+    pub(crate) const fn take_unshared_success(&mut self) -> Option<Instant> {
+        self.breaker.take_unshared()
     }
 
     /// Records a successful call. `is_shared`: it was read from the database, and may be another instance's.
@@ -285,10 +326,6 @@ impl Scheduler {
     /// Updates the circuit breaker's health, and returns whether messages are still failing.
     pub(crate) fn check_breaker(&mut self, now: Instant) -> bool {
         self.breaker.check(self.in_flight.is_empty(), now)
-    }
-
-    pub(crate) const fn holds(&self) -> &Holds {
-        &self.holds
     }
 
     /// Follows an event that may end a hold.
@@ -337,11 +374,6 @@ impl Scheduler {
     /// Whether the lanes have enough queued work that slightly later acknowledgements will not leave them idle.
     pub(crate) const fn has_backlog(&self) -> bool {
         self.queues.len() >= BACKLOG_PER_LANE * self.batches.len()
-    }
-
-    /// Whether the source names the partitions of its deliveries.
-    pub(crate) const fn is_partitioned(&self) -> bool {
-        self.is_partitioned
     }
 
     /// Starts no further batch, and returns the remaining deliveries. A later call returns those that lanes have added since.

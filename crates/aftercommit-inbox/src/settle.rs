@@ -3,7 +3,6 @@
 //! This runs outside the lanes, so that no database connection waits for the broker.
 
 pub(crate) mod parked;
-pub(crate) mod waiting;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -18,9 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::parked::OnDeadLetter;
-use self::waiting::Waiting;
 use crate::batch_members::acknowledgements::Acknowledgements;
-use crate::dispatch::DeadLetterGuard;
+use crate::dispatch::{DeadLetterGuard, Dispatch};
 use crate::environment;
 use crate::evidence::{Evidence, EvidenceKind, settle};
 use crate::health::gate::{Gate, Paused};
@@ -66,7 +64,7 @@ pub(crate) struct Dependencies {
     pub(crate) acknowledgements: Acknowledgements,
     /// The longest redelivery delay that the source supports.
     pub(crate) max_delay: Duration,
-    pub(crate) waiting: Arc<Waiting>,
+    pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) on_dead_letter: Option<OnDeadLetter>,
 }
 
@@ -178,7 +176,7 @@ impl Settler {
                 let bytes = delivery.message.size();
                 let released = delivery.release(when).await;
                 if let (Ok(_), Redelivery::After(delay)) = (&released, when) {
-                    self.deps.waiting.released(delay, bytes);
+                    self.deps.dispatch.lock().record_release(delay, bytes, tokio::time::Instant::now());
                 }
                 return self.record(&released);
             }

@@ -1,4 +1,4 @@
-//! When messages run: the circuit breaker's rule, claims that are held elsewhere, and resuming. All delays are the defaults.
+//! When messages run: the circuit breaker's rule, claims that are held elsewhere, and resuming. The retry delays are the defaults.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -21,9 +21,12 @@ trials!(
     probe_without_a_result_is_followed_by_the_next,
     held_claims_delay_only_their_own_keys,
     slow_handler_does_not_delay_a_resume,
+    shutdown_during_a_pause_has_its_whole_timeout,
 );
 
 const SECOND: Duration = Duration::from_secs(1);
+/// Shorter than a slow call.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A consumer with a circuit breaker. The start of a message's id decides its result.
 struct Service {
@@ -77,6 +80,7 @@ impl Service {
             })
         });
         let consumer = Consumer::new(AnyStore::full(database.connect(10)), handler)
+            .shutdown_timeout(SHUTDOWN_TIMEOUT)
             .circuit_breaker()
             .circuit_breaker_ignores(|message| is(message, "ignored"));
         let running = consumer.start(Arc::clone(&broker), subscription.clone()).await.unwrap();
@@ -214,4 +218,16 @@ async fn slow_handler_does_not_delay_a_resume(database: &Database, _: &ModelStor
     service.running.resume();
     assert_eq!([service.applied_after(10).await, service.applied_after(45).await], [5, 7]);
     assert_eq!(service.calls.load(Ordering::Relaxed), 7);
+}
+
+async fn shutdown_during_a_pause_has_its_whole_timeout(database: &Database, _: &ModelStore) {
+    let service = Service::start(database, AT_BROKER, Duration::ZERO).await;
+    service.publish("slow", 0..1, None).await;
+    sleep(SECOND).await;
+    service.running.pause();
+    sleep(SHUTDOWN_TIMEOUT - SECOND).await;
+    let counts = service.running.counts();
+    service.running.shut_down();
+    assert!(service.running.ended().await.is_err(), "the pause has released the delivery");
+    assert_eq!(counts.get(Outcome::Applied), 1);
 }

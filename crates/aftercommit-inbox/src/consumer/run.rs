@@ -30,7 +30,6 @@ use crate::lease::stalled::Completions;
 use crate::maintenance;
 use crate::scheduler::Scheduler;
 use crate::scheduler::breaker::Breaker;
-use crate::settle::waiting::Waiting;
 use crate::settle::{Dependencies, ResetAttempts, Settler};
 use crate::store::{InboxStore, Session as _};
 
@@ -64,7 +63,6 @@ impl<S: InboxStore> Worker<S> {
         let mut signals = vec![breaker.signal.clone(), source.health()];
         let scheduler = Scheduler::new(sizes.lanes, &capabilities, &retry, breaker, metrics.clone(), now);
         let dispatch = Arc::new(Dispatch::new(scheduler, sizes.lanes));
-        let waiting = Arc::new(Waiting::new(&capabilities, Arc::clone(&dispatch)));
         let has_tiers = subscription.has_failures_at_broker() && has_tiers(&**broker, subscription);
         if subscription.has_failures_at_broker() {
             warn_of_shortened_delays(&subscription.retry, has_tiers, max_delay);
@@ -85,7 +83,7 @@ impl<S: InboxStore> Worker<S> {
             reset_attempts: reset_attempts(Arc::clone(store), name.clone()),
             acknowledgements: Acknowledgements::new(Arc::clone(store), name.clone(), settings.clone()),
             max_delay,
-            waiting: waiting.clone(),
+            dispatch: Arc::clone(&dispatch),
             on_dead_letter: on_dead_letter.clone(),
         });
         signals.extend([&database_gate, &handler_gate, &converter_gate].map(Gate::signal));
@@ -121,7 +119,7 @@ impl<S: InboxStore> Worker<S> {
         let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
         health.status().order = Some(capabilities.order);
         health.status().run =
-            Some(RunHealth { signals, lanes: busy.clone(), waiting: Some(waiting.clone()) });
+            Some(RunHealth { signals, lanes: busy.clone(), dispatch: Some(Arc::clone(&context.dispatch)) });
 
         let lanes = TaskTracker::new();
         let lane_failure = LaneFailure::new(health.stop.clone());
@@ -151,7 +149,6 @@ impl<S: InboxStore> Worker<S> {
             unloaded: Vec::new(),
             intake: Arc::clone(&self.intake),
             lane_failure,
-            waiting,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{BoxFuture, Delivery, Redelivered, Redelivery, Source, SourceError, chain, inert};
+use aftercommit_core::{BoxFuture, Delivery, Redelivery, Source, SourceError, chain, inert};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -16,7 +16,6 @@ use crate::error::ConsumerError;
 use crate::lane::context::Context;
 use crate::retention::Intake;
 use crate::settle::Action;
-use crate::settle::waiting::Waiting;
 
 /// The state of the task that receives deliveries and performs the shutdown.
 pub(crate) struct Supervisor {
@@ -30,7 +29,6 @@ pub(crate) struct Supervisor {
     pub(crate) unloaded: Vec<Delivery>,
     pub(crate) intake: Arc<Intake>,
     pub(crate) lane_failure: LaneFailure,
-    pub(crate) waiting: Arc<Waiting>,
 }
 
 impl Supervisor {
@@ -51,11 +49,8 @@ impl Supervisor {
             self.context.settler.submit(released(left));
             let open = async {
                 self.lanes.wait().await;
-                let _ = tokio::time::timeout(
-                    MAX_BACKGROUND_WAIT.min(self.context.settings.shutdown / 4),
-                    self.background.wait(),
-                )
-                .await;
+                let wait = MAX_BACKGROUND_WAIT.min(self.context.settings.shutdown / 4);
+                let _ = tokio::time::timeout(wait, self.background.wait()).await;
                 self.context.settler.submit(released(self.context.dispatch.close()));
                 self.context.settler.finished().await;
             };
@@ -93,12 +88,7 @@ impl Supervisor {
                 return Ok(());
             };
             let mut deliveries = self.intake.track(received?.into_vec());
-            for delivery in &deliveries {
-                context.metrics.received(delivery);
-                if delivery.redelivered == Redelivered::Yes {
-                    self.waiting.redelivered();
-                }
-            }
+            deliveries.iter().for_each(|delivery| context.metrics.received(delivery));
             if !check_batch_members(context, &self.receipts, &mut deliveries).await
                 || stop.run_until_cancelled(load(context, &mut deliveries)).await.is_none()
             {
@@ -114,7 +104,7 @@ impl Supervisor {
                     .settler
                     .submit(storing.await.into_iter().map(|delivery| (delivery, Action::Stored)).collect());
             }
-            context.metrics.lost(context.dispatch.push(deliveries));
+            context.dispatch.update(|scheduler, now| scheduler.receive(deliveries, now));
         }
     }
 }

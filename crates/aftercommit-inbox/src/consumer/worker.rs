@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Publisher, Signal, Source, Subscription, chain, inert};
+use futures_util::FutureExt as _;
 use metrics::Gauge;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::TaskTracker;
 
 use crate::backoff::outage_backoff;
@@ -79,12 +80,9 @@ impl<S: InboxStore> Worker<S> {
         let (stop, limit, earlier) =
             (self.health.stop.clone(), self.shared.consumer.settings.shutdown, TaskTracker::new());
         earlier.close();
-        let finished = async {
-            stop.cancelled().await;
-            timeout(limit, earlier.wait()).await.map_err(|_| ConsumerError::ShutdownTimedOut(limit))
-        };
-        let (result, finished) = tokio::join!(self.run_between_pauses(first, paused, &earlier), finished);
-        result.and(finished)
+        let deadline = stop.cancelled().map(|()| Instant::now() + limit);
+        let (result, deadline) = tokio::join!(self.run_between_pauses(first, paused, &earlier), deadline);
+        result.and(timeout_at(deadline, earlier.wait()).await.or(Err(ConsumerError::ShutdownTimedOut(limit))))
     }
 
     async fn run_between_pauses(
@@ -125,6 +123,12 @@ impl<S: InboxStore> Worker<S> {
     async fn supervise(&self, supervisor: Supervisor, earlier: &TaskTracker) -> Result<(), ConsumerError> {
         let (lanes, context) = (supervisor.lanes.clone(), Arc::clone(&supervisor.context));
         let result = supervisor.supervise(self.sizes.prefetch.into()).await;
+        if result.is_err() {
+            environment::spawn_tracked(earlier, async move {
+                lanes.wait().await;
+                context.metrics.lost(context.dispatch.close().len());
+            });
+        }
         if self.health.stop.is_cancelled() {
             return result;
         }
@@ -132,10 +136,6 @@ impl<S: InboxStore> Worker<S> {
             tracing::warn!(error = %inert(chain(&error)), "failed to settle all messages before the pause; the broker will redeliver them");
         }
         self.intake.record_loss();
-        environment::spawn_tracked(earlier, async move {
-            lanes.wait().await;
-            context.metrics.lost(context.dispatch.close().len());
-        });
         Ok(())
     }
 

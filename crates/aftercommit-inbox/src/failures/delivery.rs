@@ -9,7 +9,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{DueRow, KeyId, LeasedKey};
-use crate::environment;
 use crate::panic::lock;
 
 /// The rows that are in memory, and what the poller has yet to tell the database about earlier ones.
@@ -130,14 +129,8 @@ impl Acker for RowAcker {
         Ok(Settled::Confirmed)
     }
 
-    async fn give_back(self: Box<Self>, when: Redelivery) -> Result<Settled, SettleError> {
-        self.0.abandon();
-        if let Redelivery::After(delay) = when {
-            environment::spawn(async move {
-                tokio::time::sleep(delay).await;
-                drop(self);
-            });
-        }
+    /// A row is released only when its run stops. The key's lease stays valid, because an earlier row may still be in a lane.
+    async fn give_back(self: Box<Self>, _: Redelivery) -> Result<Settled, SettleError> {
         Ok(Settled::Confirmed)
     }
 
@@ -154,6 +147,15 @@ mod tests {
 
     use super::*;
     use crate::testing::{delivery, dispatch};
+
+    #[tokio::test]
+    async fn releasing_a_row_does_not_lose_an_earlier_one_of_its_key() {
+        let key = KeyId::parse("1").unwrap();
+        let lease = KeyLease::new(LeasedKey::new(key, false), Arc::default());
+        let [in_lane, queued] = [1, 2].map(|id| lease.deliver(DueRow::new(id, key, Message::default())));
+        queued.release(Redelivery::Now).await.unwrap();
+        assert!(!in_lane.is_lost());
+    }
 
     #[tokio::test]
     async fn rows_do_not_wait_for_the_turn_of_a_newer_message_of_their_key() {

@@ -71,9 +71,11 @@ impl Poller {
     /// Loads rows until the run stops. Keeps the leases until the lanes have ended, and then releases them.
     pub(crate) fn run(mut self, lanes: TaskTracker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            self.context.stop.run_until_cancelled(self.wait_until_active()).await;
+            if self.context.stop.run_until_cancelled(self.wait_for_first_row()).await.is_none() {
+                return;
+            }
             let mut has_failed = false;
-            while !lanes.is_empty() && self.storage.is_active.load(Ordering::Acquire) {
+            while !lanes.is_empty() {
                 self.storage.schedule.next.send_replace(None);
                 let result = self.poll(self.context.stop.is_cancelled()).await;
                 match &result {
@@ -105,12 +107,10 @@ impl Poller {
     }
 
     /// Ignores errors, which the lanes report if they affect a message.
-    async fn wait_until_active(&self) {
-        let Storage { store, scope, is_active, .. } = &*self.storage;
-        while !is_active.load(Ordering::Acquire) {
+    async fn wait_for_first_row(&self) {
+        let Storage { store, scope, expects_rows, .. } = &*self.storage;
+        while !expects_rows && !store.pending(scope).await.is_ok_and(|pending| pending.next_due.is_some()) {
             sleep_until(self.context.settings.ticks.next(INACTIVE_INTERVAL)).await;
-            let has_rows = store.pending(scope).await.is_ok_and(|pending| pending.next_due.is_some());
-            is_active.fetch_or(has_rows, Ordering::AcqRel);
         }
     }
 
@@ -242,7 +242,7 @@ impl Poller {
             return Err(StoreError::new(Fault::Unavailable, reason));
         }
         deliveries.iter().for_each(|delivery| self.context.metrics.received(delivery));
-        self.context.metrics.lost(self.context.dispatch.push(deliveries));
+        self.context.dispatch.push(deliveries);
         Ok(())
     }
 }

@@ -1,7 +1,6 @@
 //! A subscription's access to its rows. One with failures at the broker can have rows from an earlier deployment.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit_core::key_rule::{DeriveKeys, KeyRule};
@@ -25,8 +24,8 @@ pub(crate) struct Storage {
     pub(crate) blocked_keys: Arc<BlockedKeys>,
     /// Whether failed deliveries from the broker become rows.
     pub(crate) stores_failures: bool,
-    /// Whether it stores failures or has had rows. It is never cleared, because a lane may be about to add a row.
-    pub(super) is_active: Arc<AtomicBool>,
+    /// Whether it stores failures, or had rows at its start.
+    pub(super) expects_rows: bool,
     /// The size limit for all rows in memory.
     pub(super) max_bytes: usize,
 }
@@ -55,15 +54,14 @@ impl Storage {
             checked => checked?,
         }
         // Dead letters count, because they can be replayed at any time.
-        let is_active = stores_failures || !store.totals(&subscription.consumer).await?.rows.is_empty();
+        let expects_rows = stores_failures || !store.totals(&subscription.consumer).await?.rows.is_empty();
         let budget = subscription.memory_budget.get_or_insert(DEFAULT_MEMORY_BUDGET);
         let max_bytes = *budget / 4;
-        *budget -= if is_active { max_bytes } else { 0 };
+        *budget -= if expects_rows { max_bytes } else { 0 };
         let mut scope = Scope::of(subscription);
         scope.key_rule = Some(KeyRule::new(key_function(&scope, settings), settings.ordered_keyless));
-        let (is_active, schedule, blocked_keys) =
-            (Arc::new(is_active.into()), Arc::default(), Arc::default());
-        Ok(Some(Self { store, scope, schedule, blocked_keys, stores_failures, is_active, max_bytes }))
+        let (schedule, blocked_keys) = Default::default();
+        Ok(Some(Self { store, scope, schedule, blocked_keys, stores_failures, expects_rows, max_bytes }))
     }
 
     pub(crate) fn for_run(&self) -> Arc<Self> {
@@ -73,11 +71,6 @@ impl Storage {
     /// Whether a job with these deliveries is stored if it fails.
     pub(crate) fn stores(&self, deliveries: &[Delivery]) -> bool {
         self.stores_failures || stored_rows(deliveries).next().is_some()
-    }
-
-    /// Whether a delivery's key has to be looked up.
-    pub(crate) fn may_block_keys(&self) -> bool {
-        self.scope.blocks_keys && self.is_active.load(Ordering::Acquire)
     }
 }
 

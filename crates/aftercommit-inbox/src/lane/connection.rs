@@ -119,29 +119,22 @@ impl<S: InboxStore> Connection<S> {
     }
 
     /// Runs one transaction. If the lane can keep its session, the id from `next` is claimed with the COMMIT, which saves one of three
-    /// round trips. Any other use of the connection rolls that claim back first.
+    /// round trips. Any other use of the connection rolls that claim back first. Returns `None` on shutdown.
     pub(super) async fn transact(
         &mut self,
         handler: &AnyHandler<S>,
         jobs: &[Job],
         next: &mut NextClaim<'_>,
-    ) -> TransactionEnd {
+    ) -> Option<TransactionEnd> {
         self.claimed_ahead.take_if(|id| matches!(jobs, [job] if job.id == *id));
         // Other consumers' handlers may have every connection.
         let taken = match self.session {
-            Some(_) => Some(self.take().await),
-            None => self.stop().clone().run_until_cancelled(self.take()).await,
+            Some(_) => self.take().await,
+            None => self.stop().clone().run_until_cancelled(self.take()).await?,
         };
         let session = match taken {
-            Some(Ok(session)) => session,
-            Some(Err(error)) => return TransactionEnd::Store { error, handled: false },
-            None => {
-                return TransactionEnd::Committed {
-                    verdicts: Vec::new(),
-                    wrote: false,
-                    has_claimed_next: false,
-                };
-            }
+            Ok(session) => session,
+            Err(error) => return Some(TransactionEnd::Store { error, handled: false }),
         };
         let (context, sessions) = (&*self.context, &self.sessions);
         let transaction = Transaction {
@@ -164,7 +157,7 @@ impl<S: InboxStore> Connection<S> {
             self.claimed_ahead = next_id.filter(|_| has_claimed_next);
             self.rule_out_outage();
         }
-        ended
+        Some(ended)
     }
 
     pub(super) async fn call_once<A: Sync + ?Sized, T: Send>(

@@ -5,7 +5,6 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
 use aftercommit_core::{
     ConsumerName, Delivery, Destination, Diagnostics, FailureClass, IdSource, Redelivery, Subscription, inert,
 };
@@ -15,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::batch_size::BatchSize;
-use super::job::{Job, unrecorded};
+use super::job::{Job, is_retry_copy, unrecorded};
 use crate::consumer::advice::Load;
 use crate::consumer::settings::Settings;
 use crate::decide::{Facts, Policy, Reason, State, decide};
@@ -29,6 +28,7 @@ use crate::lease::stalled::Completions;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
 use crate::rate_limit::Limiter;
+use crate::scheduler::early::Event;
 use crate::scheduler::holds::Until;
 use crate::settle::{Action, Settler};
 
@@ -84,8 +84,8 @@ impl Context {
         let facts = Facts {
             is_stored: self.storage_for(job).is_some(),
             blocks_key: self.blocks_key(job),
-            is_copy: job.message.headers.get(header::CONSUMER).is_some(),
-            has_room: matches!(reason, Reason::Uncounted(_)) && self.dispatch.lock().has_room(),
+            is_copy: is_retry_copy(&job.message),
+            has_room: matches!(reason, Reason::Uncounted(_)) && self.dispatch.lock().has_room(Instant::now()),
             jitter: environment::random(|rng| rng.random_range(0.9..=1.0)),
         };
         decide(reason, &self.policy, facts)
@@ -189,17 +189,11 @@ impl Context {
                 let guard =
                     self.blocks_key(&job).then(|| Arc::new(DeadLetterGuard(Arc::clone(&self.dispatch))));
                 if let Some(guard) = &guard {
-                    self.dispatch.lock().hold(
-                        lane,
-                        job.key.as_deref(),
-                        Until::DeadLettered(Arc::downgrade(guard)),
-                        Vec::new(),
-                    );
+                    let until = Until::DeadLettered(Arc::downgrade(guard));
+                    self.dispatch.lock().hold(lane, job.key.as_deref(), until, Vec::new());
                 }
-                let (diagnostics, id) = (
-                    self.diagnostics(&job, reason),
-                    job.id_error.is_none().then(|| job.counter_key().clone()),
-                );
+                let diagnostics = self.diagnostics(&job, reason);
+                let id = job.id_error.is_none().then(|| job.counter_key().clone());
                 submit(job, &|| Action::DeadLetter {
                     diagnostics: diagnostics.clone(),
                     id: id.clone(),
@@ -215,16 +209,16 @@ impl Context {
         self.last_applied.get_or_init(|| Arc::clone(&early.last_applied));
         let (mut diagnostics, delay) = (self.diagnostics(&job, reason), self.remaining_delay(&job));
         diagnostics.not_before = delay.and(job.not_before(&self.consumer));
-        let (timeout, delay) = (early.timeout(&self.policy.retry), delay.unwrap_or_default());
+        let (timeout, held_at) = (early.timeout(&self.policy.retry), Instant::now());
+        let retry_at = held_at + delay.unwrap_or_default();
         // A new gap often closes within milliseconds. An event that has returned through the broker needs no faster polling.
-        let is_urgent = job.recorded_error().is_none();
+        let mut scheduler = self.dispatch.lock();
+        if !is_retry_copy(&job.message) || scheduler.early().is_empty() {
+            self.early_event.notify_one();
+        }
         for delivery in job.deliveries {
-            self.dispatch.update(|scheduler, now| {
-                if is_urgent || scheduler.early.is_empty() {
-                    self.early_event.notify_one();
-                }
-                scheduler.early.insert(&early.gap, [timeout, delay], delivery, &diagnostics, now)
-            });
+            let (gap, diagnostics) = (early.gap.clone(), diagnostics.clone());
+            scheduler.hold_early(Event { gap, timeout, held_at, retry_at, delivery, diagnostics });
         }
     }
 

@@ -129,7 +129,7 @@ impl<S: InboxStore> Lane<S> {
             self.next = is_wanted.then(|| begin_ahead(self.index, context)).flatten();
             self.next.as_ref()?.jobs.first().filter(|job| job.id_error.is_none()).map(|job| job.id.clone())
         };
-        let ended = self.connection.transact(handler, jobs, &mut next).await;
+        let ended = self.connection.transact(handler, jobs, &mut next).await?;
         // The current message has to run again first.
         if let Some(batch) = self.next.take_if(|_| !matches!(ended, TransactionEnd::Committed { .. })) {
             context.metrics.lost(batch.lost);

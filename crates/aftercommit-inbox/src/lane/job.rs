@@ -90,6 +90,10 @@ impl Job {
     }
 }
 
+pub(crate) fn is_retry_copy(message: &Message) -> bool {
+    message.headers.get(header::CONSUMER).is_some()
+}
+
 /// For a message that has no counter in the database, so the local clock is used.
 pub(super) fn unrecorded(count: u32) -> Failures {
     let now = environment::now_utc();

@@ -26,7 +26,7 @@ const LOCKED_KEY_DELAY: Duration = Duration::from_secs(10);
 impl<S: InboxStore> Lane<S> {
     /// Stores the broker's deliveries whose key is blocked, and returns the others.
     pub(super) async fn store_blocked(&mut self, mut deliveries: Vec<Delivery>) -> Vec<Delivery> {
-        let Some(storage) = self.context.storage.clone().filter(|storage| storage.may_block_keys()) else {
+        let Some(storage) = self.context.storage.clone().filter(|storage| storage.scope.blocks_keys) else {
             return deliveries;
         };
         if self.append_blocked(&storage, &mut deliveries).await.is_none() {
@@ -81,12 +81,8 @@ impl<S: InboxStore> Lane<S> {
                     storage.blocked_keys.set(&key, false).await;
                 } else {
                     let held = deliveries.extract_if(.., |delivery| key_of(delivery) == Some(&key)).collect();
-                    self.context.dispatch.lock().hold(
-                        self.index,
-                        Some(&key),
-                        Until::Due(Instant::now() + LOCKED_KEY_DELAY),
-                        held,
-                    );
+                    let until = Until::Due(Instant::now() + LOCKED_KEY_DELAY);
+                    self.context.dispatch.lock().hold(self.index, Some(&key), until, held);
                 }
             }
         }

@@ -7,6 +7,7 @@ use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
 use crate::failures::stored_rows;
 use crate::metrics::outcome::Outcome;
+use crate::scheduler::early::has_returned;
 use crate::store::{ClaimHeld, Failures, InboxStore, PartlyApplied, Session as _, is_caused_by};
 
 const PARTLY_APPLIED: &str =
@@ -92,10 +93,10 @@ impl<S: InboxStore> Lane<S> {
             let is_overdue = if context.storage_for(job).is_some() {
                 stored_rows(&job.deliveries).any(|row| row.expired_gap == Some(early.gap.last_applied))
             } else {
-                let is_overdue = |delivery| {
-                    context.dispatch.update(|it, now| it.early.is_overdue(&early.gap, timeout, delivery, now))
-                };
-                context.remaining_delay(job).is_none() && job.deliveries.iter().any(is_overdue)
+                context.remaining_delay(job).is_none()
+                    && context.dispatch.update(|scheduler, now| scheduler.record_gap(&early.gap, now))
+                        >= timeout
+                    && job.deliveries.iter().any(has_returned)
             };
             if !is_overdue {
                 return Some(Reason::Early(failed, timeout));
@@ -103,8 +104,7 @@ impl<S: InboxStore> Lane<S> {
         }
         context.health.record_error(&failed.error);
         if context.settings.breaker.selection.selects(&failed) {
-            let is_counted =
-                context.dispatch.update(|it, now| it.breaker.record_failure(job, &failed.error, now));
+            let is_counted = context.dispatch.update(|it, now| it.record_failure(job, &failed.error, now));
             context.breaker_result.notify_one();
             if !is_counted {
                 self.connection.rule_out_outage();

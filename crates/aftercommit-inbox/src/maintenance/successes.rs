@@ -36,7 +36,7 @@ async fn exchange(
     is_failing: bool,
 ) -> Result<(), StoreError> {
     let (consumer, source) = (&context.consumer, &context.subscription.source);
-    let unshared = context.dispatch.lock().breaker.take_unshared();
+    let unshared = context.dispatch.lock().take_unshared_success();
     if let Some(began) = unshared {
         // The statement's own delay must not make a success from before an outage look like one after its first failures.
         store.record_success(consumer, source, began.elapsed() + SHARE_INTERVAL).await?;

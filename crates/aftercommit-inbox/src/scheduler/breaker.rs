@@ -199,12 +199,12 @@ impl Breaker {
         }
     }
 
-    pub(crate) const fn take_unshared(&mut self) -> Option<Instant> {
+    pub(super) const fn take_unshared(&mut self) -> Option<Instant> {
         self.unshared.take()
     }
 
     /// Records a [selected](Selection::selects) failure, and returns whether it spends an attempt.
-    pub(crate) fn record_failure(&mut self, job: &Job, error: &str, now: Instant) -> bool {
+    pub(super) fn record_failure(&mut self, job: &Job, error: &str, now: Instant) -> bool {
         let id = job.counter_key();
         if !self.is_open() && job.admission.is_some_and(|admission| admission.follows_success) {
             self.remember(hash(id), now);

@@ -3,13 +3,13 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::header;
 use aftercommit_core::{
     Capabilities, Delay, Delivery, Diagnostics, Order, Redelivered, Redelivery, RetryPolicy,
 };
 use tokio::time::Instant;
 
 use crate::failures::Gap;
+use crate::lane::job::is_retry_copy;
 use crate::settle::Action;
 
 /// How long early events may fill the prefetch without progress. Until then it slows an instance that is ahead of the others.
@@ -36,15 +36,14 @@ pub(crate) struct EarlyEvents {
     pruned_at: Instant,
 }
 
-struct Event {
-    aggregate: String,
-    sequence: i64,
-    timeout: Duration,
-    held_at: Instant,
+pub(crate) struct Event {
+    pub(crate) gap: Gap,
+    pub(crate) timeout: Duration,
+    pub(crate) held_at: Instant,
     /// It spends no further attempt before this time.
-    retry_at: Instant,
-    delivery: Delivery,
-    diagnostics: Box<Diagnostics>,
+    pub(crate) retry_at: Instant,
+    pub(crate) delivery: Delivery,
+    pub(crate) diagnostics: Box<Diagnostics>,
 }
 
 #[derive(Clone, Copy)]
@@ -55,7 +54,7 @@ struct Progress {
 }
 
 impl EarlyEvents {
-    pub(crate) fn new(capabilities: &Capabilities, retry: &RetryPolicy, now: Instant) -> Self {
+    pub(super) fn new(capabilities: &Capabilities, retry: &RetryPolicy, now: Instant) -> Self {
         Self {
             capabilities: *capabilities,
             shortest_tier: retry.tiers().first().copied(),
@@ -71,35 +70,19 @@ impl EarlyEvents {
         self.events.is_empty()
     }
 
-    /// An event must also have returned through the broker, because its predecessor may have been queued behind it.
-    pub(crate) fn is_overdue(
-        &mut self,
-        gap: &Gap,
-        timeout: Duration,
-        delivery: &Delivery,
-        now: Instant,
-    ) -> bool {
-        now - self.observe(&gap.aggregate, gap.last_applied, now).since >= timeout && has_returned(delivery)
-    }
-
-    fn observe(&mut self, aggregate: &str, last_applied: i64, now: Instant) -> Progress {
+    /// Returns how long the aggregate has been without progress.
+    pub(super) fn observe(&mut self, aggregate: &str, last_applied: i64, now: Instant) -> Duration {
         let current = Progress { last_applied, since: now, seen_at: now };
         let known = self.progress.entry(aggregate.to_owned()).or_insert(current);
         if known.last_applied != last_applied {
             (*known, self.active_at) = (current, now);
         }
         known.seen_at = now;
-        *known
+        now - known.since
     }
 
-    pub(crate) fn insert(
-        &mut self,
-        gap: &Gap,
-        [timeout, retry_delay]: [Duration; 2],
-        delivery: Delivery,
-        diagnostics: &Diagnostics,
-        now: Instant,
-    ) {
+    pub(super) fn insert(&mut self, event: Event) {
+        let (gap, now) = (&event.gap, event.held_at);
         if now - self.pruned_at >= MAX_HOLD {
             self.progress.retain(|_, known| now - known.seen_at < self.progress_expiry);
             self.pruned_at = now;
@@ -108,57 +91,36 @@ impl EarlyEvents {
         if self.events.is_empty() {
             self.active_at = now;
         }
-        let (aggregate, diagnostics) = (gap.aggregate.clone(), Box::new(diagnostics.clone()));
-        self.events.push(Event {
-            aggregate,
-            sequence: gap.sequence,
-            timeout,
-            held_at: now,
-            retry_at: now + retry_delay,
-            delivery,
-            diagnostics,
-        });
+        self.events.push(event);
     }
 
     pub(crate) fn aggregates(&self) -> Vec<String> {
-        let distinct: BTreeSet<_> = self.events.iter().map(|event| &event.aggregate).collect();
+        let distinct: BTreeSet<_> = self.events.iter().map(|event| &event.gap.aggregate).collect();
         distinct.into_iter().cloned().collect()
     }
 
-    pub(crate) fn advance<'a>(
-        &mut self,
-        last_applied: impl IntoIterator<Item = (&'a str, i64)>,
-        now: Instant,
-    ) {
-        for (aggregate, last_applied) in last_applied {
-            self.observe(aggregate, last_applied, now);
-        }
-    }
-
-    pub(crate) fn drop_lost(&mut self) -> usize {
+    pub(super) fn drop_lost(&mut self) -> usize {
         self.events.extract_if(.., |event| event.delivery.is_lost()).count()
     }
 
-    pub(crate) fn take_all(&mut self) -> Vec<Delivery> {
+    pub(super) fn take_all(&mut self) -> Vec<Delivery> {
         self.events.drain(..).map(|event| event.delivery).collect()
     }
 
     fn stalled_for(&self, event: &Event, now: Instant) -> Duration {
-        self.progress.get(&event.aggregate).map_or(Duration::ZERO, |known| now - known.since)
+        self.progress.get(&event.gap.aggregate).map_or(Duration::ZERO, |known| now - known.since)
     }
 
     /// Takes the events that are next in their sequence or overdue, in sequence order.
-    pub(crate) fn take_ready(&mut self, now: Instant) -> Vec<Delivery> {
+    pub(super) fn take_ready(&mut self, now: Instant) -> Vec<Delivery> {
         let (mut ready, mut reached) = (Vec::new(), HashMap::new());
-        self.events.sort_by_key(|event| event.sequence);
+        self.events.sort_by_key(|event| event.gap.sequence);
         for event in std::mem::take(&mut self.events) {
-            let applied = self.progress.get(&event.aggregate).map_or(0, |known| known.last_applied);
-            if event.sequence - 1 <= applied.max(reached.get(&event.aggregate).copied().unwrap_or(0)) {
+            let (aggregate, sequence) = (&event.gap.aggregate, event.gap.sequence);
+            let applied = self.progress.get(aggregate).map_or(0, |known| known.last_applied);
+            if sequence - 1 <= applied.max(reached.get(aggregate).copied().unwrap_or(0)) {
                 // A key's events run one after another, so the successor can follow at once.
-                reached.insert(
-                    event.aggregate,
-                    if event.delivery.ordering_key().is_some() { event.sequence } else { 0 },
-                );
+                reached.insert(event.gap.aggregate, event.delivery.ordering_key().map_or(0, |_| sequence));
                 ready.push(event.delivery);
             } else if self.stalled_for(&event, now) >= event.timeout
                 && event.retry_at <= now
@@ -176,18 +138,19 @@ impl EarlyEvents {
     }
 
     /// Takes the events that have been held for too long, and the stalled ones beyond half of what the source may deliver.
-    pub(crate) fn take_surplus(&mut self, now: Instant) -> Vec<(Delivery, Action)> {
+    /// `used` is the number and the size of the retries, which count toward that half.
+    pub(super) fn take_surplus(&mut self, used: (usize, usize), now: Instant) -> Vec<(Delivery, Action)> {
         let (mut events, mut surplus) = (std::mem::take(&mut self.events), Vec::new());
         // Those that are likely to run first are kept.
-        events.sort_by_cached_key(|event| (self.stalled_for(event, now), event.sequence));
+        events.sort_by_cached_key(|event| (self.stalled_for(event, now), event.gap.sequence));
         let (max_events, max_bytes) =
             (self.capabilities.prefetch / 2, self.capabilities.memory_budget.unwrap_or(usize::MAX) / 4);
-        let mut bytes = 0;
+        let (retries, mut bytes) = used;
         for event in events {
             let (held, stalled) = (now - event.held_at, self.stalled_for(&event, now));
             let has_returned = has_returned(&event.delivery);
             let size = event.delivery.message.size();
-            let is_surplus = (self.events.len() >= max_events || bytes + size > max_bytes)
+            let is_surplus = (retries + self.events.len() >= max_events || bytes + size > max_bytes)
                 && stalled.max(now - self.active_at) >= MAX_STALL;
             let max_hold = match self.capabilities.order {
                 Order::PerKey if !has_returned => MAX_ORDERED_HOLD,
@@ -219,8 +182,9 @@ impl EarlyEvents {
     }
 }
 
-fn has_returned(delivery: &Delivery) -> bool {
-    delivery.redelivered == Redelivered::Yes || delivery.message.headers.get(header::CONSUMER).is_some()
+/// An event is overdue only after it has returned through the broker, because its predecessor may have been queued behind it.
+pub(crate) fn has_returned(delivery: &Delivery) -> bool {
+    delivery.redelivered == Redelivered::Yes || is_retry_copy(&delivery.message)
 }
 
 #[cfg(test)]

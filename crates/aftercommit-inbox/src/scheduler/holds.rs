@@ -34,7 +34,7 @@ pub(super) struct Hold {
 }
 
 #[derive(Default)]
-pub(crate) struct Holds {
+pub(super) struct Holds {
     by_key: BTreeMap<Arc<[u8]>, Hold>,
     others: Vec<Hold>,
     next_check: Option<Instant>,
@@ -45,9 +45,10 @@ impl Hold {
         self.key.as_ref().map(|(key, _)| &**key)
     }
 
-    /// Deliveries of one connection are lost together, so the oldest decides.
+    /// Deliveries of one connection are lost together, so the oldest decides. A dead letter is older still, and ends its own hold.
     fn is_lost(&self) -> bool {
-        self.deliveries.front().is_some_and(Delivery::is_lost)
+        !matches!(self.until, Until::DeadLettered(_))
+            && self.deliveries.front().is_some_and(Delivery::is_lost)
     }
 }
 
@@ -142,13 +143,13 @@ impl Holds {
     }
 
     /// The number and the size of the deliveries that are not lost.
-    pub(crate) fn size(&self) -> (usize, usize) {
+    pub(super) fn size(&self) -> (usize, usize) {
         let live = self.all().flat_map(|hold| &hold.deliveries).filter(|delivery| !delivery.is_lost());
         live.fold((0, 0), |(count, bytes), delivery| (count + 1, bytes + delivery.message.size()))
     }
 
     /// The earliest time at which a delay ends.
-    pub(crate) fn next_due(&self) -> Option<Instant> {
+    pub(super) fn next_due(&self) -> Option<Instant> {
         self.all().filter_map(|hold| if let Until::Due(due) = hold.until { Some(due) } else { None }).min()
     }
 

@@ -158,7 +158,6 @@ async fn consumer_with_failures_at_the_broker_finds_later_rows<S: Store>(databas
     let running = harness.start(harness.consumer(Mode::Single).await).await;
     harness.recorder.fail("a-0", 1, Failure::transient);
     enqueue(&harness, [message("a", 0)]).await;
-    harness.expect(0, &[(Retrying, 1)]).await;
     harness.send([message("a", 1)]).await;
     harness.expect(0, &[(Retrying, 1), (Waiting, 1)]).await;
     stop(running).await;

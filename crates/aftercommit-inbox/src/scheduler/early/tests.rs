@@ -19,14 +19,14 @@ fn gap(aggregate: &str, sequence: i64, last_applied: i64) -> Gap {
 fn insert(held: &mut EarlyEvents, aggregate: &str, sequences: &[i64]) {
     let diagnostics = Diagnostics::new(ConsumerName::new("c").unwrap(), FailureClass::Transient, "early");
     for &sequence in sequences {
-        let event = delivery(&format!("{aggregate}{sequence}"), Some(aggregate));
-        held.insert(
-            &gap(aggregate, sequence, 0),
-            [TIMEOUT, Duration::ZERO],
-            event,
-            &diagnostics,
-            Instant::now(),
-        );
+        held.insert(Event {
+            gap: gap(aggregate, sequence, 0),
+            timeout: TIMEOUT,
+            held_at: Instant::now(),
+            retry_at: Instant::now(),
+            delivery: delivery(&format!("{aggregate}{sequence}"), Some(aggregate)),
+            diagnostics: Box::new(diagnostics.clone()),
+        });
     }
 }
 
@@ -39,7 +39,7 @@ fn surplus(held: &mut EarlyEvents) -> Vec<String> {
         Action::MoveToTier { delay, .. } => format!("{} for {} s", id(&delivery), delay.as_secs()),
         other => panic!("{other:?}"),
     };
-    held.take_surplus(Instant::now()).into_iter().map(describe).collect()
+    held.take_surplus((0, 0), Instant::now()).into_iter().map(describe).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -48,7 +48,7 @@ async fn consecutive_events_are_ready_when_their_predecessor_is_applied() {
     insert(&mut held, "a", &[5, 3, 2]);
     insert(&mut held, "b", &[2]);
     assert!(held.take_ready(Instant::now()).is_empty());
-    held.advance([("a", 1), ("b", 0)], Instant::now());
+    held.observe("a", 1, Instant::now());
     assert_eq!(Vec::from_iter(held.take_ready(Instant::now()).iter().map(id)), ["a2", "a3"]);
 }
 
@@ -71,18 +71,22 @@ async fn original_does_not_block_an_ordered_source() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn retries_count_toward_the_half() {
+    let mut held = held(Order::PerSource);
+    insert(&mut held, "a", &[2, 3]);
+    advance(MAX_STALL).await;
+    assert_eq!([0, 1, 2].map(|retries| held.take_surplus((retries, 0), Instant::now()).len()), [0, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn event_is_overdue_only_after_the_timeout_and_a_redelivery() {
-    let (mut held, original, mut returned) =
-        (held(Order::PerSource), delivery("a3", None), delivery("a3", None));
-    returned.redelivered = Redelivered::Yes;
-    insert(&mut held, "a", &[3]);
-    assert!(!held.is_overdue(&gap("a", 3, 0), TIMEOUT, &returned, Instant::now()));
+    let mut held = held(Order::PerSource);
+    insert(&mut held, "a", &[3, 4]);
+    held.events[1].delivery.redelivered = Redelivered::Yes;
+    assert!(held.take_ready(Instant::now()).is_empty());
     advance(TIMEOUT).await;
-    assert!(!held.is_overdue(&gap("a", 3, 0), TIMEOUT, &original, Instant::now()));
+    assert_eq!(Vec::from_iter(held.take_ready(Instant::now()).iter().map(id)), ["a4"]);
     assert_eq!(surplus(&mut held), ["a3 for 0 s"]);
-    assert!(held.is_overdue(&gap("a", 3, 0), TIMEOUT, &returned, Instant::now()));
-    assert!(
-        !held.is_overdue(&gap("a", 3, 1), TIMEOUT, &returned, Instant::now()),
-        "progress restarts the timeout"
-    );
+    assert_eq!(held.observe("a", 0, Instant::now()), TIMEOUT);
+    assert_eq!(held.observe("a", 1, Instant::now()), Duration::ZERO, "progress restarts the timeout");
 }

@@ -34,8 +34,8 @@ async fn later_deliveries_of_a_key_wait_behind_the_failed_one() {
     dispatch.push([connection.delivery("5", "k")]);
     dispatch.push([delivery("without", None)]);
     assert_eq!(take(&dispatch), ["other", "without"]);
-    assert_eq!(dispatch.lock().holds().size().0, 5);
-    assert_eq!(dispatch.lock().holds().next_due(), Some(Instant::now() + MINUTE));
+    assert_eq!(dispatch.lock().holds.size().0, 5);
+    assert_eq!(dispatch.lock().holds.next_due(), Some(Instant::now() + MINUTE));
 
     let start = Instant::now();
     let batch = dispatch.take(0, 100, Duration::ZERO).await.unwrap();
@@ -50,7 +50,7 @@ async fn held_deliveries_are_lost_with_their_connection() {
     let (dispatch, connection) = (dispatch(1), Connection::default());
     block(&dispatch, in_a_minute(), vec![connection.delivery("1", "k"), connection.delivery("2", "k")]);
     connection.end();
-    assert_eq!(dispatch.lock().holds().size().0, 0, "lost deliveries use no prefetch slot");
+    assert_eq!(dispatch.lock().holds.size().0, 0, "lost deliveries use no prefetch slot");
     let connection = Connection::default();
     dispatch.push([connection.delivery("1", "k")]);
     dispatch.push([connection.delivery("2", "k")]);
@@ -121,4 +121,16 @@ async fn closing_returns_a_blocked_key_in_order() {
     assert_eq!(ids(&dispatch.close()), ["1", "2"]);
     block(&dispatch, in_a_minute(), vec![connection.delivery("late", "k")]);
     assert_eq!(ids(&dispatch.close()), ["late"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_later_delivery_does_not_unblock_a_key_before_its_dead_letter() {
+    let (dispatch, earlier) = (Arc::new(dispatch(1)), Connection::default());
+    let (key_guard, until) = dead_letter_guard(&dispatch);
+    block(&dispatch, until, vec![earlier.delivery("2", "k")]);
+    earlier.end();
+    dispatch.push([Connection::default().delivery("2", "k")]);
+    assert!(take(&dispatch).is_empty());
+    drop(key_guard);
+    assert_eq!(take(&dispatch), ["2", "2"]);
 }

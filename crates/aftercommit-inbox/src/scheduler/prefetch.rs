@@ -1,0 +1,126 @@
+//! How much of the prefetch and of the memory budget is used by retries: those in [holds](super::holds), and those that the source delays.
+
+use std::time::Duration;
+
+use aftercommit_core::{Capabilities, Delay, Delivery, Redelivered};
+use tokio::time::Instant;
+
+use super::holds::Holds;
+
+pub(super) struct Prefetch {
+    capabilities: Capabilities,
+    /// Whether the source names the partitions of its deliveries.
+    is_partitioned: bool,
+    /// The due time and the size of each delivery that the source delays in the client.
+    released: Vec<(Instant, usize)>,
+}
+
+impl Prefetch {
+    pub(super) const fn new(capabilities: Capabilities) -> Self {
+        Self { capabilities, is_partitioned: false, released: Vec::new() }
+    }
+
+    pub(super) fn record_release(&mut self, delay: Duration, bytes: usize, now: Instant) {
+        // Delayed redeliveries that the broker holds occupy no slot.
+        if matches!(self.capabilities.delay, Delay::Held { .. }) {
+            self.released.retain(|(due, _)| *due > now);
+            self.released.push((now + delay, bytes));
+        }
+    }
+
+    /// A redelivery is most likely the earliest released retry, which may arrive early after a reconnect.
+    pub(super) fn record_delivery(&mut self, delivery: &Delivery) {
+        self.is_partitioned |= delivery.partition_hash().is_some();
+        if delivery.redelivered == Redelivered::Yes
+            && let Some((first, _)) = self.released.iter().enumerate().min_by_key(|(_, due)| **due)
+        {
+            self.released.swap_remove(first);
+        }
+    }
+
+    /// The number and the size of the deliveries.
+    pub(super) fn used(&self, holds: &Holds, now: Instant) -> (usize, usize) {
+        let released = self.released.iter().filter(|(due, _)| *due > now);
+        released.fold(holds.size(), |(count, bytes), (_, size)| (count + 1, bytes + size))
+    }
+
+    /// Whether they use less than `1 / divisor` of what the source may deliver.
+    pub(super) fn is_below(&self, divisor: usize, holds: &Holds, now: Instant) -> bool {
+        let (count, bytes) = self.used(holds, now);
+        count * divisor < self.capabilities.prefetch
+            && self.capabilities.memory_budget.is_none_or(|budget| bytes * divisor < budget / 2)
+    }
+
+    /// Returns the health reason if they occupy every prefetch slot, or the memory budget's half for deliveries.
+    pub(super) fn full_reason(&self, holds: &Holds, now: Instant) -> Option<String> {
+        let Capabilities { prefetch, memory_budget, .. } = self.capabilities;
+        // A source may keep the last fifth for its other partitions.
+        let usable = |limit: usize| if self.is_partitioned { limit - limit / 5 } else { limit };
+        let full = match self.used(holds, now) {
+            (slots, _) if slots >= prefetch => format!("all {prefetch} prefetch slots hold"),
+            (slots, _) if slots >= usable(prefetch) => format!("{slots} of {prefetch} prefetch slots hold"),
+            (_, bytes) => {
+                let budget = memory_budget.filter(|budget| bytes >= usable(budget / 2))?;
+                format!("the memory budget of {budget} bytes is used by")
+            }
+        };
+        let effect =
+            if self.is_partitioned { "a partition is blocked" } else { "no message can be received" };
+        let behind = if holds.size().0 > 0 { " or behind a blocked key" } else { "" };
+        let due = self.released.iter().map(|(due, _)| *due).filter(|due| *due > now).chain(holds.next_due());
+        let next = due.min().map(|due| format!("; the next retry is due in {} s", (due - now).as_secs() + 1));
+        Some(format!("{effect}: {full} messages waiting for a retry{behind}{}", next.unwrap_or_default()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::delivery;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn prefetch(delay: Delay) -> (Prefetch, Holds, Instant) {
+        let mut capabilities = Capabilities::new("any", 10);
+        (capabilities.delay, capabilities.memory_budget) = (delay, Some(100));
+        (Prefetch::new(capabilities), Holds::default(), Instant::now())
+    }
+
+    #[test]
+    fn prefetch_full_of_retries_is_reported() {
+        let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
+        (0..9).for_each(|_| prefetch.record_release(MINUTE, 1, now));
+        assert_eq!(prefetch.full_reason(&holds, now), None);
+        prefetch.record_release(MINUTE / 2, 1, now);
+        let reason = prefetch.full_reason(&holds, now).unwrap();
+        assert!(reason.contains("all 10 prefetch slots") && reason.contains("31 s"), "{reason}");
+        assert_eq!(prefetch.full_reason(&holds, now + MINUTE / 2), None, "one retry is due");
+        let mut retry = delivery("1", None);
+        retry.redelivered = Redelivered::Yes;
+        prefetch.record_delivery(&retry);
+        assert_eq!(prefetch.full_reason(&holds, now), None, "one retry was redelivered");
+    }
+
+    #[test]
+    fn blocked_partition_is_reported_although_slots_remain_for_others() {
+        let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
+        (0..8).for_each(|_| prefetch.record_release(MINUTE, 1, now));
+        assert_eq!(prefetch.full_reason(&holds, now), None);
+        prefetch.record_delivery(&delivery("1", None).with_partition(3));
+        assert!(prefetch.full_reason(&holds, now).unwrap().contains("a partition is blocked: 8 of 10"));
+    }
+
+    #[test]
+    fn memory_budget_full_of_retries_is_reported() {
+        let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
+        prefetch.record_release(MINUTE, 50, now);
+        assert!(prefetch.full_reason(&holds, now).unwrap().contains("memory budget of 100 bytes"));
+    }
+
+    #[test]
+    fn retries_held_by_the_broker_occupy_no_slot() {
+        let (mut prefetch, holds, now) = prefetch(Delay::Native { longest: MINUTE });
+        (0..20).for_each(|_| prefetch.record_release(MINUTE, 1, now));
+        assert_eq!(prefetch.used(&holds, now), (0, 0));
+    }
+}
