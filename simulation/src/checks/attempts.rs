@@ -133,15 +133,16 @@ fn check_reruns(view: &View<'_>, message: &MessageView) -> Result<(), Violation>
     let since_start = message.steps.after(|step| {
         !matches!(step, Step::Called(_) | Step::CallEnded(CallEnd::Succeeded) | Step::WriteFailed)
     });
-    let has_breaker = view.instances_since(view.ago(RETRY_DELAYS[0])).any(|it| it.settings.has_breaker);
-    let gap = if has_breaker { PROBE_DELAY } else { RETRY_DELAYS[0] / 2 };
+    let has_breaker =
+        |entry: &Entry| entry.instance.is_some_and(|it| view.instances[it].settings.has_breaker);
+    let gap = |entry: &Entry| if has_breaker(entry) { PROBE_DELAY } else { RETRY_DELAYS[0] / 2 };
     let last_run = since_start[since_start.len().saturating_sub(RUNS_PER_ATTEMPT * 8)..]
-        .chunk_by(|earlier, later| later.at < earlier.at + gap)
+        .chunk_by(|earlier, later| later.at < earlier.at + gap(earlier))
         .last()
         .unwrap_or_default();
     let reruns = count(last_run, Step::WriteFailed).min(count(last_run, Step::CallEnded(CallEnd::Succeeded)));
     // The probes of two copies leave no gap.
-    let may_overlap = || has_breaker && !has_exact_counts(view, message);
+    let may_overlap = || last_run.iter().any(has_breaker) && !has_exact_counts(view, message);
     Rule::Attempts
         .require(reruns <= RUNS_PER_ATTEMPT * 2 || may_overlap(), "it is rerun without spending an attempt")
 }
@@ -163,8 +164,9 @@ fn check_retry(view: &View<'_>, message: &MessageView) -> Result<(), Violation> 
     {
         return Ok(());
     }
-    let is_durable =
-        since_attempt.iter().any(|entry| matches!(entry.step, Step::Copied(_) | Step::Stored(_)));
+    let is_durable = since_attempt
+        .iter()
+        .any(|entry| matches!(entry.step, Step::Copied(_) | Step::Stored(State::Retrying)));
     let delay = if is_durable { delay } else { delay.min(MAX_HELD) * 9 / 10 };
     Rule::RetryDelay.require(
         view.now >= at + delay || !has_exact_counts(view, message),

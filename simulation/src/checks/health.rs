@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::view::{InstanceView, View};
+use super::view::{Entry, InstanceView, View};
 use super::{RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Step};
 use crate::scenario::faults::Fault;
@@ -77,12 +77,21 @@ fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Durati
                 !view.successes.since(from + TICK).iter().take_while(|it| it.at < recently).any(|it| {
                     let is_running = it.instance.is_some_and(|it| view.instances[it].exit.is_none());
                     view.scenario.traffic.messages[it.number].behaviour == Behaviour::Good
+                        && transaction_began(view, it) >= from
                         && is_running
                         && !view.had(&[Fault::LossyDatabase], it.at)
                 })
             }
             _ => false,
         }
+}
+
+/// The first call among the messages that committed with this one. A slow transaction says nothing about the time at which it ends.
+fn transaction_began(view: &View<'_>, success: &Entry) -> Duration {
+    let together = view.successes.since(success.at).iter().take_while(|it| it.at == success.at);
+    let calls =
+        together.filter_map(|it| view.messages[it.number].steps.last(|step| matches!(step, Step::Called(_))));
+    calls.map(|call| call.at).fold(success.at, Duration::min)
 }
 
 /// Returns the part that should be reported.

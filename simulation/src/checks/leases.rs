@@ -42,10 +42,14 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                 may_have_run || !steps.has(is_leased_call),
                 "may_have_run is false after an earlier call",
             )?;
-            // Replaying the dead letter of a failed completion repeats the call.
+            // Replaying the dead letter of a failed completion repeats the call. Only the first call after a finished one is a repeat.
             let finished = steps
-                .last(|step| step == Step::CallEnded(CallEnd::Succeeded) || step.is_dead_letter())
-                .filter(|it| !it.step.is_dead_letter());
+                .last(|step| {
+                    step == Step::CallEnded(CallEnd::Succeeded)
+                        || step.is_dead_letter()
+                        || is_leased_call(step)
+                })
+                .filter(|it| it.step == Step::CallEnded(CallEnd::Succeeded));
             let Some(holder) = finished.and_then(|it| it.instance).map(|it| &view.instances[it]) else {
                 return Ok(());
             };

@@ -5,6 +5,7 @@ use aftercommit_memory::Distribution;
 use super::view::View;
 use super::{Rule, Violation};
 use crate::history::{Event, Kind, Step};
+use crate::scenario::faults::Fault;
 use crate::scenario::settings::Blocking;
 
 pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
@@ -24,10 +25,15 @@ fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
         && view.instances_since(message.published_at()).any(|instance| {
             let is_unordered =
                 view.scenario.distribution == Distribution::Competing && instance.settings.instances > 1;
+            // Repeated connection losses are a failure, for which a circuit breaker spends no attempt.
+            let may_fail_unseen =
+                || instance.settings.has_breaker && view.had(&[Fault::LossyDatabase], message.published_at());
             is_unordered
                 || match instance.settings.blocking {
                     Blocking::Nothing => message.steps.has(|step| {
-                        step.is_failure() || matches!(step, Step::AttemptSpent(_) | Step::Stored(_))
+                        step.is_failure()
+                            || matches!(step, Step::AttemptSpent(_) | Step::Stored(_))
+                            || matches!(step, Step::Called(_)) && may_fail_unseen()
                     }),
                     Blocking::Retries => message.steps.has(Step::is_dead_letter),
                     Blocking::DeadLetters => false,
