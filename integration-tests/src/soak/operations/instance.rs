@@ -1,6 +1,8 @@
 //! The consumer process, with default settings apart from a circuit breaker, short retry delays and a short retention.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
@@ -42,13 +44,20 @@ pub(super) async fn remove_delays(db: &PrivateDatabase) {
 /// The storage argument for failures in the database.
 pub(super) const IN_DATABASE: &str = "database";
 
-/// With that storage, one message of this many fails once. It is prime, so that every key has failures.
+/// With that storage, one message of this many fails until it has spent an attempt. It is prime, so that every key has failures.
 const FAILING_EVERY: usize = 101;
 pub(super) const PLANNED: &str = "planned failure";
 
 /// Deletes the attempts that the failing messages and the outage spent, and returns the number of their messages.
 pub(super) async fn take_planned_failures(db: &PrivateDatabase) -> u64 {
     db.run(&format!("DELETE FROM inbox_attempts WHERE last_error = '{PLANNED}'")).await
+}
+
+/// The circuit breaker spends an attempt on a second failure, but only if another message has succeeded. The last key has no other.
+fn may_fail_again(id: &str) -> bool {
+    static FAILURES: Mutex<BTreeMap<String, u32>> = Mutex::new(BTreeMap::new());
+    let mut failures = FAILURES.lock().expect("no thread has panicked");
+    *failures.entry(id.to_owned()).and_modify(|count| *count += 1).or_insert(1) <= 2
 }
 
 /// Consumes until SIGTERM. The arguments are `STORAGE DATABASE-URL SCHEMA BROKER-URL SOURCE NAME`.
@@ -91,6 +100,7 @@ async fn consume<S: InboxStore<Connection: Statements> + RetentionStore>(
                 if stores_failures
                     && load::number(id).is_some_and(|number| number.is_multiple_of(FAILING_EVERY))
                     && !db.has_failed(id).await?
+                    && may_fail_again(id)
                 {
                     return Err(Failure::transient(PLANNED));
                 }
