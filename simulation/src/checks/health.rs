@@ -75,7 +75,10 @@ fn has_cause(view: &View<'_>, instance: &InstanceView, part: &str, since: Durati
                 );
                 let from = outages.map(|outage| outage.ended.unwrap_or(view.now)).fold(since, Duration::max);
                 !view.successes.since(from + TICK).iter().take_while(|it| it.at < recently).any(|it| {
-                    let is_running = it.instance.is_some_and(|it| view.instances[it].exit.is_none());
+                    let is_running = it
+                        .instance
+                        .map(|it| &view.instances[it])
+                        .is_some_and(|it| it.exit.is_none() && it.stopping_at.is_none());
                     view.scenario.traffic.messages[it.number].behaviour == Behaviour::Good
                         && transaction_began(view, it) >= from
                         && is_running
