@@ -175,7 +175,7 @@ impl Scheduler {
     }
 
     /// Leaves the jobs that the circuit breaker lets run, and holds the others until it is their turn to probe. Returns those that have
-    /// no room here and `may_leave` the client.
+    /// no room here and `may_leave` the client. There is always room for one, or nothing would notice the end of an outage.
     pub(crate) fn admit(
         &mut self,
         lane: usize,
@@ -194,7 +194,10 @@ impl Scheduler {
                 // A hold would also stop the key's earlier jobs of this batch.
                 } else if !jobs.is_empty() || self.breaker.may_run(&job) {
                     jobs.push(job);
-                } else if may_leave(&job) && !self.prefetch.is_below(2, &self.holds, now) {
+                } else if may_leave(&job)
+                    && self.holds.next_probe().is_some()
+                    && !self.prefetch.is_below(2, &self.holds, now)
+                {
                     self.breaker.record_surplus(now);
                     surplus.push(job);
                 } else {
@@ -224,9 +227,8 @@ impl Scheduler {
     }
 
     fn is_blocked(&self, lane: usize, job: &Job) -> bool {
-        job.key
-            .as_deref()
-            .is_some_and(|key| self.batches[lane].holds.iter().any(|hold| hold.key() == Some(key)))
+        let key = job.key.as_deref();
+        key.is_some() && self.batches[lane].holds.iter().any(|hold| hold.key() == key)
     }
 
     /// Ends a lane's batch. `next` is the batch that it has [taken ahead](Self::take_ahead).

@@ -106,6 +106,8 @@ pub(crate) struct Sizes {
 impl Settings {
     /// Sets the values that depend on other settings.
     pub(crate) fn resolve(&mut self, is_leased: bool, retention: Option<&Retention>) {
+        // `Duration::MAX` would overflow an `Instant`.
+        self.shutdown = self.shutdown.min(Duration::from_hours(24 * 365));
         // An abandoned transaction is rolled back, but an abandoned call is repeated.
         if let Some(deadline) = self.deadline.filter(|_| is_leased && !self.is_shutdown_set) {
             self.shutdown = self.shutdown.max(deadline.min(MAX_LEASE) + COMPLETION_TIME);
@@ -294,6 +296,13 @@ mod tests {
     fn implausibly_small_memory_budget_is_refused() {
         let settings = Settings { memory_budget: 256, ..Settings::default() };
         assert!(matches!(settings.sizes(8, None), Err(ConfigError::TooSmall { found: 256, .. })));
+    }
+
+    #[test]
+    fn unlimited_shutdown_timeout_has_a_deadline() {
+        let mut settings = Settings { shutdown: Duration::MAX, ..Settings::default() };
+        settings.resolve(false, None);
+        assert!(tokio::time::Instant::now().checked_add(settings.shutdown).is_some());
     }
 
     #[test]

@@ -132,10 +132,9 @@ impl Context {
             stored_rows(&job.deliveries).for_each(StoredRow::mark_handled);
             for delivery in job.deliveries {
                 self.metrics.outcome(outcome);
-                actions.push((
-                    delivery,
-                    if outcome == Outcome::Duplicate { Action::Duplicate } else { Action::Committed },
-                ));
+                let action =
+                    if outcome == Outcome::Duplicate { Action::Duplicate } else { Action::Committed };
+                actions.push((delivery, action));
                 // Further deliveries of the same id in the same batch.
                 outcome = Outcome::Duplicate;
             }

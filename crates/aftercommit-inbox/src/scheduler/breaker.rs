@@ -220,11 +220,8 @@ impl Breaker {
         }
         let last_error =
             format!("message {}: {}", readable(id.as_str(), MAX_FIELD), readable(error, MAX_ERROR));
-        self.failing = Some(Failing {
-            since: self.failing.as_ref().map_or(now, |it| it.since),
-            last_at: now,
-            last_error,
-        });
+        let since = self.failing.as_ref().map_or(now, |it| it.since);
+        self.failing = Some(Failing { since, last_at: now, last_error });
         self.check(false, now);
         // A policy without retries asks for no second call, so only an open breaker overrides it.
         !self.is_open() && self.retry.next(FailureClass::Transient, 1) == Next::Exhausted

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use aftercommit_core::{Delivery, Message};
+use aftercommit_core::{Delivery, DeliveryId, Message};
 use tokio::time::Instant;
 
 use super::breaker::Breaker;
@@ -84,31 +84,28 @@ impl Holds {
         self.next_check = Some(self.next_check.map_or(at, |next| next.min(at)));
     }
 
-    /// Removes the holds that are over or lost, and that of the next probe if it is due.
-    pub(super) fn take_ended(&mut self, breaker: &mut Breaker, now: Instant) -> Vec<Delivery> {
+    /// The delivery that has waited longest for its turn.
+    pub(super) fn next_probe(&self) -> Option<DeliveryId> {
         let probes = self.all().filter_map(|hold| match hold.until {
             Until::Probe(since) => Some((since, hold.deliveries.front()?.id())),
             _ => None,
         });
-        let oldest = probes.min().map(|(_, delivery)| delivery);
+        probes.min().map(|(_, delivery)| delivery)
+    }
+
+    /// Removes the holds that are over or lost, and that of the next probe if it is due.
+    pub(super) fn take_ended(&mut self, breaker: &mut Breaker, now: Instant) -> Vec<Delivery> {
+        let oldest = self.next_probe();
         let probe = oldest.filter(|delivery| breaker.grant_probe(*delivery, now));
-        let is_over = |hold: &Hold| {
-            hold.is_lost()
-                || match &hold.until {
-                    Until::Due(due) => *due <= now,
-                    Until::Probe(_) => {
-                        !breaker.is_open() || hold.deliveries.front().map(Delivery::id) == probe
-                    }
-                    Until::DeadLettered(guard) => guard.strong_count() == 0,
-                }
+        let is_over = |hold: &Hold| match &hold.until {
+            _ if hold.is_lost() => true,
+            Until::Due(due) => *due <= now,
+            Until::Probe(_) => !breaker.is_open() || hold.deliveries.front().map(Delivery::id) == probe,
+            Until::DeadLettered(guard) => guard.strong_count() == 0,
         };
         let keys = self.by_key.extract_if(.., |_, hold| is_over(hold)).map(|(_, hold)| hold);
-        let ended = self
-            .others
-            .extract_if(.., |hold| is_over(hold))
-            .chain(keys)
-            .flat_map(|hold| hold.deliveries)
-            .collect();
+        let others = self.others.extract_if(.., |hold| is_over(hold));
+        let ended = others.chain(keys).flat_map(|hold| hold.deliveries).collect();
         let loss_check = self.all().next().map(|_| now + CHECK_INTERVAL);
         self.next_check =
             [loss_check, self.next_due(), oldest.map(|_| breaker.next_probe())].into_iter().flatten().min();

@@ -1,7 +1,9 @@
+use aftercommit_core::MessageId;
 use futures_util::FutureExt as _;
 
 use super::*;
 use crate::dispatch::Dispatch;
+use crate::lane::job::Job;
 use crate::testing::{Connection, block, delivery, dispatch, ids};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -133,4 +135,19 @@ async fn lost_later_delivery_does_not_unblock_a_key_before_its_dead_letter() {
     assert!(take(&dispatch).is_empty());
     drop(key_guard);
     assert_eq!(take(&dispatch), ["2", "2"]);
+}
+
+#[test]
+fn one_probe_has_room_beside_any_number_of_retries() {
+    let (dispatch, now) = (dispatch(1), Instant::now());
+    block(&dispatch, in_a_minute(), (0..90).map(|_| delivery("retry", Some("k"))).collect());
+    let mut scheduler = dispatch.lock();
+    let job = |id| Job::new(MessageId::new(id).unwrap(), Arc::default(), delivery(id, None));
+    for id in ["1", "2", "3", "4", "5"] {
+        assert!(!scheduler.record_failure(&job(id), "503", now));
+    }
+    for (id, surplus) in [("1", 0), ("2", 1)] {
+        assert_eq!(scheduler.admit(0, &mut vec![job(id)], |_| true, now).len(), surplus);
+        scheduler.finish(0, &[], None, now);
+    }
 }
