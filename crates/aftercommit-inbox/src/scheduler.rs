@@ -325,6 +325,13 @@ impl Scheduler {
         self.breaker.record_success(began, is_shared, now);
     }
 
+    /// Records a message that ended as neither a success nor a failure, such as a duplicate.
+    pub(crate) fn record_no_result(&mut self, id: &MessageId, now: Instant) {
+        if self.breaker.refund_probe(id, now) {
+            self.check_holds(now);
+        }
+    }
+
     /// Updates the circuit breaker's health, and returns whether messages are still failing.
     pub(crate) fn check_breaker(&mut self, now: Instant) -> bool {
         self.breaker.check(self.in_flight.is_empty(), now)

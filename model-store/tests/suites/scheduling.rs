@@ -184,10 +184,10 @@ async fn instance_with_only_bad_messages_sees_the_successes_of_another(database:
 
 async fn probe_without_a_result_is_followed_by_the_next(database: &Database, store: &ModelStore) {
     let service = Service::start(database, AT_BROKER, SECOND * 30).await;
-    service.publish("good", 0..6, None).await;
+    service.publish("good", 0..60, None).await;
     sleep(SECOND * 25).await;
     let (mut other, consumer) = (store.open().await.unwrap(), &service.subscription.consumer);
-    for id in (0..5).map(|number| MessageId::new(format!("good{number}")).unwrap()) {
+    for id in (0..59).map(|number| MessageId::new(format!("good{number}")).unwrap()) {
         other.begin_and_claim(consumer, &[&id]).await.unwrap();
         other.prove_and_commit(consumer, &[&id]).await.unwrap();
     }

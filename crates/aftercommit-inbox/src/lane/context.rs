@@ -122,6 +122,8 @@ impl Context {
         if let Some(admission) = success {
             self.dispatch.update(|scheduler, now| scheduler.record_success(admission.at, false, now));
             self.breaker_result.notify_one();
+        } else if let [(job @ Job { admission: Some(_), .. }, _)] = &jobs[..] {
+            self.dispatch.update(|scheduler, now| scheduler.record_no_result(job.counter_key(), now));
         }
         let mut actions = Vec::with_capacity(jobs.len());
         for (job, mut outcome) in jobs {

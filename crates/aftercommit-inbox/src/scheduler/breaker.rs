@@ -175,6 +175,15 @@ impl Breaker {
         is_due
     }
 
+    /// If the message ran as a probe, forgets it and makes the next probe due.
+    pub(super) fn refund_probe(&mut self, id: &MessageId, now: Instant) -> bool {
+        let was_probe = self.is_open() && self.failed_at.remove(&hash(id)).is_some();
+        if was_probe {
+            self.next_probe = now;
+        }
+        was_probe
+    }
+
     /// Whether a job runs although the breaker is open: it has not failed yet, or is the probe.
     pub(super) fn may_run(&mut self, job: &Job) -> bool {
         !self.failed_at.contains_key(&hash(job.counter_key()))
