@@ -25,9 +25,12 @@ fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
         && view.instances_since(message.published_at()).any(|instance| {
             let is_unordered =
                 view.scenario.distribution == Distribution::Competing && instance.settings.instances > 1;
-            // Repeated connection losses are a failure, for which a circuit breaker spends no attempt.
-            let may_fail_unseen =
-                || instance.settings.has_breaker && view.had(&[Fault::LossyDatabase], message.published_at());
+            // Repeated connection losses and the idle timeout of a frozen transaction are failures, for which a circuit breaker spends no
+            // attempt.
+            let may_fail_unseen = || {
+                instance.settings.has_breaker
+                    && view.had(&[Fault::LossyDatabase, Fault::Freeze], message.published_at())
+            };
             is_unordered
                 || match instance.settings.blocking {
                     Blocking::Nothing => message.steps.has(|step| {
