@@ -75,7 +75,7 @@ pub(crate) struct Metrics {
     faults: Vec<(Fault, Counter)>,
     settled: Vec<(&'static str, Counter)>,
     redelivered: Counter,
-    lost: Counter,
+    pub(crate) lost: Counter,
     generated_ids: Counter,
     pub(crate) copy_failed: Counter,
     pub(crate) pauses: Counter,

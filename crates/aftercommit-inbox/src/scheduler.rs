@@ -286,9 +286,10 @@ impl Scheduler {
         self.early.insert(event);
     }
 
-    /// How long the gap's aggregate has been without progress.
-    pub(crate) fn record_gap(&mut self, gap: &Gap, now: Instant) -> Duration {
-        self.early.observe(&gap.aggregate, gap.last_applied, now)
+    /// Records the gap that a job has found, and returns whether its event is overdue.
+    pub(crate) fn record_gap(&mut self, job: &Job, gap: &Gap, timeout: Duration, now: Instant) -> bool {
+        self.early.observe(&gap.aggregate, gap.last_applied, now);
+        job.deliveries.iter().any(|event| self.early.is_overdue(event, gap, timeout, now))
     }
 
     /// Takes the last applied number of each aggregate, and queues the early events that can run. Returns whether there were any.
@@ -305,7 +306,7 @@ impl Scheduler {
 
     /// Takes the early events that have to return to the broker.
     pub(crate) fn take_surplus(&mut self, now: Instant) -> Vec<(Delivery, Action)> {
-        self.early.take_surplus(self.prefetch.used(&self.holds, now), now)
+        self.early.take_surplus(self.prefetch.room_for_early(&self.holds, now), now)
     }
 
     /// Records a failure that may be an outage, and returns whether it spends an attempt.

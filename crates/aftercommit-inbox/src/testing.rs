@@ -7,6 +7,7 @@ use aftercommit_core::{
     Acker, Capabilities, Delivery, Message, Redelivered, Redelivery, SettleError, Settled, Subscription,
 };
 use async_trait::async_trait;
+use metrics::Counter;
 use tokio::time::Instant;
 
 use crate::dispatch::Dispatch;
@@ -70,11 +71,14 @@ pub(crate) fn ids(deliveries: &[Delivery]) -> Vec<String> {
 }
 
 pub(crate) fn dispatch(lanes: usize) -> Dispatch {
+    dispatch_counting_lost(lanes, Counter::noop())
+}
+
+pub(crate) fn dispatch_counting_lost(lanes: usize, lost: Counter) -> Dispatch {
     let (subscription, now) = (Subscription::new("billing", "orders").unwrap(), Instant::now());
-    let (breaker, metrics) = (
-        Breaker::new(Settings::default(), &subscription, "any", now),
-        Metrics::new(&subscription.consumer, "any"),
-    );
+    let breaker = Breaker::new(Settings::default(), &subscription, "any", now);
+    let mut metrics = Metrics::new(&subscription.consumer, "any");
+    Arc::get_mut(&mut metrics).unwrap().lost = lost;
     Dispatch::new(
         Scheduler::new(lanes, &Capabilities::new("any", 100), &subscription.retry, breaker, metrics, now),
         lanes,

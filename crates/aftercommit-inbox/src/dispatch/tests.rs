@@ -1,10 +1,12 @@
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use futures_util::FutureExt as _;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
 use crate::scheduler::holds::Until;
-use crate::testing::{Connection, block, delivery, dispatch, ids};
+use crate::testing::{Connection, block, delivery, dispatch, dispatch_counting_lost, ids};
 
 #[tokio::test]
 async fn batches_keep_the_order_of_a_key() {
@@ -129,12 +131,14 @@ async fn batch_leaves_keys_for_the_other_lanes() {
 
 #[tokio::test]
 async fn reconnects_do_not_grow_the_queue_of_a_busy_key() {
-    let dispatch = dispatch(1);
+    let lost = Arc::new(AtomicU64::new(0));
+    let dispatch = dispatch_counting_lost(1, Arc::clone(&lost).into());
     dispatch.push([delivery("running", Some("k"))]);
     take(&dispatch, 0).unwrap();
-    for _ in 0..3 {
+    for dropped in [0, 2, 2] {
         let connection = Connection::default();
         dispatch.push([connection.delivery("1", "k"), connection.delivery("2", "other")]);
+        assert_eq!(lost.swap(0, Ordering::Relaxed), dropped);
         connection.end();
     }
     assert_eq!(ids(&dispatch.close()), ["1", "2"]);

@@ -7,7 +7,6 @@ use crate::batch_members::remove_ambiguous;
 use crate::decide::{Reason, State};
 use crate::failures::stored_rows;
 use crate::metrics::outcome::Outcome;
-use crate::scheduler::early::has_returned;
 use crate::store::{ClaimHeld, Failures, InboxStore, PartlyApplied, Session as _, is_caused_by};
 
 const PARTLY_APPLIED: &str =
@@ -94,9 +93,7 @@ impl<S: InboxStore> Lane<S> {
                 stored_rows(&job.deliveries).any(|row| row.expired_gap == Some(early.gap.last_applied))
             } else {
                 context.remaining_delay(job).is_none()
-                    && context.dispatch.update(|scheduler, now| scheduler.record_gap(&early.gap, now))
-                        >= timeout
-                    && job.deliveries.iter().any(has_returned)
+                    && context.dispatch.update(|it, now| it.record_gap(job, &early.gap, timeout, now))
             };
             if !is_overdue {
                 return Some(Reason::Early(failed, timeout));

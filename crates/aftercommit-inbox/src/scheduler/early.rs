@@ -70,15 +70,13 @@ impl EarlyEvents {
         self.events.is_empty()
     }
 
-    /// Returns how long the aggregate has been without progress.
-    pub(super) fn observe(&mut self, aggregate: &str, last_applied: i64, now: Instant) -> Duration {
+    pub(super) fn observe(&mut self, aggregate: &str, last_applied: i64, now: Instant) {
         let current = Progress { last_applied, since: now, seen_at: now };
         let known = self.progress.entry(aggregate.to_owned()).or_insert(current);
         if known.last_applied != last_applied {
             (*known, self.active_at) = (current, now);
         }
         known.seen_at = now;
-        now - known.since
     }
 
     pub(super) fn insert(&mut self, event: Event) {
@@ -107,8 +105,13 @@ impl EarlyEvents {
         self.events.drain(..).map(|event| event.delivery).collect()
     }
 
-    fn stalled_for(&self, event: &Event, now: Instant) -> Duration {
-        self.progress.get(&event.gap.aggregate).map_or(Duration::ZERO, |known| now - known.since)
+    fn stalled_for(&self, gap: &Gap, now: Instant) -> Duration {
+        self.progress.get(&gap.aggregate).map_or(Duration::ZERO, |known| now - known.since)
+    }
+
+    /// An event is overdue only after it has returned through the broker, because its predecessor may have been queued behind it.
+    pub(super) fn is_overdue(&self, event: &Delivery, gap: &Gap, timeout: Duration, now: Instant) -> bool {
+        self.stalled_for(gap, now) >= timeout && has_returned(event)
     }
 
     /// Takes the events that are next in their sequence or overdue, in sequence order.
@@ -122,9 +125,8 @@ impl EarlyEvents {
                 // A key's events run one after another, so the successor can follow at once.
                 reached.insert(event.gap.aggregate, event.delivery.ordering_key().map_or(0, |_| sequence));
                 ready.push(event.delivery);
-            } else if self.stalled_for(&event, now) >= event.timeout
-                && event.retry_at <= now
-                && has_returned(&event.delivery)
+            } else if event.retry_at <= now
+                && self.is_overdue(&event.delivery, &event.gap, event.timeout, now)
             {
                 ready.push(event.delivery);
             } else {
@@ -137,20 +139,17 @@ impl EarlyEvents {
         ready
     }
 
-    /// Takes the events that have been held for too long, and the stalled ones beyond half of what the source may deliver.
-    /// `used` is the number and the size of the retries, which count toward that half.
-    pub(super) fn take_surplus(&mut self, used: (usize, usize), now: Instant) -> Vec<(Delivery, Action)> {
+    /// Takes the events that have been held for too long, and the stalled ones beyond `room`, which is a number and a size.
+    pub(super) fn take_surplus(&mut self, room: (usize, usize), now: Instant) -> Vec<(Delivery, Action)> {
         let (mut events, mut surplus) = (std::mem::take(&mut self.events), Vec::new());
         // Those that are likely to run first are kept.
-        events.sort_by_cached_key(|event| (self.stalled_for(event, now), event.gap.sequence));
-        let (max_events, max_bytes) =
-            (self.capabilities.prefetch / 2, self.capabilities.memory_budget.unwrap_or(usize::MAX) / 4);
-        let (retries, mut bytes) = used;
+        events.sort_by_cached_key(|event| (self.stalled_for(&event.gap, now), event.gap.sequence));
+        let ((max_events, max_bytes), mut bytes) = (room, 0);
         for event in events {
-            let (held, stalled) = (now - event.held_at, self.stalled_for(&event, now));
+            let (held, stalled) = (now - event.held_at, self.stalled_for(&event.gap, now));
             let has_returned = has_returned(&event.delivery);
             let size = event.delivery.message.size();
-            let is_surplus = (retries + self.events.len() >= max_events || bytes + size > max_bytes)
+            let is_surplus = (self.events.len() >= max_events || bytes + size > max_bytes)
                 && stalled.max(now - self.active_at) >= MAX_STALL;
             let max_hold = match self.capabilities.order {
                 Order::PerKey if !has_returned => MAX_ORDERED_HOLD,
@@ -182,8 +181,7 @@ impl EarlyEvents {
     }
 }
 
-/// An event is overdue only after it has returned through the broker, because its predecessor may have been queued behind it.
-pub(crate) fn has_returned(delivery: &Delivery) -> bool {
+fn has_returned(delivery: &Delivery) -> bool {
     delivery.redelivered == Redelivered::Yes || is_retry_copy(&delivery.message)
 }
 

@@ -39,16 +39,26 @@ impl Prefetch {
     }
 
     /// The number and the size of the deliveries.
-    pub(super) fn used(&self, holds: &Holds, now: Instant) -> (usize, usize) {
+    fn used(&self, holds: &Holds, now: Instant) -> (usize, usize) {
         let released = self.released.iter().filter(|(due, _)| *due > now);
         released.fold(holds.size(), |(count, bytes), (_, size)| (count + 1, bytes + size))
+    }
+
+    /// The part of the memory budget that is for deliveries.
+    fn max_bytes(&self) -> usize {
+        self.capabilities.memory_budget.unwrap_or(usize::MAX) / 2
     }
 
     /// Whether they use less than `1 / divisor` of what the source may deliver.
     pub(super) fn is_below(&self, divisor: usize, holds: &Holds, now: Instant) -> bool {
         let (count, bytes) = self.used(holds, now);
-        count * divisor < self.capabilities.prefetch
-            && self.capabilities.memory_budget.is_none_or(|budget| bytes * divisor < budget / 2)
+        count * divisor < self.capabilities.prefetch && bytes * divisor < self.max_bytes()
+    }
+
+    /// The number and the size of the early events that fit beside them in half of what the source may deliver.
+    pub(super) fn room_for_early(&self, holds: &Holds, now: Instant) -> (usize, usize) {
+        let (count, bytes) = self.used(holds, now);
+        ((self.capabilities.prefetch / 2).saturating_sub(count), (self.max_bytes() / 2).saturating_sub(bytes))
     }
 
     /// Returns the health reason if they occupy every prefetch slot, or the memory budget's half for deliveries.
@@ -60,7 +70,7 @@ impl Prefetch {
             (slots, _) if slots >= prefetch => format!("all {prefetch} prefetch slots hold"),
             (slots, _) if slots >= usable(prefetch) => format!("{slots} of {prefetch} prefetch slots hold"),
             (_, bytes) => {
-                let budget = memory_budget.filter(|budget| bytes >= usable(budget / 2))?;
+                let budget = memory_budget.filter(|_| bytes >= usable(self.max_bytes()))?;
                 format!("the memory budget of {budget} bytes is used by")
             }
         };
@@ -115,6 +125,16 @@ mod tests {
         let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
         prefetch.record_release(MINUTE, 50, now);
         assert!(prefetch.full_reason(&holds, now).unwrap().contains("memory budget of 100 bytes"));
+    }
+
+    #[test]
+    fn retries_reduce_the_room_for_early_events() {
+        let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
+        let room = [0, 1, 5].map(|retries| {
+            (0..retries).for_each(|_| prefetch.record_release(MINUTE, 10, now));
+            prefetch.room_for_early(&holds, now)
+        });
+        assert_eq!(room, [(5, 25), (4, 15), (0, 0)]);
     }
 
     #[test]

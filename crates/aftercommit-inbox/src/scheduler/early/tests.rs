@@ -39,7 +39,7 @@ fn surplus(held: &mut EarlyEvents) -> Vec<String> {
         Action::MoveToTier { delay, .. } => format!("{} for {} s", id(&delivery), delay.as_secs()),
         other => panic!("{other:?}"),
     };
-    held.take_surplus((0, 0), Instant::now()).into_iter().map(describe).collect()
+    held.take_surplus((2, usize::MAX), Instant::now()).into_iter().map(describe).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -53,7 +53,7 @@ async fn consecutive_events_are_ready_when_their_predecessor_is_applied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_stalled_events_beyond_half_the_prefetch_move_to_a_tier() {
+async fn only_stalled_events_without_room_move_to_a_tier() {
     let mut held = held(Order::PerSource);
     insert(&mut held, "a", &[4, 2, 3]);
     assert!(surplus(&mut held).is_empty());
@@ -71,11 +71,12 @@ async fn original_does_not_block_an_ordered_source() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retries_count_toward_the_half() {
+async fn room_limits_the_number_and_the_size() {
     let mut held = held(Order::PerSource);
     insert(&mut held, "a", &[2, 3]);
     advance(MAX_STALL).await;
-    assert_eq!([0, 1, 2].map(|retries| held.take_surplus((retries, 0), Instant::now()).len()), [0, 1, 1]);
+    let rooms = [(2, usize::MAX), (1, usize::MAX), (1, 0)];
+    assert_eq!(rooms.map(|room| held.take_surplus(room, Instant::now()).len()), [0, 1, 1]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,6 +88,17 @@ async fn event_is_overdue_only_after_the_timeout_and_a_redelivery() {
     advance(TIMEOUT).await;
     assert_eq!(Vec::from_iter(held.take_ready(Instant::now()).iter().map(id)), ["a4"]);
     assert_eq!(surplus(&mut held), ["a3 for 0 s"]);
-    assert_eq!(held.observe("a", 0, Instant::now()), TIMEOUT);
-    assert_eq!(held.observe("a", 1, Instant::now()), Duration::ZERO, "progress restarts the timeout");
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_restarts_the_timeout() {
+    let (mut held, mut event) = (held(Order::PerSource), delivery("a4", Some("a")));
+    event.redelivered = Redelivered::Yes;
+    held.observe("a", 0, Instant::now());
+    advance(TIMEOUT).await;
+    let is_overdue = [0, 1].map(|last_applied| {
+        held.observe("a", last_applied, Instant::now());
+        held.is_overdue(&event, &gap("a", 4, last_applied), TIMEOUT, Instant::now())
+    });
+    assert_eq!(is_overdue, [true, false]);
 }
