@@ -17,7 +17,11 @@ use crate::database::Database;
 use crate::harness::{eventually, message, stop};
 use crate::producer_store::ProducerStore;
 
-on_each_database!(ten_consumers_and_a_relay_leave_the_application_a_connection);
+on_each_database!(
+    ten_consumers_and_a_relay_leave_the_application_a_connection,
+    startup_checks_of_further_consumers_close_no_connection,
+    concurrent_startup_checks_do_not_exhaust_the_pool
+);
 
 /// Counts its calls, and keeps their connections until it is opened.
 #[derive(Clone, Default)]
@@ -92,6 +96,24 @@ async fn ten_consumers_and_a_relay_leave_the_application_a_connection<S: Produce
     eventually(async || pool.num_idle() == pool.size() as usize, true).await;
     relay.until(async {}).await.unwrap();
     stop(consumers).await;
+}
+
+async fn startup_checks_of_further_consumers_close_no_connection<S: ProducerStore>(database: &Database<S>) {
+    let store = database.stage.store(10).await.unwrap();
+    let pool = store.sqlx_pool();
+    store.check().await.unwrap();
+    drop(try_join_all((0..10).map(|_| pool.acquire())).await.unwrap());
+    store.check().await.unwrap();
+    store.failure_store().unwrap().check().await.unwrap();
+    assert_eq!(pool.size(), 10);
+}
+
+async fn concurrent_startup_checks_do_not_exhaust_the_pool<S: ProducerStore>(database: &Database<S>) {
+    let store = database.stage.store(3).await.unwrap();
+    // Shorter than the pool's own timeout, after which a check would skip the pooler.
+    let limit = store.sqlx_pool().options().get_acquire_timeout().mul_f32(0.9);
+    let checked = tokio::time::timeout(limit, try_join_all((0..10).map(|_| store.check()))).await;
+    checked.expect("no check waits for a connection while it holds one").unwrap();
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! The inbox's handle, and the state that its clones and sessions share.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use sqlx::postgres::PgPool;
@@ -36,6 +37,8 @@ pub(super) struct Shared {
     pub(super) time_settings: Option<TimeSettingsCache>,
     /// Set from the options, or when the tables are first found.
     pub(super) installation: OnceLock<Arc<Installation>>,
+    /// Set when the [pooler check](super::pooler) has passed.
+    pub(super) keeps_prepared_statements: AtomicBool,
 }
 
 impl std::fmt::Debug for PgInbox {

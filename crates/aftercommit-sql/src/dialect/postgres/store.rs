@@ -1,11 +1,13 @@
 //! Opening and migrating an inbox, and its `InboxStore`.
 
 use std::error::Error;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use aftercommit_core::{BoxFuture, ConfigError, ConsumerName, Finding};
 use aftercommit_inbox::{Fault, InboxStore, StoreError};
 use async_trait::async_trait;
+use scopeguard::ScopeGuard;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::{PgConnection, PgPool, Postgres};
 use sqlx::{AssertSqlSafe, Connection};
@@ -54,6 +56,7 @@ impl PgInbox {
             servers,
             time_settings,
             installation,
+            keeps_prepared_statements: AtomicBool::new(false),
         }))
     }
 
@@ -265,25 +268,33 @@ impl PgInbox {
 
     /// Checks the server's settings, the tables and the privileges that `feature` needs.
     pub(super) async fn check_feature(&self, feature: Feature) -> Result<(), StoreError> {
-        // Detached, so that an error or a dropped future cannot return it to the pool inside a transaction.
-        let mut conn = self.acquire().await?.detach();
+        let mut conn = closed_on_drop(self.acquire().await?);
         let installed = self.installation_on(&mut conn).await?;
         let checking = check::run(&mut conn, &self.0.options, &installed.tables, feature);
         tokio::time::timeout(self.0.options.response_timeout(), checking).await.unwrap_or_else(|_| {
             Err(StoreError::new(Fault::Unavailable, "timed out checking PostgreSQL's settings"))
         })?;
-        self.check_pooler(conn).await
+        self.check_pooler(ScopeGuard::into_inner(conn)).await
     }
 
-    async fn check_pooler(&self, mut first: PgConnection) -> Result<(), StoreError> {
-        if !self.0.options.named_statements || self.0.pool.options().get_max_connections() < 2 {
+    async fn check_pooler(&self, first: PoolConnection<Postgres>) -> Result<(), StoreError> {
+        let Shared { pool, options, keeps_prepared_statements: has_passed, .. } = &*self.0;
+        if !options.named_statements
+            || pool.options().get_max_connections() < 2
+            || has_passed.load(Ordering::Relaxed)
+        {
             return Ok(());
         }
-        // The check needs two connections. Skip it if the pool is exhausted.
-        let Ok(second) = self.0.pool.acquire().await else {
+        // Detached, or concurrent checks could each hold one of the pool's connections and wait for another.
+        let mut first = first.detach();
+        // Skip the check if the pool is exhausted.
+        let Ok(mut second) = pool.acquire().await.map(closed_on_drop) else {
             return Ok(());
         };
-        pooler::check_prepared_statements(&mut first, &mut second.detach()).await
+        pooler::check_prepared_statements(&mut first, &mut second).await?;
+        drop(ScopeGuard::into_inner(second));
+        has_passed.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn acquire(&self) -> Result<PoolConnection<Postgres>, StoreError> {
@@ -308,6 +319,13 @@ impl PgInbox {
         }
         Err(not_acquired(source))
     }
+}
+
+/// Keeps an error or a dropped future from returning the connection to the pool inside a transaction.
+fn closed_on_drop(
+    conn: PoolConnection<Postgres>,
+) -> ScopeGuard<PoolConnection<Postgres>, fn(PoolConnection<Postgres>)> {
+    scopeguard::guard(conn, |conn| drop(conn.detach()))
 }
 
 fn not_acquired(source: sqlx::Error) -> StoreError {
