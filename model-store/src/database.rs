@@ -98,7 +98,7 @@ impl Database {
         *self.0.interceptor.write().unwrap_or_else(PoisonError::into_inner) = Box::new(interceptor);
     }
 
-    /// Sets the function that receives every committed change, in commit order. It must not call the database.
+    /// Sets the function that receives every [`Change`], in order. It must not call the database.
     ///
     /// A statement that has waited for a lock may commit during another client's call.
     pub fn set_observer(&self, observer: impl Fn(ClientId, Change) + Send + Sync + 'static) {

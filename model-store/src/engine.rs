@@ -13,13 +13,20 @@ use crate::error::{ConnectionId, Error, Executed};
 use crate::rows::{AttemptRow, FailureRow, KeyRow, LeaseRow, MessageKey, RetentionRow, SourceKey, SourceRow};
 use crate::table::{Execution, Table, Transactional};
 
-/// A committed change. A stored message without an id has an empty `id`.
+/// A committed change, or a lost write. A stored message without an id has an empty `id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A [business write](crate::Connection::write).
     Write {
         /// What the handler wrote.
         value: String,
+    },
+    /// A business write was rolled back because its connection ended.
+    WriteLost {
+        /// What the handler wrote.
+        value: String,
+        /// Whether the transaction was idle for too long.
+        timed_out: bool,
     },
     /// An inbox record was inserted.
     Record {
@@ -229,6 +236,14 @@ impl Engine {
             self.report_changes(observe);
         }
         self.release(0);
+    }
+
+    pub(crate) fn report_lost(&self, client: ClientId, transaction: Transaction, timed_out: bool) {
+        if let Some(observer) = &self.observer {
+            for (_, value) in transaction.writes {
+                observer(client, Change::WriteLost { value, timed_out });
+            }
+        }
     }
 
     fn undo(&mut self, from: u64) {

@@ -173,7 +173,10 @@ impl Server {
     }
 
     pub(crate) fn close(&mut self, connection: ConnectionId) {
-        self.backends.remove(&connection);
+        if let Some(backend) = self.backends.remove(&connection) {
+            let timed_out = self.idle_deadlines.get(&connection).is_some_and(|at| *at <= self.now);
+            self.engine.report_lost(connection.1, backend.transaction, timed_out);
+        }
         let waiter = self.waiters.extract_if(.., |waiter| waiter.query.connection == connection).next();
         if self.idle_deadlines.remove(&connection).is_some() || waiter.is_some() {
             self.engine.enter(connection, self.epoch + self.last_timestamp);
@@ -188,7 +191,10 @@ impl Server {
             self.idle_deadlines.insert(query.connection, self.now);
             query.notify_client();
         }
-        std::mem::take(&mut self.backends).into_keys().for_each(|connection| self.close(connection));
+        for (connection, backend) in std::mem::take(&mut self.backends) {
+            self.engine.report_lost(connection.1, backend.transaction, false);
+            self.close(connection);
+        }
     }
 
     pub(crate) fn expect_open(&mut self, connection: ConnectionId) -> Result<(), Error> {

@@ -69,6 +69,10 @@ pub(crate) enum Step {
     CallEnded(CallEnd),
     DecodingFailed,
     WriteFailed,
+    /// The connection ended during or after the write. `timed_out`: because its transaction was idle for too long.
+    WriteLost {
+        timed_out: bool,
+    },
     AttemptSpent(u32),
     DeadLetterReported(FailureClass, u32),
     Applied,
@@ -176,6 +180,11 @@ impl fmt::Display for Step {
             Self::CallEnded(end) => write!(f, "call ended: {end:?}"),
             Self::DecodingFailed => f.write_str("decoding failed"),
             Self::WriteFailed => f.write_str("write failed"),
+            Self::WriteLost { timed_out } => f.write_str(if *timed_out {
+                "transaction timed out"
+            } else {
+                "write lost with its connection"
+            }),
             Self::AttemptSpent(count) => write!(f, "attempt {count} spent"),
             Self::DeadLetterReported(class, attempts) => {
                 write!(f, "on_dead_letter({class}, {attempts} attempts)")

@@ -29,6 +29,7 @@ trials!(
     slow_commit_times_out_with_an_unknown_outcome,
     lost_commit_of_a_counter_is_reported_as_unavailable,
     observer_receives_committed_changes_in_order,
+    observer_receives_lost_writes_with_their_cause,
 );
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -226,4 +227,19 @@ async fn observer_receives_committed_changes_in_order(database: &Database, store
         Change::Pruned { id: id() },
     ];
     assert_eq!(Vec::from_iter(changes.try_iter()), expected);
+}
+
+async fn observer_receives_lost_writes_with_their_cause(database: &Database, store: &ModelStore) {
+    let (sender, changes) = mpsc::channel();
+    database.set_observer(move |_, change| sender.send(change).unwrap());
+    for (idle, timed_out) in [(SECOND, false), (HOUR, true)] {
+        let mut session = claim(store, &["1"]).await.unwrap();
+        session.connection().write("lost").await.unwrap();
+        sleep(idle).await;
+        session.discard();
+        assert_eq!(
+            Vec::from_iter(changes.try_iter()),
+            [Change::WriteLost { value: "lost".to_owned(), timed_out }]
+        );
+    }
 }

@@ -5,8 +5,10 @@ use aftercommit_memory::Distribution;
 use super::view::View;
 use super::{Rule, Violation};
 use crate::history::{Event, Kind, Step};
-use crate::scenario::faults::Fault;
 use crate::scenario::settings::Blocking;
+
+/// How often a message runs again after losing its connection, before that is a failure.
+const MAX_RERUNS: usize = 3;
 
 pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
     let Kind::Message(number, Step::Applied) = event.kind else { return Ok(()) };
@@ -25,19 +27,18 @@ fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
         && view.instances_since(message.published_at()).any(|instance| {
             let is_unordered =
                 view.scenario.distribution == Distribution::Competing && instance.settings.instances > 1;
-            // Repeated connection losses and the idle timeout of a frozen transaction are failures, for which a circuit breaker spends no
-            // attempt.
-            let may_fail_unseen = || {
-                instance.settings.has_breaker
-                    && view.had(&[Fault::LossyDatabase, Fault::Freeze], message.published_at())
+            // A circuit breaker may spend no attempt for these failures.
+            let has_failed_transaction = || {
+                message.steps.has(|step| step == Step::WriteLost { timed_out: true })
+                    || message.steps.count(|step| matches!(step, Step::WriteLost { .. })) > MAX_RERUNS
             };
             is_unordered
                 || match instance.settings.blocking {
-                    Blocking::Nothing => message.steps.has(|step| {
-                        step.is_failure()
-                            || matches!(step, Step::AttemptSpent(_) | Step::Stored(_))
-                            || matches!(step, Step::Called(_)) && may_fail_unseen()
-                    }),
+                    Blocking::Nothing => {
+                        message.steps.has(|step| {
+                            step.is_failure() || matches!(step, Step::AttemptSpent(_) | Step::Stored(_))
+                        }) || instance.settings.has_breaker && has_failed_transaction()
+                    }
                     Blocking::Retries => message.steps.has(Step::is_dead_letter),
                     Blocking::DeadLetters => false,
                 }

@@ -124,6 +124,7 @@ impl Servers {
             let instance = lock(&instances).get(&client).copied();
             let (id, step) = match change {
                 Change::Write { value } => (value, Step::Applied),
+                Change::WriteLost { value, timed_out } => (value, Step::WriteLost { timed_out }),
                 Change::Pruned { id } => (id, Step::Pruned),
                 Change::FailureCounted { id, count } => (id, Step::AttemptSpent(count)),
                 Change::StartsChanged { id, count } => (id, Step::StartsChanged(count)),
