@@ -37,9 +37,9 @@ impl Group {
         Self { jobs, reruns: 0, outages: 0, reported_outages: 0, unknown: false }
     }
 
-    /// Creates a subgroup that inherits the outage counts and the unknown commit.
+    /// Creates a subgroup. The counts that lead to a failure start again, because its jobs may not have caused them.
     const fn part(&self, jobs: Vec<Job>) -> Self {
-        Self { jobs, reruns: 0, ..*self }
+        Self { jobs, reruns: 0, outages: 0, ..*self }
     }
 }
 
@@ -149,7 +149,6 @@ impl BatchPlan {
         if *count <= MAX_OUTAGES {
             self.rerun(group);
         } else if group.jobs.len() > 1 {
-            group.outages = 0;
             self.split_into_singles(group);
         } else if explicit {
             self.rerun(group);

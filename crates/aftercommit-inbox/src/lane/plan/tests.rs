@@ -85,6 +85,18 @@ fn statement_that_always_causes_an_outage_blocks_no_other_message() {
 }
 
 #[test]
+fn lost_connections_of_a_batch_do_not_count_against_its_later_messages() {
+    let mut plan = BatchPlan::new(jobs(2, true));
+    for _ in 0..3 {
+        let group = plan.next(usize::MAX).unwrap();
+        plan.after_outage(group, false, &outage());
+    }
+    let group = plan.next(usize::MAX).unwrap();
+    plan.close(group, vec![Verdict::Applied]);
+    assert_eq!(until_done(&mut plan, |plan, group| plan.after_outage(group, false, &outage())), 4);
+}
+
+#[test]
 fn explicit_outage_spends_no_attempt() {
     let mut plan = BatchPlan::new(jobs(1, true));
     for _ in 0..100 {
