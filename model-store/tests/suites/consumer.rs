@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Destination, Failure, Message, MessageId, Outgoing, Subscription};
-use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, Session as _, handler_fn, lease_fn};
+use aftercommit_inbox::lease::{Acquisition, LeaseKey};
+use aftercommit_inbox::{
+    Consumer, Handled, InboxStore as _, LeaseStore as _, Outcome, Session as _, handler_fn, lease_fn,
+};
 use aftercommit_model_store::{Database, Loss, ModelStore, Reply};
 use test_support::suites::{AnySession, AnyStore};
 use tokio::time::{Instant, sleep};
@@ -13,6 +16,7 @@ use tokio::time::{Instant, sleep};
 trials!(
     leased_redeliveries_that_outnumber_the_connections_resume_after_an_outage,
     unanswered_start_counts_are_not_crashes,
+    former_holder_lets_its_successor_renew_after_an_outage,
     completion_that_breaks_its_connection_delays_no_other_message,
     database_is_reported_as_available_during_the_handlers_outage,
 );
@@ -82,6 +86,28 @@ async fn unanswered_start_counts_are_not_crashes(database: &Database, store: &Mo
     sleep(MINUTE).await;
     assert_eq!([Outcome::Applied, Outcome::Parked].map(|outcome| running.counts().get(outcome)), [1, 0]);
     assert_eq!(remaining.load(Ordering::Relaxed), 4);
+}
+
+async fn former_holder_lets_its_successor_renew_after_an_outage(database: &Database, store: &ModelStore) {
+    let handler = lease_fn(|_, _| async {
+        sleep(Duration::from_secs(50)).await;
+        Ok(Handled::Applied)
+    });
+    let consumer = Consumer::leased(AnyStore::full(database.connect(10)), handler);
+    let _running = consumer.start(broker_with_redeliveries(1).await, orders()).await.unwrap();
+    let outage = async || {
+        database.set_available(false);
+        sleep(Duration::from_secs(40)).await;
+        database.set_available(true);
+    };
+    sleep(Duration::from_secs(1)).await;
+    outage().await;
+    let (successor, lease) = (LeaseKey::new(orders().consumer, MessageId::new("0").unwrap()), MINUTE / 2);
+    let acquired = store.acquire_lease(&mut store.open().await.unwrap(), &successor, lease).await.unwrap();
+    assert!(matches!(acquired, Acquisition::Granted { attempt: 2, .. }), "{acquired:?}");
+    outage().await;
+    sleep(Duration::from_millis(4900)).await;
+    assert!(store.renew_lease(&successor, lease).await.unwrap(), "the lease was taken back");
 }
 
 async fn completion_that_breaks_its_connection_delays_no_other_message(

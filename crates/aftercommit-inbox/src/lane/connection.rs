@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, MessageId, backoff, chain, inert};
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
@@ -40,11 +40,13 @@ pub(crate) struct Connection<S: InboxStore> {
     /// Set during the completion of a lease handler's call. Unless that commits, the call is repeated, so it continues through a pause
     /// or a graceful shutdown.
     pub(super) is_completing: bool,
+    /// Leases may expire in an outage. Their holders get until then to renew them, because a takeover repeats a call.
+    pub(super) no_takeover_before: Instant,
     pub(super) busy: Busy,
 }
 
 impl<S: InboxStore> Connection<S> {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         context: Arc<Context>,
         store: Arc<S>,
         sessions: Sessions<S::Session>,
@@ -59,6 +61,7 @@ impl<S: InboxStore> Connection<S> {
             failures: 0,
             paused: None,
             is_completing: false,
+            no_takeover_before: Instant::now(),
             busy,
         }
     }
@@ -238,10 +241,11 @@ impl<S: InboxStore> Connection<S> {
             let Err(error) = self.open().await else { break };
             tracing::warn!(error = %inert(chain(&error)), "the database is still unavailable");
         }
-        // Leases may have expired meanwhile. Their holders get the time to renew them, because a takeover repeats a call.
+        let grace = began.elapsed().min(self.context.settings.lease / 6);
+        self.no_takeover_before = self.no_takeover_before.max(Instant::now() + grace);
         if self.context.is_leased && !self.is_completing {
             self.release().await;
-            sleep(began.elapsed().min(self.context.settings.lease / 6)).await;
+            sleep_until(self.no_takeover_before).await;
         }
     }
 

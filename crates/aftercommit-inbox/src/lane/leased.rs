@@ -261,7 +261,7 @@ impl<S: InboxStore> Lane<S> {
     pub(super) fn lease_lost(&self, failed: &Failed) -> Duration {
         tracing::warn!(consumer = %self.context.consumer, error = %inert(&failed.error), "the lease was lost; the attempt does not count");
         self.context.metrics.leases_lost.increment(1);
-        MIN_RECHECK
+        MIN_RECHECK.max(self.connection.no_takeover_before - Instant::now())
     }
 }
 
