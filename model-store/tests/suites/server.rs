@@ -232,7 +232,7 @@ async fn observer_receives_committed_changes_in_order(database: &Database, store
 async fn observer_receives_lost_writes_with_their_cause(database: &Database, store: &ModelStore) {
     let (sender, changes) = mpsc::channel();
     database.set_observer(move |_, change| sender.send(change).unwrap());
-    for (idle, timed_out) in [(SECOND, false), (HOUR, true)] {
+    for (idle, timed_out) in [(SECOND, false), (SECOND * 61, true)] {
         let mut session = claim(store, &["1"]).await.unwrap();
         session.connection().write("lost").await.unwrap();
         sleep(idle).await;
