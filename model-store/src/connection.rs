@@ -1,8 +1,10 @@
 //! The client's end of a connection: round trips, and the statements of handlers.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, MessageId, StoreError};
+use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::database::{Database, Loss, Reply, Statement};
@@ -64,12 +66,25 @@ impl Connection {
     /// # Cancel safety
     /// The write may or may not have been made. The connection stays usable.
     pub async fn write(&mut self, value: impl Into<String>) -> Result<(), StoreError> {
-        let value = value.into();
-        self.run("write", move |db| {
-            db.write(value.clone());
-            Ok(())
+        let (value, has_run) = (value.into(), Arc::new(AtomicBool::new(false)));
+        let write = {
+            let (value, has_run) = (value.clone(), Arc::clone(&has_run));
+            move |db: &mut Engine| {
+                db.write(value.clone());
+                has_run.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+        };
+        self.run("write", write).await.inspect_err(|error| {
+            // The server reports the writes that it ran when it closes their connection.
+            if !has_run.load(Ordering::Relaxed) {
+                self.database.server().engine.report_lost(
+                    self.id.1,
+                    [value],
+                    error.fault() == Fault::Aborted,
+                );
+            }
         })
-        .await
     }
 
     /// Runs a command without the store's knowledge.

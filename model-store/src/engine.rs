@@ -21,7 +21,7 @@ pub enum Change {
         /// What the handler wrote.
         value: String,
     },
-    /// A business write was rolled back because its connection ended.
+    /// A business write failed, or was rolled back because its connection ended.
     WriteLost {
         /// What the handler wrote.
         value: String,
@@ -88,7 +88,7 @@ pub(crate) struct Transaction {
     pub(crate) lock_timeout: Option<Duration>,
     /// The numbers of the executions that created the savepoints.
     savepoints: Vec<u64>,
-    writes: Vec<(u64, String)>,
+    pub(crate) writes: Vec<(u64, String)>,
 }
 
 #[derive(Default)]
@@ -238,9 +238,14 @@ impl Engine {
         self.release(0);
     }
 
-    pub(crate) fn report_lost(&self, client: ClientId, transaction: Transaction, timed_out: bool) {
+    pub(crate) fn report_lost(
+        &self,
+        client: ClientId,
+        values: impl IntoIterator<Item = String>,
+        timed_out: bool,
+    ) {
         if let Some(observer) = &self.observer {
-            for (_, value) in transaction.writes {
+            for value in values {
                 observer(client, Change::WriteLost { value, timed_out });
             }
         }

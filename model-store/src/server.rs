@@ -175,7 +175,8 @@ impl Server {
     pub(crate) fn close(&mut self, connection: ConnectionId) {
         if let Some(backend) = self.backends.remove(&connection) {
             let timed_out = self.idle_deadlines.get(&connection).is_some_and(|at| *at <= self.now);
-            self.engine.report_lost(connection.1, backend.transaction, timed_out);
+            let values = backend.transaction.writes.into_iter().map(|(_, value)| value);
+            self.engine.report_lost(connection.1, values, timed_out);
         }
         let waiter = self.waiters.extract_if(.., |waiter| waiter.query.connection == connection).next();
         if self.idle_deadlines.remove(&connection).is_some() || waiter.is_some() {
@@ -188,11 +189,10 @@ impl Server {
     pub(crate) fn close_all(&mut self) {
         // No waiter may run when its holder's connection is closed.
         for Waiter { query, .. } in self.waiters.drain(..) {
-            self.idle_deadlines.insert(query.connection, self.now);
+            self.idle_deadlines.insert(query.connection, self.now + IDLE_IN_TRANSACTION_TIMEOUT);
             query.notify_client();
         }
-        for (connection, backend) in std::mem::take(&mut self.backends) {
-            self.engine.report_lost(connection.1, backend.transaction, false);
+        for connection in Vec::from_iter(self.backends.keys().copied()) {
             self.close(connection);
         }
     }

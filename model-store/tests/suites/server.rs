@@ -30,6 +30,7 @@ trials!(
     lost_commit_of_a_counter_is_reported_as_unavailable,
     observer_receives_committed_changes_in_order,
     observer_receives_lost_writes_with_their_cause,
+    observer_receives_a_failed_write_once,
 );
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -240,6 +241,24 @@ async fn observer_receives_lost_writes_with_their_cause(database: &Database, sto
         assert_eq!(
             Vec::from_iter(changes.try_iter()),
             [Change::WriteLost { value: "lost".to_owned(), timed_out }]
+        );
+    }
+}
+
+async fn observer_receives_a_failed_write_once(database: &Database, store: &ModelStore) {
+    let (sender, changes) = mpsc::channel();
+    database.set_observer(move |_, change| sender.send(change).unwrap());
+    for loss in [Loss::Request, Loss::Response] {
+        database.set_interceptor(move |statement| Reply {
+            loss: (statement.name == "write").then_some(loss),
+            ..Reply::default()
+        });
+        let mut session = claim(store, &["1"]).await.unwrap();
+        session.connection().write("lost").await.unwrap_err();
+        session.discard();
+        assert_eq!(
+            Vec::from_iter(changes.try_iter()),
+            [Change::WriteLost { value: "lost".to_owned(), timed_out: false }]
         );
     }
 }

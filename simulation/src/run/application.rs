@@ -174,10 +174,7 @@ impl Billing {
     async fn write(&self, db: &mut Connection, message: &Message) -> Result<Handled, Failure> {
         let World { recorder, servers, application, .. } = &*self.world;
         let (number, behaviour) = self.identify(message)?;
-        db.write(number.to_string()).await.inspect_err(|error| {
-            let timed_out = error.fault() == aftercommit_core::Fault::Aborted;
-            recorder.step(number, Step::WriteLost { timed_out });
-        })?;
+        db.write(number.to_string()).await?;
         match behaviour {
             Behaviour::Rejected => return Ok(Handled::Rejected),
             Behaviour::WriteFails if application.fails(number, 1) => {
