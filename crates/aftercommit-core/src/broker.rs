@@ -129,6 +129,19 @@ pub trait Broker: Send + Sync {
         };
         Ok(self.lag(subscription).await?.map_or_else(unknown, Progress::Depth))
     }
+
+    /// Returns how long the source can keep an acknowledged message, which a lost or reset position would deliver again. Inbox records
+    /// must last as long. Returns `None`, as by default, if that is unlimited or unknown.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker is unavailable.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it is read-only.
+    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        let _ = subscription;
+        Ok(None)
+    }
 }
 
 /// The severity of a [`Finding`].

@@ -36,6 +36,7 @@ pub mod delivery;
 pub mod envelope;
 #[doc(hidden)]
 pub mod environment;
+mod event_type;
 pub mod failure;
 mod fault;
 pub mod headers;
@@ -63,6 +64,7 @@ pub use chain::chain;
 pub use converter::Converter;
 pub use dead_letter::{Detail, Diagnostics};
 pub use delivery::{Batch, Delivery, DeliveryId, Redelivered};
+pub use event_type::EventType;
 pub use failure::{Failure, FailureClass};
 pub use fault::{Fault, StoreError};
 pub use headers::{HeaderValue, Headers};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 pub use crate::config_error::ConfigError;
+use crate::event_type::EventType;
 use crate::identity::ConsumerName;
 use crate::retry::RetryPolicy;
 
@@ -16,6 +17,9 @@ pub struct Binding {
 }
 
 impl Binding {
+    /// The key that matches every message.
+    pub const ALL: &str = "#";
+
     /// Creates a binding from an exchange, with a routing key or pattern.
     #[must_use]
     pub fn new(from: impl Into<String>, key: impl Into<String>) -> Self {
@@ -61,6 +65,9 @@ pub struct Subscription {
     pub is_new_consumer: bool,
     /// Whether the consumer orders messages that have no key, so that those too can wait for each other. The consumer sets it.
     pub orders_keyless: bool,
+    /// Whether each key's order must hold across instances; see [`ordered`](Self::ordered). A broker then declares and opens the
+    /// source in its ordered mode, and [`Broker::check`](crate::Broker::check) reports what that lacks.
+    pub requires_order: bool,
 }
 
 impl Subscription {
@@ -85,7 +92,34 @@ impl Subscription {
             memory_budget: None,
             is_new_consumer: false,
             orders_keyless: false,
+            requires_order: false,
         })
+    }
+
+    /// Creates a subscription to every message of a topic, with which a `Service` runs on any broker.
+    ///
+    /// On a broker that routes messages, the source is the queue `<topic>.<consumer>`, bound to the exchange `<topic>`. On the others,
+    /// `Service` reads the topic itself.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if `consumer` is not a valid [`ConsumerName`] or `topic` is empty.
+    pub fn topic(consumer: impl Into<String>, topic: impl Into<String>) -> Result<Self, ConfigError> {
+        let mut subscription = Self::new(consumer, topic)?;
+        let queue = format!("{}.{}", subscription.source, subscription.consumer);
+        let topic = std::mem::replace(&mut subscription.source, queue);
+        Ok(subscription.with_binding(topic, Binding::ALL))
+    }
+
+    /// Handles each key's messages in order, across instances, retries and dead letters.
+    ///
+    /// It selects the broker's ordered mode, [failures in the database](Self::failures_in_database) and
+    /// [blocking dead letters](RetryPolicy::blocking_dead_letters). The messages without a key of one queue or partition count as one
+    /// key. If the source cannot keep the order, the consumer refuses to start and names what it lacks.
+    #[must_use]
+    pub fn ordered(mut self) -> Self {
+        self.requires_order = true;
+        self.retry = self.retry.blocking_dead_letters();
+        self.failures_in_database()
     }
 
     /// Sets the maximum number of unsettled deliveries.
@@ -103,7 +137,7 @@ impl Subscription {
     /// Sets the retry policy. Default: retries after 30 s, 5 min and 30 min.
     #[must_use]
     pub fn with_retry(mut self, policy: RetryPolicy) -> Self {
-        self.retry = policy;
+        self.retry = if self.requires_order { policy.blocking_dead_letters() } else { policy };
         self
     }
 
@@ -137,6 +171,12 @@ impl Subscription {
         self.bindings.push(Binding::new(from, key));
         self
     }
+
+    /// Adds the binding for events of type `E`.
+    #[must_use]
+    pub fn with_event<E: EventType>(self) -> Self {
+        self.with_binding(E::TOPIC, E::TYPE)
+    }
 }
 
 #[cfg(test)]
@@ -147,6 +187,15 @@ mod tests {
     fn prefetch_zero_is_refused() {
         let subscription = Subscription::new("billing", "orders").unwrap();
         assert_eq!(subscription.with_prefetch(0), Err(ConfigError::Zero { what: "prefetch" }));
+    }
+
+    #[test]
+    fn ordered_subscription_blocks_keys_whenever_its_policy_is_set() {
+        let orders = Subscription::topic("billing", "orders").unwrap();
+        let policy = RetryPolicy::new([Duration::from_secs(1)]).unwrap();
+        let ordered = orders.clone().ordered().with_retry(policy.clone());
+        assert_eq!(ordered.retry, policy.clone().blocking_dead_letters());
+        assert_eq!(ordered, orders.with_retry(policy).ordered());
     }
 
     #[test]
