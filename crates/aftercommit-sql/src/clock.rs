@@ -20,7 +20,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    #[cfg(feature = "postgres")]
+    #[cfg(feature = "sqlx-postgres")]
     pub(crate) const POSTGRES: Self = Self {
         now: "statement_timestamp()",
         plus_seconds: |seconds| format!("(statement_timestamp() + make_interval(secs => {seconds}))"),
@@ -29,7 +29,7 @@ impl Clock {
         from_micros: |micros| format!("to_timestamp({micros} / 1000000.0)"),
     };
 
-    #[cfg(feature = "mysql")]
+    #[cfg(feature = "sqlx-mysql")]
     pub(crate) const MYSQL: Self = Self {
         now: "utc_timestamp(6)",
         plus_seconds: |seconds| {
@@ -42,7 +42,7 @@ impl Clock {
         },
     };
 
-    #[cfg(feature = "sqlite")]
+    #[cfg(feature = "sqlx-sqlite")]
     pub(crate) const SQLITE: Self = Self {
         now: "strftime('%Y-%m-%dT%H:%M:%fZ', 'now')",
         plus_seconds: |seconds| {

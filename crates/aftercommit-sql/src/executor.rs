@@ -177,7 +177,7 @@ where
 pub(crate) struct Row(pub(crate) Vec<Value>);
 
 impl Row {
-    #[cfg(any(feature = "postgres", feature = "sqlite"))]
+    #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))]
     pub(crate) fn decode_all<R: sqlx::Row>(rows: Vec<R>) -> Result<Vec<Self>, sqlx::Error>
     where
         usize: sqlx::ColumnIndex<R>,

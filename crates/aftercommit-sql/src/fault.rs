@@ -39,7 +39,7 @@ pub(crate) fn classify_chain(
 }
 
 /// Reports the lock timeout of a claim or a lease acquisition as [`ClaimHeld`](aftercommit_inbox::store::ClaimHeld).
-#[cfg(any(feature = "postgres", feature = "mysql"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 pub(crate) fn claim_error(
     error: aftercommit_core::StoreError,
     is_lock_timeout: fn(&sqlx::Error) -> bool,

@@ -1,6 +1,7 @@
 //! PostgreSQL, MySQL and SQLite stores for aftercommit's transactional inbox and outbox, built on sqlx.
 //!
-//! Enable the `postgres`, `mysql` (also for MariaDB) or `sqlite` feature; none is on by default. `tls` adds TLS for PostgreSQL. A store uses
+//! Enable the `sqlx-postgres`, `sqlx-mysql` (also for MariaDB) or `sqlx-sqlite` feature; none is on by default. `sqlx-postgres-tls` adds
+//! TLS for PostgreSQL. `postgres`, `mysql`, `sqlite` and `tls` are the same with sqlx's `time` feature. A store uses
 //! your pool or opens its own. Its migrations are separate from `sqlx::migrate!` and create ordinary tables that you
 //! can query: `inbox_messages` (handled messages), `inbox_attempts` (failure and start counters), `inbox_sequences`
 //! (the position of each aggregate), `inbox_failures` (retries and dead letters), `inbox_failure_keys`, `inbox_aggregates`,
@@ -9,7 +10,7 @@
 //! [`OutboxSql`] needs no feature, and `sea-orm` lets handlers use SeaORM.
 //!
 //! ```no_run
-//! # #[cfg(feature = "postgres")]
+//! # #[cfg(feature = "sqlx-postgres")]
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use aftercommit_inbox::InboxStore;
 //! use aftercommit_sql::PgInbox;
@@ -42,7 +43,10 @@
 //! Failover to an asynchronous standby loses the commits that it had not received. No check can detect that.
 
 // The shared modules also hold statements with RETURNING, which MySQL lacks.
-#![cfg_attr(all(feature = "mysql", not(any(feature = "postgres", feature = "sqlite"))), allow(dead_code))]
+#![cfg_attr(
+    all(feature = "sqlx-mysql", not(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))),
+    allow(dead_code)
+)]
 
 #[cfg(feature = "_database")]
 mod audit;
@@ -91,7 +95,7 @@ mod scheduler;
 pub mod sea_orm;
 #[cfg(feature = "_database")]
 mod sequences;
-#[cfg(any(feature = "postgres", feature = "mysql"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 mod server;
 #[cfg(feature = "_database")]
 mod session;
@@ -99,18 +103,18 @@ mod session;
 mod sharing;
 #[cfg(feature = "_database")]
 mod syntax;
-#[cfg(any(feature = "postgres", feature = "mysql"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 mod timeout;
 #[cfg(feature = "_database")]
 mod url;
 
 #[cfg(all(feature = "sea-orm", feature = "_database"))]
 pub use self::sea_orm::{SeaOrmConnection, SeaOrmSavepoint};
-#[cfg(feature = "mysql")]
+#[cfg(feature = "sqlx-mysql")]
 pub use dialect::mysql::{MySqlInbox, MySqlInboxOptions, MySqlOutbox, MySqlOutboxOptions, MySqlSession};
-#[cfg(feature = "postgres")]
+#[cfg(feature = "sqlx-postgres")]
 pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, PgSession};
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlx-sqlite")]
 pub use dialect::sqlite::{
     SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteSession,
 };
@@ -120,9 +124,9 @@ pub use outbox_sql::{OutboxSql, Statement};
 /// The version of sqlx whose connections handlers receive.
 #[cfg(feature = "_database")]
 pub use sqlx;
-#[cfg(feature = "mysql")]
+#[cfg(feature = "sqlx-mysql")]
 pub use url::mysql_server;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "sqlx-postgres")]
 pub use url::postgres_server;
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlx-sqlite")]
 pub use url::sqlite_file;

@@ -1,7 +1,7 @@
 //! Table names. They are interpolated into SQL, so they are validated and quoted.
 
 use aftercommit_core::ConfigError;
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))]
 use sqlx::{AssertSqlSafe, SqlSafeStr as _, SqlStr};
 
 /// The tables, qualified and quoted.
@@ -14,7 +14,7 @@ pub(crate) struct Tables {
     pub(crate) events: String,
     pub(crate) scheduled: String,
     /// The index of the events that are published in insertion order.
-    #[cfg(feature = "postgres")]
+    #[cfg(feature = "sqlx-postgres")]
     pub(crate) unsequenced: String,
     pub(crate) sequences: String,
     pub(crate) versions: String,
@@ -53,7 +53,7 @@ impl Tables {
             attempts: table("inbox_attempts"),
             events: table("outbox_events"),
             scheduled: table("outbox_scheduled"),
-            #[cfg(feature = "postgres")]
+            #[cfg(feature = "sqlx-postgres")]
             unsequenced: table("outbox_unsequenced"),
             sequences: table("inbox_sequences"),
             versions: table("inbox_schema_versions"),
@@ -99,14 +99,14 @@ impl Tables {
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.
-    #[cfg(any(feature = "postgres", feature = "sqlite"))]
+    #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))]
     pub(crate) fn sql(&self, template: &str) -> SqlStr {
         shared_sql(self.fill(template))
     }
 }
 
 /// Makes SQL cheap to clone. The text must come from this crate, apart from names that this module has quoted.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))]
 pub(crate) fn shared_sql(sql: String) -> SqlStr {
     AssertSqlSafe(std::sync::Arc::<str>::from(sql)).into_sql_str()
 }

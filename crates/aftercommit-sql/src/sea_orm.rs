@@ -1,7 +1,7 @@
 //! SeaORM 2 on the connection of a handler.
 //!
 //! ```no_run
-//! # #[cfg(feature = "postgres")]
+//! # #[cfg(feature = "sqlx-postgres")]
 //! # mod example {
 //! use aftercommit_core::Failure;
 //! use aftercommit_inbox::Handled;

@@ -8,7 +8,7 @@ pub(crate) const SOURCES: &str =
     "SELECT source FROM {aggregates} WHERE consumer_name = $1 AND aggregate_id = $2 ORDER BY source";
 
 /// Runs after an advance that changed nothing, which has locked the row.
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))]
 pub(crate) const LAST: &str =
     "SELECT last_applied FROM {sequences} WHERE consumer_name = $1 AND aggregate_id = $2";
 
@@ -20,7 +20,7 @@ pub(crate) fn warn_of_unrecorded_sources() {
     );
 }
 
-#[cfg(any(feature = "postgres", feature = "mysql"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 pub(crate) fn unknown_sources(table: &str) -> StoreError {
     let what = format!(
         "the role cannot read {table}; run migrate() and GRANT SELECT, INSERT ON {table}, restart, and replay the event"
@@ -46,7 +46,7 @@ pub(crate) async fn last_applied(
     Ok(db.select("reading sequences", &sql, &[]).await?.iter().map(|row| row.int(0).unwrap_or(0)).collect())
 }
 
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))]
 pub(crate) async fn skip(
     db: &dyn Database,
     consumer: &ConsumerName,

@@ -2,7 +2,7 @@
 
 mod group;
 pub(crate) mod queries;
-#[cfg(any(feature = "postgres", feature = "mysql"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 pub(crate) mod turns;
 
 use std::collections::{BTreeMap, HashSet};
@@ -19,7 +19,7 @@ use crate::executor::Row;
 #[derive(Default)]
 pub(crate) struct Sharing {
     pub(crate) consumers: SharedState,
-    #[cfg(any(feature = "postgres", feature = "mysql"))]
+    #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
     pub(crate) turns: turns::Turns,
     pub(crate) heartbeats: Groups<Instance, ()>,
     /// The optional tables whose privileges were checked, and on which no statement has failed since.

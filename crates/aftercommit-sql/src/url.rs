@@ -1,21 +1,21 @@
 //! Database URL parsing. Errors never include a value, because it could be part of a password.
 
-#[cfg(feature = "mysql")]
+#[cfg(feature = "sqlx-mysql")]
 mod mysql;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "sqlx-postgres")]
 mod postgres;
-#[cfg(any(feature = "postgres", feature = "mysql"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql"))]
 pub(crate) mod server;
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlx-sqlite")]
 mod sqlite;
 
-#[cfg(feature = "mysql")]
+#[cfg(feature = "sqlx-mysql")]
 pub(crate) use mysql::MySqlUrl;
-#[cfg(feature = "mysql")]
+#[cfg(feature = "sqlx-mysql")]
 pub use mysql::mysql_server;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "sqlx-postgres")]
 pub(crate) use postgres::PgUrl;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "sqlx-postgres")]
 pub use postgres::postgres_server;
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlx-sqlite")]
 pub use sqlite::sqlite_file;

@@ -6,8 +6,8 @@
 //!
 //! # Examples
 //!
-#![cfg_attr(feature = "sqlite", doc = "```no_run")]
-#![cfg_attr(not(feature = "sqlite"), doc = "```ignore")]
+#![cfg_attr(feature = "sqlx-sqlite", doc = "```no_run")]
+#![cfg_attr(not(feature = "sqlx-sqlite"), doc = "```ignore")]
 //! use aftercommit::sql::{SqliteInbox, sqlx};
 //! use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed_fn};
 //!
@@ -66,9 +66,9 @@
         feature = "rocketmq",
         feature = "sqlqueue",
         feature = "memory",
-        feature = "postgres",
-        feature = "mysql",
-        feature = "sqlite",
+        feature = "sqlx-postgres",
+        feature = "sqlx-mysql",
+        feature = "sqlx-sqlite",
         feature = "sea-orm",
         feature = "avro",
         feature = "endpoints",
@@ -100,7 +100,7 @@ pub use aftercommit_pulsar as pulsar;
 pub use aftercommit_rabbitmq as rabbitmq;
 #[cfg(feature = "rocketmq")]
 pub use aftercommit_rocketmq as rocketmq;
-#[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite", feature = "outbox-sql"))]
+#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql", feature = "sqlx-sqlite", feature = "outbox-sql"))]
 pub use aftercommit_sql as sql;
 #[cfg(feature = "sqlqueue")]
 pub use aftercommit_sqlqueue as sqlqueue;

@@ -1,9 +1,9 @@
 //! One module per database. Files with the same job have the same name.
 
 mod forwarding;
-#[cfg(feature = "mysql")]
+#[cfg(feature = "sqlx-mysql")]
 pub(crate) mod mysql;
-#[cfg(feature = "postgres")]
+#[cfg(feature = "sqlx-postgres")]
 pub(crate) mod postgres;
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlx-sqlite")]
 pub(crate) mod sqlite;

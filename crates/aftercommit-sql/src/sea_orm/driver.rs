@@ -83,9 +83,9 @@ macro_rules! driver {
     };
 }
 
-#[cfg(feature = "postgres")]
+#[cfg(feature = "sqlx-postgres")]
 driver!(sqlx::PgConnection, sqlx::postgres::PgTransactionManager, Postgres);
-#[cfg(feature = "mysql")]
+#[cfg(feature = "sqlx-mysql")]
 driver!(sqlx::MySqlConnection, sqlx::mysql::MySqlTransactionManager, MySql);
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlx-sqlite")]
 driver!(sqlx::SqliteConnection, sqlx::sqlite::SqliteTransactionManager, Sqlite);
