@@ -94,6 +94,10 @@ impl Broker for Metered {
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         self.inner.dead_letters(subscription).await
     }
+
+    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        self.inner.replay_window(subscription).await
+    }
 }
 
 #[async_trait]

@@ -120,4 +120,8 @@ impl Broker for Kafka {
     async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
         topology::positions(&self.config, subscription).await.map(Progress::Acknowledged)
     }
+
+    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        topology::replay_window(&self.config, subscription).await
+    }
 }

@@ -115,6 +115,11 @@ pub(crate) fn broker_error(
     }
 }
 
+/// A retryable error for a cluster that responds, but cannot serve a request yet.
+pub(crate) fn not_ready(address: &str, reason: String) -> BrokerError {
+    BrokerError::Unreachable { product: PRODUCT, address: address.to_owned(), reason, source: None }
+}
+
 /// Maps a failure to create a client, which is always due to a setting. Drops the source error, which may contain its
 /// value.
 pub(crate) fn config_error(error: &KafkaError) -> BrokerError {

@@ -16,7 +16,7 @@ use aftercommit_core::{BrokerError, ConfigError, Destination, Subscription};
 use crate::config::Config;
 
 pub(crate) use admin::Admin;
-pub(crate) use check::check;
+pub(crate) use check::{check, replay_window};
 pub(crate) use declare::declare;
 pub(crate) use draining::hidden_tiers;
 pub(crate) use inspect::{exists, require_all};

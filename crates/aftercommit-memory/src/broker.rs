@@ -106,6 +106,9 @@ impl MemoryBroker {
                 state.queues.entry(queue.to_owned()).or_default();
             }
             state.require_queue(queue)?;
+            if let Some(queue) = state.queues.get_mut(queue) {
+                queue.is_ordered |= subscription.requires_order;
+            }
             if state.is(Broken::OpenSettles)
                 && let Some(queue) = state.queues.get_mut(queue)
                 && let Some(first) = queue.first_ready()
@@ -188,5 +191,9 @@ impl Broker for MemoryBroker {
     async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
         self.require_connection_for_lag().await?;
         self.server.lock().progress(&subscription.source)
+    }
+
+    async fn replay_window(&self, _: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        Ok(Some(Duration::ZERO))
     }
 }

@@ -17,7 +17,7 @@ pub enum Time {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Distribution {
-    /// Any source receives the next message.
+    /// Any source receives the next message. With an ordered subscription, only the oldest source does.
     #[default]
     Competing,
     /// Only the source that has been subscribed longest receives messages, as with RabbitMQ's single active consumer.

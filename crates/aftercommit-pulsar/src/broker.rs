@@ -79,11 +79,11 @@ impl Broker for Pulsar {
     }
 
     async fn check(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        topology::check(&self.config, subscription).await
+        topology::check(&self.config, subscription, false).await
     }
 
     async fn diagnose(&self, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
-        let mut findings = self.check(subscription).await?;
+        let mut findings = topology::check(&self.config, subscription, true).await?;
         if !subscription.has_failures_at_broker() {
             findings.extend(topology::undrained(&self.config, subscription).await?);
         }
@@ -97,7 +97,8 @@ impl Broker for Pulsar {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let Names { source, retry, .. } = topology::names(&self.config, subscription)?;
-        let topic = TopicSpec { place: source, kind: self.config.subscription_type, is_optional: false };
+        let kind = self.config.requested_type(subscription).unwrap_or_default();
+        let topic = TopicSpec { place: source, kind, is_optional: false };
         // Always Shared, because Failover and Exclusive subscriptions ignore delayed delivery.
         let retry = TopicSpec {
             place: retry,
@@ -167,5 +168,9 @@ impl Broker for Pulsar {
             Err(error) => return Err(error),
         }
         Ok(Progress::Acknowledged(positions))
+    }
+
+    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        topology::replay_window(&self.config, subscription).await
     }
 }

@@ -16,7 +16,7 @@ use crate::topic::{NOT_A_TOPIC, Topic};
 
 pub(crate) use acknowledged::{Acknowledged, acknowledged};
 pub(crate) use admin::with_api;
-pub(crate) use check::{check, undrained};
+pub(crate) use check::{check, replay_window, undrained};
 pub(crate) use declare::declare;
 pub(crate) use inspect::{Target, authenticate, exists, has_subscription, partitions, read_up_to, target};
 pub(crate) use stored::{active_consumer, backlog, cursor, oldest_chunk, payload, positions};

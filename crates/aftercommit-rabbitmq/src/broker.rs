@@ -97,4 +97,11 @@ impl Broker for RabbitMq {
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
         topology::ready(&self.settings, &subscription.source).await
     }
+
+    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        // Only a stream keeps acknowledged messages, and the check refuses one by default.
+        let is_stream = self.config.accept_lossy_queue
+            && self.settings.declared(&subscription.source).await["type"] == "stream";
+        Ok((!is_stream).then_some(Duration::ZERO))
+    }
 }

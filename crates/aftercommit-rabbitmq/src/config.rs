@@ -60,7 +60,7 @@ pub struct Config {
     pub(crate) publish_deadline: Duration,
     pub(crate) longest_hold: Duration,
     pub(crate) queue_type: QueueType,
-    pub(crate) single_active_consumer: bool,
+    pub(crate) single_active_consumer: Option<bool>,
     pub(crate) delivery_limit: Option<i32>,
     pub(crate) assume_no_delivery_limit: bool,
     pub(crate) assumed_delivery_limit: Option<u32>,
@@ -118,7 +118,7 @@ impl Config {
             publish_deadline: Duration::from_secs(10),
             longest_hold: Duration::from_secs(600),
             queue_type: QueueType::Quorum,
-            single_active_consumer: false,
+            single_active_consumer: None,
             delivery_limit: None,
             assume_no_delivery_limit: false,
             assumed_delivery_limit: None,
@@ -228,7 +228,7 @@ impl Config {
     /// be changed.
     #[must_use]
     pub const fn single_active_consumer(mut self) -> Self {
-        self.single_active_consumer = true;
+        self.single_active_consumer = Some(true);
         self
     }
 

@@ -112,4 +112,13 @@ impl Broker for RocketMq {
     async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
         topology::progress(&self.config, subscription).await
     }
+
+    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        let Some(admin) = topology::Admin::new(&self.config) else { return Ok(None) };
+        match admin.retention(&topology::Names::new(&self.config, subscription)?.source).await {
+            // A consumer may lack the permission to administer brokers. The startup check reports that.
+            Err(error) if error.code().is_some() => Ok(None),
+            kept => kept.map_err(|error| error.into_broker_error("read the brokers' retention")),
+        }
+    }
 }

@@ -28,7 +28,7 @@ pub struct Config {
     pub(crate) group: Option<String>,
     pub(crate) tags: String,
     pub(crate) id: IdFrom,
-    pub(crate) fifo: bool,
+    pub(crate) fifo: Option<bool>,
     pub(crate) queues: usize,
     pub(crate) invisible_time: Duration,
     pub(crate) accept_delivery_limit: bool,
@@ -81,7 +81,7 @@ impl Config {
             group: None,
             tags: "*".to_owned(),
             id: IdFrom::Auto,
-            fifo: false,
+            fifo: None,
             queues: 4,
             invisible_time: Duration::from_secs(30),
             accept_delivery_limit: false,
@@ -180,10 +180,11 @@ impl Config {
     }
 
     /// Requires the order of each key: `declare` creates a FIFO topic and an orderly group, and a group that is not
-    /// orderly is refused. An existing FIFO topic is detected without this; a MIXED topic needs it.
+    /// orderly is refused. An existing FIFO topic is detected without this; a MIXED topic needs it. An ordered
+    /// subscription implies it.
     #[must_use]
     pub const fn with_fifo(mut self, fifo: bool) -> Self {
-        self.fifo = fifo;
+        self.fifo = Some(fifo);
         self
     }
 

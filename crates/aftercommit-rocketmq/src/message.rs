@@ -56,6 +56,9 @@ mod native {
     pub(super) const DELIVERY_TIMESTAMP: &str = "delivery_timestamp";
 }
 
+/// The message group of messages without a key, because a FIFO topic requires one.
+const KEYLESS_GROUP: &str = "aftercommit-keyless";
+
 /// The property for the content type, as in the CloudEvents Kafka binding.
 const CONTENT_TYPE: &str = "content-type";
 

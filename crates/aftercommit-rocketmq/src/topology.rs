@@ -83,7 +83,8 @@ impl Names {
             Some(group) => group.clone(),
             None => resource_name("the consumer group", &format!("{source}.{consumer}"))?,
         };
-        let kind = if config.fifo { message_type::FIFO } else { message_type::NORMAL };
+        let is_fifo = subscription.requires_order || config.fifo == Some(true);
+        let kind = if is_fifo { message_type::FIFO } else { message_type::NORMAL };
         Ok(Self {
             source: Subscribed { name: source.clone(), topic, group, kind, queues: config.queues },
             retry,

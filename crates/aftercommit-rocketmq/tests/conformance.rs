@@ -8,7 +8,7 @@ use aftercommit_conformance::broker::{self, BrokerFixture};
 use aftercommit_conformance::trial::{self, Trial};
 use test_support::rocketmq::Fixture;
 
-/// The other tests publish without a key, or receive past an unsettled message of their queue. A FIFO topic allows neither.
+/// The other tests may receive past an unsettled message of their queue, which a FIFO topic does not allow.
 const FIFO: [&str; 4] =
     ["order_holds", "graceful_shutdowns", "keys_are_byte_exact", "envelope_survives_a_round_trip"];
 

@@ -189,4 +189,8 @@ impl Broker for SqlQueue {
             self.file.read(move |conn| Box::pin(async move { table::position(conn, &name).await })).await?;
         Ok(Progress::Acknowledged(vec![position.ok_or_else(|| missing(&subscription.source))?]))
     }
+
+    async fn replay_window(&self, _: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        Ok(Some(Duration::ZERO))
+    }
 }

@@ -78,6 +78,10 @@ impl Broker for FaultyBroker {
     async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
         self.inner.progress(subscription).await
     }
+
+    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        self.inner.replay_window(subscription).await
+    }
 }
 
 impl std::fmt::Debug for FaultyBroker {

@@ -49,7 +49,7 @@ pub(crate) fn prepare(outgoing: &Outgoing) -> Result<Prepared, Unsendable> {
     }
     Ok(Prepared {
         topic: to.name.clone(),
-        partition: partition(&to.routing_key)?,
+        partition: partition(&to.routing_key, message.event_type.as_deref())?,
         key: message.key.clone(),
         body: message.body.clone(),
         headers,
@@ -65,11 +65,13 @@ fn first_timestamp(Outgoing { destination, message, .. }: &Outgoing) -> Option<i
     message.native.get(native::TIMESTAMP).filter(|_| is_copy)?.as_i64()
 }
 
-fn partition(routing_key: &str) -> Result<Option<i32>, Unsendable> {
-    if routing_key.is_empty() {
+/// The event type selects no partition: a producer that does not know its broker sets it for those that route by it.
+fn partition(routing_key: &str, event_type: Option<&str>) -> Result<Option<i32>, Unsendable> {
+    let is_number = routing_key.bytes().all(|byte| byte.is_ascii_digit());
+    if routing_key.is_empty() || (!is_number && event_type == Some(routing_key)) {
         return Ok(None);
     }
-    let number = routing_key.bytes().all(|byte| byte.is_ascii_digit()).then(|| routing_key.parse().ok());
+    let number = is_number.then(|| routing_key.parse().ok());
     number.flatten().map(Some).ok_or_else(|| Unsendable::Partition(routing_key.to_owned()))
 }
 

@@ -8,7 +8,7 @@ mod library;
 mod requests;
 
 use aftercommit_core::BrokerError;
-use rdkafka::admin::{NewTopic, ResourceSpecifier};
+use rdkafka::admin::{NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tracing::debug;
@@ -16,7 +16,7 @@ use tracing::debug;
 use super::inspect::place;
 use super::settings::Settings;
 use crate::config::Config;
-use crate::error::{Kind, broker_error, kind};
+use crate::error::{Kind, broker_error, kind, not_ready};
 use requests::Requests;
 
 pub(crate) struct Admin {
@@ -39,10 +39,15 @@ impl Admin {
     pub(super) fn create(&self, topics: &[NewTopic<'_>]) -> Result<(), BrokerError> {
         let failed = |topic: &str, error| broker_error(&self.address, &place(topic), "create a topic", error);
         let first = topics.first().map_or("", |topic| topic.name);
+        let is_default = topics.iter().all(|topic| matches!(topic.replication, TopicReplication::Fixed(-1)));
         for refused in self.client.create_topics(topics).map_err(|error| failed(first, error))? {
             match refused {
                 // Created concurrently by another process.
                 (_, Code::TopicAlreadyExists) => {}
+                (_, Code::InvalidReplicationFactor) if is_default => {
+                    let reason = "fewer brokers are up than default.replication.factor; start the others";
+                    return Err(not_ready(&self.address, reason.to_owned()));
+                }
                 (topic, code) => return Err(failed(&topic, KafkaError::AdminOp(code))),
             }
         }
@@ -71,6 +76,9 @@ impl Admin {
             Err(KafkaError::AdminOp(code)) if kind(code) == Kind::Denied => {
                 debug!(place, %code, "no permission to describe these settings; skipping their checks");
                 Ok(None)
+            }
+            Err(KafkaError::AdminOp(Code::UnknownTopicOrPartition)) => {
+                Err(not_ready(&self.address, format!("{place} is not known to every broker yet")))
             }
             Err(error) => Err(broker_error(&self.address, place, "describe the settings", error)),
         }

@@ -7,7 +7,7 @@ use aftercommit_core::{BrokerError, Finding, Subscription};
 use super::admin::Admin;
 use super::draining::undrained_tiers;
 use super::findings;
-use super::inspect::{inspect, place};
+use super::inspect::{inspect_expected, place, require};
 use super::replication::Replication;
 use super::retries::{Retry, retries};
 use super::settings::Settings;
@@ -21,11 +21,24 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
     with_link(config, move |link| all(link, &subscription)).await
 }
 
+pub(crate) async fn replay_window(
+    config: &Config,
+    of: &Subscription,
+) -> Result<Option<Duration>, BrokerError> {
+    let topic = of.source.clone();
+    let read =
+        move |link: &Link| require(link, &topic).and_then(|_| Admin::open(link.config())?.topic(&topic));
+    match with_link(config, read).await {
+        Err(BrokerError::Topology { .. } | BrokerError::Denied { .. }) => Ok(None),
+        settings => Ok(settings?.and_then(|settings| settings.replay_window())),
+    }
+}
+
 fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
     let (source, dead) = (subscription.source.as_str(), dead_letter_topic(subscription));
     let mut found = Vec::new();
-    let source_info = inspect(link, source)?;
-    let dead_info = if subscription.has_failures_at_broker() { inspect(link, &dead)? } else { None };
+    let source_info = inspect_expected(link, source)?;
+    let dead_info = if subscription.has_failures_at_broker() { inspect_expected(link, &dead)? } else { None };
     if source_info.is_none() {
         found.push(missing(source, "nothing can be consumed"));
     }
@@ -76,7 +89,7 @@ fn all(link: &Link, subscription: &Subscription) -> Result<Vec<Finding>, BrokerE
         found.extend(findings::dead_letters(&place(&dead), topic.replicas, settings, largest));
     }
     for Retry { topic, delay } in retries(subscription) {
-        let Some(info) = inspect(link, &topic)? else {
+        let Some(info) = inspect_expected(link, &topic)? else {
             found.push(missing(&topic, "failed messages cannot be retried and block their partition"));
             continue;
         };

@@ -14,6 +14,7 @@ use super::settings::Settings;
 use super::{check_names, dead_letter_topic};
 use crate::client::link::{Link, with_link};
 use crate::config::Config;
+use crate::error::not_ready;
 
 const WEEK: i64 = 7 * 24 * 3600 * 1000;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -171,8 +172,8 @@ fn wait_for_leaders(link: &Link, topic: &str) -> Result<TopicInfo, BrokerError> 
             return Ok(found);
         }
         if since.elapsed() >= timeout {
-            let reason = format!("the topic was created, but has no leader after {timeout:?}");
-            return Err(BrokerError::Topology { place: place(topic), reason, source: None });
+            let reason = format!("topic {topic} was created, but has no leader after {timeout:?}");
+            return Err(not_ready(&link.address(), reason));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use aftercommit_core::{BrokerError, Subscription};
 use rdkafka::error::KafkaError;
 use rdkafka::metadata::MetadataTopic;
@@ -8,6 +10,9 @@ use super::retries::{Retry, former, retries};
 use crate::client::link::{Link, with_link};
 use crate::config::Config;
 use crate::error::broker_error;
+
+/// The time allowed for a new topic to reach the metadata of every broker.
+const PROPAGATION: Duration = Duration::from_secs(1);
 
 /// A topic's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +58,7 @@ pub(super) fn require(link: &Link, topic: &str) -> Result<TopicInfo, BrokerError
     let reason =
         "the topic does not exist; declare the subscription, or create the topic with your own tooling";
     let missing = || BrokerError::Topology { place: place(topic), reason: reason.to_owned(), source: None };
-    inspect(link, topic)?.ok_or_else(missing)
+    inspect_expected(link, topic)?.ok_or_else(missing)
 }
 
 pub(super) fn place(topic: &str) -> String {
@@ -74,6 +79,16 @@ pub(super) fn inspect(link: &Link, topic: &str) -> Result<Option<TopicInfo>, Bro
             Err(broker_error(&link.address(), &place(topic), "fetch the topic metadata", error))
         }
     }
+}
+
+/// Like [`inspect`], but asks a cluster twice, because the topic may just have been declared through another broker.
+pub(super) fn inspect_expected(link: &Link, topic: &str) -> Result<Option<TopicInfo>, BrokerError> {
+    let found = inspect(link, topic)?;
+    if found.is_some() || link.metadata(Some(topic))?.brokers().len() == 1 {
+        return Ok(found);
+    }
+    std::thread::sleep(PROPAGATION);
+    inspect(link, topic)
 }
 
 pub(super) fn describe(topic: &MetadataTopic) -> TopicInfo {

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The settings of a topic or broker.
 #[derive(Debug, Default)]
@@ -39,6 +40,12 @@ impl Settings {
     /// The retention in milliseconds; `None` if unlimited or unknown.
     pub(super) fn retention(&self) -> Option<i64> {
         self.number("retention.ms").filter(|millis| *millis >= 0)
+    }
+
+    /// How long a record can stay: its segment is deleted only when the segment's last record has expired.
+    pub(super) fn replay_window(&self) -> Option<Duration> {
+        let millis = self.retention()?.checked_add(self.number("segment.ms")?)?;
+        self.has_policy("delete").then(|| Duration::from_millis(millis.unsigned_abs()))
     }
 
     pub(super) fn retention_bytes(&self) -> Option<i64> {

@@ -52,6 +52,10 @@ impl Broker for LabBroker {
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         self.inner.dead_letters(subscription).await
     }
+
+    async fn replay_window(&self, subscription: &Subscription) -> Result<Option<Duration>, BrokerError> {
+        self.inner.replay_window(subscription).await
+    }
 }
 
 /// Only a relay publishes through it: the lab's consumers never retry or dead-letter.

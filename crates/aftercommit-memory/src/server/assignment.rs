@@ -44,10 +44,9 @@ impl State {
 
     /// Distributes each queue's partitions among its attached subscribers.
     pub(crate) fn rebalance(&mut self) {
-        if self.distribution == Distribution::Competing {
-            return;
-        }
-        for name in Vec::from_iter(self.queues.keys().cloned()) {
+        let competes = self.distribution == Distribution::Competing;
+        let assigned = self.queues.iter().filter(|(_, queue)| queue.is_ordered || !competes);
+        for name in Vec::from_iter(assigned.map(|(name, _)| name.clone())) {
             let Some(queue) = self.queues.get(&name) else { continue };
             let owners = balance(&queue.owners, &queue.members, self.partition_count(&name));
             if owners != queue.owners {

@@ -75,6 +75,8 @@ pub(crate) struct Queue {
     pub(crate) members: Vec<u64>,
     /// Empty if the subscribers compete.
     pub(crate) owners: Owners,
+    /// Whether an ordered subscription has opened it, after which its subscribers never compete.
+    pub(crate) is_ordered: bool,
     waiting: BTreeSet<(Duration, Position)>,
     pub(crate) limit: Option<Limit>,
     pub(crate) tier: Option<Tier>,

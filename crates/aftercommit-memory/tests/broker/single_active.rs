@@ -1,7 +1,7 @@
 //! A single active consumer and its standbys.
 
 use aftercommit_core::{Broker, Progress, Redelivered, Redelivery, Settled};
-use aftercommit_memory::Distribution::SingleActive;
+use aftercommit_memory::Distribution::{Competing, SingleActive};
 
 use crate::support::{ack, broker, join, message, order, publish, receive, subscription};
 
@@ -54,4 +54,17 @@ async fn released_messages_return_in_the_order_of_release() {
         assert_eq!(delivery.release(Redelivery::Now).await.unwrap(), Settled::Staged);
     }
     let _returned = receive(&mut source, ["a2", "a1"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn sources_of_an_ordered_subscription_do_not_compete() {
+    let (broker, ordered) = (broker(Competing).await, subscription().ordered());
+    let mut active = broker.source(&ordered).await.unwrap();
+    let mut standby = broker.source(&ordered).await.unwrap();
+    publish(&broker, ["a1", "a2"].map(order)).await;
+    receive(&mut standby, []).await;
+    let _unsettled = receive(&mut active, ["a1", "a2"]).await;
+    drop(active);
+    let _taken = receive(&mut standby, ["a1", "a2"]).await;
+    assert_eq!(broker.replay_window(&ordered).await.unwrap(), Some(std::time::Duration::ZERO));
 }

@@ -2,17 +2,22 @@
 
 use std::time::Duration;
 
-use aftercommit_core::ConfigError;
 use aftercommit_core::settings::between;
+use aftercommit_core::{ConfigError, Subscription};
 
 use super::{Config, SubscriptionType};
 
 impl Config {
-    /// Sets the subscription type (default [`SubscriptionType::Shared`]).
+    /// Sets the subscription type (default [`SubscriptionType::Shared`], or `Failover` for an ordered subscription).
     #[must_use]
     pub const fn with_subscription_type(mut self, kind: SubscriptionType) -> Self {
-        self.subscription_type = kind;
+        self.subscription_type = Some(kind);
         self
+    }
+
+    /// The type that the configuration or the subscription asks for, if either does.
+    pub(crate) fn requested_type(&self, subscription: &Subscription) -> Option<SubscriptionType> {
+        self.subscription_type.or(subscription.requires_order.then_some(SubscriptionType::Failover))
     }
 
     /// Sets the subscription name (default: the consumer's name).

@@ -31,7 +31,7 @@ fn known_query_keys_are_applied_and_invalid_ones_refused() {
     assert_eq!(config.token_file, Some("/t .jwt".into()));
     assert_eq!(config.authority, Some("/ca.pem".into()));
     assert_eq!((config.name.as_str(), config.subscription.as_deref()), ("x", Some("s")));
-    assert_eq!(config.subscription_type, SubscriptionType::Failover);
+    assert_eq!(config.subscription_type, Some(SubscriptionType::Failover));
     assert_eq!((config.compression, config.partitions), (Compression::Zstd, Some(6)));
     let times = [
         (config.request_timeout, 700),

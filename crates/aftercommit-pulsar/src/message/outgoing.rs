@@ -57,7 +57,11 @@ pub(crate) fn prepare(outgoing: &Outgoing, config: &crate::config::Config) -> Re
         deliver_at_time: deliver_at_time(message)?,
         ..pulsar::producer::Message::default()
     };
-    Ok(Prepared { topic, partition: partition(&to.routing_key)?, message })
+    Ok(Prepared {
+        topic,
+        partition: partition(&to.routing_key, outgoing.message.event_type.as_deref())?,
+        message,
+    })
 }
 
 fn deliver_at_time(message: &Message) -> Result<Option<i64>, Unsendable> {
@@ -97,11 +101,13 @@ fn key(message: &Message, ordering_key: Option<&Bytes>) -> (Option<String>, bool
     }
 }
 
-fn partition(routing_key: &str) -> Result<Option<u32>, Unsendable> {
-    if routing_key.is_empty() {
+/// The event type selects no partition: a producer that does not know its broker sets it for those that route by it.
+fn partition(routing_key: &str, event_type: Option<&str>) -> Result<Option<u32>, Unsendable> {
+    let is_number = routing_key.bytes().all(|byte| byte.is_ascii_digit());
+    if routing_key.is_empty() || (!is_number && event_type == Some(routing_key)) {
         return Ok(None);
     }
-    let number = routing_key.bytes().all(|byte| byte.is_ascii_digit()).then(|| routing_key.parse().ok());
+    let number = is_number.then(|| routing_key.parse().ok());
     number.flatten().map(Some).ok_or_else(|| Unsendable::Partition(routing_key.to_owned()))
 }
 

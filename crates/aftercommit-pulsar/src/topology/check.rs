@@ -1,31 +1,44 @@
 //! Checks, without changing anything, for settings that break the delivery guarantee.
 
+use std::time::Duration;
+
 use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::admin::{Api, with_api};
 use super::inspect::{is_subscribed, partitions_of};
-use super::settings::{Delays, Settings, subscription_place};
+use super::settings::{Delays, Settings, kept, subscription_place};
 use super::{Location, Names, backlog, findings, names};
-use crate::config::Config;
+use crate::config::{Config, SubscriptionType};
 use crate::message::with_max_jitter;
 
 const DECLARE: &str = "declare the subscription, or create it with your provisioning tools";
 
-pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+pub(crate) async fn check(
+    config: &Config,
+    subscription: &Subscription,
+    is_operator: bool,
+) -> Result<Vec<Finding>, BrokerError> {
     let names = names(config, subscription)?;
     let (prefetch, inbox) = (subscription.prefetch, subscription.inbox_retention);
-    let settings = Config { dedup_window: inbox.unwrap_or(config.dedup_window), ..config.clone() };
+    let (kind, requires_order) = (config.requested_type(subscription), subscription.requires_order);
+    let dedup_window = inbox.unwrap_or(config.dedup_window);
+    let mut settings = Config { dedup_window, subscription_type: kind, ..config.clone() };
     let longest = subscription.retry.tiers().last().copied().map(with_max_jitter);
     let has_own_topics = subscription.has_failures_at_broker();
     with_api(config, move |api| {
         let Names { source, retry, dead } = &names;
         let mut found = Vec::new();
+        found.extend(kind.filter(|_| requires_order).and_then(|kind| findings::order(&source.topic.place(), kind)));
         let partitions = check_exists(api, source, &mut found)?;
         if !source.topic.is_persistent() {
             found.push(Finding::risk(source.topic.place(), findings::NON_PERSISTENT, "use a persistent topic"));
         } else if let Some(partitions) = partitions {
             let applied = Settings::of(api, &source.topic)?;
             let applied = applied.with_members(api, &source.topic, partitions, &source.subscription)?;
+            // An ordered consumer's URL names no type, so an operator who uses it is not in conflict with that consumer.
+            if is_operator && applied.type_in_use.as_deref() == Some(SubscriptionType::Failover.as_str()) {
+                settings.subscription_type.get_or_insert(SubscriptionType::Failover);
+            }
             found.extend(findings::source(&source.topic.place(), &applied, &settings, prefetch));
             found.extend(inbox.and_then(|inbox| findings::replay(&source.topic.place(), &applied, inbox)));
         }
@@ -48,6 +61,19 @@ pub(crate) async fn check(config: &Config, subscription: &Subscription) -> Resul
         Ok(found)
     })
     .await
+}
+
+pub(crate) async fn replay_window(
+    config: &Config,
+    of: &Subscription,
+) -> Result<Option<Duration>, BrokerError> {
+    let topic = names(config, of)?.source.topic;
+    if !topic.is_persistent() {
+        return Ok(Some(Duration::ZERO));
+    }
+    let path = format!("{}/retention?applied=true", topic.path());
+    let policy = with_api(config, move |api| api.policy(&path)).await?;
+    Ok(policy.map(|policy| kept(&policy).unwrap_or_default()).filter(|kept| *kept < Duration::MAX))
 }
 
 /// With failures in the database: reports a retry topic that cannot be deleted yet, or that this role cannot see.

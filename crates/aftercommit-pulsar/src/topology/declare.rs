@@ -51,8 +51,12 @@ fn topic(api: &Api, topic: &Topic, wanted: Option<u32>) -> Result<(), BrokerErro
         // Another client has just created it.
         ApiResponse::Exists => match partitions_of(api, topic)? {
             Some(found) => check_partitions(topic, wanted, found),
-            None => Err(unexpected(topic, ApiResponse::Exists)),
+            None => Err(api.unreachable(format!("{} is still being created", topic.place()), None)),
         },
+        // A new standalone broker accepts requests before it has created this namespace.
+        ApiResponse::Missing(reason) if topic.namespace_path() == "namespaces/public/default" => {
+            Err(api.unreachable(format!("the namespace public/default does not exist yet: {reason}"), None))
+        }
         response => Err(unexpected(topic, response)),
     }
 }
@@ -75,8 +79,10 @@ fn subscribed(api: &Api, topic: &Topic, subscription: &str) -> Result<(), Broker
         match api.put(&path, Some(&Value::from("earliest")))? {
             ApiResponse::Done(_) | ApiResponse::Exists => return Ok(()),
             _ if is_subscribed(api, topic, subscription)? => return Ok(()),
-            // While another client is creating it, the request is rejected although it does not exist yet.
-            ApiResponse::Invalid(_) if attempts < MAX_ATTEMPTS => sleep(RETRY_INTERVAL),
+            // While another client is creating it or the topic, the request is rejected although it does not exist yet.
+            ApiResponse::Invalid(_) | ApiResponse::Missing(_) if attempts < MAX_ATTEMPTS => {
+                sleep(RETRY_INTERVAL)
+            }
             response => return Err(unexpected(topic, response)),
         }
         attempts += 1;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_core::Finding;
 
 use super::settings::Settings;
-use crate::config::Config;
+use crate::config::{Config, SubscriptionType};
 
 pub(super) use retry::retry;
 
@@ -69,9 +69,17 @@ pub(super) fn replay(place: &str, settings: &Settings, inbox: Duration) -> Optio
     Finding::replay_after_downtime(place, inbox, settings.retention?, expiry)
 }
 
+/// Whether the configured type contradicts an ordered subscription. `Key_Shared` can reorder when its consumers change.
+pub(super) fn order(place: &str, kind: SubscriptionType) -> Option<Finding> {
+    let what =
+        format!("an ordered subscription needs the type Failover, but {} is configured", kind.as_str());
+    matches!(kind, SubscriptionType::Shared | SubscriptionType::KeyShared)
+        .then(|| Finding::refuse(place, what, "remove subscription_type from the URL"))
+}
+
 /// Whether the subscription type prevents subscribing.
 fn members(place: &str, settings: &Settings, config: &Config) -> Option<Finding> {
-    let own = config.subscription_type;
+    let own = config.subscription_type.unwrap_or_default();
     if !settings.allows(own) {
         let what =
             format!("subscriptions of the type {} are not enabled: nothing can be consumed", own.as_str());

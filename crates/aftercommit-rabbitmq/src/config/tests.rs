@@ -118,5 +118,5 @@ fn settings_without_effect_are_refused_by_name() {
     let config = Config::new("amqp://h?assume_delivery_limit=5&accept_lossy_queue=true").unwrap();
     assert_eq!((config.assumed_delivery_limit, config.accept_lossy_queue), (Some(5), true));
     let config = Config::new("amqp://h?max_message_size=16777216&single_active_consumer=true").unwrap();
-    assert_eq!((config.max_message_size, config.single_active_consumer), (16 << 20, true));
+    assert_eq!((config.max_message_size, config.single_active_consumer), (16 << 20, Some(true)));
 }

@@ -89,7 +89,7 @@ fn query(url: &Url, mut config: Config) -> Result<Config, ConfigError> {
             "connection_name" => config.name = value.into_owned(),
             "queue_type" => config.queue_type = queue_type(&value)?,
             "single_active_consumer" => {
-                config.single_active_consumer = flag("single_active_consumer", &value)?
+                config.single_active_consumer = Some(flag("single_active_consumer", &value)?)
             }
             "max_message_size" => {
                 config = config.with_max_message_size(number("max_message_size", &value)?)?

@@ -7,7 +7,7 @@ use lapin::ExchangeKind;
 use lapin::options::ExchangeDeclareOptions;
 use lapin::types::FieldTable;
 
-use super::findings::{Queue, overridable, without_policies};
+use super::findings::{Queue, order, overridable, without_policies};
 use super::tier::tiers;
 use super::{
     DeliveryLimit, QueueSettings, check_settings, dead_letter_queue, declare_passive, inspect, name,
@@ -45,7 +45,9 @@ pub(crate) async fn check(
             Err(error) => return Err(error),
         },
     };
+    settings.expect_order(source, subscription.requires_order);
     let declared = settings.declared(source).await;
+    findings.extend(order(&Queue::new(source, &declared), config).filter(|_| subscription.requires_order));
     let limit = settings.known_delivery_limit(source, &declared, major);
     findings.extend(overridable(
         without_policies(&Queue::new(source, &declared), limit),

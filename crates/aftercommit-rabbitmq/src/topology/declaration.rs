@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::config::Config;
 use crate::error::{code, reason, reply_code};
 
+pub(super) const SINGLE_ACTIVE: &str = "x-single-active-consumer";
 const TYPE: &str = "x-queue-type";
 const LIMIT: &str = "x-delivery-limit";
 /// An argument of streams. Its invalid value keeps the broker from creating a missing queue, and is not compared for an
@@ -27,6 +28,8 @@ pub(super) struct Declaration {
     durable: bool,
     auto_delete: bool,
     arguments: Map<String, Value>,
+    /// Whether the queue may have further arguments.
+    is_partial: bool,
 }
 
 /// Why a declaration could not be read.
@@ -39,12 +42,13 @@ pub(super) enum Unreadable {
 
 impl Declaration {
     /// What `declare` creates by default, so that reading such a queue causes no channel error.
-    pub(super) fn usual(major: Option<u32>) -> Self {
+    pub(super) fn usual(major: Option<u32>, is_ordered: bool) -> Self {
         let mut arguments = Map::from_iter([(TYPE.to_owned(), json!("quorum"))]);
         if major >= Some(4) {
             arguments.insert(LIMIT.to_owned(), json!(-1));
         }
-        Self { durable: true, auto_delete: false, arguments }
+        arguments.extend(is_ordered.then(|| (SINGLE_ACTIVE.to_owned(), json!(true))));
+        Self { durable: true, auto_delete: false, arguments, is_partial: false }
     }
 
     /// Corrects this declaration until it is the queue's. It lacks the arguments from the first unreadable one on.
@@ -61,7 +65,9 @@ impl Declaration {
             let declaring = client.on_channel(config, async |channel| {
                 channel.queue_declare(queue.clone(), options, table).await
             });
-            let Err(error) = declaring.await.map_err(|_| Unreadable::Unavailable)? else { return Ok(self) };
+            let Err(error) = declaring.await.map_err(|_| Unreadable::Unavailable)? else {
+                return Ok(Self { is_partial: false, ..self });
+            };
             let corrected = match reply_code(&error) {
                 Some(code::PRECONDITION_FAILED) => {
                     self.corrected(&reason(&error)).ok_or(Unreadable::Unavailable)?
@@ -76,13 +82,14 @@ impl Declaration {
         }
         // The broker compares it almost last, so it is unconfirmed.
         self.arguments.remove(LIMIT);
-        Ok(self)
+        Ok(Self { is_partial: true, ..self })
     }
 
     /// The queue in the management API's format, without policies.
     pub(super) fn to_json(&self) -> Value {
         let kind = self.kind().unwrap_or("classic");
-        json!({ "type": kind, "durable": self.durable, "auto_delete": self.auto_delete, "arguments": self.arguments })
+        let Self { durable, auto_delete, arguments, is_partial } = self;
+        json!({ "type": kind, "durable": durable, "auto_delete": auto_delete, "arguments": arguments, "partial": is_partial })
     }
 
     fn kind(&self) -> Option<&str> {

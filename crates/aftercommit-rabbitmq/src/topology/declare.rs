@@ -6,6 +6,7 @@ use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, ExchangeKind};
 use tracing::{debug, warn};
 
+use super::declaration::SINGLE_ACTIVE;
 use super::inspect::is_known_unbound;
 use super::replicas::{GROUP_SIZES, group_size};
 use super::tier::{Tier, return_route, tiers};
@@ -28,7 +29,7 @@ async fn declare_all(
     client: &Client,
     subscription: &Subscription,
 ) -> Result<(), BrokerError> {
-    source_queue(config, client, &subscription.source).await?;
+    source_queue(config, client, subscription).await?;
     if subscription.has_failures_at_broker() {
         failure_queues(config, client, subscription).await?;
     }
@@ -66,8 +67,9 @@ async fn failure_queues(
 }
 
 /// Creates a missing source queue. An existing one is used as it is, because it may belong to another team.
-async fn source_queue(config: &Config, client: &Client, source: &str) -> Result<(), BrokerError> {
-    let error = match create_source_queue(config, client, source).await {
+async fn source_queue(config: &Config, client: &Client, of: &Subscription) -> Result<(), BrokerError> {
+    let source = &of.source;
+    let error = match create_source_queue(config, client, of).await {
         Err(error @ (BrokerError::Topology { .. } | BrokerError::Denied { .. })) => error,
         declared => return declared,
     };
@@ -84,10 +86,11 @@ async fn source_queue(config: &Config, client: &Client, source: &str) -> Result<
     Ok(())
 }
 
-async fn create_source_queue(config: &Config, client: &Client, source: &str) -> Result<(), BrokerError> {
+async fn create_source_queue(config: &Config, client: &Client, of: &Subscription) -> Result<(), BrokerError> {
+    let source = &of.source;
     let for_source = |mut arguments: FieldTable| {
-        if config.single_active_consumer {
-            arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
+        if of.requires_order || config.single_active_consumer == Some(true) {
+            arguments.insert(SINGLE_ACTIVE.into(), AMQPValue::Boolean(true));
         }
         arguments
     };

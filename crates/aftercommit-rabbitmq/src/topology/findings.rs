@@ -5,7 +5,9 @@ mod tier;
 use aftercommit_core::{Finding, Severity};
 use serde_json::Value;
 
+use super::declaration::SINGLE_ACTIVE;
 use super::delivery_limit::DeliveryLimit;
+use crate::config::Config;
 
 pub(super) use tier::findings as tier_findings;
 
@@ -320,6 +322,23 @@ fn delivery_limit(queue: &Queue<'_>, role: Role, target: Target, major: Option<u
             Some(Finding::warn(queue.place(), what, fix))
         }
     }
+}
+
+/// What the source of an ordered subscription lacks.
+pub(super) fn order(queue: &Queue<'_>, config: &Config) -> Option<Finding> {
+    let place = format!("queue {}", queue.name);
+    let needs = |but| format!("an ordered subscription needs {SINGLE_ACTIVE}, but {but}");
+    if config.single_active_consumer == Some(false) {
+        let what = needs("the URL has single_active_consumer=false");
+        return Some(Finding::refuse(place, what, "remove that key"));
+    }
+    if queue.json.is_null() || queue.json["partial"] == true {
+        let fix = "allow configure on the queue, or set `management` in the URL";
+        return Some(Finding::unchecked(place, needs("the queue's arguments cannot be read"), fix));
+    }
+    let fix = "pause the producers, drain and delete the queue, and declare the ordered subscription";
+    (queue.json["arguments"][SINGLE_ACTIVE] != true)
+        .then(|| Finding::refuse(place, needs("the queue was created without it"), fix))
 }
 
 #[cfg(test)]

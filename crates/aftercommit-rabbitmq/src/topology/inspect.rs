@@ -40,6 +40,7 @@ pub(super) fn inspect(
     if !source_json.is_null() {
         let found = findings::findings(&source_queue, source, target(&api, &source_queue)?, major);
         findings.extend(findings::overridable(found, config.accept_lossy_queue));
+        findings.extend(findings::order(&source_queue, config).filter(|_| subscription.requires_order));
     } else if is_source_unchecked {
         findings.push(Finding::refuse(
             format!("queue {}", subscription.source),

@@ -18,6 +18,7 @@ use crate::config::Config;
 struct Remembered {
     /// The first attempt of the next read, because the broker logs an error for each correction.
     declaration: Option<Declaration>,
+    expects_order: bool,
     is_denied: bool,
     /// Applies while the management API is unavailable.
     limit: Option<DeliveryLimit>,
@@ -33,6 +34,11 @@ pub(crate) struct QueueSettings {
 impl QueueSettings {
     pub(crate) fn new(config: Arc<Config>) -> Self {
         Self { config, queues: Arc::default() }
+    }
+
+    /// Sets whether the first read of the queue begins with a single active consumer.
+    pub(super) fn expect_order(&self, queue: &str, is_ordered: bool) {
+        self.remembered(queue, |known| known.expects_order = is_ordered);
     }
 
     /// The queue's type, flags and arguments in the management API's format, or null if they cannot be read.
@@ -57,7 +63,8 @@ impl QueueSettings {
         let last = self.remembered(queue, |known| (!known.is_denied).then(|| known.declaration.clone()))?;
         let name = name(queue, "the queue's name").ok()?;
         let Ok(client) = Client::open(&self.config, "queue settings").await else { return last };
-        let first = last.unwrap_or_else(|| Declaration::usual(client.captured().server_major()));
+        let is_ordered = self.remembered(queue, |known| known.expects_order);
+        let first = last.unwrap_or_else(|| Declaration::usual(client.captured().server_major(), is_ordered));
         let read = first.read(&self.config, &client, &name).await;
         client.close(None).await;
         self.remembered(queue, |known| {

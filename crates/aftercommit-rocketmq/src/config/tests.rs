@@ -14,7 +14,7 @@ fn every_part_of_a_url_is_read() {
     assert_eq!(config.access_keys, Some(("me".to_owned(), Secret::new("se/cret"))));
     assert_eq!((&*config.cluster, config.group.as_deref(), &*config.tags), ("eu", Some("g"), "x||y"));
     assert_eq!((config.id, config.queues, config.authority.clone()), (IdFrom::Key, 7, Some("/ca".into())));
-    assert!(config.tls && config.fifo && config.accept_delivery_limit);
+    assert!(config.tls && config.fifo == Some(true) && config.accept_delivery_limit);
     let times =
         [config.invisible_time, config.connect_timeout, config.request_timeout, config.publish_deadline];
     assert_eq!(times.map(|time| time.as_millis()), [10_000, 100, 200, 300]);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use md5::{Digest as _, Md5};
 
 use super::identity::Sighting;
-use super::{CONTENT_TYPE, Positions, compression, native, own, packing, properties};
+use super::{CONTENT_TYPE, KEYLESS_GROUP, Positions, compression, native, own, packing, properties};
 use crate::client::proto;
 use crate::config::IdFrom;
 
@@ -59,7 +59,8 @@ pub(crate) fn incoming(topic: &str, id: IdFrom, positions: &mut Positions, wire:
         _ => Some(body),
     };
     let key = message.headers.remove(own::KEY).and_then(|key| key.as_bytes());
-    message.key = key.or_else(|| system.message_group.clone().map(Bytes::from));
+    let group = system.message_group.as_ref().filter(|group| *group != KEYLESS_GROUP);
+    message.key = key.or_else(|| group.cloned().map(Bytes::from));
     let is_redelivery = message.headers.remove(own::REDELIVERED).is_some() || system.delivery_attempt > 1;
     let is_id_absent = message.headers.remove(own::ID).is_some();
     let (position, mut sighting) = positions.of(&system, &message);

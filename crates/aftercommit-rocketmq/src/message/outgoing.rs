@@ -8,7 +8,7 @@ use bytes::Bytes;
 use md5::{Digest as _, Md5};
 
 use super::properties::{self, is_plain};
-use super::{CONTENT_TYPE, compression, native, now_millis, own, packing};
+use super::{CONTENT_TYPE, KEYLESS_GROUP, compression, native, now_millis, own, packing};
 use crate::client::Route;
 use crate::client::proto::{self, message_type};
 use crate::topology::{is_own_topic, type_name};
@@ -39,12 +39,13 @@ pub(crate) fn outgoing(
     };
     let delivery_timestamp = time(native::DELIVERY_TIMESTAMP);
     let is_ordered = route.accepts(message_type::FIFO) && delivery_timestamp.is_none();
-    let message_group = message.key.as_ref().filter(|_| is_ordered).map(|key| group_of(key));
+    let keyless = route.is_fifo().then_some(KEYLESS_GROUP.as_bytes());
+    let message_group = message.key.as_deref().or(keyless).filter(|_| is_ordered).map(group_of);
     let kind = kind(route, delivery_timestamp.is_some(), message_group.is_some())?;
 
     let mut headers = with_envelope(message);
     if let Some(key) = &message.key
-        && message_group.as_ref().is_none_or(|group| group.as_bytes() != key)
+        && message_group.as_ref().is_none_or(|group| group.as_bytes() != key || group == KEYLESS_GROUP)
     {
         headers.set(own::KEY, HeaderValue::Text(key.clone()));
     }
@@ -96,7 +97,6 @@ fn kind(route: &Route, is_delayed: bool, has_group: bool) -> Result<i32, Unsenda
     let accepted = route.types.first().copied().unwrap_or_default();
     let fix = match accepted {
         _ if is_delayed => "publish a message with a delivery time to a DELAY topic",
-        message_type::FIFO => "give the message a key",
         message_type::DELAY => "set the native property delivery_timestamp",
         _ => "publish to a NORMAL or FIFO topic",
     };

@@ -53,10 +53,16 @@ proptest! {
 }
 
 #[test]
+fn keyless_group_of_a_fifo_topic_is_distinct_from_a_key_of_that_name() {
+    for sent in [Message::new("x"), Message::new("x").with_key("aftercommit-keyless")] {
+        assert_eq!(receive(send(message_type::FIFO, &sent).unwrap()).message.key, sent.key);
+    }
+}
+
+#[test]
 fn wrong_message_type_is_rejected_with_the_fix() {
     let plain = Message::new("x");
     for (kind, message, expected) in [
-        (message_type::FIFO, &plain, "is FIFO, but the message is NORMAL; give the message a key"),
         (message_type::DELAY, &plain, "delivery_timestamp"),
         (message_type::TRANSACTION, &plain, "is TRANSACTION"),
         (message_type::NORMAL, &delayed(plain.clone(), Duration::ZERO), "to a DELAY topic"),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit_core::progress;
 use serde_json::{Value, json};
@@ -175,6 +176,17 @@ impl Admin {
         let text = String::from_utf8_lossy(&body);
         let pairs = text.lines().filter_map(|line| line.split_once('='));
         Ok(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    /// The longest `fileReservedTime` of the topic's masters.
+    pub(crate) async fn retention(&self, of: &Subscribed) -> Result<Option<Duration>, ClientError> {
+        let mut longest = None;
+        for master in self.masters(&of.topic).await? {
+            let hours = self.settings(&master).await?.get("fileReservedTime").map(|it| it.parse::<u32>());
+            let Some(Ok(hours)) = hours else { return Ok(None) };
+            longest = longest.max(Some(Duration::from_hours(hours.into())));
+        }
+        Ok(longest)
     }
 
     pub(super) async fn positions(&self, of: &Subscribed) -> Result<Vec<Position>, ClientError> {

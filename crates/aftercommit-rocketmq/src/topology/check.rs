@@ -37,6 +37,10 @@ pub(crate) async fn check(
         let what = "RocketMQ delays a message for less than 24 h, so a longer retry delay is shortened";
         findings.push(Finding::warn(names.retry.place(), what, "use more retries with shorter delays"));
     }
+    if subscription.requires_order && client.config.fifo == Some(false) {
+        let what = "an ordered subscription needs a FIFO topic, but the URL has fifo=false";
+        findings.push(Finding::refuse(names.source.place(), what, "remove that key"));
+    }
     // Only a warning, because an unseen finding would stop a relay wherever the brokers are not exposed.
     let unchecked = |reason: &str, fix| {
         let what = format!(

@@ -43,13 +43,11 @@ async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), Bro
         masters = admin.masters(&client.config.cluster).await.map_err(failed)?;
     }
     if masters.is_empty() {
+        // Retryable, because a starting broker has not registered yet.
+        let (cluster, address) = (&client.config.cluster, name_server(&client.config));
         let reason =
-            "the name server has no master broker in it; start one, or set `cluster` in the URL".to_owned();
-        return Err(BrokerError::Topology {
-            place: format!("cluster {}", client.config.cluster),
-            reason,
-            source: None,
-        });
+            format!("cluster {cluster} has no master broker; start one, or set `cluster` in the URL");
+        return Err(failed(ClientError::transport(address, reason)));
     }
     for subscribed in names.used() {
         if admin.masters(&subscribed.topic).await.map_err(failed)?.is_empty() {

@@ -165,7 +165,7 @@ pub(super) fn check_group(
 /// An orderly group does not read the redeliveries from before the switch, so there must be none.
 pub(super) fn switch_to_orderly(config: &Config, group: &str) -> String {
     format!(
-        "pause the producers, consume without fifo=true until no message is waiting or in flight, and only then run `{}`",
+        "pause the producers, consume without fifo=true or ordered() until no message is waiting or in flight, and only then run `{}`",
         group_command(config, group, true)
     )
 }

@@ -86,13 +86,15 @@ async fn default_durability_and_retention_are_warnings() {
 async fn refused_publish_reports_its_reason() {
     let (broker, fifo) = declared(&shared_url("fifo=true")).await;
     let keyed = || Message::new("x").with_key("k");
+    let mut delayed = keyed();
+    delayed.native.set("delivery_timestamp", 1_i64);
     let mut large = keyed();
     large.headers.set("note", "x".repeat(17 << 10));
     let to = Destination::new(&fifo.source);
     for (to, message, expected, is_retryable) in [
         (Destination::new("never-created"), keyed(), "mqadmin updateTopic", true),
         (Destination::new("a/b"), keyed(), "letters, digits", false),
-        (to.clone(), Message::new("x"), "message.type is FIFO", false),
+        (to.clone(), delayed, "message.type is FIFO", false),
         (to.clone().with_routing_key("a|b"), keyed(), "tag cannot contain", false),
         (to, large, "is too large", false),
     ] {
