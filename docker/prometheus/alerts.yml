@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} is not ready"
-          description: Its /readyz names the cause.
+          description: Its /readyz/messaging names the cause.
       - alert: AftercommitConsumerPaused
         expr: max by (consumer) (aftercommit_consumer_paused) == 1
         for: 15m
@@ -77,7 +77,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.consumer }} has a backlog and handles nothing"
-          description: Read its log and /readyz.
+          description: Read its log and /readyz/messaging.
       - alert: AftercommitConsumerLagHigh
         expr: max by (consumer, source) (aftercommit_consumer_lag) > 10000
         for: 15m

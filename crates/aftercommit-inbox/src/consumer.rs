@@ -30,7 +30,7 @@ use crate::store::InboxStore;
 ///
 /// For each message it begins a transaction, claims the message id, calls the handler and commits. Only then does it
 /// acknowledge the message. After a crash at any point, the broker redelivers the message, and the inbox skips it if it
-/// was committed.
+/// was committed. `aftercommit::Service` runs consumers with the settings recommended for production.
 ///
 /// ```no_run
 /// # use aftercommit_core::{Broker, Failure, Subscription};
@@ -57,6 +57,19 @@ pub struct Consumer<S: InboxStore> {
     pub(crate) on_dead_letter: Option<OnDeadLetter>,
 }
 
+/// Clones share the store and the handler. Start a clone to be able to repeat a failed start.
+impl<S: InboxStore> Clone for Consumer<S> {
+    fn clone(&self) -> Self {
+        Self {
+            store: Arc::clone(&self.store),
+            mode: Arc::clone(&self.mode),
+            retention: self.retention.clone(),
+            settings: self.settings.clone(),
+            on_dead_letter: self.on_dead_letter.clone(),
+        }
+    }
+}
+
 impl<S: InboxStore> std::fmt::Debug for Consumer<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Consumer")
@@ -71,7 +84,11 @@ impl<S: InboxStore> Consumer<S> {
     /// one.
     #[must_use]
     pub fn new(store: S, handler: impl Handler<S>) -> Self {
-        Self::with(store, AnyHandler::Single(Arc::new(handler)))
+        let handler: Arc<dyn Handler<S>> = Arc::new(handler);
+        let mut consumer = Self::with(store, AnyHandler::Single(Arc::clone(&handler)));
+        consumer.settings.hooks.ignored_by_handler =
+            Some(Arc::new(move |message| handler.circuit_breaker_ignores(message)));
+        consumer
     }
 
     /// Creates a consumer that handles up to 50 messages with one call, in one transaction.
@@ -318,5 +335,23 @@ impl<S: InboxStore> Consumer<S> {
     #[must_use]
     pub fn on_parked(self, callback: impl Fn(&Parked) + Send + Sync + 'static) -> Self {
         self.on_dead_letter(callback)
+    }
+
+    /// Whether it is in [lease mode](Self::leased).
+    #[must_use]
+    pub fn is_leased(&self) -> bool {
+        self.mode.is_leased()
+    }
+
+    /// Whether a [circuit breaker](Self::circuit_breaker) is set.
+    #[must_use]
+    pub const fn has_circuit_breaker(&self) -> bool {
+        !matches!(self.settings.breaker.selection, Selection::None)
+    }
+
+    /// Returns how long inbox records are kept, if a [retention](Self::retention) is set.
+    #[must_use]
+    pub fn retention_age(&self) -> Option<Duration> {
+        self.retention.as_ref().map(|(retention, _)| retention.age)
     }
 }

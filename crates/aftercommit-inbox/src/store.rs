@@ -105,6 +105,14 @@ pub trait InboxStore: Send + Sync + 'static {
         SharedState::default()
     }
 
+    /// Creates or upgrades the store's tables, as a `Service` does at startup. Default: does nothing.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the database is unavailable or refuses the change.
+    async fn apply_migrations(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Checks the schema and the database's settings before anything is consumed.
     ///
     /// # Errors

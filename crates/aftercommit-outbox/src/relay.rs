@@ -7,6 +7,7 @@ mod routes;
 pub(crate) mod running;
 pub(crate) mod settings;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,6 +58,18 @@ pub struct Relay<S: OutboxStore> {
     settings: Settings,
     consumers: Vec<Subscription>,
     on_failed: Option<OnFailed>,
+}
+
+/// Clones share the store. Start a clone to be able to repeat a failed start.
+impl<S: OutboxStore> Clone for Relay<S> {
+    fn clone(&self) -> Self {
+        Self {
+            store: Arc::clone(&self.store),
+            settings: self.settings.clone(),
+            consumers: self.consumers.clone(),
+            on_failed: self.on_failed.clone(),
+        }
+    }
 }
 
 impl<S: OutboxStore> std::fmt::Debug for Relay<S> {
@@ -324,6 +337,12 @@ impl<S: OutboxStore> Relay<S> {
         broker: Arc<dyn Broker>,
         until: impl Future<Output = ()> + Send,
     ) -> Result<(), RelayError> {
-        self.start(broker).await?.until(until).await
+        let (mut until, mut start) = (pin!(until), pin!(self.start(broker)));
+        // Polled during the startup too, because a signal is lost until its future has been polled.
+        tokio::select! {
+            biased;
+            () = &mut until => start.await?.until(async {}).await,
+            running = &mut start => running?.until(until).await,
+        }
     }
 }

@@ -144,6 +144,15 @@ pub trait OutboxStore: Send + Sync + 'static {
     }
 }
 
+/// An inbox store whose database also has an outbox.
+pub trait HasOutbox {
+    /// The outbox's store.
+    type Outbox: OutboxStore;
+
+    /// Returns the outbox, on the same connections.
+    fn outbox(&self) -> Self::Outbox;
+}
+
 fn cannot_schedule(product: &str) -> StoreError {
     let what = format!(
         "the {product} store cannot schedule events; implement or forward OutboxStore::schedule and cancel"

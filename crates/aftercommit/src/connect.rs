@@ -99,6 +99,14 @@ pub enum ConnectError {
     Broker(#[from] BrokerError),
 }
 
+impl ConnectError {
+    /// Whether a later attempt may succeed without a configuration change.
+    #[must_use]
+    pub const fn is_retryable(&self) -> bool {
+        matches!(self, Self::Broker(error) if error.is_retryable())
+    }
+}
+
 /// Validates a broker URL without connecting, and returns the kind of broker that it selects.
 ///
 /// # Errors

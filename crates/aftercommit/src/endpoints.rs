@@ -4,7 +4,10 @@
 //! |---|---|
 //! | `/metrics` | every metric of the process in Prometheus's text format, and [`READY`] |
 //! | `/healthz` | 200, or 503 with the reasons that the process needs a restart |
-//! | `/readyz` | 200, or 503 with the reasons that it is not handling or publishing messages |
+//! | `/readyz/messaging` | 200, or 503 with the reasons that it is not handling or publishing messages |
+//! | `/readyz` | The same, but a [`Service`](crate::Service) causes 503 only if it [should get no requests](ServiceHandle::not_serving) |
+//!
+//! A service sets them up with [`endpoints`](crate::Service::endpoints) or [`listen`](crate::Service::listen). Without one:
 //!
 //! ```no_run
 //! use aftercommit::endpoints::Endpoints;
@@ -36,7 +39,9 @@ use axum::routing::get;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::net::TcpListener;
 
-/// The name of a gauge that is 1 while `/readyz` returns 200, and 0 otherwise.
+use crate::ServiceHandle;
+
+/// The name of a gauge that is 1 while `/readyz/messaging` returns 200, and 0 otherwise.
 pub const READY: &str = "aftercommit_ready";
 
 const SECONDS_BUCKETS: [f64; 12] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 15.0, 60.0];
@@ -47,7 +52,7 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The endpoints of a process. Clones share what they watch.
 ///
-/// The process is ready once it watches a consumer or relay and everything that it watches is ready.
+/// The process is ready once it watches a service, consumer or relay and everything that it watches is ready.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Endpoints {
@@ -57,6 +62,7 @@ pub struct Endpoints {
 
 #[derive(Debug, Default)]
 struct Watched {
+    services: Vec<ServiceHandle>,
     consumers: Vec<aftercommit_inbox::Health>,
     relays: Vec<aftercommit_outbox::Health>,
     signals: Vec<Signal>,
@@ -99,6 +105,21 @@ impl Endpoints {
         Self { metrics, watched: Arc::default() }
     }
 
+    /// Installs the recorder only once, because a process can have several services, as its tests do.
+    pub(crate) fn of_service(service: ServiceHandle) -> Result<Self, InstallError> {
+        static RECORDER: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
+        let mut recorder = RECORDER.lock().unwrap_or_else(PoisonError::into_inner);
+        let endpoints = recorder.clone().map(Self::with_metrics).map_or_else(Self::install, Ok)?;
+        *recorder = Some(endpoints.metrics.clone());
+        endpoints.watch_service(service);
+        Ok(endpoints)
+    }
+
+    /// Adds a service to the health checks.
+    pub fn watch_service(&self, service: ServiceHandle) {
+        self.watched().services.push(service);
+    }
+
     /// Adds a consumer to the health checks.
     pub fn watch_consumer(&self, health: aftercommit_inbox::Health) {
         self.watched().consumers.push(health);
@@ -114,18 +135,21 @@ impl Endpoints {
         self.watched().signals.push(signal);
     }
 
-    /// Returns the three routes, to be merged into the application's router.
+    /// Returns the routes, to be merged into the application's router.
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        let readiness = |of_service: fn(&ServiceHandle) -> Vec<String>| {
+            get(move |State(endpoints): State<Self>| async move {
+                respond(&endpoints.watched().not_ready(of_service))
+            })
+        };
         Router::new()
             .route("/metrics", get(async |State(endpoints): State<Self>| endpoints.scrape()))
             .route(
                 "/healthz",
                 get(async |State(endpoints): State<Self>| respond(&endpoints.watched().not_alive())),
             )
-            .route(
-                "/readyz",
-                get(async |State(endpoints): State<Self>| respond(&endpoints.watched().not_ready())),
-            )
+            .route("/readyz", readiness(ServiceHandle::not_serving))
+            .route("/readyz/messaging", readiness(ServiceHandle::not_ready))
             .with_state(self.clone())
     }
 
@@ -141,7 +165,7 @@ impl Endpoints {
     }
 
     fn scrape(&self) -> impl IntoResponse + use<> {
-        let ready = u8::from(self.watched().not_ready().is_empty());
+        let ready = u8::from(self.watched().not_ready(ServiceHandle::not_ready).is_empty());
         let text = format!("{}# TYPE {READY} gauge\n{READY} {ready}\n", self.metrics.render());
         ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
     }
@@ -152,21 +176,22 @@ impl Endpoints {
 }
 
 impl Watched {
-    fn not_ready(&self) -> Vec<String> {
-        let is_starting = self.consumers.is_empty() && self.relays.is_empty();
+    fn not_ready(&self, of_service: fn(&ServiceHandle) -> Vec<String>) -> Vec<String> {
+        let is_starting = self.services.is_empty() && self.consumers.is_empty() && self.relays.is_empty();
         let starting = is_starting.then(|| "process: starting".to_owned());
         let consumers = self.consumers.iter().flat_map(aftercommit_inbox::Health::not_ready).map(describe);
         let relays = self.relays.iter().flat_map(aftercommit_outbox::Health::not_ready);
         let signals =
             self.signals.iter().filter_map(|signal| Some(format!("{}: {}", signal.part(), signal.reason()?)));
-        starting.into_iter().chain(consumers).chain(relays).chain(signals).collect()
+        let services = self.services.iter().flat_map(of_service);
+        starting.into_iter().chain(services).chain(consumers).chain(relays).chain(signals).collect()
     }
 
     fn not_alive(&self) -> Vec<String> {
         let consumers = self.consumers.iter().flat_map(aftercommit_inbox::Health::not_alive).map(describe);
         let relays =
             self.relays.iter().filter(|relay| !relay.is_alive()).map(|_| "relay: stopped".to_owned());
-        consumers.chain(relays).collect()
+        self.services.iter().flat_map(ServiceHandle::not_alive).chain(consumers).chain(relays).collect()
     }
 }
 

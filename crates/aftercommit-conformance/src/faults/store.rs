@@ -65,6 +65,11 @@ impl<S: InboxStore> InboxStore for FaultyStore<S> {
         self.inner.max_sessions()
     }
 
+    async fn apply_migrations(&self) -> Result<(), StoreError> {
+        self.outage.check()?;
+        self.inner.apply_migrations().await
+    }
+
     async fn check(&self) -> Result<(), StoreError> {
         self.outage.check()?;
         self.inner.check().await

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{
-    Broker, ConfigError, ConsumerName, IdSource, Message, MessageId, RetryPolicy, Subscription, inert,
+    Broker, ConfigError, ConsumerName, IdSource, Message, MessageId, Order, RetryPolicy, Subscription, inert,
 };
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -45,6 +45,14 @@ impl<S: InboxStore> Worker<S> {
             let reason =
                 format!("messages on {} have no unique position; choose another IdSource", broker.product());
             return Err(ConfigError::Invalid { what: "IdSource::Position", reason }.into());
+        }
+        if self.subscription.requires_order && source.capabilities().order == Order::None {
+            let reason = format!(
+                "{} delivers {} in no order; use a source that keeps one",
+                broker.product(),
+                self.subscription.source
+            );
+            return Err(ConfigError::Invalid { what: "Subscription::ordered", reason }.into());
         }
         Ok(Opened { publisher, source })
     }

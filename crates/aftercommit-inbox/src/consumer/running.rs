@@ -11,6 +11,7 @@ use crate::metrics::outcome::Counts;
 
 /// A running consumer, or several. Dropping it begins a graceful shutdown in the background.
 #[derive(Debug)]
+#[must_use = "dropping it shuts the consumer down; keep it, and await `until`"]
 pub struct Running {
     health: Health,
     counts: Counts,
@@ -38,7 +39,6 @@ impl Running {
     /// both.until(shutdown_signal()).await
     /// # }
     /// ```
-    #[must_use]
     pub fn join(mut self, mut other: Self) -> Self {
         self.health.0.append(&mut other.health.0);
         self.counts.0.append(&mut other.counts.0);

@@ -1,6 +1,7 @@
 //! Checks the settings, the database and the broker, and starts each subscription.
 
 use std::collections::HashSet;
+use std::pin::pin;
 use std::sync::Arc;
 
 use aftercommit_core::{Broker, ConfigError, ConsumerName, Signal, Subscription};
@@ -71,8 +72,7 @@ impl<S: InboxStore> Consumer<S> {
         subscription: Subscription,
         until: impl Future<Output = ()> + Send,
     ) -> Result<(), ConsumerError> {
-        let running = self.start(broker, subscription).await?;
-        running.until(until).await
+        self.run_all(broker, [subscription], until).await
     }
 
     /// Like [`run`](Self::run), for several subscriptions; see [`start_all`](Self::start_all).
@@ -98,8 +98,13 @@ impl<S: InboxStore> Consumer<S> {
         subscriptions: impl IntoIterator<Item = Subscription>,
         until: impl Future<Output = ()> + Send,
     ) -> Result<(), ConsumerError> {
-        let running = self.start_all(broker, subscriptions).await?;
-        running.until(until).await
+        let (mut until, mut start) = (pin!(until), pin!(self.start_all(broker, subscriptions)));
+        // Polled during the startup too, because a signal is lost until its future has been polled.
+        tokio::select! {
+            biased;
+            () = &mut until => start.await?.until(async {}).await,
+            running = &mut start => running?.until(until).await,
+        }
     }
 }
 
@@ -109,6 +114,7 @@ async fn start<S: InboxStore>(
     mut subscriptions: Vec<Subscription>,
 ) -> Result<Running, ConsumerError> {
     check_distinct(&subscriptions)?;
+    consumer.settings.ordered_keyless |= subscriptions.iter().any(|it| it.requires_order);
     consumer
         .settings
         .resolve(consumer.mode.is_leased(), consumer.retention.as_ref().map(|(retention, _)| retention));

@@ -13,6 +13,7 @@ use crate::relay::health::Health;
 
 /// A running relay. Dropping it begins a graceful shutdown in the background.
 #[derive(Debug)]
+#[must_use = "dropping it shuts the relay down; keep it, and await `until`"]
 pub struct Running {
     signals: Vec<Signal>,
     wake: Arc<Notify>,
@@ -58,6 +59,12 @@ impl Running {
         self.wake.notify_one();
     }
 
+    /// Returns a handle that wakes the relay while [`until`](Self::until) runs.
+    #[must_use]
+    pub fn wake_handle(&self) -> WakeHandle {
+        WakeHandle(Arc::clone(&self.wake))
+    }
+
     /// Starts a graceful shutdown. Use [`ended`](Self::ended) to wait for it.
     pub fn shut_down(&self) {
         self.stop.cancel();
@@ -87,6 +94,18 @@ impl Running {
         let _ = ended.run_until_cancelled(until).await;
         self.shut_down();
         self.ended().await
+    }
+}
+
+/// Wakes a relay from any task.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct WakeHandle(Arc<Notify>);
+
+impl WakeHandle {
+    /// As [`Running::wake`].
+    pub fn wake(&self) {
+        self.0.notify_one();
     }
 }
 

@@ -1,0 +1,204 @@
+//! [`Service`] runs a process's consumers, relay and endpoints with the settings recommended for production.
+
+mod defaults;
+mod error;
+mod handle;
+mod run;
+mod start;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{BoxFuture, Broker, Secret, Subscription};
+use aftercommit_inbox::{Consumer, Handler, InboxStore, RetentionStore, shutdown_signal};
+use aftercommit_outbox::{HasOutbox, Relay, RelayError};
+
+pub use self::error::ServiceError;
+pub use self::handle::ServiceHandle;
+#[cfg(feature = "endpoints")]
+use crate::endpoints::{Endpoints, InstallError};
+
+/// The consumers, relay and endpoints of a process, on one database and one broker.
+///
+/// It migrates the database, declares the subscriptions, keeps failures in the database, enables the circuit breaker, and prunes the
+/// inbox where that is safe. It waits for an unavailable broker, and shuts down gracefully on SIGTERM or SIGINT.
+///
+/// ```no_run
+/// # use aftercommit::inbox::{InboxStore, RetentionStore};
+/// use aftercommit::{Router, Service, Subscription};
+///
+/// # async fn example<S>(store: S, router: Router<S>) -> Result<(), Box<dyn std::error::Error>>
+/// # where S: InboxStore + RetentionStore + Clone + aftercommit::outbox::HasOutbox {
+/// let orders = Subscription::topic("shipping", "orders")?.ordered();
+/// Service::new(store, "amqp://localhost").consumer(orders, router).relay().run().await?;
+/// # Ok(()) }
+/// ```
+#[must_use = "a service does nothing until `run` or `run_with` is awaited"]
+#[non_exhaustive]
+pub struct Service<S: InboxStore> {
+    pub(crate) parts: Parts<S>,
+    shutdown: BoxFuture<'static, ()>,
+    server_shutdown_timeout: Duration,
+    #[cfg(feature = "endpoints")]
+    address: Option<String>,
+}
+
+/// What a service starts, and how.
+pub(crate) struct Parts<S: InboxStore> {
+    pub(crate) store: S,
+    pub(crate) broker: BrokerSource,
+    pub(crate) consumers: Vec<(Subscription, Consumer<S>)>,
+    pub(crate) relay: Option<StartRelay>,
+    handle: ServiceHandle,
+    migrates: bool,
+    declares: bool,
+    prunes: bool,
+    stores_failures: bool,
+}
+
+pub(crate) enum BrokerSource {
+    Url(Secret),
+    Connected(Arc<dyn Broker>),
+}
+
+/// Starts the relay with these required consumers. It hides the outbox's type, so that a store needs an outbox only for a relay.
+type StartRelay = Box<dyn Fn(Arc<dyn Broker>, Vec<Subscription>) -> StartingRelay + Send + Sync>;
+type StartingRelay = BoxFuture<'static, Result<aftercommit_outbox::Running, RelayError>>;
+
+impl<S: InboxStore + RetentionStore + Clone> Service<S> {
+    /// Creates a service on the broker that the [URL](crate::connect) selects. Nothing connects until it [runs](Self::run).
+    pub fn new(store: S, broker_url: impl Into<String>) -> Self {
+        Self::on(store, BrokerSource::Url(Secret::new(broker_url)))
+    }
+
+    /// Creates a service on a connected broker, for example one with settings that a URL cannot express.
+    pub fn with_broker(store: S, broker: Arc<dyn Broker>) -> Self {
+        Self::on(store, BrokerSource::Connected(broker))
+    }
+
+    fn on(store: S, broker: BrokerSource) -> Self {
+        Self {
+            parts: Parts {
+                store,
+                broker,
+                consumers: Vec::new(),
+                relay: None,
+                handle: ServiceHandle::new(),
+                migrates: true,
+                declares: true,
+                prunes: true,
+                stores_failures: true,
+            },
+            shutdown: Box::pin(shutdown_signal()),
+            server_shutdown_timeout: Duration::from_secs(30),
+            #[cfg(feature = "endpoints")]
+            address: None,
+        }
+    }
+
+    /// Adds a consumer that handles each message in its own transaction.
+    pub fn consumer(self, subscription: Subscription, handler: impl Handler<S>) -> Self {
+        self.consumer_with(subscription, |store| Consumer::new(store, handler))
+    }
+
+    /// Adds the consumer that `build` creates on this service's store, in any mode and with any settings. Its own circuit breaker or
+    /// retention replaces the service's.
+    pub fn consumer_with(mut self, subscription: Subscription, build: impl FnOnce(S) -> Consumer<S>) -> Self {
+        let consumer = build(self.parts.store.clone());
+        let consumer = if consumer.has_circuit_breaker() { consumer } else { consumer.circuit_breaker() };
+        self.parts.consumers.push((subscription, consumer));
+        self
+    }
+
+    /// Adds the relay of the store's outbox. It [requires](Relay::require_route) those of this service's consumers whose bindings the
+    /// broker shows.
+    pub fn relay(self) -> Self
+    where
+        S: HasOutbox,
+    {
+        self.relay_with(|relay| relay)
+    }
+
+    /// Like [`relay`](Self::relay), with the settings that `configure` adds. A service has one relay, so a later call replaces it.
+    pub fn relay_with(mut self, configure: impl FnOnce(Relay<S::Outbox>) -> Relay<S::Outbox>) -> Self
+    where
+        S: HasOutbox,
+    {
+        let relay = configure(Relay::new(self.parts.store.outbox()));
+        self.parts.relay = Some(Box::new(move |broker, required| {
+            Box::pin(required.into_iter().fold(relay.clone(), Relay::require_route).start(broker))
+        }));
+        self
+    }
+
+    /// Whether it creates and upgrades aftercommit's tables. Default: `true`.
+    pub const fn migrate(mut self, is_enabled: bool) -> Self {
+        self.parts.migrates = is_enabled;
+        self
+    }
+
+    /// Whether it [declares](Broker::declare) its subscriptions. Default: `true`.
+    pub const fn declare(mut self, is_enabled: bool) -> Self {
+        self.parts.declares = is_enabled;
+        self
+    }
+
+    /// Whether it prunes the inbox of consumers without a [retention](Consumer::retention) of their own. Default: `true`.
+    ///
+    /// A record is kept for the longest of 7 days, twice the retry delays and the source's [replay window](Broker::replay_window). If
+    /// that window is unlimited or unknown, nothing is pruned.
+    pub const fn prune(mut self, is_enabled: bool) -> Self {
+        self.parts.prunes = is_enabled;
+        self
+    }
+
+    /// Whether all consumers keep their [failures in the database](Subscription::failures_in_database). With `false`, each subscription
+    /// decides. Default: `true`.
+    pub const fn failures_in_database(mut self, is_enabled: bool) -> Self {
+        self.parts.stores_failures = is_enabled;
+        self
+    }
+
+    /// Shuts down when `trigger` completes, instead of on SIGTERM or SIGINT.
+    pub fn shutdown_on(mut self, trigger: impl Future<Output = ()> + Send + 'static) -> Self {
+        self.shutdown = Box::pin(trigger);
+        self
+    }
+
+    /// How long a shutdown waits for the server of [`run_with`](Self::run_with). Default: 30 s.
+    pub const fn server_shutdown_timeout(mut self, time: Duration) -> Self {
+        self.server_shutdown_timeout = time;
+        self
+    }
+
+    /// Returns a handle that wakes the relay, reports health, and begins or awaits the shutdown.
+    #[must_use]
+    pub fn handle(&self) -> ServiceHandle {
+        self.parts.handle.clone()
+    }
+
+    /// Returns the [endpoints](crate::endpoints) for health and metrics, to be merged into the application's router.
+    ///
+    /// # Errors
+    /// If the application has installed a metrics recorder. Use [`Endpoints::watch_service`] then.
+    #[cfg(feature = "endpoints")]
+    pub fn endpoints<T: Clone + Send + Sync + 'static>(&self) -> Result<axum::Router<T>, InstallError> {
+        Ok(Endpoints::of_service(self.handle())?.router())
+    }
+
+    /// Serves the [endpoints](Self::endpoints) on their own address, such as `127.0.0.1:9464`, without authentication.
+    #[cfg(feature = "endpoints")]
+    pub fn listen(mut self, address: impl Into<String>) -> Self {
+        self.address = Some(address.into());
+        self
+    }
+}
+
+impl<S: InboxStore> std::fmt::Debug for Service<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Service")
+            .field("consumers", &self.parts.consumers)
+            .field("has_relay", &self.parts.relay.is_some())
+            .finish_non_exhaustive()
+    }
+}

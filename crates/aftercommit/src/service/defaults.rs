@@ -1,0 +1,104 @@
+//! The settings that a service derives from its broker, and the log of what they guarantee.
+
+use std::time::Duration;
+
+use aftercommit_core::subscription::Binding;
+use aftercommit_core::{Broker, BrokerError, ConfigError, Severity, Subscription};
+use aftercommit_inbox::retention::MAX_AGE;
+use aftercommit_inbox::{Consumer, InboxStore, Retention};
+
+use crate::PRODUCTS;
+
+/// As long as an outbox keeps its published events by default, which can be published again.
+const MIN_RETENTION: Duration = Duration::from_hours(7 * 24);
+
+/// Adapts [topic subscriptions](Subscription::topic) to the broker, and refuses consumers that would take each other's messages.
+pub(super) fn resolve_sources(
+    subscriptions: &mut [&mut Subscription],
+    product: &str,
+) -> Result<(), ConfigError> {
+    let routes = PRODUCTS.iter().find(|known| known.name == product).map(|known| known.routes);
+    let invalid = |reason| Err(ConfigError::Invalid { what: "the list of consumers", reason });
+    let mut seen = Vec::new();
+    for Subscription { consumer, source, bindings, .. } in subscriptions {
+        if routes == Some(false) {
+            match std::mem::take(bindings).as_slice() {
+                [] => {}
+                [binding] if binding.key == Binding::ALL => source.clone_from(&binding.from),
+                _ => {
+                    return invalid(format!(
+                        "{consumer} has bindings, which {product} lacks; use Subscription::topic, and ignore the other event \
+                         types in the router"
+                    ));
+                }
+            }
+        }
+        for (other, _) in seen.iter().filter(|(_, other)| other == source) {
+            if other == consumer {
+                return invalid(format!(
+                    "{consumer} reads {source} twice; combine its handlers in one Router"
+                ));
+            } else if routes == Some(true) {
+                return invalid(format!(
+                    "{other} and {consumer} read the queue {source}, so each would miss the other's messages; \
+                     Subscription::topic gives each its own queue"
+                ));
+            }
+        }
+        seen.push((consumer.clone(), source.clone()));
+    }
+    Ok(())
+}
+
+/// Returns a retention that outlasts every redelivery from the sources of one inbox, if there is one.
+pub(super) async fn safe_retention(
+    broker: &dyn Broker,
+    subscriptions: &[&Subscription],
+) -> Result<Option<Retention>, BrokerError> {
+    let mut age = MIN_RETENTION;
+    for subscription in subscriptions {
+        let Some(window) = broker.replay_window(subscription).await? else { return Ok(None) };
+        age = age.max(window).max(subscription.retry.longest().saturating_mul(2));
+    }
+    Ok((age <= MAX_AGE).then(|| Retention::new(age)))
+}
+
+/// Returns the route that a relay can require for this consumer. Requiring one that the broker does not show would pause it for ever.
+pub(super) async fn verifiable_route(
+    broker: &dyn Broker,
+    subscription: &Subscription,
+) -> Result<Option<Subscription>, BrokerError> {
+    if subscription.bindings.is_empty() {
+        return Ok(None);
+    }
+    let mut route = subscription.clone();
+    // Only a setting that loses events should pause the relay.
+    route.requires_order = false;
+    let findings = broker.check(&route).await?;
+    Ok(findings.iter().all(|finding| finding.severity != Severity::Unseen).then_some(route))
+}
+
+pub(super) fn log_guarantees<S: InboxStore>(
+    subscription: &Subscription,
+    consumer: &Consumer<S>,
+    prunes: bool,
+) {
+    let effect =
+        if consumer.is_leased() { "calls its handler at least once for" } else { "commits once for" };
+    let order = match (subscription.requires_order, subscription.retry.blocks_keys()) {
+        (true, _) => "in each key's order, which a retry or dead letter blocks",
+        (false, true) => "in each key's order of delivery",
+        (false, false) => "in no guaranteed order",
+    };
+    let storage = if subscription.has_failures_at_broker() { "at the broker" } else { "in the database" };
+    let kept = match consumer.retention_age() {
+        Some(age) => format!("for {:.1} days", age.as_secs_f64() / 86_400.0),
+        None if prunes => "for ever, because the source's own retention is unlimited or unknown".to_owned(),
+        None => "for ever".to_owned(),
+    };
+    let Subscription { consumer, source, .. } = subscription;
+    tracing::info!(
+        "{consumer} {effect} each message of {source}, {order}; failures wait {storage}, with a circuit breaker; inbox records are \
+         kept {kept}"
+    );
+}

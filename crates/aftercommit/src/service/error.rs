@@ -1,0 +1,64 @@
+//! The service's error type.
+
+use std::time::Duration;
+
+use aftercommit_core::{BoxError, ConfigError, ConsumerName, StoreError, Subscription};
+use aftercommit_inbox::ConsumerError;
+use aftercommit_outbox::RelayError;
+
+use crate::ConnectError;
+
+/// The reason that a [`Service`](super::Service) failed to start or stopped.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServiceError {
+    /// A setting is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The tables could not be created or upgraded.
+    #[error("failed to migrate the database")]
+    Migrate(#[source] StoreError),
+    /// The broker's URL is invalid, or the broker refused the connection.
+    #[error("failed to connect to the broker")]
+    Connect(#[from] ConnectError),
+    /// A consumer could not be declared or started.
+    #[error("failed to start the consumer {0}")]
+    Start(ConsumerName, #[source] ConsumerError),
+    /// A consumer failed while it ran or shut down.
+    #[error("a consumer failed")]
+    Consumer(#[from] ConsumerError),
+    /// The relay failed.
+    #[error("the relay failed")]
+    Relay(#[from] RelayError),
+    /// The endpoints could not be served on this address.
+    #[error("failed to serve the endpoints on {0}")]
+    Listen(String, #[source] BoxError),
+    /// The application's server failed.
+    #[error("the server failed")]
+    Server(#[source] BoxError),
+    /// The application's server was still running at its shutdown timeout.
+    #[error(
+        "the server did not stop within {0:?}; pass ServiceHandle::stopping to its graceful shutdown, or raise \
+         Service::server_shutdown_timeout"
+    )]
+    ServerShutdownTimedOut(Duration),
+}
+
+impl ServiceError {
+    pub(super) fn starting<E: Into<ConsumerError>>(subscription: &Subscription) -> impl Fn(E) -> Self {
+        |error| Self::Start(subscription.consumer.clone(), error.into())
+    }
+
+    /// Whether a restart may succeed without a configuration change.
+    #[must_use]
+    pub const fn is_retryable(&self) -> bool {
+        match self {
+            Self::Config(_) | Self::Listen(..) | Self::Server(_) => false,
+            Self::Migrate(error) => error.is_retryable(),
+            Self::Connect(error) => error.is_retryable(),
+            Self::Start(_, error) | Self::Consumer(error) => error.is_retryable(),
+            Self::Relay(error) => error.is_retryable(),
+            Self::ServerShutdownTimedOut(_) => true,
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The steps of a service's startup, each of which waits out an unavailable server.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::{Broker, ConfigError, Subscription, backoff, chain, inert};
+use aftercommit_inbox::{Consumer, InboxStore, RetentionStore, Running};
+use futures_util::TryFutureExt as _;
+
+use super::defaults::{log_guarantees, resolve_sources, safe_retention, verifiable_route};
+use super::{BrokerSource, Parts, ServiceError};
+use crate::{connect, product_of};
+
+const FIRST_DELAY: Duration = Duration::from_millis(250);
+const MAX_DELAY: Duration = Duration::from_secs(5);
+
+/// What has started so far. It outlives an interrupted or failed startup, so that it is shut down gracefully.
+#[derive(Default)]
+pub(super) struct Started {
+    pub(super) consumers: Option<Running>,
+    pub(super) relay: Option<aftercommit_outbox::Running>,
+}
+
+impl<S: InboxStore + RetentionStore> Parts<S> {
+    /// Checks and completes the settings that need no server.
+    pub(super) fn resolve(&mut self) -> Result<(), ServiceError> {
+        if self.consumers.is_empty() && self.relay.is_none() {
+            let reason = "it has nothing to run; add a consumer or the relay".to_owned();
+            return Err(ConfigError::Invalid { what: "the service", reason }.into());
+        }
+        let product = match &self.broker {
+            BrokerSource::Url(url) => product_of(url.expose())?.name,
+            BrokerSource::Connected(broker) => broker.product(),
+        };
+        // The first declaration of a topic decides whether it can keep an order.
+        self.consumers.sort_by_key(|(subscription, _)| !subscription.requires_order);
+        let mut subscriptions =
+            Vec::from_iter(self.consumers.iter_mut().map(|(subscription, _)| subscription));
+        if self.stores_failures {
+            subscriptions.iter_mut().for_each(|it| it.failures = aftercommit_core::FailureStorage::Database);
+        }
+        Ok(resolve_sources(&mut subscriptions, product)?)
+    }
+
+    /// A shutdown lets a running migration finish.
+    pub(super) async fn migrate(&self) -> Result<(), ServiceError> {
+        if self.migrates {
+            match self.retry(|| self.store.apply_migrations().map_err(ServiceError::Migrate)).await {
+                Err(interrupted) if interrupted.is_retryable() => return Ok(()),
+                result => result?,
+            }
+        }
+        self.handle.state().is_migrated = true;
+        Ok(())
+    }
+
+    /// Starts the relay last, so that it publishes nothing before the consumers' queues are checked. Cancel safe.
+    pub(super) async fn start(&self, started: &mut Started) -> Result<(), ServiceError> {
+        let broker = match &self.broker {
+            BrokerSource::Url(url) => self.retry(|| connect(url.expose()).err_into()).await?,
+            BrokerSource::Connected(broker) => Arc::clone(broker),
+        };
+        if self.declares {
+            for (subscription, _) in &self.consumers {
+                self.retry(|| broker.declare(subscription).map_err(ServiceError::starting(subscription)))
+                    .await?;
+            }
+        }
+        for (subscription, consumer) in &self.consumers {
+            let start = || self.start_consumer(&broker, subscription, consumer.clone());
+            let next = self.retry(|| start().map_err(ServiceError::starting(subscription))).await?;
+            let all = started.consumers.take().into_iter().fold(next, Running::join);
+            self.handle.state().consumers = Some((all.health(), all.counts(), all.pause_handle()));
+            started.consumers = Some(all);
+        }
+        started.relay = self.retry(|| self.start_relay(&broker).err_into()).await?;
+        self.handle.state().relay =
+            started.relay.as_ref().map(|it| (it.signals().to_vec(), it.wake_handle()));
+        self.handle.started.cancel();
+        Ok(())
+    }
+
+    async fn start_consumer(
+        &self,
+        broker: &Arc<dyn Broker>,
+        subscription: &Subscription,
+        mut consumer: Consumer<S>,
+    ) -> Result<Running, aftercommit_inbox::ConsumerError> {
+        if self.prunes && consumer.retention_age().is_none() {
+            // Subscriptions with one consumer name share their inbox records.
+            let all = self.consumers.iter().map(|(other, _)| other);
+            let same_inbox = Vec::from_iter(all.filter(|other| other.consumer == subscription.consumer));
+            if let Some(retention) = safe_retention(&**broker, &same_inbox).await? {
+                consumer = consumer.retention(retention);
+            }
+        }
+        let running = consumer.clone().start(Arc::clone(broker), subscription.clone()).await?;
+        log_guarantees(subscription, &consumer, self.prunes);
+        Ok(running)
+    }
+
+    async fn start_relay(
+        &self,
+        broker: &Arc<dyn Broker>,
+    ) -> Result<Option<aftercommit_outbox::Running>, aftercommit_outbox::RelayError> {
+        let Some(start) = &self.relay else { return Ok(None) };
+        let mut routes = Vec::new();
+        for (subscription, _) in &self.consumers {
+            routes.extend(verifiable_route(&**broker, subscription).await?);
+        }
+        let running = start(Arc::clone(broker), routes.clone()).await?;
+        tracing::info!(
+            required_queues = ?Vec::from_iter(routes.iter().map(|route| &route.source)),
+            "the relay publishes each event to {} at least once; only events with a sequence can keep their order after a failed publish",
+            broker.product()
+        );
+        Ok(Some(running))
+    }
+
+    /// Repeats a step while its error is retryable. It returns such an error only at a shutdown.
+    async fn retry<T, F>(&self, step: impl Fn() -> F) -> Result<T, ServiceError>
+    where
+        F: Future<Output = Result<T, ServiceError>>,
+    {
+        let mut failures = 0_u32;
+        loop {
+            let error = match step().await {
+                Err(error) if error.is_retryable() => error,
+                result => {
+                    self.handle.state().start_error = None;
+                    return result;
+                }
+            };
+            tracing::warn!(error = %inert(chain(&error)), "the service cannot start yet; retrying");
+            self.handle.state().start_error = Some(chain(&error));
+            let delay = tokio::time::sleep(backoff::delay(failures, FIRST_DELAY, MAX_DELAY));
+            self.handle.stop.run_until_cancelled(delay).await.ok_or(error)?;
+            failures = failures.saturating_add(1);
+        }
+    }
+}

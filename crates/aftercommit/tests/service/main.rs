@@ -1,0 +1,6 @@
+//! `Service` and its test harness, on SQLite and the in-memory broker.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
+
+mod defaults;
+mod fixture;
+mod lifecycle;
