@@ -78,10 +78,11 @@ impl Connection {
         self.run("write", write).await.inspect_err(|error| {
             // The server reports the writes that it ran when it closes their connection.
             if !has_run.load(Ordering::Relaxed) {
+                let cause = std::error::Error::source(error).and_then(|source| source.downcast_ref());
                 self.database.server().engine.report_lost(
                     self.id.1,
                     [value],
-                    error.fault() == Fault::Aborted,
+                    matches!(cause, Some(Error::IdleTimeout)),
                 );
             }
         })
