@@ -1,5 +1,7 @@
 //! Handler failures and their classification.
 
+mod convert;
+
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
@@ -58,9 +60,17 @@ impl fmt::Display for FailureClass {
 
 /// The error returned by a handler.
 ///
-/// Any error converts with `?` into a [`FailureClass::Transient`] that is not [stated](Self::is_stated). The store
-/// inspects such errors and treats a deadlock, serialization failure or lost connection accordingly. A class that the
-/// handler states explicitly is never reclassified.
+/// Any error, including `anyhow::Error` and [`BoxError`], converts with `?` into a [`FailureClass::Transient`] that is not
+/// [stated](Self::is_stated). The store inspects such errors and treats a deadlock, serialization failure or lost connection
+/// accordingly. A class that the handler states explicitly is never reclassified.
+///
+/// A failure also converts into `anyhow::Error` and `Box<dyn Error>`. It keeps its class inside the former:
+///
+/// ```
+/// # use aftercommit_core::{Failure, FailureClass};
+/// let error = anyhow::Error::from(Failure::invariant("no such order")).context("shipping");
+/// assert_eq!(Failure::from(error).class(), FailureClass::Invariant);
+/// ```
 pub struct Failure {
     class: FailureClass,
     stated: bool,
@@ -98,13 +108,26 @@ impl Failure {
     /// accepts `anyhow::Error` and other boxed errors.
     #[must_use]
     pub fn caused_by(reason: impl Into<String>, source: impl Into<BoxError>) -> Self {
-        Self {
-            class: FailureClass::Transient,
-            stated: false,
-            retry_delay: None,
-            reason: reason.into(),
-            source: Some(source.into()),
+        let failure = Self { stated: false, ..Self::transient(reason) }.with_source(source);
+        let inner = failure.find::<convert::AsError>().map(|inner| inner.0.without_source());
+        failure.inherit(inner)
+    }
+
+    /// States the class that `class_of` returns for an `E` among the sources, unless a class is already stated. Return `None` for
+    /// database errors, which the store classifies.
+    #[must_use]
+    pub fn classify<E: Error + 'static>(self, class_of: impl FnOnce(&E) -> Option<FailureClass>) -> Self {
+        match self.find().filter(|_| !self.stated).and_then(class_of) {
+            Some(class) => Self { class, stated: true, ..self },
+            None => self,
         }
+    }
+
+    /// Returns the first `E` in the chain of sources.
+    #[must_use]
+    pub fn find<E: Error + 'static>(&self) -> Option<&E> {
+        let first: &(dyn Error + 'static) = self.source()?;
+        std::iter::successors(Some(first), |&error| error.source()).find_map(|error| error.downcast_ref())
     }
 
     fn stated(class: FailureClass, reason: impl Into<String>) -> Self {
@@ -170,19 +193,6 @@ impl Failure {
     }
 }
 
-impl<E: Error + Send + Sync + 'static> From<E> for Failure {
-    fn from(error: E) -> Self {
-        Self {
-            class: FailureClass::Transient,
-            stated: false,
-            retry_delay: None,
-            reason: error.to_string(),
-            source: Some(Box::new(error)),
-        }
-    }
-}
-
-// `Failure` cannot implement `Error`: the conversion above would overlap with `From<T> for T`.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.class, self.reason)

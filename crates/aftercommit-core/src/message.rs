@@ -3,6 +3,7 @@
 pub mod json;
 
 use std::any::Any;
+use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -86,11 +87,23 @@ impl Message {
         Self { body: Some(body.into()), ..Self::default() }
     }
 
-    /// Sets the native id.
+    /// Sets the native id from a `&String`, or from anything that converts into [`Bytes`].
     #[must_use]
-    pub fn with_id(mut self, id: impl Into<Bytes>) -> Self {
-        self.id = Some(id.into());
+    pub fn with_id(mut self, id: impl IntoId<dyn IdKind<Of = impl Sized>>) -> Self {
+        self.id = Some(id.into_id());
         self
+    }
+
+    /// Sets the schema version.
+    #[must_use]
+    pub fn with_schema_version(self, version: impl Display) -> Self {
+        Self { schema_version: Some(version.to_string()), ..self }
+    }
+
+    /// Sets the aggregate id.
+    #[must_use]
+    pub fn with_aggregate_id(self, id: impl Display) -> Self {
+        Self { aggregate_id: Some(id.to_string()), ..self }
     }
 
     /// Sets the event type.
@@ -155,6 +168,33 @@ impl Message {
         // If another type is already cached, this one is decoded on every call.
         let _ = self.decoded.0.set(Arc::clone(&value) as Arc<dyn Any + Send + Sync>);
         Ok(value)
+    }
+}
+
+/// An argument of [`Message::with_id`]. `Kind` is inferred, and only keeps the implementations apart.
+#[diagnostic::on_unimplemented(
+    note = "pass a `String`, a `&String`, a literal or bytes; convert other ids with `.to_string()`"
+)]
+pub trait IntoId<Kind: ?Sized> {
+    /// Returns the id's bytes.
+    fn into_id(self) -> Bytes;
+}
+
+/// Lets `with_id` infer its kind without a named type parameter: `impl Trait` can be nested only as an associated type.
+#[doc(hidden)]
+pub trait IdKind {
+    type Of;
+}
+
+impl<T: Into<Bytes>> IntoId<dyn IdKind<Of = Bytes>> for T {
+    fn into_id(self) -> Bytes {
+        self.into()
+    }
+}
+
+impl IntoId<dyn IdKind<Of = String>> for &String {
+    fn into_id(self) -> Bytes {
+        self.clone().into()
     }
 }
 

@@ -16,6 +16,7 @@ use tokio_util::sync::DropGuard;
 pub use self::builder::DeduplicatorBuilder;
 pub use self::error::OnceError;
 use self::in_flight::InFlight;
+use crate::handler::call::lost_connection;
 use crate::lane::sessions::Sessions;
 use crate::lane::transaction::claim;
 use crate::metrics::Metrics;
@@ -61,7 +62,8 @@ impl<S: InboxStore> Deduplicator<S> {
     /// Runs `effect` unless the inbox has a record of `id`, and commits its writes together with that record.
     ///
     /// Returns the closure's value after the commit, or `None` for a duplicate. While another call or process has the id in an open
-    /// transaction, this one waits for its outcome. The closure follows the rules of a [`Handler`](crate::Handler).
+    /// transaction, this one waits for its outcome. The closure follows the rules of a [`Handler`](crate::Handler), and
+    /// `?` in it accepts any error, including `anyhow::Error`.
     ///
     /// # Errors
     /// [`OnceError`]. Do not acknowledge the message. Calling again with the same id is always safe.
@@ -74,10 +76,8 @@ impl<S: InboxStore> Deduplicator<S> {
         id: &str,
         effect: impl AsyncFnOnce(&mut S::Connection) -> Result<T, Failure>,
     ) -> Result<Option<T>, OnceError> {
-        let Shared { metrics, in_flight, .. } = &*self.0;
+        let metrics = &self.0.metrics;
         let id = MessageId::new(id)?;
-        // Copies of a slow message wait without a connection, so that they do not delay other ids.
-        let _turn = in_flight.enter(&id).await;
         let result = self.0.transact(&id, effect).await;
         match &result {
             Ok(Some(_)) => metrics.outcome(Outcome::Applied),
@@ -96,17 +96,27 @@ impl<S: InboxStore> Shared<S> {
         id: &MessageId,
         effect: impl AsyncFnOnce(&mut S::Connection) -> Result<T, Failure>,
     ) -> Result<Option<T>, OnceError> {
-        let _permit = self.lanes.acquire().await;
-        let mut lane = self.sessions.for_lane();
-        let (mut session, is_new) = self.claim(lane.take().await, id).await?;
+        let started = Instant::now();
+        let remaining = || self.deadline.saturating_sub(started.elapsed());
+        let expired = |_| OnceError::DeadlineExceeded(self.deadline);
+        // Copies of a slow message wait without a connection, so that they do not delay other ids.
+        let _turn = timeout(remaining(), self.in_flight.enter(id)).await.map_err(expired)?;
+        let queue = async {
+            let (permit, mut lane) = (self.lanes.acquire().await, self.sessions.for_lane());
+            let idle = lane.take().await;
+            (permit, lane, idle)
+        };
+        // Without this reserve, every call would get its lane too late to finish during an overload.
+        let (_permit, mut lane, idle) = timeout(remaining() / 2, queue).await.map_err(expired)?;
+        let (mut session, is_new) = timeout(remaining(), self.claim(idle, id)).await.map_err(expired)??;
         if !is_new {
             // This waits until the existing record is durable.
             session.rollback().await?;
             lane.put(Some(session), true);
             return Ok(None);
         }
-        let called = timeout(self.deadline, effect(session.connection())).await;
-        match called.map_err(|_| OnceError::DeadlineExceeded(self.deadline))? {
+        let called = timeout(remaining(), effect(session.connection())).await;
+        match called.map_err(expired)? {
             Ok(value) => {
                 session.prove_and_commit(&self.consumer, &[id]).await?;
                 lane.put(Some(session), true);
@@ -120,7 +130,10 @@ impl<S: InboxStore> Shared<S> {
                 match session.rollback().await {
                     Ok(()) => {}
                     Err(ended) if is_caused_by::<PartlyApplied>(&ended) => return Err(ended.into()),
-                    Err(_) => return Err(error),
+                    Err(ended) => {
+                        let OnceError::Failed(failure) = &error else { return Err(error) };
+                        return Err(lost_connection(failure, &ended).map_or(error, OnceError::Store));
+                    }
                 }
                 let had_conflict = session.had_conflict();
                 lane.put(Some(session), true);
@@ -140,7 +153,7 @@ impl<S: InboxStore> Shared<S> {
         mut idle: Option<S::Session>,
         id: &MessageId,
     ) -> Result<(S::Session, bool), StoreError> {
-        let (started, mut conflicts) = (Instant::now(), 0);
+        let mut conflicts = 0;
         loop {
             let is_reused = idle.is_some();
             let mut session = match idle.take() {
@@ -152,7 +165,7 @@ impl<S: InboxStore> Shared<S> {
                 Err(error) => error,
             };
             // Another process may hold the claim for longer than the lock timeout.
-            if error.fault() == Fault::Conflict && started.elapsed() < self.deadline {
+            if error.fault() == Fault::Conflict {
                 if session.rollback().await.is_ok() {
                     idle = Some(session);
                 }

@@ -9,7 +9,8 @@
 //! | [`leased_with_state`] | `async fn(T, Lease, &State) -> Result<Output, Failure>` |
 //! | [`Leased::commit_with_fn`](crate::lease::Leased::commit_with_fn) | `async fn(&mut Connection, &Output[, &Message][, &State]) -> Result<Handled, Failure>` |
 //!
-//! A function takes `&State` last if, and only if, its handler has [state](FnHandler::with_state).
+//! A function takes `&State` last if, and only if, its handler has [state](FnHandler::with_state). With [`AnyResult`], it may
+//! return `anyhow::Result<()>` or your own error.
 //!
 //! ```
 //! # use aftercommit_core::Failure;
@@ -36,14 +37,19 @@
 //! ```
 
 mod batch;
+mod event;
 mod lease;
+mod result;
 mod signature;
 mod single;
 
 use std::marker::PhantomData;
 
 pub use self::batch::{RawBatch, TypedBatch, raw_batch_fn, typed_batch_fn};
+pub use self::event::EventFn;
+pub(crate) use self::event::Target;
 pub use self::lease::leased_with_state;
+pub use self::result::{AnyResult, Converted};
 pub use self::signature::{NoState, Signature, State};
 pub use self::single::{Decoded, Raw, raw_fn, typed_fn, typed_with_fn};
 

@@ -48,6 +48,13 @@ pub trait Handler<S: InboxStore>: Send + Sync + 'static {
         Ok(())
     }
 
+    /// As [`Consumer::circuit_breaker_ignores`](crate::Consumer::circuit_breaker_ignores). Default: `false`. A handler that wraps
+    /// another should forward it.
+    fn circuit_breaker_ignores(&self, message: &Message) -> bool {
+        let _ = message;
+        false
+    }
+
     /// Handles a message.
     ///
     /// # Errors

@@ -44,6 +44,8 @@ pub mod retention;
 mod scheduler;
 mod settle;
 pub mod store;
+#[doc(hidden)]
+pub mod test_mode;
 #[cfg(test)]
 mod testing;
 
@@ -53,7 +55,9 @@ pub use consumer::running::Running;
 pub use consumer::shutdown::shutdown_signal;
 pub use deduplicator::{Deduplicator, DeduplicatorBuilder, OnceError};
 pub use error::ConsumerError;
-pub use function::{leased_with_state, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn};
+pub use function::{
+    AnyResult, leased_with_state, raw_batch_fn, raw_fn, typed_batch_fn, typed_fn, typed_with_fn,
+};
 pub use handler::decode::{cloud_event_data, json};
 pub use handler::router::Router;
 pub use handler::sequence::{Advance, SequenceStore, Sequenced, sequenced};

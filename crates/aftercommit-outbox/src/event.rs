@@ -1,6 +1,8 @@
 //! The events that producers append to the outbox.
 
-use aftercommit_core::{Destination, IdError, Message, MessageId};
+use std::fmt::Display;
+
+use aftercommit_core::{Destination, EventType, IdError, Message, MessageId};
 
 /// In bytes.
 const MAX_AGGREGATE_ID: usize = 255;
@@ -8,11 +10,12 @@ const MAX_AGGREGATE_ID: usize = 255;
 /// A message to publish once the transaction that [appends](crate::OutboxStore::append) it has committed.
 ///
 /// ```
-/// # use aftercommit_core::{Destination, Message};
+/// # use aftercommit_core::{BoxError, EventType};
 /// # use aftercommit_outbox::{Event, OutboxStore};
-/// async fn order_created<S: OutboxStore>(outbox: &S, tx: &mut S::Connection) -> Result<(), aftercommit_core::BoxError> {
-///     let message = Message::new(r#"{"orderId":"order-1"}"#).with_id("evt-1").with_type("order.created");
-///     let event = Event::new(Destination::new("orders.events"), message)?;
+/// # #[derive(serde::Serialize)] struct OrderPlaced { order_id: i64 }
+/// # impl EventType for OrderPlaced { const TOPIC: &str = "orders"; const TYPE: &str = "order.placed"; }
+/// async fn place<S: OutboxStore>(outbox: &S, tx: &mut S::Connection, order_id: i64) -> Result<(), BoxError> {
+///     let event = Event::of(&OrderPlaced { order_id })?.in_sequence(order_id, 1)?;
 ///     Ok(outbox.append(tx, &[event]).await?)
 /// }
 /// ```
@@ -25,6 +28,18 @@ pub struct Event {
 }
 
 impl Event {
+    /// Creates an event with a JSON body, a random id, and the topic, type and version of `E`. The type is also the routing key.
+    ///
+    /// # Errors
+    /// [`EventError::Json`] if `body` does not serialize, or as [`new`](Self::new).
+    pub fn of<E: EventType + serde::Serialize>(body: &E) -> Result<Self, EventError> {
+        let body =
+            serde_json::to_vec(body).map_err(|error| EventError::Json { reason: error.to_string() })?;
+        let message = Message::new(body).with_id(uuid::Uuid::new_v4().to_string());
+        let destination = Destination::new(E::TOPIC).with_routing_key(E::TYPE);
+        Self::new(destination, message.with_type(E::TYPE).with_schema_version(E::VERSION))
+    }
+
     /// Creates an event. The message's id becomes the event id, which stays the same on every resend.
     ///
     /// # Errors
@@ -53,6 +68,43 @@ impl Event {
             }
         }
         Ok(Self { id, sequence: None, destination, message })
+    }
+
+    /// Replaces the event id, by which consumers deduplicate. Different events need different ids.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn with_id(self, id: impl Display) -> Result<Self, EventError> {
+        self.with_message(|message| message.id = Some(id.to_string().into()))
+    }
+
+    /// Sets the entity that the event is about, which is also its default ordering key.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn with_aggregate_id(self, id: impl Display) -> Result<Self, EventError> {
+        self.with_message(|message| message.aggregate_id = Some(id.to_string()))
+    }
+
+    /// Sets the [aggregate id](Self::with_aggregate_id) and the event's [number](Self::with_sequence) within it.
+    ///
+    /// # Errors
+    /// As those two methods.
+    pub fn in_sequence(
+        self,
+        aggregate_id: impl Display,
+        sequence: impl Into<i64>,
+    ) -> Result<Self, EventError> {
+        self.with_aggregate_id(aggregate_id)?.with_sequence(sequence.into())
+    }
+
+    /// Changes any field of the message, such as its correlation id or headers.
+    ///
+    /// # Errors
+    /// As [`new`](Self::new) and [`with_sequence`](Self::with_sequence).
+    pub fn with_message(mut self, change: impl FnOnce(&mut Message)) -> Result<Self, EventError> {
+        change(&mut self.message);
+        self.sequence.into_iter().try_fold(Self::new(self.destination, self.message)?, Self::with_sequence)
     }
 
     /// Sets the event's number within its aggregate, from 1 and without gaps. It orders publishing and is sent as a
@@ -127,6 +179,12 @@ pub enum EventError {
     /// A sequence was set on a message without an aggregate id.
     #[error("a sequence needs an aggregate id")]
     NoAggregate,
+    /// The body has no JSON form, such as a map whose keys are not strings.
+    #[error("the event does not serialize as JSON: {reason}")]
+    Json {
+        /// The serializer's error.
+        reason: String,
+    },
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! Classification of sqlx errors that does not depend on the database.
 
 use std::error::Error;
+use std::sync::Arc;
 
 use aftercommit_inbox::Fault;
+use sqlx::error::DatabaseError;
 
 /// Classifies errors that carry no database error code.
 pub(crate) fn of_driver(error: &sqlx::Error) -> Option<Fault> {
@@ -19,14 +21,19 @@ pub(crate) fn of_driver(error: &sqlx::Error) -> Option<Fault> {
     }
 }
 
-/// Returns the first fault that `classify` finds in an error's source chain.
+/// Returns the first fault in an error's source chain. `classify` is for the errors that the database returned.
 pub(crate) fn classify_chain(
     error: &(dyn Error + 'static),
-    classify: impl Fn(&sqlx::Error) -> Option<Fault>,
+    classify: fn(&(dyn DatabaseError + 'static)) -> Option<Fault>,
 ) -> Option<Fault> {
     let mut next = Some(error);
     while let Some(error) = next {
-        if let Some(fault) = error.downcast_ref::<sqlx::Error>().and_then(&classify) {
+        let driver = (error.downcast_ref::<sqlx::Error>())
+            .or_else(|| error.downcast_ref().map(Box::as_ref))
+            .or_else(|| error.downcast_ref().map(Arc::as_ref));
+        // A transparent wrapper hides the `sqlx::Error`, but not this source of it.
+        let returned = error.downcast_ref::<Box<dyn DatabaseError>>();
+        if let Some(fault) = driver.and_then(of_driver).or_else(|| classify(&**returned?)) {
             return Some(fault);
         }
         next = error.source();

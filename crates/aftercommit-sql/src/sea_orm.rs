@@ -140,11 +140,12 @@ pub(crate) fn source_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn
         }
     }
     static POOL_TIMED_OUT: sqlx::Error = sqlx::Error::PoolTimedOut;
-    match (error.downcast_ref(), error.downcast_ref()) {
-        (Some(RuntimeErr::SqlxError(error)), _) => Some(&**error),
+    match error.downcast_ref() {
+        Some(RuntimeErr::SqlxError(error)) => Some(&**error),
         // SeaORM replaces sqlx's errors for an exhausted or closed pool.
-        (_, Some(DbErr::ConnectionAcquire(_))) => Some(&POOL_TIMED_OUT),
+        _ if error.is::<::sea_orm::ConnAcquireErr>() => Some(&POOL_TIMED_OUT),
         _ => in_transaction::<DbErr>(error, |error| Some(error))
+            .or_else(|| in_transaction::<anyhow::Error>(error, |error| Some(&**error)))
             .or_else(|| in_transaction::<BoxError>(error, |error| Some(&**error)))
             .or_else(|| {
                 in_transaction::<Failure>(error, |failure| {

@@ -55,6 +55,7 @@
 //! | `outbox-sql` | Only [`sql::OutboxSql`], to append events with any driver; each database and `sea-orm` include it |
 //! | `avro` | [`avro`](mod@avro): Avro bodies as JSON, with schemas from a Schema Registry |
 //! | `otel` | [W3C trace context](aftercommit_core::trace) from the producer to the handler, with tracing-opentelemetry |
+//! | `testing` | [`testing`]: runs a [`Service`] in a test, without a broker |
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
 //! | `console` | [`console`](mod@console): the web console as an axum router |
 //! | `admin` | [`admin`](mod@admin): the audited operations and reports behind the console and the CLI; `console` includes it |
@@ -72,6 +73,7 @@
         feature = "sea-orm",
         feature = "avro",
         feature = "endpoints",
+        feature = "testing",
         feature = "console"
     )),
     allow(rustdoc::broken_intra_doc_links)
@@ -80,6 +82,9 @@
 mod connect;
 #[cfg(feature = "endpoints")]
 pub mod endpoints;
+mod service;
+#[cfg(feature = "testing")]
+pub mod testing;
 
 #[cfg(feature = "admin")]
 pub use aftercommit_admin as admin;
@@ -100,19 +105,26 @@ pub use aftercommit_pulsar as pulsar;
 pub use aftercommit_rabbitmq as rabbitmq;
 #[cfg(feature = "rocketmq")]
 pub use aftercommit_rocketmq as rocketmq;
-#[cfg(any(feature = "sqlx-postgres", feature = "sqlx-mysql", feature = "sqlx-sqlite", feature = "outbox-sql"))]
+#[cfg(any(
+    feature = "sqlx-postgres",
+    feature = "sqlx-mysql",
+    feature = "sqlx-sqlite",
+    feature = "outbox-sql"
+))]
 pub use aftercommit_sql as sql;
 #[cfg(feature = "sqlqueue")]
 pub use aftercommit_sqlqueue as sqlqueue;
 
 pub use aftercommit_core::{
-    Broker, Converter, Destination, Failure, FailureClass, FailureStorage, IdPolicy, IdSource, Message,
-    MissingId, Outgoing, Publisher, RetryPolicy, Subscription,
+    Broker, Converter, Destination, EventType, Failure, FailureClass, FailureStorage, IdPolicy, IdSource,
+    Message, MissingId, Outgoing, Publisher, RetryPolicy, Subscription,
 };
 pub use aftercommit_inbox::{
-    BatchHandler, Consumer, ConsumerError, DeadLetters, Deduplicator, Handled, Handler, Health, Lease,
-    LeaseHandler, OnceError, Outcome, Retention, Router, Running, SequenceStore, batch_fn, handler_fn,
+    AnyResult, BatchHandler, Consumer, ConsumerError, DeadLetters, Deduplicator, Handled, Handler, Health,
+    Lease, LeaseHandler, OnceError, Outcome, Retention, Router, Running, SequenceStore, batch_fn, handler_fn,
     lease_fn, leased, leased_with_state, raw_batch_fn, raw_fn, sequenced, shutdown_signal, typed,
     typed_batch_fn, typed_fn, typed_with, typed_with_fn,
 };
+pub use aftercommit_outbox::Event;
 pub use connect::{ConnectError, PRODUCTS, Product, connect, product_of};
+pub use service::{Service, ServiceError, ServiceHandle};

@@ -7,7 +7,9 @@ use std::time::Duration;
 use aftercommit_core::{
     Broker, Destination, Failure, Message, MessageId, Outgoing, RetryPolicy, Subscription,
 };
-use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Outcome, Running, Session as _, handler_fn};
+use aftercommit_inbox::{
+    Consumer, Handled, InboxStore as _, Outcome, Router, Running, Session as _, handler_fn,
+};
 use aftercommit_model_store::{Database, ModelStore};
 use test_support::suites::{AnySession, AnyStore};
 use tokio::time::{Instant, sleep};
@@ -79,7 +81,8 @@ impl Service {
                 }
             })
         });
-        let consumer = Consumer::new(AnyStore::full(database.connect(10)), handler)
+        let router = Router::new().on_type("order", handler).ignore_others();
+        let consumer = Consumer::new(AnyStore::full(database.connect(10)), router)
             .shutdown_timeout(SHUTDOWN_TIMEOUT)
             .circuit_breaker()
             .circuit_breaker_ignores(|message| is(message, "ignored"));
@@ -92,6 +95,7 @@ impl Service {
         let publisher = self.broker.publisher().await.unwrap();
         for id in numbers.map(|number| format!("{kind}{number}")) {
             let message = Message::new("").with_key(key.unwrap_or(&id).to_owned()).with_id(id);
+            let message = message.with_type(if kind == "unrouted" { kind } else { "order" });
             publisher
                 .publish(Outgoing::new(Destination::new("").with_routing_key("orders"), message))
                 .await
@@ -137,13 +141,13 @@ async fn single_key_resumes_within_ten_seconds_of_any_outage(database: &Database
 async fn ignored_and_rejected_messages_do_not_hide_an_outage(database: &Database, _: &ModelStore) {
     let service = Service::start(database, STORED_IN_ORDER, SECOND * 61).await;
     for number in 0..60 {
-        for kind in ["good", "ignored", "rejected"] {
+        for kind in ["good", "ignored", "unrouted", "rejected"] {
             service.publish(kind, number..number + 1, None).await;
         }
         sleep(SECOND).await;
     }
     assert!(service.is_open());
-    assert_eq!((service.applied_after(11).await, attempts(database)), (120, 0));
+    assert_eq!((service.applied_after(11).await, attempts(database)), (180, 0));
 }
 
 async fn thousand_bad_messages_delay_a_good_one_by_seconds(database: &Database, _: &ModelStore) {

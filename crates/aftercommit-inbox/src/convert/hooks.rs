@@ -15,6 +15,9 @@ pub(crate) struct Hooks {
     pub(crate) converters: Vec<Arc<dyn Converter>>,
     pub(crate) key: Option<Arc<dyn Fn(&Message) -> Option<Bytes> + Send + Sync>>,
     pub(crate) ignored: Option<Arc<dyn Fn(&Message) -> bool + Send + Sync>>,
+    /// Set in [test mode](crate::test_mode).
+    pub(crate) test: Option<crate::test_mode::Observer>,
+    pub(crate) ignored_by_handler: Option<Arc<dyn Fn(&Message) -> bool + Send + Sync>>,
     pub(crate) key_version: Option<String>,
     pub(crate) on_committed: Option<Arc<dyn Fn(&Message) + Send + Sync>>,
 }
@@ -34,7 +37,7 @@ impl Hooks {
 
     /// The message is already committed, so a panic must not prevent its acknowledgement.
     pub(crate) fn is_ignored(&self, message: &Message) -> bool {
-        self.ignored.as_ref().is_some_and(|it| catch(|| it(message)).unwrap_or(true))
+        self.ignored.iter().chain(&self.ignored_by_handler).any(|it| catch(|| it(message)).unwrap_or(true))
     }
 
     pub(crate) fn committed(&self, message: &Message) {

@@ -52,7 +52,8 @@ impl<S: InboxStore> DeduplicatorBuilder<S> {
         self
     }
 
-    /// The timeout of one closure, and of the wait for another process's transaction with the same id. Default: 60 s.
+    /// The timeout of one call until its closure returns, including the waits for a lane, a connection and another call with the
+    /// same id. A call waits for a lane for at most half of its time. The commit is never interrupted. Default: 60 s.
     #[must_use]
     pub const fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;

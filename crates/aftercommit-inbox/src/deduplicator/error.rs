@@ -16,8 +16,10 @@ pub enum OnceError {
     /// The closure returned this failure, and its writes were rolled back.
     #[error("the handler failed: {}", .0.chain())]
     Failed(Failure),
-    /// The closure exceeded the [deadline](super::DeduplicatorBuilder::deadline), and its writes were rolled back.
-    #[error("the handler exceeded its deadline of {0:?}")]
+    /// The call could not finish within the [deadline](super::DeduplicatorBuilder::deadline), and any writes were rolled back.
+    #[error(
+        "the call could not finish within its deadline of {0:?}, which includes waiting for a lane and the database"
+    )]
     DeadlineExceeded(Duration),
     /// A statement of the inbox or the closure met a conflict or an outage, or the proof failed. After [`Fault::Unknown`] the
     /// transaction may have committed.

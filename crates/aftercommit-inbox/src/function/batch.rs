@@ -70,7 +70,8 @@ where
         let decoded: Vec<Arc<T>> =
             messages.iter().map(|message| message.decode_once(json::<T>)).collect::<Result<_, _>>()?;
         let bodies: Vec<&T> = decoded.iter().map(Arc::as_ref).collect();
-        self.function.invoke(db, &bodies, messages, &self.state).await
+        let handled = self.function.invoke(db, &bodies, messages, &self.state).await?;
+        Ok(if self.function.has_one_result() { handled.repeat(messages.len()) } else { handled })
     }
 }
 
@@ -83,6 +84,7 @@ where
     X: Send + Sync + 'static,
 {
     async fn handle(&self, db: &mut S::Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
-        self.function.invoke(db, messages, (), &self.state).await
+        let handled = self.function.invoke(db, messages, (), &self.state).await?;
+        Ok(if self.function.has_one_result() { handled.repeat(messages.len()) } else { handled })
     }
 }

@@ -27,6 +27,7 @@ impl<X> std::fmt::Debug for State<X> {
 #[diagnostic::on_unimplemented(
     message = "this function does not have the signature of an aftercommit handler",
     label = "expected an `async fn({A}, {B}, …) -> Result<{Output}, Failure>`",
+    note = "to return `anyhow::Result`, your own error or `()`, import `AnyResult` and pass `function.any_result()`, or use `Router::event`",
     note = "typed_fn takes `async fn(&mut Connection, &T)`, optionally followed by `&Message`; raw_fn takes `async fn(&mut Connection, &Message)`",
     note = "the batch forms take `&[&T]` or `&[&Message]` and return `Vec<Handled>`",
     note = "leased_with_state takes `async fn(T, Lease, &State)`; commit_with_fn takes `async fn(&mut Connection, &Output)`",
@@ -40,6 +41,12 @@ pub trait Signature<'a, A, B, C, X, Output, Args>: Send + Sync + 'static {
 
     /// Calls the function with the arguments that it takes.
     fn invoke(&self, a: A, b: B, c: C, state: &'a X) -> Self::Future;
+
+    /// Whether a batch function's only result stands for all its messages.
+    #[doc(hidden)]
+    fn has_one_result(&self) -> bool {
+        false
+    }
 }
 
 #[diagnostic::do_not_recommend]

@@ -114,3 +114,14 @@ pub(crate) fn store_failure(error: StoreError) -> Failure {
         _ => error.into(),
     }
 }
+
+/// Returns the outage that a handler's I/O error amounts to, given the error of the rollback after it.
+///
+/// A transparent wrapper hides the driver's error and leaves an I/O error that could be any service's. It counts as the database's
+/// only if the connection is in fact lost.
+pub(crate) fn lost_connection(failure: &Failure, rollback: &StoreError) -> Option<StoreError> {
+    (rollback.fault() == Fault::Unavailable
+        && !failure.is_stated()
+        && failure.find::<std::io::Error>().is_some())
+    .then(|| StoreError::new(Fault::Unavailable, failure.chain()))
+}

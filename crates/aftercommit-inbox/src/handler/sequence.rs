@@ -184,6 +184,10 @@ where
         self.handler.decode(message)
     }
 
+    fn circuit_breaker_ignores(&self, message: &Message) -> bool {
+        self.handler.circuit_breaker_ignores(message)
+    }
+
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let Some((aggregate, sequence)) = self.position(message)? else {
             return self.handler.handle(db, message).await;

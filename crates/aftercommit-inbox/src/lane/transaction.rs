@@ -7,7 +7,7 @@ use tracing::Span;
 
 use crate::failures::{StoredRow, stored_rows};
 use crate::handler::Handled;
-use crate::handler::call::{AnyHandler, CallError, in_span};
+use crate::handler::call::{AnyHandler, CallError, in_span, lost_connection};
 use crate::health::Busy;
 use crate::lane::batch_size::BATCH_BUDGET;
 use crate::lane::context::Context;
@@ -87,6 +87,11 @@ impl<S: InboxStore> Transaction<'_, S> {
                 if let (Fault::Aborted, TransactionEnd::Failed { failed, .. }) = (error.fault(), &mut ended) {
                     failed.error = format!("{error}: {}", failed.error);
                     failed.broke_transaction = true;
+                }
+                if let TransactionEnd::Failed { failed: Failed { returned: Some(failure), .. }, .. } = &ended
+                    && let Some(error) = lost_connection(failure, &error)
+                {
+                    ended = TransactionEnd::Unavailable { explicit: false, error };
                 }
             }
         }
@@ -197,7 +202,7 @@ impl<S: InboxStore> Transaction<'_, S> {
             return Some(StoreError::new(fault, failure.chain()));
         }
         // A statement of the store, such as that of a sequence, may have timed out on another instance's lock.
-        let is_locked = failure.source()?.downcast_ref::<StoreError>()?.fault() == Fault::Conflict;
+        let is_locked = failure.find::<StoreError>()?.fault() == Fault::Conflict;
         is_locked.then(|| StoreError::new(Fault::Conflict, failure.chain()).with_source(ClaimHeld))
     }
 

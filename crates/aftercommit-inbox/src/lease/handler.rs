@@ -59,7 +59,8 @@ pub struct Leased<T, F> {
 /// Creates a lease handler from an async function that takes the JSON body as a `T`.
 ///
 /// A body that does not decode is poison. The function returns [`Handled`], or any value for
-/// [`commit_with_fn`](Leased::commit_with_fn). Pass the handler to [`Consumer::leased`](crate::Consumer::leased).
+/// [`commit_with_fn`](Leased::commit_with_fn). Pass the handler to [`Consumer::leased`](crate::Consumer::leased). For other
+/// results, see [`AnyResult`](crate::AnyResult).
 ///
 /// ```
 /// # async fn send_sms(phone: &str, idempotency_key: &str) -> std::io::Result<()> { Ok(()) }

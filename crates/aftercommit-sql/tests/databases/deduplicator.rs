@@ -8,7 +8,7 @@ use aftercommit_core::{Failure, Fault};
 use aftercommit_inbox::retention::ProgressReport;
 use aftercommit_inbox::{ConsumerError, Deduplicator, OnceError, Retention, RetentionStore};
 use aftercommit_sql::PgInbox;
-use futures_util::future::join_all;
+use futures_util::future::{FutureExt as _, join_all};
 use tokio::sync::Notify;
 
 use crate::database::{Database, HOUR, Store, billing};
@@ -18,6 +18,7 @@ on_each_database!(
     concurrent_duplicates_have_one_effect_and_wait_for_its_commit,
     failed_call_is_rolled_back_and_a_waiting_duplicate_is_applied,
     dropped_or_timed_out_call_is_rolled_back,
+    deadline_includes_waiting_for_a_lane_or_another_call,
     closure_that_ends_the_transaction_is_not_reported_as_applied,
     ids_are_validated_and_scoped_by_consumer,
     retention_prunes_unless_a_source_of_the_consumer_is_behind,
@@ -122,6 +123,31 @@ async fn dropped_or_timed_out_call_is_rolled_back<S: Store>(database: &Database<
     assert!(matches!(error, OnceError::DeadlineExceeded(_)) && error.is_retryable(), "{error:?}");
     assert_eq!(apply(database, &inbox, "b").await.unwrap(), Some(()));
     assert_eq!(database.stage.effects().await.unwrap(), ["a", "b"]);
+}
+
+async fn deadline_includes_waiting_for_a_lane_or_another_call<S: Store>(database: &Database<S>) {
+    let (first, entered, release) = (instance(database).await, Notify::new(), Notify::new());
+    let builder = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing");
+    let second = builder.lanes(1).deadline(Duration::from_millis(200)).start().await.unwrap();
+    let hold = async |_: &mut S::Connection| {
+        entered.notify_one();
+        release.notified().await;
+        Ok(())
+    };
+    let waiting = async {
+        entered.notified().await;
+        // This call waits for the claim. While it is not polled, it keeps the id and the only lane.
+        let mut claiming = Box::pin(apply(database, &second, "a"));
+        assert!(claiming.as_mut().now_or_never().is_none());
+        let (same_id, other_id) = tokio::join!(apply(database, &second, "a"), apply(database, &second, "b"));
+        for result in [same_id, other_id, claiming.await, apply(database, &second, "a").await] {
+            assert!(matches!(result, Err(OnceError::DeadlineExceeded(_))), "{result:?}");
+        }
+        release.notify_one();
+    };
+    assert_eq!(tokio::join!(first.once("a", hold), waiting).0.unwrap(), Some(()));
+    assert_eq!(apply(database, &first, "b").await.unwrap(), Some(()));
+    assert_eq!(database.stage.effects().await.unwrap(), ["b"]);
 }
 
 async fn closure_that_ends_the_transaction_is_not_reported_as_applied<S: Store>(database: &Database<S>) {
@@ -246,5 +272,19 @@ async fn duplicate_waits_beyond_the_lock_timeout_for_another_process() {
     };
     let (first, duplicate) = tokio::join!(first.once("a", slow), duplicate);
     assert_eq!((first.unwrap(), duplicate.unwrap()), (Some(()), None));
+    database.remove().await;
+}
+
+#[tokio::test]
+async fn sparse_calls_reuse_their_connection() {
+    let database = Database::postgres().await;
+    let inbox = instance(&database).await;
+    let backend = async |db: &mut sqlx::PgConnection| {
+        Ok(sqlx::query_scalar::<_, i32>("SELECT pg_backend_pid()").fetch_one(db).await?)
+    };
+    let first = inbox.once("a", backend).await.unwrap();
+    // Longer than a surplus connection is kept.
+    tokio::time::sleep(Duration::from_millis(1200)).await;
+    assert_eq!(inbox.once("b", backend).await.unwrap(), first);
     database.remove().await;
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use aftercommit_core::{Failure, Message, RetryPolicy, Subscription};
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::{
-    Consumer, Handled, Lease, Router, leased, leased_with_state, raw_batch_fn, raw_fn, typed_batch_fn,
-    typed_fn, typed_with_fn,
+    AnyResult as _, Consumer, Handled, Lease, Router, leased, leased_with_state, raw_batch_fn, raw_fn,
+    typed_batch_fn, typed_fn, typed_with_fn,
 };
 use aftercommit_sql::SqliteInbox;
 use sqlx::{Connection as _, SqliteConnection};
@@ -184,4 +184,21 @@ async fn nested_transaction_that_is_dropped_last_does_not_fail_the_message() {
         let consumer = |inbox| Consumer::new(inbox, typed_fn(drop_nested)).max_batch(batch);
         assert_eq!(run(consumer, &[("a", "1"), ("b", "2"), ("c", "3")], 0).await, ["1", "2", "3"]);
     }
+}
+
+#[tokio::test]
+async fn unit_result_applies_a_whole_batch_or_a_leased_message() {
+    async fn batch(db: &mut SqliteConnection, numbers: &[&u32]) -> anyhow::Result<()> {
+        body(db, &numbers.iter().copied().sum()).await?;
+        Ok(())
+    }
+    async fn call(number: u32, _: Lease) -> anyhow::Result<()> {
+        anyhow::ensure!(number == 1, Failure::poison("too large"));
+        Ok(())
+    }
+    let messages = [("a", "1"), ("b", "2")];
+    let together =
+        |inbox| Consumer::batch(inbox, typed_batch_fn(batch.any_result())).max_batch(2).max_wait(HOUR / 120);
+    assert_eq!(run(together, &messages, 0).await, ["3"]);
+    assert!(run(|inbox| Consumer::leased(inbox, leased(call.any_result())), &messages, 1).await.is_empty());
 }

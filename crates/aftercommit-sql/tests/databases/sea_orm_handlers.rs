@@ -17,6 +17,7 @@ use tokio::sync::Barrier;
 use crate::database::{Database, SqlStore as _};
 use crate::harness::{Harness, stop};
 use crate::producer_store::{ProducerStore, event, publish_ids};
+use crate::wrapped_errors::Transparent;
 
 #[allow(unreachable_pub, reason = "SeaORM's macros need public items")]
 mod parcel {
@@ -198,7 +199,7 @@ async fn errors_are_classified_through_every_wrapper() {
     for (sql, fault) in
         [(CONFLICT, Some(Fault::Conflict)), (OUTAGE, Some(Fault::Unavailable)), ("SELECT 1 / 0", None)]
     {
-        for wrapper in 0..4 {
+        for wrapper in 0..7 {
             let mut tx = database.store.transaction().await;
             let db = SeaOrmConnection::new(&mut *tx);
             let failure: Failure = match wrapper {
@@ -210,12 +211,22 @@ async fn errors_are_classified_through_every_wrapper() {
                     });
                     nested.await.unwrap_err().into()
                 }
+                3 => Transparent(db.execute_unprepared(sql).await.unwrap_err()).into(),
+                4 => anyhow::Error::from(db.transaction(|tx| tx.execute_unprepared(sql)).await.unwrap_err())
+                    .into(),
+                5 => {
+                    let nested = db
+                        .transaction(|tx| Box::pin(async { anyhow::Ok(tx.execute_unprepared(sql).await?) }));
+                    anyhow::Error::from(nested.await.unwrap_err()).into()
+                }
                 _ => Failure::caused_by("saving the parcel", db.execute_unprepared(sql).await.unwrap_err()),
             };
             assert_eq!(classify(failure), fault, "{sql} in wrapper {wrapper}");
         }
     }
     assert_eq!(classify(DbErr::ConnectionAcquire(ConnAcquireErr::Timeout).into()), Some(Fault::Unavailable));
+    let exhausted = Transparent(DbErr::ConnectionAcquire(ConnAcquireErr::Timeout));
+    assert_eq!(classify(exhausted.into()), Some(Fault::Unavailable));
     assert_eq!(classify(DbErr::RecordNotUpdated.into()), None);
     database.remove().await;
 }

@@ -1,6 +1,7 @@
 //! Classifies MySQL's errors by number and SQLSTATE. Messages depend on `lc_messages` and are never inspected.
 
 use aftercommit_inbox::{Fault, StoreError};
+use sqlx::error::DatabaseError;
 use sqlx::mysql::MySqlDatabaseError;
 
 use crate::fault::of_driver;
@@ -44,7 +45,11 @@ pub(super) const READ_ONLY: &str = "the server is read-only; connect to the prim
 
 /// Classifies a handler's error. Unlisted errors count as a failed attempt, including a statement timeout.
 pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
-    let Some(found) = of_database(error) else { return of_driver(error) };
+    error.as_database_error().map_or_else(|| of_driver(error), of_returned)
+}
+
+pub(super) fn of_returned(error: &(dyn DatabaseError + 'static)) -> Option<Fault> {
+    let found = error.try_downcast_ref::<MySqlDatabaseError>()?;
     let (number, state) = (found.number(), found.code().unwrap_or_default());
     if CONFLICT.contains(&number) || state == "40001" {
         Some(Fault::Conflict)

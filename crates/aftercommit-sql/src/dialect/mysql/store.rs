@@ -245,6 +245,14 @@ fn reach(server: &MySqlConnectOptions, timeout: Duration) -> BoxFuture<'_, Resul
 
 impl_inbox_admin!(MySqlInbox, check::diagnose);
 
+impl aftercommit_outbox::HasOutbox for MySqlInbox {
+    type Outbox = MySqlOutbox;
+
+    fn outbox(&self) -> MySqlOutbox {
+        self.outbox()
+    }
+}
+
 #[async_trait]
 impl InboxStore for MySqlInbox {
     type Connection = MySqlConnection;
@@ -258,6 +266,10 @@ impl InboxStore for MySqlInbox {
         server::max_sessions(&self.0.pool)
     }
 
+    async fn apply_migrations(&self) -> Result<(), StoreError> {
+        self.migrate().await
+    }
+
     async fn check(&self) -> Result<(), StoreError> {
         check::run(self, Feature::Inbox).await
     }
@@ -267,7 +279,7 @@ impl InboxStore for MySqlInbox {
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        classify_chain(error, fault::of_handler)
+        classify_chain(error, fault::of_returned)
     }
 
     optional_stores!();

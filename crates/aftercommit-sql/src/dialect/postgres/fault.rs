@@ -1,6 +1,7 @@
 //! Classifies PostgreSQL errors by SQLSTATE. Messages depend on `lc_messages` and are never inspected.
 
 use aftercommit_inbox::{Fault, StoreError};
+use sqlx::error::DatabaseError;
 use sqlx::postgres::{PgDatabaseError, PgSeverity};
 
 use crate::fault::of_driver;
@@ -12,15 +13,13 @@ const DISK_FULL: &str = "53100";
 
 /// Classifies a handler's error. Unlisted errors count as a failed attempt, including a lock timeout (55P03), a
 /// statement timeout (57014) and an idle transaction timeout (25P03).
-pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
-    match of_database(error) {
-        // A schema change invalidated a prepared statement. It works again on a new connection.
-        Some(found) if found.code() == "0A000" && found.routine() == Some("RevalidateCachedQuery") => {
-            Some(Fault::Unavailable)
-        }
-        Some(found) => by_code(found.code()),
-        None => of_driver(error),
+pub(super) fn of_returned(error: &(dyn DatabaseError + 'static)) -> Option<Fault> {
+    let found = error.try_downcast_ref::<PgDatabaseError>()?;
+    // A schema change invalidated a prepared statement. It works again on a new connection.
+    if found.code() == "0A000" && found.routine() == Some("RevalidateCachedQuery") {
+        return Some(Fault::Unavailable);
     }
+    by_code(found.code())
 }
 
 /// Classifies an error of one of the store's statements other than COMMIT.

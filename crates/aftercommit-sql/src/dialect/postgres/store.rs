@@ -340,6 +340,14 @@ fn not_acquired(source: sqlx::Error) -> StoreError {
 
 impl_inbox_admin!(PgInbox, PgInbox::durability_findings);
 
+impl aftercommit_outbox::HasOutbox for PgInbox {
+    type Outbox = PgOutbox;
+
+    fn outbox(&self) -> PgOutbox {
+        self.outbox()
+    }
+}
+
 #[async_trait]
 impl InboxStore for PgInbox {
     type Connection = PgConnection;
@@ -351,6 +359,10 @@ impl InboxStore for PgInbox {
 
     fn max_sessions(&self) -> usize {
         server::max_sessions(&self.0.pool)
+    }
+
+    async fn apply_migrations(&self) -> Result<(), StoreError> {
+        self.migrate().await
     }
 
     async fn check(&self) -> Result<(), StoreError> {
@@ -381,7 +393,7 @@ impl InboxStore for PgInbox {
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        classify_chain(error, fault::of_handler)
+        classify_chain(error, fault::of_returned)
     }
 
     optional_stores!();

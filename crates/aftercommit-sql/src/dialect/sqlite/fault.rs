@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use aftercommit_inbox::{Fault, StoreError};
+use sqlx::error::DatabaseError;
 use sqlx::sqlite::SqliteError;
 
 use crate::fault::of_driver;
@@ -29,11 +30,8 @@ mod code {
 }
 
 /// Classifies a handler's error. Unlisted errors count as a failed attempt.
-pub(super) fn of_handler(error: &sqlx::Error) -> Option<Fault> {
-    match of_database(error) {
-        Some(code) => by_code(code),
-        None => of_driver(error),
-    }
+pub(super) fn of_returned(error: &(dyn DatabaseError + 'static)) -> Option<Fault> {
+    by_code(code_of(error)?)
 }
 
 /// Classifies an error of one of the store's statements other than COMMIT.
@@ -117,9 +115,11 @@ fn by_code(code: i32) -> Option<Fault> {
 }
 
 fn of_database(error: &sqlx::Error) -> Option<i32> {
-    let found = error.as_database_error()?;
-    found.try_downcast_ref::<SqliteError>()?;
-    found.code()?.parse().ok()
+    code_of(error.as_database_error()?)
+}
+
+fn code_of(error: &(dyn DatabaseError + 'static)) -> Option<i32> {
+    error.try_downcast_ref::<SqliteError>()?.code()?.parse().ok()
 }
 
 const fn primary(code: i32) -> i32 {

@@ -23,6 +23,7 @@ use super::options::SqliteInboxOptions;
 use super::outbox::SqliteOutbox;
 use super::session::SqliteSession;
 use super::statements::Statements;
+use super::transaction::SqliteWriteTransaction;
 use super::{check, fault, migrate, sequence_sql};
 use crate::clock::Clock;
 use crate::dialect::forwarding::{impl_inbox_admin, optional_stores};
@@ -126,6 +127,10 @@ impl SqliteInbox {
         Box::pin(async move {
             let mut conn = self.acquire().await?;
             let db_file = self.db_file(&mut conn).await?;
+            // Another process with a backlog may hold the write lock for long. The migration reports any error.
+            if migrate::is_current(&mut conn, &self.0.options).await.unwrap_or(false) {
+                return Ok(());
+            }
             let _guard = db_file.write_lock.lock().await;
             let result = migrate::run(&mut conn, &self.0.file(), &self.0.options).await;
             if result.is_err() {
@@ -227,6 +232,20 @@ impl SqliteInbox {
         &self.0.sequences
     }
 
+    /// Begins a write transaction, which waits in order with this process's consumers, relays and other such transactions.
+    ///
+    /// `pool().begin()` polls for SQLite's lock instead, and can fail with `SQLITE_BUSY` during a backlog. [`SqliteOutbox`] has an example.
+    ///
+    /// # Errors
+    /// [`Fault::Conflict`] if the lock is not free within [`busy_timeout`](SqliteInboxOptions::busy_timeout), as always happens inside
+    /// a transactional handler. [`Fault::Unavailable`] if there is no connection.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a dropped future holds no lock.
+    pub async fn begin(&self) -> Result<SqliteWriteTransaction, StoreError> {
+        SqliteWriteTransaction::begin(self).await
+    }
+
     /// Returns the connection pool.
     #[must_use]
     pub fn pool(&self) -> &SqlitePool {
@@ -241,7 +260,7 @@ impl SqliteInbox {
         self.0.pool.acquire().await.map_err(|source| self.0.unavailable("acquiring a connection", source))
     }
 
-    async fn db_file(&self, conn: &mut SqliteConnection) -> Result<Arc<DatabaseFile>, StoreError> {
+    pub(super) async fn db_file(&self, conn: &mut SqliteConnection) -> Result<Arc<DatabaseFile>, StoreError> {
         if let Some(known) = self.0.db_file.get() {
             return Ok(Arc::clone(known));
         }
@@ -254,6 +273,14 @@ impl SqliteInbox {
 
 impl_inbox_admin!(SqliteInbox, SqliteInbox::durability_findings);
 
+impl aftercommit_outbox::HasOutbox for SqliteInbox {
+    type Outbox = SqliteOutbox;
+
+    fn outbox(&self) -> SqliteOutbox {
+        self.outbox()
+    }
+}
+
 #[async_trait]
 impl InboxStore for SqliteInbox {
     type Connection = SqliteConnection;
@@ -265,6 +292,10 @@ impl InboxStore for SqliteInbox {
 
     fn max_sessions(&self) -> usize {
         1
+    }
+
+    async fn apply_migrations(&self) -> Result<(), StoreError> {
+        self.migrate().await
     }
 
     async fn check(&self) -> Result<(), StoreError> {
@@ -283,7 +314,7 @@ impl InboxStore for SqliteInbox {
     }
 
     fn classify(&self, error: &(dyn Error + 'static)) -> Option<Fault> {
-        classify_chain(error, fault::of_handler)
+        classify_chain(error, fault::of_returned)
     }
 
     optional_stores!();
