@@ -24,7 +24,7 @@ mod window;
 pub use admin::{FailureAdmin, Query, StoredFailures};
 pub use cause::{cause, may_contain};
 pub(crate) use delivery::{StoredRow, stored_rows};
-pub(crate) use poller::Poller;
+pub(crate) use poller::{MAX_LEASE, Poller};
 pub use record::{Attempt, Gap, KeyId, Record, Scope, State, Transition};
 pub(crate) use storage::Storage;
 pub use store::{

@@ -31,6 +31,16 @@ pub trait OutboxAdmin: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// Returns the message of a scheduled event, or `None` if no event with this id is scheduled. Default: `None`.
+    async fn show_scheduled(&self, _id: &str) -> Result<Option<Message>, StoreError> {
+        Ok(None)
+    }
+
+    /// Makes the event with this id due now, if it is scheduled. The default refuses.
+    async fn make_scheduled_due(&self, _id: &str) -> Result<(), StoreError> {
+        Err(StoreError::new(Fault::Refused, "this store cannot reschedule events; implement make_scheduled_due"))
+    }
+
     /// Returns an event of any status with its message, or `None` if the id is unknown.
     async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError>;
 

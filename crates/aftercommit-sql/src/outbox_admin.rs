@@ -146,6 +146,20 @@ pub(crate) async fn list_scheduled(
     decode(CALL, &db.scan(CALL, &sql, &values).await?, NAMES, entry)
 }
 
+pub(crate) async fn show_scheduled(db: &dyn Database, id: &str) -> Result<Option<Message>, StoreError> {
+    const CALL: &str = "reading a scheduled event";
+    let names = format!("event_id, event_type, aggregate_id, occurred_at, {MESSAGE}");
+    let sql = format!("SELECT {} FROM {{scheduled}} WHERE event_id = $1", columns(db.dialect(), &names));
+    let rows = db.scan(CALL, &sql, &[Value::text(id)]).await?;
+    Ok(decode(CALL, &rows, &names, |row| Ok(claimed(row)?.1.outgoing().message))?.pop())
+}
+
+pub(crate) async fn make_scheduled_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), StoreError> {
+    let now = outbox.database().dialect().clock.now;
+    let sql = format!("UPDATE {{scheduled}} SET not_before = {now} WHERE event_id = $1 AND not_before > {now}");
+    outbox.change_events("rescheduling an event", &sql, &[Value::text(id)]).await.map(drop)
+}
+
 pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
     const CALL: &str = "reading an event";
     let names = format!("{ENTRY}, {MESSAGE}");

@@ -40,7 +40,7 @@ pub struct Service<S: InboxStore> {
     shutdown: BoxFuture<'static, ()>,
     server_shutdown_timeout: Duration,
     #[cfg(feature = "endpoints")]
-    address: Option<String>,
+    pub(crate) address: Option<String>,
 }
 
 /// What a service starts, and how.

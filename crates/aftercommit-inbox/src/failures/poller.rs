@@ -22,7 +22,7 @@ use crate::panic::lock;
 const MAX_LINGER: Duration = Duration::from_millis(100);
 
 /// How long a killed instance delays its keys. An early takeover repeats no effect, so this can be shorter than a message's lease.
-const MAX_LEASE: Duration = Duration::from_secs(10);
+pub(crate) const MAX_LEASE: Duration = Duration::from_secs(10);
 
 /// The minimum interval of the search for closed gaps, as a multiple of its duration, which grows with the number of gaps.
 const EARLY_IDLE_FACTOR: u32 = 10;
@@ -90,6 +90,9 @@ impl Poller {
                 } else {
                     self.request.duration / 3
                 });
+                if self.context.settings.hooks.test.is_some() {
+                    self.storage.schedule.poll_within(crate::test_mode::POLL_INTERVAL);
+                }
                 tokio::select! {
                     biased;
                     () = self.wait() => {}

@@ -31,6 +31,7 @@ use crate::rate_limit::Limiter;
 use crate::scheduler::early::Event;
 use crate::scheduler::holds::Until;
 use crate::settle::{Action, Settler};
+use crate::test_mode;
 
 /// The log target of failed messages, which filters name.
 const FAILURES: &str = "aftercommit_inbox::lane::failure";
@@ -88,7 +89,10 @@ impl Context {
             has_room: matches!(reason, Reason::Uncounted(_)) && self.dispatch.lock().has_room(Instant::now()),
             jitter: environment::random(|rng| rng.random_range(0.9..=1.0)),
         };
-        decide(reason, &self.policy, facts)
+        match decide(reason, &self.policy, facts) {
+            State::Stored(_) if self.settings.hooks.test.is_some() => State::Stored(test_mode::RETRY_DELAY),
+            state => state,
+        }
     }
 
     /// Removes the jobs that may not run yet, and returns those of them that the lane has to move on.
@@ -134,6 +138,9 @@ impl Context {
             stored_rows(&job.deliveries).for_each(StoredRow::mark_handled);
             for delivery in job.deliveries {
                 self.metrics.outcome(outcome);
+                if let Some(observe) = &self.settings.hooks.test {
+                    observe(&delivery.message, test_mode::Outcome::acknowledged(outcome));
+                }
                 let action =
                     if outcome == Outcome::Duplicate { Action::Duplicate } else { Action::Committed };
                 actions.push((delivery, action));
@@ -162,6 +169,11 @@ impl Context {
     /// Moves a job into a state. If that is in the failure table, its row must have been committed.
     pub(super) fn enter(&self, lane: usize, job: Job, reason: &Reason, state: State) {
         self.count(&job, reason, state);
+        if let Some(observe) = &self.settings.hooks.test
+            && let Some(outcome) = test_mode::Outcome::stored(reason, state)
+        {
+            job.deliveries.iter().for_each(|delivery| observe(&delivery.message, outcome.clone()));
+        }
         let submit = |job: Job, action: &dyn Fn() -> Action| {
             self.settler.submit(job.deliveries.into_iter().map(|delivery| (delivery, action())).collect());
         };

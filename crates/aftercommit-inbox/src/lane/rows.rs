@@ -15,10 +15,12 @@ use crate::failures::{Attempt, Record, Scope, Storage, StoredRow, Transition, st
 use crate::lane::Lane;
 use crate::lane::identify::identify;
 use crate::lane::job::Job;
+use crate::lane::transaction::{Recorded, find_record};
 use crate::scheduler::holds::Until;
 use crate::scheduler::{Scheduler, key_of};
 use crate::settle::Action;
 use crate::store::{InboxStore, failures_of};
+use crate::test_mode::Outcome;
 
 /// How long a key leaves its lane while another instance has locked its rows. Finding that out takes a lock timeout.
 const LOCKED_KEY_DELAY: Duration = Duration::from_secs(10);
@@ -73,6 +75,7 @@ impl<S: InboxStore> Lane<S> {
                 .await;
             if matches!(is_stored, Some(Ok(true))) {
                 self.context.metrics.deferred.increment(records.len() as u64);
+                self.report_appended(&records).await;
                 let stored = deliveries.extract_if(.., |delivery| has_key(delivery)).chain(queued);
                 self.context.settler.submit(stored.map(|delivery| (delivery, Action::Stored)).collect());
             } else {
@@ -87,6 +90,18 @@ impl<S: InboxStore> Lane<S> {
             }
         }
         Some(())
+    }
+
+    /// For a test. The store has skipped the messages that have an inbox record.
+    async fn report_appended(&mut self, records: &[Record]) {
+        let Some(observe) = &self.context.settings.hooks.test else { return };
+        for Record { message, message_id, .. } in records {
+            let is_recorded = match message_id {
+                Some(id) => matches!(self.connection.call(id, find_record).await, Some(Recorded::Yes)),
+                None => false,
+            };
+            observe(message, if is_recorded { Outcome::Duplicate } else { Outcome::Waiting });
+        }
     }
 
     async fn blocked_keys(&mut self, storage: &Storage, deliveries: &[&Delivery]) -> Option<Vec<Arc<[u8]>>> {

@@ -120,6 +120,14 @@ macro_rules! impl_outbox_admin {
                     outbox_admin::list_scheduled(self.database(), filter, limit).await
                 }
 
+                async fn show_scheduled(&self, id: &str) -> Result<Option<Message>, StoreError> {
+                    outbox_admin::show_scheduled(self.database(), id).await
+                }
+
+                async fn make_scheduled_due(&self, id: &str) -> Result<(), StoreError> {
+                    outbox_admin::make_scheduled_due(self, id).await
+                }
+
                 async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
                     outbox_admin::show(self.database(), id).await
                 }

@@ -18,7 +18,8 @@ impl cases::Store for SqliteInbox {}
 
 async fn on_sqlite(case: impl AsyncFnOnce(SqliteInbox) -> Checked) -> Checked {
     let folder = tempfile::tempdir()?;
-    let file = SqliteConnectOptions::new().filename(folder.path().join("test.sqlite")).create_if_missing(true);
+    let file =
+        SqliteConnectOptions::new().filename(folder.path().join("test.sqlite")).create_if_missing(true);
     let pool = SqlitePoolOptions::new().max_connections(1000).connect_with(file).await?;
     case(SqliteInbox::new(pool.clone())).await?;
     Ok(tokio::time::timeout(Duration::from_secs(10), pool.close()).await?)
@@ -29,7 +30,8 @@ cases!(on_sqlite);
 #[tokio::test]
 async fn idle_waits_for_the_applications_own_events() -> Checked {
     on_sqlite(async |store| {
-        let service = Service::new(store.clone(), "unused").consumer(orders("billing").ordered(), Bill::default());
+        let service =
+            Service::new(store.clone(), "unused").consumer(orders("billing").ordered(), Bill::default());
         let test = TestService::start(service.relay()).await?;
         let mut tx = store.begin().await?;
         for order in 0..3 {
@@ -90,14 +92,18 @@ async fn timeout_names_the_pending_message_and_frees_the_pool() -> Checked {
             called.send(()).unwrap();
             Box::pin(std::future::pending())
         });
-        let test = TestService::start(Service::new(store, "unused").consumer(orders("billing"), hangs)).await?;
+        let test =
+            TestService::start(Service::new(store, "unused").consumer(orders("billing"), hangs)).await?;
         let message = Message::new("1").with_id("7").with_type("order.placed");
         tokio::select! {
             result = test.deliver(&message) => panic!("{result:?}"),
             _ = calls.recv() => {}
         }
         let error = test.timeout(Duration::from_millis(20)).idle().await.unwrap_err();
-        assert_eq!(error.to_string(), r#"timed out after 20ms waiting for billing to handle order.placed "7""#);
+        assert_eq!(
+            error.to_string(),
+            r#"timed out after 20ms waiting for billing to handle order.placed "7""#
+        );
         Ok(())
     })
     .await

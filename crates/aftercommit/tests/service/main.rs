@@ -3,4 +3,5 @@
 
 mod defaults;
 mod fixture;
+mod harness;
 mod lifecycle;

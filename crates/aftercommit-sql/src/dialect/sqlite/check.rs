@@ -29,8 +29,9 @@ pub(super) async fn run(
     let (file, options) = (&*shared.file(), &shared.options);
     let failed = |source| fault::error(file, fault::of_statement(&source), "checking the settings", source);
     warn_if_outdated(&version(conn).await.map_err(failed)?);
-    let unsafe_settings = unsafe_settings(conn).await.map_err(failed)?;
     migrate::check(conn, file, options).await?;
+    // Only after a read does a connection know that another one has switched the file to WAL.
+    let unsafe_settings = unsafe_settings(conn).await.map_err(failed)?;
     can_write(conn, write_lock, file, options).await?;
     // Recovery accepts a commit whose process was killed before it synced the WAL. Its message would be acknowledged as a duplicate,
     // and a power failure could still undo it. A checkpoint syncs the WAL.

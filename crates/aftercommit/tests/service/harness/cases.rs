@@ -11,8 +11,8 @@ use aftercommit::outbox::{Event, HasOutbox, OutboxAdmin, OutboxStore};
 use aftercommit::testing::Outcome::{Applied, DeadLetter, Duplicate, Early, Rejected, Retry, Waiting};
 use aftercommit::testing::TestService;
 use aftercommit::{
-    Consumer, Failure, Handled, Handler, Message, RetryPolicy, SequenceStore, Service, Subscription, batch_fn,
-    lease_fn, sequenced,
+    Consumer, Failure, Handled, Handler, Message, RetryPolicy, SequenceStore, Service, Subscription,
+    batch_fn, lease_fn, sequenced,
 };
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,10 @@ pub(crate) type Checked = Result<(), BoxError>;
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
 pub(crate) trait Store:
-    LeaseStore + RetentionStore + SequenceStore + Clone
+    LeaseStore
+    + RetentionStore
+    + SequenceStore
+    + Clone
     + HasOutbox<Outbox: OutboxAdmin + OutboxStore<Connection = <Self as InboxStore>::Connection>>
 {
 }
@@ -99,7 +102,10 @@ pub(crate) async fn events_reach_the_services_own_consumers(store: impl Store) -
         .relay_with(|relay| relay.poll_every(HOUR).require_route(orders("elsewhere")));
     let (test, event) = (TestService::start(service).await?, Event::of(&Placed(3))?);
     assert_eq!(test.deliver_to("billing", &event).await?, Applied);
-    assert_eq!(test.deliver(&event).await?, [("billing".into(), Duplicate), ("shipping".into(), Applied)].into());
+    assert_eq!(
+        test.deliver(&event).await?,
+        [("billing".into(), Duplicate), ("shipping".into(), Applied)].into()
+    );
     assert_eq!(test.outcomes("tracking"), [Applied]);
     assert_eq!(test.deliver_to("shipping", &Placed(1)).await?, Applied);
     assert_eq!(test.appended::<Shipped>().await?, [Shipped(3), Shipped(1)]);
@@ -138,15 +144,23 @@ pub(crate) async fn retries_run_only_on_request_until_exhausted<S: Store>(store:
     }
     let retry = || Retry(Transient, "declined".into());
     for name in names {
-        assert_eq!(test.outcomes(name), [Applied, retry(), Rejected, retry(), DeadLetter(Transient, "declined".into())], "{name}");
-        assert!(matches!(test.deliver_to(name, &Message::new("{").with_id("1")).await?, DeadLetter(Poison, _)));
+        assert_eq!(
+            test.outcomes(name),
+            [Applied, retry(), Rejected, retry(), DeadLetter(Transient, "declined".into())],
+            "{name}"
+        );
+        assert!(matches!(
+            test.deliver_to(name, &Message::new("{").with_id("1")).await?,
+            DeadLetter(Poison, _)
+        ));
     }
     Ok(())
 }
 
 pub(crate) async fn key_waits_behind_its_retry_or_dead_letter(store: impl Store) -> Checked {
     let (bill, first) = (Bill::default(), numbered(1, 1));
-    let service = || Service::new(store.clone(), "unused").consumer(orders("billing").ordered(), bill.clone());
+    let service =
+        || Service::new(store.clone(), "unused").consumer(orders("billing").ordered(), bill.clone());
     let test = TestService::start(service()).await?;
     for event in [&first, &numbered(13, 2), &numbered(0, 3), &first] {
         test.deliver(event).await?;
@@ -184,7 +198,8 @@ macro_rules! cases {
     ($run:expr; $($case:ident),*) => {$(
         #[tokio::test]
         async fn $case() -> cases::Checked {
-            $run(cases::$case).await
+            let run = $run;
+            run(cases::$case).await
         }
     )*};
 }
