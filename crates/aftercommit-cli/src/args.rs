@@ -135,7 +135,9 @@ impl Command {
         match self {
             Self::Demo(args) => args.run.notes(),
             Self::Lab(args) => args.run.notes(),
-            Self::Migrate(args) => url::DATABASE.note(args.database.as_deref()).into_iter().collect(),
+            Self::Migrate(args) if args.print.is_none() => {
+                url::DATABASE.note(args.database.as_deref()).into_iter().collect()
+            }
             Self::Init(args) => url::DATABASE.note(args.database.as_deref()).into_iter().collect(),
             Self::Relay(args) => args.notes(),
             Self::Dlq(args) => args.command.notes(),
@@ -153,7 +155,8 @@ const MIGRATE_EXAMPLES: &str = "\
 Examples:
   aftercommit migrate --database postgres://app@localhost/shop --schema inventory
   aftercommit migrate --database mysql://app@localhost/shop
-  aftercommit migrate --database sqlite:inventory.db";
+  aftercommit migrate --database sqlite:inventory.db
+  aftercommit migrate --print postgres > migrations/0002_aftercommit.sql";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = MIGRATE_EXAMPLES)]
@@ -161,6 +164,9 @@ pub(crate) struct MigrateArgs {
     /// Database URL: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     database: Option<url::SecretUrl>,
+    /// Print this kind of database's SQL for `sqlx migrate` or Flyway, without connecting. `mysql` is also for MariaDB
+    #[arg(long, value_name = "KIND", value_parser = ["postgres", "mysql", "sqlite"], conflicts_with = "database")]
+    pub(crate) print: Option<String>,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }

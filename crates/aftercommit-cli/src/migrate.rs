@@ -8,7 +8,7 @@ use aftercommit::inbox::{Fault, InboxStore as _, StoreError};
 use aftercommit::outbox::OutboxStore as _;
 use aftercommit_diagnostics::{DatabaseKind, describe};
 
-use crate::args::MigrateArgs;
+use crate::args::{MigrateArgs, StoreArgs};
 use crate::database::{Database, Purpose, with_store};
 use crate::error::CliError;
 use crate::{exit, output};
@@ -22,6 +22,10 @@ const RETRY_ADVICE: &str =
     "fix the cause, then run the command again; an interrupted migration is safe to repeat";
 
 pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
+    if let Some(kind) = &args.print {
+        output::raw(script(kind, &args.store)?.as_bytes());
+        return Ok(exit::OK);
+    }
     let url = args.database()?;
     let advice = if DatabaseKind::of(&url)? == DatabaseKind::Sqlite { FILE_ADVICE } else { SCHEMA_ADVICE };
     let opened = Database::connect(Purpose::Migrate, &url, &args.store).await?;
@@ -29,6 +33,18 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
     let done = migrate(&database, args.store.table_prefix.as_deref().unwrap_or_default(), advice).await;
     database.close().await;
     done.map(|()| exit::OK)
+}
+
+fn script(kind: &str, store: &StoreArgs) -> Result<String, CliError> {
+    match DatabaseKind::of(&format!("{kind}:"))? {
+        #[cfg(feature = "postgres")]
+        DatabaseKind::Postgres => Ok(store.postgres(Purpose::Migrate)?.migration_sql()),
+        #[cfg(feature = "mysql")]
+        DatabaseKind::MySql => Ok(store.mysql(Purpose::Migrate)?.migration_sql()),
+        #[cfg(feature = "sqlite")]
+        DatabaseKind::Sqlite => Ok(store.sqlite(Purpose::Migrate)?.migration_sql()),
+        other => Err(CliError::NotCompiled(vec![other.name()])),
+    }
 }
 
 async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Result<(), CliError> {
@@ -85,12 +101,17 @@ fn report_check(checked: Result<(), StoreError>, location: &str) -> Result<(), C
 
 /// Prints what the migration changed.
 fn report(location: &str, prefix: &str, (before, added): (Option<i32>, Vec<&str>), after: Option<i32>) {
+    let was_empty = before == Some(0);
     let (before, after, added) = (
         before.unwrap_or_default(),
         after.unwrap_or_default(),
         added.iter().map(|name| format!("{prefix}{name}")).collect::<Vec<_>>().join(", "),
     );
-    if before == 0 {
+    if was_empty {
+        output::out(format!(
+            "restored the rows of {prefix}inbox_schema_versions in {location}, version {after}"
+        ));
+    } else if before == 0 {
         output::out(format!(
             "created {prefix}inbox_messages, {prefix}inbox_attempts, {prefix}inbox_sequences, {prefix}outbox_events and \
              {prefix}inbox_schema_versions in {location}, version {after}"

@@ -116,7 +116,7 @@ pub use dialect::mysql::{MySqlInbox, MySqlInboxOptions, MySqlOutbox, MySqlOutbox
 pub use dialect::postgres::{PgInbox, PgInboxOptions, PgOutbox, PgOutboxOptions, PgSession};
 #[cfg(feature = "sqlx-sqlite")]
 pub use dialect::sqlite::{
-    SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteSession,
+    SqliteInbox, SqliteInboxOptions, SqliteOutbox, SqliteOutboxOptions, SqliteSession, SqliteWriteTransaction,
 };
 #[cfg(feature = "_database")]
 pub use durability::UnsafeSettings;

@@ -40,6 +40,25 @@ macro_rules! additions {
 }
 pub(crate) use additions;
 
+/// Records the versions of tables that a script created, or whose rows were lost to TRUNCATE or a schema-only dump.
+pub(crate) const RECORD_VERSIONS: &str = include_str!("../migrations/record_versions.sql");
+
+/// The first line of a script for another migration tool.
+pub(crate) const SCRIPT_HEADER: &str = concat!(
+    "-- Creates the missing inbox and outbox tables of aftercommit ",
+    env!("CARGO_PKG_VERSION"),
+    ".\n"
+);
+
+/// Joins all migrations, adding IF NOT EXISTS wherever they create a table or a named index.
+#[cfg(any(feature = "sqlx-mysql", feature = "sqlx-sqlite"))]
+pub(crate) fn if_not_exists(versions: &str, migrations: &[Migration], additions: &[Addition]) -> String {
+    let steps = migrations.iter().map(|step| step.sql).chain(additions.iter().map(|addition| addition.sql));
+    format!("{versions};\n{}", String::from_iter(steps))
+        .replace("CREATE TABLE {", "CREATE TABLE IF NOT EXISTS {")
+        .replace("CREATE INDEX \"", "CREATE INDEX IF NOT EXISTS \"")
+}
+
 /// Returns the migrations still to apply at version `found`, which is 0 for a new database.
 pub(crate) fn missing(all: &'static [Migration], found: i32) -> Result<&'static [Migration], StoreError> {
     let known = latest(all);

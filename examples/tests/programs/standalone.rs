@@ -73,7 +73,7 @@ fn sea_orm_page_ships_each_order_once() {
     let (project, database) = (StandaloneProject::new("sea-orm.md", "shipping-sea-orm"), Database::new());
     let mut program = project.build();
     let process = Process::start(program.env("DATABASE_URL", database.url()).args(["7", "8"]));
-    process.line();
+    process.wait_for("each message of");
     until("both parcels", || database.count("parcels") == 2);
     process.stop("INT");
     assert_eq!(database.count("parcels WHERE has_gift"), 1);
@@ -113,6 +113,20 @@ fn driver_pages_append_and_schedule_in_their_transaction() {
     }
 }
 
+#[test]
+fn query_macros_use_chrono_and_with_the_released_feature_time() {
+    let (mut project, database) = (StandaloneProject::new("features.md", "orders-chrono"), Database::new());
+    std::fs::write(project.folder.path().join(".env"), format!("DATABASE_URL={}", database.url())).unwrap();
+    assert!(project.build().env("DATABASE_URL", database.url()).status().unwrap().success());
+
+    project.manifest = project.manifest.replace("sqlx-postgres", "postgres").replace("\"chrono\", ", "");
+    project.code = project
+        .code
+        .replace("chrono::{DateTime, Utc}", "time::OffsetDateTime")
+        .replace("DateTime<Utc>", "OffsetDateTime");
+    assert!(project.build().env("DATABASE_URL", database.url()).status().unwrap().success());
+}
+
 /// The tutorial is the project for the two mistakes below.
 #[test]
 fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
@@ -120,14 +134,15 @@ fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
     let stderr = |project: &StandaloneProject| {
         String::from_utf8(project.build().arg("1001").output().unwrap().stderr).unwrap()
     };
-    assert_eq!(stderr(&project), "");
+    let logs = stderr(&project);
+    assert!(logs.lines().all(|line| line.contains("INFO")), "{logs}");
 
     let correct = project.code.clone();
     for (right, wrong) in [
-        ("typed_fn(ship).with_state(inbox.outbox())", "typed_fn(ship)"),
-        ("typed_fn(notify)", "typed_fn(notify).with_state(7)"),
-        ("_db: &mut sqlx::SqliteConnection, order: &Order", "_db: &mut sqlx::SqliteConnection, order: Order"),
-        ("_db: &mut sqlx::SqliteConnection, ", ""),
+        (".event(ship).with_state(store.outbox())", ".event(ship)"),
+        (".with_state(store.outbox())", ".with_state(7)"),
+        ("parcel: &ParcelShipped", "parcel: ParcelShipped"),
+        ("_db: &mut SqliteConnection, ", ""),
     ] {
         assert!(correct.contains(right), "{right}");
         project.code = correct.replace(right, wrong);

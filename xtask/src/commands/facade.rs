@@ -14,9 +14,12 @@ const FACADE: &str = "aftercommit";
 const CLIENTS: &[&str] =
     &["lapin", "rdkafka", "pulsar", "tonic", "sqlx-postgres", "sqlx-mysql", "libsqlite3-sys", "schemreg"];
 
+/// Released programs rely on these features to enable `sqlx/time`. Any other would break query macros that use chrono.
+const WITH_SQLX_TIME: &[&str] = &["postgres", "postgres-tls", "mysql", "mysql-rsa", "sqlite"];
+
 /// The clients that a feature brings; a feature without an entry brings none.
 fn clients_of(feature: &str) -> &'static [&'static str] {
-    match feature {
+    match feature.trim_start_matches("sqlx-") {
         "rabbitmq" => &["lapin"],
         "kafka" | "kafka-oauth" => &["rdkafka"],
         "pulsar" | "pulsar-oauth" => &["pulsar"],
@@ -58,14 +61,18 @@ fn without_librdkafka() -> Result<String> {
     Ok(format!(r#"target.{host}.rdkafka.rustc-link-lib=["rdkafka"]"#))
 }
 
-/// Compares the clients compiled for one feature, or for none, with those that belong to it.
+/// Compares the clients compiled for one feature, or for none, with those that belong to it, and likewise `sqlx/time`.
 pub(crate) fn check_clients(feature: Option<&str>) -> Result<()> {
     let mut tree = cargo(&["tree", "--package", FACADE, "--no-default-features", "--edges", "normal"]);
-    tree.args(["--prefix", "none", "--format", "{p}"]);
+    tree.args(["--prefix", "none", "--format", "{p} {f}"]);
     if let Some(feature) = feature {
         tree.args(["--features", feature]);
     }
-    let compiled = clients_in(&output(&mut tree)?);
+    let tree = output(&mut tree)?;
+    if has_sqlx_time(&tree) != feature.is_some_and(|feature| WITH_SQLX_TIME.contains(&feature)) {
+        return Err(Error::new(format!("exactly the features {WITH_SQLX_TIME:?} must enable sqlx/time")));
+    }
+    let compiled = clients_in(&tree);
     let expected: BTreeSet<_> = feature.map(clients_of).unwrap_or_default().iter().copied().collect();
     if compiled == expected {
         return Ok(());
@@ -76,6 +83,10 @@ pub(crate) fn check_clients(feature: Option<&str>) -> Result<()> {
     )))
 }
 
+fn has_sqlx_time(tree: &str) -> bool {
+    tree.lines().any(|line| line.starts_with("sqlx ") && line.split([' ', ',']).any(|word| word == "time"))
+}
+
 fn clients_in(tree: &str) -> BTreeSet<&'static str> {
     let names: BTreeSet<_> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
     CLIENTS.iter().copied().filter(|client| names.contains(client)).collect()
@@ -84,6 +95,12 @@ fn clients_in(tree: &str) -> BTreeSet<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn time_feature_of_a_driver_is_not_that_of_sqlx() {
+        assert!(has_sqlx_time("sqlx v0.9.1 postgres,time (*)\n"));
+        assert!(!has_sqlx_time("sqlx v0.9.1 runtime-tokio\nsqlx-postgres v0.9.1 time\n"));
+    }
 
     #[test]
     fn clients_are_found_by_whole_names() {

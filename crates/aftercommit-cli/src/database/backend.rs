@@ -27,7 +27,7 @@ pub(crate) trait Backend: Sync {
     /// Where the inbox tables are, such as `the schema shop`.
     async fn location(&self) -> Result<String, StoreError>;
 
-    /// The newest version in this table of migrations; `None` if it is missing. The store has validated the name.
+    /// The newest version in this table of migrations; 0 if it is empty, `None` if it is missing. The store has validated the name.
     async fn version(&self, table: &str) -> Result<Option<i32>, sqlx::Error>;
 
     /// What to tell the user if statements would run in another time zone than the server's.

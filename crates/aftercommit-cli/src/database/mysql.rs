@@ -136,7 +136,7 @@ impl Backend for MySqlInbox {
         if !sqlx::query_scalar(exists).bind(&schema).bind(table).fetch_one(self.pool()).await? {
             return Ok(None);
         }
-        let sql = format!("SELECT max(version) FROM `{}`.`{table}`", schema.replace('`', "``"));
+        let sql = format!("SELECT coalesce(max(version), 0) FROM `{}`.`{table}`", schema.replace('`', "``"));
         sqlx::query_scalar(AssertSqlSafe(sql)).fetch_one(self.pool()).await
     }
 

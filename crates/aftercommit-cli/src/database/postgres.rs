@@ -65,7 +65,7 @@ impl Backend for PgInbox {
         if !sqlx::query_scalar("SELECT to_regclass($1) IS NOT NULL").bind(&table).fetch_one(&mut *tx).await? {
             return Ok(None);
         }
-        sqlx::query_scalar(AssertSqlSafe(format!("SELECT max(version) FROM {table}")))
+        sqlx::query_scalar(AssertSqlSafe(format!("SELECT coalesce(max(version), 0) FROM {table}")))
             .fetch_one(&mut *tx)
             .await
     }

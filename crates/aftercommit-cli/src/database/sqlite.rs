@@ -56,7 +56,7 @@ impl Backend for SqliteInbox {
         if !sqlx::query_scalar(exists).bind(table).fetch_one(self.pool()).await? {
             return Ok(None);
         }
-        sqlx::query_scalar(AssertSqlSafe(format!("SELECT max(version) FROM \"{table}\"")))
+        sqlx::query_scalar(AssertSqlSafe(format!("SELECT coalesce(max(version), 0) FROM \"{table}\"")))
             .fetch_one(self.pool())
             .await
     }

@@ -64,6 +64,23 @@ fn migrate_creates_the_tables_in_a_postgres_schema_once() {
     assert!(migrate("Shop 2").expect(2).err.contains("schema"));
 }
 
+#[cfg(feature = "postgres")]
+#[test]
+fn printed_sql_leaves_migrate_nothing_to_do_until_the_versions_are_truncated() {
+    use crate::database::{Database, sql};
+    let (home, database) = (Home::new(), Database::new());
+    let migrate = |flag: &str, value: &str| {
+        home.run(&["migrate", flag, value, "--schema", "Shop", "--table-prefix", "a_"]).expect(0).out
+    };
+    sql(&database.url(), &migrate("--print", "postgres"));
+    assert!(migrate("--database", &database.url()).starts_with("nothing to do"));
+    sql(&database.url(), r#"TRUNCATE "Shop".a_inbox_schema_versions"#);
+    assert!(
+        migrate("--database", &database.url()).starts_with("restored the rows of a_inbox_schema_versions")
+    );
+    home.run(&["migrate", "--print", "postgres", "--database", &database.url()]).expect(2);
+}
+
 const FOREIGN: &str = "CREATE TABLE inbox_messages (a text)";
 const NEWER: &str = "UPDATE inbox_schema_versions SET version = 99 WHERE version = 2";
 

@@ -57,7 +57,7 @@ async fn keeps_its_data<S: SqlStore>(store: &S, outbox: &impl OutboxStore, handl
     assert_eq!(outbox.backlog().await.unwrap().pending, 1);
 }
 
-async fn postgres_sample() -> (postgres::Stage, PgInbox) {
+pub(crate) async fn postgres_sample() -> (postgres::Stage, PgInbox) {
     let stage = postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
     let dump = include_str!("../compat/e5521bf/postgres.sql").replace("public.", "{s}.");
     stage.execute(&format!("DROP TABLE {{s}}.effects; {dump}")).await.unwrap();

@@ -13,8 +13,12 @@ use sqlx::mysql::MySqlConnection;
 use super::driver::{decode, fetch};
 use super::fault;
 use super::inbox::{MySqlInbox, Shared};
+use super::options::MySqlInboxOptions;
 use crate::executor::{Database as _, Row};
-use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
+use crate::migration::{
+    Addition, Migration, RECORD_VERSIONS, SCRIPT_HEADER, additions, current, if_not_exists, missing,
+    missing_table,
+};
 use crate::names::{Name, Tables, backquoted};
 use crate::timeout::with_timeout;
 
@@ -47,6 +51,20 @@ const VERSIONS: &str = "CREATE TABLE {versions} (version integer NOT NULL PRIMAR
     applied_at datetime(6) NOT NULL DEFAULT (utc_timestamp(6))) ENGINE = InnoDB COMMENT = 'aftercommit'";
 
 const VERSION: &str = "SELECT coalesce(max(version), 0) FROM {versions}";
+
+impl MySqlInboxOptions {
+    /// Returns what [`migrate`](crate::MySqlInbox::migrate) creates, as a script for a tool such as `sqlx migrate` or Flyway.
+    ///
+    /// It skips what exists, so it also upgrades the tables of an earlier release.
+    #[must_use]
+    pub fn migration_sql(&self) -> String {
+        let schema = self.schema.as_ref().map(Name::as_str);
+        let create = schema.map(|name| format!("CREATE DATABASE IF NOT EXISTS {};\n", backquoted(name)));
+        let steps = if_not_exists(VERSIONS, MIGRATIONS, ADDITIONS);
+        let script = [SCRIPT_HEADER, &create.unwrap_or_default(), &steps, RECORD_VERSIONS].concat();
+        Tables::quoted_by(backquoted, schema, &self.prefix).fill(&script)
+    }
+}
 
 /// A connection outside the pool, which takes the migration lock with it when it is closed.
 struct Migrator<'a> {
@@ -116,6 +134,13 @@ impl Migrator<'_> {
             })?;
         }
         let steps = missing(MIGRATIONS, version(&self.run(VERSION).await?))?;
+        if steps.len() == MIGRATIONS.len() {
+            // The tables may have been truncated, which also resets the first id of stored failures.
+            let failures = self.run(&comments(self.shared, ["{failures}"])).await?;
+            if failures.iter().any(|row| row.text(1) == Some(COMMENT)) {
+                self.run("ALTER TABLE {failures} AUTO_INCREMENT = 1000000000001").await?;
+            }
+        }
         for step in steps {
             let created = TABLES.into_iter().filter(|table| step.sql.contains(table));
             if let Some(row) = self

@@ -25,7 +25,7 @@ const PUBLIC: &str = "public";
 pub(super) const INDEPENDENT: &str = "aftercommit: takes precedence over the schema public";
 
 /// Reads only catalogs, so it needs no privileges and cannot abort a caller's transaction.
-const FIND: &str = "WITH found AS (SELECT nspname, array_position(current_schemas(false), nspname) AS rank, \
+pub(super) const FIND: &str = "WITH found AS (SELECT nspname, array_position(current_schemas(false), nspname) AS rank, \
     obj_description(c.oid, 'pg_class') AS comment FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
     WHERE relname = '{prefix}inbox_schema_versions') \
     SELECT (SELECT nspname::text FROM found WHERE nspname = 'public' OR rank IS NOT NULL \

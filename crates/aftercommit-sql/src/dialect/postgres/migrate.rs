@@ -5,9 +5,12 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Row};
 
 use super::fault;
-use super::installation::{INDEPENDENT, Installation};
+use super::installation::{FIND, INDEPENDENT, Installation};
+use super::options::PgInboxOptions;
 use super::outbox::index;
-use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
+use crate::migration::{
+    Addition, Migration, RECORD_VERSIONS, SCRIPT_HEADER, additions, current, missing, missing_table,
+};
 use crate::names::{Tables, quoted};
 
 const MIGRATIONS: &[Migration] = &[
@@ -36,6 +39,40 @@ const VERSIONS: &str = "CREATE TABLE {versions} (version integer PRIMARY KEY CHE
 
 const IN_PUBLIC: &str =
     "SELECT FROM pg_tables WHERE schemaname = 'public' AND tablename = '{prefix}inbox_schema_versions'";
+
+/// A table that each of [`MIGRATIONS`] creates.
+const CREATED: [&str; MIGRATIONS.len()] = ["{messages}", "{events}", "{sequences}"];
+
+impl PgInboxOptions {
+    /// Returns what [`migrate`](crate::PgInbox::migrate) creates, as a script for a tool such as `sqlx migrate` or Flyway.
+    ///
+    /// It skips what exists, so it also upgrades the tables of an earlier release.
+    #[must_use]
+    pub fn migration_sql(&self) -> String {
+        let schema = self.schema.as_ref().map_or_else(
+            || format!("(SELECT coalesce(existing, first) FROM ({FIND}) AS schemas (existing, first))"),
+            |name| format!("'{}'", name.as_str()),
+        );
+        let versions = format!(
+            "{VERSIONS};\nIF NOT EXISTS ({IN_PUBLIC}) THEN\n    COMMENT ON TABLE {{versions}} IS '{INDEPENDENT}';\nEND IF;\n"
+        );
+        let tables = Tables::new(None, &self.prefix);
+        let steps = std::iter::once(("{versions}", versions.as_str()))
+            .chain(CREATED.into_iter().zip(MIGRATIONS.iter().map(|step| step.sql)))
+            .chain(ADDITIONS.iter().map(|addition| (addition.table, addition.sql)))
+            .map(|(table, sql)| if_missing(table, sql));
+        let steps =
+            String::from_iter(steps) + RECORD_VERSIONS + &if_missing(&tables.unsequenced, index::CREATE);
+        let script =
+            format!(include_str!("../../../migrations/postgres/script.sql"), schema = schema, steps = steps);
+        SCRIPT_HEADER.to_owned() + &tables.fill(&script).replace("{independent}", INDEPENDENT)
+    }
+}
+
+/// IF NOT EXISTS cannot skip an unnamed index, and would lock the table of a named one.
+fn if_missing(relation: &str, sql: &str) -> String {
+    format!("IF to_regclass('{relation}') IS NULL THEN\n{sql}END IF;\n")
+}
 
 pub(super) async fn run(conn: &mut PgConnection, target: &Installation) -> Result<(), StoreError> {
     const CALL: &str = "migrating";
@@ -115,6 +152,10 @@ async fn lock_and_read_version(
     if found.is_none() {
         let sql = format!("CREATE SCHEMA {}", quoted(schema));
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *conn).await?;
+    }
+    // Migrations are atomic, so an empty versions table has lost its rows.
+    if version(conn, tables).await? == Some(0) && exists(conn, &tables.messages).await? {
+        sqlx::raw_sql(AssertSqlSafe(tables.fill(RECORD_VERSIONS))).execute(&mut *conn).await?;
     }
     if let Some(version) = version(conn, tables).await? {
         return Ok(version);

@@ -13,7 +13,7 @@ use crate::session::Phase;
 use crate::sharing::Sharing;
 
 /// How long the holder of the write lock waits for a connection. All of them may be waiting for that lock.
-const CONNECTION_WAIT: std::time::Duration = std::time::Duration::from_millis(50);
+pub(super) const CONNECTION_WAIT: std::time::Duration = std::time::Duration::from_millis(50);
 
 async fn fetch(conn: &mut SqliteConnection, sql: String, values: &[Value]) -> Result<Vec<Row>, sqlx::Error> {
     Row::decode_all(bind(sqlx::query(AssertSqlSafe(sql)), values).persistent(false).fetch_all(conn).await?)

@@ -1,10 +1,12 @@
 //! Detects that the database file was moved, deleted or replaced.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use aftercommit_inbox::{Fault, StoreError};
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteConnection;
+use tokio::sync::Mutex;
 
 use super::write_lock::{WriteLock, write_lock};
 
@@ -12,8 +14,11 @@ use super::write_lock::{WriteLock, write_lock};
 ///
 /// An open connection can still write to a file that was moved, deleted or replaced, and those writes are lost. So the
 /// file is checked before each transaction and after each COMMIT.
+#[derive(Debug)]
 pub(super) struct DatabaseFile {
     pub(super) write_lock: WriteLock,
+    /// Held by the one application transaction that may keep a connection while it waits for the write lock.
+    pub(super) waiting_connection: Arc<Mutex<()>>,
     /// `None` for an in-memory database.
     file: Option<(PathBuf, Option<Identity>)>,
 }
@@ -26,7 +31,7 @@ impl DatabaseFile {
             let found = identity(&path);
             (path, found)
         });
-        Self { write_lock, file }
+        Self { write_lock, waiting_connection: Arc::default(), file }
     }
 
     pub(super) fn is_unchanged(&self) -> bool {

@@ -12,7 +12,10 @@ use super::sequence_sql::ADVANCE;
 use super::statements::{self, BEGIN};
 use super::syntax::DIALECT;
 use crate::counters::count_failure;
-use crate::migration::{Addition, Migration, additions, current, missing, missing_table};
+use crate::migration::{
+    Addition, Migration, RECORD_VERSIONS, SCRIPT_HEADER, additions, current, if_not_exists, missing,
+    missing_table,
+};
 
 const MIGRATIONS: &[Migration] = &[
     Migration { version: 1, name: "inbox", sql: include_str!("../../../migrations/sqlite/0001_inbox.sql") },
@@ -32,6 +35,39 @@ const UNSEQUENCED_INDEX: &str = include_str!("../../../migrations/sqlite/additiv
 const VERSIONS: &str = "CREATE TABLE {versions} (version INTEGER PRIMARY KEY CHECK (version > 0), \
     name TEXT NOT NULL, applied_at TEXT NOT NULL DEFAULT (strftime('%Y-%m-%dT%H:%M:%fZ', 'now'))) STRICT";
 
+/// The first id of stored failures is a row, which a copy of the schema lacks.
+const FIRST_FAILURE_ID: &str = "INSERT INTO sqlite_sequence (name, seq) SELECT '{prefix}inbox_failures', 1000000000000 \
+    WHERE NOT EXISTS (SELECT 1 FROM sqlite_sequence WHERE name = '{prefix}inbox_failures');\n";
+
+impl SqliteInboxOptions {
+    /// Returns what [`migrate`](crate::SqliteInbox::migrate) creates, as a script for a tool such as `sqlx migrate` or Flyway.
+    ///
+    /// It skips what exists, so it also upgrades the tables of an earlier release.
+    #[must_use]
+    pub fn migration_sql(&self) -> String {
+        let steps = if_not_exists(VERSIONS, MIGRATIONS, ADDITIONS);
+        let steps: String = steps
+            .split_inclusive('\n')
+            .filter(|line| !line.starts_with("INSERT INTO sqlite_sequence"))
+            .collect();
+        self.tables()
+            .fill(&[SCRIPT_HEADER, &steps, FIRST_FAILURE_ID, UNSEQUENCED_INDEX, RECORD_VERSIONS].concat())
+    }
+}
+
+/// Whether [`run`] has nothing to do. It only reads.
+pub(super) async fn is_current(
+    conn: &mut SqliteConnection,
+    options: &SqliteInboxOptions,
+) -> Result<bool, sqlx::Error> {
+    let index = options
+        .tables()
+        .sql("SELECT count(*) > 0 FROM sqlite_schema WHERE name = '{prefix}outbox_unsequenced'");
+    Ok(version(conn, options).await?.is_some_and(|found| current(MIGRATIONS, found).is_ok())
+        && pending(conn, options).await?.is_empty()
+        && sqlx::query_scalar::<_, bool>(index).fetch_one(conn).await?)
+}
+
 /// Runs in one transaction, whose write lock excludes other instances.
 pub(super) async fn run(
     conn: &mut SqliteConnection,
@@ -41,6 +77,13 @@ pub(super) async fn run(
     let failed = |source| fault::error(file, fault::of_own(&source), "migrating", source);
     let tables = options.tables();
     let mut transaction = conn.begin_with(BEGIN).await.map_err(failed)?;
+    // Migrations are atomic, so an empty versions table has lost its rows.
+    if version(&mut transaction, options).await.map_err(failed)? == Some(0) {
+        sqlx::raw_sql(AssertSqlSafe(options.migration_sql()))
+            .execute(&mut *transaction)
+            .await
+            .map_err(failed)?;
+    }
     let found = if let Some(found) = version(&mut transaction, options).await.map_err(failed)? {
         found
     } else {

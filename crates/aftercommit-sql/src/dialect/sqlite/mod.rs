@@ -19,9 +19,11 @@ mod standalone;
 mod statements;
 mod store;
 mod syntax;
+mod transaction;
 mod write_lock;
 
 pub use inbox::SqliteInbox;
 pub use options::{SqliteInboxOptions, SqliteOutboxOptions};
 pub use outbox::SqliteOutbox;
 pub use session::SqliteSession;
+pub use transaction::SqliteWriteTransaction;

@@ -15,7 +15,7 @@ use crate::names::{Name, Tables};
 #[derive(Clone, Debug)]
 pub struct SqliteInboxOptions {
     pub(super) prefix: Name,
-    busy_timeout: Duration,
+    pub(super) busy_timeout: Duration,
     pub(super) accepted: Accepted,
 }
 
@@ -41,7 +41,8 @@ impl SqliteInboxOptions {
 
     /// Sets how long a transaction waits for another process's write lock before it is retried.
     ///
-    /// Writers within this process queue without a timeout. It has no effect on a pool that you supply.
+    /// A pool that you supply keeps its own setting for that. On any pool, it also limits how long
+    /// [`begin`](crate::SqliteInbox::begin) waits for this process's writers. Consumers and relays wait for those without a timeout.
     #[must_use]
     pub const fn busy_timeout(mut self, timeout: Duration) -> Self {
         self.busy_timeout = timeout;

@@ -22,6 +22,7 @@ use time::OffsetDateTime;
 
 use super::inbox::SqliteInbox;
 use super::options::SqliteOutboxOptions;
+use super::transaction::SqliteWriteTransaction;
 use super::{fault, standalone};
 use crate::dialect::forwarding::impl_outbox_admin;
 use crate::executor::{Database, Durability};
@@ -48,7 +49,7 @@ use statements::Statements;
 /// let message = Message::new(r#"{"order":7}"#).with_id("order-7-created");
 /// let event = Event::new(Destination::new("orders"), message)?;
 ///
-/// let mut tx = outbox.pool().begin().await?;
+/// let mut tx = outbox.begin().await?;
 /// sqlx::query("INSERT INTO orders (id) VALUES (7)").execute(&mut *tx).await?;
 /// outbox.append(&mut tx, &[event]).await?;
 /// tx.commit().await?;
@@ -99,6 +100,17 @@ impl SqliteOutbox {
     /// A dropped future has applied either all migrations or none.
     pub async fn migrate(&self) -> Result<(), StoreError> {
         self.inbox.migrate().await
+    }
+
+    /// Begins a write transaction, which waits in order with this process's other writers.
+    ///
+    /// # Errors
+    /// As for [`SqliteInbox::begin`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a dropped future holds no lock.
+    pub async fn begin(&self) -> Result<SqliteWriteTransaction, StoreError> {
+        self.inbox.begin().await
     }
 
     /// Returns the connection pool.

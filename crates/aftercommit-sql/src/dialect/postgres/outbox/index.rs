@@ -7,7 +7,8 @@ use sqlx::{AssertSqlSafe, Connection as _};
 
 use crate::names::Tables;
 
-const CREATE: &str = include_str!("../../../../migrations/postgres/additive/outbox_unsequenced.sql");
+pub(in super::super) const CREATE: &str =
+    include_str!("../../../../migrations/postgres/additive/outbox_unsequenced.sql");
 
 /// Building the index blocks producers while it reads the table. Up to this size, that takes about a second.
 const MAX_TABLE_BYTES: i64 = 256 << 20;
