@@ -76,5 +76,6 @@ pub fn enable<S: InboxStore>(consumer: &mut Consumer<S>, observer: Observer) {
 /// If a statement fails.
 pub async fn has_due_rows(store: &dyn FailureStore, scope: &Scope) -> Result<bool, StoreError> {
     // A leased key is due when its lease expires, and any other that is not due now is due minutes or hours later.
-    Ok(store.wake_early(scope).await? || store.pending(scope).await?.next_due.is_some_and(|due| due < MAX_LEASE * 2))
+    Ok(store.wake_early(scope).await?
+        || store.pending(scope).await?.next_due.is_some_and(|due| due < MAX_LEASE * 2))
 }

@@ -38,7 +38,10 @@ pub trait OutboxAdmin: Send + Sync {
 
     /// Makes the event with this id due now, if it is scheduled. The default refuses.
     async fn make_scheduled_due(&self, _id: &str) -> Result<(), StoreError> {
-        Err(StoreError::new(Fault::Refused, "this store cannot reschedule events; implement make_scheduled_due"))
+        Err(StoreError::new(
+            Fault::Refused,
+            "this store cannot reschedule events; implement make_scheduled_due",
+        ))
     }
 
     /// Returns an event of any status with its message, or `None` if the id is unknown.

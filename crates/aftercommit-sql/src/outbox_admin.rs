@@ -156,7 +156,8 @@ pub(crate) async fn show_scheduled(db: &dyn Database, id: &str) -> Result<Option
 
 pub(crate) async fn make_scheduled_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), StoreError> {
     let now = outbox.database().dialect().clock.now;
-    let sql = format!("UPDATE {{scheduled}} SET not_before = {now} WHERE event_id = $1 AND not_before > {now}");
+    let sql =
+        format!("UPDATE {{scheduled}} SET not_before = {now} WHERE event_id = $1 AND not_before > {now}");
     outbox.change_events("rescheduling an event", &sql, &[Value::text(id)]).await.map(drop)
 }
 

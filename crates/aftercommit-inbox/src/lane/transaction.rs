@@ -178,7 +178,15 @@ impl<S: InboxStore> Transaction<'_, S> {
             self.busy.touch();
             let span =
                 if self.has_span { Span::current() } else { trace::process(product, subscription, messages) };
-            match in_span(&span, self.handler.call(session.connection(), messages, settings.deadline)).await {
+            let result = tokio::select! {
+                biased;
+                result = in_span(&span, self.handler.call(session.connection(), messages, settings.deadline)) => result,
+                // As at the deadline. A test's pool is closed next, and would wait for this connection.
+                () = self.context.health.ended.cancelled(), if settings.hooks.test.is_some() => {
+                    Err(CallError::Interrupted("the test ended during the handler's call".to_owned()))
+                }
+            };
+            match result {
                 Ok(results) => handled.extend(results),
                 Err(error) => {
                     let job = (messages.len() == 1 || self.handler.may_stop_early())
