@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed_batch_fn};
+use aftercommit::{AnyResult as _, Consumer, Handled, Service, Subscription, typed_batch_fn};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -21,8 +21,7 @@ struct Args {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Order {
+struct OrderPlaced {
     order_id: String,
 }
 
@@ -31,7 +30,7 @@ const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS reservations (order_id TEXT NOT NULL, status TEXT NOT NULL)";
 
 /// A message that does not decode is dead-lettered alone, and is not part of any batch.
-async fn reserve(db: &mut sqlx::SqliteConnection, orders: &[&Order]) -> Result<Vec<Handled>, Failure> {
+async fn reserve(db: &mut sqlx::SqliteConnection, orders: &[&OrderPlaced]) -> anyhow::Result<Vec<Handled>> {
     // On PostgreSQL, add FOR UPDATE. SQLite has only one writer at a time.
     let select = sqlx::query_scalar("SELECT available FROM stock WHERE item = 'widget'");
     let available: u32 = select.fetch_one(&mut *db).await?;
@@ -53,24 +52,14 @@ async fn reserve(db: &mut sqlx::SqliteConnection, orders: &[&Order]) -> Result<V
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
-    let inbox = SqliteInbox::open(&args.database, Default::default()).await?;
-    inbox.migrate().await?;
-    sqlx::raw_sql(TABLES).execute(inbox.pool()).await?;
+    tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
+    let store = SqliteInbox::open(&args.database, Default::default()).await?;
+    sqlx::raw_sql(TABLES).execute(store.pool()).await?;
     let stock = sqlx::query("INSERT INTO stock VALUES ('widget', $1) ON CONFLICT DO NOTHING");
-    stock.bind(args.stock).execute(inbox.pool()).await?;
+    stock.bind(args.stock).execute(store.pool()).await?;
 
-    // Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
-    let orders = if aftercommit::product_of(&args.broker)?.routes {
-        Subscription::new("batch-service", "batch.orders")?.with_binding("orders.events", "order.created")
-    } else {
-        Subscription::new("batch-service", "orders.events")?
-    };
-    let orders = orders.failures_in_database();
-    let broker = aftercommit::connect(&args.broker).await?;
-    broker.declare(&orders).await?;
-
-    println!("consuming from {}; stop with Ctrl-C", orders.source);
-    let consumer = Consumer::batch(inbox, typed_batch_fn(reserve)).max_batch(100);
-    Ok(consumer.run(broker, orders, shutdown_signal()).await?)
+    // A batch handler does not select by event type, so this topic must have only `order.placed` events.
+    let orders = Subscription::topic("batch-service", "orders")?;
+    let consumer = |store| Consumer::batch(store, typed_batch_fn(reserve.any_result())).max_batch(100);
+    Ok(Service::new(store, args.broker).consumer_with(orders, consumer).run().await?)
 }

@@ -17,7 +17,7 @@ async fn ship(db: &mut sqlx::PgConnection, order: &OrderPlaced) -> anyhow::Resul
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    tracing_subscriber::fmt().init();
+    tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
     let store = PgInbox::connect(&std::env::var("DATABASE_URL")?).await?;
     let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered();
     let service = Service::new(store, std::env::var("BROKER_URL")?);

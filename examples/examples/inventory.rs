@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed_fn};
+use aftercommit::{EventType, Handled, Router, Service, Subscription};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -21,9 +21,13 @@ struct Args {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Order {
+struct OrderPlaced {
     order_id: String,
+}
+
+impl EventType for OrderPlaced {
+    const TOPIC: &str = "orders";
+    const TYPE: &str = "order.placed";
 }
 
 const TABLES: &str = "
@@ -31,7 +35,7 @@ const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS reservations (order_id TEXT NOT NULL, status TEXT NOT NULL)";
 
 /// Runs inside the inbox transaction, so a redelivery never decrements the stock twice.
-async fn reserve(db: &mut sqlx::SqliteConnection, order: &Order) -> Result<Handled, Failure> {
+async fn reserve(db: &mut sqlx::SqliteConnection, order: &OrderPlaced) -> anyhow::Result<Handled> {
     let take =
         sqlx::query("UPDATE stock SET available = available - 1 WHERE item = 'widget' AND available > 0");
     let (status, handled) = match take.execute(&mut *db).await?.rows_affected() {
@@ -50,25 +54,12 @@ async fn reserve(db: &mut sqlx::SqliteConnection, order: &Order) -> Result<Handl
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
-    let inbox = SqliteInbox::open(&args.database, Default::default()).await?;
-    inbox.migrate().await?;
-    sqlx::raw_sql(TABLES).execute(inbox.pool()).await?;
+    tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
+    let store = SqliteInbox::open(&args.database, Default::default()).await?;
+    sqlx::raw_sql(TABLES).execute(store.pool()).await?;
     let stock = sqlx::query("INSERT INTO stock VALUES ('widget', $1) ON CONFLICT DO NOTHING");
-    stock.bind(args.stock).execute(inbox.pool()).await?;
+    stock.bind(args.stock).execute(store.pool()).await?;
 
-    // Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
-    let orders = if aftercommit::product_of(&args.broker)?.routes {
-        Subscription::new("inventory-service", "inventory.orders")?
-            .with_binding("orders.events", "order.created")
-    } else {
-        Subscription::new("inventory-service", "orders.events")?
-    };
-    let orders = orders.failures_in_database();
-    let broker = aftercommit::connect(&args.broker).await?;
-    broker.declare(&orders).await?;
-
-    println!("consuming from {}; stop with Ctrl-C", orders.source);
-    let consumer = Consumer::new(inbox, typed_fn(reserve));
-    Ok(consumer.run(broker, orders, shutdown_signal()).await?)
+    let orders = Subscription::topic("inventory-service", OrderPlaced::TOPIC)?;
+    Ok(Service::new(store, args.broker).consumer(orders, Router::new().event(reserve)).run().await?)
 }

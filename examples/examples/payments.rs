@@ -4,9 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{
-    Consumer, Failure, Handled, Lease, RetryPolicy, Subscription, leased_with_state, shutdown_signal,
-};
+use aftercommit::{AnyResult as _, Consumer, Lease, RetryPolicy, Service, Subscription, leased_with_state};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -24,8 +22,7 @@ struct Args {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Order {
+struct OrderPlaced {
     order_id: String,
 }
 
@@ -40,7 +37,7 @@ struct Provider {
 }
 
 /// Runs outside any transaction, and again after a failure or crash. The idempotency key makes that harmless.
-async fn charge(order: Order, lease: Lease, provider: &Provider) -> Result<Charge, Failure> {
+async fn charge(order: OrderPlaced, lease: Lease, provider: &Provider) -> anyhow::Result<Charge> {
     let request = provider.http.post(&provider.url).header("Idempotency-Key", lease.idempotency_key());
     let body = order.order_id.clone();
     let id = tokio::task::spawn_blocking(move || request.send(body)?.body_mut().read_to_string()).await??;
@@ -48,39 +45,32 @@ async fn charge(order: Order, lease: Lease, provider: &Provider) -> Result<Charg
 }
 
 /// Commits once, together with the inbox record.
-async fn record(db: &mut sqlx::SqliteConnection, charge: &Charge) -> Result<Handled, Failure> {
+async fn record(db: &mut sqlx::SqliteConnection, charge: &Charge) -> anyhow::Result<()> {
     sqlx::query("INSERT INTO payments VALUES ($1, $2)")
         .bind(&charge.order_id)
         .bind(&charge.id)
         .execute(db)
         .await?;
-    Ok(Handled::Applied)
+    Ok(())
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
-    let inbox = SqliteInbox::open(&args.database, Default::default()).await?;
-    inbox.migrate().await?;
+    tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
+    let store = SqliteInbox::open(&args.database, Default::default()).await?;
     let table = "CREATE TABLE IF NOT EXISTS payments (order_id TEXT NOT NULL, charge_id TEXT NOT NULL)";
-    sqlx::query(table).execute(inbox.pool()).await?;
+    sqlx::query(table).execute(store.pool()).await?;
 
-    // Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
-    let orders = if aftercommit::product_of(&args.broker)?.routes {
-        Subscription::new("payment-service", "payment.orders")?.with_binding("orders.events", "order.created")
-    } else {
-        Subscription::new("payment-service", "orders.events")?
-    };
-    let orders = orders.failures_in_database();
-    let orders = orders.with_retry(RetryPolicy::new([Duration::from_millis(200), Duration::from_secs(2)])?);
-    let broker = aftercommit::connect(&args.broker).await?;
-    broker.declare(&orders).await?;
-
-    println!("consuming from {}; stop with Ctrl-C", orders.source);
     let timeout = Some(Duration::from_secs(10));
     let http = ureq::Agent::config_builder().proxy(None).timeout_global(timeout).build().new_agent();
-    let handler = leased_with_state(Provider { http, url: args.provider }, charge).commit_with_fn(record);
-    // While the provider is unavailable, the orders wait instead of becoming dead letters.
-    Ok(Consumer::leased(inbox, handler).circuit_breaker().run(broker, orders, shutdown_signal()).await?)
+    let provider = Provider { http, url: args.provider };
+    let handler = leased_with_state(provider, charge.any_result()).commit_with_fn(record.any_result());
+
+    // While the provider is unavailable, the service's circuit breaker keeps the orders from using up these retries.
+    let retry = RetryPolicy::new([Duration::from_millis(200), Duration::from_secs(2)])?;
+    // A lease handler does not select by event type, so this topic must have only `order.placed` events.
+    let orders = Subscription::topic("payment-service", "orders")?.with_retry(retry);
+    let consumer = |store| Consumer::leased(store, handler);
+    Ok(Service::new(store, args.broker).consumer_with(orders, consumer).run().await?)
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use aftercommit::sql::{SqliteInbox, sqlx};
-use aftercommit::{Consumer, Failure, Handled, Router, Subscription, shutdown_signal, typed_fn};
+use aftercommit::{EventType, Failure, Router, Service, Subscription};
 use clap::Parser;
 use serde::Deserialize;
 
@@ -18,64 +18,68 @@ struct Args {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Order {
+struct OrderPlaced {
     order_id: String,
 }
 
-/// Version 2 of `order.created` renamed the field.
+impl EventType for OrderPlaced {
+    const TOPIC: &str = "orders.changes";
+    const TYPE: &str = "order.placed";
+}
+
+/// Version 2 of `order.placed` renamed the field.
 #[derive(Deserialize)]
-struct OrderV2 {
+struct OrderPlacedV2 {
     order: String,
 }
 
-async fn create_v1(db: &mut sqlx::SqliteConnection, event: &Order) -> Result<Handled, Failure> {
+impl EventType for OrderPlacedV2 {
+    const TOPIC: &str = "orders.changes";
+    const TYPE: &str = "order.placed";
+    const VERSION: u32 = 2;
+}
+
+#[derive(Deserialize)]
+struct OrderCancelled {
+    order_id: String,
+}
+
+impl EventType for OrderCancelled {
+    const TOPIC: &str = "orders.changes";
+    const TYPE: &str = "order.cancelled";
+}
+
+async fn create_v1(db: &mut sqlx::SqliteConnection, event: &OrderPlaced) -> anyhow::Result<()> {
     create(db, &event.order_id).await
 }
 
-async fn create_v2(db: &mut sqlx::SqliteConnection, event: &OrderV2) -> Result<Handled, Failure> {
+async fn create_v2(db: &mut sqlx::SqliteConnection, event: &OrderPlacedV2) -> anyhow::Result<()> {
     create(db, &event.order).await
 }
 
-async fn create(db: &mut sqlx::SqliteConnection, order_id: &str) -> Result<Handled, Failure> {
+async fn create(db: &mut sqlx::SqliteConnection, order_id: &str) -> anyhow::Result<()> {
     sqlx::query("INSERT INTO orders VALUES ($1, 'open')").bind(order_id).execute(db).await?;
-    Ok(Handled::Applied)
+    Ok(())
 }
 
-async fn cancel(db: &mut sqlx::SqliteConnection, order: &Order) -> Result<Handled, Failure> {
+async fn cancel(db: &mut sqlx::SqliteConnection, order: &OrderCancelled) -> anyhow::Result<()> {
     let update = sqlx::query("UPDATE orders SET status = 'cancelled' WHERE order_id = $1");
     match update.bind(&order.order_id).execute(db).await?.rows_affected() {
         // A retry would not find it either, so this failure dead-letters the message at once.
-        0 => Err(Failure::invariant(format!("cannot cancel unknown order {}", order.order_id))),
-        _ => Ok(Handled::Applied),
+        0 => anyhow::bail!(Failure::invariant(format!("cannot cancel unknown order {}", order.order_id))),
+        _ => Ok(()),
     }
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
-    let inbox = SqliteInbox::open(&args.database, Default::default()).await?;
-    inbox.migrate().await?;
+    tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
+    let store = SqliteInbox::open(&args.database, Default::default()).await?;
     let table = "CREATE TABLE IF NOT EXISTS orders (order_id TEXT NOT NULL, status TEXT NOT NULL)";
-    sqlx::query(table).execute(inbox.pool()).await?;
+    sqlx::query(table).execute(store.pool()).await?;
 
-    // Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
-    let orders = if aftercommit::product_of(&args.broker)?.routes {
-        Subscription::new("router-service", "router.orders")?
-            .with_binding("orders.changes", "order.created")
-            .with_binding("orders.changes", "order.cancelled")
-    } else {
-        Subscription::new("router-service", "orders.changes")?
-    };
-    let orders = orders.failures_in_database();
-    let broker = aftercommit::connect(&args.broker).await?;
-    broker.declare(&orders).await?;
-
-    println!("consuming from {}; stop with Ctrl-C", orders.source);
-    let router = Router::new()
-        .on("order.created", 1, typed_fn(create_v1))
-        .on("order.created", 2, typed_fn(create_v2))
-        .on("order.cancelled", 1, typed_fn(cancel));
-    Ok(Consumer::new(inbox, router).run(broker, orders, shutdown_signal()).await?)
+    let orders = Subscription::topic("router-service", OrderPlaced::TOPIC)?.ordered();
+    let router = Router::new().event(create_v1).event(create_v2).event(cancel);
+    Ok(Service::new(store, args.broker).consumer(orders, router).run().await?)
 }

@@ -1,163 +1,191 @@
-//! Two services with a database, inbox and outbox each. The order service creates orders, and the inventory service
-//! reserves or rejects each one and replies. Both run in this process, which exits when every order has a reply.
+//! An HTTP API with an outbox and two ordered consumers. The API places and cancels orders, `inventory` reserves or releases
+//! an item for each and replies, and `order-status` records the replies.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::PathBuf;
 
-use aftercommit::outbox::{Event, EventError, OutboxStore, Relay};
-use aftercommit::sql::{SqliteInbox, SqliteOutbox, sqlx};
-use aftercommit::{Consumer, Deduplicator, Destination, Failure, Handled, Message, Subscription, typed_fn};
-use anyhow::Context;
+use aftercommit::outbox::OutboxStore as _;
+use aftercommit::sql::sqlx::{self, SqliteConnection};
+use aftercommit::sql::{SqliteInbox, SqliteOutbox};
+use aftercommit::{Event, EventType, Router, Service, ServiceHandle, Subscription};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::put;
 use clap::Parser;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 #[derive(Parser)]
 struct Args {
     /// Broker URL, such as amqp://localhost, kafka://localhost:9092 or pulsar://localhost
     #[arg(long, default_value = "sqlqueue:queue.db")]
     broker: String,
-    /// Directory for the two SQLite files
-    #[arg(long, default_value = ".")]
-    directory: PathBuf,
-    /// Number of orders. There is stock for 19 out of 20
-    #[arg(long, default_value_t = 100)]
-    orders: u32,
+    /// SQLite file
+    #[arg(long, default_value = "shop.db")]
+    database: PathBuf,
+    /// Address of the API and the endpoints for health and metrics
+    #[arg(long, default_value = "127.0.0.1:8404")]
+    listen: String,
+    /// Items in stock when the database is created
+    #[arg(long, default_value_t = 1000)]
+    stock: u32,
 }
 
-/// The body of the events in both directions.
-#[derive(Deserialize)]
-struct Order {
-    id: String,
+const TABLES: &str = "
+    CREATE TABLE IF NOT EXISTS orders (
+        id INTEGER PRIMARY KEY, version INTEGER NOT NULL DEFAULT 1,
+        is_cancelled INTEGER NOT NULL DEFAULT FALSE, status TEXT NOT NULL DEFAULT 'pending');
+    CREATE TABLE IF NOT EXISTS stock (item TEXT PRIMARY KEY, available INTEGER NOT NULL);
+    CREATE TABLE IF NOT EXISTS reservations (order_id INTEGER PRIMARY KEY, version INTEGER NOT NULL, status TEXT NOT NULL)";
+
+#[derive(Serialize, Deserialize)]
+struct OrderPlaced {
+    order_id: i64,
+}
+
+impl EventType for OrderPlaced {
+    const TOPIC: &str = "shop.orders";
+    const TYPE: &str = "order.placed";
+}
+
+#[derive(Serialize, Deserialize)]
+struct OrderCancelled {
+    order_id: i64,
+}
+
+impl EventType for OrderCancelled {
+    // Events keep their order only within one topic.
+    const TOPIC: &str = OrderPlaced::TOPIC;
+    const TYPE: &str = "order.cancelled";
+}
+
+#[derive(Serialize, Deserialize)]
+struct ReservationChanged {
+    order_id: i64,
     status: String,
 }
 
-/// A service's outbox, and where its events go.
-struct Events {
-    outbox: SqliteOutbox,
-    destination: Destination,
+impl EventType for ReservationChanged {
+    const TOPIC: &str = "shop.reservations";
+    const TYPE: &str = "reservation.changed";
 }
 
-impl Events {
-    fn event(&self, id: &str, status: &str) -> Result<Event, EventError> {
-        let body = serde_json::json!({ "id": id, "status": status }).to_string();
-        Event::new(self.destination.clone(), Message::new(body).with_id(format!("{id}-{status}")))
+#[derive(Clone)]
+struct Shop {
+    store: SqliteInbox,
+    service: ServiceHandle,
+}
+
+impl Shop {
+    /// Commits a change and its event together. `sql` returns the order's new version, or no row if the change does not apply.
+    async fn change(&self, id: i64, sql: &'static str, event: Event) -> Result<StatusCode, ApiError> {
+        // On PostgreSQL and MySQL, use `store.pool().begin()`.
+        let mut tx = self.store.begin().await?;
+        let version: Option<i64> = sqlx::query_scalar(sql).bind(id).fetch_optional(&mut *tx).await?;
+        let Some(version) = version else { return Ok(StatusCode::CONFLICT) };
+        self.store.outbox().append(&mut tx, &[event.in_sequence(format!("order-{id}"), version)?]).await?;
+        tx.commit().await?;
+        self.service.wake_relay();
+        Ok(StatusCode::ACCEPTED)
     }
 }
 
-/// Order service: the order and its event commit together.
-///
-/// `once` queues with this process's consumer and relay for SQLite's write lock. A transaction from `pool.begin()` polls
-/// for that lock, and can time out while they have a backlog.
-async fn create_order(checkout: &Deduplicator<SqliteInbox>, events: &Events) -> anyhow::Result<()> {
-    let id = uuid::Uuid::new_v4().to_string();
-    let created = checkout.once(&id, async |db| {
-        sqlx::query("INSERT INTO orders VALUES ($1, 'created')").bind(&id).execute(&mut *db).await?;
-        events.outbox.append(db, &[events.event(&id, "created")?]).await?;
-        Ok(())
-    });
-    created.await?;
-    Ok(())
+async fn place(State(shop): State<Shop>, Path(order_id): Path<i64>) -> Result<StatusCode, ApiError> {
+    let sql = "INSERT INTO orders (id) VALUES ($1) ON CONFLICT DO NOTHING RETURNING version";
+    shop.change(order_id, sql, Event::of(&OrderPlaced { order_id })?).await
 }
 
-/// Inventory service: the inbox record, the new stock level and the reply commit together.
+async fn cancel(State(shop): State<Shop>, Path(order_id): Path<i64>) -> Result<StatusCode, ApiError> {
+    let sql = "UPDATE orders SET is_cancelled = TRUE, version = version + 1
+               WHERE id = $1 AND NOT is_cancelled RETURNING version";
+    shop.change(order_id, sql, Event::of(&OrderCancelled { order_id })?).await
+}
+
+async fn show(State(shop): State<Shop>, Path(order_id): Path<i64>) -> Result<Response, ApiError> {
+    let select = sqlx::query_scalar("SELECT status FROM orders WHERE id = $1").bind(order_id);
+    let status: Option<String> = select.fetch_optional(shop.store.pool()).await?;
+    Ok(status.map(|status| status + "\n").ok_or(StatusCode::NOT_FOUND).into_response())
+}
+
+/// Logs the cause of a failed request, and returns only a status to the client.
+struct ApiError(anyhow::Error);
+
+impl<E: Into<anyhow::Error>> From<E> for ApiError {
+    fn from(error: E) -> Self {
+        Self(error.into())
+    }
+}
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        eprintln!("request failed: {:#}", self.0);
+        StatusCode::INTERNAL_SERVER_ERROR.into_response()
+    }
+}
+
+/// The inbox record, the new stock level and the reply commit together.
 async fn reserve(
-    db: &mut sqlx::SqliteConnection,
-    order: &Order,
-    events: &Events,
-) -> Result<Handled, Failure> {
+    db: &mut SqliteConnection,
+    order: &OrderPlaced,
+    outbox: &SqliteOutbox,
+) -> anyhow::Result<()> {
     let take = sqlx::query("UPDATE stock SET available = available - 1 WHERE available > 0");
-    let (status, handled) = match take.execute(&mut *db).await?.rows_affected() {
-        0 => ("rejected", Handled::Rejected),
-        _ => ("reserved", Handled::Applied),
-    };
-    events.outbox.append(db, &[events.event(&order.id, status)?]).await?;
-    Ok(handled)
+    let status = if take.execute(&mut *db).await?.rows_affected() == 0 { "rejected" } else { "reserved" };
+    set_reservation(db, outbox, order.order_id, status).await
 }
 
-/// Order service: records the reply.
-async fn update_order(db: &mut sqlx::SqliteConnection, reply: &Order) -> Result<Handled, Failure> {
-    let update = sqlx::query("UPDATE orders SET status = $1 WHERE id = $2 AND status = 'created'");
-    match update.bind(&reply.status).bind(&reply.id).execute(db).await?.rows_affected() {
-        0 => Err(Failure::invariant(format!("order {} is not open", reply.id))),
-        _ => Ok(Handled::Applied),
-    }
+/// Relies on the ordered subscription: if it ran before `reserve`, the item would stay reserved.
+async fn release(
+    db: &mut SqliteConnection,
+    order: &OrderCancelled,
+    outbox: &SqliteOutbox,
+) -> anyhow::Result<()> {
+    let restock = "UPDATE stock SET available = available + 1
+                   WHERE EXISTS (SELECT 1 FROM reservations WHERE order_id = $1 AND status = 'reserved')";
+    sqlx::query(restock).bind(order.order_id).execute(&mut *db).await?;
+    set_reservation(db, outbox, order.order_id, "cancelled").await
 }
 
-async fn open_database(path: &Path, table: &'static str) -> anyhow::Result<SqliteInbox> {
-    let inbox = SqliteInbox::open(path, Default::default()).await?;
-    inbox.migrate().await?;
-    sqlx::query(table).execute(inbox.pool()).await?;
-    Ok(inbox)
+async fn set_reservation(
+    db: &mut SqliteConnection,
+    outbox: &SqliteOutbox,
+    order_id: i64,
+    status: &str,
+) -> anyhow::Result<()> {
+    let upsert = "INSERT INTO reservations VALUES ($1, 1, $2)
+                  ON CONFLICT (order_id) DO UPDATE SET version = version + 1, status = $2 RETURNING version";
+    let version: i64 = sqlx::query_scalar(upsert).bind(order_id).bind(status).fetch_one(&mut *db).await?;
+    let reply = Event::of(&ReservationChanged { order_id, status: status.to_owned() })?;
+    Ok(outbox.append(db, &[reply.in_sequence(format!("reservation-{order_id}"), version)?]).await?)
 }
 
-/// Kafka, Pulsar and RocketMQ consumers read the topic itself. Elsewhere a queue is bound to the exchange.
-fn channel(routes: bool, topic: &str, consumer: &str) -> anyhow::Result<(Destination, Subscription)> {
-    if !routes {
-        return Ok((Destination::new(topic), Subscription::new(consumer, topic)?.failures_in_database()));
-    }
-    let queue = Subscription::new(consumer, format!("{topic}.{consumer}"))?
-        .with_binding(topic, "order")
-        .failures_in_database();
-    Ok((Destination::new(topic).with_routing_key("order"), queue))
-}
-
-async fn count(pool: &sqlx::SqlitePool, status: &str) -> sqlx::Result<u32> {
-    sqlx::query_scalar("SELECT count(*) FROM orders WHERE status = $1").bind(status).fetch_one(pool).await
+async fn record_status(db: &mut SqliteConnection, reply: &ReservationChanged) -> anyhow::Result<()> {
+    let update = sqlx::query("UPDATE orders SET status = $1 WHERE id = $2");
+    update.bind(&reply.status).bind(reply.order_id).execute(db).await?;
+    Ok(())
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let args = Args::parse();
-    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
-    let table = "CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, status TEXT NOT NULL)";
-    let orders = open_database(&args.directory.join("shop-orders.db"), table).await?;
-    let table = "CREATE TABLE IF NOT EXISTS stock AS SELECT 0 AS available";
-    let inventory = open_database(&args.directory.join("shop-inventory.db"), table).await?;
-    let restock = sqlx::query("UPDATE stock SET available = $1");
-    restock.bind(args.orders - args.orders / 20).execute(inventory.pool()).await?;
+    tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
+    let store = SqliteInbox::open(&args.database, Default::default()).await?;
+    sqlx::raw_sql(TABLES).execute(store.pool()).await?;
+    let stock = sqlx::query("INSERT INTO stock VALUES ('widget', $1) ON CONFLICT DO NOTHING");
+    stock.bind(args.stock).execute(store.pool()).await?;
 
-    let routes = aftercommit::product_of(&args.broker)?.routes;
-    let (to_inventory, requests) = channel(routes, "shop.orders", "inventory-service")?;
-    let (to_orders, replies) = channel(routes, "shop.replies", "order-service")?;
-    let broker = aftercommit::connect(&args.broker).await?;
-    broker.declare(&requests).await?;
-    broker.declare(&replies).await?;
+    let orders = Subscription::topic("inventory", OrderPlaced::TOPIC)?.ordered();
+    let replies = Subscription::topic("order-status", ReservationChanged::TOPIC)?.ordered();
+    let service = Service::new(store.clone(), args.broker)
+        .consumer(orders, Router::new().event(reserve).event(release).with_state(store.outbox()))
+        .consumer(replies, Router::new().event(record_status))
+        .relay();
 
-    let events = Events { outbox: inventory.outbox(), destination: to_orders };
-    let reserving = typed_fn(reserve).with_state(events);
-    let updating = typed_fn(update_order);
-    let consumers = [
-        Consumer::new(inventory.clone(), reserving).start(broker.clone(), requests).await?,
-        Consumer::new(orders.clone(), updating).start(broker.clone(), replies).await?,
-    ];
-    let relays = [
-        Relay::new(inventory.outbox()).start(broker.clone()).await?,
-        Relay::new(orders.outbox()).start(broker).await?,
-    ];
-
-    let events = Events { outbox: orders.outbox(), destination: to_inventory };
-    let checkout = Deduplicator::builder(orders.clone(), "checkout").start().await?;
-    for _ in 0..args.orders {
-        create_order(&checkout, &events).await?;
-    }
-    let replied = tokio::time::timeout(Duration::from_mins(2), async {
-        while count(orders.pool(), "created").await? > 0 {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        anyhow::Ok(())
-    });
-    replied.await.context("some orders have no reply after 2 minutes; see the log")??;
-
-    for consumer in consumers {
-        consumer.shut_down();
-        consumer.ended().await?;
-    }
-    for relay in relays {
-        relay.shut_down();
-        relay.ended().await?;
-    }
-    for status in ["reserved", "rejected"] {
-        println!("{status} {}", count(orders.pool(), status).await?);
-    }
-    Ok(())
+    let api = axum::Router::new()
+        .route("/orders/{id}", put(place).delete(cancel).get(show))
+        .merge(service.endpoints()?)
+        .with_state(Shop { store, service: service.handle() });
+    let listener = tokio::net::TcpListener::bind(args.listen).await?;
+    println!("listening on http://{}", listener.local_addr()?);
+    let server = axum::serve(listener, api).with_graceful_shutdown(service.handle().stopping());
+    Ok(service.run_with(server).await?)
 }

@@ -1,98 +1,98 @@
-//! Creates one parcel for each order and announces it.
+//! Places orders, creates one parcel for each, and announces it.
 
-use aftercommit::outbox::{Event, OutboxStore, Relay};
-use aftercommit::sql::{SqliteInbox, SqliteOutbox, sqlx};
-use aftercommit::{Broker, Consumer, Destination, Failure, Handled, Message, Outgoing, Subscription};
-use aftercommit::{shutdown_signal, typed_fn};
+use aftercommit::outbox::OutboxStore as _;
+use aftercommit::sql::sqlx::{self, SqliteConnection};
+use aftercommit::sql::{SqliteInbox, SqliteOutbox};
+use aftercommit::{Event, EventType, Router, Service, Subscription};
 
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Order {
-    id: String,
+struct OrderPlaced {
+    order_id: i64,
 }
 
-async fn ship(
-    db: &mut sqlx::SqliteConnection,
-    order: &Order,
-    outbox: &SqliteOutbox,
-) -> Result<Handled, Failure> {
-    sqlx::query("INSERT INTO parcels (order_id) VALUES ($1)").bind(&order.id).execute(&mut *db).await?;
-
-    let message = Message::new(serde_json::to_vec(order)?).with_id(format!("shipped-{}", order.id));
-    let destination = Destination::new("parcels").with_routing_key("parcel.shipped");
-    outbox.append(db, &[Event::new(destination, message)?]).await?;
-    Ok(Handled::Applied)
+impl EventType for OrderPlaced {
+    const TOPIC: &str = "orders";
+    const TYPE: &str = "order.placed";
 }
 
-async fn notify(_db: &mut sqlx::SqliteConnection, order: &Order) -> Result<Handled, Failure> {
-    println!("order {} has shipped", order.id);
-    Ok(Handled::Applied)
+#[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+struct ParcelShipped {
+    order_id: i64,
+}
+
+impl EventType for ParcelShipped {
+    const TOPIC: &str = "parcels";
+    const TYPE: &str = "parcel.shipped";
 }
 
 async fn open_database(path: &std::path::Path) -> anyhow::Result<SqliteInbox> {
-    let inbox = SqliteInbox::open(path, Default::default()).await?;
-    inbox.migrate().await?;
-    sqlx::query("CREATE TABLE IF NOT EXISTS parcels (order_id TEXT NOT NULL)").execute(inbox.pool()).await?;
-    Ok(inbox)
+    let store = SqliteInbox::open(path, Default::default()).await?;
+    store.migrate().await?;
+    let tables = "CREATE TABLE IF NOT EXISTS orders (id INTEGER PRIMARY KEY);
+                  CREATE TABLE IF NOT EXISTS parcels (order_id INTEGER NOT NULL)";
+    sqlx::raw_sql(tables).execute(store.pool()).await?;
+    Ok(store)
 }
 
-async fn place_order(broker: &dyn Broker, id: String) -> anyhow::Result<()> {
-    let order = Order { id };
-    let message = Message::new(serde_json::to_vec(&order)?).with_id(format!("created-{}", order.id));
-    let destination = Destination::new("orders").with_routing_key("order.created");
-    broker.publisher().await?.publish(Outgoing::new(destination, message)).await?;
-    println!("order {} is published", order.id);
+async fn place_order(store: &SqliteInbox, order_id: i64) -> anyhow::Result<()> {
+    let mut tx = store.begin().await?;
+    sqlx::query("INSERT INTO orders VALUES ($1)").bind(order_id).execute(&mut *tx).await?;
+    let placed = Event::of(&OrderPlaced { order_id })?.in_sequence(format!("order-{order_id}"), 1)?;
+    store.outbox().append(&mut tx, &[placed]).await?;
+    tx.commit().await?;
+    println!("order {order_id} is placed");
     Ok(())
+}
+
+async fn ship(db: &mut SqliteConnection, order: &OrderPlaced, outbox: &SqliteOutbox) -> anyhow::Result<()> {
+    sqlx::query("INSERT INTO parcels VALUES ($1)").bind(order.order_id).execute(&mut *db).await?;
+    outbox.append(db, &[Event::of(&ParcelShipped { order_id: order.order_id })?]).await?;
+    Ok(())
+}
+
+async fn notify(_db: &mut SqliteConnection, parcel: &ParcelShipped) -> anyhow::Result<()> {
+    println!("order {} has shipped", parcel.order_id);
+    Ok(())
+}
+
+fn service(store: &SqliteInbox, broker_url: &str) -> anyhow::Result<Service<SqliteInbox>> {
+    let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered();
+    let parcels = Subscription::topic("notifier", ParcelShipped::TOPIC)?;
+    Ok(Service::new(store.clone(), broker_url)
+        .consumer(orders, Router::new().event(ship).with_state(store.outbox()))
+        .consumer(parcels, Router::new().event(notify))
+        .relay())
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    tracing_subscriber::fmt().with_env_filter("warn,lapin=off").with_writer(std::io::stderr).init();
-    let url = std::env::var("BROKER_URL").unwrap_or("sqlqueue:queue.db".into());
-    let broker = aftercommit::connect(&url).await?;
-
-    let orders = Subscription::new("shipping", "shipping.orders")?
-        .with_binding("orders", "order.created")
-        .failures_in_database();
-    let parcels = Subscription::new("notifier", "notifier.parcels")?
-        .with_binding("parcels", "parcel.shipped")
-        .failures_in_database();
-    broker.declare(&orders).await?;
-    broker.declare(&parcels).await?;
-    if let Some(id) = std::env::args().nth(1) {
-        return place_order(&*broker, id).await;
+    tracing_subscriber::fmt().with_env_filter("info,lapin=off").with_writer(std::io::stderr).init();
+    let store = open_database("shipping.db".as_ref()).await?;
+    if let Some(order_id) = std::env::args().nth(1) {
+        return place_order(&store, order_id.parse()?).await;
     }
-
-    let inbox = open_database("shipping.db".as_ref()).await?;
-    let relay = Relay::new(inbox.outbox());
-    let handler = typed_fn(ship).with_state(inbox.outbox());
-    let shipping = Consumer::new(inbox.clone(), handler).circuit_breaker();
-    let notifier = Consumer::new(inbox, typed_fn(notify));
-
-    println!("waiting for orders; stop with Ctrl-C");
-    tokio::try_join!(
-        async { anyhow::Ok(shipping.run(broker.clone(), orders, shutdown_signal()).await?) },
-        async { anyhow::Ok(notifier.run(broker.clone(), parcels, shutdown_signal()).await?) },
-        async { anyhow::Ok(relay.run(broker.clone(), shutdown_signal()).await?) },
-    )?;
-    Ok(())
+    let broker_url = std::env::var("BROKER_URL").unwrap_or("sqlqueue:queue.db".into());
+    Ok(service(&store, &broker_url)?.run().await?)
 }
 
 #[cfg(test)]
 mod tests {
+    use aftercommit::testing::{Outcome, TestService};
+
     use super::*;
 
     #[tokio::test]
-    async fn an_order_gets_a_parcel_and_an_event() -> anyhow::Result<()> {
+    async fn redelivered_order_ships_once() -> anyhow::Result<()> {
         let folder = tempfile::tempdir()?;
-        let inbox = open_database(&folder.path().join("test.db")).await?;
-        let mut tx = inbox.pool().begin().await?;
+        let store = open_database(&folder.path().join("test.db")).await?;
+        let test = TestService::start(service(&store, "unused")?).await?;
 
-        let handled = ship(&mut tx, &Order { id: "7".into() }, &inbox.outbox()).await;
+        let placed = Event::of(&OrderPlaced { order_id: 7 })?;
+        assert_eq!(test.deliver_to("shipping", &placed).await?, Outcome::Applied);
+        assert_eq!(test.deliver_to("shipping", &placed).await?, Outcome::Duplicate);
 
-        assert!(matches!(handled, Ok(Handled::Applied)), "{handled:?}");
-        let sql = "SELECT order_id, event_id FROM parcels, outbox_events";
-        let rows: Vec<(String, String)> = sqlx::query_as(sql).fetch_all(&mut *tx).await?;
-        assert_eq!(rows, [("7".into(), "shipped-7".into())]);
+        assert_eq!(test.appended::<ParcelShipped>().await?, [ParcelShipped { order_id: 7 }]);
+        assert_eq!(test.outcomes("notifier"), [Outcome::Applied]);
         Ok(())
     }
 }

@@ -1,36 +1,72 @@
 //! A transactional inbox and outbox for RabbitMQ, Kafka, Pulsar and RocketMQ, with PostgreSQL, MySQL or SQLite.
 //!
-//! A [`Consumer`] commits your handler's writes and the inbox record in one database transaction, and only then
-//! acknowledges the message. A crash causes a redelivery, which is skipped as a duplicate. An [`outbox::Relay`] publishes
-//! the events that your transactions append to the outbox. `docs/guarantees.md` states the guarantees and their limits.
-//!
-//! # Examples
+//! **Start with [`Service`]**, which runs a process's consumers and relay with the settings recommended for production. A consumer commits
+//! your handler's writes and the inbox record in one database transaction, and only then acknowledges the message. A crash causes a
+//! redelivery, which is skipped as a duplicate. The relay publishes the events that your transactions append to the outbox.
 //!
 #![cfg_attr(feature = "sqlx-sqlite", doc = "```no_run")]
 #![cfg_attr(not(feature = "sqlx-sqlite"), doc = "```ignore")]
+//! use aftercommit::outbox::OutboxStore as _;
 //! use aftercommit::sql::{SqliteInbox, sqlx};
-//! use aftercommit::{Consumer, Failure, Handled, Subscription, shutdown_signal, typed_fn};
+//! use aftercommit::{Event, EventType, Router, Service, Subscription};
 //!
-//! #[derive(serde::Deserialize)]
-//! struct Order {
-//!     id: String,
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct OrderPlaced {
+//!     order_id: i64,
 //! }
 //!
-//! async fn ship(db: &mut sqlx::SqliteConnection, order: &Order) -> Result<Handled, Failure> {
-//!     sqlx::query("INSERT INTO parcels VALUES ($1)").bind(&order.id).execute(db).await?;
-//!     Ok(Handled::Applied)
+//! impl EventType for OrderPlaced {
+//!     const TOPIC: &str = "orders";
+//!     const TYPE: &str = "order.placed";
 //! }
 //!
-//! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
-//! let inbox = SqliteInbox::open("shipping.db", Default::default()).await?;
-//! inbox.migrate().await?;
-//! let broker = aftercommit::connect("amqp://localhost").await?;
-//! let orders = Subscription::new("shipping", "shipping.orders")?.with_binding("orders", "order.created").failures_in_database();
-//! broker.declare(&orders).await?;
-//! let consumer = Consumer::new(inbox, typed_fn(ship));
-//! consumer.run(broker, orders, shutdown_signal()).await?;
+//! // The producer: the order and its event commit together.
+//! async fn place(store: &SqliteInbox, order_id: i64) -> anyhow::Result<()> {
+//!     let mut tx = store.begin().await?;
+//!     sqlx::query("INSERT INTO orders VALUES ($1)").bind(order_id).execute(&mut *tx).await?;
+//!     let placed = Event::of(&OrderPlaced { order_id })?.in_sequence(order_id, 1)?;
+//!     store.outbox().append(&mut tx, &[placed]).await?;
+//!     Ok(tx.commit().await?)
+//! }
+//!
+//! // The handler: the parcel and the inbox record commit together.
+//! async fn ship(db: &mut sqlx::SqliteConnection, order: &OrderPlaced) -> anyhow::Result<()> {
+//!     sqlx::query("INSERT INTO parcels VALUES ($1)").bind(order.order_id).execute(db).await?;
+//!     Ok(())
+//! }
+//!
+//! # async fn run() -> anyhow::Result<()> {
+//! let store = SqliteInbox::open("shop.db", Default::default()).await?;
+//! let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered();
+//! let router = Router::new().event(ship);
+//! Service::new(store, "amqp://localhost").consumer(orders, router).relay().run().await?;
 //! # Ok(()) }
 //! ```
+//!
+//! In the repository, `docs/getting-started.md` is a tutorial, and `docs/guarantees.md` states the guarantees and their limits.
+//!
+//! # For application developers
+//!
+//! | To | Use |
+//! |---|---|
+//! | Run a service | [`Service`], [`ServiceHandle`], [`Subscription`] |
+//! | Open the database | [`sql::PgInbox`], [`sql::MySqlInbox`], [`sql::SqliteInbox`] |
+//! | Write events | [`EventType`], [`Event`], [`append`](outbox::OutboxStore::append), [`schedule`](outbox::OutboxStore::schedule) |
+//! | Handle events | [`Router`], [`Message`], [`Handled`] |
+//! | Control retries | [`Failure`], [`RetryPolicy`] |
+//! | Test a service | [`testing::TestService`] |
+//! | Call another system from a handler | [`leased`], [`Lease`], [`AnyResult`] |
+//! | Handle batches, or messages without a type | [`typed_batch_fn`], [`typed_fn`], [`raw_fn`], [`IdPolicy`] |
+//! | Deduplicate webhooks | [`Deduplicator`] |
+//! | Tune the parts, or run them without a service | [`Consumer`], [`outbox::Relay`], [`connect()`] |
+//!
+//! # For operators
+//!
+//! | To | Use |
+//! |---|---|
+//! | Serve health and metrics | [`Service::endpoints`], [`Service::listen`], [`endpoints`] |
+//! | Inspect and replay failures | [`console`](mod@console), [`admin`](mod@admin), [`outbox::OutboxAdmin`]; at the broker, [`DeadLetters`] |
+//! | Limit the inbox's size | [`Retention`] |
 //!
 //! # Features
 //!
@@ -46,12 +82,13 @@
 //! | `rocketmq` | [`rocketmq`](mod@rocketmq), on tonic |
 //! | `sqlqueue` | [`sqlqueue`](mod@sqlqueue): a durable queue in an SQLite file, shared by processes on one machine |
 //! | `memory` | [`memory`](mod@memory): an in-memory broker for tests |
-//! | `postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
-//! | `postgres-tls` | TLS for PostgreSQL, with rustls and the system's root certificates |
-//! | `mysql` | [`sql::MySqlInbox`] and [`sql::MySqlOutbox`] for MySQL and MariaDB, on sqlx, with TLS |
-//! | `mysql-rsa` | Logins to a MySQL server without TLS, by encrypting the password with its RSA key |
-//! | `sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
-//! | `sea-orm` | [`sql::SeaOrmConnection`]: SeaORM 2 in handlers, with `postgres`, `mysql` or `sqlite` |
+//! | `sqlx-postgres` | [`sql::PgInbox`] and [`sql::PgOutbox`], on sqlx |
+//! | `sqlx-postgres-tls` | TLS for PostgreSQL, with rustls and the system's root certificates |
+//! | `sqlx-mysql` | [`sql::MySqlInbox`] and [`sql::MySqlOutbox`] for MySQL and MariaDB, on sqlx, with TLS |
+//! | `sqlx-mysql-rsa` | Logins to a MySQL server without TLS, by encrypting the password with its RSA key |
+//! | `sqlx-sqlite` | [`sql::SqliteInbox`] and [`sql::SqliteOutbox`], on sqlx |
+//! | `postgres`, `postgres-tls`, `mysql`, `mysql-rsa`, `sqlite` | The same with `sqlx/time`, which makes sqlx's query macros prefer `time` to `chrono` |
+//! | `sea-orm` | [`sql::SeaOrmConnection`]: SeaORM 2 in handlers, with a database's feature |
 //! | `outbox-sql` | Only [`sql::OutboxSql`], to append events with any driver; each database and `sea-orm` include it |
 //! | `avro` | [`avro`](mod@avro): Avro bodies as JSON, with schemas from a Schema Registry |
 //! | `otel` | [W3C trace context](aftercommit_core::trace) from the producer to the handler, with tracing-opentelemetry |
@@ -59,6 +96,17 @@
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
 //! | `console` | [`console`](mod@console): the web console as an axum router |
 //! | `admin` | [`admin`](mod@admin): the audited operations and reports behind the console and the CLI; `console` includes it |
+//!
+//! # For implementers
+//!
+//! An application needs to implement none of these traits. The crate `aftercommit-conformance` tests a new broker or store.
+//!
+//! | To add | Implement |
+//! |---|---|
+//! | A kind of handler | [`Handler`], [`BatchHandler`], [`LeaseHandler`] |
+//! | A body format | [`Converter`] |
+//! | A broker | [`Broker`], [`Publisher`], [`Source`](aftercommit_core::Source), [`Acker`](aftercommit_core::Acker) |
+//! | A database | [`inbox::InboxStore`], [`inbox::Session`], [`inbox::RetentionStore`], [`inbox::LeaseStore`], [`SequenceStore`], [`outbox::OutboxStore`], [`outbox::HasOutbox`] |
 #![cfg_attr(
     not(all(
         feature = "rabbitmq",

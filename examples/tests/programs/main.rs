@@ -38,7 +38,7 @@ fn each_order_is_charged_once_although_responses_are_lost() {
 }
 
 #[test]
-fn every_order_of_the_shop_gets_one_reply() {
+fn shop_applies_each_order_and_cancellation_once_and_in_order() {
     scenarios::shop(&Project::on_queue_file());
     scenarios::shop(&Project::new("memory:"));
 }

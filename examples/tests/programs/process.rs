@@ -67,11 +67,11 @@ impl Project {
         if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
     }
 
-    /// Starts an example and waits for its first line, which it prints once it has declared its topology.
-    pub(crate) fn start(&self, example: &str, arguments: &[&str]) -> (Process, String) {
+    /// Starts an example, and waits until its service logs the guarantees of the running consumer.
+    pub(crate) fn start(&self, example: &str, arguments: &[&str]) -> Process {
         let process = Process::start(&mut self.command(example, arguments));
-        let line = process.line();
-        (process, line)
+        process.wait_for("each message of");
+        process
     }
 }
 
@@ -85,12 +85,29 @@ impl Process {
     pub(crate) fn start(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let (output, (sender, lines)) = (BufReader::new(child.stdout.take().unwrap()), channel());
-        std::thread::spawn(move || output.lines().try_for_each(|line| sender.send(line.unwrap())));
+        std::thread::spawn(move || {
+            output
+                .lines()
+                .map(Result::unwrap)
+                .inspect(|line| println!("{line}"))
+                .try_for_each(|line| sender.send(line))
+        });
         Self { child, lines }
     }
 
     pub(crate) fn line(&self) -> String {
         self.lines.recv_timeout(TIMEOUT).expect("the example printed no further line")
+    }
+
+    /// Skips to the next line that contains `text`, and returns the rest of that line.
+    pub(crate) fn wait_for(&self, text: &str) -> String {
+        let deadline = Instant::now() + TIMEOUT;
+        while Instant::now() < deadline {
+            if let Some((_, rest)) = self.line().split_once(text) {
+                return rest.to_owned();
+            }
+        }
+        panic!("the example did not print {text:?}");
     }
 
     /// Sends the signal, expects a graceful shutdown and returns the lines that were not read yet.

@@ -24,16 +24,13 @@ impl Project {
         number(&self.folder.path().join(file), sql)
     }
 
-    fn has_routes(&self) -> bool {
-        aftercommit::product_of(&self.broker).unwrap().routes
-    }
-
     fn publish(&self, to: &str, event_type: &str, version: &str, id: Option<&str>, body: &str) {
-        let mut message = Message::new(body.to_owned()).with_type(event_type);
+        // Each has its own key, because a dead letter blocks its key in an ordered subscription.
+        let mut message =
+            Message::new(body.to_owned()).with_key(id.unwrap_or("no-id").to_owned()).with_type(event_type);
         message.id = id.map(|id| id.to_owned().into());
         message.schema_version = Some(version.into());
-        let routing_key = if self.has_routes() { event_type } else { "" };
-        let outgoing = Outgoing::new(Destination::new(to).with_routing_key(routing_key), message);
+        let outgoing = Outgoing::new(Destination::new(to).with_routing_key(event_type), message);
         block_on(async {
             let broker = aftercommit::connect(&self.broker).await.unwrap();
             broker.publisher().await.unwrap().publish(outgoing).await.unwrap();
@@ -65,10 +62,10 @@ impl Project {
 /// `inventory` and `batch`: 200 orders with duplicates, stock for 190, and two messages that cannot be handled.
 pub(crate) fn reservations(project: &Project) {
     let consumers = ["inventory", "batch"].map(|name| (name, project.start(name, &["--stock", "190"])));
-    project.publish("orders.events", "order.created", "1", None, r#"{"orderId": "no-id"}"#);
-    project.publish("orders.events", "order.created", "1", Some("broken"), "{");
+    project.publish("orders", "order.placed", "1", None, r#"{"order_id": "no-id"}"#);
+    project.publish("orders", "order.placed", "1", Some("broken"), "{");
     project.publish_with_duplicates(200);
-    for (name, (process, _)) in consumers {
+    for (name, process) in consumers {
         let number = |sql| project.number(&format!("{name}.db"), sql);
         until("200 reservations", || number("SELECT count(DISTINCT order_id) FROM reservations") == 200);
         project.expect_dead_letters(&format!("{name}.db"), 2, 0);
@@ -80,15 +77,15 @@ pub(crate) fn reservations(project: &Project) {
 }
 
 pub(crate) fn router(project: &Project) {
-    let (process, _) = project.start("router", &[]);
+    let process = project.start("router", &[]);
     let publish = |kind, version, id, body| project.publish("orders.changes", kind, version, Some(id), body);
     let number = |sql| project.number("router.db", sql);
     project.run("publish_orders", &["--to", "orders.changes", "--orders", "20"]).unwrap();
-    publish("order.created", "2", "a", r#"{"order": "order-21"}"#);
+    publish("order.placed", "2", "a", r#"{"order": "order-21"}"#);
     until("21 orders", || number("SELECT count(*) FROM orders") == 21);
-    publish("order.cancelled", "1", "b", r#"{"orderId": "order-21"}"#);
-    publish("order.cancelled", "1", "c", r#"{"orderId": "unknown"}"#);
-    publish("order.created", "3", "d", r#"{"order": "order-22"}"#);
+    publish("order.cancelled", "1", "b", r#"{"order_id": "order-21"}"#);
+    publish("order.cancelled", "1", "c", r#"{"order_id": "unknown"}"#);
+    publish("order.placed", "3", "d", r#"{"order": "order-22"}"#);
     until("the cancellation", || number("SELECT count(*) FROM orders WHERE status = 'cancelled'") == 1);
     project.expect_dead_letters("router.db", 1, 1);
     process.stop("TERM");
@@ -96,8 +93,8 @@ pub(crate) fn router(project: &Project) {
 }
 
 pub(crate) fn payments(project: &Project) {
-    let (provider, line) = project.start("payment_provider", &["--port", "0"]);
-    let (process, _) = project.start("payments", &["--provider", line.trim_start_matches("listening on ")]);
+    let provider = Process::start(&mut project.command("payment_provider", &["--port", "0"]));
+    let process = project.start("payments", &["--provider", &provider.wait_for("listening on ")]);
     project.publish_with_duplicates(50);
     let number = |sql| project.number("payments.db", sql);
     until("50 payments", || number("SELECT count(DISTINCT order_id) FROM payments") == 50);
@@ -110,8 +107,31 @@ pub(crate) fn payments(project: &Project) {
     );
 }
 
+/// 20 orders that are cancelled at once, and then 100 orders with stock for 95.
 pub(crate) fn shop(project: &Project) {
-    assert_eq!(project.run("shop", &["--orders", "200"]).unwrap(), "reserved 190\nrejected 10\n");
+    let process = Process::start(&mut project.command("shop", &["--stock", "95", "--listen", "127.0.0.1:0"]));
+    let url = process.wait_for("listening on ");
+    let http = ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().new_agent();
+    let place = |id| http.put(format!("{url}/orders/{id}")).send_empty().unwrap().status();
+    let cancel = |id| http.delete(format!("{url}/orders/{id}")).call().unwrap().status();
+    let get = |path| http.get(format!("{url}/{path}")).call().unwrap();
+    let number = |sql| project.number("shop.db", sql);
+
+    for id in 0..20 {
+        assert_eq!([place(id), cancel(id), place(id), cancel(id)], [202, 202, 409, 409]);
+    }
+    until("the cancellations", || number("SELECT count(*) FROM orders WHERE status = 'cancelled'") == 20);
+    assert_eq!(number("SELECT available FROM stock"), 95);
+    for id in 20..120 {
+        assert_eq!(place(id), 202);
+    }
+    until("every reply", || number("SELECT count(*) FROM orders WHERE status = 'pending'") == 0);
+    assert_eq!(get("orders/7").body_mut().read_to_string().unwrap(), "cancelled\n");
+    assert_eq!([get("orders/120").status(), get("readyz").status()], [404, 200]);
+    process.stop("TERM");
+    assert_eq!(number("SELECT count(*) FROM orders WHERE status = 'reserved'"), 95);
+    assert_eq!(number("SELECT count(*) FROM orders WHERE status = 'rejected'"), 5);
+    assert_eq!(number("SELECT available FROM stock"), 0);
 }
 
 /// `webhook`: 50 concurrent copies of one payment, sent to two processes on one file.
@@ -144,10 +164,11 @@ pub(crate) fn send_webhooks(program: &mut Command, folder: &Path) {
 
 /// The steps of docs/getting-started.md.
 pub(crate) fn getting_started(project: &Project) {
-    for id in ["1001", "1001", "1002"] {
-        assert_eq!(project.run("getting-started", &[id]).unwrap(), format!("order {id} is published\n"));
+    for id in ["1001", "1002"] {
+        assert_eq!(project.run("getting-started", &[id]).unwrap(), format!("order {id} is placed\n"));
     }
-    let (process, _) = project.start("getting-started", &[]);
+    assert!(project.run("getting-started", &["1001"]).is_err(), "the order exists");
+    let process = Process::start(&mut project.command("getting-started", &[]));
     let mut lines = [process.line(), process.line()];
     lines.sort();
     assert_eq!(lines, ["order 1001 has shipped", "order 1002 has shipped"]);
@@ -158,5 +179,5 @@ pub(crate) fn getting_started(project: &Project) {
 /// Publishing fails with advice while no consumer has declared the destination.
 pub(crate) fn publishing_first(project: &Project) {
     let error = project.run("publish_orders", &[]).unwrap_err();
-    assert!(error.contains("orders.events") && error.contains("start the consumer first"), "{error}");
+    assert!(error.contains("orders") && error.contains("start the consumer first"), "{error}");
 }

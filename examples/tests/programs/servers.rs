@@ -27,7 +27,7 @@ fn every_example_works_on_kafka() {
     let node = kafka::Node::start(kafka::NodeOptions::default()).unwrap();
     let url = format!("kafka://{}?partitions=4&session_timeout=20000&{TIMEOUTS}", node.bootstrap());
     every_example(&Project::new(url), || {
-        let lag = node.operator().unwrap().lag("orders.events.inventory-service", "orders.events").unwrap();
+        let lag = node.operator().unwrap().lag("orders.inventory-service", "orders").unwrap();
         lag.len() == 4 && lag.values().all(|lag| lag.offsets() == 0)
     });
 }
@@ -37,7 +37,7 @@ fn every_example_works_on_pulsar() {
     let node = pulsar::Node::start(pulsar::NodeOptions::default()).unwrap();
     let url = format!("{}&partitions=4&connect_timeout=60000&{TIMEOUTS}", node.url());
     every_example(&Project::new(url), || {
-        let backlog = node.operator().backlog("orders.events", "inventory-service").unwrap();
+        let backlog = node.operator().backlog("orders", "inventory-service").unwrap();
         (backlog.entries, backlog.unacked) == (0, 0)
     });
 }
@@ -48,7 +48,7 @@ fn every_example_works_on_rocketmq() {
     every_example(
         &Project::new(format!("{}&request_timeout=60000&publish_deadline=60000", node.url())),
         || {
-            let depth = node.operator().depth("orders--events", "orders--events--inventory-service").unwrap();
+            let depth = node.operator().depth("orders", "orders--inventory-service").unwrap();
             (depth.ready, depth.unsettled) == (0, 0)
         },
     );
@@ -57,7 +57,7 @@ fn every_example_works_on_rocketmq() {
 #[test]
 fn every_example_works_on_rabbitmq() {
     let host = VirtualHost::new();
-    every_example(&Project::new(host.url()), || host.is_empty("inventory.orders"));
+    every_example(&Project::new(host.url()), || host.is_empty("orders.inventory-service"));
 }
 
 #[test]
@@ -66,17 +66,21 @@ fn getting_started_works_on_rabbitmq() {
     scenarios::getting_started(&Project::new(host.url()));
 }
 
-/// Starts the README's consumer, publishes 200 orders with duplicates, and expects one parcel for each.
+/// Starts the README's consumer, waits for the logs shown there, publishes 200 orders with duplicates, and expects one parcel for each.
 fn readme_consumer(publish: impl FnOnce(&Project)) {
     let (host, database) = (VirtualHost::new(), Database::new());
     let project = Project::new(host.url());
+    Database::execute(&database.url(), "CREATE TABLE parcels (order_id text)".into());
     let consumer = Process::start(project.command("consumer", &[]).env("DATABASE_URL", database.url()));
-    until("the consumer's binding", || host.is_bound("shipping"));
+    let logs = include_str!("../../../README.md").split("```text\nINFO ").nth(1).unwrap();
+    for line in logs.split_once("\n```").unwrap().0.split("\nINFO ") {
+        consumer.wait_for(&Vec::from_iter(line.split_whitespace()).join(" "));
+    }
     publish(&project);
     until("200 orders", || database.count("(SELECT DISTINCT order_id FROM parcels) orders") == 200);
     consumer.stop("TERM");
     assert_eq!((database.count("parcels"), database.count("inbox_messages")), (200, 200));
-    assert!(host.is_empty("shipping"), "every message is acknowledged");
+    assert!(host.is_empty("orders.shipping"), "every message is acknowledged");
 }
 
 #[test]
@@ -90,9 +94,9 @@ import json, sys, pika
 channel = pika.BlockingConnection(pika.URLParameters(sys.argv[1].split("?")[0])).channel()
 channel.confirm_delivery()
 for n in [*range(100), *range(50), *range(100, 200)]:
-    properties = pika.BasicProperties(message_id=f"event-{n}", delivery_mode=2)
-    body = json.dumps({"orderId": f"order-{n}"})
-    channel.basic_publish("orders.events", "order.created", body, properties, mandatory=True)
+    properties = pika.BasicProperties(message_id=f"event-{n}", type="order.placed", delivery_mode=2)
+    body = json.dumps({"order_id": f"order-{n}"})
+    channel.basic_publish("orders", "order.placed", body, properties, mandatory=True)
 channel.connection.close()
 "#;
 
@@ -123,15 +127,6 @@ impl VirtualHost {
         format!("{server}/{}?connection_timeout=60000", self.0)
     }
 
-    fn is_bound(&self, queue: &str) -> bool {
-        let bindings = rabbitmq::operator().unwrap().get(&format!("bindings/{}", self.0)).unwrap();
-        bindings
-            .as_array()
-            .unwrap()
-            .iter()
-            .any(|b| b["source"] == "orders.events" && b["destination"] == queue)
-    }
-
     fn is_empty(&self, queue: &str) -> bool {
         block_on(async {
             let broker = aftercommit::connect(&self.url()).await.unwrap();
@@ -156,13 +151,13 @@ pub(crate) struct Database(String);
 impl Database {
     pub(crate) fn new() -> Self {
         let name = unique_name();
-        Self::administer(format!("CREATE DATABASE {name}"));
+        Self::execute(&postgres::url().unwrap(), format!("CREATE DATABASE {name}"));
         Self(name)
     }
 
-    fn administer(sql: String) {
+    fn execute(url: &str, sql: String) {
         block_on(async {
-            let db = PgConnection::connect(&postgres::url().unwrap()).await;
+            let db = PgConnection::connect(url).await;
             let mut db = db.expect("PostgreSQL is unavailable: run `cargo xtask services up`");
             sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await.unwrap();
         });
@@ -184,7 +179,7 @@ impl Database {
 impl Drop for Database {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            Self::administer(format!("DROP DATABASE {} WITH (FORCE)", self.0));
+            Self::execute(&postgres::url().unwrap(), format!("DROP DATABASE {} WITH (FORCE)", self.0));
         }
     }
 }
