@@ -5,10 +5,13 @@
 
 mod clusters;
 mod crashes;
+mod harness;
 mod killed;
+mod ordered;
 mod postgres_faults;
 mod python_orders;
 mod relay_cases;
+mod service;
 mod soak_kafka;
 mod soak_operations;
 mod soak_pulsar;

@@ -85,6 +85,7 @@ erase! {
     fn failure_admin() -> Option<Arc<dyn FailureAdmin>>;
     fn consumer_control() -> Option<Arc<dyn ConsumerControl>>;
     fn progress_store() -> Option<Arc<dyn ProgressStore>>;
+    async fn apply_migrations() -> Result<()>;
     async fn check() -> Result<()>;
     async fn is_empty_for(consumer: &ConsumerName) -> Result<bool>;
     async fn pruned_through(consumer: &ConsumerName) -> Result<Option<OffsetDateTime>>;
