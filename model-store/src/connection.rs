@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
+use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::database::{Database, Loss, Reply, Statement};

@@ -20,6 +20,9 @@ pub(crate) type Random = Xoshiro256PlusPlus;
 /// How long messages are published and faults occur, with weights. Only the longer time outlasts the retention.
 const DURATIONS: [(u32, Duration); 2] = [(3, Duration::from_mins(60)), (1, Duration::from_mins(150))];
 
+/// One in this many seeds runs a `Service`.
+const SERVICE_EVERY: u64 = 4;
+
 pub(crate) struct Scenario {
     pub(crate) seed: u64,
     pub(crate) distribution: Distribution,
@@ -39,10 +42,16 @@ impl Scenario {
             &[(1, Distribution::Competing), (2, Distribution::SingleActive), (2, partitioned)],
         );
         let latency = Duration::from_millis(pick(random, &[0, 4, 4, 30]));
-        let settings = Settings::choose(random);
+        let mut settings = Settings::choose(random);
+        if seed % SERVICE_EVERY == SERVICE_EVERY - 1 {
+            settings = Settings::of_service(
+                settings.instances,
+                distribution != Distribution::Competing && random.random(),
+            );
+        }
         let end = weighted(random, &DURATIONS);
         let faults = faults::schedule(random, end, settings);
-        let traffic = Traffic::choose(random, end, settings.is_sequenced, &faults);
+        let traffic = Traffic::choose(random, end, settings, distribution, &faults);
         Self { seed, distribution, latency, settings, faults, traffic }
     }
 }

@@ -33,8 +33,8 @@ pub use lane::failed::Failed;
 pub use order::{Order, Orders};
 pub use relay::Relay;
 pub use relay::health::Health;
-pub use relay::running::Running;
+pub use relay::running::{Running, WakeHandle};
 pub use store::{
-    Backlog, Cancellation, ClaimRequest, Claimed, Destinations, OutboxStore, Place, Token, Unsent, Verdict,
-    Wanted,
+    Backlog, Cancellation, ClaimRequest, Claimed, Destinations, HasOutbox, OutboxStore, Place, Token, Unsent,
+    Verdict, Wanted,
 };

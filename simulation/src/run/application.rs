@@ -50,8 +50,8 @@ pub(super) fn consumer(
     process: &Arc<Process>,
     settings: Settings,
     name: &ConsumerName,
+    store: ModelStore,
 ) -> Consumer<ModelStore> {
-    let store = world.servers.connect_database(process.instance);
     let handler = Billing { world: Arc::clone(world), process: Arc::clone(process) };
     let mut consumer = match settings.mode {
         Mode::Leased => Consumer::leased(store, handler),
@@ -68,9 +68,12 @@ pub(super) fn consumer(
     if let Some(limit) = settings.rate_limit {
         consumer = consumer.rate_limit(limit, Duration::from_secs(1));
     }
+    if settings.has_breaker && !settings.is_service {
+        consumer = consumer.circuit_breaker();
+    }
     if settings.has_breaker {
         let scenario = Arc::clone(&world.scenario);
-        consumer = consumer.circuit_breaker().circuit_breaker_ignores(move |message| {
+        consumer = consumer.circuit_breaker_ignores(move |message| {
             number_of(message).is_some_and(|it| scenario.traffic.is_ignored(it))
         });
     }

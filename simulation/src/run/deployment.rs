@@ -4,10 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use aftercommit::{Service, ServiceError};
 use aftercommit_core::chain;
 use aftercommit_core::environment::Environment as _;
 use aftercommit_inbox::ConsumerError;
 use aftercommit_memory::MemoryBroker;
+use aftercommit_model_store::ModelStore;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -22,6 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const RESTART_BACKOFF: Duration = Duration::from_secs(8);
 /// The longest shutdown timeout and the longest freeze fit into this.
 const MAX_SHUTDOWN: Duration = Duration::from_mins(10);
+const ENDLESS_SHUTDOWN: &str = "its shutdown did not end";
 
 pub(super) struct Deployment(Mutex<State>);
 
@@ -132,9 +135,53 @@ impl Instance {
         instance
     }
 
-    async fn main(&self, world: &Arc<World>) -> Result<Exit, ConsumerError> {
+    async fn main(&self, world: &Arc<World>) -> Result<Exit, ServiceError> {
+        let store = world.servers.connect_database(self.process.instance);
+        let ended = if self.settings.is_service {
+            self.run_service(world, store).await
+        } else {
+            self.run_consumer(world, store).await.map_err(Into::into)
+        };
+        match ended {
+            Err(ServiceError::Consumer(ConsumerError::ShutdownTimedOut(_))) => Ok(Exit::ShutdownTimedOut),
+            ended => ended,
+        }
+    }
+
+    async fn run_service(&self, world: &Arc<World>, store: ModelStore) -> Result<Exit, ServiceError> {
+        let subscription = self.settings.service_subscription()?;
+        let name = subscription.consumer.clone();
+        let service = Service::with_broker(store, Arc::new(self.broker.clone()))
+            .consumer_with(subscription, |store| {
+                application::consumer(world, &self.process, self.settings, &name, store)
+            })
+            .shutdown_on(std::future::pending());
+        let handle = service.handle();
+        let overdue = async {
+            self.stop.run_until_cancelled(handle.started()).await;
+            if let Some(health) = handle.consumer_health() {
+                self.health.get_or_init(|| health);
+            }
+            self.await_stop(world).await;
+            handle.shut_down();
+            sleep(MAX_SHUTDOWN).await;
+        };
+        tokio::select! {
+            biased;
+            () = overdue => Ok(Exit::Failed(ENDLESS_SHUTDOWN.to_owned())),
+            ended = service.run() => ended.map(|()| Exit::Stopped),
+        }
+    }
+
+    async fn await_stop(&self, world: &World) {
+        self.stop.cancelled().await;
+        world.recorder.record(self.process.instance, Kind::Stopping);
+    }
+
+    async fn run_consumer(&self, world: &Arc<World>, store: ModelStore) -> Result<Exit, ConsumerError> {
         let subscription = self.settings.subscription()?;
-        let consumer = application::consumer(world, &self.process, self.settings, &subscription.consumer);
+        let consumer =
+            application::consumer(world, &self.process, self.settings, &subscription.consumer, store);
         let running = match consumer.start(Arc::new(self.broker.clone()), subscription).await {
             Err(error) if error.is_retryable() => {
                 sleep(RESTART_BACKOFF).await;
@@ -143,13 +190,11 @@ impl Instance {
             started => started?,
         };
         self.health.get_or_init(|| running.health());
-        self.stop.cancelled().await;
-        world.recorder.record(self.process.instance, Kind::Stopping);
+        self.await_stop(world).await;
         running.shut_down();
         match timeout(MAX_SHUTDOWN, running.ended()).await {
-            Ok(Err(ConsumerError::ShutdownTimedOut(_))) => Ok(Exit::ShutdownTimedOut),
             Ok(ended) => ended.map(|()| Exit::Stopped),
-            Err(_) => Ok(Exit::Failed("its shutdown did not end".to_owned())),
+            Err(_) => Ok(Exit::Failed(ENDLESS_SHUTDOWN.to_owned())),
         }
     }
 

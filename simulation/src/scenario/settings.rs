@@ -7,6 +7,7 @@ use rand::RngExt as _;
 
 use super::{Random, pick};
 
+const CONSUMER: &str = "billing";
 pub(crate) const SOURCE: &str = "orders";
 pub(crate) const RETENTION: Duration = Duration::from_hours(1);
 
@@ -46,6 +47,8 @@ pub(crate) struct Settings {
     /// Whether the ordering key is the aggregate id, which groups the messages as their own key does.
     pub(crate) derives_key: bool,
     pub(crate) is_sequenced: bool,
+    /// Whether a `Service` runs the consumer. The storage, blocking and breaker are then what it is expected to choose.
+    pub(crate) is_service: bool,
 }
 
 impl Settings {
@@ -65,11 +68,33 @@ impl Settings {
                 has_retention: random.random(),
                 derives_key: random.random_bool(0.2),
                 is_sequenced: random.random_bool(0.3),
+                is_service: false,
             };
             if settings.is_valid() {
                 return settings;
             }
         }
+    }
+
+    /// Returns the defaults of a `Service`.
+    pub(super) const fn of_service(instances: usize, is_ordered: bool) -> Self {
+        Self {
+            instances,
+            lanes: None,
+            mode: Mode::Single,
+            storage: Storage::Database,
+            blocking: if is_ordered { Blocking::DeadLetters } else { Blocking::Nothing },
+            has_breaker: true,
+            rate_limit: None,
+            has_retention: false,
+            derives_key: false,
+            is_sequenced: false,
+            is_service: true,
+        }
+    }
+
+    pub(crate) fn is_ordered_service(self) -> bool {
+        self.is_service && self.blocking == Blocking::DeadLetters
     }
 
     /// Returns the settings of a later deployment, which changes at most one.
@@ -89,7 +114,8 @@ impl Settings {
                 Self { derives_key: other.derives_key, ..self },
             ],
         );
-        if next.is_valid() { next } else { self }
+        let chosen_by_service = |it: Self| it.is_service.then_some((it.storage, it.blocking, it.has_breaker));
+        if next.is_valid() && chosen_by_service(next) == chosen_by_service(self) { next } else { self }
     }
 
     fn is_valid(self) -> bool {
@@ -102,13 +128,19 @@ impl Settings {
         self.storage == other.storage || self.blocking.max(other.blocking) == Blocking::Nothing
     }
 
+    /// Returns what the application passes to a `Service`.
+    pub(crate) fn service_subscription(self) -> Result<Subscription, ConfigError> {
+        let subscription = Subscription::new(CONSUMER, SOURCE)?;
+        Ok(if self.is_ordered_service() { subscription.ordered() } else { subscription })
+    }
+
     pub(crate) fn subscription(self) -> Result<Subscription, ConfigError> {
         let retry = match self.blocking {
             Blocking::Nothing => RetryPolicy::default(),
             Blocking::Retries => RetryPolicy::default().blocking_keys(),
             Blocking::DeadLetters => RetryPolicy::default().blocking_dead_letters(),
         };
-        let subscription = Subscription::new("billing", SOURCE)?.with_retry(retry);
+        let subscription = Subscription::new(CONSUMER, SOURCE)?.with_retry(retry);
         Ok(match self.storage {
             Storage::Broker => subscription,
             Storage::Database => subscription.failures_in_database(),
@@ -123,6 +155,7 @@ impl std::fmt::Display for Settings {
         self.lanes.map_or(Ok(()), |lanes| write!(f, " lanes={lanes}"))?;
         self.rate_limit.map_or(Ok(()), |limit| write!(f, " rate_limit={limit}/s"))?;
         let flags = [
+            (self.is_service, "service"),
             (self.has_breaker, "breaker"),
             (self.has_retention, "retention"),
             (self.derives_key, "derived_key"),

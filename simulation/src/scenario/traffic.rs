@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use aftercommit_core::Message;
 use aftercommit_core::envelope::header;
+use aftercommit_memory::Distribution;
 use rand::RngExt as _;
 
 use super::faults::Scheduled;
+use super::settings::Settings;
 use super::{Random, pick, seconds, some_of, weighted};
 
 /// The delay that [`Behaviour::NamesDelay`] asks for. It needs several retry tiers and a wait in the client.
@@ -65,6 +67,8 @@ pub(crate) struct Planned {
 
 pub(crate) struct Traffic {
     pub(crate) keys: usize,
+    /// The key whose messages are published without it. An ordered subscription treats those of one queue as one key.
+    implicit_key: Option<usize>,
     /// In the order in which a key's messages are to be applied. The index is a message's number.
     pub(crate) messages: Vec<Planned>,
     /// By time, including the producer's resends.
@@ -75,7 +79,8 @@ impl Traffic {
     pub(super) fn choose(
         random: &mut Random,
         end: Duration,
-        is_sequenced: bool,
+        settings: Settings,
+        distribution: Distribution,
         faults: &[Scheduled],
     ) -> Self {
         let keys = pick(random, &[1, 6, 40, 40, 300, 300]);
@@ -84,7 +89,8 @@ impl Traffic {
         let (behaviours, max_work) = (some_of(random, Behaviour::UNUSUAL), pick(random, &[5, 60, 400]));
         let (mut messages, mut publishes, mut sequences) = (Vec::new(), Vec::new(), vec![0; keys]);
         for (number, mut at) in arrivals(random, end, faults).into_iter().enumerate() {
-            let key = (!random.random_bool(keyless_share)).then(|| random.random_range(0..keys));
+            let has_key = settings.is_ordered_service() || !random.random_bool(keyless_share);
+            let key = has_key.then(|| random.random_range(0..keys));
             let sequence = key.map_or(0, |key| {
                 sequences[key] += 1;
                 sequences[key]
@@ -101,7 +107,7 @@ impl Traffic {
                 _ => Duration::from_millis(random.random_range(1..=max_work)),
             };
             messages.push(Planned { key, sequence, behaviour, work });
-            if is_sequenced && random.random_bool(0.05) {
+            if settings.is_sequenced && random.random_bool(0.05) {
                 at += seconds(random, 0..90);
             }
             publishes.push((at, number));
@@ -111,7 +117,9 @@ impl Traffic {
             }
         }
         publishes.sort_unstable();
-        Self { keys, messages, publishes }
+        let implicit_key =
+            (settings.is_ordered_service() && distribution == Distribution::SingleActive).then_some(0);
+        Self { keys, implicit_key, messages, publishes }
     }
 
     pub(crate) fn is_ignored(&self, number: usize) -> bool {
@@ -122,7 +130,7 @@ impl Traffic {
         let Planned { key, sequence, .. } = self.messages[number];
         let mut message = Message::new(format!("body of {number}")).with_id(number.to_string());
         message.headers.set("tenant", "north");
-        if let Some(key) = key {
+        if let Some(key) = key.filter(|_| key != self.implicit_key) {
             message = message.with_key(format!("key-{key}"));
             message.aggregate_id = Some(format!("order-{key}"));
             message.headers.set(header::SEQUENCE, sequence.to_string());
