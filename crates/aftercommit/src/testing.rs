@@ -299,9 +299,8 @@ fn filter<E: EventType>(status: Option<Status>) -> Filter {
     filter
 }
 
-/// Skips another version of the type.
+/// Skips another version of the type. As for a router, a message without one has version 1.
 fn decode<E: EventType + DeserializeOwned>(message: Option<Message>) -> Result<Option<E>, TestError> {
-    let message =
-        message.filter(|it| it.schema_version.as_ref().is_none_or(|it| *it == E::VERSION.to_string()));
+    let message = message.filter(|it| it.schema_version.as_deref().unwrap_or("1") == E::VERSION.to_string());
     message.as_ref().map(json).transpose().map_err(|failure| TestError::Decode(E::TYPE, failure.to_string()))
 }

@@ -72,7 +72,12 @@ pub(crate) async fn replay_window(
         return Ok(Some(Duration::ZERO));
     }
     let path = format!("{}/retention?applied=true", topic.path());
-    let policy = with_api(config, move |api| api.policy(&path)).await?;
+    let (policy, settings) =
+        with_api(config, move |api| Ok((api.policy(&path)?, Settings::of(api, &topic)?))).await?;
+    // An expired subscription is declared again at the oldest message, which another's backlog can keep beyond the retention.
+    if settings.applied_expiry.or(settings.subscription_expiry).is_some() {
+        return Ok(None);
+    }
     Ok(policy.map(|policy| kept(&policy).unwrap_or_default()).filter(|kept| *kept < Duration::MAX))
 }
 

@@ -216,6 +216,7 @@ async fn subscription_expiry_is_reported() {
         assert!(finding.severity == Severity::Warn && finding.what.contains("after 1 h"), "{finding}");
     }
     assert!(dead.severity == Severity::Refuse && dead.what.contains("all dead letters"), "{dead}");
+    assert_eq!(broker.replay_window(&subscription).await.unwrap(), None);
     operate(move |operator| operator.delete_namespace(&namespace)).await;
 }
 
