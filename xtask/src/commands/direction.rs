@@ -34,7 +34,7 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
         "diagnostics" => Some(vec![""]),
         "model-store" => Some(vec!["core", "inbox"]),
-        "simulation" => Some(vec!["core", "inbox", "memory", "model-store"]),
+        "simulation" => Some(vec!["", "core", "inbox", "memory", "model-store"]),
         "examples" => with(&[]),
         "bench" => with(&["xtask"]),
         "test-support" => with(&["model-store", "xtask"]),

@@ -38,8 +38,8 @@ pub enum ServiceError {
     Server(#[source] BoxError),
     /// The application's server was still running at its shutdown timeout.
     #[error(
-        "the server did not stop within {0:?}; pass ServiceHandle::stopping to its graceful shutdown, or raise \
-         Service::server_shutdown_timeout"
+        "the server did not stop within {0:?}, because a request was unfinished or it does not await ServiceHandle::stopping; \
+         limit the duration of requests, or raise Service::server_shutdown_timeout"
     )]
     ServerShutdownTimedOut(Duration),
 }

@@ -57,6 +57,7 @@ impl<S: InboxStore + RetentionStore> Service<S> {
         let _stop = stop.drop_guard_ref();
         let signals = async {
             self.shutdown.await;
+            tracing::info!("shutting down; waiting for the work in flight");
             stop.cancel();
             pending().await
         };
