@@ -62,6 +62,7 @@ impl Accepted {
     }
 
     /// A setting that is accepted by name becomes a warning. `all` changes nothing, because programs that only inspect a database set it.
+    #[cfg(any(test, feature = "sqlx-postgres", feature = "sqlx-mysql"))]
     pub(crate) fn findings(&self, found: impl IntoIterator<Item = Unsafe>) -> Vec<Finding> {
         let finding = |(name, found): Unsafe| {
             if self.names.contains(&name) {
