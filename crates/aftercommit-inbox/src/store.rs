@@ -34,6 +34,14 @@ pub const CLAIM_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 #[non_exhaustive]
 pub struct ClaimHeld;
 
+/// The source of a [`Fault::Conflict`] error about a lock that every transaction of this process takes.
+///
+/// A transactional handler that returns this error spends an attempt: its own transaction holds the lock, so a rerun would fail again.
+#[derive(Clone, Copy, Debug, Default, thiserror::Error)]
+#[error("this process holds the write lock")]
+#[non_exhaustive]
+pub struct WriteLockHeld;
+
 /// The source of a [`Fault::Aborted`] error about a message whose claim a handler has committed, with only part of its writes.
 ///
 /// A store that can tell such a claim from an inbox record returns this from every later claim of the message. The consumer then

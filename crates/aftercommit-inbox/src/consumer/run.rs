@@ -36,12 +36,12 @@ use crate::store::{InboxStore, Session as _};
 impl<S: InboxStore> Worker<S> {
     /// Cancel safe.
     pub(super) async fn open(&mut self) -> Result<Opened, ConsumerError> {
-        let Shared { consumer: Consumer { settings, .. }, broker, .. } = &*self.shared;
+        let broker = &self.shared.broker;
         let publisher =
             if self.subscription.has_failures_at_broker() { Some(broker.publisher().await?) } else { None };
         let source = broker.source(&self.subscription).await?;
         self.subscription.is_new_consumer = false;
-        if settings.ids.source == IdSource::Position && !source.capabilities().has_positions {
+        if self.settings.ids.source == IdSource::Position && !source.capabilities().has_positions {
             let reason =
                 format!("messages on {} have no unique position; choose another IdSource", broker.product());
             return Err(ConfigError::Invalid { what: "IdSource::Position", reason }.into());
@@ -59,9 +59,8 @@ impl<S: InboxStore> Worker<S> {
 
     /// Spawns the lanes, which are idle until the supervisor runs.
     pub(super) fn start_run(&self, opened: Opened) -> Supervisor {
-        let Self { shared, subscription, health, metrics, .. } = self;
-        let Shared { consumer: Consumer { store, mode, settings, on_dead_letter, .. }, broker, .. } =
-            &**shared;
+        let Self { shared, subscription, settings, health, metrics, .. } = self;
+        let Shared { consumer: Consumer { store, mode, on_dead_letter, .. }, broker, .. } = &**shared;
         let (Opened { publisher, source }, sizes) = (opened, self.sizes);
         let storage = self.failures.as_ref().map(Storage::for_run);
         let capabilities = source.capabilities();

@@ -114,7 +114,6 @@ async fn start<S: InboxStore>(
     mut subscriptions: Vec<Subscription>,
 ) -> Result<Running, ConsumerError> {
     check_distinct(&subscriptions)?;
-    consumer.settings.ordered_keyless |= subscriptions.iter().any(|it| it.requires_order);
     consumer
         .settings
         .resolve(consumer.mode.is_leased(), consumer.retention.as_ref().map(|(retention, _)| retention));
@@ -183,17 +182,18 @@ async fn prepare<S: InboxStore>(
     shares_inbox: bool,
 ) -> Result<(Worker<S>, Maintenance), ConsumerError> {
     let Shared { consumer, broker, .. } = &*shared;
-    let failures =
-        Storage::open(consumer.store.failure_store(), &mut subscription, &consumer.settings).await?;
+    let mut settings = consumer.settings.clone();
+    settings.ordered_keyless |= subscription.requires_order;
+    let failures = Storage::open(consumer.store.failure_store(), &mut subscription, &settings).await?;
     subscription.is_new_consumer = !has_history(consumer, &subscription.consumer).await;
-    subscription.orders_keyless = consumer.settings.ordered_keyless || consumer.settings.hooks.key.is_some();
+    subscription.orders_keyless = settings.ordered_keyless || settings.hooks.key.is_some();
     let topology = Signal::new("topology", "not checked yet");
     let refused = check_topology(&**broker, &subscription, &topology).await?;
     if !refused.is_empty() {
         return Err(ConsumerError::Topology(refused));
     }
     let name = format!("{} on {}", subscription.consumer, subscription.source);
-    let Consumer { store, settings, retention, mode, .. } = consumer;
+    let Consumer { store, retention, mode, .. } = consumer;
     let limits = Limits {
         lanes: sizes.lanes,
         max_batch: settings.max_batch,
@@ -229,6 +229,7 @@ async fn prepare<S: InboxStore>(
         load,
         shared,
         subscription,
+        settings,
         sizes,
         shares_inbox,
         failures,

@@ -13,7 +13,7 @@ use crate::backoff::outage_backoff;
 use crate::consumer::Consumer;
 use crate::consumer::advice::Load;
 use crate::consumer::running::Running;
-use crate::consumer::settings::Sizes;
+use crate::consumer::settings::{Settings, Sizes};
 use crate::consumer::supervisor::Supervisor;
 use crate::environment;
 use crate::error::ConsumerError;
@@ -41,6 +41,8 @@ pub(super) struct Shared<S: InboxStore> {
 pub(super) struct Worker<S: InboxStore> {
     pub(super) shared: Arc<Shared<S>>,
     pub(super) subscription: Subscription,
+    /// The consumer's settings, with what this subscription adds to them.
+    pub(super) settings: Settings,
     pub(super) health: SubscriptionHealth,
     pub(super) metrics: Arc<Metrics>,
     pub(super) intake: Arc<Intake>,
@@ -77,8 +79,7 @@ impl<S: InboxStore> Worker<S> {
     /// A run's handlers can outlast it. The next run treats their messages like those of another instance, but a pause and the
     /// shutdown wait for them.
     async fn run(&mut self, first: Option<Supervisor>, paused: &Gauge) -> Result<(), ConsumerError> {
-        let (stop, limit, earlier) =
-            (self.health.stop.clone(), self.shared.consumer.settings.shutdown, TaskTracker::new());
+        let (stop, limit, earlier) = (self.health.stop.clone(), self.settings.shutdown, TaskTracker::new());
         earlier.close();
         let deadline = stop.cancelled().map(|()| Instant::now() + limit);
         let (result, deadline) = tokio::join!(self.run_between_pauses(first, paused, &earlier), deadline);

@@ -14,7 +14,7 @@ use crate::lane::context::Context;
 use crate::lane::job::{Failed, Job, Verdict};
 use crate::store::{
     BATCH_LOCK_TIMEOUT, ClaimHeld, Fault, InboxStore, NextClaim, PartlyApplied, Session, StoreError,
-    failures_of, is_caused_by,
+    WriteLockHeld, failures_of, is_caused_by,
 };
 
 /// How a transaction ended. Only `Committed` has changed the database, except that after [`Fault::Unknown`] the outcome
@@ -210,7 +210,8 @@ impl<S: InboxStore> Transaction<'_, S> {
             return Some(StoreError::new(fault, failure.chain()));
         }
         // A statement of the store, such as that of a sequence, may have timed out on another instance's lock.
-        let is_locked = failure.find::<StoreError>()?.fault() == Fault::Conflict;
+        let error = failure.find::<StoreError>()?;
+        let is_locked = error.fault() == Fault::Conflict && !is_caused_by::<WriteLockHeld>(error);
         is_locked.then(|| StoreError::new(Fault::Conflict, failure.chain()).with_source(ClaimHeld))
     }
 

@@ -12,10 +12,8 @@ use aftercommit::{
 };
 use async_trait::async_trait;
 
-use crate::fixture::{APPLIED, Fixture, eventually, handler, orders, while_running};
+use crate::fixture::{APPLIED, Fixture, STORED, eventually, handler, orders, while_running};
 
-const STORED: &str =
-    "SELECT consumer_name || ' ' || message_id || ' ' || state FROM inbox_failures ORDER BY 1";
 const DAY: Duration = Duration::from_hours(24);
 
 #[tokio::test]

@@ -45,6 +45,8 @@ impl Fixture {
     }
 }
 
+pub(crate) const STORED: &str =
+    "SELECT consumer_name || ' ' || message_id || ' ' || state FROM inbox_failures ORDER BY 1";
 pub(crate) const APPLIED: &str = "SELECT consumer_name || ' ' || message_id FROM inbox_messages ORDER BY 1";
 
 pub(crate) fn orders(consumer: &str) -> Subscription {

@@ -4,6 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use aftercommit_core::{BoxFuture, Fault, StoreError};
+use aftercommit_inbox::store::WriteLockHeld;
 use sqlx::{SqlSafeStr as _, Sqlite, SqliteConnection, Transaction};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
@@ -94,7 +95,7 @@ async fn lock(inbox: &SqliteInbox, lock: &Arc<Mutex<()>>) -> Result<OwnedMutexGu
              or another transaction, use its connection; otherwise shorten the transactions or raise busy_timeout",
             inbox.0.file().display()
         );
-        StoreError::new(Fault::Conflict, what)
+        StoreError::new(Fault::Conflict, what).with_source(WriteLockHeld::default())
     })
 }
 
