@@ -10,10 +10,6 @@ use crate::failures::{FailureStore, MAX_LEASE, Scope};
 use crate::scheduler::breaker::Selection;
 use crate::{Consumer, InboxStore};
 
-/// Replaces every retry delay, so that only the test makes a retry due.
-pub(crate) const RETRY_DELAY: Duration = Duration::from_hours(24);
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
 /// Called after an outcome is committed, and before its delivery is settled.
 pub(crate) type Observer = Arc<dyn Fn(&Message, Outcome) + Send + Sync>;
 
@@ -63,6 +59,11 @@ pub fn enable<S: InboxStore>(consumer: &mut Consumer<S>, observer: Observer) {
     settings.hooks.test = Some(observer);
     settings.breaker.selection = Selection::None;
     (settings.rate_limit, settings.max_wait) = (None, Duration::ZERO);
+    // Only the test makes a retry due.
+    settings.stored_retry_delay = Some(Duration::from_hours(24));
+    settings.max_poll_interval = Duration::from_millis(50);
+    // Parallel tests share one connection limit, so a test may get only one connection.
+    settings.keeps_idle_sessions = false;
     // A handler that hangs must release its connection before the test's database is dropped.
     (settings.shutdown, settings.is_shutdown_set) = (Duration::from_secs(2), true);
     if !consumer.mode.is_leased() {

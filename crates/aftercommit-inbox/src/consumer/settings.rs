@@ -36,6 +36,12 @@ pub(crate) struct Settings {
     pub(crate) rate_limit: Option<RateLimit>,
     /// The limit of the delay that a failure names.
     pub(crate) max_retry_after: Duration,
+    /// Replaces the delay of every retry in the failure table.
+    pub(crate) stored_retry_delay: Option<Duration>,
+    /// Shortens the poller's own interval between two polls of the failure table.
+    pub(crate) max_poll_interval: Duration,
+    /// Whether an idle lane's session is kept for the next message, instead of returning to the pool.
+    pub(crate) keeps_idle_sessions: bool,
     pub(crate) ticks: Ticks,
 }
 
@@ -64,6 +70,9 @@ impl Default for Settings {
             operator_control: true,
             ticks: Ticks::default(),
             max_retry_after: Duration::from_hours(24),
+            stored_retry_delay: None,
+            max_poll_interval: Duration::MAX,
+            keeps_idle_sessions: true,
         }
     }
 }

@@ -85,14 +85,12 @@ impl Poller {
                     Err(_) => {}
                 }
                 has_failed = result.is_err();
-                self.storage.schedule.poll_within(if self.leases.is_empty() {
+                let interval = if self.leases.is_empty() {
                     self.context.settings.ticks.next(MAX_INTERVAL) - Instant::now()
                 } else {
                     self.request.duration / 3
-                });
-                if self.context.settings.hooks.test.is_some() {
-                    self.storage.schedule.poll_within(crate::test_mode::POLL_INTERVAL);
-                }
+                };
+                self.storage.schedule.poll_within(interval.min(self.context.settings.max_poll_interval));
                 tokio::select! {
                     biased;
                     () = self.wait() => {}

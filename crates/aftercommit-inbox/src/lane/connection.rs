@@ -96,8 +96,7 @@ impl<S: InboxStore> Connection<S> {
     /// Passes the session on to other lanes.
     pub(super) async fn release(&mut self) {
         self.undo_claim_ahead().await;
-        // Parallel tests share one connection limit, so a test may get only one connection.
-        self.sessions.put(self.session.take(), self.context.settings.hooks.test.is_none());
+        self.sessions.put(self.session.take(), self.context.settings.keeps_idle_sessions);
     }
 
     /// The same before a lease handler's call, which may be long: a connection that was opened only for the lease returns to the pool.

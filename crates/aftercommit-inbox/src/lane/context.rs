@@ -90,7 +90,7 @@ impl Context {
             jitter: environment::random(|rng| rng.random_range(0.9..=1.0)),
         };
         match decide(reason, &self.policy, facts) {
-            State::Stored(_) if self.settings.hooks.test.is_some() => State::Stored(test_mode::RETRY_DELAY),
+            State::Stored(delay) => State::Stored(self.settings.stored_retry_delay.unwrap_or(delay)),
             state => state,
         }
     }
