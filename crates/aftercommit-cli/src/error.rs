@@ -93,12 +93,10 @@ fn unsafe_advice(error: &(dyn Error + 'static)) -> Option<String> {
 /// Whether the cause is a server that is not up, as opposed to a wrong setting or password.
 fn is_unavailable(error: &(dyn Error + 'static)) -> bool {
     let mut links = std::iter::successors(Some(error), |&link| link.source());
-    let is_retryable = |link: &(dyn Error + 'static)| match link.downcast_ref() {
-        Some(ConnectError::Broker(error)) => error.is_retryable(),
-        _ => {
-            link.downcast_ref().is_some_and(BrokerError::is_retryable)
-                || link.downcast_ref().is_some_and(StoreError::is_retryable)
-        }
+    let is_retryable = |link: &(dyn Error + 'static)| {
+        link.downcast_ref().is_some_and(ConnectError::is_retryable)
+            || link.downcast_ref().is_some_and(BrokerError::is_retryable)
+            || link.downcast_ref().is_some_and(StoreError::is_retryable)
     };
     !links.clone().any(is_refused_login) && links.any(is_retryable)
 }

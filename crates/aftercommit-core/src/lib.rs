@@ -23,6 +23,8 @@
 
 pub mod acker;
 pub mod backoff;
+#[doc(hidden)]
+pub mod binding_key;
 pub mod body;
 pub mod broker;
 pub mod budget;

@@ -56,7 +56,7 @@ pub(crate) struct RunHealth {
 /// The earlier name of [`HealthIssue`].
 pub use self::HealthIssue as Complaint;
 
-/// One reason that a consumer is not ready or not alive.
+/// One reason that a consumer is not ready or not alive. It displays as `part: reason`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HealthIssue {
@@ -65,6 +65,12 @@ pub struct HealthIssue {
     pub part: &'static str,
     /// The reason, without secrets.
     pub reason: String,
+}
+
+impl std::fmt::Display for HealthIssue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.part, self.reason)
+    }
 }
 
 impl Health {

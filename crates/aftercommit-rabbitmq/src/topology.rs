@@ -8,7 +8,6 @@ mod delivery_limit;
 mod depth;
 mod findings;
 mod inspect;
-mod pattern;
 mod permissions;
 mod replicas;
 mod settings;

@@ -2,9 +2,6 @@
 
 use aftercommit_core::{Binding, Destination, Finding, Subscription};
 
-/// The binding key that matches every routing key.
-pub(crate) const EVERY_KEY: &str = "#";
-
 /// Which parts of a subscription's topology exist.
 #[derive(Clone, Debug)]
 pub(crate) struct Inspection {

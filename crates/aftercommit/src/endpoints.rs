@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, Signal, inert};
-use aftercommit_inbox::{HealthIssue, metric};
+use aftercommit_inbox::metric;
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -179,7 +179,8 @@ impl Watched {
     fn not_ready(&self, of_service: fn(&ServiceHandle) -> Vec<String>) -> Vec<String> {
         let is_starting = self.services.is_empty() && self.consumers.is_empty() && self.relays.is_empty();
         let starting = is_starting.then(|| "process: starting".to_owned());
-        let consumers = self.consumers.iter().flat_map(aftercommit_inbox::Health::not_ready).map(describe);
+        let consumers =
+            self.consumers.iter().flat_map(aftercommit_inbox::Health::not_ready).map(|it| it.to_string());
         let relays = self.relays.iter().flat_map(aftercommit_outbox::Health::not_ready);
         let signals =
             self.signals.iter().filter_map(|signal| Some(format!("{}: {}", signal.part(), signal.reason()?)));
@@ -188,15 +189,12 @@ impl Watched {
     }
 
     fn not_alive(&self) -> Vec<String> {
-        let consumers = self.consumers.iter().flat_map(aftercommit_inbox::Health::not_alive).map(describe);
+        let consumers =
+            self.consumers.iter().flat_map(aftercommit_inbox::Health::not_alive).map(|it| it.to_string());
         let relays =
             self.relays.iter().filter(|relay| !relay.is_alive()).map(|_| "relay: stopped".to_owned());
         self.services.iter().flat_map(ServiceHandle::not_alive).chain(consumers).chain(relays).collect()
     }
-}
-
-fn describe(HealthIssue { part, reason, .. }: HealthIssue) -> String {
-    format!("{part}: {reason}")
 }
 
 fn respond(reasons: &[String]) -> (StatusCode, String) {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use aftercommit_core::binding_key::covers;
 use aftercommit_core::{Binding, BrokerError, Finding, Severity, Subscription};
 use serde_json::Value;
 
 use super::admin::Api;
 use super::findings::{Queue, Role, Target};
-use super::pattern::covers;
 use super::permissions;
 use super::tier::tiers;
 use super::{dead_letter_queue, findings};

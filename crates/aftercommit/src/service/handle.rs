@@ -82,11 +82,7 @@ impl ServiceHandle {
     #[must_use]
     pub fn not_alive(&self) -> Vec<String> {
         let health = self.consumer_health().filter(|_| !self.stop.is_cancelled());
-        health
-            .iter()
-            .flat_map(Health::not_alive)
-            .map(|issue| format!("{}: {}", issue.part, issue.reason))
-            .collect()
+        health.iter().flat_map(Health::not_alive).map(|issue| issue.to_string()).collect()
     }
 
     /// Returns the health of the consumers that have started.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::binding_key::covers;
 use aftercommit_core::subscription::Binding;
 use aftercommit_core::{
     Broker, BrokerError, Destination, Finding, Message, Outgoing, PublishError, Publisher, Receipt, Source,
@@ -28,12 +29,9 @@ impl Queue {
 
     fn receives(&self, Destination { name, routing_key }: &Destination) -> bool {
         let Subscription { source, bindings, .. } = &self.subscription;
-        let words = |key| Vec::from_iter(str::split(key, '.'));
         name.is_empty() && routing_key == source
             || bindings.is_empty() && name == source
-            || bindings
-                .iter()
-                .any(|it| it.from == *name && is_match(&words(it.key.as_str()), &words(routing_key.as_str())))
+            || bindings.iter().any(|it| it.from == *name && covers(&it.key, routing_key))
     }
 
     /// Returns the message's position. The default destination is the subscription's topic.
@@ -55,15 +53,6 @@ impl Queue {
             .map_err(refused)?;
         let publisher = self.broker.publisher().await.map_err(refused)?;
         Ok(publisher.publish(Outgoing::new(to, message.clone())).await?.position)
-    }
-}
-
-/// As on an AMQP topic exchange, `*` matches one word and `#` any number.
-fn is_match(pattern: &[&str], key: &[&str]) -> bool {
-    match (pattern, key) {
-        (["#", rest @ ..], _) => (0..=key.len()).any(|skipped| is_match(rest, &key[skipped..])),
-        ([wanted, rest @ ..], [word, others @ ..]) => ["*", word].contains(wanted) && is_match(rest, others),
-        _ => pattern == key,
     }
 }
 

@@ -10,7 +10,7 @@ use aftercommit::sql::SqliteInbox;
 use aftercommit::sql::sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqlitePoolOptions};
 use aftercommit::testing::Outcome::{Applied, Rejected};
 use aftercommit::testing::{TestError, TestService};
-use aftercommit::{Message, Service, ServiceError, Subscription, handler_fn};
+use aftercommit::{Destination, Message, Service, ServiceError, Subscription, handler_fn};
 
 use self::cases::{Bill, Checked, Placed, Ship, Shipped, orders};
 
@@ -61,6 +61,8 @@ async fn events_follow_the_subscriptions_and_need_a_relay() -> Checked {
         assert_eq!(Vec::from_iter(test.deliver(&Placed(1)).await?.into_keys()), ["pattern", "topic"]);
         assert_eq!((test.appended().await?, test.outcomes("tracking")), (vec![Shipped(1)], vec![]));
         assert_eq!(test.deliver(&Message::new("2").with_id("raw")).await?.len(), 4);
+        let without_routing_key = Event::new(Destination::new("orders"), Message::new("3").with_id("3"))?;
+        assert_eq!(Vec::from_iter(test.deliver(&without_routing_key).await?.into_keys()), ["topic"]);
         for name in ["other", "unknown"] {
             assert!(matches!(test.deliver_to(name, &Placed(1)).await, Err(TestError::NotSubscribed(_))));
         }

@@ -1,12 +1,12 @@
 //! Read-only queries.
 
-use aftercommit_core::Subscription;
 use aftercommit_core::progress::Position;
+use aftercommit_core::{Binding, Subscription};
 use sqlx::Row as _;
 use sqlx::sqlite::SqliteConnection;
 
 use crate::client::clock;
-use crate::topology::{EVERY_KEY, Inspection, dead_letter_queue};
+use crate::topology::{Inspection, dead_letter_queue};
 
 /// The message counts of a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub(crate) async fn inspect(
                 .bind(&subscription.source)
                 .bind(&binding.from)
                 .bind(&binding.key)
-                .bind(EVERY_KEY)
+                .bind(Binding::ALL)
                 .fetch_one(&mut *conn)
                 .await?
         };

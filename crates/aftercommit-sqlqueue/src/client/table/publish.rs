@@ -1,10 +1,10 @@
+use aftercommit_core::Binding;
 use async_trait::async_trait;
 use sqlx::sqlite::SqliteConnection;
 
 use crate::client::clock;
 use crate::client::write::Write;
 use crate::message::Envelope;
-use crate::topology::EVERY_KEY;
 
 /// Inserts a message into every queue that its destination routes to.
 pub(crate) struct Publish {
@@ -44,7 +44,7 @@ impl Write for Publish {
         let positions: Vec<i64> = sqlx::query_scalar(MESSAGE)
             .bind(&self.exchange)
             .bind(&self.routing_key)
-            .bind(EVERY_KEY)
+            .bind(Binding::ALL)
             .fetch_all(&mut *conn)
             .await?;
         for position in &positions {

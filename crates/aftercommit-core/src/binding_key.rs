@@ -1,7 +1,8 @@
 //! Binding keys of topic exchanges: `*` matches one word, and `#` any number of words.
 
 /// Whether `pattern` matches every routing key that `wanted` matches. Both may contain wildcards.
-pub(super) fn covers(pattern: &str, wanted: &str) -> bool {
+#[must_use]
+pub fn covers(pattern: &str, wanted: &str) -> bool {
     let wanted: Vec<_> = words(wanted).collect();
     // The prefixes of `wanted` that the pattern's words so far can match.
     let mut reached = vec![false; wanted.len() + 1];
