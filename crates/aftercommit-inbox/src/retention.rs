@@ -19,7 +19,7 @@ mod watermark;
 
 use std::time::Duration;
 
-use aftercommit_core::{ConfigError, ConsumerName, Subscription};
+use aftercommit_core::{Broker, BrokerError, ConfigError, ConsumerName, Subscription};
 
 pub(crate) use intake::Intake;
 pub use progress::{ProgressReport, ProgressStore, Recorded, SourceProgress};
@@ -60,6 +60,26 @@ impl Retention {
     #[must_use]
     pub const fn days(days: u32) -> Self {
         Self::new(Duration::from_hours(days as u64 * 24))
+    }
+
+    /// Returns a retention of at least seven days that outlasts every redelivery from the sources of one inbox. `None` if a source's
+    /// [replay window](Broker::replay_window) is unlimited or unknown.
+    ///
+    /// # Errors
+    /// [`BrokerError`] if the broker cannot be asked.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    pub async fn for_sources(
+        broker: &dyn Broker,
+        subscriptions: &[&Subscription],
+    ) -> Result<Option<Self>, BrokerError> {
+        let mut age = Self::days(7).age;
+        for subscription in subscriptions {
+            let Some(window) = broker.replay_window(subscription).await? else { return Ok(None) };
+            age = age.max(window).max(subscription.retry.longest().saturating_mul(2));
+        }
+        Ok((age <= MAX_AGE).then(|| Self::new(age)))
     }
 
     /// Moves the records to the table `inbox_archive`. Archived records do not prevent duplicates, and nothing deletes them.

@@ -6,7 +6,7 @@ use aftercommit_core::{BrokerError, Finding, Subscription};
 
 use super::admin::{Api, with_api};
 use super::inspect::{is_subscribed, partitions_of};
-use super::settings::{Delays, Settings, kept, subscription_place};
+use super::settings::{Delays, Settings, subscription_place};
 use super::{Location, Names, backlog, findings, names};
 use crate::config::{Config, SubscriptionType};
 use crate::message::with_max_jitter;
@@ -71,14 +71,12 @@ pub(crate) async fn replay_window(
     if !topic.is_persistent() {
         return Ok(Some(Duration::ZERO));
     }
-    let path = format!("{}/retention?applied=true", topic.path());
-    let (policy, settings) =
-        with_api(config, move |api| Ok((api.policy(&path)?, Settings::of(api, &topic)?))).await?;
+    let settings = with_api(config, move |api| Settings::of(api, &topic)).await?;
     // An expired subscription is declared again at the oldest message, which another's backlog can keep beyond the retention.
     if settings.applied_expiry.or(settings.subscription_expiry).is_some() {
         return Ok(None);
     }
-    Ok(policy.map(|policy| kept(&policy).unwrap_or_default()).filter(|kept| *kept < Duration::MAX))
+    Ok(settings.retention.filter(|kept| *kept < Duration::MAX))
 }
 
 /// With failures in the database: reports a retry topic that cannot be deleted yet, or that this role cannot see.

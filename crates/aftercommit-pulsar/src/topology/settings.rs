@@ -14,7 +14,7 @@ pub(super) struct Settings {
     pub(super) time_to_live: Option<Duration>,
     /// Whether a backlog quota evicts unconsumed messages.
     pub(super) evicts_unread: bool,
-    /// How long acknowledged messages are retained. `Duration::MAX` means indefinitely.
+    /// How long acknowledged messages are retained. Zero means not at all, and `Duration::MAX` indefinitely.
     pub(super) retention: Option<Duration>,
     /// After how long the namespace deletes a subscription without consumers.
     pub(super) subscription_expiry: Option<Duration>,
@@ -40,7 +40,7 @@ impl Settings {
         Ok(Self {
             time_to_live: applied("messageTTL")?.and_then(|v| positive(&v)).map(Duration::from_secs),
             evicts_unread: applied("backlogQuotaMap")?.is_some_and(|quotas| evicts(&quotas)),
-            retention: applied("retention")?.and_then(|retention| kept(&retention)),
+            retention: applied("retention")?.map(|retention| kept(&retention).unwrap_or_default()),
             subscription_expiry: expiry.and_then(|v| positive(&v)).map(minutes),
             applied_expiry: applied("subscriptionExpirationTime")?.and_then(|v| positive(&v)).map(minutes),
             deleted_when_read: applied("inactiveTopicPolicies")?.is_some_and(|policy| deletes(&policy)),

@@ -1,16 +1,10 @@
 //! The settings that a service derives from its broker, and the log of what they guarantee.
 
-use std::time::Duration;
-
 use aftercommit_core::subscription::Binding;
 use aftercommit_core::{Broker, BrokerError, ConfigError, Severity, Subscription};
-use aftercommit_inbox::retention::MAX_AGE;
-use aftercommit_inbox::{Consumer, InboxStore, Retention};
+use aftercommit_inbox::{Consumer, InboxStore};
 
 use crate::PRODUCTS;
-
-/// As long as an outbox keeps its published events by default, which can be published again.
-const MIN_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// Adapts [topic subscriptions](Subscription::topic) to the broker, and refuses consumers that would take each other's messages.
 pub(super) fn resolve_sources(
@@ -48,19 +42,6 @@ pub(super) fn resolve_sources(
         seen.push((consumer.clone(), source.clone()));
     }
     Ok(())
-}
-
-/// Returns a retention that outlasts every redelivery from the sources of one inbox, if there is one.
-pub(super) async fn safe_retention(
-    broker: &dyn Broker,
-    subscriptions: &[&Subscription],
-) -> Result<Option<Retention>, BrokerError> {
-    let mut age = MIN_RETENTION;
-    for subscription in subscriptions {
-        let Some(window) = broker.replay_window(subscription).await? else { return Ok(None) };
-        age = age.max(window).max(subscription.retry.longest().saturating_mul(2));
-    }
-    Ok((age <= MAX_AGE).then(|| Retention::new(age)))
 }
 
 /// Returns the route that a relay can require for this consumer. Requiring one that the broker does not show would pause it for ever.

@@ -1,13 +1,14 @@
 //! The steps of a service's startup, each of which waits out an unavailable server.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Broker, ConfigError, Subscription, backoff, chain, inert};
-use aftercommit_inbox::{Consumer, InboxStore, RetentionStore, Running};
+use aftercommit_core::{Broker, ConfigError, ConsumerName, backoff, chain, inert};
+use aftercommit_inbox::{InboxStore, Retention, RetentionStore, Running};
 use futures_util::TryFutureExt as _;
 
-use super::defaults::{log_guarantees, resolve_sources, safe_retention, verifiable_route};
+use super::defaults::{log_guarantees, resolve_sources, verifiable_route};
 use super::{BrokerSource, Parts, ServiceError};
 use crate::{connect, product_of};
 
@@ -66,9 +67,15 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
                     .await?;
             }
         }
+        let retentions = self.default_retentions(&*broker).await?;
         for (subscription, consumer) in &self.consumers {
-            let start = || self.start_consumer(&broker, subscription, consumer.clone());
+            let consumer = match (consumer.retention_age(), retentions.get(&subscription.consumer)) {
+                (None, Some(&Some(retention))) => consumer.clone().retention(retention),
+                _ => consumer.clone(),
+            };
+            let start = || consumer.clone().start(Arc::clone(&broker), subscription.clone());
             let next = self.retry(|| start().map_err(ServiceError::starting(subscription))).await?;
+            log_guarantees(subscription, &consumer, self.prunes);
             let all = started.consumers.take().into_iter().fold(next, Running::join);
             self.handle.state().consumers = Some((all.health(), all.counts(), all.pause_handle()));
             started.consumers = Some(all);
@@ -80,23 +87,24 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
         Ok(())
     }
 
-    async fn start_consumer(
+    /// Returns the safe retention of each inbox that needs one. Subscriptions with one consumer name share an inbox.
+    async fn default_retentions(
         &self,
-        broker: &Arc<dyn Broker>,
-        subscription: &Subscription,
-        mut consumer: Consumer<S>,
-    ) -> Result<Running, aftercommit_inbox::ConsumerError> {
-        if self.prunes && consumer.retention_age().is_none() {
-            // Subscriptions with one consumer name share their inbox records.
-            let all = self.consumers.iter().map(|(other, _)| other);
-            let same_inbox = Vec::from_iter(all.filter(|other| other.consumer == subscription.consumer));
-            if let Some(retention) = safe_retention(&**broker, &same_inbox).await? {
-                consumer = consumer.retention(retention);
+        broker: &dyn Broker,
+    ) -> Result<HashMap<&ConsumerName, Option<Retention>>, ServiceError> {
+        let mut retentions = HashMap::new();
+        for (subscription, consumer) in &self.consumers {
+            let name = &subscription.consumer;
+            if self.prunes && consumer.retention_age().is_none() && !retentions.contains_key(name) {
+                let all = self.consumers.iter().map(|(other, _)| other);
+                let same_inbox = Vec::from_iter(all.filter(|other| other.consumer == *name));
+                let read = || {
+                    Retention::for_sources(broker, &same_inbox).map_err(ServiceError::starting(subscription))
+                };
+                retentions.insert(name, self.retry(read).await?);
             }
         }
-        let running = consumer.clone().start(Arc::clone(broker), subscription.clone()).await?;
-        log_guarantees(subscription, &consumer, self.prunes);
-        Ok(running)
+        Ok(retentions)
     }
 
     async fn start_relay(
