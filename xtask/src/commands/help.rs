@@ -57,6 +57,11 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "services up, then the benchmarks; --help lists the arguments",
         "cargo xtask bench inbox --broker kafka",
     ),
+    (
+        "bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE]",
+        "compares a mirror with Debezium's JDBC sink; the first run downloads Kafka Connect",
+        "cargo xtask bench mirror --rounds 7",
+    ),
 ];
 
 const SOAK: &[(&str, &str, &str)] = &[

@@ -10,6 +10,7 @@ mod help;
 mod lints;
 mod matrix;
 mod metadata;
+mod mirror_bench;
 mod python_checks;
 mod run;
 mod servers;
@@ -28,6 +29,7 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "test" => testing::run(rest),
         "shards" => Ok(testing::print_shards()),
         "ci" => ci::run(rest),
+        "bench" if rest.first().is_some_and(|subject| subject == "mirror") => mirror_bench::run(&rest[1..]),
         "bench" => run::bench(rest),
         "matrix" => matrix::run(rest),
         "simulate" => run::simulate(rest),

@@ -1,5 +1,6 @@
 //! Commands that hand over to a program of the workspace.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use xtask::Result;
@@ -9,16 +10,20 @@ use super::servers;
 
 /// `cargo xtask bench [ARGS...]`
 pub(crate) fn bench(args: &[String]) -> Result<bool> {
+    let Some(programs) = build_release()? else { return Ok(false) };
+    let mut bench = Command::new(programs.join("aftercommit-bench"));
+    servers::provide(&mut bench)?;
+    succeeds(bench.args(args).current_dir(root()))
+}
+
+/// Builds the programs that the benchmarks run, and returns their folder; `None` if the build fails.
+pub(crate) fn build_release() -> Result<Option<PathBuf>> {
     // One build for both programs, so that they share their dependencies. `cargo run` takes only one package.
     let mut build =
         cargo(&["build", "--release", "--package", "aftercommit-bench", "--package", "aftercommit-cli"]);
-    if !succeeds(build.args(["--features", "rabbitmq,kafka,pulsar,rocketmq,postgres"]))? {
-        return Ok(false);
-    }
+    let is_built = succeeds(build.args(["--features", "rabbitmq,kafka,pulsar,rocketmq,postgres"]))?;
     let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let mut bench = Command::new(root().join(target).join("release/aftercommit-bench"));
-    servers::provide(&mut bench)?;
-    succeeds(bench.args(args).current_dir(root()))
+    Ok(is_built.then(|| root().join(target).join("release")))
 }
 
 /// `cargo xtask simulate [--seed N,... [--trace] | --seeds N [--from N] | --quick]`

@@ -2,6 +2,7 @@
 
 pub mod apicurio;
 mod certificates;
+pub mod connect;
 mod distribution;
 pub(crate) mod jars;
 pub mod kafka;

@@ -1,0 +1,52 @@
+//! Provides the program and the servers for the benchmark of a mirror, which is a Python script.
+
+use xtask::services::{connect, kafka, postgres};
+use xtask::{Error, Result, python};
+
+use super::cargo::{root, succeeds};
+use super::{run, servers};
+
+const SCRIPT: &str = "crates/aftercommit-bench/mirror.py";
+const PACKAGES: &[&str] = &["confluent-kafka[avro]==2.16.2", "psycopg[binary]==3.3.11"];
+
+/// The heap, collector and compiler options of Kafka's connect-standalone.sh.
+const JAVA: &[&str] = &[
+    "-Xms256M",
+    "-Xmx2G",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:MaxInlineLevel=15",
+];
+
+/// `cargo xtask bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE]`
+pub(crate) fn run(args: &[String]) -> Result<bool> {
+    let mut script = python::with_packages(PACKAGES)?;
+    script.arg(root().join(SCRIPT)).args(args);
+    if args.iter().any(|arg| arg == "--help" || arg == "-h") {
+        return succeeds(&mut script);
+    }
+    if !args.iter().any(|arg| arg.starts_with("--program")) {
+        let Some(programs) = run::build_release()? else { return Ok(false) };
+        script.arg("--program").arg(programs.join("aftercommit"));
+    }
+    script.envs(servers::start_named(&["postgres", "kafka"].map(str::to_owned))?);
+
+    println!("starting Kafka Connect; the first run downloads it");
+    let bootstrap = kafka::bootstrap()?;
+    let original = postgres::Node::start(postgres::NodeOptions { extra_config: "wal_level = logical" })?;
+    // Two workers, so that the sink's memory excludes that of the source connector.
+    let source = connect::Node::start(&bootstrap, connect::NodeOptions::default())?;
+    // With the default interval, the first task would keep all partitions for three seconds.
+    let extra_config = "consumer.heartbeat.interval.ms=200";
+    let sink = connect::Node::start(&bootstrap, connect::NodeOptions { extra_config, java: Some(JAVA) })?;
+    let pid = sink.pid().ok_or_else(|| Error::new("the worker of the JDBC sink exited after its start"))?;
+    script.envs([
+        ("BOOTSTRAP", bootstrap),
+        ("ORIGINAL_URL", original.url()),
+        ("SOURCE_WORKER_URL", source.url()),
+        ("SINK_WORKER_URL", sink.url()),
+        ("SINK_WORKER_PID", pid.to_string()),
+    ]);
+    succeeds(&mut script)
+}
