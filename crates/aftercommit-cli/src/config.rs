@@ -2,12 +2,16 @@
 
 mod environment;
 mod location;
+#[cfg(feature = "config")]
+mod mirror;
 pub(crate) mod parameter;
 #[cfg(feature = "config")]
 mod read;
 #[cfg(feature = "config")]
 mod routes;
 pub(crate) mod source;
+#[cfg(feature = "config")]
+mod sources;
 pub(crate) mod statement;
 pub(crate) mod syntax;
 #[cfg(feature = "config")]
@@ -16,6 +20,7 @@ mod table;
 #[cfg(feature = "config")]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -28,6 +33,7 @@ use self::location::Location;
 use crate::args::url::{self, SecretUrl, UrlSetting};
 use crate::error::CliError;
 use crate::mapping::Mapping;
+use crate::mirror::Mirror;
 
 /// The library's default on PostgreSQL.
 const DEFAULT_LANES: usize = 4;
@@ -38,8 +44,10 @@ pub(crate) struct Config {
     broker: Option<(SecretUrl, Location)>,
     database: Option<(SecretUrl, Location)>,
     schema_registry: Option<(SecretUrl, Location)>,
-    /// At least one. They differ only in their source and bindings.
+    /// At least one. They share their consumer, retry delays and failure storage.
     pub(crate) subscriptions: Vec<Subscription>,
+    /// By source. The other sources use the mapping's routes.
+    pub(crate) mirrors: BTreeMap<String, Mirror>,
     pub(crate) mapping: Mapping,
     pub(crate) ordered_keyless: bool,
     pub(crate) retention: Option<Duration>,
@@ -48,6 +56,7 @@ pub(crate) struct Config {
     pub(crate) rate_limit: Option<(u32, Duration)>,
     pub(crate) lanes: Option<(usize, Location)>,
     pub(crate) max_batch: usize,
+    pub(crate) max_mirror_batch: usize,
     pub(crate) declare: bool,
     pub(crate) migrate: bool,
 }
@@ -80,6 +89,11 @@ impl Config {
     /// The first subscription, for what all have in common.
     pub(crate) fn first(&self) -> &Subscription {
         &self.subscriptions[0]
+    }
+
+    /// The subscriptions whose messages run the file's statements.
+    pub(crate) fn routed(&self) -> impl Iterator<Item = &Subscription> {
+        self.subscriptions.iter().filter(|it| !self.mirrors.contains_key(&it.source))
     }
 
     /// The source, unless there are several.

@@ -13,17 +13,19 @@ mod postgres;
 mod progress;
 #[cfg(feature = "sqlite")]
 mod sqlite;
+mod start;
+mod try_mirror;
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use aftercommit::ConsumerError;
 use aftercommit::core::Fault;
 use aftercommit::inbox::RetentionStore;
-use aftercommit::{ConsumerError, Running};
+use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use self::dialect::Dialect;
-use self::handler::{BuildConsumer, SqlHandler};
+use self::handler::BuildConsumer;
 use self::progress::Effects;
 use crate::args::ConsumeArgs;
 use crate::config::{Config, broker_url, missing_url, required_database_url};
@@ -31,15 +33,13 @@ use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::error::CliError;
 use crate::interrupt::stoppable;
 use crate::mapping::Mapping;
+use crate::mirror::{self, MirrorStore};
 use crate::service::Service;
 use crate::{exit, output};
 
 const ON_INTERRUPT: &str = "finishing the messages in flight";
 const TABLES_ADVICE: &str = "fix the cause named above; `aftercommit migrate` creates the inbox tables";
 const TOPOLOGY_ADVICE: &str = "fix the causes named above; `aftercommit doctor --config FILE` lists them";
-
-/// Within Prometheus's usual scrape interval.
-const LAG_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
     let config = Config::load(&args.config, args.database.as_deref())?;
@@ -68,19 +68,22 @@ pub(crate) async fn run(args: &ConsumeArgs) -> Result<u8, CliError> {
     .await
 }
 
-/// Prepares the statements without running them.
+/// Prepares the statements without running them, and checks the mirrored tables.
 pub(crate) async fn check_statements(database: &Database, config: &Config) -> Result<(), CliError> {
     with_store!(database, |store| check(store, config).await.map(drop))
 }
 
 /// Checks the config file against the database. Returns the numbers of prepared statements, and of those that need the outbox
 /// that the first start creates.
-async fn check<S: Dialect>(store: &S, config: &Config) -> Result<(usize, usize), CliError> {
+async fn check<S: Dialect + MirrorStore>(store: &S, config: &Config) -> Result<(usize, usize), CliError> {
     let max_lanes = (store.max_sessions() / config.subscriptions.len()).max(1);
     if let Some((_, at)) = config.lanes.as_ref().filter(|(lanes, _)| *lanes > max_lanes) {
         let cause =
             if store.product() == "sqlite" { "" } else { " with the pool size in the database's URL" };
         return Err(at.error(format!("the maximum on {} is {max_lanes}{cause}", store.product())));
+    }
+    for mirror in config.mirrors.values() {
+        mirror::check(store, mirror).await?;
     }
     let (mut prepared, mut skipped) = (0, 0);
     for route in &config.mapping.routes {
@@ -108,25 +111,36 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    async fn run<S: BuildConsumer + RetentionStore>(&self, store: &S) -> Result<u8, CliError> {
+    async fn run<S: BuildConsumer + MirrorStore + RetentionStore>(&self, store: &S) -> Result<u8, CliError> {
         let Self { args, config, mapping, service, stop, .. } = *self;
         if let Some(file) = &args.samples {
-            return dry_run::run(store, config, mapping, (file, &args.sample)).await;
+            let source = args.sample.topic.as_ref().unwrap_or(&config.first().source);
+            return match config.mirrors.get(source) {
+                Some(mirror) => try_mirror::run(store, config, mirror, (file, &args.sample)).await,
+                None if mapping.routes.is_empty() => {
+                    Err(CliError::Usage(format!("the config file has no source {source}; correct --topic")))
+                }
+                None => dry_run::run(store, config, mapping, (file, &args.sample)).await,
+            };
         }
         if args.check {
             let (count, skipped) = check(store, config).await?;
             let plural = if count == 1 { "" } else { "s" };
             let more = (skipped > 0)
                 .then(|| format!(", and skipped {skipped} for the outbox, which the first start creates"));
-            output::out(format!(
-                "{} is valid: prepared {count} statement{plural}{}",
-                args.config.display(),
-                more.unwrap_or_default()
-            ));
+            let prepared = config
+                .routed()
+                .next()
+                .map(|_| format!("prepared {count} statement{plural}{}", more.unwrap_or_default()));
+            let mirrors = config.mirrors.values().map(|mirror| format!("can mirror {}", mirror.table));
+            let checked = Vec::from_iter(prepared.into_iter().chain(mirrors)).join("; ");
+            output::out(format!("{} is valid: {checked}", args.config.display()));
             return Ok(exit::OK);
         }
         let effects = Arc::new(Effects::new(&config.first().consumer));
-        let Some(running) = service.retry(stop, async || self.start(store, &effects).await).await? else {
+        let Some((running, mirrors)) =
+            service.retry(stop, async || self.start(store, &effects).await).await?
+        else {
             return Ok(exit::OK);
         };
         let sources = Vec::from_iter(config.subscriptions.iter().map(|it| it.source.as_str()));
@@ -141,7 +155,8 @@ impl Job<'_> {
         output::err(order::describe(config, running.delivery_order()));
         output::err(format!("consuming from {}; press Ctrl-C to stop", sources.join(", ")));
         service.watch_consumer(running.health());
-        let counts = running.counts();
+        mirrors.iter().for_each(|it| service.watch_signal(it.signal.clone()));
+        let (counts, health, stopped) = (running.counts(), running.health(), stop.child_token());
         let until = async {
             tokio::select! {
                 () = stop.cancelled() => {}
@@ -149,62 +164,13 @@ impl Job<'_> {
                 () = service.probe("database", || store.open()) => {}
             }
         };
-        let done = running.until(until).await;
+        let consume = async {
+            let _guard = stopped.drop_guard_ref();
+            running.until(until).await
+        };
+        let (done, _) = tokio::join!(consume, join_all(mirrors.iter().map(|it| it.run(&health, &stopped))));
         output::err(format!("stopped: {}", progress::summary(&counts, &effects)));
         done.map(|()| exit::OK).map_err(failed)
-    }
-
-    async fn start<S: BuildConsumer + RetentionStore>(
-        &self,
-        store: &S,
-        effects: &Arc<Effects>,
-    ) -> Result<Running, CliError> {
-        let config = self.config;
-        // First, so that a wrong statement or database leaves nothing behind.
-        check(store, config).await?;
-        if config.migrate {
-            store
-                .create_tables()
-                .await
-                .map_err(CliError::context_or("failed to create the inbox tables", TABLES_ADVICE))?;
-        }
-        let handler = SqlHandler::prepare(store, self.mapping).await?;
-        let broker = aftercommit::connect(self.broker).await;
-        let broker = broker.map_err(CliError::context("failed to connect to the broker"))?;
-        for subscription in config.subscriptions.iter().filter(|_| config.declare) {
-            let declared = broker.declare(subscription).await;
-            let others =
-                if subscription.has_failures_at_broker() { ", retry tiers or dead letters" } else { "" };
-            declared.map_err(CliError::context(format!("failed to create the source{others}")))?;
-        }
-        let (effects, mapping) = (Arc::clone(effects), Arc::clone(self.mapping));
-        let routes = Arc::clone(self.mapping);
-        let mut consumer = converter::install(
-            store.consumer(handler, config.max_batch),
-            self.mapping,
-            &config.first().consumer,
-        )
-        .on_committed(move |message| effects.committed(&mapping, message))
-        .max_batch(config.max_batch)
-        .lag_every(Some(LAG_INTERVAL))
-        .circuit_breaker_ignores(move |message| handler::had_no_effect(&routes, message))
-        .circuit_breaker_if(handler::may_fail_every_message);
-        if config.ordered_keyless {
-            consumer = consumer.ordered_keyless();
-        }
-        if config.circuit_breaker {
-            consumer = consumer.circuit_breaker();
-        }
-        if let Some((messages, per)) = config.rate_limit {
-            consumer = consumer.rate_limit(messages, per);
-        }
-        if let Some((lanes, _)) = config.lanes {
-            consumer = consumer.lanes(lanes);
-        }
-        if let Some(age) = config.retention {
-            consumer = consumer.retention(age);
-        }
-        consumer.start_all(broker, config.subscriptions.clone()).await.map_err(failed)
     }
 }
 

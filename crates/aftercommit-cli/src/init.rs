@@ -2,6 +2,7 @@
 
 mod columns;
 mod fields;
+mod mirror;
 mod parameter;
 mod statement;
 mod text;
@@ -9,15 +10,19 @@ mod unit;
 
 use std::io::Write as _;
 
+use aftercommit::core::inert;
 use aftercommit_diagnostics::{check_broker_url, check_database_url, shell_quote};
 
 use self::fields::Fields;
+use self::mirror::Format;
 #[cfg(feature = "mysql")]
 pub(crate) use self::statement::other_row_error;
 use crate::args::{InitArgs, StoreArgs, url};
 use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 use crate::{exit, output, samples};
+
+const AVRO_ADVICE: &str = "the sample is in Avro's JSON encoding, so its values were not checked; set `schema_registry` in the config file";
 
 pub(crate) async fn run(args: &InitArgs) -> Result<u8, CliError> {
     let samples = samples::read(&args.sample)?;
@@ -32,13 +37,27 @@ pub(crate) async fn run(args: &InitArgs) -> Result<u8, CliError> {
     }
     let url = url::DATABASE.required(args.database.as_deref(), check_database_url)?;
     let database = Database::open(&url, &StoreArgs::default(), DatabaseLabel::ONLY).await?;
-    let table = columns::read(&database, &args.table).await;
+    let format = Format::of(&samples);
+    let written = async {
+        let table = columns::read(&database, &args.table).await;
+        let table =
+            table.map_err(CliError::context("failed to read the table's columns"))?.ok_or_else(|| {
+                CliError::Usage(format!(
+                    "the table {} does not exist; create it, or correct --table",
+                    args.table
+                ))
+            })?;
+        if args.mirror || format.is_change(&table) {
+            mirror::config(args, &database, &table, &samples, &format).await
+        } else {
+            text::config(args, &table, &fields)
+        }
+    }
+    .await;
     let time_zone = database.backend().time_zone_warning().await;
     database.close().await;
-    let table = table.map_err(CliError::context("failed to read the table's columns"))?.ok_or_else(|| {
-        CliError::Usage(format!("the table {} does not exist; create it, or correct --table", args.table))
-    })?;
-    let (config, mut warnings) = text::config(args, &table, &fields)?;
+    let (config, mut warnings) = written?;
+    warnings.extend(format.is_avro.then(|| AVRO_ADVICE.to_owned()));
     warnings.extend(time_zone.map_err(CliError::context("failed to read the server's time zone"))?);
     let file = if let Some(path) = &args.output {
         let name = path.display().to_string();
@@ -52,8 +71,9 @@ pub(crate) async fn run(args: &InitArgs) -> Result<u8, CliError> {
         output::out(config.trim_end());
         "FILE".to_owned()
     };
-    warnings.iter().for_each(|warning| output::warn(format!("warning: {warning}")));
+    warnings.iter().for_each(|warning| output::warn(format!("warning: {}", inert(warning))));
     let sample = shell_quote(&args.sample.display().to_string());
-    output::err(format!("read its comments, then run `aftercommit consume --config {file} --try {sample}`"));
+    let check = if format.is_avro { "--check".to_owned() } else { format!("--try {sample}") };
+    output::err(format!("read its comments, then run `aftercommit consume --config {file} {check}`"));
     Ok(exit::OK)
 }

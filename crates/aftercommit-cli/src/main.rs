@@ -30,6 +30,7 @@ mod mapping;
 mod message;
 #[cfg(feature = "_database")]
 mod migrate;
+mod mirror;
 mod outbox;
 mod output;
 mod publish;

@@ -6,6 +6,7 @@ mod encoding;
 pub(crate) mod guess;
 mod reader;
 mod reused_ids;
+pub(crate) mod schema;
 #[cfg(test)]
 #[cfg(feature = "config")]
 mod tests;
@@ -17,8 +18,10 @@ use aftercommit::core::dead_letter::readable;
 use aftercommit::core::identity::{Field, Resolved};
 use aftercommit::{IdPolicy, IdSource, Message};
 
-pub(crate) use self::decoder::Decoder;
+pub(crate) use self::decoder::{Decoder, advice};
+pub(crate) use self::encoding::{NANOS_PER_DAY, connect_decimal, nanoseconds};
 use self::reader::Reader;
+pub(crate) use self::reader::scaled;
 pub(crate) use self::reused_ids::ReusedIds;
 pub(crate) use self::value::{MAX_QUOTED, Value};
 use crate::config::parameter::{Kind, Parameter};

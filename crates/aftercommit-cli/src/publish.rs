@@ -1,5 +1,6 @@
 //! The `publish` command.
 
+mod changes;
 mod largest;
 mod lines;
 mod template;
@@ -97,8 +98,10 @@ fn read(file: Option<&Path>, template: &Arc<Template>) -> Result<mpsc::Receiver<
     let (input, template) = (Input::open(file)?, Arc::clone(template));
     let (sender, receiver) = mpsc::channel(16);
     let reading = move || {
-        let ended = input
-            .for_each(|number, line| Ok(sender.blocking_send(Ok((number, template.message(line)?))).is_ok()));
+        let mut changes = template.changes();
+        let ended = input.for_each(|number, line| {
+            Ok(sender.blocking_send(Ok((number, template.message(line, changes.as_mut())?))).is_ok())
+        });
         ended.or_else(|error| sender.blocking_send(Err(error)).map_err(drop))
     };
     std::thread::Builder::new().spawn(reading).map_err(CliError::context("failed to start a thread"))?;

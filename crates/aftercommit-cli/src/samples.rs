@@ -1,8 +1,9 @@
-//! Reads the sample messages of `init` and `consume --try`.
+//! Reads the sample messages of `init` and `consume --try`, and the change events of `publish`.
 
 use std::path::Path;
 
 use aftercommit::core::body::json_text;
+use serde_json::Value;
 
 use crate::error::CliError;
 use crate::json::Document;
@@ -42,7 +43,8 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Sample>, CliError> {
     Ok(samples)
 }
 
-fn sample(line: usize, text: &[u8]) -> Result<Sample, serde_json::Error> {
+/// Reads one message, with its key if it has one.
+pub(crate) fn sample(line: usize, text: &[u8]) -> Result<Sample, serde_json::Error> {
     let unless_null = |text: &[u8]| (text != b"null").then(|| text.to_vec());
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text).trim_ascii();
     let Err(error) = Document::parse(text) else {
@@ -52,4 +54,19 @@ fn sample(line: usize, text: &[u8]) -> Result<Sample, serde_json::Error> {
         text.iter().position(|byte| *byte == b'\t').filter(|tab| Document::parse(&text[tab + 1..]).is_ok());
     let (key, body) = text.split_at(tab.filter(|_| !text.contains(&b'\n')).ok_or(error)?);
     Ok(Sample { line, key: unless_null(key), body: unless_null(body.trim_ascii()) })
+}
+
+/// Whether a body is in Avro's JSON encoding, which console consumers print. It wraps each optional value in its type's name.
+pub(crate) fn is_avro_json(body: &[u8]) -> bool {
+    let Ok(Value::Object(fields)) = serde_json::from_slice(body) else { return false };
+    fields.iter().any(|(field, value)| {
+        let only = value.as_object().filter(|union| union.len() == 1).and_then(|union| union.iter().next());
+        only.is_some_and(|(branch, value)| match (field.as_str(), branch.as_str()) {
+            ("before" | "after", _) => value.is_object() && (branch.contains('.') || branch == "Value"),
+            (_, "string" | "bytes") => value.is_string(),
+            (_, "int" | "long" | "float" | "double") => value.is_number(),
+            (_, "boolean") => value.is_boolean(),
+            _ => false,
+        })
+    })
 }

@@ -45,6 +45,12 @@ impl Service {
         }
     }
 
+    pub(crate) fn watch_signal(&self, signal: Signal) {
+        if let Some(endpoints) = &self.endpoints {
+            endpoints.watch_signal(signal);
+        }
+    }
+
     pub(crate) fn watch_relay(&self, health: aftercommit::outbox::Health) {
         if let Some(endpoints) = &self.endpoints {
             endpoints.watch_relay(health);

@@ -9,8 +9,9 @@ Examples:
   aftercommit init --sample order.json --table orders --database sqlite:shop.db --output orders.toml
   aftercommit init --sample change.json --table sales.products --broker kafka://localhost:9092 --source shop.public.products
 
-Columns are matched with the sample's fields by name. A Debezium change event gives a config that mirrors the table. Check the
-result with `aftercommit consume --config FILE --try SAMPLE`. A URL that contains a password is not written to the file.";
+Change events give a config that mirrors the table, with no SQL: Debezium's envelope, rows with Kafka Connect's schema, and
+rows with __deleted or __op. Other messages give an INSERT whose columns are matched with the sample's fields by name.
+Check the result with `aftercommit consume --config FILE --try SAMPLE`. A URL that contains a password is not written to the file.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -21,6 +22,9 @@ pub(crate) struct InitArgs {
     /// The existing table that the messages are written to
     #[arg(long, value_name = "NAME")]
     pub(crate) table: String,
+    /// Mirror the table, although the sample is a flattened row with nothing that marks it as a change event
+    #[arg(long)]
+    pub(crate) mirror: bool,
     /// Database URL [env: AFTERCOMMIT_DATABASE_URL]
     #[arg(long, value_name = "URL")]
     pub(crate) database: Option<SecretUrl>,

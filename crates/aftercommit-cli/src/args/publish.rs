@@ -8,11 +8,15 @@ use crate::json::Pointer;
 const EXAMPLES: &str = "\
 Examples:
   aftercommit publish orders.jsonl --config stock.toml --type order.created
+  aftercommit publish changes.jsonl --config mirror.toml
   aftercommit publish orders.jsonl --broker kafka://localhost:9092 --to orders --id /orderId --type /type --key /sku
   aftercommit publish --broker amqp://localhost --exchange orders.events --to order.created --random-ids
 
 Each line is the body of one message. A file is checked completely before anything is sent; standard input is sent as it
-arrives, up to the first invalid line.";
+arrives, up to the first invalid line.
+
+For a mirror, each line is a change event and needs no id. It may start with the message's key and a tab, and a body of null is
+a tombstone. On a topic with several partitions, only the keys keep a row's changes in order.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

@@ -3,16 +3,18 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use aftercommit::core::{ConfigError, ConsumerName};
+use aftercommit::core::{ConfigError, ConsumerName, FailureStorage};
 use aftercommit::{IdSource, Retention, RetryPolicy, Subscription};
 use aftercommit_diagnostics::DatabaseKind;
 
 use super::environment::{expand_name, expand_url};
 use super::location::Location;
+use super::mirror::refuse_unused;
 use super::source::{NOTATION, Part, Source};
+use super::sources::sources;
 use super::syntax::Syntax;
 use super::table::{Entry, File, flag};
-use super::{Config, default_prefetch, parse_binding, parse_storage};
+use super::{Config, default_prefetch, parse_storage};
 use crate::args::parse_duration;
 use crate::args::url::DATABASE;
 use crate::error::CliError;
@@ -20,6 +22,7 @@ use crate::mapping::{Decoder, Id, Mapping};
 
 const MAX_LANES: i32 = 64;
 const MAX_BATCH: i32 = 1000;
+const DEFAULT_MIRROR_BATCH: usize = 500;
 
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;
@@ -53,6 +56,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         declare,
         migrate,
         on,
+        mirror @ ..,
     ] = root.keys([
         "consumer",
         "broker",
@@ -78,26 +82,52 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         "declare",
         "migrate",
         "on",
+        "mirror",
+        "exclude",
+        "rename",
+        "types",
+        "placeholder",
     ])?;
     let consumer = consumer.ok_or_else(|| root.missing("consumer", "\"inventory\""))?;
     let consumer = name_with(&consumer, ConsumerName::new)?;
     let source = source.ok_or_else(|| root.missing("source", "\"orders\""))?;
-    let sources = sources(&source, bindings.as_ref(), &consumer)?;
+    let (sources, mirrors) = sources(&source, bindings.as_ref(), &mirror, &consumer)?;
+    let has_statements = sources.len() > mirrors.len();
     let mut subscription =
         sources.first().cloned().ok_or_else(|| source.at.error("expected at least one queue or topic"))?;
     subscription.retry = retry.as_ref().map(retry_policy).transpose()?.unwrap_or_default();
-    subscription.failures = failures.map(|entry| entry.parse(parse_storage)).transpose()?.unwrap_or_default();
+    if !has_statements {
+        refuse_unused([&on, &id, &event_type, &tombstone, &key, &ordered_keyless].map(Option::as_ref))?;
+        if let Some(entry) =
+            blocking_keys.iter().chain(&blocking_dead_letters).find(|it| matches!(it.boolean(), Ok(false)))
+        {
+            return Err(entry.at.error("a mirror's later events always wait for a failed one; remove it"));
+        }
+        subscription.failures = FailureStorage::Database;
+    }
+    if let Some(entry) = &failures {
+        subscription.failures = entry.parse(parse_storage)?;
+    }
+    if !mirrors.is_empty() && subscription.has_failures_at_broker() {
+        return Err(failures
+            .unwrap_or(source)
+            .at
+            .error("a file with a mirror needs failures = \"database\"; set that"));
+    }
     subscription.retry = with_blocking(&subscription, blocking_keys, blocking_dead_letters)?;
     let lanes = lanes.map(|lanes| lanes.count(MAX_LANES).map(|count| (count, lanes.at))).transpose()?;
-    let max_batch = max_batch.map_or(Ok(1), |batch| batch.count(MAX_BATCH))?;
+    let max_batch = max_batch.map(|batch| batch.count(MAX_BATCH)).transpose()?;
+    let (max_batch, max_mirror_batch) = (max_batch.unwrap_or(1), max_batch.unwrap_or(DEFAULT_MIRROR_BATCH));
     let rate_limit = rate_limit.as_ref().map(rate).transpose()?;
     // With a rate limit, the library chooses a smaller one.
-    subscription.prefetch =
-        rate_limit.is_none().then(|| default_prefetch(lanes.as_ref().map(|(count, _)| *count), max_batch));
+    let prefetch = |max_batch| {
+        rate_limit.is_none().then(|| default_prefetch(lanes.as_ref().map(|(count, _)| *count), max_batch))
+    };
+    subscription.prefetch = prefetch(max_batch);
     let routes = on.iter().map(Entry::entries).collect::<Result<Vec<_>, _>>()?.concat();
-    if routes.is_empty() {
+    if routes.is_empty() && has_statements {
         return Err(root.at.error(
-            "missing key `on`; add a table such as [on.\"order.created\"], or [on.\"*\"] for any type",
+            "missing key `on`; add a table such as [on.\"order.created\"], or [on.\"*\"] for any type; for change events, set mirror = \"TABLE\"",
         ));
     }
     let mapping = Mapping {
@@ -120,6 +150,10 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
     let with_common = |own: Subscription| {
         let mut all = subscription.clone();
         (all.source, all.bindings) = (own.source, own.bindings);
+        if mirrors.contains_key(&all.source) {
+            all.prefetch = prefetch(max_mirror_batch);
+            all = all.ordered();
+        }
         all
     };
     Ok(Config {
@@ -130,9 +164,11 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         subscriptions: sources.into_iter().map(with_common).collect(),
         // Without a key, more lanes could only be meant for the messages that have none.
         ordered_keyless: flag(ordered_keyless, lanes.is_none() || !mapping.key.is_empty())?,
+        mirrors,
         mapping,
         lanes,
         max_batch,
+        max_mirror_batch,
         circuit_breaker: flag(circuit_breaker, false)?,
         rate_limit,
         declare: flag(declare, true)?,
@@ -154,39 +190,11 @@ fn syntax(option: Option<&str>, in_file: Option<&Entry<'_>>) -> Option<Syntax> {
 }
 
 /// Parses a name after replacing its environment variables.
-fn name_with<T, E: Display>(
+pub(super) fn name_with<T, E: Display>(
     entry: &Entry<'_>,
     parse: impl FnOnce(String) -> Result<T, E>,
 ) -> Result<T, CliError> {
     parse(entry.parse(expand_name)?).map_err(|error| entry.at.error(error))
-}
-
-/// Each source is a name, or a table with its name and bindings.
-fn sources(
-    entry: &Entry<'_>,
-    common: Option<&Entry<'_>>,
-    consumer: &ConsumerName,
-) -> Result<Vec<Subscription>, CliError> {
-    let (items, mut all) = (entry.items(), Vec::<Subscription>::new());
-    if let Some(common) = common.filter(|_| items.len() > 1) {
-        return Err(common.at.error(
-            "each source needs its own bindings; write source = [{ name = \"orders\", bindings = [\"EXCHANGE/KEY\"] }, …]",
-        ));
-    }
-    for item in items {
-        let [name, own] =
-            if item.is_table() { item.keys(["name", "bindings"])? } else { [Some(item.clone()), None] };
-        let name = name.ok_or_else(|| item.missing("name", "\"orders\""))?;
-        let mut subscription = name_with(&name, |source| Subscription::new(consumer.as_str(), source))?;
-        if all.iter().any(|other| other.source == subscription.source) {
-            return Err(name.at.error(format!("{} is listed twice; remove one", subscription.source)));
-        }
-        for binding in own.iter().chain(common).flat_map(Entry::items) {
-            subscription.bindings.push(name_with(&binding, |text| parse_binding(&text))?);
-        }
-        all.push(subscription);
-    }
-    Ok(all)
 }
 
 fn url(entry: Entry<'_>) -> Result<(super::SecretUrl, Location), CliError> {

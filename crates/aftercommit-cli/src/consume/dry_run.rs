@@ -77,12 +77,14 @@ pub(super) async fn run<S: Dialect>(
         }
     }
     session.rollback().await.map_err(failed)?;
-    let plural = if samples.len() == 1 { "" } else { "s" };
-    output::out(format!(
-        "tried {} sample{plural}, {failures} failed; all changes were rolled back",
-        samples.len()
-    ));
-    Ok(if failures == 0 { exit::OK } else { exit::FAILED })
+    Ok(summary(samples.len(), failures))
+}
+
+/// Returns the exit code.
+pub(super) fn summary(samples: usize, failures: usize) -> u8 {
+    let plural = if samples == 1 { "" } else { "s" };
+    output::out(format!("tried {samples} sample{plural}, {failures} failed; all changes were rolled back"));
+    if failures == 0 { exit::OK } else { exit::FAILED }
 }
 
 /// The error says what would become of the message.
@@ -130,7 +132,7 @@ fn print_values(place: &str, mapping: &Mapping, mapped: &Mapped) {
 }
 
 /// Adds what a broker would deliver beside the body.
-fn message(sample: &Sample, config: &Config, args: &SampleArgs) -> Result<Message, String> {
+pub(super) fn message(sample: &Sample, config: &Config, args: &SampleArgs) -> Result<Message, String> {
     let mut message = Message::default().with_id(format!("sample-{}", sample.line));
     (message.body, message.key) = (sample.body.clone().map(Into::into), sample.key.clone().map(Into::into));
     if let (Some(pointer), Some(body)) = (&args.key, &sample.body) {

@@ -7,13 +7,16 @@ use crate::config::source::Source;
 
 /// `delivery` is the broker's order, if that is known.
 pub(super) fn describe(config: &Config, delivery: Option<Order>) -> String {
+    let Some(routed) = config.routed().next() else {
+        return "order: that of each queue or partition; later events wait for a retry, and behind a dead letter".to_owned();
+    };
     let key = Vec::from_iter(config.mapping.key.iter().map(Source::to_string)).join(" and ");
     let mut parts = vec![match (key.as_str(), config.ordered_keyless) {
         ("", true) => "by key, and messages without a key one at a time per queue or partition".to_owned(),
         ("", false) => "by key, and none for messages without a key".to_owned(),
         (key, _) => format!("by {key}"),
     }];
-    let retry = &config.first().retry;
+    let retry = &routed.retry;
     parts.push(
         match (retry.blocks_keys(), retry.dead_letters_block()) {
             (_, true) => "later messages wait for a retry, and behind a dead letter",

@@ -34,6 +34,10 @@ impl Effects {
         Self { applied: AtomicU64::new(0), no_rows: count("no_rows"), unmatched: count("unmatched") }
     }
 
+    pub(super) fn applied(&self) {
+        self.applied.fetch_add(1, Ordering::Relaxed);
+    }
+
     pub(super) fn committed(&self, mapping: &Mapping, message: &Message) {
         let Ok(read) = converter::read(mapping, message) else { return };
         let is_empty =
@@ -41,10 +45,7 @@ impl Effects {
         let (count, metric) = match is_empty {
             true if !mapping.names(read.mapped.event_type.as_deref()) => &self.unmatched,
             false if !read.has_effect.load(Ordering::Relaxed) => &self.no_rows,
-            _ => {
-                self.applied.fetch_add(1, Ordering::Relaxed);
-                return;
-            }
+            _ => return self.applied(),
         };
         count.fetch_add(1, Ordering::Relaxed);
         metric.increment(1);

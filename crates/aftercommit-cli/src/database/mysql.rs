@@ -50,6 +50,9 @@ const FACTS: Facts = Facts {
 const STRICT: &str = "SET SESSION sql_mode = \
     concat_ws(',', nullif(@@sql_mode, ''), 'STRICT_ALL_TABLES,NO_ZERO_IN_DATE,ERROR_FOR_DIVISION_BY_ZERO')";
 
+/// At a stricter level, deleting an absent row locks a gap, and lanes that then insert there deadlock.
+const READ_COMMITTED: &str = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
+
 const UNKNOWN_TIME_ZONE: u16 = 1298;
 
 const COUNTS_MATCHED_ROWS: &str = "because of require_row, ROW_COUNT() in a routine or trigger also counts the rows that an update \
@@ -95,8 +98,16 @@ pub(super) async fn connect(
     }
     // The store leaves sql_mode to the application, which sets it on its own pool.
     let pool = inbox.pool().options().clone();
-    let pool =
-        pool.after_connect(|connection, _| Box::pin(async { connection.execute(STRICT).await.map(drop) }));
+    // A config file's own statements keep the server's isolation level.
+    let only_mirrors = store.statements.is_empty();
+    let pool = pool.after_connect(move |connection, _| {
+        Box::pin(async move {
+            if only_mirrors {
+                connection.execute(READ_COMMITTED).await?;
+            }
+            connection.execute(STRICT).await.map(drop)
+        })
+    });
     // Times are converted for the zone that was read, so later connections must not follow a change of the server's.
     let server = (*inbox.pool().connect_options())
         .clone()

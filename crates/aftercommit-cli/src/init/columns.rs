@@ -22,7 +22,7 @@ pub(super) struct Column {
     pub(super) is_nullable: bool,
     pub(super) has_default: bool,
     pub(super) is_key: bool,
-    /// `GENERATED ALWAYS AS IDENTITY`, which only a mirror writes.
+    /// `GENERATED ALWAYS AS IDENTITY`, which the statement leaves to the database.
     pub(super) is_identity: bool,
     /// MySQL's `AUTO_INCREMENT`.
     pub(super) is_auto_increment: bool,
@@ -32,11 +32,6 @@ impl Column {
     /// The type without its length or qualifiers, such as `numeric`.
     pub(super) fn base_type(&self) -> &str {
         self.data_type.split(['(', ' ']).next().unwrap_or_default()
-    }
-
-    /// One of the numbers in the type's parentheses: the length or precision at index 0, and the scale at 1.
-    pub(super) fn modifier(&self, index: usize) -> Option<i32> {
-        self.data_type.split(['(', ')']).nth(1)?.split(',').nth(index)?.trim().parse().ok()
     }
 }
 

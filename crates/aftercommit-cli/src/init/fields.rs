@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use serde_json::Value;
 
 use super::columns::Table;
+use crate::samples::is_avro_json;
 
-/// Deep enough for Stripe's `/data/object/address/city`, or a Debezium row inside its schema's envelope.
+/// Deep enough for Stripe's `/data/object/address/city`, also inside a schema's envelope.
 const MAX_DEPTH: usize = 5;
 
 pub(super) struct Field {
@@ -19,30 +20,37 @@ pub(super) struct Field {
     pub(super) schema: Value,
 }
 
-/// Where Debezium's change events have their parts.
-pub(super) struct Changes {
-    pub(super) row: String,
-    pub(super) deleted_row: String,
-    pub(super) operation: String,
-    /// The operations that write a row.
-    pub(super) upserts: &'static [&'static str],
-    pub(super) delete: &'static str,
-    /// The kind of source database, such as `postgresql`.
-    pub(super) connector: Option<String>,
-}
-
 pub(super) struct Fields(Vec<Field>);
 
 /// So that `orderId` matches `order_id`.
-fn normalized(name: &str) -> String {
+pub(super) fn normalized(name: &str) -> String {
     name.chars().filter(|character| character.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}
+
+/// `consume` reads the value of an Avro union without the name of its type.
+fn unwrap_unions(record: &mut Value) {
+    const TYPES: [&str; 9] = ["string", "bytes", "int", "long", "float", "double", "boolean", "array", "map"];
+    for (_, value) in record.as_object_mut().into_iter().flatten() {
+        let only =
+            value.as_object_mut().filter(|union| union.len() == 1).and_then(|union| union.iter_mut().next());
+        if let Some((_, inner)) =
+            only.filter(|(name, _)| name.contains('.') || TYPES.contains(&name.as_str()))
+        {
+            *value = inner.take();
+        }
+        unwrap_unions(value);
+    }
 }
 
 impl Fields {
     /// `None` if no sample is an object.
     pub(super) fn of<'a>(bodies: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
         let mut fields = Self(Vec::new());
-        for body in bodies.filter_map(|body| serde_json::from_slice::<Value>(body).ok()) {
+        for bytes in bodies {
+            let mut body: Value = serde_json::from_slice(bytes).unwrap_or_default();
+            if is_avro_json(bytes) {
+                unwrap_unions(&mut body);
+            }
             match body.get("payload").filter(|_| body["schema"]["type"] == "struct") {
                 Some(payload) => fields.add("/payload", &["payload".to_owned()], payload, &body["schema"]),
                 None => fields.add("", &[], &body, &Value::Null),
@@ -86,36 +94,6 @@ impl Fields {
         names.iter().find_map(|name| self.0.iter().filter(is_usable).find(|field| field.path == [*name]))
     }
 
-    /// `None` unless the samples are Debezium's change events.
-    pub(super) fn changes(&self) -> Option<Changes> {
-        ["", "/payload"].into_iter().find_map(|envelope| {
-            let pointer = |name| self.at(&format!("{envelope}/{name}")).map(|field| field.pointer.clone());
-            if let (Some(operation), Some(row)) = (pointer("op"), pointer("after")) {
-                let deleted_row = format!("{envelope}/before");
-                let connector = self.at(&format!("{envelope}/source/connector"));
-                let connector = connector.and_then(|field| field.value.as_str()).map(str::to_owned);
-                return Some(Changes {
-                    row,
-                    deleted_row,
-                    operation,
-                    upserts: &["r", "c", "u"],
-                    delete: "d",
-                    connector,
-                });
-            }
-            // Flattened by `ExtractNewRecordState`.
-            let (row, operation) = (envelope.to_owned(), pointer("__deleted")?);
-            Some(Changes {
-                deleted_row: row.clone(),
-                row,
-                operation,
-                upserts: &["false"],
-                delete: "true",
-                connector: None,
-            })
-        })
-    }
-
     /// The pointer to the object that holds the row: the outermost of those that have the most columns.
     pub(super) fn row(&self, table: &Table) -> &str {
         let objects = std::iter::once("").chain(self.0.iter().map(|field| field.pointer.as_str()));
@@ -151,7 +129,7 @@ impl Fields {
             .filter(|_| table.columns.iter().all(|other| normalized(&other.name) != prefixed));
         // Next to `orderId`, `id` is the event's own.
         prefixed
-            .filter(|_| matches!(&*column, "id" | "type") && self.changes().is_none())
+            .filter(|_| matches!(&*column, "id" | "type"))
             .or(exact)
             .or_else(|| named(&column))
             .or(prefixed)

@@ -1,13 +1,22 @@
-//! Writes the config file, with a comment on each choice.
+//! Writes a config file that has SQL, with a comment on each choice.
 
 use serde_json::Value;
 
 use super::columns::Table;
-use super::fields::{Changes, Field, Fields};
+use super::fields::{Field, Fields};
 use super::parameter::Parameter;
 use super::statement;
 use crate::args::InitArgs;
 use crate::error::CliError;
+
+const SETTINGS: &str = "
+# Retries and dead letters are kept in the database; `aftercommit dlq list --config FILE` shows them.
+failures = \"database\"
+# How long a duplicate is recognised.
+retention = \"7d\"
+# Waiting messages share a transaction, including now(), and its round trips to the database.
+max_batch = 100
+";
 
 /// Returns the file's text, and what the user has to correct in it.
 pub(super) fn config(
@@ -15,10 +24,9 @@ pub(super) fn config(
     table: &Table,
     fields: &Fields,
 ) -> Result<(String, Vec<String>), CliError> {
-    let changes = fields.changes();
-    let row = changes.as_ref().map_or_else(|| fields.row(table), |changes| &changes.row);
+    let row = fields.row(table);
     let (mut parameters, mut omitted, mut warnings) = (Vec::<Parameter<'_>>::new(), Vec::new(), Vec::new());
-    for column in table.columns.iter().filter(|column| changes.is_some() || !column.is_identity) {
+    for column in table.columns.iter().filter(|column| !column.is_identity) {
         let mut name: String =
             column.name.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '_' }).collect();
         while name.starts_with(|first: char| first.is_ascii_digit())
@@ -41,7 +49,7 @@ pub(super) fn config(
                 format!("{row}/{name}")
             }
         };
-        parameters.push(Parameter::new(column, name, pointer, field, changes.as_ref(), table.kind));
+        parameters.push(Parameter::new(column, name, pointer, field, table.kind));
     }
     if parameters.len() == warnings.len() {
         let columns = Vec::from_iter(table.columns.iter().map(|column| column.quoted.as_str())).join(", ");
@@ -54,24 +62,14 @@ pub(super) fn config(
         Vec::from_iter(parameters.iter().filter(|it| it.is_guess).map(|it| it.name.as_str())).join(", ");
     if !guessed.is_empty() {
         warnings.push(format!(
-            "the sample does not state the unit or scale of {guessed}; check the values that --try prints"
+            "the sample does not state the unit of {guessed}; check the values that --try prints"
         ));
     }
     let mut keys = Vec::from_iter(parameters.iter().filter(|it| it.column.is_key));
     if keys.len() < table.columns.iter().filter(|column| column.is_key).count() {
         keys.clear();
     }
-    let mut text = connection(args);
-    text += &match &changes {
-        Some(_) if keys.is_empty() => {
-            return Err(CliError::Usage(format!(
-                "mirroring needs a primary key that the sample has; add one to {}",
-                table.name
-            )));
-        }
-        Some(changes) => mirror(changes, table, &parameters, &keys),
-        None => events(fields, table, &parameters, &keys),
-    };
+    let mut text = connection(args) + SETTINGS + &events(fields, table, &parameters, &keys);
     if !omitted.is_empty() {
         text += &format!(
             "\n# Not in the sample, and so not written: {}\n",
@@ -82,11 +80,12 @@ pub(super) fn config(
 }
 
 /// JSON's strings are valid in TOML, apart from DEL.
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     Value::from(text).to_string().replace('\u{7f}', "\\u007f")
 }
 
-fn connection(args: &InitArgs) -> String {
+/// The keys that every config file starts with.
+pub(super) fn connection(args: &InitArgs) -> String {
     let url = |key: &str, url: Option<&str>| {
         // A query may hold a password or token too.
         let is_plain = |url: &&str| {
@@ -111,13 +110,6 @@ consumer = {consumer}
 # The queue or topic, or a list of them.
 source = {source}
 {}
-
-# Retries and dead letters are kept in the database; `aftercommit dlq list --config FILE` shows them.
-failures = \"database\"
-# How long a duplicate is recognised.
-retention = \"7d\"
-# Waiting messages share a transaction, including now(), and its round trips to the database.
-max_batch = 100
 ",
         url("broker", args.broker.as_deref()),
         url("database", args.database.as_deref()),
@@ -156,36 +148,8 @@ fn events(fields: &Fields, table: &Table, parameters: &[Parameter<'_>], keys: &[
         ),
         None => "\n# This table takes messages of any type.\n[on.\"*\"]\n".to_owned(),
     };
-    text + &upsert(table, parameters, keys, false)
-}
-
-fn mirror(changes: &Changes, table: &Table, parameters: &[Parameter<'_>], keys: &[&Parameter<'_>]) -> String {
-    let Changes { row, deleted_row, operation, upserts, delete, .. } = changes;
-    let (first, also) = (upserts[0], &upserts[1..]);
-    let also = if also.is_empty() { String::new() } else { format!("also = {also:?}\n") };
-    let deleted = |key: &&Parameter<'_>| entry(key, &key.pointer.replacen(row, deleted_row, 1));
-    format!(
-        "
-# Change events have no id, and a snapshot's share one LSN.
-id = \"position\"
-type = \"{operation}\"
-tombstone = \"tombstone\"
-# A row's later changes wait behind its dead letter, so that a replay cannot overwrite them.
-blocking_dead_letters = true
-# schema_registry = \"http://localhost:8081\"  # for Avro
-
-# A snapshot's rows, inserts and updates. An update omits a large value that it did not change.
-[on.{first}]
-{also}{}
-[on.{delete}]
-{}{}
-[on.tombstone]
-sql = []
-",
-        upsert(table, parameters, keys, true),
-        sql(&statement::delete(table, keys)),
-        keys.iter().map(deleted).collect::<String>(),
-    )
+    text + &sql(&statement::upsert(table, parameters, keys))
+        + &String::from_iter(parameters.iter().map(entry))
 }
 
 fn sql(lines: &[String]) -> String {
@@ -197,27 +161,15 @@ fn sql(lines: &[String]) -> String {
     }
 }
 
-fn upsert(table: &Table, parameters: &[Parameter<'_>], keys: &[&Parameter<'_>], is_debezium: bool) -> String {
-    let entries: String = parameters.iter().map(|it| entry(it, &it.pointer)).collect();
-    sql(&statement::upsert(table, parameters, keys, is_debezium)) + &entries
-}
-
 /// A parameter's line in `params`.
 fn entry(
-    Parameter { column, name, kind, scale, is_guess, is_unconfirmed, is_utc, .. }: &Parameter<'_>,
-    pointer: &str,
+    Parameter { column, name, kind, scale, is_guess, is_unconfirmed, pointer }: &Parameter<'_>,
 ) -> String {
     let mut keys = vec![format!("{kind} = {}", quoted(pointer))];
     keys.extend(scale.map(|scale| format!("scale = {scale}")));
     keys.extend(column.is_nullable.then(|| "optional = true".to_owned()));
-    keys.extend(is_utc.then(|| "utc = true".to_owned()));
     keys.extend(is_unconfirmed.then(|| "guessed = true".to_owned()));
-    let comment = match (is_guess, scale) {
-        (false, _) => "",
-        (true, None) if *kind == "connect_decimal" => "  # add the source column's scale",
-        (true, Some(_)) => "  # check that the scale is the source column's",
-        (true, None) => "  # check the unit",
-    };
+    let comment = if *is_guess { "  # check the unit" } else { "" };
     match &keys[..] {
         [only] => format!("params.{name}.{only}{comment}\n"),
         _ => format!("params.{name} = {{ {} }}{comment}\n", keys.join(", ")),

@@ -3,12 +3,14 @@
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::io::Read as _;
+use std::sync::Arc;
 
 use aftercommit::Message;
 use aftercommit::core::BoxError;
 use aftercommit::core::body::json_text;
 use flate2::read::MultiGzDecoder;
 
+use super::schema::{Schema, Schemas};
 use crate::error::CliError;
 
 /// No JSON text or other UTF-8 starts with these.
@@ -17,6 +19,7 @@ const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 #[derive(Clone, Debug)]
 pub(crate) struct Decoder {
     pub(crate) max_decompressed_size: usize,
+    pub(crate) schemas: Schemas,
     #[cfg(feature = "avro")]
     registry: Option<aftercommit::avro::Registry>,
 }
@@ -32,9 +35,10 @@ pub(super) struct Decoded<'a> {
 }
 
 impl Decoder {
-    pub(crate) const fn new(max_decompressed_size: usize) -> Self {
+    pub(crate) fn new(max_decompressed_size: usize) -> Self {
         Self {
             max_decompressed_size,
+            schemas: Schemas::default(),
             #[cfg(feature = "avro")]
             registry: None,
         }
@@ -58,7 +62,7 @@ impl Decoder {
         Ok(Cow::Owned(plain))
     }
 
-    fn body<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
+    pub(crate) fn body<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
         let plain = self.decompress(bytes)?;
         Ok(match (self.with_registry(&plain)?, plain) {
             (Some(json), _) => Cow::Owned(json),
@@ -67,7 +71,7 @@ impl Decoder {
         })
     }
 
-    fn key<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
+    pub(crate) fn key<'a>(&self, bytes: &'a [u8]) -> Text<'a> {
         Ok(match (self.with_registry(bytes)?, bytes) {
             (Some(json), _) => Cow::Owned(json),
             // A big-endian integer also starts with a zero byte, and its last bytes may be digits.
@@ -89,6 +93,11 @@ impl Decoder {
         let Some(registry) = &self.registry else { return Ok(()) };
         let framings = Vec::from_iter(parts.into_iter().filter_map(framing));
         Ok(registry.fetch(&Vec::from_iter(framings.iter().map(|framing| &framing[..]))).await?)
+    }
+
+    /// The schema of a body or key, if it is Avro.
+    pub(crate) fn writer_schema(&self, part: &[u8]) -> Option<Arc<Schema>> {
+        self.schemas.get(&self.registry.as_ref()?.connect_schema(&framing(part)?)?)
     }
 
     fn with_registry(&self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
@@ -122,6 +131,10 @@ impl Decoder {
         Ok(())
     }
 
+    pub(crate) const fn writer_schema(&self, _: &[u8]) -> Option<Arc<Schema>> {
+        None
+    }
+
     const fn with_registry(&self, _: &[u8]) -> Result<Option<Vec<u8>>, String> {
         Ok(None)
     }
@@ -140,7 +153,7 @@ impl Decoded<'_> {
 }
 
 /// What to do about bytes that are not JSON, if their start shows their format.
-pub(super) fn advice(bytes: &[u8]) -> &'static str {
+pub(crate) fn advice(bytes: &[u8]) -> &'static str {
     match bytes {
         [0, _, _, _, _, ..] => {
             "; it starts like Schema Registry framing, so for Avro set `schema_registry` in the config file"

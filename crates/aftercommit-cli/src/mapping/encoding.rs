@@ -10,7 +10,7 @@ use super::reader::{Found, scaled};
 use super::value::Value;
 use crate::config::parameter::{Encoding, MAX_SCALE};
 
-const NANOS_PER_DAY: i128 = 86_400 * 1_000_000_000;
+pub(crate) const NANOS_PER_DAY: i128 = 86_400 * 1_000_000_000;
 
 /// More than a `numeric` with a declared precision holds. Printing takes quadratic time.
 const MAX_DECIMAL_BYTES: usize = 4096;
@@ -52,7 +52,7 @@ pub(super) fn decode(found: &Found<'_>, encoding: Encoding) -> Option<Value> {
 }
 
 /// `number` may have a fraction, as Python's `time.time()` has.
-fn nanoseconds(number: &str, unit_digits: u8) -> Option<i128> {
+pub(crate) fn nanoseconds(number: &str, unit_digits: u8) -> Option<i128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let is_number =
         whole.ends_with(|last: char| last.is_ascii_digit()) && fraction.bytes().all(|it| it.is_ascii_digit());
@@ -62,6 +62,11 @@ fn nanoseconds(number: &str, unit_digits: u8) -> Option<i128> {
 
 fn timestamp(nanos: i128) -> Option<String> {
     OffsetDateTime::from_unix_timestamp_nanos(nanos).ok().filter(|at| at.year() >= 1)?.format(&Rfc3339).ok()
+}
+
+/// The digits of a Kafka Connect decimal, from its JSON text.
+pub(crate) fn connect_decimal(json: &str, scale: Option<i32>) -> Option<String> {
+    decimal(&Found::Json(json.into()), scale)
 }
 
 /// Avro and `decimal.format=NUMERIC` give a number, and Debezium's VariableScaleDecimal an object.

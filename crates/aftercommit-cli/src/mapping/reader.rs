@@ -170,13 +170,13 @@ fn header_text(value: &HeaderValue) -> Option<String> {
 }
 
 /// Divides an integer by 10 to the power of `scale`.
-pub(super) fn scaled(integer: &str, scale: i32) -> String {
+pub(crate) fn scaled(integer: &str, scale: i32) -> String {
     let places = scale.unsigned_abs() as usize;
     if scale <= 0 {
         return format!("{integer}{}", "0".repeat(places));
     }
     let (sign, digits) = integer.split_at(usize::from(integer.starts_with('-')));
-    let digits = format!("{digits:0>width$}", width = places + 1);
+    let digits = "0".repeat((places + 1).saturating_sub(digits.len())) + digits;
     let (whole, fraction) = digits.split_at(digits.len() - places);
     format!("{sign}{whole}.{fraction}")
 }

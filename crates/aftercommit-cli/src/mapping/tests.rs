@@ -227,3 +227,75 @@ proptest! {
         }
     }
 }
+
+/// Reads `x` from Kafka Connect's wrapper, as a body and as a key. An empty logical type is a plain string.
+fn with_schema(logical: &str, json: &str, parameter: &str) -> Result<Value, String> {
+    let x = format!(r#"{{"field":"x","type":"string","name":"{logical}","parameters":{{"scale":"4"}}}}"#);
+    let wrapped = format!(r#"{{"schema":{{"type":"struct","fields":[{x}]}},"payload":{{"x":{json}}}}}"#);
+    let mut message = Message::new(format!(r#"{{"data":{wrapped}}}"#));
+    message.key = Some(wrapped.clone().into());
+    let read = value(&Message::new(wrapped), &format!("{parameter} = '/payload/x'"));
+    for source in ["key:/payload/x", "/data/payload/x"] {
+        assert_eq!(value(&message, &format!("{parameter} = '{source}'")).as_ref().ok(), read.as_ref().ok());
+    }
+    read
+}
+
+#[test]
+fn schema_overrides_the_stated_scale_and_unit() {
+    let (decimal, at) = ("org.apache.kafka.connect.data.Decimal", "2026-01-01T10:00:00Z");
+    for (logical, json, parameter, expected) in [
+        (decimal, r#""Awzc""#, "scale = 2, connect_decimal", "19.9900"),
+        (decimal, r#""1234""#, "decimal", "-265.8824"),
+        ("", r#""1234""#, "scale = 2, connect_decimal", "1234"),
+        ("io.debezium.time.Timestamp", "1767261600000", "epoch_micros", at),
+        ("io.debezium.time.Timestamp", "1767261600000", "guessed = true, epoch_micros", at),
+        ("io.debezium.time.MicroTimestamp", "1767261600000000", "rfc3339", at),
+        ("io.debezium.time.ZonedTimestamp", r#""2026-01-01T11:00:00+01:00""#, "epoch_millis", at),
+        ("io.debezium.time.Time", "37800000", "time_micros", "10:30:00"),
+        ("io.debezium.time.NanoTime", "1000", "time_millis", "00:00:00.000001"),
+        ("io.debezium.time.IsoDate", r#""2026-01-01Z""#, "epoch_days", "2026-01-01"),
+        // These schemas specify no unit.
+        ("", r#""1767261600""#, "epoch_seconds", at),
+        (decimal, "1767261600.0000", "epoch_seconds", at),
+    ] {
+        assert_eq!(with_schema(logical, json, parameter), Ok(text(expected)), "{logical} as {parameter}");
+    }
+}
+
+#[test]
+fn schema_of_another_kind_of_value_fails_the_message() {
+    for (logical, parameter) in [
+        ("Date", "epoch_millis"),
+        ("Timestamp", "epoch_days"),
+        ("Date", "time_millis"),
+        ("Time", "connect_decimal"),
+    ] {
+        let error = with_schema(&format!("io.debezium.time.{logical}"), "20454", parameter).unwrap_err();
+        assert!(error.contains(&format!("time.{logical} in the message's schema")), "{error}");
+    }
+}
+
+#[cfg(feature = "avro")]
+#[tokio::test]
+async fn avro_schema_overrides_the_stated_unit() {
+    use std::io::{BufRead as _, BufReader};
+
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut decoder = Decoder::new(1024);
+    decoder.set_registry(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+    std::thread::spawn(move || {
+        let schema = r#"{"type":"record","name":"R","fields":[{"name":"x","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
+        let (mut stream, body) = (listener.accept().unwrap().0, serde_json::json!({ "schema": schema }));
+        BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+        write!(stream, "HTTP/1.0 200 OK\r\ncontent-type: application/json\r\n\r\n{body}").unwrap();
+    });
+    let one = &[0, 0, 0, 0, 1, 2][..];
+    decoder.load(vec![one]).await.unwrap();
+    let mut message = gzip(one);
+    message.key = Some(one.into());
+    for parameter in ["epoch_micros = '/x'", "epoch_seconds = 'key:/x'"] {
+        let mapping = Mapping { decoder: decoder.clone(), ..mapping("", parameter) };
+        assert_eq!(mapping.read(&message).values, Ok(vec![text("1970-01-01T00:00:00.001Z")]));
+    }
+}

@@ -3,12 +3,13 @@
 use aftercommit::core::{Headers, MessageId, Origin};
 use aftercommit::{Destination, IdSource, Message};
 
+use super::changes::Changes;
 use crate::args::PublishArgs;
 use crate::config::Config;
 use crate::error::CliError;
 use crate::json::{Document, Pointer};
-use crate::mapping::{self, Mapping, ReusedIds};
-use crate::output;
+use crate::mapping::{self, Decoder, Mapping, ReusedIds};
+use crate::{output, samples};
 
 /// Where the fields of each message come from.
 pub(super) struct Template {
@@ -18,14 +19,16 @@ pub(super) struct Template {
     headers: Headers,
     /// What a consumer will see as the message's origin.
     origin: Origin,
-    /// How the config file's consumer will read it.
+    /// How the config file's consumer will read it, unless that is a mirror.
     mapping: Option<Mapping>,
+    /// How a mirror will read it.
+    mirror: Option<Decoder>,
     reused_ids: ReusedIds,
 }
 
 enum Id {
     Field(Pointer),
-    /// The id that the config file's consumer will find.
+    /// The id that the config file's consumer will find, or one for its mirror.
     Mapped,
     Random,
 }
@@ -41,11 +44,18 @@ impl Template {
         config: Option<&Config>,
         to: &Destination,
     ) -> Result<Self, CliError> {
-        let mapping = config.map(|config| config.mapping.clone());
+        // With --exchange, --to names no source.
+        let is_mirrored = |config: &&Config| {
+            config.mapping.routes.is_empty()
+                || args.to.as_ref().is_some_and(|to| config.mirrors.contains_key(to))
+        };
+        let mirror = config.filter(is_mirrored).map(|config| config.mapping.decoder.clone());
+        let mapping = config.filter(|_| mirror.is_none()).map(|config| config.mapping.clone());
         mapping.as_ref().map_or(Ok(()), |mapping| check_agreement(args, mapping))?;
         let id = match (&args.id, mapping.as_ref().map(|mapping| &mapping.id)) {
             (Some(pointer), _) => Id::Field(pointer.clone()),
             _ if args.random_ids => Id::Random,
+            _ if mirror.is_some() => Id::Mapped,
             (_, Some(mapping::Id::Library(IdSource::Position))) => Id::Random,
             // Neither choice is a safe default: one can apply a line twice, and the other can skip it.
             (_, None | Some(mapping::Id::Library(IdSource::Native))) => {
@@ -71,13 +81,25 @@ impl Template {
                 ..Origin::new(&to.name)
             },
             mapping,
+            mirror,
             reused_ids: ReusedIds::default(),
         })
     }
 
-    pub(super) fn message(&self, line: &[u8]) -> Result<Message, String> {
-        let document = Document::parse(line).map_err(|error| not_json(line, &error))?;
+    /// The state for one pass over a mirror's input.
+    pub(super) fn changes(&self) -> Option<Changes> {
+        self.mirror.clone().map(Changes::new)
+    }
+
+    pub(super) fn message(&self, line: &[u8], changes: Option<&mut Changes>) -> Result<Message, String> {
         let mut message = Message::new(line.to_vec());
+        if changes.is_some() {
+            let sample = samples::sample(1, line).map_err(|error| not_json(line, &error))?;
+            (message.key, message.body) = (sample.key.map(Into::into), sample.body.map(Into::into));
+        }
+        let body = message.body.clone();
+        let document =
+            Document::parse(body.as_deref().unwrap_or(b"null")).map_err(|error| not_json(line, &error))?;
         (message.headers, message.origin) = (self.headers.clone(), self.origin.clone());
         message.native.set("content_type", "application/json");
         message.event_type = match &self.event_type {
@@ -85,7 +107,15 @@ impl Template {
             Some(EventType::Field(pointer)) => Some(document.text(pointer)?),
             None => None,
         };
-        message.key = self.key.as_ref().map(|pointer| document.text(pointer)).transpose()?.map(Into::into);
+        if let (None, Some(pointer)) = (&message.key, &self.key) {
+            message.key = Some(document.text(pointer)?.into());
+        }
+        if let Some(changes) = changes {
+            changes.check(&message)?;
+            if matches!(self.id, Id::Mapped) {
+                return Ok(message.with_id(changes.next_id(line)));
+            }
+        }
         let mapped_id = self.mapping.as_ref().map(|mapping| apply(mapping, &mut message)).transpose()?;
         let id = match (&self.id, mapped_id) {
             (Id::Field(pointer), _) => MessageId::new(document.text(pointer)?)

@@ -1,0 +1,117 @@
+//! The keys of a mirror, which are at the top of the file or in a source's table.
+
+use std::collections::BTreeMap;
+
+use super::environment::expand_name;
+use super::table::Entry;
+use crate::error::CliError;
+use crate::mirror::Mirror;
+use crate::mirror::schema::Type;
+
+/// `mirror`, `exclude`, `rename`, `types` and `placeholder`.
+pub(super) type Keys<'a> = [Option<Entry<'a>>; 5];
+
+pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
+    let [Some(table), exclude, rename, types, placeholder] = keys else {
+        let stray = keys.iter().flatten().next();
+        return stray.map_or(Ok(None), |it| {
+            Err(it.at.error("it belongs beside `mirror = \"TABLE\"`; move or remove it"))
+        });
+    };
+    let mut mirror = Mirror::new(table.parse(|text| not_empty(&expand_name(text)?))?);
+    mirror.exclude =
+        exclude.iter().flat_map(Entry::items).map(|it| it.parse(not_empty)).collect::<Result<_, _>>()?;
+    mirror.rename = by_field(rename.as_ref(), &mirror.exclude, not_empty)?;
+    mirror.types = by_field(types.as_ref(), &mirror.exclude, Type::parse)?;
+    if let Some(entry) = placeholder {
+        mirror.placeholder = entry.parse(not_empty)?;
+    }
+    Ok(Some(mirror))
+}
+
+fn by_field<T>(
+    table: Option<&Entry<'_>>,
+    excluded: &[String],
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<BTreeMap<String, T>, CliError> {
+    let entries = table.map(Entry::entries).transpose()?.unwrap_or_default();
+    if let Some(entry) = entries.iter().find(|entry| excluded.iter().any(|name| name == entry.name)) {
+        return Err(entry.at.error("the field is also in `exclude`; remove it from one"));
+    }
+    entries.iter().map(|entry| Ok((entry.name.to_owned(), entry.parse(parse)?))).collect()
+}
+
+fn not_empty(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() {
+        Err("expected a string that is not empty".to_owned())
+    } else {
+        Ok(text.to_owned())
+    }
+}
+
+/// Refuses the keys that only statements use, in a file whose sources are all mirrored.
+pub(super) fn refuse_unused(keys: [Option<&Entry<'_>>; 6]) -> Result<(), CliError> {
+    let is_default =
+        |entry: &Entry<'_>| entry.name == "id" && matches!(entry.text(), Ok("position" | "native"));
+    let unused = keys.into_iter().flatten().find(|entry| !is_default(entry));
+    unused.map_or(Ok(()), |it| {
+        Err(it.at.error("a mirror does not use it, and every source is mirrored; remove it"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::Config;
+
+    fn parse(text: &str) -> Result<Config, String> {
+        Config::parse("c.toml", format!("consumer = 'c'\n{text}").as_bytes(), None)
+            .map_err(|it| it.to_string())
+    }
+
+    #[test]
+    fn only_mirrored_sources_get_the_mirrors_defaults() {
+        let mirrored = "{ name = 'a', mirror = 't', exclude = 'x', rename.y = 'z' }";
+        let config =
+            parse(&format!("source = [{mirrored}, 'b']\nfailures = 'database'\non.e.sql = []")).unwrap();
+        assert_eq!(
+            ["x", "y", "w"].map(|it| config.mirrors["a"].column_name(it)),
+            [None, Some("z"), Some("w")]
+        );
+        let sources = config
+            .subscriptions
+            .iter()
+            .map(|it| (it.requires_order, it.retry.dead_letters_block(), it.prefetch));
+        assert_eq!(Vec::from_iter(sources), [(true, true, Some(6000)), (false, false, Some(100))]);
+        assert!(
+            !parse("source = 'a'\nmirror = 't'\nid = 'position'").unwrap().first().has_failures_at_broker()
+        );
+    }
+
+    #[test]
+    fn keys_that_a_mirror_would_ignore_or_contradict_are_refused() {
+        for (line, expected) in [
+            ("key = '/id'", "key: a mirror does not use it"),
+            ("id = '/source/lsn'", "id: a mirror does not use it"),
+            ("on.t.sql = []", "on: a mirror does not use it"),
+            ("failures = 'broker'", "needs failures = \"database\""),
+            ("blocking_keys = false", "always wait"),
+            ("rename.a = ''", "not empty"),
+            ("rename.a = 'b'\nexclude = ['a']", "also in `exclude`"),
+            ("types.a = 'days'", "types.a: "),
+        ] {
+            let error = parse(&format!("source = 'a'\nmirror = 't'\n{line}")).unwrap_err();
+            assert!(error.starts_with("c.toml:4: ") && error.contains(expected), "{error}");
+        }
+        for (text, expected) in [
+            ("source = ['a', 'b']\nmirror = 't'", "each source needs its own table"),
+            (
+                "source = [{ name = 'a', mirror = 't' }, { name = 'b', mirror = 't' }]",
+                "another source is mirrored",
+            ),
+            ("source = [{ name = 'a', mirror = 't' }]\nexclude = 'x'", "belongs beside `mirror"),
+            ("source = [{ name = 'a', mirror = 't' }, 'b']\nfailures = 'database'", "missing key `on`"),
+        ] {
+            assert!(parse(text).unwrap_err().contains(expected), "{text}");
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Starts one consumer for the sources that run statements, and one for each mirror.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit::core::budget::DEFAULT_MEMORY_BUDGET;
+use aftercommit::inbox::{InboxStore, RetentionStore};
+use aftercommit::{Consumer, Retention, Running};
+
+use super::handler::{self, BuildConsumer, SqlHandler};
+use super::progress::Effects;
+use super::{Job, TABLES_ADVICE, check, converter, failed};
+use crate::error::CliError;
+use crate::mirror::{self, Maintenance, MirrorHandler, MirrorStore};
+
+/// Within Prometheus's usual scrape interval.
+const LAG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The least that the library accepts.
+const MIN_MEMORY_BUDGET: usize = 1 << 20;
+
+impl Job<'_> {
+    pub(super) async fn start<S: BuildConsumer + MirrorStore + RetentionStore>(
+        &self,
+        store: &S,
+        effects: &Arc<Effects>,
+    ) -> Result<(Running, Vec<Maintenance<S>>), CliError> {
+        let config = self.config;
+        // First, so that a wrong statement or database leaves nothing behind.
+        check(store, config).await?;
+        if config.migrate {
+            store
+                .create_tables()
+                .await
+                .map_err(CliError::context_or("failed to create the inbox tables", TABLES_ADVICE))?;
+        }
+        let (mut consumers, mut mirrors) = (Vec::new(), Vec::new());
+        if config.routed().next().is_some() {
+            consumers
+                .push((self.for_statements(store, effects).await?, Vec::from_iter(config.routed().cloned())));
+        }
+        let broker = aftercommit::connect(self.broker).await;
+        let broker = broker.map_err(CliError::context("failed to connect to the broker"))?;
+        for subscription in config.subscriptions.iter().filter(|_| config.declare) {
+            let declared = broker.declare(subscription).await;
+            let others =
+                if subscription.has_failures_at_broker() { ", retry tiers or dead letters" } else { "" };
+            declared.map_err(CliError::context(format!("failed to create the source{others}")))?;
+        }
+        let retention = match config.retention {
+            // Statements keep their records for ever by default, and share the inbox with the mirrors.
+            None if consumers.is_empty() => {
+                Retention::for_sources(&*broker, &Vec::from_iter(&config.subscriptions))
+                    .await
+                    .map_err(CliError::context("failed to read the source's retention"))?
+            }
+            age => age.map(Retention::new),
+        };
+        for subscription in &config.subscriptions {
+            let Some(mirror) = config.mirrors.get(&subscription.source) else { continue };
+            let (scope, effects) = (mirror::scope(store, subscription).await?, Arc::clone(effects));
+            mirrors.push(Maintenance::new(store.clone(), mirror.clone(), scope.clone()));
+            let decoder = self.mapping.decoder.clone();
+            let consumer =
+                MirrorHandler::new(store.clone(), mirror.clone(), scope, decoder, broker.product())
+                    .into_consumer()
+                    .max_batch(config.max_mirror_batch)
+                    .on_committed(move |_| effects.applied());
+            consumers.push((consumer, vec![subscription.clone()]));
+        }
+        let mut running: Option<Running> = None;
+        for (consumer, subscriptions) in consumers {
+            let consumer = retention
+                .into_iter()
+                .fold(self.with_limits(consumer, subscriptions.len()), Consumer::retention);
+            running = match (running, consumer.start_all(Arc::clone(&broker), subscriptions).await) {
+                (Some(earlier), Err(error)) => {
+                    earlier.until(async {}).await.map_err(failed)?;
+                    return Err(failed(error));
+                }
+                (earlier, next) => Some(earlier.into_iter().fold(next.map_err(failed)?, Running::join)),
+            };
+        }
+        let running = running.ok_or_else(|| CliError::Usage("the config file has no source".to_owned()))?;
+        Ok((running, mirrors))
+    }
+
+    async fn for_statements<S: BuildConsumer>(
+        &self,
+        store: &S,
+        effects: &Arc<Effects>,
+    ) -> Result<Consumer<S>, CliError> {
+        let config = self.config;
+        let handler = SqlHandler::prepare(store, self.mapping).await?;
+        let (effects, mapping, routes) =
+            (Arc::clone(effects), Arc::clone(self.mapping), Arc::clone(self.mapping));
+        let consumer = converter::install(
+            store.consumer(handler, config.max_batch),
+            self.mapping,
+            &config.first().consumer,
+        )
+        .on_committed(move |message| effects.committed(&mapping, message))
+        .max_batch(config.max_batch)
+        .circuit_breaker_ignores(move |message| handler::had_no_effect(&routes, message))
+        .circuit_breaker_if(handler::may_fail_every_message);
+        Ok(if config.ordered_keyless { consumer.ordered_keyless() } else { consumer })
+    }
+
+    /// `sources` is the number of this consumer's.
+    fn with_limits<S: InboxStore>(&self, consumer: Consumer<S>, sources: usize) -> Consumer<S> {
+        let config = self.config;
+        let memory = (DEFAULT_MEMORY_BUDGET / config.subscriptions.len() * sources).max(MIN_MEMORY_BUDGET);
+        let mut consumer = consumer.lag_every(Some(LAG_INTERVAL)).memory_budget(memory);
+        if config.circuit_breaker {
+            consumer = consumer.circuit_breaker();
+        }
+        if let Some((messages, per)) = config.rate_limit {
+            consumer = consumer.rate_limit(messages, per);
+        }
+        if let Some((lanes, _)) = config.lanes {
+            consumer = consumer.lanes(lanes);
+        }
+        consumer
+    }
+}

@@ -1,0 +1,91 @@
+//! What a mirror requires of its table, and what it warns of.
+
+use aftercommit::Subscription;
+use aftercommit::core::{StoreError, inert};
+use aftercommit::inbox::Session as _;
+
+use super::error::MirrorError;
+use super::event::Event;
+use super::records::Scope;
+
+use super::table::Table;
+use super::translate::Translator;
+use super::{Mirror, MirrorStore};
+use crate::database::{Database, with_store};
+use crate::error::CliError;
+
+pub(super) async fn describe<S: MirrorStore>(
+    db: &mut S::Connection,
+    mirror: &Mirror,
+) -> Result<Table, MirrorError> {
+    let table = S::describe(db, &mirror.table).await?;
+    if table.key().next().is_none() || table.key().any(|column| column.is_generated) {
+        return Err(MirrorError::Mismatch(format!(
+            "{} needs the original's primary key, in columns that are not generated",
+            table.quoted
+        )));
+    }
+    Ok(table)
+}
+
+/// Fails if the table cannot be mirrored.
+pub(crate) async fn check<S: MirrorStore>(store: &S, mirror: &Mirror) -> Result<Table, CliError> {
+    let what = format!("cannot mirror {}", mirror.table);
+    let failed = |error: StoreError| CliError::context(&what)(error);
+    let mut session = store.open().await.map_err(failed)?;
+    session.begin().await.map_err(failed)?;
+    let checked = async {
+        let table = describe::<S>(session.connection(), mirror).await?;
+        match S::foreign_keys(session.connection(), &table).await?.cascading {
+            // Tables are mirrored independently, so a parent's delete can arrive after the rows of its successor.
+            Some(name) => Err(MirrorError::Mismatch(format!(
+                "its foreign key {name} could change rows that the original has; remove the ON DELETE action, whose effects \
+                 arrive as events"
+            ))),
+            None => Ok(table),
+        }
+    };
+    let checked = checked.await;
+    session.rollback().await.map_err(failed)?;
+    checked.map_err(|error| {
+        let fault = if let MirrorError::Database(error) = &error { store.classify(error) } else { None };
+        match fault {
+            Some(fault) => failed(StoreError::new(fault, error.to_string())),
+            None => CliError::Usage(format!("{what}: {error}")),
+        }
+    })
+}
+
+/// Finds a mirror's records, and fails if they cannot be used.
+pub(crate) async fn scope<S: MirrorStore>(store: &S, subscription: &Subscription) -> Result<Scope, CliError> {
+    const FAILED: &str = "cannot use the table inbox_mirror";
+    const ADVICE: &str =
+        "run `aftercommit migrate`, and grant SELECT, INSERT, UPDATE and DELETE on that table";
+    let table = store.records_table().await.map_err(CliError::context_or(FAILED, ADVICE))?;
+    Ok(Scope { table, consumer: subscription.consumer.to_string(), source: subscription.source.clone() })
+}
+
+/// Returns warnings of what would stop a mirror of these events, or make it differ from its original.
+pub(crate) async fn review(
+    database: &Database,
+    mirror: &Mirror,
+    events: &[Event],
+) -> Result<Vec<String>, CliError> {
+    let table = with_store!(database, |store| check(store, mirror).await)?;
+    let translator = Translator { mirror, table: &table };
+    let refusal = events.iter().filter(|it| !it.after.is_empty()).find_map(|it| translator.action(it).err());
+    let replaced_null = events.iter().find_map(|event| replaced_null_warning(mirror, event));
+    Ok(refusal.map(|error| inert(error).to_string()).into_iter().chain(replaced_null).collect())
+}
+
+/// An event does not show whether its converter has replaced a NULL.
+pub(super) fn replaced_null_warning(mirror: &Mirror, event: &Event) -> Option<String> {
+    let field =
+        event.after.iter().find(|it| it.may_be_replaced_null() && mirror.column_name(&it.name).is_some())?;
+    Some(format!(
+        "the field {} of {} has its default value, which Kafka Connect also writes in place of NULL; check that the connector \
+         sets value.converter.replace.null.with.default=false",
+        inert(&field.name),
+        mirror.table
+    ))
+}

@@ -1,0 +1,320 @@
+//! Reads a message as a change event: Debezium's envelope, or a row that `ExtractNewRecordState` has flattened.
+
+pub(super) mod object;
+#[cfg(test)]
+mod tests;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use aftercommit::Message;
+use aftercommit::core::HeaderValue;
+use aftercommit::core::dead_letter::readable;
+use serde_json::Value;
+
+use self::object::Object;
+use crate::json::Document;
+use crate::mapping::schema::Schema;
+use crate::mapping::{Decoder, MAX_QUOTED, advice};
+
+const ENVELOPE: [&str; 9] =
+    ["before", "after", "source", "op", "ts_ms", "ts_us", "ts_ns", "transaction", "message"];
+
+/// What flattening can add after `__`, besides the envelope's members. Any other such field is a column, such as `__v`.
+const METADATA: &str = "deleted version connector name snapshot db sequence schema table txId lsn xmin origin origin_lsn \
+                        server_id gtid file pos row thread query id total_order data_collection_order";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Upsert,
+    Delete,
+    Tombstone,
+    Truncate,
+    /// A logical decoding message, which changes no row.
+    Other,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Event {
+    pub(crate) operation: Operation,
+    pub(crate) is_envelope: bool,
+    /// Also the row of a flattened delete.
+    pub(crate) before: Vec<Field>,
+    pub(crate) after: Vec<Field>,
+    /// The message's key. A scalar or plain text is one field with an empty name.
+    pub(crate) key: Result<Vec<Field>, String>,
+    /// In a key change, a delete's new key or an insert's old one.
+    pub(crate) other_key: Vec<Field>,
+    /// When the original changed, in milliseconds since 1970.
+    pub(crate) time: Option<i64>,
+    /// Zero and the LSN, or the binlog file's number and the position in it.
+    pub(crate) log_position: Option<(u64, u64)>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Field {
+    pub(crate) name: String,
+    /// Valid JSON, as the producer wrote it.
+    pub(super) json: String,
+    pub(super) schema: Option<Arc<Schema>>,
+    /// Whether the connector is MySQL's or MariaDB's; `None` if the event does not name it.
+    pub(super) is_from_mysql: Option<bool>,
+}
+
+impl Field {
+    /// Whether the converter may have written this value, the column's default, in place of NULL.
+    pub(crate) fn may_be_replaced_null(&self) -> bool {
+        let default = self.schema.as_ref().and_then(|schema| schema.null_default.as_ref());
+        default.is_some_and(|default| serde_json::from_str(&self.json).is_ok_and(|it: Value| it == *default))
+    }
+}
+
+enum Payload<'a> {
+    Null,
+    Object(Object<'a>),
+    Other(&'a str),
+}
+
+impl<'a> Payload<'a> {
+    fn parse(json: &'a str) -> Result<Self, serde_json::Error> {
+        match json.trim_ascii() {
+            "null" => Ok(Self::Null),
+            json if json.starts_with('{') => Object::parse(json).map(Self::Object),
+            json => Ok(Self::Other(Document::parse(json.as_bytes())?.root())),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Parser {
+    decoder: Decoder,
+}
+
+impl Parser {
+    pub(crate) const fn new(decoder: Decoder) -> Self {
+        Self { decoder }
+    }
+
+    /// The error is a dead letter's reason.
+    pub(crate) fn parse(&self, message: &Message) -> Result<Event, String> {
+        let key = self.key(message.key.as_deref().unwrap_or_default());
+        let mut event = Event {
+            operation: Operation::Tombstone,
+            is_envelope: false,
+            before: Vec::new(),
+            after: Vec::new(),
+            other_key: self.other_key(message, key.as_deref().unwrap_or_default()).unwrap_or_default(),
+            key,
+            time: None,
+            log_position: None,
+        };
+        let Some(body) = message.body.as_deref().filter(|body| !body.trim_ascii().is_empty()) else {
+            return Ok(event);
+        };
+        let text = self.decoder.body(body)?;
+        let not_json = |error| format!("the body is not JSON: {error}{}", advice(body));
+        let mut opened = self.open(&text, self.decoder.writer_schema(body)).map_err(not_json)?;
+        // A bridge between brokers may have serialised the event again, as a string.
+        let content = if let Payload::Other(json) = opened.1 { object::text(json) } else { None };
+        if let Some(content) = content.as_ref().filter(|it| it.starts_with('{')) {
+            opened = self.open(content.as_bytes(), None).map_err(not_json)?;
+        }
+        let (schema, object) = match opened {
+            (_, Payload::Null) => return Ok(event),
+            (schema, Payload::Object(object)) => (schema, object),
+            (_, Payload::Other(_)) => return Err(not_an_event("it is not a JSON object")),
+        };
+        let source = object.get("source").and_then(|json| Object::parse(json).ok()).unwrap_or_default();
+        event.is_envelope = is_envelope(&object, &source, schema.as_deref());
+        let connector = if event.is_envelope { source.text("connector") } else { object.text("__connector") };
+        if event.is_envelope {
+            event.read_envelope(&object, &source, schema.as_deref())?;
+        } else {
+            event.read_row(object, self.operation_header(message), schema.as_deref())?;
+        }
+        let is_from_mysql = connector.map(|name| matches!(&*name, "mysql" | "mariadb"));
+        let rows =
+            [&mut event.before, &mut event.after, &mut event.other_key].into_iter().chain(&mut event.key);
+        rows.flatten().for_each(|field| field.is_from_mysql = is_from_mysql);
+        Ok(event)
+    }
+
+    /// Separates a value from the schema in which `JsonConverter` may have wrapped it.
+    fn open<'a>(
+        &self,
+        text: &'a [u8],
+        avro: Option<Arc<Schema>>,
+    ) -> Result<(Option<Arc<Schema>>, Payload<'a>), serde_json::Error> {
+        let text = str::from_utf8(text).map_err(serde::de::Error::custom)?;
+        if avro.is_some() {
+            return Ok((avro, Payload::parse(text)?));
+        }
+        // The schema is most of the text, so a known one is only compared.
+        if let Some(rest) = text.strip_prefix(r#"{"schema":"#)
+            && let Some((schema, rest)) = self.decoder.schemas.strip_cached(rest)
+            && let Some(payload) = rest.strip_prefix(r#","payload":"#).and_then(|it| it.strip_suffix('}'))
+            && let Ok(payload) = Payload::parse(payload)
+        {
+            return Ok((Some(schema), payload));
+        }
+        let whole = Payload::parse(text)?;
+        if let Payload::Object(object) = &whole
+            && object.0.iter().all(|(name, _)| matches!(&**name, "schema" | "payload"))
+        {
+            let payload = object.get("payload").unwrap_or("null");
+            // A `schema` that is not an object is a column, and so is a scalar `payload` on its own.
+            let schema = object.get("schema").map(|json| self.decoder.schemas.get(json));
+            if schema.as_ref().is_none_or(Option::is_some)
+                && (object.0.len() == 2 || payload.starts_with('{'))
+            {
+                return Ok((schema.flatten(), Payload::parse(payload)?));
+            }
+        }
+        Ok((None, whole))
+    }
+
+    fn key(&self, key: &[u8]) -> Result<Vec<Field>, String> {
+        let text = self.decoder.key(key)?;
+        let is_plain = |text: &&str| {
+            !text.starts_with('{') && !text.starts_with("Struct{") && !text.contains(char::is_control)
+        };
+        let (schema, json) = match self.open(&text, self.decoder.writer_schema(key)) {
+            Ok((_, Payload::Null)) => return Ok(Vec::new()),
+            Ok((schema, Payload::Object(object))) => return Ok(fields(object, schema.as_deref())),
+            Ok((schema, Payload::Other(json))) => (schema, json.to_owned()),
+            Err(_) => match str::from_utf8(key).ok().filter(is_plain) {
+                Some("") => return Ok(Vec::new()),
+                Some(plain) => (None, Value::from(plain).to_string()),
+                None => {
+                    return Err(format!(
+                        "the key {} is not JSON, Avro or a plain value; set the connector's key.converter like its value.converter{}",
+                        readable(&String::from_utf8_lossy(key), MAX_QUOTED),
+                        advice(key)
+                    ));
+                }
+            },
+        };
+        Ok(vec![Field { name: String::new(), json, schema, is_from_mysql: None }])
+    }
+
+    fn other_key(&self, message: &Message, key: &[Field]) -> Option<Vec<Field>> {
+        let text = header(message, "__debezium.newkey").or_else(|| header(message, "__debezium.oldkey"))?;
+        let (schema, Payload::Object(object)) = self.open(text, None).ok()? else { return None };
+        let mut other = fields(object, schema.as_deref());
+        let is_single = other.len() == 1;
+        // The default header converter writes no schema.
+        for field in other.iter_mut().filter(|field| field.schema.is_none()) {
+            let own = key.iter().find(|own| own.name == field.name || (is_single && own.name.is_empty()));
+            field.schema = own.and_then(|own| own.schema.clone());
+        }
+        Some(other)
+    }
+
+    fn operation_header<'a>(&self, message: &'a Message) -> Option<Cow<'a, str>> {
+        let text = header(message, "__op")?;
+        match self.open(text, None) {
+            Ok((_, Payload::Other(json))) => object::text(json),
+            _ => Some(String::from_utf8_lossy(text)),
+        }
+    }
+}
+
+impl Event {
+    fn read_envelope(
+        &mut self,
+        envelope: &Object<'_>,
+        source: &Object<'_>,
+        schema: Option<&Schema>,
+    ) -> Result<(), String> {
+        let row = |name: &str| {
+            let Some(json) = envelope.get(name) else { return Ok(Vec::new()) };
+            let schema = schema.and_then(|it| it.fields.get(name)).map(Arc::as_ref);
+            Object::parse(&object::text(json).unwrap_or(json.into()))
+                .map(|row| fields(row, schema))
+                .map_err(|_| not_an_event(&format!("`{name}` is not a row")))
+        };
+        self.operation = operation(&envelope.text("op").ok_or_else(|| not_an_event("it has no `op`"))?)?;
+        (self.before, self.after) = (row("before")?, row("after")?);
+        if self.operation == Operation::Upsert && self.after.is_empty() {
+            return Err(not_an_event("it is an insert or update without `after`"));
+        }
+        let binlog = || Some((source.text("file")?.rsplit('.').next()?.parse().ok()?, source.number("pos")?));
+        self.log_position = source.number("lsn").map(|lsn| (0, lsn)).or_else(binlog);
+        self.time = source.number("ts_ms");
+        Ok(())
+    }
+
+    fn read_row(
+        &mut self,
+        mut row: Object<'_>,
+        header: Option<Cow<'_, str>>,
+        schema: Option<&Schema>,
+    ) -> Result<(), String> {
+        self.operation = match row.text("__op").or(header) {
+            _ if row.text("__deleted").is_some_and(|it| it == "true") => Operation::Delete,
+            Some(code) => operation(&code)?,
+            None => Operation::Upsert,
+        };
+        row.0.retain(|(name, _)| !name.strip_prefix("__").is_some_and(is_metadata));
+        match self.operation {
+            Operation::Delete => self.before = fields(row, schema),
+            Operation::Upsert if row.0.is_empty() => return Err(not_an_event("it has no fields")),
+            _ => self.after = fields(row, schema),
+        }
+        Ok(())
+    }
+}
+
+/// A row may have columns called `op`, `after` or `source`. Debezium writes a JSON column as a string and an hstore's values as
+/// strings, so no column is an object with a numeric `ts_ms`.
+fn is_envelope(object: &Object<'_>, source: &Object<'_>, schema: Option<&Schema>) -> bool {
+    match schema.and_then(|schema| schema.name.rsplit('.').next()) {
+        Some("Envelope") => true,
+        Some("Value") => false,
+        _ if source.number::<i64>("ts_ms").is_some() => true,
+        _ => {
+            object.0.iter().all(|(name, _)| ENVELOPE.contains(&&**name))
+                && object.0.iter().any(|(_, json)| json.trim_start_matches('"').starts_with('{'))
+        }
+    }
+}
+
+/// `add.fields=source.lsn` gives `__source_lsn`.
+fn is_metadata(name: &str) -> bool {
+    matches!(name.split_once('_'), Some(("source" | "transaction" | "before" | "after", _)))
+        || METADATA.split(' ').chain(ENVELOPE).any(|known| known == name)
+}
+
+fn operation(code: &str) -> Result<Operation, String> {
+    match code {
+        "c" | "r" | "u" => Ok(Operation::Upsert),
+        "d" => Ok(Operation::Delete),
+        "t" => Ok(Operation::Truncate),
+        "m" => Ok(Operation::Other),
+        _ => Err(not_an_event(&format!("its operation {:?} is unknown", readable(code, MAX_QUOTED)))),
+    }
+}
+
+fn fields(row: Object<'_>, schema: Option<&Schema>) -> Vec<Field> {
+    let field = |(name, json): (Cow<'_, str>, &str)| Field {
+        schema: schema.and_then(|schema| schema.fields.get(&*name)).cloned(),
+        name: name.into_owned(),
+        json: json.to_owned(),
+        is_from_mysql: None,
+    };
+    row.0.into_iter().map(field).collect()
+}
+
+fn header<'a>(message: &'a Message, name: &str) -> Option<&'a [u8]> {
+    match message.headers.get(name)? {
+        HeaderValue::Text(bytes) | HeaderValue::Bytes(bytes) => Some(bytes),
+        HeaderValue::ShortText(text) => Some(text.as_bytes()),
+        _ => None,
+    }
+}
+
+fn not_an_event(reason: &str) -> String {
+    format!(
+        "the body is not a change event: {reason}; a mirrored source must have only Debezium's events for one table"
+    )
+}

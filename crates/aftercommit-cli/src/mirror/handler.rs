@@ -1,0 +1,151 @@
+//! Connects a mirror to a consumer: a message's id and partition, and the batch handler.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use aftercommit::core::{BoxError, Origin};
+use aftercommit::{BatchHandler, Consumer, Converter, Failure, Handled, IdPolicy, Message};
+use async_trait::async_trait;
+
+use super::check::replaced_null_warning;
+use super::event::{Event, Operation, Parser};
+use super::records::Scope;
+use super::state::{PARTITION, State, digest};
+use super::writer::{Received, Writer};
+use super::{Mirror, MirrorStore};
+use crate::mapping::Decoder;
+use crate::output;
+
+/// The prefix of an id that is derived from the content of a message.
+const DIGEST_ID: &str = "mirror-digest:";
+
+/// How a broker orders a source.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    /// In one order, without positions.
+    Queue,
+    /// The position has the partition at this index.
+    Partitions(usize),
+    /// Only by key.
+    Keys,
+}
+
+impl Layout {
+    fn of(product: &str) -> Self {
+        match product {
+            "kafka" => Self::Partitions(0),
+            "pulsar" => Self::Partitions(2),
+            "rocketmq" => Self::Keys,
+            _ => Self::Queue,
+        }
+    }
+
+    fn partition(self, origin: &Origin) -> String {
+        let number = match (self, &origin.position) {
+            (Self::Partitions(index), Some(position)) => position.split(['/', ':']).nth(index),
+            _ => None,
+        };
+        format!("{PARTITION}{}", number.unwrap_or("0"))
+    }
+}
+
+pub(crate) struct MirrorHandler<S> {
+    store: S,
+    mirror: Mirror,
+    scope: Scope,
+    layout: Layout,
+    decoder: Decoder,
+    parser: Parser,
+    has_warned: AtomicBool,
+}
+
+impl<S: MirrorStore> MirrorHandler<S> {
+    /// `product` names the broker.
+    pub(crate) fn new(store: S, mirror: Mirror, scope: Scope, decoder: Decoder, product: &str) -> Self {
+        let (layout, parser) = (Layout::of(product), Parser::new(decoder.clone()));
+        Self { store, mirror, scope, layout, decoder, parser, has_warned: false.into() }
+    }
+
+    /// Creates a consumer whose ordering key is the partition.
+    pub(crate) fn into_consumer(self) -> Consumer<S> {
+        let (layout, source, schemas) =
+            (self.layout, self.scope.source.clone(), Schemas(self.decoder.clone()));
+        let own_or_digest = IdPolicy::from_fn(move |message| {
+            let parts = [Some(source.as_bytes()), message.key.as_deref(), message.body.as_deref()];
+            message.id.clone().or_else(|| {
+                Some(format!("{DIGEST_ID}{}", digest(parts.map(Option::unwrap_or_default))).into())
+            })
+        });
+        Consumer::batch(self.store.clone(), self)
+            .converter(schemas)
+            .ids(if layout == Layout::Queue { own_or_digest } else { IdPolicy::position() })
+            .key_from(move |message| Some(layout.partition(&message.origin)))
+            .key_version("mirror")
+    }
+
+    fn event(&self, message: &Message) -> Result<Arc<Event>, Failure> {
+        message.decode_once(|message| self.parser.parse(message).map_err(Failure::poison))
+    }
+}
+
+#[async_trait]
+impl<S: MirrorStore> BatchHandler<S> for MirrorHandler<S> {
+    fn decode(&self, message: &Message) -> Result<(), Failure> {
+        let event = self.event(message)?;
+        // A row that returns to earlier values would be skipped as a duplicate.
+        let is_unique =
+            event.time.is_some() || event.log_position.is_some() || event.operation == Operation::Tombstone;
+        if !is_unique && message.id.as_ref().is_some_and(|id| id.starts_with(DIGEST_ID.as_bytes())) {
+            return Err(Failure::poison(
+                "the message has no id, position or `source`; have the producer set message ids, or send Debezium's whole envelope",
+            ));
+        }
+        if !self.has_warned.load(Ordering::Relaxed)
+            && let Some(warning) = replaced_null_warning(&self.mirror, &event)
+        {
+            self.has_warned.store(true, Ordering::Relaxed);
+            output::warn(format!("warning: {warning}"));
+        }
+        Ok(())
+    }
+
+    fn may_stop_early(&self) -> bool {
+        true
+    }
+
+    async fn handle(&self, db: &mut S::Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
+        let mut events = Vec::with_capacity(messages.len());
+        for message in messages {
+            let event = self.event(message)?;
+            let partition = match (self.layout, event.operation) {
+                // It has no row's key, and so no order relative to any row.
+                (Layout::Keys, Operation::Truncate) => format!("{PARTITION}truncations"),
+                (layout, _) => layout.partition(&message.origin),
+            };
+            events.push(Received { event, partition, key: message.key.as_deref() });
+        }
+        let applied = async {
+            let mut writer =
+                Writer::begin(&self.store, db, &self.mirror, State::new(Some(&self.scope))).await?;
+            let count = writer.apply(&events).await?;
+            writer.finish().await.map(|()| vec![Handled::Applied; count])
+        };
+        applied.await.map_err(|error| error.into_failure(&self.store, &self.mirror.table))
+    }
+}
+
+/// Fetches Avro schemas before their messages are handled.
+struct Schemas(Decoder);
+
+#[async_trait]
+impl Converter for Schemas {
+    async fn load(&self, messages: &[&Message]) -> Result<(), BoxError> {
+        let parts =
+            Vec::from_iter(messages.iter().flat_map(|it| [it.body.as_deref(), it.key.as_deref()]).flatten());
+        self.0.load(parts).await
+    }
+
+    fn convert(&self, _: &mut Message) -> Result<(), BoxError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! Retries and reports a mirror's deferred rows, whether or not events arrive, and expires its key changes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use aftercommit::Health;
+use aftercommit::core::{BoxError, Signal, inert};
+use aftercommit::inbox::Session as _;
+use aftercommit_diagnostics::describe;
+use metrics::gauge;
+use time::OffsetDateTime;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::records::Scope;
+use super::state::{Deferred, KEY_CHANGE, PARTITION, Partition, State, parse};
+use super::writer::Writer;
+use super::{Mirror, MirrorStore};
+use crate::output;
+
+const DEFERRED_ROWS: &str = "aftercommit_mirror_deferred_rows";
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A retry locks its partitions, so the next waits this many times as long as it took.
+const IDLE_FACTOR: u32 = 4;
+
+/// Partitions are usually not this far apart.
+const UNREADY_AFTER_SECONDS: i64 = 5;
+
+/// It has to outlast the lag between two partitions, and between an event and its resend.
+const KEY_CHANGE_RETENTION: Duration = Duration::from_hours(30 * 24);
+const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
+
+pub(crate) struct Maintenance<S> {
+    store: S,
+    mirror: Mirror,
+    scope: Scope,
+    pub(crate) signal: Signal,
+}
+
+impl<S: MirrorStore> Maintenance<S> {
+    pub(crate) fn new(store: S, mirror: Mirror, scope: Scope) -> Self {
+        let signal = Signal::new("mirror", "not checked yet");
+        signal.set_up();
+        Self { store, mirror, scope, signal }
+    }
+
+    /// Runs until `stop`, which does not interrupt a transaction.
+    pub(crate) async fn run(&self, consumer: &Health, stop: &CancellationToken) {
+        let mut next_expiry = Instant::now() + EXPIRY_INTERVAL;
+        loop {
+            let began = Instant::now();
+            let problem = async {
+                let mut deferred =
+                    stop.run_until_cancelled(self.deferred()).await.transpose()?.unwrap_or_default();
+                if !deferred.is_empty() && !consumer.is_paused() {
+                    // A lane's locks can prevent it. That matters only if rows stay deferred, which is reported.
+                    if let Err(error) = self.retry(deferred.into_iter().map(|(name, _)| name).collect()).await
+                    {
+                        tracing::warn!(error = %inert(describe(&*error)), "failed to retry the deferred rows");
+                    }
+                    deferred = self.deferred().await?;
+                }
+                if began >= next_expiry && deferred.is_empty() {
+                    next_expiry = began + EXPIRY_INTERVAL;
+                    self.store.expire(&self.scope, KEY_CHANGE, KEY_CHANGE_RETENTION).await?;
+                }
+                Ok::<_, BoxError>(self.overdue(&deferred))
+            };
+            let problem = problem.await;
+            if stop.is_cancelled() {
+                return;
+            }
+            let delay = if problem.is_ok() { INTERVAL.max(began.elapsed() * IDLE_FACTOR) } else { INTERVAL };
+            self.report(
+                problem.unwrap_or_else(|error| {
+                    Some(format!("failed to use inbox_mirror: {}", describe(&*error)))
+                }),
+            );
+            stop.run_until_cancelled(sleep(delay.min(MAX_INTERVAL))).await;
+        }
+    }
+
+    /// Each deferred row, with its partition.
+    pub(super) async fn deferred(&self) -> Result<Vec<(String, Deferred)>, BoxError> {
+        let mut all = Vec::new();
+        for record in self.store.list(&self.scope, PARTITION).await? {
+            let partition: Partition = parse(&record)?.unwrap_or_default();
+            all.extend(partition.deferred.into_iter().map(|it| (record.0.clone(), it)));
+        }
+        Ok(all)
+    }
+
+    /// Returns the number of rows that it wrote.
+    pub(super) async fn retry(&self, partitions: BTreeSet<String>) -> Result<usize, BoxError> {
+        let mut session = self.store.open().await?;
+        session.begin().await?;
+        let retried = async {
+            let state = State::new(Some(&self.scope));
+            let mut writer = Writer::begin(&self.store, session.connection(), &self.mirror, state).await?;
+            let count = writer.retry(partitions).await?;
+            writer.finish().await.map(|()| count)
+        };
+        let retried = retried.await;
+        if retried.is_ok() {
+            session.commit().await?
+        } else {
+            session.rollback().await?
+        }
+        Ok(retried?)
+    }
+
+    fn overdue(&self, deferred: &[(String, Deferred)]) -> Option<String> {
+        let Scope { consumer, source, .. } = self.scope.clone();
+        gauge!(DEFERRED_ROWS, "consumer" => consumer, "source" => source).set(deferred.len() as f64);
+        let (_, oldest) = deferred.iter().min_by_key(|(_, it)| it.since)?;
+        let is_overdue = OffsetDateTime::now_utc().unix_timestamp() - oldest.since >= UNREADY_AFTER_SECONDS;
+        is_overdue.then(|| format!("a change is deferred: {}", oldest.reason))
+    }
+
+    fn report(&self, problem: Option<String>) {
+        match problem.map(|problem| inert(problem).to_string()) {
+            unchanged if unchanged == self.signal.reason() => {}
+            Some(problem) => {
+                output::warn(format!("warning: {problem}"));
+                self.signal.set_down(problem);
+            }
+            None => {
+                output::err(format!("no change of {} is overdue any more", self.mirror.table));
+                self.signal.set_up();
+            }
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! The table `inbox_mirror`, in which each mirror keeps named records.
+
+mod stores;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use aftercommit::inbox::InboxStore;
+use aftercommit::sql::sqlx;
+use async_trait::async_trait;
+
+/// Identifies one mirror's records.
+#[derive(Clone)]
+pub(crate) struct Scope {
+    /// `inbox_mirror`, as SQL writes it.
+    pub(crate) table: String,
+    pub(crate) consumer: String,
+    pub(crate) source: String,
+}
+
+/// A record's name, of at most 200 bytes, and its value.
+pub(crate) type Record = (String, String);
+
+#[async_trait]
+pub(crate) trait Records: InboxStore {
+    /// The name of `inbox_mirror`, with the store's schema and prefix. Fails if the table or a privilege on it is missing.
+    async fn records_table(&self) -> Result<String, aftercommit::core::StoreError>;
+
+    /// Locks the records until the transaction ends, and returns their latest values. A missing one is created empty.
+    /// The names are distinct and sorted.
+    async fn lock(
+        db: &mut Self::Connection,
+        scope: &Scope,
+        names: &[String],
+    ) -> Result<Vec<Record>, sqlx::Error>;
+
+    /// Replaces locked records.
+    async fn save(db: &mut Self::Connection, scope: &Scope, records: &[Record]) -> Result<(), sqlx::Error>;
+
+    /// Reads the records whose names have this prefix, without locking them.
+    async fn list(&self, scope: &Scope, prefix: &str) -> Result<Vec<Record>, sqlx::Error>;
+
+    /// Deletes the records with this prefix that were last saved longer ago than `age`.
+    async fn expire(&self, scope: &Scope, prefix: &str, age: Duration) -> Result<(), sqlx::Error>;
+}

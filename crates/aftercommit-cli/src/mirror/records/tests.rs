@@ -1,0 +1,90 @@
+use aftercommit::inbox::Session as _;
+use futures_util::future::join_all;
+
+use super::*;
+
+async fn begin<S: Records>(store: &S) -> S::Session {
+    let mut session = store.open().await.unwrap();
+    session.begin().await.unwrap();
+    session
+}
+
+async fn append<S: Records>(store: &S, scope: &Scope, names: &[&str], text: &str) {
+    let (mut session, names) = (begin(store).await, Vec::from_iter(names.iter().map(ToString::to_string)));
+    let mut records = S::lock(session.connection(), scope, &names).await.unwrap();
+    assert!(records.iter().map(|(name, _)| name).eq(&names));
+    records.iter_mut().for_each(|(_, value)| value.push_str(text));
+    S::save(session.connection(), scope, &records).await.unwrap();
+    session.commit().await.unwrap();
+}
+
+async fn check<S: Records>(store: &S) {
+    assert!(store.records_table().await.unwrap_err().to_string().contains("inbox_mirror"));
+    store.apply_migrations().await.unwrap();
+    let table = store.records_table().await.unwrap();
+    let [scope, other] =
+        ["s'", "S'"].map(|it| Scope { table: table.clone(), consumer: "c".into(), source: it.into() });
+
+    // Concurrent creators lose no update.
+    let text = "'\\😀";
+    join_all((0..4).map(|_| append(store, &scope, &["A/1", "a", "a/1", "a/é", "a0"], text))).await;
+    let listed = ["a/1", "a/é"].map(|name| (name.to_owned(), text.repeat(4)));
+    assert_eq!(store.list(&scope, "a/").await.unwrap(), listed);
+
+    // A lock blocks neither a reader nor, on a server, the records around it.
+    let mut holder = begin(store).await;
+    S::lock(holder.connection(), &scope, &["a/1", "a/3", "a/é"].map(String::from)).await.unwrap();
+    assert_eq!(store.list(&scope, "a/").await.unwrap(), listed);
+    if store.max_sessions() > 1 {
+        append(store, &scope, &["a", "a/0", "a/2", "a/4", "a0"], "x").await;
+    }
+    holder.rollback().await.unwrap();
+
+    let large = "x".repeat(600_000);
+    append(store, &other, &["a/1", "a/2"], &large).await;
+    store.expire(&other, "a/", Duration::from_secs(600)).await.unwrap();
+    store.expire(&scope, "a/", Duration::ZERO).await.unwrap();
+    assert!(store.list(&other, "").await.unwrap().iter().map(|(_, value)| value).eq([&large; 2]));
+    let names = Vec::from_iter(store.list(&scope, "").await.unwrap().into_iter().map(|(name, _)| name));
+    assert_eq!(names, ["A/1", "a", "a0"]);
+}
+
+#[cfg(feature = "sqlite")]
+#[tokio::test]
+async fn records_work_on_sqlite() {
+    use aftercommit::sql::{SqliteInbox, SqliteInboxOptions};
+    let (folder, options) =
+        (tempfile::tempdir().unwrap(), SqliteInboxOptions::default().table_prefix("p_").unwrap());
+    check(&SqliteInbox::open(folder.path().join("a.db"), options).await.unwrap()).await;
+}
+
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+macro_rules! on_server {
+    ($name:ident, $store:ident, $options:ident, $url:expr, $drop:literal) => {
+        #[tokio::test]
+        async fn $name() {
+            let schema = format!("cli_{}", uuid::Uuid::new_v4().simple());
+            let options = aftercommit::sql::$options::default().schema(&schema).unwrap();
+            let store = aftercommit::sql::$store::connect_with(&$url.unwrap(), options).await.unwrap();
+            check(&store).await;
+            sqlx::raw_sql(sqlx::AssertSqlSafe(format!($drop, schema))).execute(store.pool()).await.unwrap();
+        }
+    };
+}
+
+#[cfg(feature = "postgres")]
+on_server!(
+    records_work_on_postgres,
+    PgInbox,
+    PgInboxOptions,
+    xtask::services::postgres::url(),
+    "DROP SCHEMA {} CASCADE"
+);
+#[cfg(feature = "mysql")]
+on_server!(
+    records_work_on_mysql,
+    MySqlInbox,
+    MySqlInboxOptions,
+    xtask::services::mysql::Flavor::MySql.url(),
+    "DROP SCHEMA {}"
+);

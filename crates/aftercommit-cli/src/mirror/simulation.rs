@@ -1,0 +1,151 @@
+//! Seeded histories, mirrored in random batches with rollbacks. The copy must equal the original, or report why it cannot.
+
+mod original;
+
+use aftercommit::inbox::Session as _;
+use aftercommit::sql::sqlx::{self, AssertSqlSafe};
+use aftercommit::{BatchHandler as _, FailureClass, Subscription};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use self::original::{Original, Workload};
+use super::{Maintenance, Mirror, MirrorHandler, MirrorStore, scope};
+use crate::mapping::Decoder;
+
+async fn simulate<S: MirrorStore>(
+    store: &S,
+    table: &str,
+    seeds: u64,
+    query: impl AsyncFn(String) -> Vec<String>,
+) {
+    store.apply_migrations().await.unwrap();
+    query(format!(
+        "CREATE TABLE {table} (id int PRIMARY KEY, email int NOT NULL UNIQUE, large text NOT NULL)"
+    ))
+    .await;
+    let mut equal = 0;
+    for seed in 0..seeds {
+        let mut random = StdRng::seed_from_u64(seed);
+        let is_flattened = seed % 3 == 2;
+        let workload = Workload {
+            partitions: if seed % 2 == 0 { 1 } else { 3 },
+            is_flattened,
+            changes_keys: random.random_bool(0.7),
+            truncates: !is_flattened && random.random_bool(0.4),
+            resends: random.random_bool(0.7),
+        };
+        let original = Original::run(workload, &mut random);
+        query(format!("DELETE FROM {table}")).await;
+        let Some(deferred) = mirror(store, table, seed, &original, &mut random).await else { continue };
+        let copy = query(format!("SELECT concat(id, ' ', email, ' ', large) FROM {table} ORDER BY id")).await;
+        // Only a flattened key change can lack its large value, and then that row alone may differ.
+        assert!(
+            deferred.is_empty() || is_flattened && workload.changes_keys,
+            "seed {seed}, {workload:?}: {deferred:?}"
+        );
+        let mut expected = original.rows();
+        expected.retain(|row| !deferred.iter().any(|id| row.starts_with(id)));
+        assert_eq!(copy, expected, "seed {seed}, {workload:?}");
+        equal += u64::from(deferred.is_empty());
+    }
+    println!("{equal} of {seeds} copies are equal, and the others reported why not");
+    assert!(equal > seeds / 2);
+}
+
+/// Returns the keys that stay deferred, or `None` if a truncation was rightly refused.
+async fn mirror<S: MirrorStore>(
+    store: &S,
+    table: &str,
+    seed: u64,
+    original: &Original,
+    random: &mut StdRng,
+) -> Option<Vec<String>> {
+    let scope = scope(store, &Subscription::new("c", format!("s{seed}")).unwrap()).await.unwrap();
+    let mirror = Mirror::new(table.to_owned());
+    let maintenance = Maintenance::new(store.clone(), mirror.clone(), scope.clone());
+    let handler = MirrorHandler::new(store.clone(), mirror, scope, Decoder::new(1), "kafka");
+    let retry = async || {
+        let partitions = maintenance.deferred().await.unwrap().into_iter().map(|(name, _)| name);
+        maintenance.retry(partitions.collect()).await.unwrap()
+    };
+    let (events, mut done) = (original.deliveries(random), 0);
+    while done < events.len() {
+        let size = [1, 3, 10, 50][random.random_range(0..4)];
+        let messages = Vec::from_iter(events[done..].iter().take(size).map(|it| &it.message));
+        let mut session = store.open().await.unwrap();
+        session.begin().await.unwrap();
+        match handler.handle(session.connection(), &messages).await {
+            Ok(_) if random.random_bool(0.1) => session.rollback().await.unwrap(),
+            Ok(handled) => {
+                session.commit().await.unwrap();
+                done += handled.len();
+            }
+            Err(failure) => {
+                session.rollback().await.unwrap();
+                let event = &events[done];
+                let is_overtaken =
+                    events[..done].iter().any(|it| it.partition != event.partition && it.lsn > event.lsn);
+                let found = (failure.class(), event.operation, is_overtaken);
+                assert_eq!(found, (FailureClass::Poison, "t", true), "seed {seed}: {}", failure.chain());
+                return None;
+            }
+        }
+        drop(session);
+        if random.random_bool(0.2) {
+            retry().await;
+        }
+    }
+    while retry().await > 0 {}
+    Some(maintenance.deferred().await.unwrap().into_iter().map(|(_, it)| it.change.key.concat()).collect())
+}
+
+macro_rules! query {
+    ($store:ident) => {
+        async |sql: String| sqlx::query_scalar(AssertSqlSafe(sql)).fetch_all($store.pool()).await.unwrap()
+    };
+}
+
+#[cfg(feature = "sqlite")]
+async fn on_sqlite(seeds: u64) {
+    let folder = tempfile::tempdir().unwrap();
+    let store =
+        aftercommit::sql::SqliteInbox::open(folder.path().join("a.db"), Default::default()).await.unwrap();
+    simulate(&store, "copy", seeds, query!(store)).await;
+}
+
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+macro_rules! on_server {
+    ($store:ident, $options:ident, $url:expr, $drop:literal, $seeds:expr) => {{
+        let schema = format!("cli_{}", uuid::Uuid::new_v4().simple());
+        let options = aftercommit::sql::$options::default().schema(&schema).unwrap();
+        let store = aftercommit::sql::$store::connect_with(&$url.unwrap(), options).await.unwrap();
+        simulate(&store, &format!("{schema}.copy"), $seeds, query!(store)).await;
+        sqlx::raw_sql(AssertSqlSafe(format!($drop, schema))).execute(store.pool()).await.unwrap();
+    }};
+}
+
+/// SQLite, which is the fastest, runs five times as many.
+async fn on_each_database(seeds: u64) {
+    #[cfg(feature = "sqlite")]
+    on_sqlite(seeds * 5).await;
+    #[cfg(feature = "postgres")]
+    on_server!(PgInbox, PgInboxOptions, xtask::services::postgres::url(), "DROP SCHEMA {} CASCADE", seeds);
+    #[cfg(feature = "mysql")]
+    on_server!(
+        MySqlInbox,
+        MySqlInboxOptions,
+        xtask::services::mysql::Flavor::MySql.url(),
+        "DROP SCHEMA {}",
+        seeds
+    );
+}
+
+#[tokio::test]
+async fn copy_equals_the_original() {
+    on_each_database(6).await;
+}
+
+#[tokio::test]
+async fn many_seeds_give_equal_copies() {
+    on_each_database(200).await;
+}

@@ -1,0 +1,211 @@
+//! What a mirror remembers between transactions. Records are stored as JSON, so later releases must read these types.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use aftercommit::sql::sqlx;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::change::{Change, Key, Row};
+use super::records::{Record, Records, Scope};
+
+/// The prefixes of the records' names.
+pub(super) const PARTITION: &str = "partition:";
+pub(super) const KEY_CHANGE: &str = "key_change:";
+
+const SOURCE: &str = "source";
+
+/// Where an event is in the original's log. It orders only a truncation against the events of other partitions: a truncation
+/// locks its table, so no transaction spans it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) time: Option<i64>,
+    pub(super) log: Option<(u64, u64)>,
+}
+
+impl Position {
+    /// Whether it is known to be earlier. The time must agree, because a log starts again on a new server.
+    pub(super) fn precedes(self, other: Self) -> bool {
+        match (self.log.zip(other.log), self.time.zip(other.time)) {
+            (Some((log, other_log)), _) => log < other_log && self.time <= other.time,
+            (None, times) => times.is_some_and(|(time, other_time)| time < other_time),
+        }
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Source {
+    /// The names of all partitions' records.
+    pub(super) partitions: BTreeSet<String>,
+    /// The latest truncation, which a partition inherits with its first event.
+    pub(super) truncation: Option<Position>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Partition {
+    /// The newest event that wrote a row.
+    pub(super) newest: Option<Position>,
+    /// Events before it are skipped.
+    pub(super) truncation: Option<Position>,
+    /// If the last event was a delete, the digest of its message's key.
+    pub(super) deleted: Option<String>,
+    /// At most one for each row, in log order.
+    pub(super) deferred: Vec<Deferred>,
+}
+
+/// A change that cannot be written before other events are.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Deferred {
+    pub(super) change: Change,
+    pub(super) reason: String,
+    /// In seconds since 1970.
+    pub(super) since: i64,
+}
+
+impl Partition {
+    pub(super) fn deferred_change(&self, key: &Key) -> Option<&Change> {
+        self.deferred.iter().map(|it| &it.change).find(|change| change.key == *key)
+    }
+
+    pub(super) fn skips(&self, position: Position) -> bool {
+        self.truncation.is_some_and(|truncation| position.precedes(truncation))
+    }
+}
+
+/// Joins the delete and the insert of a key change, which may arrive in either order. It is kept for their resends, by which
+/// time the old key may belong to another row.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct KeyChange {
+    /// From the delete.
+    pub(super) old_row: Option<Row>,
+    /// From the insert: the columns that it lacks.
+    pub(super) needed: Option<Vec<String>>,
+}
+
+/// The records that one transaction has locked.
+pub(crate) struct State<'a> {
+    /// `None` keeps the records in memory.
+    scope: Option<&'a Scope>,
+    /// As they were read.
+    stored: BTreeMap<String, String>,
+    source: Source,
+    pub(super) partitions: BTreeMap<String, Partition>,
+    key_changes: BTreeMap<String, KeyChange>,
+}
+
+impl<'a> State<'a> {
+    pub(crate) fn new(scope: Option<&'a Scope>) -> Self {
+        let (stored, source, partitions, key_changes) = Default::default();
+        Self { scope, stored, source, partitions, key_changes }
+    }
+
+    /// Returns those that were not locked before, with `None` for a new one.
+    async fn lock<S: Records, T: DeserializeOwned>(
+        &mut self,
+        db: &mut S::Connection,
+        names: BTreeSet<String>,
+    ) -> Result<Vec<(String, Option<T>)>, sqlx::Error> {
+        let names = Vec::from_iter(names.into_iter().filter(|name| !self.stored.contains_key(name)));
+        let records = match self.scope {
+            Some(scope) if !names.is_empty() => S::lock(db, scope, &names).await?,
+            _ => names.into_iter().map(|name| (name, String::new())).collect(),
+        };
+        let parsed = records.iter().map(|record| Ok((record.0.clone(), parse(record)?))).collect();
+        self.stored.extend(records);
+        parsed
+    }
+
+    pub(super) async fn source<S: Records>(
+        &mut self,
+        db: &mut S::Connection,
+    ) -> Result<&mut Source, sqlx::Error> {
+        if let Some((_, Some(source))) = self.lock::<S, _>(db, [SOURCE.to_owned()].into()).await?.pop() {
+            self.source = source;
+        }
+        Ok(&mut self.source)
+    }
+
+    pub(super) async fn lock_partitions<S: Records>(
+        &mut self,
+        db: &mut S::Connection,
+        names: BTreeSet<String>,
+    ) -> Result<(), sqlx::Error> {
+        for (name, known) in self.lock::<S, Partition>(db, names).await? {
+            let partition = if let Some(known) = known {
+                known
+            } else {
+                let source = self.source::<S>(db).await?;
+                source.partitions.insert(name.clone());
+                Partition { truncation: source.truncation, ..Partition::default() }
+            };
+            self.partitions.insert(name, partition);
+        }
+        Ok(())
+    }
+
+    /// A partition that is [locked](Self::lock_partitions).
+    pub(super) fn partition(&mut self, name: &str) -> &mut Partition {
+        self.partitions.entry(name.to_owned()).or_default()
+    }
+
+    pub(super) async fn lock_key_changes<S: Records>(
+        &mut self,
+        db: &mut S::Connection,
+        names: BTreeSet<String>,
+    ) -> Result<(), sqlx::Error> {
+        let locked = self.lock::<S, KeyChange>(db, names).await?;
+        self.key_changes.extend(locked.into_iter().filter_map(|(name, known)| Some((name, known?))));
+        Ok(())
+    }
+
+    pub(super) async fn key_change<S: Records>(
+        &mut self,
+        db: &mut S::Connection,
+        name: &str,
+    ) -> Result<&mut KeyChange, sqlx::Error> {
+        self.lock_key_changes::<S>(db, [name.to_owned()].into()).await?;
+        Ok(self.key_changes.entry(name.to_owned()).or_default())
+    }
+
+    /// Why each deferred change of the locked partitions is not written.
+    pub(crate) fn deferred_reasons(&self) -> impl Iterator<Item = &str> {
+        self.partitions.values().flat_map(|it| &it.deferred).map(|it| it.reason.as_str())
+    }
+
+    /// Writes the records that have changed.
+    pub(super) async fn save<S: Records>(self, db: &mut S::Connection) -> Result<(), sqlx::Error> {
+        let mut records = vec![record(SOURCE, &self.source)?];
+        for (name, partition) in &self.partitions {
+            records.push(record(name, partition)?);
+        }
+        for (name, key_change) in &self.key_changes {
+            records.push(record(name, key_change)?);
+        }
+        records.retain(|(name, value)| self.stored.get(name).is_some_and(|stored| stored != value));
+        match self.scope {
+            Some(scope) if !records.is_empty() => S::save(db, scope, &records).await,
+            _ => Ok(()),
+        }
+    }
+}
+
+fn record(name: &str, value: &impl Serialize) -> Result<Record, sqlx::Error> {
+    Ok((name.to_owned(), serde_json::to_string(value).map_err(|error| sqlx::Error::Encode(error.into()))?))
+}
+
+/// `None` for a record that was never saved.
+pub(super) fn parse<T: DeserializeOwned>((name, value): &Record) -> Result<Option<T>, sqlx::Error> {
+    let invalid = |error| {
+        sqlx::Error::InvalidArgument(format!("the record {name} of inbox_mirror is invalid: {error}"))
+    };
+    (!value.is_empty()).then(|| serde_json::from_str(value).map_err(invalid)).transpose()
+}
+
+/// Records and message ids contain it, so it must not change.
+pub(super) fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> String {
+    let add =
+        |hash: Sha256, part: &[u8]| hash.chain_update((part.len() as u64).to_be_bytes()).chain_update(part);
+    let hash = parts.into_iter().fold(Sha256::new(), add).finalize();
+    format!("{:032x}", u128::from_be_bytes(std::array::from_fn(|index| hash[index])))
+}

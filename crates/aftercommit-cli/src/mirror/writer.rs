@@ -1,0 +1,204 @@
+//! Applies events in log order, within one transaction.
+//!
+//! A run of events is written as one set. If the database refuses a set, it is halved, down to a single event. A change that then
+//! still conflicts with another row is [deferred].
+
+mod deferred;
+mod key_change;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::change::{Change, combine};
+use super::error::MirrorError;
+use super::event::{Event, Operation};
+use super::state::{Position, State, digest};
+use super::table::Table;
+use super::translate::{Action, Translator};
+use super::{Mirror, MirrorStore, statements};
+
+/// After this long, the remaining events are left to the next transaction, so that locks are released.
+const TIME_BUDGET: Duration = Duration::from_secs(1);
+
+/// An event as the broker delivered it.
+pub(crate) struct Received<'a> {
+    pub(crate) event: Arc<Event>,
+    /// The name of its partition's record.
+    pub(crate) partition: String,
+    pub(crate) key: Option<&'a [u8]>,
+}
+
+struct Step<'a> {
+    partition: &'a str,
+    position: Position,
+    /// See [`Partition::deleted`](super::state::Partition::deleted).
+    deleted: Option<String>,
+    is_upsert: bool,
+    action: Action,
+}
+
+pub(crate) struct Writer<'a, S: MirrorStore> {
+    store: &'a S,
+    db: &'a mut S::Connection,
+    mirror: &'a Mirror,
+    table: Table,
+    pub(crate) state: State<'a>,
+}
+
+impl<'a, S: MirrorStore> Writer<'a, S> {
+    /// Reads the table's definition each time, so that none is ever outdated.
+    pub(crate) async fn begin(
+        store: &'a S,
+        db: &'a mut S::Connection,
+        mirror: &'a Mirror,
+        state: State<'a>,
+    ) -> Result<Self, MirrorError> {
+        let table = super::check::describe::<S>(db, mirror).await?;
+        Ok(Self { store, db, mirror, table, state })
+    }
+
+    /// Saves the state. The caller commits.
+    pub(super) async fn finish(self) -> Result<(), MirrorError> {
+        Ok(self.state.save::<S>(self.db).await?)
+    }
+
+    /// Applies the first events, and returns their number. It stops before one that fails, unless that is the first: those before
+    /// a renamed column must be committed before the table is altered.
+    pub(crate) async fn apply(&mut self, events: &[Received<'_>]) -> Result<usize, MirrorError> {
+        let partitions = BTreeSet::from_iter(events.iter().map(|it| it.partition.clone()));
+        self.state.lock_partitions::<S>(self.db, partitions).await?;
+        let steps = self.translate(events)?;
+        // All at once, because lanes that locked them in log order could deadlock.
+        let key_changes = BTreeSet::from_iter(steps.iter().filter_map(|step| match &step.action {
+            Action::Write { key_change, .. } => key_change.clone(),
+            Action::Truncate => None,
+        }));
+        self.state.lock_key_changes::<S>(self.db, key_changes).await?;
+        let (mut done, mut limit, began) = (0, steps.len(), Instant::now());
+        while done < steps.len() && (done == 0 || began.elapsed() < TIME_BUDGET) {
+            let run =
+                Vec::from_iter(steps[done..].iter().take(limit).map_while(|step| self.independent(step)));
+            let result = if run.len() > 1 {
+                let changes = combine(run.iter().copied().flatten());
+                self.write(&Vec::from_iter(changes.iter().map(|change| &**change))).await
+            } else {
+                self.apply_one(&steps[done]).await
+            };
+            match result {
+                Ok(()) => {
+                    let count = run.len().max(1);
+                    steps[done..][..count].iter().for_each(|step| self.record(step));
+                    (done, limit) = (done + count, limit.saturating_mul(2));
+                }
+                Err(error @ MirrorError::Database(_)) => return Err(error),
+                Err(_) if run.len() > 1 => limit = run.len() / 2,
+                Err(_) if done > 0 => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(done)
+    }
+
+    /// The lines that describe an event; none if it does not fit the table.
+    pub(crate) fn preview(&self, event: &Event) -> Vec<String> {
+        Translator { mirror: self.mirror, table: &self.table }
+            .action(event)
+            .map(|it| it.lines())
+            .unwrap_or_default()
+    }
+
+    fn translate<'e>(&self, events: &'e [Received<'_>]) -> Result<Vec<Step<'e>>, MirrorError> {
+        let translator = Translator { mirror: self.mirror, table: &self.table };
+        let mut last_deleted: HashMap<_, _> =
+            self.state.partitions.iter().map(|(name, it)| (name, it.deleted.clone())).collect();
+        let mut steps = Vec::with_capacity(events.len());
+        for Received { event, partition, key } in events {
+            let deleted = (event.operation == Operation::Delete).then(|| digest(*key));
+            let previous = last_deleted.insert(partition, deleted.clone()).flatten();
+            // After its delete, a tombstone adds nothing, so its key may have any format.
+            let is_redundant = event.operation == Operation::Tombstone && previous == Some(digest(*key));
+            let action = match if is_redundant { Ok(Action::NONE) } else { translator.action(event) } {
+                Err(_) if !steps.is_empty() => break,
+                action => action?,
+            };
+            let position = Position { time: event.time, log: event.log_position };
+            steps.push(Step {
+                partition,
+                position,
+                deleted,
+                is_upsert: event.operation == Operation::Upsert,
+                action,
+            });
+        }
+        Ok(steps)
+    }
+
+    /// The changes of a step that needs nothing from the state, and so can be part of a set.
+    fn independent<'s>(&self, step: &'s Step<'_>) -> Option<&'s [Change]> {
+        let partition = self.state.partitions.get(step.partition)?;
+        match &step.action {
+            Action::Write { .. } if partition.skips(step.position) => Some(&[]),
+            Action::Write { changes, key_change: None } => {
+                changes.iter().all(|it| partition.deferred_change(&it.key).is_none()).then_some(changes)
+            }
+            _ => None,
+        }
+    }
+
+    fn record(&mut self, step: &Step<'_>) {
+        let partition = self.state.partition(step.partition);
+        partition.deleted.clone_from(&step.deleted);
+        partition.newest = partition.newest.max(step.is_upsert.then_some(step.position));
+    }
+
+    async fn write(&mut self, changes: &[&Change]) -> Result<(), MirrorError> {
+        statements::write(self.store, self.db, &self.table, changes).await
+    }
+
+    async fn apply_one(&mut self, step: &Step<'_>) -> Result<(), MirrorError> {
+        let Action::Write { changes, key_change } = &step.action else { return self.truncate(step).await };
+        if self.state.partition(step.partition).skips(step.position) {
+            return Ok(());
+        }
+        for change in changes {
+            match key_change {
+                Some(name) => self.change_key(step, change.clone(), name).await?,
+                None => self.write_or_defer(step.partition, change).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A truncation is in one partition, but deletes the rows of all. The others then skip their earlier events.
+    async fn truncate(
+        &mut self,
+        &Step { partition: own, position, .. }: &Step<'_>,
+    ) -> Result<(), MirrorError> {
+        let names = self.state.source::<S>(self.db).await?.partitions.clone();
+        self.state.lock_partitions::<S>(self.db, names).await?;
+        let partitions = &mut self.state.partitions;
+        if partitions.values().all(|it| it.truncation == Some(position) || it.skips(position)) {
+            return Ok(());
+        }
+        if partitions
+            .iter()
+            .any(|(name, it)| name != own && it.newest.is_some_and(|it| !it.precedes(position)))
+        {
+            return Err(MirrorError::Invalid(format!(
+                "the truncation of {} would delete later rows from another partition; once the other partitions have caught up, \
+                 empty the table, discard this message and have the connector take a snapshot; a topic with one partition avoids this",
+                self.table.quoted
+            )));
+        }
+        S::delete_all(self.db, &self.table).await?;
+        // A single partition needs only its own order, whatever the positions are.
+        let skipped = (partitions.len() > 1).then_some(position);
+        for partition in partitions.values_mut() {
+            partition.deferred.clear();
+            partition.truncation = skipped;
+        }
+        self.state.source::<S>(self.db).await?.truncation = Some(position);
+        Ok(())
+    }
+}
