@@ -31,6 +31,7 @@ pub(crate) struct Tables {
     sources: String,
     routes: String,
     successes: String,
+    mirror: String,
 }
 
 impl Tables {
@@ -70,6 +71,7 @@ impl Tables {
             sources: table("inbox_sources"),
             routes: table("outbox_routes"),
             successes: table("inbox_successes"),
+            mirror: table("inbox_mirror"),
         }
     }
 
@@ -96,6 +98,7 @@ impl Tables {
             .replace("{sources}", &self.sources)
             .replace("{routes}", &self.routes)
             .replace("{successes}", &self.successes)
+            .replace("{mirror}", &self.mirror)
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.

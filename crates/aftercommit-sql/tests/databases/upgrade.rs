@@ -9,7 +9,7 @@ use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 use crate::database::{HOUR, SqlStore, billing, key};
 use crate::stage::postgres;
 
-const ADDED: [&str; 14] = [
+const ADDED: [&str; 15] = [
     "inbox_leases",
     "inbox_retention",
     "inbox_archive",
@@ -24,6 +24,7 @@ const ADDED: [&str; 14] = [
     "inbox_audit",
     "outbox_routes",
     "inbox_successes",
+    "inbox_mirror",
 ];
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.

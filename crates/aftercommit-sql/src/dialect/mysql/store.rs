@@ -117,6 +117,13 @@ impl MySqlInbox {
         Ok(migrate::pending(self).await?.iter().map(|addition| addition.name).collect())
     }
 
+    /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.
+    #[doc(hidden)]
+    pub async fn mirror_table(&self) -> Result<String, StoreError> {
+        crate::executor::Database::require(self, "{mirror}", crate::executor::READ_WRITE).await?;
+        Ok(self.0.tables.fill("{mirror}"))
+    }
+
     /// Returns each setting that can lose a commit, and each table that cannot roll back. [`check`](InboxStore::check) refuses the
     /// same settings, but stops at its first error, such as a missing table.
     ///

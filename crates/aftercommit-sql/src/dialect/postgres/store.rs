@@ -148,6 +148,13 @@ impl PgInbox {
         Ok(pending.iter().map(|addition| addition.name).collect())
     }
 
+    /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.
+    #[doc(hidden)]
+    pub async fn mirror_table(&self) -> Result<String, StoreError> {
+        crate::executor::Database::require(self, "{mirror}", crate::executor::READ_WRITE).await?;
+        Ok(self.installation().await?.tables.fill("{mirror}"))
+    }
+
     /// Returns each setting that can lose a commit. [`check`](InboxStore::check) refuses the same ones, but stops at its
     /// first error, such as a missing table.
     ///

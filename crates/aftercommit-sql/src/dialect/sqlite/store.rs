@@ -156,6 +156,13 @@ impl SqliteInbox {
         Ok(pending.iter().map(|addition| addition.name).collect())
     }
 
+    /// For the CLI: the quoted name of `inbox_mirror`. Fails if the table or a privilege on it is missing.
+    #[doc(hidden)]
+    pub async fn mirror_table(&self) -> Result<String, StoreError> {
+        crate::executor::Database::require(self, "{mirror}", crate::executor::READ_WRITE).await?;
+        Ok(self.tables().fill("{mirror}"))
+    }
+
     /// Returns what [`check`](InboxStore::check) only logs: an SQLite library that can corrupt the file.
     ///
     /// # Errors
@@ -238,7 +245,7 @@ impl SqliteInbox {
     ///
     /// # Errors
     /// [`Fault::Conflict`] if the lock is not free within [`busy_timeout`](SqliteInboxOptions::busy_timeout), as always happens inside
-    /// a transactional handler. [`Fault::Unavailable`] if there is no connection.
+    /// a transactional handler, where it costs an attempt. [`Fault::Unavailable`] if there is no connection.
     ///
     /// # Cancel safety
     /// Cancel safe: a dropped future holds no lock.

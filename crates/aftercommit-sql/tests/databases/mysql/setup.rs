@@ -29,7 +29,10 @@ async fn interrupted_migration_can_be_run_again(stage: &Stage) {
         let _trigger = proxy.cut_before(Direction::ToServer, Pattern::bytes(statement));
         assert_eq!(store.migrate().await.unwrap_err().fault(), Fault::Unavailable, "{statement}");
     }
-    assert_eq!(store.pending_tables().await.unwrap(), ["inbox_audit", "outbox_routes", "inbox_successes"]);
+    assert_eq!(
+        store.pending_tables().await.unwrap(),
+        ["inbox_audit", "outbox_routes", "inbox_successes", "inbox_mirror"]
+    );
     // As after a crash of the server between the two tables of the first version.
     stage.execute("DELETE FROM {s}.inbox_schema_versions; DROP TABLE {s}.inbox_attempts").await.unwrap();
     assert_eq!(store.check().await.unwrap_err().fault(), Fault::Schema);
