@@ -250,7 +250,8 @@ impl Finding {
             hours(position_expiry)
         );
         let fix = format!(
-            "{raise}shorten the topic's retention, or accept the risk with Retention::ignore_broker_retention"
+            "{raise}shorten the topic's retention, keep all inbox records (remove `retention` from the config file, if you use \
+             one), or accept the risk with Retention::ignore_broker_retention"
         );
         Some(Self::refuse(place, what, fix))
     }
@@ -336,5 +337,6 @@ mod tests {
         let finding = find(week, 30 * day).unwrap();
         assert!(finding.severity == Severity::Refuse && finding.fix().contains("to 552 h"), "{finding}");
         assert!(find(week, Duration::MAX).unwrap().what.contains("for ever"));
+        assert!(finding.fix().contains("remove `retention` from the config file"), "{finding}");
     }
 }
