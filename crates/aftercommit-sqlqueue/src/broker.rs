@@ -13,7 +13,7 @@ use crate::client::table::{self, Declare, Depth};
 use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::publisher::QueuePublisher;
-use crate::source::QueueSource;
+use crate::source::{Mode, QueueSource};
 use crate::topology;
 
 /// A [`Broker`] backed by an SQLite file.
@@ -97,7 +97,7 @@ impl SqlQueue {
         &self,
         queue: &str,
         subscription: &Subscription,
-        is_dead_letters: bool,
+        mode: Mode,
     ) -> Result<Box<dyn Source>, BrokerError> {
         let name = queue.to_owned();
         let status =
@@ -110,7 +110,7 @@ impl SqlQueue {
             queue,
             subscription.prefetch,
             subscription.memory_budget,
-            is_dead_letters,
+            mode,
         )))
     }
 }
@@ -154,7 +154,8 @@ impl Broker for SqlQueue {
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.open(&subscription.source, subscription, false).await
+        let mode = if subscription.requires_order { Mode::Ordered } else { Mode::Competing };
+        self.open(&subscription.source, subscription, mode).await
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -175,7 +176,7 @@ impl Broker for SqlQueue {
     }
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        self.open(&topology::dead_letter_queue(subscription), subscription, true).await
+        self.open(&topology::dead_letter_queue(subscription), subscription, Mode::DeadLetters).await
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {

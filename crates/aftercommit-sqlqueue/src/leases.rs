@@ -23,7 +23,7 @@ impl Held {
     }
 
     pub(crate) fn is_lost(&self) -> bool {
-        self.lost.load(Ordering::Relaxed)
+        self.lost.load(Ordering::Acquire)
     }
 }
 
@@ -95,9 +95,11 @@ impl Leases {
     }
 
     /// Removes these leases and marks them as lost.
-    pub(crate) fn lose(&self, lost: &[Lease]) {
-        for lease in lost {
-            self.remove_with(*lease, |entry| entry.lost.store(true, Ordering::Relaxed));
+    pub(crate) fn lose(&self, mut lost: Vec<Lease>) {
+        // The latest first, so that a consumer that skips a lost delivery also skips those after it.
+        lost.sort_unstable_by_key(|lease| lease.position);
+        for lease in lost.iter().rev() {
+            self.remove_with(*lease, |entry| entry.lost.store(true, Ordering::Release));
         }
     }
 

@@ -24,6 +24,7 @@ use crate::config::Config;
 use crate::error::PRODUCT;
 use crate::leases::{Held, Leases};
 use backoff::PollBackoff;
+pub(crate) use fetch::Mode;
 use fetch::{Fetch, Fetched};
 use health::SourceHealth;
 use renewer::LeaseRenewer;
@@ -58,12 +59,12 @@ impl QueueSource {
         queue: &str,
         prefetch: Option<u16>,
         memory_budget: Option<usize>,
-        is_dead_letters: bool,
+        mode: Mode,
     ) -> Self {
         let prefetch = prefetch.unwrap_or(PREFETCH);
         let health = Arc::new(SourceHealth::new(queue));
-        let leases = Arc::new(Leases::new(prefetch.into(), config.visibility, is_dead_letters));
-        let fetch = Arc::new(Fetch::new(Arc::clone(&file), queue, config.visibility, is_dead_letters));
+        let leases = Arc::new(Leases::new(prefetch.into(), config.visibility, mode == Mode::DeadLetters));
+        let fetch = Arc::new(Fetch::new(Arc::clone(&file), queue, config.visibility, mode));
         let renewer = LeaseRenewer {
             fetch: Arc::clone(&fetch),
             leases: Arc::clone(&leases),
@@ -103,7 +104,8 @@ impl QueueSource {
             self.backoff.begin_poll();
             let limit = self.leases.free_slots().min(max);
             let bytes = self.budget.bytes().map(|_| self.budget.room());
-            self.fetching = Some(tokio::spawn(Arc::clone(&self.fetch).run(limit, bytes)));
+            self.fetching =
+                Some(tokio::spawn(Arc::clone(&self.fetch).run(Arc::clone(&self.leases), limit, bytes)));
         }
         let fetched = match &mut self.fetching {
             Some(fetching) => fetching.await,
@@ -113,15 +115,16 @@ impl QueueSource {
         // The task fails only when the runtime shuts down.
         let fetched = fetched.unwrap_or(Fetched::Nothing);
         self.health.observe(&fetched);
-        match fetched {
-            Fetched::Some(claims) => {
-                self.ready.extend(self.leases.put(claims));
-                self.backoff.found();
-                None
+        self.ready.extend(match fetched {
+            Fetched::Some(claims) => self.leases.put(claims),
+            Fetched::Held(held) => held,
+            Fetched::Nothing => return Some(self.max_backoff),
+            Fetched::Missing | Fetched::NotRead(_) | Fetched::NotClaimed(_) => {
+                return Some(MAX_ERROR_BACKOFF);
             }
-            Fetched::Nothing => Some(self.max_backoff),
-            Fetched::Missing | Fetched::NotRead(_) | Fetched::NotClaimed(_) => Some(MAX_ERROR_BACKOFF),
-        }
+        });
+        self.backoff.found();
+        None
     }
 }
 
@@ -158,7 +161,7 @@ impl Source for QueueSource {
     }
 
     async fn backlog(&mut self) -> Result<Backlog, SourceError> {
-        if !self.fetch.is_exclusive() {
+        if self.fetch.mode != Mode::DeadLetters {
             return Ok(Backlog::Unknown);
         }
         let stored = self.fetch.stored().await.map_err(|error| SourceError::Backend {

@@ -42,10 +42,6 @@ pub(crate) fn findings(subscription: &Subscription, found: &Inspection) -> Vec<F
         );
         findings.push(Finding::refuse(&source, what, declare));
     }
-    if subscription.requires_order {
-        let what = "a queue file keeps the order only while one process consumes the queue";
-        findings.push(Finding::warn(&source, what, "run one instance, and stop it before starting the next"));
-    }
     if found.shared {
         findings.push(Finding::warn(
             "the queue file",

@@ -71,11 +71,7 @@ async fn concurrent_start(product: Product, window_hours: u64) {
     let (broker, [mut subscription, _]) = (connect(&url).await.unwrap(), subscriptions(&url, &topic));
     assert_eq!(broker.replay_window(&subscription).await.unwrap(), Some(Duration::from_hours(window_hours)));
     let warnings = findings(&*broker, &subscription, Severity::Warn).await;
-    assert_eq!(warnings.contains("only while one process"), product == Product::SqlQueue, "{warnings}");
     assert!(!warnings.contains("ordered subscription"), "{warnings}");
-    if product == Product::SqlQueue {
-        join_all(ordered.drain(1..).map(Source::close)).await.into_iter().for_each(Result::unwrap);
-    }
     // `aftercommit doctor` does not know that the consumer is ordered.
     subscription.requires_order = false;
     let diagnosis = broker.diagnose(&subscription).await.unwrap();

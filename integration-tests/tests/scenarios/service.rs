@@ -162,10 +162,20 @@ async fn run(url: &str, kill: Control<'_>, start: Control<'_>) {
 }
 
 mod events_are_applied_once_in_order_through_a_deploy_and_outages {
+    use aftercommit_integration_tests::products::Product;
+    use aftercommit_integration_tests::unique_suffix;
+
     use super::{node, run};
 
     /// Each test starts its broker three times, which takes all processors.
     static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+    /// A queue file has no server to kill.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn sqlqueue() {
+        let url = Product::SqlQueue.url(&format!("service-{}", unique_suffix()));
+        run(&url, &|| Ok(()), &|| Ok(())).await;
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn rabbitmq() {

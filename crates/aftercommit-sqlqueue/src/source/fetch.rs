@@ -3,15 +3,29 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Mutex;
 use uuid::Uuid;
 
 use crate::client::File;
 use crate::client::clock::millis;
 use crate::client::table::{self, Claim, Claimed, Lease, QueueStatus};
 use crate::error::FileError;
+use crate::leases::{Held, Leases};
+
+/// How a source shares its queue with others.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Competing,
+    /// One source at a time has leases, and it loses them all together.
+    Ordered,
+    /// One scan at a time has leases.
+    DeadLetters,
+}
 
 pub(super) enum Fetched {
     Some(Vec<(Lease, Claimed)>),
+    /// Claimed, and already added to the source's leases.
+    Held(Vec<(Held, Claimed)>),
     Nothing,
     /// The queue does not exist.
     Missing,
@@ -26,12 +40,15 @@ pub(super) struct Fetch {
     visibility: Duration,
     /// The start of every token of a reader that takes turns with others.
     reader: Option<[u8; 8]>,
+    pub(super) mode: Mode,
+    /// Serialises ordered claims and renewals, so that each sees all of the source's leases.
+    pub(super) leasing: Mutex<()>,
 }
 
 impl Fetch {
-    pub(super) fn new(file: Arc<File>, queue: &str, visibility: Duration, is_exclusive: bool) -> Self {
-        let reader = is_exclusive.then(|| Uuid::new_v4().as_u64_pair().0.to_be_bytes());
-        Self { file, queue: queue.to_owned(), visibility, reader }
+    pub(super) fn new(file: Arc<File>, queue: &str, visibility: Duration, mode: Mode) -> Self {
+        let reader = (mode != Mode::Competing).then(|| Uuid::new_v4().as_u64_pair().0.to_be_bytes());
+        Self { file, queue: queue.to_owned(), visibility, reader, mode, leasing: Mutex::new(()) }
     }
 
     pub(super) const fn visibility(&self) -> Duration {
@@ -43,10 +60,6 @@ impl Fetch {
         self.file.read(move |conn| Box::pin(async move { table::status(conn, &queue).await })).await
     }
 
-    pub(super) const fn is_exclusive(&self) -> bool {
-        self.reader.is_some()
-    }
-
     /// The number of messages in the queue, in any state.
     pub(super) async fn stored(&self) -> Result<u64, FileError> {
         let queue = self.queue.clone();
@@ -55,8 +68,25 @@ impl Fetch {
         Ok(depth.unwrap_or_default().total())
     }
 
+    pub(super) async fn run(
+        self: Arc<Self>,
+        leases: Arc<Leases>,
+        limit: usize,
+        bytes: Option<usize>,
+    ) -> Fetched {
+        if self.mode != Mode::Ordered {
+            return self.claim(None, limit, bytes).await;
+        }
+        let _leasing = self.leasing.lock().await;
+        let held = leases.to_renew().iter().map(|lease| lease.position).collect();
+        match self.claim(Some(held), limit, bytes).await {
+            Fetched::Some(claims) => Fetched::Held(leases.put(claims)),
+            other => other,
+        }
+    }
+
     /// Reads before claiming, so that polling an idle queue takes no write lock.
-    pub(super) async fn run(self: Arc<Self>, limit: usize, bytes: Option<usize>) -> Fetched {
+    async fn claim(&self, held: Option<Vec<i64>>, limit: usize, bytes: Option<usize>) -> Fetched {
         let status = match self.status().await {
             Ok(Some(status)) if status.has_ready => status,
             Ok(Some(_)) => return Fetched::Nothing,
@@ -72,12 +102,13 @@ impl Fetch {
             queue: status.queue,
             token,
             reader: self.reader,
+            held,
             limit,
             bytes,
             visibility: millis(self.visibility),
         };
         match self.file.write(claim).await {
-            // Another process claimed them first.
+            // Another process claimed them first, or this source must wait for a lease.
             Ok(claimed) if claimed.is_empty() => Fetched::Nothing,
             Ok(claimed) => {
                 let lease = |claimed: &Claimed| Lease { position: claimed.position, token };

@@ -35,7 +35,9 @@ impl SourceHealth {
     /// Records the result of a fetch. An empty fetch does not show whether writes work.
     pub(super) fn observe(&self, fetched: &Fetched) {
         match fetched {
-            Fetched::Some(_) => self.update(|state| (state.reading, state.writing) = (None, None)),
+            Fetched::Some(_) | Fetched::Held(_) => {
+                self.update(|state| (state.reading, state.writing) = (None, None))
+            }
             Fetched::Nothing => self.read(&Ok(true)),
             Fetched::Missing => self.read(&Ok(false)),
             Fetched::NotRead(error) => self.update(|state| state.reading = Some(chain(error))),

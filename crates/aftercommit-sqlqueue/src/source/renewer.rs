@@ -48,6 +48,7 @@ impl LeaseRenewer {
     }
 
     async fn renew(&self) -> bool {
+        let _leasing = self.fetch.leasing.lock().await;
         let leases = self.leases.to_renew();
         if leases.is_empty() {
             return true;
@@ -57,7 +58,7 @@ impl LeaseRenewer {
         self.health.wrote(&renewed);
         match renewed {
             Ok(lost) => {
-                self.leases.lose(&lost);
+                self.leases.lose(lost);
                 true
             }
             Err(_) => false,

@@ -7,4 +7,5 @@ mod damage;
 mod faults;
 mod inbox_faults;
 mod leases;
+mod ordered;
 mod support;

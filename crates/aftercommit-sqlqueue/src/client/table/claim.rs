@@ -20,6 +20,8 @@ pub(crate) struct Claim {
     pub(crate) token: Token,
     /// If set, nothing is claimed while the queue is leased with a token that starts differently.
     pub(crate) reader: Option<[u8; 8]>,
+    /// For an ordered source, the positions whose leases it renews. See [`MUST_WAIT`].
+    pub(crate) held: Option<Vec<i64>>,
     pub(crate) limit: i64,
     /// No further message is claimed once the bodies have this many bytes.
     pub(crate) bytes: Option<usize>,
@@ -65,10 +67,32 @@ pub(super) const SIZES: &str = "SELECT coalesce(length(c.body), 0) FROM aftercom
 const ANY_TOKEN: &str = "SELECT token FROM aftercommit_queue_messages \
     WHERE queue = ?1 AND visible_at > 0 AND token IS NOT NULL LIMIT 1";
 
+/// An ordered source claims only while the queue's unexpired leases are exactly those that it holds. If one of its own
+/// has expired, the next renewal either keeps or loses them all.
+///
+/// A delay does not count, because an early event is delayed to let its predecessor pass.
+pub(super) const MUST_WAIT: &str = "SELECT EXISTS (SELECT 1 FROM aftercommit_queue_messages \
+    WHERE queue = ?1 AND visible_at > ?2 AND token IS NOT NULL \
+    AND (substr(token, 1, 8) != ?3 OR position NOT IN (SELECT value FROM json_each(?4)))) \
+    OR EXISTS (SELECT 1 FROM aftercommit_queue_messages \
+    WHERE position IN (SELECT value FROM json_each(?4)) AND visible_at <= ?2)";
+
 const CONTENTS: &str = "SELECT c.* FROM json_each(?1) AS claimed \
     JOIN aftercommit_queue_contents AS c ON c.position = claimed.value ORDER BY c.position";
 
 impl Claim {
+    async fn must_wait(&self, conn: &mut SqliteConnection, now: i64) -> Result<bool, sqlx::Error> {
+        let (Some(reader), Some(held)) = (&self.reader, &self.held) else { return Ok(false) };
+        let held = serde_json::Value::from(held.as_slice()).to_string();
+        sqlx::query_scalar(MUST_WAIT)
+            .bind(self.queue)
+            .bind(now)
+            .bind(&reader[..])
+            .bind(held)
+            .fetch_one(conn)
+            .await
+    }
+
     /// How many of the ready messages to claim.
     async fn count(&self, conn: &mut SqliteConnection) -> Result<i64, sqlx::Error> {
         if let Some(reader) = &self.reader {
@@ -99,7 +123,12 @@ impl Write for Claim {
     async fn run(&self, conn: &mut SqliteConnection) -> Result<Vec<Claimed>, sqlx::Error> {
         // Read under the write lock, so that a claim never uses an earlier time than its predecessor.
         let now = clock::now();
-        sqlx::query(DUE).bind(self.queue).bind(now).execute(&mut *conn).await?;
+        if self.must_wait(conn, now).await? {
+            return Ok(Vec::new());
+        }
+        // An ordered source ends all of another's leases or none, so that the other cannot resume with a gap.
+        let due = || sqlx::query(DUE).bind(self.queue).bind(now);
+        while due().execute(&mut *conn).await?.rows_affected() > 0 && self.held.is_some() {}
         let limit = self.count(conn).await?;
         let claimed = sqlx::query_as(CLAIM)
             .bind(self.queue)

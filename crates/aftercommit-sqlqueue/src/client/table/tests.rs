@@ -17,6 +17,7 @@ async fn frequent_statements_use_an_index() {
         inspect::STATUS,
         inspect::STARTS_IN_FUTURE,
         claim::DUE,
+        claim::MUST_WAIT,
         claim::SIZES,
         claim::CLAIM,
         claim::RENEW,
