@@ -45,6 +45,7 @@
 //! | Direct and indirect references of a schema | 256 |
 
 mod client;
+mod connect;
 mod decode;
 mod error;
 mod registry;

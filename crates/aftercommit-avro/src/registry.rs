@@ -96,6 +96,27 @@ impl Registry {
         }
     }
 
+    /// Returns the schema that a [fetched](Self::fetch) Avro value was written with, and `None` for any other value.
+    ///
+    /// It is JSON text in the notation of Kafka Connect's `JsonConverter`, and gives the units that the
+    /// [JSON form](crate#the-json-form) lacks:
+    ///
+    /// ```json
+    /// {"type":"struct","fields":[{"type":"int32","name":"io.debezium.time.Date","optional":true,"field":"due"}]}
+    /// ```
+    ///
+    /// `name` is the type's `connect.name`, or else its `logicalType`. `parameters` and `default` are its
+    /// `connect.parameters` and `connect.default`, except that bytes have no default. Named types and references are
+    /// expanded, up to 4 MiB. A type beyond that limit, a recursive one, and a union of several types besides null have the
+    /// type `any`.
+    #[must_use]
+    pub fn connect_schema(&self, bytes: &[u8]) -> Option<Arc<str>> {
+        match &*self.cached(unframe(bytes)?.0).ok()? {
+            Format::Avro(schema) => Some(Arc::clone(&schema.connect)),
+            Format::Json | Format::Protobuf => None,
+        }
+    }
+
     fn cached(&self, id: u32) -> Result<Arc<Format>, DecodeError> {
         let formats = self.shared.formats.read().unwrap_or_else(PoisonError::into_inner);
         formats.get(&id).cloned().unwrap_or(Err(DecodeError::UnknownSchema { id }))

@@ -1,9 +1,12 @@
 //! Parses a writer's schema, and reduces it to what decoding needs.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use apache_avro::schema::{InnerDecimalSchema, Name, UuidSchema};
 use serde_json::{Value, json};
+
+use crate::connect::Translator;
 
 /// The position of a node in its [`Schema`]. Named types are shared, and may be recursive.
 pub(crate) type NodeId = usize;
@@ -36,6 +39,8 @@ pub(crate) enum Length {
 pub(crate) struct Schema {
     pub(crate) nodes: Vec<Node>,
     pub(crate) root: NodeId,
+    /// In Kafka Connect's notation.
+    pub(crate) connect: Arc<str>,
 }
 
 impl Schema {
@@ -44,9 +49,11 @@ impl Schema {
         // As fields of one record, the schemas share their names. `parse_list` accepts only named types, and panics on
         // some of them.
         let mut fields = Vec::new();
+        let (mut translator, mut connect) = (Translator::default(), String::new());
         for (n, text) in texts.iter().enumerate() {
             let mut schema =
                 serde_json::from_str(text.as_ref()).map_err(|e| format!("it is not JSON: {e}"))?;
+            connect = translator.translate(&schema);
             remove_reader_attributes(&mut schema);
             fields.push(json!({ "name": format!("schema{n}"), "type": schema }));
         }
@@ -59,7 +66,7 @@ impl Schema {
                 root = Some(builder.add(&field.schema)?);
             }
         }
-        Ok(Self { nodes: builder.nodes, root: root.ok_or("it is empty")? })
+        Ok(Self { nodes: builder.nodes, root: root.ok_or("it is empty")?, connect: connect.into() })
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod mock;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_avro::{DecodeError, Registry};
@@ -210,4 +211,48 @@ async fn converter_decodes_framed_bodies_and_optionally_keys() {
         }
         assert_eq!(mock.requests().len(), requests);
     }
+}
+
+async fn connect_schema(mock: &Mock, registry: &Registry, response: &Value) -> Arc<str> {
+    mock.schema(1, response);
+    assert_eq!(registry.connect_schema(&framed(1, &[])), None);
+    registry.fetch(&[&framed(1, &[])]).await.unwrap();
+    registry.connect_schema(&framed(1, &[])).unwrap()
+}
+
+#[tokio::test]
+async fn connect_schema_keeps_logical_types_and_expands_names() {
+    let (mock, registry) = start().await;
+    let money = json!({ "type": "fixed", "name": "Money", "namespace": "shop", "size": 8, "logicalType": "decimal", "precision": 9, "scale": 2 });
+    let version = json!({ "subject": "money", "version": 1, "id": 2, "schema": money.to_string() });
+    mock.respond("/subjects/money/versions/1", 200, &version.to_string());
+    let row = json!({ "type": "record", "name": "shop.Row", "fields": [
+        { "name": "price", "type": ["null", "Money"] },
+        { "name": "due", "type": { "type": "int", "connect.name": "io.debezium.time.Date", "connect.default": 1 } },
+        { "name": "seen", "type": { "type": "array", "items": { "type": "long", "logicalType": "timestamp-micros" } } },
+        { "name": "next", "type": ["null", "Row"] },
+        { "name": "either", "type": ["int", "string"] },
+    ] });
+    let references = json!([{ "name": "shop.Money", "subject": "money", "version": 1 }]);
+    let response = json!({ "schema": row.to_string(), "references": references });
+    let expected = json!({ "type": "struct", "fields": [
+        { "field": "price", "type": "bytes", "name": "decimal", "parameters": { "scale": "2" }, "optional": true },
+        { "field": "due", "type": "int32", "name": "io.debezium.time.Date", "default": 1 },
+        { "field": "seen", "type": "array", "items": { "type": "int64", "name": "timestamp-micros" } },
+        { "field": "next", "type": "any", "optional": true },
+        { "field": "either", "type": "any", "optional": false },
+    ] });
+    let schema = connect_schema(&mock, &registry, &response).await;
+    assert_eq!(serde_json::from_str::<Value>(&schema).unwrap(), expected);
+}
+
+#[tokio::test]
+async fn connect_schema_of_repeated_named_types_is_bounded() {
+    let (mock, registry) = start().await;
+    let doubled = (1..30).fold(json!({ "type": "fixed", "name": "T0", "size": 1 }), |inner, n| {
+        let fields = json!([{ "name": "a", "type": inner }, { "name": "b", "type": format!("T{}", n - 1) }]);
+        json!({ "type": "record", "name": format!("T{n}"), "fields": fields })
+    });
+    let schema = connect_schema(&mock, &registry, &json!({ "schema": doubled.to_string() })).await;
+    assert!(schema.len() < 5 << 20);
 }
