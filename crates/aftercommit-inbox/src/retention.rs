@@ -74,6 +74,7 @@ impl Retention {
         broker: &dyn Broker,
         subscriptions: &[&Subscription],
     ) -> Result<Option<Self>, BrokerError> {
+        // As long as an outbox keeps its published events by default, which can be published again.
         let mut age = Self::days(7).age;
         for subscription in subscriptions {
             let Some(window) = broker.replay_window(subscription).await? else { return Ok(None) };
