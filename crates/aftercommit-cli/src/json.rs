@@ -23,6 +23,16 @@ impl Pointer {
         let steps = path.split('/').map(|step| step.replace("~1", "/").replace("~0", "~")).collect();
         Ok(Self { text: text.to_owned(), steps })
     }
+
+    pub(crate) fn steps(&self) -> &[String] {
+        &self.steps
+    }
+
+    /// Keeps the first `depth` steps, and appends a name that needs no escape.
+    pub(crate) fn branch(&self, depth: usize, name: &str) -> Self {
+        let text = Vec::from_iter(self.text.split('/').take(depth + 1).chain([name])).join("/");
+        Self { text, steps: self.steps.iter().take(depth).cloned().chain([name.to_owned()]).collect() }
+    }
 }
 
 impl fmt::Display for Pointer {

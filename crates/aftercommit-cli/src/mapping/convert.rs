@@ -3,9 +3,10 @@
 use aftercommit::core::dead_letter::readable;
 
 use super::reader::{Found, Reader};
+use super::schema::{Temporal, Type};
 use super::value::{MAX_QUOTED, Value};
 use super::{encoding, guess};
-use crate::config::parameter::{Kind, Parameter};
+use crate::config::parameter::{Encoding, Kind, Parameter};
 use crate::config::source::Part;
 use crate::json::Document;
 
@@ -20,6 +21,21 @@ pub(super) fn read(reader: &Reader<'_>, parameter: &Parameter) -> Result<Value, 
     let Some(found) = found? else {
         return if *is_optional { Ok(null(*kind)) } else { Err(reader.missing(source)) };
     };
+    let has_unit =
+        encoding.map_or(matches!(kind, Kind::Decimal | Kind::Integer), |it| it != Encoding::Base64);
+    if has_unit
+        && let Some(schema) = reader.schema(source)
+        && specifies_unit(schema.value_type, &found, parameter)
+    {
+        return by_schema(schema.value_type, &found, parameter).ok_or_else(|| {
+            format!(
+                "{source} has the type {} in the message's schema, and :{} cannot take {} as such; change the parameter's type",
+                readable(if schema.name.is_empty() { "string" } else { &schema.name }, MAX_QUOTED),
+                parameter.name,
+                readable(&found.written(), MAX_QUOTED)
+            )
+        });
+    }
     if parameter.is_guessed && guess::is_doubtful(&found, *kind, *encoding) {
         return Err(format!(
             "{source} may have another unit or type than the one guessed for :{}: {}; check the parameter's type, then remove `guessed`",
@@ -33,6 +49,48 @@ pub(super) fn read(reader: &Reader<'_>, parameter: &Parameter) -> Result<Value, 
     };
     value
         .map_err(|expected| format!("{source} is not {expected}: {}", readable(&found.written(), MAX_QUOTED)))
+}
+
+/// Whether the schema, and not the parameter, decides how the value is read. A plain number leaves its unit open.
+fn specifies_unit(declared: Type, found: &Found<'_>, parameter: &Parameter) -> bool {
+    match declared {
+        Type::Decimal(scale) => scale.is_some() && !found.is_number(),
+        Type::String => matches!(parameter.encoding, Some(Encoding::ConnectDecimal { .. })),
+        Type::Date
+        | Type::Time(_)
+        | Type::Timestamp(_)
+        | Type::Instant(_)
+        | Type::Duration(_)
+        | Type::Iso(_) => parameter.encoding.is_some(),
+        _ => false,
+    }
+}
+
+/// `None` if the value is invalid, or of another kind than the parameter's.
+fn by_schema(declared: Type, found: &Found<'_>, parameter: &Parameter) -> Option<Value> {
+    let encoding = match (declared, parameter.encoding) {
+        (Type::Decimal(scale), None | Some(Encoding::ConnectDecimal { .. })) => {
+            let digits = encoding::connect_decimal(&found.written(), scale)?;
+            return convert(&Found::Json(digits.into()), parameter.kind);
+        }
+        (Type::String, _) => return convert(found, Kind::Decimal),
+        (Type::Iso(Temporal::Date), Some(Encoding::EpochDays))
+        | (Type::Iso(Temporal::Time), Some(Encoding::TimeOfDay(_))) => {
+            return Some(Value::Text(Some(found.text()?.strip_suffix('Z')?.to_owned())));
+        }
+        (Type::Date, Some(Encoding::EpochDays)) => Encoding::EpochDays,
+        (Type::Time(digits) | Type::Duration(digits), Some(Encoding::TimeOfDay(_))) => {
+            Encoding::TimeOfDay(digits)
+        }
+        (Type::Timestamp(digits) | Type::Instant(digits), Some(stated)) if stated.is_time() => {
+            Encoding::Epoch(digits)
+        }
+        (Type::Iso(Temporal::Timestamp | Temporal::Instant), Some(stated)) if stated.is_time() => {
+            Encoding::Rfc3339
+        }
+        _ => return None,
+    };
+    encoding::decode(found, encoding)
 }
 
 const fn null(kind: Kind) -> Value {

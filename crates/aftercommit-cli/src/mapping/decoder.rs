@@ -28,7 +28,7 @@ type Text<'a> = Result<Cow<'a, [u8]>, String>;
 
 /// A message's body and key, each decoded on first use, because a statement may want only their bytes.
 pub(super) struct Decoded<'a> {
-    decoder: &'a Decoder,
+    pub(super) decoder: &'a Decoder,
     message: &'a Message,
     body: OnceCell<Text<'a>>,
     key: OnceCell<Text<'a>>,

@@ -1,12 +1,14 @@
 //! Finds the part of a message that a [`Source`] names.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::sync::Arc;
 
 use aftercommit::Message;
 use aftercommit::core::{HeaderValue, MessageId};
 
 use super::decoder::{Decoded, advice};
+use super::schema::Schema;
 use crate::config::source::{Part, Source};
 use crate::json::{Document, Pointer, scalar};
 
@@ -15,6 +17,8 @@ pub(super) struct Reader<'a> {
     decoded: &'a Decoded<'a>,
     /// Parsed on first use, because the body may not be JSON.
     body: OnceCell<Result<Document<'a>, String>>,
+    /// The schemas looked for so far, by the part and the steps that lead to their wrapper.
+    schemas: RefCell<Vec<(Part, Vec<String>, Option<Arc<Schema>>)>>,
     /// These two are set once they are resolved.
     pub(super) event_type: Option<String>,
     pub(super) id: Option<MessageId>,
@@ -57,7 +61,14 @@ impl Found<'_> {
 
 impl<'a> Reader<'a> {
     pub(super) const fn new(message: &'a Message, decoded: &'a Decoded<'a>) -> Self {
-        Self { message, decoded, body: OnceCell::new(), event_type: None, id: None }
+        Self {
+            message,
+            decoded,
+            body: OnceCell::new(),
+            schemas: RefCell::new(Vec::new()),
+            event_type: None,
+            id: None,
+        }
     }
 
     /// Brokers without tombstones carry one as an empty body or as JSON's null, which Kafka Connect may put in its envelope.
@@ -102,6 +113,26 @@ impl<'a> Reader<'a> {
     pub(super) fn find_json(&self, source: &Source) -> Result<Option<Found<'_>>, String> {
         let found = self.json(source).map_err(|error| format!("cannot read {source}: {error}"))?;
         Ok(found.map(Found::Json))
+    }
+
+    /// A value's Avro schema, or the one that Kafka Connect has put beside the `payload` that contains it.
+    pub(super) fn schema(&self, Source { part, pointer }: &Source) -> Option<Arc<Schema>> {
+        let (decoder, steps) = (self.decoded.decoder, pointer.as_ref().map_or(&[][..], Pointer::steps));
+        if matches!(part, Part::Body | Part::Key)
+            && let Some(schema) = decoder.writer_schema(&self.raw(part).ok()??)
+        {
+            return schema.at(steps);
+        }
+        let depth = steps.iter().position(|step| step == "payload")?;
+        let (outer, inner) = (&steps[..depth], &steps[depth + 1..]);
+        let mut schemas = self.schemas.borrow_mut();
+        if let Some((_, _, schema)) = schemas.iter().find(|known| known.0 == *part && known.1 == outer) {
+            return schema.as_ref()?.at(inner);
+        }
+        let source = Source { part: part.clone(), pointer: Some(pointer.as_ref()?.branch(depth, "schema")) };
+        let schema = self.json(&source).ok().flatten().and_then(|text| decoder.schemas.get(&text));
+        schemas.push((source.part, outer.to_vec(), schema.clone()));
+        schema?.at(inner)
     }
 
     fn json(&self, Source { part, pointer }: &Source) -> Result<Option<Cow<'_, str>>, String> {
