@@ -70,6 +70,18 @@ mod mirror;
     feature = "console",
     feature = "endpoints",
     feature = "mysql",
+    feature = "postgres",
+    feature = "sqlqueue",
+    feature = "sqlite"
+))]
+mod mirror_values;
+#[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
+mod mirror_operation;
+#[cfg(all(
+    feature = "config",
+    feature = "console",
+    feature = "endpoints",
+    feature = "mysql",
     feature = "sqlqueue",
     feature = "sqlite"
 ))]

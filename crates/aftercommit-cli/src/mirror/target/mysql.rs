@@ -35,6 +35,9 @@ const UTC: &str = "time_zone = '+00:00'";
 const MAX_EXPANSION: usize = 7;
 const PACKET_OVERHEAD: usize = 64;
 
+/// MySQL refuses to lock a JSON_TABLE, and MariaDB has no OF.
+const LOCK: &str = "FOR UPDATE /*!80000 OF t */";
+
 const NO_SUCH_INDEX: u16 = 1176;
 
 /// The errors of unique and foreign keys.
@@ -125,7 +128,7 @@ impl Target for MySqlInbox {
                 _ => format!("CONVERT(t.{quoted} USING utf8mb4)"),
             })
         });
-        let sql = format!("{values} FROM {} FOR UPDATE", join(table, &key.columns));
+        let sql = format!("{values} FROM {} {LOCK}", join(table, &key.columns));
         let row = query("SELECT", &sql, &all).bind(json(table, &key.values)?).fetch_optional(db).await?;
         row.map(|row| (0..row.len()).map(|n| row.try_get_unchecked(n)).collect()).transpose()
     }
@@ -200,7 +203,7 @@ async fn update<'a>(
         return Ok(Vec::new());
     }
     // Depending on the connection, the count omits unchanged rows.
-    Ok(partition(db, table, columns, rows, "FOR UPDATE").await?.1)
+    Ok(partition(db, table, columns, rows, LOCK).await?.1)
 }
 
 /// Returns the rows that exist, and the others.
