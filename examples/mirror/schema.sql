@@ -1,4 +1,4 @@
--- The original, which produce.py changes.
+-- The original, from which Debezium captures changes.
 CREATE TABLE products (
     id integer PRIMARY KEY,
     name text NOT NULL,

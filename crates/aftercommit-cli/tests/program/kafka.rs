@@ -1,7 +1,7 @@
 //! Kafka and PostgreSQL.
 
 mod hints;
-mod node;
+pub(crate) mod node;
 
 use std::time::{Duration, Instant};
 

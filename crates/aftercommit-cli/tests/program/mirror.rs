@@ -1,167 +1,85 @@
-//! examples/mirror on Kafka and PostgreSQL, through kills, a held row lock and a registry outage.
+//! Mirrors of Debezium's topics on Kafka and PostgreSQL, and examples/mirror.
 
-use sqlx::{Connection as _, PgConnection};
-use xtask::services::{apicurio, kafka};
+// These share the node of the Kafka tests, which need both features.
+#[cfg(all(feature = "rabbitmq", feature = "sqlite"))]
+mod captures;
+mod debezium;
+mod simulated;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+
+use serde_json::value::RawValue;
 
 use crate::database::Database;
 use crate::run::Home;
 use crate::service::{Service, get, query};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/mirror");
-const TOPIC: &str = "shop.public.products";
-const CHANGES: u32 = 50_000;
-const INSTANCES: usize = 2;
-const KILLS: u32 = 5;
 
-/// An upsert hides any earlier change that was lost, repeated or reordered, so both tables record all their changes.
-const HISTORY: &str = "
-    CREATE TABLE history (n bigserial, relation name, id integer, change text);
-    CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql SET TimeZone = 'UTC' SET DateStyle = 'ISO' AS $$ BEGIN
-        INSERT INTO history (relation, id, change) VALUES (TG_TABLE_NAME, coalesce(NEW.id, OLD.id), TG_OP || coalesce(NEW::text, ''));
-        RETURN NULL;
-    END $$;
-    CREATE TRIGGER record AFTER INSERT OR UPDATE OR DELETE ON products FOR EACH ROW EXECUTE FUNCTION record();
-    CREATE TRIGGER record AFTER INSERT OR UPDATE OR DELETE ON products_copy FOR EACH ROW EXECUTE FUNCTION record()";
-const PRODUCED: &str = "history WHERE relation = 'products'";
-const APPLIED: &str = "history WHERE relation = 'products_copy'";
-
-struct Mirror {
-    home: Home,
-    database: Database,
-    kafka: kafka::Node,
-    registry: Option<apicurio::Node>,
+fn example(name: &str) -> String {
+    std::fs::read_to_string(format!("{EXAMPLE}/{name}")).unwrap()
 }
 
-impl Mirror {
-    fn new(registry: Option<apicurio::Node>) -> Self {
-        let database = Database::new();
-        let schema = std::fs::read_to_string(format!("{EXAMPLE}/schema.sql")).unwrap();
-        // In UTC, confusing `timestamp` with `timestamptz` would have no effect.
-        let zone = format!("ALTER DATABASE {} SET TimeZone = 'America/St_Johns'", database.name());
-        query(&database.url(), &format!("{schema}; {HISTORY}; {zone}"));
-        Self { home: Home::new(), database, kafka: kafka::Node::start(Default::default()).unwrap(), registry }
-    }
-
-    fn produce(&self) {
-        let requirements = std::fs::read_to_string(format!("{EXAMPLE}/requirements.txt")).unwrap();
-        let mut python = xtask::python::with_packages(&requirements.lines().collect::<Vec<_>>()).unwrap();
-        python.arg(format!("{EXAMPLE}/produce.py")).args(["--changes", &CHANGES.to_string()]);
-        python.args(["--database", &self.database.url(), "--bootstrap", &self.kafka.bootstrap()]);
-        python.args(self.registry.as_ref().map(|registry| format!("--registry={}", registry.url())));
-        let output = python.output().unwrap();
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    }
-
-    fn consume(&self) -> Service {
-        let mut command = self.home.command(&["consume", "--config", &format!("{EXAMPLE}/mirror.toml")]);
-        command.args(["--lock-timeout", "200ms", "--listen", "127.0.0.1:0"]);
-        command.args(self.registry.as_ref().map(|registry| format!("--schema-registry={}", registry.url())));
-        command.env(
-            "AFTERCOMMIT_BROKER_URL",
-            format!("kafka://{}?session_timeout=5000", self.kafka.bootstrap()),
-        );
-        command.env("AFTERCOMMIT_DATABASE_URL", self.database.url()).env("TOPIC", TOPIC);
-        let mut service = Service::spawn(&self.home, &mut command);
-        service.until_logged("consuming from");
-        service
-    }
-
-    fn count(&self, rows: &str) -> u32 {
-        query(&self.database.url(), &format!("SELECT count(*)::text FROM {rows}"))[0].parse().unwrap()
-    }
-
-    /// Ends a wait at the first dead letter, behind which the copy would never catch up.
-    fn reached(&self, rows: &str, count: u32) -> bool {
-        let sql = format!(
-            "SELECT count(*)::text FROM {rows} UNION ALL (SELECT last_error FROM inbox_failures WHERE state = 'dead' LIMIT 1)"
-        );
-        let result = query(&self.database.url(), &sql);
-        assert_eq!(result.len(), 1, "a message was dead-lettered: {result:?}");
-        result[0].parse::<u32>().unwrap() >= count
-    }
-
-    /// New instances have no cached schema, so they cannot apply anything until the registry responds.
-    fn start_during_outage(&self, registry: &apicurio::Node) -> Vec<Service> {
-        registry.freeze().unwrap();
-        let mut instances: Vec<_> = (0..INSTANCES).map(|_| self.consume()).collect();
-        let address = instances[0].address();
-        instances[0].until(
-            "the outage in /readyz",
-            |_| matches!(get(&address, "/readyz"), (503, body) if body.contains("schema registry")),
-        );
-        assert_eq!(get(&address, "/healthz").0, 200);
-        assert_eq!((self.count(APPLIED), self.count("inbox_failures")), (0, 0));
-        registry.thaw().unwrap();
-        instances[0].until("readiness after the outage", |_| get(&address, "/readyz").0 == 200);
-        instances
-    }
-
-    /// Locks rows that have changes pending, until a change has timed out and a later one waits behind it. The kill
-    /// happens while both are stored.
-    fn kill_while_rows_are_locked(&self, instances: &mut Vec<Service>) {
-        const LOCK: &str = "BEGIN; SELECT id FROM products_copy AS copy JOIN products USING (id)
-            WHERE copy.name <> products.name ORDER BY id LIMIT 3 FOR UPDATE OF copy";
-        const BLOCKED: &str =
-            "(SELECT FROM inbox_failures GROUP BY key_id HAVING max(attempts) > 0 AND count(*) > 1) AS keys";
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        let mut connection = runtime.block_on(PgConnection::connect(&self.database.url())).unwrap();
-        assert_eq!(runtime.block_on(sqlx::raw_sql(LOCK).fetch_all(&mut connection)).unwrap().len(), 3);
-        instances[0].until("a change behind a lock timeout", |_| self.reached(BLOCKED, 1));
-        self.kill_oldest(instances);
-        runtime.block_on(connection.close()).unwrap();
-    }
-
-    fn kill_oldest(&self, instances: &mut Vec<Service>) {
-        drop(instances.remove(0));
-        assert!(self.count(APPLIED) < self.count(PRODUCED), "the kill came after the last change");
-        instances.push(self.consume());
-    }
-
-    fn assert_equal(&self, original: &str, copy: &str) {
-        for (left, right) in [(original, copy), (copy, original)] {
-            let sql = format!("SELECT rows::text FROM ({left} EXCEPT {right}) AS rows LIMIT 3");
-            assert_eq!(query(&self.database.url(), &sql), [""; 0], "only in {left}");
-        }
-    }
+fn database(schema: &str) -> Database {
+    let database = Database::new();
+    // In UTC, confusing `timestamp` with `timestamptz` would have no effect.
+    query(
+        &database.url(),
+        &format!("{schema}; ALTER DATABASE {} SET TimeZone = 'America/St_Johns'", database.name()),
+    );
+    database
 }
 
-fn assert_copy_equals_original(registry: Option<apicurio::Node>) {
-    let mirror = Mirror::new(registry);
-    mirror.produce();
-    let total = mirror.count(PRODUCED);
-    assert!(total > CHANGES);
+/// The command that runs the home's mirror.toml.
+fn consume(home: &Home, bootstrap: &str, database: &Database) -> Command {
+    let mut command = home.command(&["consume", "--config", "mirror.toml", "--listen", "127.0.0.1:0"]);
+    command.env("AFTERCOMMIT_BROKER_URL", format!("kafka://{bootstrap}?session_timeout=5000"));
+    command.env("AFTERCOMMIT_DATABASE_URL", database.url());
+    command
+}
 
-    let mut instances = match &mirror.registry {
-        Some(registry) => mirror.start_during_outage(registry),
-        None => (0..INSTANCES).map(|_| mirror.consume()).collect(),
-    };
-    for kill in 1..=KILLS {
-        instances[0].until("progress", |_| mirror.reached(APPLIED, total / (KILLS + 2) * kill));
-        if kill == 2 {
-            mirror.kill_while_rows_are_locked(&mut instances);
-        } else {
-            mirror.kill_oldest(&mut instances);
-        }
-    }
-    instances[0].until("the last change", |_| mirror.reached(APPLIED, total));
-    let operator = mirror.kafka.operator().unwrap();
-    let messages: i64 = operator.ends(TOPIC).unwrap().into_values().map(|ends| ends.stable).sum();
-    instances[0].until("the last tombstone", |_| {
-        i64::from(mirror.count("inbox_messages")) == messages && mirror.count("inbox_failures") == 0
+fn is_paused_for(service: &Service, address: &str, field: &str) -> bool {
+    let causes = [format!("has no column for {field}"), format!("the field {field} does not fit")];
+    causes.iter().any(|cause| service.log().contains(cause)) && get(address, "/readyz").0 == 503
+}
+
+fn count(url: &str, rows: &str) -> i64 {
+    query(url, &format!("SELECT count(*)::text FROM {rows}"))[0].parse().unwrap()
+}
+
+/// Each row as a JSON object.
+fn rows(url: &str, table: &str) -> Vec<String> {
+    query(url, &format!("SET TimeZone = 'UTC'; SELECT to_jsonb(t)::text FROM {table} AS t"))
+}
+
+/// Compares [`rows`] by their key, which is `id` or `slug`. Values are compared as text, so no digit is lost.
+fn differences(original: &[String], copy: &[String]) -> Vec<String> {
+    let [original, copy] = [original, copy].map(|rows| {
+        let rows = rows.iter().map(|row| serde_json::from_str::<BTreeMap<&str, &RawValue>>(row).unwrap());
+        BTreeMap::from_iter(rows.map(|row| (row.get("id").unwrap_or_else(|| &row["slug"]).to_string(), row)))
     });
-    instances.into_iter().for_each(|instance| drop(instance.stop()));
-
-    mirror.assert_equal("TABLE products", "TABLE products_copy");
-    let numbered = |rows| format!("SELECT id, rank() OVER (PARTITION BY id ORDER BY n), change FROM {rows}");
-    mirror.assert_equal(&numbered(PRODUCED), &numbered(APPLIED));
+    let mut found = Vec::new();
+    for key in BTreeSet::from_iter(original.keys().chain(copy.keys())) {
+        let (Some(original), Some(copy)) = (original.get(key), copy.get(key)) else {
+            found.push(format!(
+                "row {key} is only in the {}",
+                if copy.contains_key(key) { "copy" } else { "original" }
+            ));
+            continue;
+        };
+        for column in BTreeSet::from_iter(original.keys().chain(copy.keys())) {
+            let [expected, actual] =
+                [original, copy].map(|row| row.get(column).map_or("absent", |it| it.get()));
+            if without_trailing_zeros(expected) != without_trailing_zeros(actual) {
+                found.push(format!("row {key}: {column} is {actual:.60} instead of {expected:.60}"));
+            }
+        }
+    }
+    found
 }
 
-#[test]
-fn copy_from_json_equals_the_original() {
-    assert_copy_equals_original(None);
-}
-
-#[test]
-fn copy_from_avro_equals_the_original() {
-    assert_copy_equals_original(Some(apicurio::Node::start().unwrap()));
+/// Debezium removes them from a `numeric` that has no declared scale.
+fn without_trailing_zeros(json: &str) -> &str {
+    if json.contains('.') { json.trim_end_matches('0').trim_end_matches('.') } else { json }
 }

@@ -18,7 +18,7 @@ fn node() -> &'static Node {
     })
 }
 
-pub(super) fn address() -> String {
+pub(crate) fn address() -> String {
     node().bootstrap()
 }
 
