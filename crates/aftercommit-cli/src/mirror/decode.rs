@@ -47,12 +47,11 @@ pub(crate) fn decode(
 
 /// The type for a new column that holds this field.
 pub(crate) fn column_type(field: &Field, database: DatabaseKind) -> String {
-    let (whole, item) = match &field.schema {
-        Some(schema) => (schema.value_type, schema.items.as_ref().map(|items| items.value_type)),
-        None => {
-            let first = items(&field.json).and_then(|items| items.into_iter().find(|item| *item != "null"));
-            (infer::by_shape(&field.json), first.map(infer::by_shape))
-        }
+    let (whole, item) = if let Some(schema) = &field.schema {
+        (schema.value_type, schema.items.as_ref().map(|items| items.value_type))
+    } else {
+        let first = items(&field.json).and_then(|items| items.into_iter().find(|item| *item != "null"));
+        (infer::by_shape(&field.json), first.map(infer::by_shape))
     };
     match (whole, database) {
         (Type::Array, DatabaseKind::Postgres) => format!("{}[]", item.unwrap_or(Type::Text).sql(database)),

@@ -272,9 +272,13 @@ fn is_envelope(object: &Object<'_>, source: &Object<'_>, schema: Option<&Schema>
         Some("Envelope") => true,
         Some("Value") => false,
         _ if source.number::<i64>("ts_ms").is_some() => true,
+        // Beside `op` alone, a string of JSON is a serialised row, because no member is left to be a key.
+        _ if object.0.iter().all(|(name, _)| matches!(&**name, "op" | "before" | "after")) => {
+            object.0.iter().any(|(_, json)| json.trim_start_matches('"').starts_with('{'))
+        }
         _ => {
             object.0.iter().all(|(name, _)| ENVELOPE.contains(&&**name))
-                && object.0.iter().any(|(_, json)| json.trim_start_matches('"').starts_with('{'))
+                && object.0.iter().any(|(_, json)| json.starts_with('{'))
         }
     }
 }

@@ -69,7 +69,10 @@ impl Context<'_> {
             // The default of the connector's `money.fraction.digits`.
             Kind::Decimal { .. } if self.type_name() == "money" => decimal(text, Some(2)),
             // SQLite does not enforce a declared scale or precision, but it still describes the original.
-            Kind::Decimal { scale } => decimal(text, scale.or(self.column.modifiers.get(1).copied())),
+            Kind::Decimal { scale } => {
+                let modifiers = &self.column.modifiers;
+                decimal(text, scale.or(modifiers.first().map(|_| modifiers.get(1).copied().unwrap_or(0))))
+            }
             Kind::Integer | Kind::Float | Kind::Double => decimal(text, None),
             Kind::Bytes if !text.is_empty() && is_hex() => Err(Doubt("hex or base64", "hex")),
             Kind::Bytes => Ok(Type::Base64),

@@ -61,7 +61,8 @@ fn timestamp(nanos: i128) -> Datum {
 pub(super) fn iso(text: &str, temporal: Temporal) -> Option<Datum> {
     let local = text.strip_suffix('Z').unwrap_or(text);
     Some(match temporal {
-        Temporal::ZonedTime | Temporal::Interval => Datum::Text(text.to_owned()),
+        Temporal::ZonedTime => Datum::Text(text.to_owned()),
+        Temporal::Interval => Datum::Text(iso_interval(text).unwrap_or_else(|| text.to_owned())),
         Temporal::Time => Datum::Time(iso_clock(local)?),
         _ if matches!(text, "infinity" | "-infinity") => Datum::Infinity { is_negative: text != "infinity" },
         Temporal::Date => date(iso_days(local)?),
@@ -78,6 +79,19 @@ pub(super) fn iso(text: &str, temporal: Temporal) -> Option<Datum> {
             }
         }
     })
+}
+
+/// `None` if the seconds need no correction.
+fn iso_interval(text: &str) -> Option<String> {
+    let (rest, seconds) = text.strip_suffix('S')?.rsplit_once('M')?;
+    let nanos = nanoseconds(seconds, 0).filter(|nanos| nanos % 1000 != 0)?;
+    Some(format!("{rest}M{}S", interval_seconds(nanos)))
+}
+
+/// Debezium passes an interval's microseconds through a float and cuts it to 9 digits, so 0.3 can arrive as 0.299999999.
+fn interval_seconds(nanos: i128) -> String {
+    let lost = if (nanos % 1000).abs() == 999 { nanos.signum() } else { 0 };
+    scaled(&(nanos + lost).to_string(), 9)
 }
 
 fn iso_days(text: &str) -> Option<i64> {
@@ -123,7 +137,7 @@ pub(super) fn structured(value: &Object<'_>, temporal: Temporal, column: Kind) -
             (0, 0, 0, Kind::Time { .. }) => Datum::Time(nanos),
             (years, months, days, _) => {
                 let (hours, seconds) = (nanos / (3600 * SECOND), nanos % (3600 * SECOND));
-                Datum::Text(format!("P{years}Y{months}M{days}DT{hours}H{}S", scaled(&seconds.to_string(), 9)))
+                Datum::Text(format!("P{years}Y{months}M{days}DT{hours}H{}S", interval_seconds(seconds)))
             }
         });
     }

@@ -90,6 +90,8 @@ fn times_are_read_in_every_precision_mode() {
         time.MicroDuration | | interval | -5 | Duration(-5)
         time.NanoDuration | | interval | 5000 | Duration(5)
         time.Interval | | interval | "P0Y1M0DT0H0M0S" | P0Y1M0DT0H0M0S
+        time.Interval | | interval | "P0Y0M0DT0H1M0.299999999S" | P0Y0M0DT0H1M0.300000000S
+        | | interval | "P0Y0M0DT0H0M-5.123456999S" | P0Y0M0DT0H0M-5.123457000S
         time.StructuredDuration | | interval | {"years":0,"months":1,"days":2,"hours":-3,"minutes":-1,"seconds":0,"nanos":-1000} | P0Y1M2DT-3H-60.000001000S"#,
     );
 }

@@ -21,6 +21,12 @@ fn event(body: &str) -> Event {
     parse(&Message::new(body.to_owned())).unwrap()
 }
 
+fn with_header(body: &'static str, name: &str, value: &'static str) -> Message {
+    let mut message = Message::new(body);
+    message.headers.append(name, value);
+    message
+}
+
 fn row(fields: &[Field]) -> String {
     Vec::from_iter(fields.iter().map(|field| format!("{}={}", field.name, field.json))).join(" ")
 }
@@ -55,7 +61,7 @@ fn flattened_delete_is_recognised_in_every_mode() {
     }
     let marked = [r#""__deleted":"true""#, r#""__deleted":true"#, r#""__op":"d""#]
         .map(|mark| Message::new(wrapped(&format!(r#"{{"id":1,{mark}}}"#))));
-    let headed = ["d", r#""d""#].map(|code| Message::new(r#"{"id":1}"#).with_header("__op", code));
+    let headed = ["d", r#""d""#].map(|code| with_header(r#"{"id":1}"#, "__op", code));
     for delete in marked.iter().chain(&headed).map(|message| parse(message).unwrap()) {
         assert_eq!((delete.operation, &*row(&delete.before)), (Operation::Delete, "id=1"));
     }
@@ -71,6 +77,7 @@ fn columns_named_like_an_envelope_are_columns() {
         (r#"{"schema":"public","payload":null}"#, 2),
         (r#"{"id":1,"schema":null,"payload":null}"#, 3),
         (r#"{"payload":"x"}"#, 1),
+        (r#"{"ts_ms":1,"op":"d","before":"{}","after":null}"#, 4),
         (&wrapped(r#"{"op":"d","before":{}}"#), 2),
         (&wrapped(r#"{"schema":null,"payload":null}"#), 2),
     ] {
@@ -113,8 +120,7 @@ fn key_is_a_row_a_scalar_or_unreadable() {
 
 #[test]
 fn other_key_has_the_types_of_the_key() {
-    let message =
-        Message::new("").with_key(wrapped(r#"{"id":1}"#)).with_header("__debezium.newkey", r#"{"id":2}"#);
+    let message = with_header("", "__debezium.newkey", r#"{"id":2}"#).with_key(wrapped(r#"{"id":1}"#));
     let other = parse(&message).unwrap().other_key;
     assert_eq!((&*row(&other), other[0].schema.as_ref().unwrap().value_type), ("id=2", Type::Date));
 }
