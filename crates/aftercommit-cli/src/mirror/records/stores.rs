@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use aftercommit::core::StoreError;
+use aftercommit::core::{ConsumerName, StoreError};
 use aftercommit::inbox::{InboxStore as _, Session as _};
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _, QueryBuilder, Row as _};
 use async_trait::async_trait;
@@ -155,12 +155,13 @@ macro_rules! impl_records {
                     let delete = |(name, _): &Record| {
                         format!("DELETE {within} name = {} AND {is_old}", SQL.text(name))
                     };
+                    let consumer = ConsumerName::new(&scope.consumer).map_err(std::io::Error::other)?;
                     for chunk in old.chunks(MAX_RECORDS) {
                         let sql = Vec::from_iter(chunk.iter().map(delete)).join("; ");
                         let mut session = self.open().await.map_err(std::io::Error::other)?;
                         session.begin().await.map_err(std::io::Error::other)?;
                         session.connection().execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
-                        session.commit().await.map_err(std::io::Error::other)?;
+                        session.prove_and_commit(&consumer, &[]).await.map_err(std::io::Error::other)?;
                     }
                     Ok(())
                 }

@@ -1,3 +1,4 @@
+use aftercommit::core::ConsumerName;
 use aftercommit::inbox::Session as _;
 use futures_util::future::join_all;
 
@@ -15,7 +16,7 @@ async fn append<S: Records>(store: &S, scope: &Scope, names: &[&str], text: &str
     assert!(records.iter().map(|(name, _)| name).eq(&names));
     records.iter_mut().for_each(|(_, value)| value.push_str(text));
     S::save(session.connection(), scope, &records).await.unwrap();
-    session.commit().await.unwrap();
+    session.prove_and_commit(&ConsumerName::new("c").unwrap(), &[]).await.unwrap();
 }
 
 async fn check<S: Records>(store: &S) {
