@@ -6,8 +6,9 @@ mod report;
 
 use std::time::Duration;
 
-use aftercommit::core::Finding;
+use aftercommit::core::{Broker, Finding};
 use aftercommit::{Retention, Subscription};
+use aftercommit_diagnostics::describe;
 use tokio_util::sync::CancellationToken;
 
 use self::report::{Area, Report};
@@ -97,19 +98,25 @@ impl Subject {
         self.check(None).await.map_or_else(failed, Report::into_findings)
     }
 
+    /// Whether the consumer derives its retention from the broker's, as one that has only mirrors does.
+    fn derives_retention(&self) -> bool {
+        self.retention.is_none()
+            && self.config.as_ref().is_some_and(|config| config.routed().next().is_none())
+    }
+
     /// With `stop`, it tells the terminal what it waits for.
     async fn check(&self, stop: Option<&CancellationToken>) -> Result<Report, CliError> {
         let (mut report, mut subscriptions) = (Report::default(), self.subscriptions.clone());
         // First, because the broker's check compares the retention with its own.
         // Every subscription has the same finding.
         let findings = Vec::from_iter(subscriptions.iter_mut().map(|it| check_retention(self.retention, it)));
-        if let Some(finding) = findings.into_iter().next() {
+        if let Some(finding) = findings.into_iter().next().filter(|_| !self.derives_retention()) {
             report.add(Area::Retention, finding);
         }
         match &self.broker {
             Some(url) => report.add_result(
                 Area::Broker,
-                wait(stop, "the broker", check_broker(url, &subscriptions)).await,
+                wait(stop, "the broker", check_broker(url, subscriptions, self.derives_retention())).await,
             )?,
             None => report.add(Area::Broker, [not_given("broker")]),
         }
@@ -161,7 +168,34 @@ fn check_retention(age: Option<Duration>, subscription: &mut Subscription) -> Op
         .then(|| Finding::risk(place, what, "raise it to more than the longest outage, such as 7d"))
 }
 
-async fn check_broker(url: &str, subscriptions: &[Subscription]) -> Result<Vec<Finding>, CliError> {
+/// Gives the subscriptions the retention that a mirror would choose.
+async fn derive_retention(
+    broker: &dyn Broker,
+    subscriptions: &mut [Subscription],
+) -> Result<Option<Finding>, CliError> {
+    const PLACE: &str = "the inbox retention";
+    let derived = Retention::for_sources(broker, &Vec::from_iter(&*subscriptions)).await;
+    Ok(match derived {
+        Ok(Some(retention)) => {
+            subscriptions.iter_mut().try_for_each(|it| retention.apply_to(it))?;
+            None
+        }
+        Ok(None) => Some(Finding::warn(
+            PLACE,
+            "no limit on redeliveries is known, so inbox records are kept for ever, which is safe, and their table keeps growing",
+            "limit how long the source keeps messages",
+        )),
+        Err(error) => {
+            Some(Finding::unchecked(PLACE, describe(&error), "check that the source's settings can be read"))
+        }
+    })
+}
+
+async fn check_broker(
+    url: &str,
+    mut subscriptions: Vec<Subscription>,
+    derives_retention: bool,
+) -> Result<Vec<Finding>, CliError> {
     require_queue_file(url).await?;
     let broker =
         aftercommit::connect(url).await.map_err(CliError::context("failed to connect to the broker"))?;
@@ -176,7 +210,11 @@ async fn check_broker(url: &str, subscriptions: &[Subscription]) -> Result<Vec<F
     let timed_out =
         |_| CliError::failed(format!("no response within {BROKER_TIMEOUT:?}"), "check the broker's health");
     let mut findings = Vec::new();
-    for subscription in subscriptions {
+    if derives_retention {
+        let derived = tokio::time::timeout(BROKER_TIMEOUT, derive_retention(&*broker, &mut subscriptions));
+        findings.extend(derived.await.map_err(timed_out)??);
+    }
+    for subscription in &subscriptions {
         let checked =
             tokio::time::timeout(BROKER_TIMEOUT, broker.diagnose(subscription)).await.map_err(timed_out)?;
         findings.extend(checked.map_err(CliError::context("failed to check the broker"))?);

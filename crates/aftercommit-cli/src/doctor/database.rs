@@ -5,7 +5,7 @@ use aftercommit::core::{Finding, Severity};
 
 use super::Subject;
 use crate::consume::check_statements;
-use crate::database::{Database, DatabaseLabel, Purpose};
+use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::error::CliError;
 
 pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, CliError> {
@@ -29,6 +29,9 @@ pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, 
         Err(CliError::InvalidLine(what)) => {
             findings.push(Finding::refuse("the config file", what, "correct that line"))
         }
+        Err(CliError::Usage(what)) => {
+            findings.push(Finding::refuse("the config file", what, "correct the table or the config file"))
+        }
         other => other?,
     }
     Ok(findings)
@@ -36,7 +39,8 @@ pub(super) async fn check(url: &str, subject: &Subject) -> Result<Vec<Finding>, 
 
 async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>, CliError> {
     let (admin, mut uses) = (database.admin()?, Uses::default());
-    (uses.subscriptions, uses.retention) = (&subject.subscriptions, subject.retention.is_some());
+    (uses.subscriptions, uses.retention) =
+        (&subject.subscriptions, subject.retention.is_some() || subject.derives_retention());
     (uses.skips_outbox, uses.may_be_operator) = (subject.config.is_some(), subject.may_be_operator);
     let mut findings =
         admin.inbox().diagnose().await.map_err(CliError::context("failed to check the database"))?;
@@ -47,7 +51,20 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
         }
         findings.push(Finding::unchecked("failover", what, fix));
     }
-    Ok([findings, admin.check_tables(uses).await].concat())
+    findings.extend(admin.check_tables(uses).await);
+    if subject.config.as_ref().is_some_and(|config| !config.mirrors.is_empty())
+        && let Err(error) = with_store!(database, |store| store.mirror_table().await)
+    {
+        let (place, what) = ("the mirror's state", error.to_string());
+        findings.push(if error.is_retryable() {
+            return Err(CliError::context("failed to check the database")(error));
+        } else if subject.may_be_operator && !admin.can_consume().await {
+            Finding::unchecked(place, what, OTHER_ROLE_FIX)
+        } else {
+            Finding::refuse(place, what, "run `aftercommit migrate`, or grant those privileges")
+        });
+    }
+    Ok(findings)
 }
 
 fn accepted(finding: Finding) -> Finding {
