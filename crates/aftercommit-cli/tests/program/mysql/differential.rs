@@ -3,6 +3,7 @@
 //! `AFTERCOMMIT_SEED` selects other cases.
 
 mod columns;
+mod init;
 mod random;
 
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use crate::job::Job;
 on_both_servers!(
     random_values_match_their_literal_form: |url| super::under_each_url(url, super::values),
     random_expressions_match_their_literal_form: |url| super::under_each_url(url, super::expressions),
-    random_values_through_init_match_their_literal_form: |url| super::under_each_url(url, super::init),
+    random_values_through_init_match_their_literal_form: |url| super::under_each_url(url, super::init::run),
 );
 
 /// A URL's query, and the statement that gives the client the same session.
@@ -136,9 +137,13 @@ impl Trial {
     }
 
     fn configure(&self, job: &Job, config: &str) {
+        self.write_config(job, &format!("id = '/id'\n{SETTLING}{config}"));
+    }
+
+    fn write_config(&self, job: &Job, config: &str) {
         let common =
             format!("consumer = 'c'\nbroker = 'sqlqueue:queue.db'\nsource = 's'\ndatabase = '{}'", self.url);
-        fs::write(job.home.path("c.toml"), format!("{common}\nid = '/id'\n{SETTLING}{config}")).unwrap();
+        fs::write(job.home.path("c.toml"), format!("{common}\n{config}")).unwrap();
     }
 
     /// Sends a few messages to a route for each template.
@@ -174,11 +179,17 @@ impl Trial {
             }
         }
         self.configure(job, &config);
-        self.compare(job, &cases, columns);
+        self.compare(job, &cases, columns, consume_all);
     }
 
     /// A case's id is its index.
-    fn compare(&mut self, job: &Job, cases: &[Case], columns: &[String]) {
+    fn compare(
+        &mut self,
+        job: &Job,
+        cases: &[Case],
+        columns: &[String],
+        send: fn(&Job, Vec<String>) -> BTreeMap<usize, String>,
+    ) {
         let is_clean = Vec::from_iter(cases.iter().map(|case| {
             let applied = self.client.apply(&case.literal);
             // The client refuses a literal that another operand's character set lacks. `consume` may widen that operand instead.
@@ -188,16 +199,11 @@ impl Trial {
             }
             applied == Ok(true)
         }));
-        consume(job, cases.iter().map(|case| case.body.to_string()).collect());
-        let mut by_id = |sql: String| -> BTreeMap<usize, String> {
-            let split =
-                |row: &String| row.split_once('|').map(|(id, rest)| (id.parse().unwrap(), rest.to_owned()));
-            self.client.rows(&sql).unwrap().iter().filter_map(split).collect()
-        };
+        let causes = send(job, cases.iter().map(|case| case.body.to_string()).collect());
         let values = String::from_iter(columns.iter().map(|column| format!(", CAST({column} AS binary)")));
-        let [bound, literal] =
-            ["bound", "literal"].map(|it| by_id(format!("SELECT concat_ws('|', id, ''{values}) FROM {it}")));
-        let causes = by_id("SELECT concat(message_id, '|', last_error) FROM inbox_failures".to_owned());
+        let [bound, literal] = ["bound", "literal"].map(|it| {
+            by_id(&self.client.rows(&format!("SELECT concat_ws('|', id, ''{values}) FROM {it}")).unwrap())
+        });
         let differs = |(id, case): &(usize, &Case)| match bound.get(id) {
             None => is_clean[*id] && !case.may_fail || !causes.contains_key(id),
             stored => stored != literal.get(id),
@@ -219,6 +225,19 @@ impl Trial {
             cases.len()
         );
     }
+}
+
+fn by_id(rows: &[String]) -> BTreeMap<usize, String> {
+    rows.iter()
+        .filter_map(|row| row.split_once('|'))
+        .map(|(id, rest)| (id.parse().unwrap(), rest.to_owned()))
+        .collect()
+}
+
+/// Returns the cause of each dead letter.
+fn consume_all(job: &Job, lines: Vec<String>) -> BTreeMap<usize, String> {
+    consume(job, lines);
+    by_id(&job.rows("SELECT concat(message_id, '|', last_error) FROM inbox_failures"))
 }
 
 /// The definitions of a column of each type, and their names.
@@ -257,44 +276,4 @@ fn expressions(trial: &mut Trial) {
         format!("INSERT INTO {{table}} SELECT {{id}},{before}({sql}){after} FROM operands")
     });
     trial.compare_templates(&job, &templates, &["v".to_owned()]);
-}
-
-/// `init` gets plain events or Debezium's, and a sample with values or nulls. Only after nulls may it refuse a value.
-fn init(trial: &mut Trial) {
-    let (definitions, names) = all_columns();
-    for (is_debezium, has_nulls) in [(false, false), (false, true), (true, false), (true, true)] {
-        let job = trial.job(&definitions);
-        let event = |id: usize, row: Value| match is_debezium {
-            true => json!({ "id": id, "op": "c", "after": row, "source": { "connector": "mysql" } }),
-            false => row,
-        };
-        let row = |id: usize| {
-            Value::from_iter(names.iter().map(|it| (it.as_str(), Value::Null)).chain([("id", json!(id))]))
-        };
-        let (mut sample, mut cases) = (row(0), Vec::new());
-        for (name, column) in names.iter().zip(COLUMNS) {
-            for _ in 0..3 {
-                let (id, Argument { json, sql }) =
-                    (cases.len(), columns::value(column, is_debezium, &mut trial.random));
-                let mut row = row(id);
-                row[name] = json;
-                if !has_nulls {
-                    sample[name] = row[name].clone();
-                }
-                let literal = format!("INSERT INTO literal (id, {name}) VALUES ({id}, {sql})");
-                cases.push(Case { body: event(id, row), literal, may_fail: has_nulls });
-            }
-        }
-        fs::write(job.home.path("sample.json"), event(0, sample).to_string()).unwrap();
-        let written =
-            job.home.run(&["init", "--sample", "sample.json", "--table", "bound", "--database", &trial.url]);
-        let written = written.expect(0).out;
-        let event_type = if is_debezium { "type = '/op'" } else { "" };
-        trial.configure(
-            &job,
-            &format!("{event_type}\nmax_batch = 100{}", &written[written.find("\n[on.").unwrap()..]),
-        );
-        trial.compare(&job, &cases, &names);
-        job.rows("DROP TABLE bound, literal; DELETE FROM inbox_messages; DELETE FROM inbox_failures");
-    }
 }

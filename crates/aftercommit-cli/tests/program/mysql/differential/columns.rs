@@ -53,6 +53,8 @@ pub(super) fn value(column: &str, is_debezium: bool, random: &mut Random) -> Arg
     let [precision, scale] =
         [precision, scale].map(|it| it.and_then(|it| it.parse::<usize>().ok()).unwrap_or(0));
     let encoded = |bytes: &[u8], sql: String| Argument { sql, ..Argument::bytes(bytes) };
+    // Debezium sends no more digits than the column has.
+    let step = if is_debezium && precision == 0 { 1000 } else { 1 };
     match base {
         "boolean" => Argument::plain(json!(random.next(any::<bool>()))),
         "bit" if precision == 1 => Argument::plain(json!(random.next(any::<bool>()))),
@@ -86,13 +88,15 @@ pub(super) fn value(column: &str, is_debezium: bool, random: &mut Random) -> Arg
         "time" => Argument::text(&random.next("1[0-9]:[0-5][0-9]:07\\.[0-9]{6}")),
         // The clock's time, whatever the session's zone.
         "datetime" if is_debezium => {
-            let millis = random.millis();
+            let millis = random.millis() / step * step;
             let sql = format!("TIMESTAMP '1970-01-01 00:00:00' + INTERVAL {millis}000 MICROSECOND");
             Argument { json: json!(if precision > 3 { millis * 1000 } else { millis }), sql }
         }
         "datetime" if precision == 0 => Argument::text(&random.next("19[0-9]{2}-0[1-9]-1[0-9] 10:30:00")),
         "datetime" => Argument::instant(random.millis(), precision == 6),
-        "timestamp" => Argument::instant(random.millis(), is_debezium || precision == 0),
+        "timestamp" => Argument::instant(random.millis() / step * step, is_debezium || precision == 0),
+        // Debezium pads it to the column's length.
+        "binary" if is_debezium => Argument::bytes(&[random.bytes(0..5), vec![0; 4]].concat()[..4]),
         "binary" | "varbinary" | "blob" => Argument::bytes(&random.bytes(0..5)),
         "enum" | "set" => Argument::text(random.of(&["a", "b", "a,b"])),
         "json" => {
