@@ -69,12 +69,21 @@ pub(crate) struct Mirror {
     /// By field, for events without a schema.
     pub(crate) types: BTreeMap<String, Type>,
     pub(crate) placeholder: String,
+    /// Whether events may come from several tables, such as shards.
+    pub(crate) merges: bool,
 }
 
 impl Mirror {
     pub(crate) fn new(table: String) -> Self {
         let placeholder = DEFAULT_PLACEHOLDER.to_owned();
-        Self { table, exclude: Vec::new(), rename: BTreeMap::new(), types: BTreeMap::new(), placeholder }
+        Self {
+            table,
+            exclude: Vec::new(),
+            rename: BTreeMap::new(),
+            types: BTreeMap::new(),
+            placeholder,
+            merges: false,
+        }
     }
 
     /// The name of a field's column; `None` if the field is excluded.

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::environment::expand_name;
-use super::table::Entry;
+use super::table::{Entry, flag};
 use crate::error::CliError;
 use crate::mirror::Mirror;
 use crate::mirror::schema::Type;
 
-/// `mirror`, `exclude`, `rename`, `types` and `placeholder`.
-pub(super) type Keys<'a> = [Option<Entry<'a>>; 5];
+/// `mirror`, `exclude`, `rename`, `types`, `placeholder` and `merge`.
+pub(super) type Keys<'a> = [Option<Entry<'a>>; 6];
 
 pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
-    let [Some(table), exclude, rename, types, placeholder] = keys else {
+    let [Some(table), exclude, rename, types, placeholder, merge] = keys else {
         let stray = keys.iter().flatten().next();
         return stray.map_or(Ok(None), |it| {
             Err(it.at.error("it belongs beside `mirror = \"TABLE\"`; move or remove it"))
@@ -26,6 +26,7 @@ pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
     if let Some(entry) = placeholder {
         mirror.placeholder = entry.parse(not_empty)?;
     }
+    mirror.merges = flag(merge.clone(), false)?;
     Ok(Some(mirror))
 }
 
@@ -53,10 +54,10 @@ fn not_empty(text: &str) -> Result<String, String> {
 pub(super) fn refuse_unused(keys: [Option<&Entry<'_>>; 6]) -> Result<(), CliError> {
     let is_default =
         |entry: &Entry<'_>| entry.name == "id" && matches!(entry.text(), Ok("position" | "native"));
-    let unused = keys.into_iter().flatten().find(|entry| !is_default(entry));
-    unused.map_or(Ok(()), |it| {
-        Err(it.at.error("a mirror does not use it, and every source is mirrored; remove it"))
-    })
+    let unused = Vec::from_iter(keys.into_iter().flatten().filter(|entry| !is_default(entry)));
+    let Some(first) = unused.first() else { return Ok(()) };
+    let names = Vec::from_iter(unused.iter().map(|entry| format!("`{}`", entry.name))).join(", ");
+    Err(first.at.error(format!("a mirror does not use it, and every source is mirrored; remove {names}")))
 }
 
 #[cfg(test)]

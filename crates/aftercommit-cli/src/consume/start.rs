@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit::core::ConfigError;
 use aftercommit::core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit::inbox::{InboxStore, RetentionStore};
-use aftercommit::{Consumer, Retention, Running};
+use aftercommit::{Consumer, ConsumerError, Retention, Running};
+use futures_util::{StreamExt as _, stream};
 
 use super::handler::{self, BuildConsumer, SqlHandler};
 use super::progress::Effects;
@@ -15,6 +17,9 @@ use crate::mirror::{self, Maintenance, MirrorHandler, MirrorStore};
 
 /// Within Prometheus's usual scrape interval.
 const LAG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Each start uses a database connection.
+const CONCURRENT_STARTS: usize = 4;
 
 /// The least that the library accepts.
 const MIN_MEMORY_BUDGET: usize = 1 << 20;
@@ -68,21 +73,15 @@ impl Job<'_> {
                     .on_committed(move |_| effects.applied());
             consumers.push((consumer, vec![subscription.clone()]));
         }
-        let mut running: Option<Running> = None;
-        for (consumer, subscriptions) in consumers {
-            let consumer = retention
+        let starts = consumers.into_iter().map(|(consumer, subscriptions)| {
+            let consumer = self.with_limits(consumer, subscriptions.len());
+            retention
                 .into_iter()
-                .fold(self.with_limits(consumer, subscriptions.len()), Consumer::retention);
-            running = match (running, consumer.start_all(Arc::clone(&broker), subscriptions).await) {
-                (Some(earlier), Err(error)) => {
-                    earlier.until(async {}).await.map_err(failed)?;
-                    return Err(failed(error));
-                }
-                (earlier, next) => Some(earlier.into_iter().fold(next.map_err(failed)?, Running::join)),
-            };
-        }
-        let running = running.ok_or_else(|| CliError::Usage("the config file has no source".to_owned()))?;
-        Ok((running, mirrors))
+                .fold(consumer, Consumer::retention)
+                .start_all(Arc::clone(&broker), subscriptions)
+        });
+        let results = stream::iter(starts).buffered(CONCURRENT_STARTS).collect().await;
+        Ok((all_or_none(results).await.map_err(failed)?, mirrors))
     }
 
     async fn for_statements<S: BuildConsumer>(
@@ -121,5 +120,15 @@ impl Job<'_> {
             consumer = consumer.lanes(lanes);
         }
         consumer
+    }
+}
+
+/// Joins the consumers, or shuts them down if one has failed to start.
+async fn all_or_none(results: Vec<Result<Running, ConsumerError>>) -> Result<Running, ConsumerError> {
+    let (started, errors): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);
+    match (started.into_iter().flatten().reduce(Running::join), errors.into_iter().find_map(Result::err)) {
+        (Some(running), None) => Ok(running),
+        (Some(running), Some(error)) => running.until(async {}).await.and(Err(error)),
+        (None, error) => Err(error.unwrap_or(ConfigError::Empty { what: "the list of sources" }.into())),
     }
 }

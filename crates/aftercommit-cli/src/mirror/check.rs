@@ -13,6 +13,7 @@ use super::translate::Translator;
 use super::{Mirror, MirrorStore};
 use crate::database::{Database, with_store};
 use crate::error::CliError;
+use crate::output;
 
 pub(super) async fn describe<S: MirrorStore>(
     db: &mut S::Connection,
@@ -36,11 +37,18 @@ pub(crate) async fn check<S: MirrorStore>(store: &S, mirror: &Mirror) -> Result<
     session.begin().await.map_err(failed)?;
     let checked = async {
         let table = describe::<S>(session.connection(), mirror).await?;
-        match S::foreign_keys(session.connection(), &table).await?.cascading {
+        let dependencies = S::dependencies(session.connection(), &table).await?;
+        if let Some(trigger) = dependencies.trigger {
+            output::warn(format!(
+                "warning: {} differs from its original if the trigger {trigger} changes its rows; if so, drop the trigger",
+                table.quoted
+            ));
+        }
+        match dependencies.cascading {
             // Tables are mirrored independently, so a parent's delete can arrive after the rows of its successor.
             Some(name) => Err(MirrorError::Mismatch(format!(
-                "its foreign key {name} could change rows that the original has; remove the ON DELETE action, whose effects \
-                 arrive as events"
+                "its foreign key {name} could change rows that the original has; remove the ON DELETE and ON UPDATE \
+                 actions, whose effects arrive as events"
             ))),
             None => Ok(table),
         }
@@ -74,12 +82,19 @@ pub(crate) async fn review(
     let table = with_store!(database, |store| check(store, mirror).await)?;
     let translator = Translator { mirror, table: &table };
     let refusal = events.iter().filter(|it| !it.after.is_empty()).find_map(|it| translator.action(it).err());
-    let replaced_null = events.iter().find_map(|event| replaced_null_warning(mirror, event));
-    Ok(refusal.map(|error| inert(error).to_string()).into_iter().chain(replaced_null).collect())
+    let converter = events.iter().find_map(|event| converter_warning(mirror, event));
+    Ok(refusal.map(|error| inert(error).to_string()).into_iter().chain(converter).collect())
 }
 
-/// An event does not show whether its converter has replaced a NULL.
-pub(super) fn replaced_null_warning(mirror: &Mirror, event: &Event) -> Option<String> {
+/// Warns of what the connector's converter may have lost, which no event shows.
+pub(super) fn converter_warning(mirror: &Mirror, event: &Event) -> Option<String> {
+    if event.after.iter().any(|field| field.schema.is_none()) {
+        return Some(format!(
+            "the events of {} have no schema, so a change of a decimal's scale would go unnoticed; in the connector, set \
+             value.converter.schemas.enable=true and value.converter.replace.null.with.default=false",
+            mirror.table
+        ));
+    }
     let field =
         event.after.iter().find(|it| it.may_be_replaced_null() && mirror.column_name(&it.name).is_some())?;
     Some(format!(

@@ -45,6 +45,8 @@ pub(crate) struct Event {
     pub(crate) key: Result<Vec<Field>, String>,
     /// In a key change, a delete's new key or an insert's old one.
     pub(crate) other_key: Vec<Field>,
+    /// The original's name, after its schema or else its database.
+    pub(crate) table: Option<String>,
     /// When the original changed, in milliseconds since 1970.
     pub(crate) time: Option<i64>,
     /// Zero and the LSN, or the binlog file's number and the position in it.
@@ -105,6 +107,7 @@ impl Parser {
             after: Vec::new(),
             other_key: self.other_key(message, key.as_deref().unwrap_or_default()).unwrap_or_default(),
             key,
+            table: None,
             time: None,
             log_position: None,
         };
@@ -240,6 +243,8 @@ impl Event {
         }
         let binlog = || Some((source.text("file")?.rsplit('.').next()?.parse().ok()?, source.number("pos")?));
         self.log_position = source.number("lsn").map(|lsn| (0, lsn)).or_else(binlog);
+        let namespace = source.text("schema").or_else(|| source.text("db")).unwrap_or_default();
+        self.table = source.text("table").map(|table| format!("{namespace}.{table}"));
         self.time = source.number("ts_ms");
         Ok(())
     }

@@ -7,7 +7,7 @@ use aftercommit::core::{BoxError, Origin};
 use aftercommit::{BatchHandler, Consumer, Converter, Failure, Handled, IdPolicy, Message};
 use async_trait::async_trait;
 
-use super::check::replaced_null_warning;
+use super::check::converter_warning;
 use super::event::{Event, Operation, Parser};
 use super::records::Scope;
 use super::state::{PARTITION, State, digest};
@@ -101,7 +101,7 @@ impl<S: MirrorStore> BatchHandler<S> for MirrorHandler<S> {
             ));
         }
         if !self.has_warned.load(Ordering::Relaxed)
-            && let Some(warning) = replaced_null_warning(&self.mirror, &event)
+            && let Some(warning) = converter_warning(&self.mirror, &event)
         {
             self.has_warned.store(true, Ordering::Relaxed);
             output::warn(format!("warning: {warning}"));
@@ -130,7 +130,11 @@ impl<S: MirrorStore> BatchHandler<S> for MirrorHandler<S> {
             let count = writer.apply(&events).await?;
             writer.finish().await.map(|()| vec![Handled::Applied; count])
         };
-        applied.await.map_err(|error| error.into_failure(&self.store, &self.mirror.table))
+        applied.await.map_err(|error| match error.into_failure(&self.store, &self.mirror.table) {
+            // The cause may be a batch's short lock timeout. The first message now runs alone, which spends no attempt.
+            failure if messages.len() > 1 && failure.is_stated() => Failure::transient(failure.chain()),
+            failure => failure,
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit::Health;
-use aftercommit::core::{BoxError, Signal, inert};
+use aftercommit::core::{BoxError, ConsumerName, Signal, inert};
 use aftercommit::inbox::Session as _;
 use aftercommit_diagnostics::describe;
 use metrics::gauge;
@@ -105,7 +105,7 @@ impl<S: MirrorStore> Maintenance<S> {
         };
         let retried = retried.await;
         if retried.is_ok() {
-            session.commit().await?
+            session.prove_and_commit(&ConsumerName::new(&self.scope.consumer)?, &[]).await?
         } else {
             session.rollback().await?
         }

@@ -60,7 +60,8 @@ async fn mirror<S: MirrorStore>(
     original: &Original,
     random: &mut StdRng,
 ) -> Option<Vec<String>> {
-    let scope = scope(store, &Subscription::new("c", format!("s{seed}")).unwrap()).await.unwrap();
+    let subscription = Subscription::new("c", format!("s{seed}")).unwrap();
+    let scope = scope(store, &subscription).await.unwrap();
     let mirror = Mirror::new(table.to_owned());
     let maintenance = Maintenance::new(store.clone(), mirror.clone(), scope.clone());
     let handler = MirrorHandler::new(store.clone(), mirror, scope, Decoder::new(1), "kafka");
@@ -77,7 +78,7 @@ async fn mirror<S: MirrorStore>(
         match handler.handle(session.connection(), &messages).await {
             Ok(_) if random.random_bool(0.1) => session.rollback().await.unwrap(),
             Ok(handled) => {
-                session.commit().await.unwrap();
+                session.prove_and_commit(&subscription.consumer, &[]).await.unwrap();
                 done += handled.len();
             }
             Err(failure) => {

@@ -44,6 +44,8 @@ pub(super) struct Source {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Partition {
+    /// The table of the first event that wrote a row.
+    pub(super) original: Option<String>,
     /// The newest event that wrote a row.
     pub(super) newest: Option<Position>,
     /// Events before it are skipped.

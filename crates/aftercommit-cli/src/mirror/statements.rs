@@ -37,6 +37,22 @@ pub(super) async fn write<S: Target>(
     })
 }
 
+pub(super) async fn delete_all<S: Target>(db: &mut S::Connection, table: &Table) -> Result<(), MirrorError> {
+    S::savepoint(db, Savepoint::Set).await?;
+    match S::delete_all(db, table).await {
+        Ok(()) => Ok(S::savepoint(db, Savepoint::Release).await?),
+        Err(error) if S::is_conflict(&error) => {
+            S::savepoint(db, Savepoint::RollBack).await?;
+            Err(MirrorError::Mismatch(format!(
+                "failed to truncate {}: {}; the mirror resumes once that foreign key or its rows are gone",
+                table.quoted,
+                describe(&error)
+            )))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
 async fn run<S: Target>(
     db: &mut S::Connection,
     table: &Table,

@@ -48,6 +48,9 @@ pub(crate) struct Column {
     /// PostgreSQL: whether it is `GENERATED ALWAYS AS IDENTITY`, which no update can set.
     #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
     pub(crate) is_identity: bool,
+    /// PostgreSQL: whether it is the first column of the primary key's index.
+    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
+    pub(crate) leads_key: bool,
 }
 
 /// What a column holds. `digits` counts those of a second's fraction, with the database's default; `None` if it has no limit.
@@ -115,6 +118,7 @@ impl Column {
             collation: None,
             cast: String::new(),
             is_identity: false,
+            leads_key: false,
         };
         column.kind = match database {
             DatabaseKind::Postgres => column.postgres_kind(),

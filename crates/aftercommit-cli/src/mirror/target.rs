@@ -58,11 +58,13 @@ fn names(columns: &[&Column]) -> String {
     list(columns, ", ", |_, column| Some(column.quoted.clone()))
 }
 
-pub(crate) struct ForeignKeys {
-    /// Whether any refers to the table.
+pub(crate) struct Dependencies {
+    /// Whether a foreign key refers to the table.
     pub(crate) is_referenced: bool,
-    /// Names one of the table's own that deletes or changes its rows when their parent is deleted.
+    /// Names one of the table's own that deletes or changes its rows when their parent changes.
     pub(crate) cascading: Option<String>,
+    /// Names a trigger that can change a row as it is written.
+    pub(crate) trigger: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -95,7 +97,7 @@ pub(crate) trait Target: InboxStore + Clone {
     /// Reads the definition, which then cannot change until the transaction ends. Fails if the table does not exist.
     async fn describe(db: &mut Self::Connection, name: &str) -> Result<Table, sqlx::Error>;
 
-    async fn foreign_keys(db: &mut Self::Connection, table: &Table) -> Result<ForeignKeys, sqlx::Error>;
+    async fn dependencies(db: &mut Self::Connection, table: &Table) -> Result<Dependencies, sqlx::Error>;
 
     /// Updates the rows with these keys, and inserts the others. It changes no row with another key.
     async fn upsert(db: &mut Self::Connection, table: &Table, rows: &Rows<'_>) -> Result<(), sqlx::Error>;

@@ -59,6 +59,23 @@ pub(super) struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
+    /// `known` is the table of the earlier events. Another table's delete would look like one of this table.
+    pub(super) fn check_original(self, event: &Event, known: Option<&String>) -> Result<(), MirrorError> {
+        match (event.operation, event.table.as_ref().zip(known)) {
+            (Operation::Truncate, _) if self.mirror.merges => Err(MirrorError::Invalid(
+                "one of the merged tables was truncated; delete its rows from the copy, and discard this message".to_owned(),
+            )),
+            (operation, Some((table, known))) if table != known && operation != Operation::Other && !self.mirror.merges => {
+                Err(MirrorError::Invalid(format!(
+                    "the event is from {}, but the earlier ones are from {}; give each table its own source, or if both belong \
+                     in {}, set merge = true in the config file",
+                    readable(table, MAX_QUOTED), readable(known, MAX_QUOTED), self.table.quoted
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn action(self, event: &Event) -> Result<Action, MirrorError> {
         let message_key = event.key.as_deref().unwrap_or_default();
         let (changes, old, new) = match event.operation {

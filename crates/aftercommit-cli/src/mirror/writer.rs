@@ -34,7 +34,7 @@ struct Step<'a> {
     position: Position,
     /// See [`Partition::deleted`](super::state::Partition::deleted).
     deleted: Option<String>,
-    is_upsert: bool,
+    event: &'a Event,
     action: Action,
 }
 
@@ -112,24 +112,21 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
         let translator = Translator { mirror: self.mirror, table: &self.table };
         let mut last_deleted: HashMap<_, _> =
             self.state.partitions.iter().map(|(name, it)| (name, it.deleted.clone())).collect();
+        let mut original = self.state.partitions.values().find_map(|it| it.original.as_ref());
         let mut steps = Vec::with_capacity(events.len());
         for Received { event, partition, key } in events {
             let deleted = (event.operation == Operation::Delete).then(|| digest(*key));
             let previous = last_deleted.insert(partition, deleted.clone()).flatten();
             // After its delete, a tombstone adds nothing, so its key may have any format.
             let is_redundant = event.operation == Operation::Tombstone && previous == Some(digest(*key));
-            let action = match if is_redundant { Ok(Action::NONE) } else { translator.action(event) } {
+            let action = if is_redundant { Ok(Action::NONE) } else { translator.action(event) };
+            let action = match translator.check_original(event, original).and(action) {
                 Err(_) if !steps.is_empty() => break,
                 action => action?,
             };
+            original = original.or(event.table.as_ref().filter(|_| event.operation == Operation::Upsert));
             let position = Position { time: event.time, log: event.log_position };
-            steps.push(Step {
-                partition,
-                position,
-                deleted,
-                is_upsert: event.operation == Operation::Upsert,
-                action,
-            });
+            steps.push(Step { partition, position, deleted, event, action });
         }
         Ok(steps)
     }
@@ -149,7 +146,10 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
     fn record(&mut self, step: &Step<'_>) {
         let partition = self.state.partition(step.partition);
         partition.deleted.clone_from(&step.deleted);
-        partition.newest = partition.newest.max(step.is_upsert.then_some(step.position));
+        if step.event.operation == Operation::Upsert {
+            partition.newest = partition.newest.max(Some(step.position));
+            partition.original = partition.original.take().or_else(|| step.event.table.clone());
+        }
     }
 
     async fn write(&mut self, changes: &[&Change]) -> Result<(), MirrorError> {
@@ -191,7 +191,7 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
                 self.table.quoted
             )));
         }
-        S::delete_all(self.db, &self.table).await?;
+        statements::delete_all::<S>(self.db, &self.table).await?;
         // A single partition needs only its own order, whatever the positions are.
         let skipped = (partitions.len() > 1).then_some(position);
         for partition in partitions.values_mut() {

@@ -75,6 +75,7 @@ on_both_servers!(
     first_start_may_write_to_the_outbox: |url| crate::statements::first_start_may_write_to_the_outbox(Some(url.to_owned())),
     init_writes_a_config_that_runs: super::init,
     retries_keep_the_order: super::order,
+    mirror_pauses_at_a_new_field: |url| crate::mirror_operation::pauses_at_a_new_field_and_resumes(Some(url.to_owned())),
     broken_statement_keeps_the_backlog: super::broken_statements,
     stock_stays_exact_through_kills: super::stock,
     lab_consumer_crash_passes: super::consumer_crash,

@@ -7,7 +7,7 @@ use aftercommit::sql::sqlx::{self, AssertSqlSafe, MySqlConnection, Row as _};
 use aftercommit_diagnostics::DatabaseKind::MySql;
 use async_trait::async_trait;
 
-use super::{ForeignKeys, Row, Rows, Savepoint, Target, list, names};
+use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
 use crate::mirror::table::{Column, Kind, Table, quote};
 
 const TABLE: &str = "SELECT table_schema, table_name, \
@@ -21,10 +21,13 @@ const COLUMNS: &str = "SELECT column_name, column_type, column_key = 'PRI', \
     coalesce(length(generation_expression), 0) > 0, collation_name \
     FROM information_schema.columns WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position LIMIT 4096";
 
-const FOREIGN_KEYS: &str = "SELECT EXISTS (SELECT 1 FROM information_schema.referential_constraints \
+const DEPENDENCIES: &str = "SELECT EXISTS (SELECT 1 FROM information_schema.referential_constraints \
     WHERE unique_constraint_schema = ? AND referenced_table_name = ?), \
     (SELECT min(constraint_name) FROM information_schema.referential_constraints \
-    WHERE constraint_schema = ? AND table_name = ? AND delete_rule IN ('CASCADE', 'SET NULL', 'SET DEFAULT'))";
+    WHERE constraint_schema = ? AND table_name = ? \
+    AND NOT (delete_rule IN ('NO ACTION', 'RESTRICT') AND update_rule IN ('NO ACTION', 'RESTRICT'))), \
+    (SELECT min(trigger_name) FROM information_schema.triggers \
+    WHERE event_object_schema = ? AND event_object_table = ? AND action_timing = 'BEFORE')";
 
 const SETTINGS: [&str; 2] = ["sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO'", "sql_safe_updates = 0"];
 
@@ -69,11 +72,15 @@ impl Target for MySqlInbox {
         Ok(Table { path, max_bytes, ..Table::new(MySql, quoted, columns) })
     }
 
-    async fn foreign_keys(db: &mut MySqlConnection, table: &Table) -> Result<ForeignKeys, sqlx::Error> {
+    async fn dependencies(db: &mut MySqlConnection, table: &Table) -> Result<Dependencies, sqlx::Error> {
         let (schema, name) = &table.path;
-        let row =
-            sqlx::query(FOREIGN_KEYS).bind(schema).bind(name).bind(schema).bind(name).fetch_one(db).await?;
-        Ok(ForeignKeys { is_referenced: row.try_get_unchecked(0)?, cascading: row.try_get_unchecked(1)? })
+        let query = (0..3).fold(sqlx::query(DEPENDENCIES), |query, _| query.bind(schema).bind(name));
+        let row = query.fetch_one(db).await?;
+        Ok(Dependencies {
+            is_referenced: row.try_get_unchecked(0)?,
+            cascading: row.try_get_unchecked(1)?,
+            trigger: row.try_get_unchecked(2)?,
+        })
     }
 
     /// ON DUPLICATE KEY would update a row that any unique key matches, under that key's collation.
@@ -123,14 +130,18 @@ impl Target for MySqlInbox {
             Some(match kind {
                 Kind::Bytes => format!("concat(x'5c78', lower(hex(t.{quoted})))"),
                 Kind::Bits { .. } => format!("bin(t.{quoted} + 0)"),
-                // A FLOAT is printed with six digits, and a CAST to text rounds a double.
-                Kind::Float | Kind::Double => format!("concat(t.{quoted} * 1e0)"),
+                // The server rounds these when it converts them to text.
+                Kind::Float | Kind::Double => format!("CAST(t.{quoted} AS double)"),
                 _ => format!("CONVERT(t.{quoted} USING utf8mb4)"),
             })
         });
         let sql = format!("{values} FROM {} {LOCK}", join(table, &key.columns));
         let row = query("SELECT", &sql, &all).bind(json(table, &key.values)?).fetch_optional(db).await?;
-        row.map(|row| (0..row.len()).map(|n| row.try_get_unchecked(n)).collect()).transpose()
+        let text = |row: &MySqlRow, n: usize| match all[n].kind {
+            Kind::Float | Kind::Double => Ok(row.try_get::<Option<f64>, _>(n)?.map(|it| format!("{it:?}"))),
+            _ => row.try_get_unchecked(n),
+        };
+        row.map(|row| (0..row.len()).map(|n| text(&row, n)).collect()).transpose()
     }
 
     async fn savepoint(db: &mut MySqlConnection, action: Savepoint) -> Result<(), sqlx::Error> {

@@ -6,7 +6,7 @@ use aftercommit::sql::sqlx::{self, AssertSqlSafe, PgConnection, Row as _};
 use aftercommit_diagnostics::DatabaseKind::Postgres;
 use async_trait::async_trait;
 
-use super::{ForeignKeys, Rows, Savepoint, Target, list, names};
+use super::{Dependencies, Rows, Savepoint, Target, list, names};
 use crate::mirror::table::{Column, Kind, Table};
 
 /// The name is first taken literally, and then as SQL.
@@ -14,6 +14,10 @@ const RESOLVE: &str = "SELECT coalesce(to_regclass(quote_ident($1)), $1::regclas
 
 /// Statistics from when the table was empty would choose a scan. The cost of one that remains would cause JIT compilation.
 const BY_INDEX: &str = "SET LOCAL enable_seqscan = off; SET LOCAL jit = off";
+
+/// A batch's own lock timeout is shorter than a mirror's batch, for which another lane sometimes has to wait.
+const WAIT_FOR_A_BATCH: &str = "SELECT set_config('lock_timeout', '500ms', true) \
+    WHERE current_setting('lock_timeout')::interval BETWEEN '1ms' AND '500ms'";
 
 /// Other styles print ambiguous zone names or rounded numbers.
 const EXACT_OUTPUT: &str =
@@ -32,11 +36,14 @@ const COLUMNS: &str = "WITH RECURSIVE layers AS (
         format_type(type, modifier) || CASE WHEN plain IS NULL THEN '' ELSE '[]' END, format_type(coalesce(plain, type), -1),
         n IN (SELECT unnest(conkey) FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p'), NOT not_null,
         not_null AND NOT atthasdef AND attidentity = '' AND (SELECT typdefault IS NULL FROM pg_type WHERE oid = atttypid),
-        attgenerated <> '', attidentity = 'a', nullif(attcollation, 0)::regcollation::text, scale(0::money::numeric)
+        attgenerated <> '', attidentity = 'a', nullif(attcollation, 0)::regcollation::text, scale(0::money::numeric),
+        n IN (SELECT conkey[1] FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p')
     FROM layers JOIN pg_attribute ON attrelid = $1::regclass AND attnum = n ORDER BY n, depth DESC";
 
-const FOREIGN_KEYS: &str = "SELECT EXISTS (SELECT FROM pg_constraint WHERE confrelid = $1::regclass), \
-    (SELECT min(conname::text) FROM pg_constraint WHERE conrelid = $1::regclass AND confdeltype IN ('c', 'n', 'd'))";
+/// The bits 1 and 2 of `tgtype` mean FOR EACH ROW and BEFORE.
+const DEPENDENCIES: &str = "SELECT EXISTS (SELECT FROM pg_constraint WHERE confrelid = $1::regclass), \
+    (SELECT min(conname::text) FROM pg_constraint WHERE conrelid = $1::regclass AND ARRAY[confdeltype, confupdtype] && '{c,n,d}'), \
+    (SELECT min(tgname::text) FROM pg_trigger WHERE tgrelid = $1::regclass AND tgtype & 3 = 3 AND tgenabled IN ('O', 'A'))";
 
 /// The violations of RESTRICT, a foreign key, a unique constraint and an exclusion constraint.
 const CONFLICTS: [&str; 4] = ["23001", "23503", "23505", "23P01"];
@@ -45,16 +52,16 @@ const CONFLICTS: [&str; 4] = ["23001", "23503", "23505", "23P01"];
 impl Target for PgInbox {
     async fn describe(db: &mut PgConnection, name: &str) -> Result<Table, sqlx::Error> {
         let quoted: String = sqlx::query_scalar(RESOLVE).bind(name).fetch_one(&mut *db).await?;
-        let lock = format!("LOCK TABLE ONLY {quoted} IN ACCESS SHARE MODE; {BY_INDEX}");
+        let lock = format!("{WAIT_FOR_A_BATCH}; LOCK TABLE ONLY {quoted} IN ACCESS SHARE MODE; {BY_INDEX}");
         sqlx::raw_sql(AssertSqlSafe(lock)).execute(&mut *db).await?;
         let rows = sqlx::query(COLUMNS).bind(&quoted).fetch_all(db).await?;
         Ok(Table::new(Postgres, quoted, rows.iter().map(column).collect::<Result<_, _>>()?))
     }
 
-    async fn foreign_keys(db: &mut PgConnection, table: &Table) -> Result<ForeignKeys, sqlx::Error> {
-        let (is_referenced, cascading) =
-            sqlx::query_as(FOREIGN_KEYS).bind(&table.quoted).fetch_one(db).await?;
-        Ok(ForeignKeys { is_referenced, cascading })
+    async fn dependencies(db: &mut PgConnection, table: &Table) -> Result<Dependencies, sqlx::Error> {
+        let (is_referenced, cascading, trigger) =
+            sqlx::query_as(DEPENDENCIES).bind(&table.quoted).fetch_one(db).await?;
+        Ok(Dependencies { is_referenced, cascading, trigger })
     }
 
     /// ON CONFLICT would merge keys that differ in case, refuse a deferrable key, and check the defaults of omitted columns.
@@ -118,6 +125,7 @@ fn column(row: &PgRow) -> Result<Column, sqlx::Error> {
         is_identity: row.try_get(8)?,
         collation: row.try_get(9)?,
         kind: if column.family == "money" { Kind::Decimal { scale: row.try_get(10)? } } else { column.kind },
+        leads_key: row.try_get(11)?,
         ..column
     })
 }
@@ -190,8 +198,15 @@ fn from_join(table: &Table, rows: &Rows<'_>) -> String {
 fn same_key(rows: &Rows<'_>) -> String {
     list(&rows.columns, " AND ", |n, column| {
         let name = &column.quoted;
+        // With a plain equality, the planner may also scan the whole index of a table that it believes to be empty.
+        // Before PostgreSQL 17, it may not use ANY for the index's later columns.
+        let value = if column.leads_key && !column.is_array {
+            format!("ANY (ARRAY[v.c{n}])")
+        } else {
+            format!("v.c{n}")
+        };
         // A domain over an enum has no operators of its own.
-        let equal = format!("t.{name}::{} = v.c{n}", column.cast);
+        let equal = format!("t.{name}::{} = {value}", column.cast);
         column.is_key.then(|| match column.collation {
             Some(_) => format!("{equal} AND texteq(t.{name}::text, v.c{n}::text COLLATE \"C\")"),
             None => equal,

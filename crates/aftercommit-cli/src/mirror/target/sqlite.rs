@@ -7,7 +7,7 @@ use aftercommit::sql::sqlx::{self, AssertSqlSafe, Row as _, SqliteConnection, Ty
 use aftercommit_diagnostics::DatabaseKind::Sqlite;
 use async_trait::async_trait;
 
-use super::{ForeignKeys, Row, Rows, Savepoint, Target, list, names};
+use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
 use crate::mirror::encode::{BYTES, TEXT, hex, sqlite_text};
 use crate::mirror::table::{Column, Kind, Table, quote};
 
@@ -27,11 +27,12 @@ const COLUMNS: &str = r#"SELECT c.name,
     (SELECT coll FROM pragma_index_list($1) AS i, pragma_index_xinfo(i.name) AS x WHERE pk AND origin = 'pk' AND x.cid = c.cid)
     FROM pragma_table_xinfo($1) AS c ORDER BY c.cid"#;
 
-/// The catalogue has no names for them.
-const FOREIGN_KEYS: &str = r#"SELECT EXISTS (SELECT 1 FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS k
+/// The catalogue has no names for foreign keys.
+const DEPENDENCIES: &str = r#"SELECT EXISTS (SELECT 1 FROM sqlite_schema AS s, pragma_foreign_key_list(s.name) AS k
     WHERE s.type = 'table' AND k."table" = $1 COLLATE NOCASE),
     (SELECT printf('(%s) REFERENCES %s', "from", "table") FROM pragma_foreign_key_list($1)
-    WHERE on_delete IN ('CASCADE', 'SET NULL', 'SET DEFAULT'))"#;
+    WHERE on_delete NOT IN ('NO ACTION', 'RESTRICT') OR on_update NOT IN ('NO ACTION', 'RESTRICT')),
+    (SELECT min(name) FROM sqlite_schema WHERE type = 'trigger' AND tbl_name = $1 COLLATE NOCASE)"#;
 
 /// The result codes CONSTRAINT_FOREIGNKEY, _PRIMARYKEY, _TRIGGER and _UNIQUE. A foreign key's RESTRICT is a trigger.
 const CONFLICTS: [&str; 4] = ["787", "1555", "1811", "2067"];
@@ -49,10 +50,10 @@ impl Target for SqliteInbox {
         Ok(Table { path: (String::new(), name), resolves_conflicts, ..table })
     }
 
-    async fn foreign_keys(db: &mut SqliteConnection, table: &Table) -> Result<ForeignKeys, sqlx::Error> {
-        let (is_referenced, cascading) =
-            sqlx::query_as(FOREIGN_KEYS).bind(&table.path.1).fetch_one(db).await?;
-        Ok(ForeignKeys { is_referenced, cascading })
+    async fn dependencies(db: &mut SqliteConnection, table: &Table) -> Result<Dependencies, sqlx::Error> {
+        let (is_referenced, cascading, trigger) =
+            sqlx::query_as(DEPENDENCIES).bind(&table.path.1).fetch_one(db).await?;
+        Ok(Dependencies { is_referenced, cascading, trigger })
     }
 
     /// ON CONFLICT would merge keys that differ in case, and check the defaults of omitted columns.

@@ -105,7 +105,7 @@ impl<S: MirrorStore> Writer<'_, S> {
     /// Rows that exchange their values conflict in any order. Returns the keys that were written.
     async fn write_together(&mut self, changes: Vec<Change>) -> Result<BTreeSet<Key>, MirrorError> {
         // A delete could cascade. One statement is enough if the constraint is deferrable.
-        let reinserts = !S::foreign_keys(self.db, &self.table).await?.is_referenced;
+        let reinserts = !S::dependencies(self.db, &self.table).await?.is_referenced;
         let (mut whole, mut keys) = (Vec::new(), BTreeSet::new());
         for change in changes {
             let row = self.row_after(&change).await?;

@@ -1,0 +1,213 @@
+//! How a mirror stops, reports and resumes, on each database and broker.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::job::Job;
+use crate::service::{Service, get};
+
+const TABLE: &str = "CREATE TABLE t (id int PRIMARY KEY, email varchar(20) UNIQUE)";
+
+/// A line for `publish`.
+fn event(lsn: usize, op: &str, row: &Value) -> String {
+    let (before, after) = if op == "d" { (row, &Value::Null) } else { (&Value::Null, row) };
+    let body = json!({"before": before, "after": after, "op": op, "source": {"ts_ms": lsn, "lsn": lsn}});
+    format!("{}\t{body}", json!({"id": row["id"]}))
+}
+
+fn account(lsn: usize, op: &str, id: usize, email: &str) -> String {
+    event(lsn, op, &json!({"id": id, "email": email}))
+}
+
+fn rows(job: &Job, column: &str) -> Vec<String> {
+    job.rows(&format!("SELECT concat(id, {column}) FROM t ORDER BY id"))
+}
+
+fn until_readiness(mirror: &mut Service, status: u16, text: &str) {
+    let address = mirror.address();
+    mirror.until(
+        text,
+        |_| matches!(get(&address, "/readyz"), (found, body) if found == status && body.contains(text)),
+    );
+}
+
+pub(crate) fn pauses_at_a_new_field_and_resumes(database: Option<String>) {
+    let job = Job::new(database, TABLE, "mirror = 't'\nexclude = ['secret']");
+    let renamed = event(2, "c", &json!({"id": 2, "mail": "b", "secret": 1}));
+    let added = event(3, "u", &json!({"id": 1, "note": "n"}));
+    job.publish([account(1, "r", 1, "a"), renamed, added], &[]);
+    let mut mirror = job.start(&["--listen", "127.0.0.1:0"]);
+    for (field, choice, before) in [("mail", 2, 1), ("note", 1, 2)] {
+        until_readiness(&mut mirror, 503, &format!("has no column for {field};"));
+        assert_eq!(rows(&job, "''").len(), before, "the earlier events of the batch are applied");
+        let (_, reason) = get(&mirror.address(), "/readyz");
+        let advice = reason.split("ALTER TABLE").nth(choice).unwrap().split(';').next().unwrap();
+        job.rows(&format!("ALTER TABLE {advice}"));
+    }
+    mirror.until_logged("applied 3, duplicates 0, retried 0, dead-lettered 0");
+    until_readiness(&mut mirror, 200, "");
+    assert_eq!(rows(&job, "mail, coalesce(note, '-')"), ["1an", "2b-"]);
+}
+
+#[test]
+fn on_sqlite_a_new_field_pauses() {
+    pauses_at_a_new_field_and_resumes(None);
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn on_postgres_a_new_field_pauses() {
+    pauses_at_a_new_field_and_resumes(Some(crate::database::Database::new().url()));
+}
+
+#[test]
+fn conflict_with_a_foreign_row_survives_a_restart_and_clears_without_traffic() {
+    let job = Job::new(None, &format!("{TABLE}; INSERT INTO t VALUES (9, 'a')"), "mirror = 't'");
+    job.publish([account(1, "c", 1, "a"), account(2, "c", 2, "b")], &[]);
+    job.start(&[]).until("the other row", |_| rows(&job, "email") == ["2b", "9a"]);
+    let mut mirror = job.start(&["--listen", "127.0.0.1:0"]);
+    until_readiness(&mut mirror, 503, "the row (1) of");
+    let (_, metrics) = get(&mirror.address(), "/metrics");
+    assert!(metrics.contains("aftercommit_mirror_deferred_rows{consumer=\"c\",source=\"s\"} 1"), "{metrics}");
+    job.rows("DELETE FROM t WHERE id = 9");
+    until_readiness(&mut mirror, 200, "");
+    assert_eq!(rows(&job, "email"), ["1a", "2b"]);
+}
+
+#[test]
+fn dead_letter_blocks_its_source_but_no_other() {
+    let config = "source = [{ name = 'a', mirror = 't' }, 'b']\nfailures = 'database'\non.'*'.sql = \"INSERT INTO t VALUES (7, 'x')\"";
+    let job = Job::new(None, TABLE, config);
+    let mut mirror = job.start(&[]);
+    let [first, last] =
+        [1, 2].map(|id| account(id, "c", id, &id.to_string()).split_once('\t').unwrap().1.to_owned());
+    for (source, lines) in [("a", format!("{first}\n{{\"ts_ms\":1}}\n{last}")), ("b", "{}".to_owned())] {
+        fs::write(job.home.path("in.jsonl"), lines).unwrap();
+        job.home
+            .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", source, "--random-ids"])
+            .expect(0);
+        mirror.until("two stored messages", |_| job.rows("SELECT 'x' FROM inbox_failures").len() == 2);
+    }
+    mirror.until("the other source", |_| rows(&job, "email") == ["11", "7x"]);
+    mirror.until_logged("the message lacks the primary key");
+    job.home.run(&["dlq", "discard", "--config", "c.toml", "--all"]).expect(0);
+    mirror.until("the later event", |_| rows(&job, "email") == ["11", "22", "7x"]);
+}
+
+#[test]
+fn table_that_would_differ_from_its_original_is_refused() {
+    for (schema, code, expected) in [
+        ("CREATE TABLE other (id int)", 2, "cannot mirror t"),
+        ("CREATE TABLE t (id int, email text)", 2, "needs the original's primary key"),
+        (
+            "CREATE TABLE t (id int PRIMARY KEY, email text REFERENCES t ON DELETE CASCADE)",
+            2,
+            "remove the ON DELETE",
+        ),
+        (
+            "CREATE TABLE t (id int PRIMARY KEY, email text REFERENCES t ON UPDATE CASCADE)",
+            2,
+            "and ON UPDATE",
+        ),
+        (
+            &format!("{TABLE}; CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END"),
+            0,
+            "if the trigger g changes",
+        ),
+        ("CREATE TABLE t (id int, email text PRIMARY KEY)", 1, "the event's key is (id), but"),
+        (
+            "CREATE TABLE t (id int PRIMARY KEY, email text, n int NOT NULL)",
+            1,
+            "no field for the required column",
+        ),
+        (TABLE, 0, "write (1)\n  email = 'a'\n  id = '1'\ntried 1 sample, 0 failed"),
+    ] {
+        let job = Job::new(None, schema, "mirror = 't'");
+        fs::write(job.home.path("in.jsonl"), account(1, "c", 1, "a")).unwrap();
+        let output = job.home.run(&["consume", "--config", "c.toml", "--try", "in.jsonl"]).expect(code).all();
+        assert!(output.contains(expected), "{output}");
+        assert!(code != 0 || rows(&job, "email").is_empty());
+    }
+}
+
+#[test]
+fn events_that_could_delete_the_wrong_rows_are_refused() {
+    let from = |table: &str, op| {
+        account(1, op, 1, "a").replace("\"lsn\"", &format!("\"table\":\"{table}\",\"lsn\""))
+    };
+    let schema = format!(
+        "{TABLE}; CREATE TABLE child (id int REFERENCES t); INSERT INTO t VALUES (9, ''); INSERT INTO child VALUES (9)"
+    );
+    for (merge, second, code, expected) in [
+        (false, from("b", "d"), 1, "dead-lettered: the event is from .b, but the earlier ones are from .a"),
+        (true, from("b", "d"), 0, "delete (1)"),
+        (true, from("b", "t"), 1, "dead-lettered: one of the merged tables was truncated"),
+        (false, from("a", "t"), 1, "pause the mirror: failed to truncate"),
+    ] {
+        let job = Job::new(None, &schema, &format!("mirror = 't'\nmerge = {merge}"));
+        fs::write(job.home.path("in.jsonl"), [from("a", "c"), second].join("\n")).unwrap();
+        let output = job.home.run(&["consume", "--config", "c.toml", "--try", "in.jsonl"]).expect(code).out;
+        assert!(output.contains(expected), "{output}");
+    }
+}
+
+/// Each row takes the address that the previous one has just given up. One of three instances is killed.
+#[cfg(feature = "postgres")]
+pub(crate) fn three_instances_follow_a_backlog(broker: &str) {
+    let database = crate::database::Database::new();
+    let job = Job::new(
+        Some(database.url()),
+        TABLE,
+        &format!("source = '{}'\nmirror = 't'\nmax_batch = 7", database.name()),
+    );
+    let events = (0..100).flat_map(|id| {
+        [account(2 * id, "c", id, "shared"), account(2 * id + 1, ["u", "d"][id % 2], id, &format!("@{id}"))]
+    });
+    job.publish(events, &["--broker", broker]);
+    let mut first = job.start(&["--broker", broker]);
+    first.until("a row", |_| !rows(&job, "email").is_empty());
+    drop(first);
+    let mut others = [0; 2].map(|_| job.start(&["--broker", broker]));
+    let expected = Vec::from_iter((0..100).step_by(2).map(|id| format!("{id}@{id}")));
+    others[0].until("an equal copy", |_| rows(&job, "email") == expected);
+    assert_eq!(job.rows("SELECT 'x' FROM inbox_failures"), [""; 0]);
+}
+
+#[cfg(feature = "postgres")]
+mod brokers {
+    use super::three_instances_follow_a_backlog as follow;
+
+    fn partitioned(url: &str) -> String {
+        format!("{url}{}partitions=3", if url.contains('?') { '&' } else { '?' })
+    }
+
+    #[test]
+    fn sqlqueue() {
+        follow("sqlqueue:queue.db?visibility=2");
+    }
+
+    #[cfg(feature = "rabbitmq")]
+    #[test]
+    fn rabbitmq() {
+        follow(&crate::servers::Servers::new().broker());
+    }
+
+    #[cfg(feature = "kafka")]
+    #[test]
+    fn kafka() {
+        follow(&partitioned(&xtask::services::kafka::url().unwrap()));
+    }
+
+    #[cfg(feature = "pulsar")]
+    #[test]
+    fn pulsar() {
+        follow(&partitioned(&xtask::services::pulsar::url().unwrap()));
+    }
+
+    #[cfg(feature = "rocketmq")]
+    #[test]
+    fn rocketmq() {
+        follow(&xtask::services::rocketmq::url().unwrap());
+    }
+}
