@@ -136,6 +136,7 @@ def captured_topic(events: int, partitions: int) -> Iterator[Topic]:
                 ends = (reader.get_watermark_offsets(TopicPartition(name, n))[1] for n in range(partitions))
                 return bool(sum(ends) == messages)
 
+            original.execute("CREATE PUBLICATION shop FOR TABLE products")
             original.execute(f"{WORKLOAD}; SELECT put(generate_series(1, {rows}))")
             with connector(os.environ["SOURCE_WORKER_URL"], prefix, config):
                 wait("the snapshot", partial(has, rows), 0.5)

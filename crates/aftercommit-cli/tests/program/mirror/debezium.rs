@@ -53,6 +53,7 @@ impl Pipeline {
             seed: Cell::new(u32::from(seed) << 16),
         };
         query(&pipeline.original.url(), &format!("{}; {}", schema(), include_str!("debezium/workload.sql")));
+        query(&pipeline.original.url(), "CREATE PUBLICATION shop FOR TABLE products, offers");
         pipeline.for_each_table(
             "CREATE TRIGGER rows AFTER INSERT OR UPDATE OR DELETE ON $table FOR EACH ROW EXECUTE FUNCTION expect();
              CREATE TRIGGER truncation AFTER TRUNCATE ON $table EXECUTE FUNCTION expect();
@@ -159,6 +160,14 @@ impl Pipeline {
     fn kill_and_verify(&mut self, phase: &str) {
         self.kill();
         self.verify(phase, true);
+    }
+}
+
+impl Drop for Pipeline {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            println!("Kafka Connect:\n{}", self.worker.log().unwrap_or_default());
+        }
     }
 }
 
