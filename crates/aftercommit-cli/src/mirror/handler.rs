@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use aftercommit::core::{BoxError, Origin};
-use aftercommit::{BatchHandler, Consumer, Converter, Failure, Handled, IdPolicy, Message};
+use aftercommit::{BatchHandler, Consumer, Converter, Failure, FailureClass, Handled, IdPolicy, Message};
 use async_trait::async_trait;
 
 use super::check::converter_warning;
@@ -132,7 +132,9 @@ impl<S: MirrorStore> BatchHandler<S> for MirrorHandler<S> {
         };
         applied.await.map_err(|error| match error.into_failure(&self.store, &self.mirror.table) {
             // The cause may be a batch's short lock timeout. The first message now runs alone, which spends no attempt.
-            failure if messages.len() > 1 && failure.is_stated() => Failure::transient(failure.chain()),
+            failure if messages.len() > 1 && failure.class() == FailureClass::Infrastructure => {
+                Failure::transient(failure.chain())
+            }
             failure => failure,
         })
     }

@@ -65,6 +65,8 @@ mod migrate;
     feature = "postgres"
 ))]
 mod mirror;
+#[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
+mod mirror_operation;
 #[cfg(all(
     feature = "config",
     feature = "console",
@@ -75,8 +77,6 @@ mod mirror;
     feature = "sqlite"
 ))]
 mod mirror_values;
-#[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
-mod mirror_operation;
 #[cfg(all(
     feature = "config",
     feature = "console",

@@ -41,7 +41,7 @@ pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: 
                 time(window)
             );
             let fix =
-                "raise the inbox retention (without one, Config::with_dedup_window), or lower retention.ms";
+                "raise the inbox retention (without one, dedup_window in the URL), or lower retention.ms";
             found.push(Finding::warn(place, what, fix));
         }
     }

@@ -40,7 +40,7 @@ pub(super) fn source(
             if kept == Duration::MAX { "indefinitely".to_owned() } else { format!("for {}", time(kept)) },
             time(config.dedup_window)
         );
-        let fix = "raise the inbox retention (without one, Config::with_dedup_window), or lower the topic's";
+        let fix = "raise the inbox retention (without one, dedup_window in the URL), or lower the topic's";
         found.push(Finding::warn(place, what, fix));
     }
     if let (Some(max), Some(prefetch)) = (settings.unsettled_per_member, prefetch)

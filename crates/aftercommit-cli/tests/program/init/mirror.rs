@@ -35,6 +35,10 @@ fn apply(job: &Job) -> String {
     consumer.stop()
 }
 
+fn has_other_warnings(printed: &str) -> bool {
+    printed.lines().any(|line| line.contains("warning") && !line.contains("have no schema, so"))
+}
+
 fn lines(events: &[Value]) -> String {
     String::from_iter(events.iter().map(|event| format!("{event}\n")))
 }
@@ -43,9 +47,10 @@ pub(super) fn written_config_mirrors_its_sample(database: Option<String>) {
     let job = Job::new(database, SCHEMA, "");
     let printed = configure(&job, "products", CHANGES, &[]);
     assert!(
-        printed.contains("# types = ") && !printed.contains("warning") && !printed.contains("retention"),
+        printed.contains("# types = ") && !has_other_warnings(&printed) && !printed.contains("retention"),
         "{printed}"
     );
+    assert!(printed.contains("warning: the events of products have no schema"), "{printed}");
     let tried = try_samples(&job, "c.toml", &[]).expect(0);
     assert_prints(&tried, &["1234567.89", "2026-04-03"]);
     assert!(!tried.out.contains('\u{1b}') && job.rows("SELECT 'x' FROM products").is_empty());
@@ -78,7 +83,7 @@ pub(super) fn connect_schema_gives_units_and_scales(database: Option<String>) {
         let (printed, tried) = init_and_try(&job, table, &[json!({"schema": schema, "payload": payload})]);
         assert!(["12.345", "1970-01-02", "01:00:00"].iter().all(|value| tried.contains(value)), "{tried}");
         assert!(
-            !printed.contains("warning") && tried.contains("INSERT at") == (table == "log"),
+            !has_other_warnings(&printed) && tried.contains("INSERT at") == (table == "log"),
             "{printed}{tried}"
         );
     }
