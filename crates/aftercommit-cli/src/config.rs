@@ -96,6 +96,11 @@ impl Config {
         self.subscriptions.iter().filter(|it| !self.mirrors.contains_key(&it.source))
     }
 
+    /// Whether the retention follows the broker's. Statements keep their records for ever by default, and share the mirrors' inbox.
+    pub(crate) fn derives_retention(&self) -> bool {
+        self.retention.is_none() && self.routed().next().is_none()
+    }
+
     /// The source, unless there are several.
     pub(crate) fn only_source(&self) -> Option<&str> {
         (self.subscriptions.len() == 1).then(|| self.first().source.as_str())

@@ -98,10 +98,8 @@ impl Subject {
         self.check(None).await.map_or_else(failed, Report::into_findings)
     }
 
-    /// Whether the consumer derives its retention from the broker's, as one that has only mirrors does.
     fn derives_retention(&self) -> bool {
-        self.retention.is_none()
-            && self.config.as_ref().is_some_and(|config| config.routed().next().is_none())
+        self.retention.is_none() && self.config.as_ref().is_some_and(Config::derives_retention)
     }
 
     /// With `stop`, it tells the terminal what it waits for.

@@ -52,14 +52,11 @@ impl Job<'_> {
                 if subscription.has_failures_at_broker() { ", retry tiers or dead letters" } else { "" };
             declared.map_err(CliError::context(format!("failed to create the source{others}")))?;
         }
-        let retention = match config.retention {
-            // Statements keep their records for ever by default, and share the inbox with the mirrors.
-            None if consumers.is_empty() => {
-                Retention::for_sources(&*broker, &Vec::from_iter(&config.subscriptions))
-                    .await
-                    .map_err(CliError::context("failed to read the source's retention"))?
-            }
-            age => age.map(Retention::new),
+        let retention = if config.derives_retention() {
+            let derived = Retention::for_sources(&*broker, &Vec::from_iter(&config.subscriptions)).await;
+            derived.map_err(CliError::context("failed to read the source's retention"))?
+        } else {
+            config.retention.map(Retention::new)
         };
         for subscription in &config.subscriptions {
             let Some(mirror) = config.mirrors.get(&subscription.source) else { continue };

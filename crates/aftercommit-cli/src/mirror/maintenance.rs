@@ -9,7 +9,7 @@ use aftercommit::inbox::Session as _;
 use aftercommit_diagnostics::describe;
 use metrics::gauge;
 use time::OffsetDateTime;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::records::Scope;
@@ -22,6 +22,10 @@ const DEFERRED_ROWS: &str = "aftercommit_mirror_deferred_rows";
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(30);
+
+/// For a server that stops responding without closing the connection.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DEADLINE: Duration = Duration::from_mins(5);
 
 /// A retry locks its partitions, so the next waits this many times as long as it took.
 const IDLE_FACTOR: u32 = 4;
@@ -50,43 +54,39 @@ impl<S: MirrorStore> Maintenance<S> {
     /// Runs until `stop`, which does not interrupt a transaction.
     pub(crate) async fn run(&self, consumer: &Health, stop: &CancellationToken) {
         let mut next_expiry = Instant::now() + EXPIRY_INTERVAL;
-        loop {
+        while let Some(deferred) = stop.run_until_cancelled(self.deferred()).await {
             let began = Instant::now();
-            let problem = async {
-                let mut deferred =
-                    stop.run_until_cancelled(self.deferred()).await.transpose()?.unwrap_or_default();
-                if !deferred.is_empty() && !consumer.is_paused() {
+            let deferred = match deferred {
+                Ok(rows) if rows.is_empty() && began >= next_expiry => {
+                    next_expiry = began + EXPIRY_INTERVAL;
+                    self.expire().await.map(|()| rows)
+                }
+                Ok(rows) if !rows.is_empty() && !consumer.is_paused() => {
                     // A lane's locks can prevent it. That matters only if rows stay deferred, which is reported.
-                    if let Err(error) = self.retry(deferred.into_iter().map(|(name, _)| name).collect()).await
-                    {
+                    if let Err(error) = self.retry(rows.into_iter().map(|(name, _)| name).collect()).await {
                         tracing::warn!(error = %inert(describe(&*error)), "failed to retry the deferred rows");
                     }
-                    deferred = self.deferred().await?;
+                    self.deferred().await
                 }
-                if began >= next_expiry && deferred.is_empty() {
-                    next_expiry = began + EXPIRY_INTERVAL;
-                    self.store.expire(&self.scope, KEY_CHANGE, KEY_CHANGE_RETENTION).await?;
-                }
-                Ok::<_, BoxError>(self.overdue(&deferred))
+                other => other,
             };
-            let problem = problem.await;
-            if stop.is_cancelled() {
-                return;
-            }
-            let delay = if problem.is_ok() { INTERVAL.max(began.elapsed() * IDLE_FACTOR) } else { INTERVAL };
-            self.report(
-                problem.unwrap_or_else(|error| {
-                    Some(format!("failed to use inbox_mirror: {}", describe(&*error)))
-                }),
-            );
-            stop.run_until_cancelled(sleep(delay.min(MAX_INTERVAL))).await;
+            self.report(match deferred {
+                Ok(rows) => self.overdue(&rows),
+                Err(error) => Some(format!("failed to use inbox_mirror: {}", describe(&*error))),
+            });
+            stop.run_until_cancelled(sleep((began.elapsed() * IDLE_FACTOR).clamp(INTERVAL, MAX_INTERVAL)))
+                .await;
         }
+    }
+
+    async fn expire(&self) -> Result<(), BoxError> {
+        Ok(self.store.expire(&self.scope, KEY_CHANGE, KEY_CHANGE_RETENTION).await?)
     }
 
     /// Each deferred row, with its partition.
     pub(super) async fn deferred(&self) -> Result<Vec<(String, Deferred)>, BoxError> {
         let mut all = Vec::new();
-        for record in self.store.list(&self.scope, PARTITION).await? {
+        for record in timeout(READ_TIMEOUT, self.store.list(&self.scope, PARTITION)).await?? {
             let partition: Partition = parse(&record)?.unwrap_or_default();
             all.extend(partition.deferred.into_iter().map(|it| (record.0.clone(), it)));
         }
@@ -103,7 +103,11 @@ impl<S: MirrorStore> Maintenance<S> {
             let count = writer.retry(partitions).await?;
             writer.finish().await.map(|()| count)
         };
-        let retried = retried.await;
+        let Ok(retried) = timeout(RETRY_DEADLINE, retried).await else {
+            // As at a handler's deadline: the connection is closed, so nothing is committed.
+            session.discard();
+            return Err(format!("the statements did not finish within {RETRY_DEADLINE:?}").into());
+        };
         if retried.is_ok() {
             session.prove_and_commit(&ConsumerName::new(&self.scope.consumer)?, &[]).await?
         } else {

@@ -209,5 +209,5 @@ pub(super) fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> String {
     let add =
         |hash: Sha256, part: &[u8]| hash.chain_update((part.len() as u64).to_be_bytes()).chain_update(part);
     let hash = parts.into_iter().fold(Sha256::new(), add).finalize();
-    format!("{:032x}", u128::from_be_bytes(std::array::from_fn(|index| hash[index])))
+    hex::encode(&hash[..16])
 }

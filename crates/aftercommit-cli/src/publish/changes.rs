@@ -31,6 +31,6 @@ impl Changes {
     pub(super) fn next_id(&mut self, line: &[u8]) -> String {
         self.lines.update(line);
         self.lines.update(b"\n");
-        String::from_iter(self.lines.clone().finalize().iter().take(16).map(|byte| format!("{byte:02x}")))
+        hex::encode(&self.lines.clone().finalize()[..16])
     }
 }

@@ -28,7 +28,7 @@ struct Syntax {
 
 impl Syntax {
     fn text(&self, text: &str) -> String {
-        (self.from_hex)(&String::from_iter(text.bytes().map(|byte| format!("{byte:02x}"))))
+        (self.from_hex)(&hex::encode(text))
     }
 
     /// A FROM clause for the mirror's records, which a further condition must follow.
