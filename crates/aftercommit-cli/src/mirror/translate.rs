@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use aftercommit::core::dead_letter::readable;
-use aftercommit_diagnostics::DatabaseKind;
 
 use super::Mirror;
 use super::change::{Cell, Change, Key, Row};
@@ -12,7 +11,7 @@ use super::encode::encode;
 use super::error::MirrorError;
 use super::event::{Event, Field, Operation};
 use super::state::{KEY_CHANGE, digest};
-use super::table::{Column, Table};
+use super::table::{Column, Table, quote};
 use crate::mapping::{MAX_QUOTED, Value};
 use crate::table::MAX_CELL;
 
@@ -160,8 +159,7 @@ impl<'a> Translator<'a> {
     ) -> Result<(), MirrorError> {
         let Some((first, _)) = unknown.first() else { return Ok(()) };
         let Table { quoted: table, database, columns, .. } = self.table;
-        let quote = if *database == DatabaseKind::MySql { "`" } else { "\"" };
-        let quoted = |name: &str| format!("{quote}{}{quote}", name.replace(quote, &quote.repeat(2)));
+        let quoted = |name: &str| quote(*database, name);
         let add = |(name, field): &(&str, &Field)| {
             format!("ALTER TABLE {table} ADD COLUMN {} {};", quoted(name), column_type(field, *database))
         };
