@@ -98,7 +98,7 @@ impl Retention {
         self
     }
 
-    /// Compares it with the subscription's retry delays, and has [`Broker::check`](aftercommit_core::Broker::check) compare
+    /// Compares it with the subscription's retry delays, and has [`Broker::check`] compare
     /// it with the broker's retention. A consumer does this when it starts.
     ///
     /// # Errors
