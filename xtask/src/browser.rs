@@ -30,8 +30,10 @@ pub fn is_installed() -> bool {
 /// If Maven or `jar` is missing or fails.
 pub fn axe_core() -> Result<String> {
     AXE.fetch(&|progress| eprintln!("axe-core: {progress}"))?;
+    // In its own folder, because another test may be reading the script.
+    let folder = tempfile::tempdir().with_context(|| "creating a folder for axe.min.js".to_owned())?;
     let (home, mut jar) = (AXE.home()?, Command::new("jar"));
-    jar.current_dir(&home).args(["xf", "libs/selenium-4.11.0.jar", "axe.min.js"]);
+    jar.current_dir(&folder).arg("xf").arg(home.join("libs/selenium-4.11.0.jar")).arg("axe.min.js");
     run(jar)?;
-    std::fs::read_to_string(home.join("axe.min.js")).with_context(|| "reading axe.min.js".to_owned())
+    std::fs::read_to_string(folder.path().join("axe.min.js")).with_context(|| "reading axe.min.js".to_owned())
 }

@@ -309,6 +309,8 @@ fn long_change_shows_progress_and_can_be_stopped_by_another_process() {
     let ids = Vec::from_iter((0..120).map(|n| format!("m{n}")));
     publish(&job, Some("new"), &Vec::from_iter(ids.iter().map(String::as_str)));
     let (consumer, console) = (job.start(&[]), Console::of(&job));
+    // The console caches its first count.
+    wait_for_rows(&job, "inbox_failures WHERE state = 'dead'", 120);
     let first = console.shows("failures", "120 dead letters");
     consumer.stop();
     let second = console.shows(&href(&first, "failures?after="), ">m50<");
