@@ -36,8 +36,8 @@ pub(super) fn source(place: &str, replicas: usize, settings: &Settings, window: 
             let kept =
                 retention.map_or_else(|| "indefinitely".to_owned(), |millis| format!("for {}", time(millis)));
             let what = format!(
-                "messages are kept {kept}, but the inbox deduplicates them for {}: older ones are processed again \
-                 if offsets are reset or lost",
+                "messages are kept {kept}: if inbox records are pruned after {}, older messages are processed again \
+                 when offsets are reset or lost",
                 time(window)
             );
             let fix =

@@ -119,7 +119,7 @@ fn each_unsafe_source_setting_is_reported() {
         (&[("retention.bytes", "1000")], "retention.bytes is 1000"),
         (&[("retention.ms", "3600000")], "kept for 1 h only"),
         (&[("retention.ms", "-1")], "indefinitely"),
-        (&[("retention.ms", "604800001")], "inbox deduplicates them for 7 d"),
+        (&[("retention.ms", "604800001")], "records are pruned after 7 d"),
     ] {
         let findings = source("topic t", 1, &settings_with(changed), WEEK);
         let [(Severity::Warn, text)] = summary(&findings)[..] else { panic!("{changed:?}: {findings:?}") };

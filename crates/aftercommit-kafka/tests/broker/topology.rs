@@ -239,7 +239,7 @@ async fn retention_beyond_the_inbox_and_the_offsets_is_reported() {
     operate(move |operator| operator.configure_topic(&topic, &[("retention.ms", "-1")])).await;
     let findings = broker.check(&subscription).await.unwrap();
     let texts: Vec<_> = findings.iter().map(|finding| finding.what.as_str()).collect();
-    assert!(texts.iter().any(|text| text.contains("inbox deduplicates them for 7 d")), "{texts:?}");
+    assert!(texts.iter().any(|text| text.contains("records are pruned after 7 d")), "{texts:?}");
     assert!(texts.iter().any(|text| text.contains("offsets.retention.minutes")), "{texts:?}");
     assert!(findings.iter().all(|finding| finding.severity == Severity::Warn));
     clean_up(&subscription).await;

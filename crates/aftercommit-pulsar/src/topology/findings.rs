@@ -35,8 +35,8 @@ pub(super) fn source(
         && kept > config.dedup_window
     {
         let what = format!(
-            "acknowledged messages are retained {}, but the inbox remembers them for {}: if the subscription is reset or \
-             recreated, older ones are handled again",
+            "acknowledged messages are retained {}: if inbox records are pruned after {}, older messages are handled \
+             again when the subscription is reset or recreated",
             if kept == Duration::MAX { "indefinitely".to_owned() } else { format!("for {}", time(kept)) },
             time(config.dedup_window)
         );

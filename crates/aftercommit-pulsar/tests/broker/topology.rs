@@ -160,7 +160,7 @@ async fn settings_that_lose_messages_are_reported() {
             "retention",
             json!({"retentionTimeInMinutes": -1, "retentionSizeInMB": -1}),
             Severity::Warn,
-            "inbox remembers them for 7 d",
+            "records are pruned after 7 d",
         ),
         (source, "maxUnackedMessagesOnConsumer", json!(19), Severity::Warn, "prefetch is 20"),
         (source, "maxUnackedMessagesOnSubscription", json!(19), Severity::Warn, "all consumers together"),
