@@ -28,6 +28,12 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 #[cfg(not(feature = "_database"))]
 pub(crate) const FEATURES: [&str; 3] = ["postgres", "mysql", "sqlite"];
 
+/// PostgreSQL's SQLSTATE, or SQLite's extended result code.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) fn error_code(error: &aftercommit::sql::sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {
+    error.as_database_error()?.code()
+}
+
 /// What a database is opened for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {

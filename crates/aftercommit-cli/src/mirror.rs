@@ -31,6 +31,9 @@ mod statements;
 pub(crate) mod table;
 #[cfg(feature = "_database")]
 mod target;
+#[cfg(test)]
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+mod test_store;
 #[cfg(feature = "_database")]
 mod translate;
 #[cfg(feature = "_database")]
@@ -71,6 +74,8 @@ pub(crate) struct Mirror {
     pub(crate) placeholder: String,
     /// Whether events may come from several tables, such as shards.
     pub(crate) merges: bool,
+    /// The tables whose events are skipped, named as in [`event::Event::table`].
+    pub(crate) exclude_tables: Vec<String>,
 }
 
 impl Mirror {
@@ -83,7 +88,12 @@ impl Mirror {
             types: BTreeMap::new(),
             placeholder,
             merges: false,
+            exclude_tables: Vec::new(),
         }
+    }
+
+    fn excludes(&self, event: &event::Event) -> bool {
+        event.table.as_ref().is_some_and(|table| self.exclude_tables.contains(table))
     }
 
     /// The name of a field's column; `None` if the field is excluded.

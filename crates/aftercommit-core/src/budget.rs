@@ -20,6 +20,9 @@ use crate::source::SourceError;
 /// A consumer's default memory budget in bytes.
 pub const DEFAULT_MEMORY_BUDGET: usize = 64 << 20;
 
+/// The least memory budget that a consumer accepts, in bytes. It mainly catches one that was given in another unit.
+pub const MIN_MEMORY_BUDGET: usize = 1 << 20;
+
 /// The memory budget of one source. Clones share it.
 #[derive(Clone)]
 #[non_exhaustive]

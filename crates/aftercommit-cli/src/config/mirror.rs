@@ -8,19 +8,19 @@ use crate::error::CliError;
 use crate::mirror::Mirror;
 use crate::mirror::schema::Type;
 
-/// `mirror`, `exclude`, `rename`, `types`, `placeholder` and `merge`.
-pub(super) type Keys<'a> = [Option<Entry<'a>>; 6];
+/// `mirror`, `exclude`, `rename`, `types`, `placeholder`, `merge` and `exclude_tables`.
+pub(super) type Keys<'a> = [Option<Entry<'a>>; 7];
 
 pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
-    let [Some(table), exclude, rename, types, placeholder, merge] = keys else {
+    let [Some(table), exclude, rename, types, placeholder, merge, exclude_tables] = keys else {
         let stray = keys.iter().flatten().next();
         return stray.map_or(Ok(None), |it| {
             Err(it.at.error("it belongs beside `mirror = \"TABLE\"`; move or remove it"))
         });
     };
     let mut mirror = Mirror::new(table.parse(|text| not_empty(&expand_name(text)?))?);
-    mirror.exclude =
-        exclude.iter().flat_map(Entry::items).map(|it| it.parse(not_empty)).collect::<Result<_, _>>()?;
+    mirror.exclude = names(exclude.as_ref())?;
+    mirror.exclude_tables = names(exclude_tables.as_ref())?;
     mirror.rename = by_field(rename.as_ref(), &mirror.exclude, not_empty)?;
     mirror.types = by_field(types.as_ref(), &mirror.exclude, Type::parse)?;
     if let Some(entry) = placeholder {
@@ -28,6 +28,10 @@ pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
     }
     mirror.merges = flag(merge.clone(), false)?;
     Ok(Some(mirror))
+}
+
+fn names(list: Option<&Entry<'_>>) -> Result<Vec<String>, CliError> {
+    list.into_iter().flat_map(Entry::items).map(|it| it.parse(not_empty)).collect()
 }
 
 fn by_field<T>(
@@ -97,6 +101,7 @@ mod tests {
             ("failures = 'broker'", "needs failures = \"database\""),
             ("blocking_keys = false", "always wait"),
             ("rename.a = ''", "not empty"),
+            ("exclude_tables = ['']", "not empty"),
             ("rename.a = 'b'\nexclude = ['a']", "also in `exclude`"),
             ("types.a = 'days'", "types.a: "),
         ] {

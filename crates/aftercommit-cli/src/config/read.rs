@@ -90,6 +90,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         "types",
         "placeholder",
         "merge",
+        "exclude_tables",
     ])?;
     let consumer = consumer.ok_or_else(|| root.missing("consumer", "\"inventory\""))?;
     let consumer = name_with(&consumer, ConsumerName::new)?;

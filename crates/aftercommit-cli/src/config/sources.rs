@@ -28,9 +28,19 @@ pub(super) fn sources(
     }
     for item in &items {
         let [name, own, own_mirror @ ..] = if item.is_table() {
-            item.keys(["name", "bindings", "mirror", "exclude", "rename", "types", "placeholder", "merge"])?
+            item.keys([
+                "name",
+                "bindings",
+                "mirror",
+                "exclude",
+                "rename",
+                "types",
+                "placeholder",
+                "merge",
+                "exclude_tables",
+            ])?
         } else {
-            [Some(item.clone()), None, None, None, None, None, None, None]
+            [Some(item.clone()), None, None, None, None, None, None, None, None]
         };
         let name = name.ok_or_else(|| item.missing("name", "\"orders\""))?;
         let mut subscription = name_with(&name, |source| Subscription::new(consumer.as_str(), source))?;

@@ -108,8 +108,3 @@ pub(super) enum Cause {
     Value,
     Other,
 }
-
-#[cfg(any(feature = "postgres", feature = "sqlite"))]
-pub(super) fn code(error: &sqlx::Error) -> Option<std::borrow::Cow<'_, str>> {
-    error.as_database_error()?.code()
-}

@@ -32,6 +32,7 @@ use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 use crate::config::syntax::Syntax;
 use crate::database::mysql::code::{StoredCode, sql_of};
+use crate::database::mysql::error_number;
 use crate::database::mysql::meaning::is;
 use crate::mapping::{Mapping, Value};
 use crate::output;
@@ -239,7 +240,7 @@ async fn render(
                 return Ok((sql, slots, described));
             }
             Ok(_) => refusal = None,
-            Err(error) if number(&error).is_some_and(|number| REFUSED_FORM.contains(&number)) => {
+            Err(error) if error_number(&error).is_some_and(|number| REFUSED_FORM.contains(&number)) => {
                 refusal = Some(error)
             }
             Err(error) => return Err(error),
@@ -248,10 +249,6 @@ async fn render(
     Err(refusal.unwrap_or_else(|| {
         sqlx::Error::InvalidArgument("write each parameter as :name, not with ?".to_owned())
     }))
-}
-
-fn number(error: &sqlx::Error) -> Option<u16> {
-    error.as_database_error()?.try_downcast_ref().map(MySqlDatabaseError::number)
 }
 
 /// Even in strict mode, `WHERE id = '12abc'` selects row 12 with only a warning: in a query, and on MariaDB also in a write.

@@ -13,12 +13,13 @@ use aftercommit::sql::sqlx::postgres::{PgConnection, PgDatabaseError};
 use async_trait::async_trait;
 
 use self::batch::Batched;
-use super::dialect::{Cause, Dialect, Prepared, code};
+use super::dialect::{Cause, Dialect, Prepared};
 use super::handler::{BuildConsumer, SqlHandler};
 use super::insert::Insert;
 use crate::config::parameter::Parameter;
 use crate::config::statement::Statement;
 use crate::config::syntax::Syntax;
+use crate::database::error_code;
 use crate::mapping::Value;
 use crate::output;
 
@@ -96,7 +97,7 @@ impl Dialect for PgInbox {
         // An error with a position is from parsing.
         let position =
             error.as_database_error().and_then(|it| it.try_downcast_ref::<PgDatabaseError>()?.position());
-        position.is_some() && code(error).is_some_and(|code| code.starts_with("42"))
+        position.is_some() && error_code(error).is_some_and(|code| code.starts_with("42"))
     }
 
     async fn check_deferred(db: &mut PgConnection) -> Result<(), sqlx::Error> {

@@ -8,12 +8,13 @@ use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _, SqliteConnectio
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 
-use super::dialect::{Cause, Dialect, Prepared, code};
+use super::dialect::{Cause, Dialect, Prepared};
 use super::handler::BuildConsumer;
 use super::insert::Insert;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 use crate::config::syntax::Syntax;
+use crate::database::error_code;
 use crate::mapping::Value;
 
 /// The result codes TOOBIG, MISMATCH and CONSTRAINT_DATATYPE.
@@ -82,11 +83,11 @@ impl Dialect for SqliteInbox {
         sql: &str,
         error: &sqlx::Error,
     ) -> Result<Cause, sqlx::Error> {
-        match code(error).as_deref() {
+        match error_code(error).as_deref() {
             Some(ERROR) => {
                 match sqlx::query(AssertSqlSafe(format!("EXPLAIN {sql}"))).persistent(false).execute(db).await
                 {
-                    Err(error) if code(&error).as_deref() == Some(ERROR) => Ok(Cause::Statement),
+                    Err(error) if error_code(&error).as_deref() == Some(ERROR) => Ok(Cause::Statement),
                     compiled => compiled.map(|_| Cause::Other),
                 }
             }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::core::ConfigError;
-use aftercommit::core::budget::DEFAULT_MEMORY_BUDGET;
+use aftercommit::core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use aftercommit::inbox::{InboxStore, RetentionStore};
 use aftercommit::{Consumer, ConsumerError, Retention, Running};
 use futures_util::{StreamExt as _, stream};
@@ -20,9 +20,6 @@ const LAG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Each start uses a database connection.
 const CONCURRENT_STARTS: usize = 4;
-
-/// The least that the library accepts.
-const MIN_MEMORY_BUDGET: usize = 1 << 20;
 
 impl Job<'_> {
     pub(super) async fn start<S: BuildConsumer + MirrorStore + RetentionStore>(

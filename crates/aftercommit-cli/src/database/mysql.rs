@@ -117,10 +117,13 @@ pub(super) async fn connect(
     Ok(Ok(MySqlInbox::with_options(pool.connect_lazy_with(server), options)))
 }
 
+pub(crate) fn error_number(error: &sqlx::Error) -> Option<u16> {
+    error.as_database_error()?.try_downcast_ref().map(MySqlDatabaseError::number)
+}
+
 fn is_unknown_time_zone(error: &(dyn Error + 'static)) -> bool {
     std::iter::successors(Some(error), |&link| link.source())
-        .filter_map(|link| link.downcast_ref::<sqlx::Error>()?.as_database_error()?.try_downcast_ref())
-        .any(|error: &MySqlDatabaseError| error.number() == UNKNOWN_TIME_ZONE)
+        .any(|link| link.downcast_ref().and_then(error_number) == Some(UNKNOWN_TIME_ZONE))
 }
 
 #[async_trait]

@@ -8,6 +8,7 @@ use time::format_description::well_known::Rfc3339;
 use super::columns::Column;
 use super::fields::Field;
 use super::unit;
+use crate::mapping::schema::{Type, logical_type};
 
 /// A column that the statements write.
 pub(super) struct Parameter<'a> {
@@ -55,21 +56,17 @@ impl<'a> Parameter<'a> {
 
 /// The type and scale for one of Kafka Connect's or Debezium's logical types.
 fn declared(schema: &Value) -> Option<(&'static str, Option<i32>)> {
-    let (namespace, name) = schema["name"].as_str()?.rsplit_once('.')?;
-    if !matches!(namespace, "org.apache.kafka.connect.data" | "io.debezium.time" | "io.debezium.data") {
-        return None;
-    }
-    let kind = match name {
-        "Decimal" | "VariableScaleDecimal" => "connect_decimal",
-        "Date" => "epoch_days",
-        "Timestamp" => "epoch_millis",
-        "MicroTimestamp" => "epoch_micros",
-        "NanoTimestamp" => "epoch_nanos",
-        "Time" => "time_millis",
-        "MicroTime" => "time_micros",
+    let kind = match logical_type(schema["name"].as_str()?, schema)? {
+        Type::Decimal(scale) => return Some(("connect_decimal", scale)),
+        Type::Date => "epoch_days",
+        Type::Timestamp(3) => "epoch_millis",
+        Type::Timestamp(6) => "epoch_micros",
+        Type::Timestamp(9) => "epoch_nanos",
+        Type::Time(3) => "time_millis",
+        Type::Time(6) => "time_micros",
         _ => return None,
     };
-    Some((kind, schema["parameters"]["scale"].as_str().and_then(|scale| scale.parse().ok())))
+    Some((kind, None))
 }
 
 /// The type for a column whose type only MySQL has, or reads differently.

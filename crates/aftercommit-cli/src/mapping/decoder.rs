@@ -88,6 +88,10 @@ impl Decoder {
         Ok(())
     }
 
+    pub(crate) const fn has_registry(&self) -> bool {
+        self.registry.is_some()
+    }
+
     /// Fetches the schemas of these bodies and keys. Cancel safe.
     pub(crate) async fn load(&self, parts: Vec<&[u8]>) -> Result<(), BoxError> {
         let Some(registry) = &self.registry else { return Ok(()) };
@@ -125,6 +129,10 @@ pub(super) fn framing(part: &[u8]) -> Option<[u8; 5]> {
 impl Decoder {
     pub(crate) fn set_registry(&mut self, _: &str) -> Result<(), CliError> {
         Err(CliError::NotCompiled(vec!["avro"]))
+    }
+
+    pub(crate) const fn has_registry(&self) -> bool {
+        false
     }
 
     pub(crate) async fn load(&self, _: Vec<&[u8]>) -> Result<(), BoxError> {

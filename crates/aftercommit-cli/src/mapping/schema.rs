@@ -107,7 +107,7 @@ impl Schema {
 }
 
 /// The names in lower case are Avro's.
-fn logical_type(name: &str, json: &Value) -> Option<Type> {
+pub(crate) fn logical_type(name: &str, json: &Value) -> Option<Type> {
     let parameter = |name| crate::json::scalar(&json["parameters"][name].to_string())?.parse::<i32>().ok();
     Some(match name.strip_prefix("io.debezium.").unwrap_or(name) {
         "org.apache.kafka.connect.data.Decimal" | "decimal" => {

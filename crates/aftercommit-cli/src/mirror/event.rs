@@ -37,7 +37,6 @@ pub(crate) enum Operation {
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub(crate) operation: Operation,
-    pub(crate) is_envelope: bool,
     /// Also the row of a flattened delete.
     pub(crate) before: Vec<Field>,
     pub(crate) after: Vec<Field>,
@@ -102,7 +101,6 @@ impl Parser {
         let key = self.key(message.key.as_deref().unwrap_or_default());
         let mut event = Event {
             operation: Operation::Tombstone,
-            is_envelope: false,
             before: Vec::new(),
             after: Vec::new(),
             other_key: self.other_key(message, key.as_deref().unwrap_or_default()).unwrap_or_default(),
@@ -128,9 +126,9 @@ impl Parser {
             (_, Payload::Other(_)) => return Err(not_an_event("it is not a JSON object")),
         };
         let source = object.get("source").and_then(|json| Object::parse(json).ok()).unwrap_or_default();
-        event.is_envelope = is_envelope(&object, &source, schema.as_deref());
-        let connector = if event.is_envelope { source.text("connector") } else { object.text("__connector") };
-        if event.is_envelope {
+        let is_envelope = is_envelope(&object, &source, schema.as_deref());
+        let connector = if is_envelope { source.text("connector") } else { object.text("__connector") };
+        if is_envelope {
             event.read_envelope(&object, &source, schema.as_deref())?;
         } else {
             event.read_row(object, self.operation_header(message), schema.as_deref())?;
@@ -243,8 +241,7 @@ impl Event {
         }
         let binlog = || Some((source.text("file")?.rsplit('.').next()?.parse().ok()?, source.number("pos")?));
         self.log_position = source.number("lsn").map(|lsn| (0, lsn)).or_else(binlog);
-        let namespace = source.text("schema").or_else(|| source.text("db")).unwrap_or_default();
-        self.table = source.text("table").map(|table| format!("{namespace}.{table}"));
+        self.table = table(|name| source.text(name));
         self.time = source.number("ts_ms");
         Ok(())
     }
@@ -260,6 +257,11 @@ impl Event {
             Some(code) => operation(&code)?,
             None => Operation::Upsert,
         };
+        if row.0.iter().any(|(name, _)| name.starts_with("__")) {
+            self.table = table(|name| {
+                row.text(&format!("__{name}")).or_else(|| row.text(&format!("__source_{name}")))
+            });
+        }
         row.0.retain(|(name, _)| !name.strip_prefix("__").is_some_and(is_metadata));
         match self.operation {
             Operation::Delete => self.before = fields(row, schema),
@@ -286,6 +288,16 @@ fn is_envelope(object: &Object<'_>, source: &Object<'_>, schema: Option<&Schema>
                 && object.0.iter().any(|(_, json)| json.starts_with('{'))
         }
     }
+}
+
+/// `source` reads a member of the event's `source`.
+fn table<'a>(source: impl Fn(&str) -> Option<Cow<'a, str>>) -> Option<String> {
+    let table = source("table")?;
+    Some(
+        source("schema")
+            .or_else(|| source("db"))
+            .map_or_else(|| table.to_string(), |it| format!("{it}.{table}")),
+    )
 }
 
 /// `add.fields=source.lsn` gives `__source_lsn`.

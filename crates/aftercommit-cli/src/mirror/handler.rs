@@ -76,11 +76,12 @@ impl<S: MirrorStore> MirrorHandler<S> {
                 Some(format!("{DIGEST_ID}{}", digest(parts.map(Option::unwrap_or_default))).into())
             })
         });
-        Consumer::batch(self.store.clone(), self)
-            .converter(schemas)
+        let consumer = Consumer::batch(self.store.clone(), self)
             .ids(if layout == Layout::Queue { own_or_digest } else { IdPolicy::position() })
             .key_from(move |message| Some(layout.partition(&message.origin)))
-            .key_version("mirror")
+            .key_version("mirror");
+        // A converter costs a copy of each message.
+        if schemas.0.has_registry() { consumer.converter(schemas) } else { consumer }
     }
 
     fn event(&self, message: &Message) -> Result<Arc<Event>, Failure> {

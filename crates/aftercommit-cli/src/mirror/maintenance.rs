@@ -9,10 +9,11 @@ use aftercommit::inbox::Session as _;
 use aftercommit_diagnostics::describe;
 use metrics::gauge;
 use time::OffsetDateTime;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::records::Scope;
+use super::records::{MAX_RECORDS, Scope};
 use super::state::{Deferred, KEY_CHANGE, PARTITION, Partition, State, parse};
 use super::writer::Writer;
 use super::{Mirror, MirrorStore};
@@ -25,7 +26,9 @@ const MAX_INTERVAL: Duration = Duration::from_secs(30);
 
 /// For a server that stops responding without closing the connection.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_DEADLINE: Duration = Duration::from_mins(5);
+
+/// For a retry or an expiry, which can concern many rows.
+const DEADLINE: Duration = Duration::from_mins(5);
 
 /// A retry locks its partitions, so the next waits this many times as long as it took.
 const IDLE_FACTOR: u32 = 4;
@@ -59,7 +62,7 @@ impl<S: MirrorStore> Maintenance<S> {
             let deferred = match deferred {
                 Ok(rows) if rows.is_empty() && began >= next_expiry => {
                     next_expiry = began + EXPIRY_INTERVAL;
-                    self.expire().await.map(|()| rows)
+                    self.expire(KEY_CHANGE_RETENTION).await.map(|()| rows)
                 }
                 Ok(rows) if !rows.is_empty() && !consumer.is_paused() => {
                     // A lane's locks can prevent it. That matters only if rows stay deferred, which is reported.
@@ -79,8 +82,15 @@ impl<S: MirrorStore> Maintenance<S> {
         }
     }
 
-    async fn expire(&self) -> Result<(), BoxError> {
-        Ok(self.store.expire(&self.scope, KEY_CHANGE, KEY_CHANGE_RETENTION).await?)
+    /// Deletes the key changes that are older than `age`.
+    pub(super) async fn expire(&self, age: Duration) -> Result<(), BoxError> {
+        let expired = timeout(DEADLINE, self.store.expired(&self.scope, KEY_CHANGE, age)).await??;
+        for names in expired.chunks(MAX_RECORDS) {
+            let mut session = self.begin().await?;
+            let deleted = timeout(DEADLINE, S::expire(session.connection(), &self.scope, names, age)).await;
+            self.finish(session, deleted).await?;
+        }
+        Ok(())
     }
 
     /// Each deferred row, with its partition.
@@ -95,25 +105,40 @@ impl<S: MirrorStore> Maintenance<S> {
 
     /// Returns the number of rows that it wrote.
     pub(super) async fn retry(&self, partitions: BTreeSet<String>) -> Result<usize, BoxError> {
-        let mut session = self.store.open().await?;
-        session.begin().await?;
+        let mut session = self.begin().await?;
         let retried = async {
             let state = State::new(Some(&self.scope));
             let mut writer = Writer::begin(&self.store, session.connection(), &self.mirror, state).await?;
             let count = writer.retry(partitions).await?;
             writer.finish().await.map(|()| count)
         };
-        let Ok(retried) = timeout(RETRY_DEADLINE, retried).await else {
+        let retried = timeout(DEADLINE, retried).await;
+        self.finish(session, retried).await
+    }
+
+    async fn begin(&self) -> Result<S::Session, BoxError> {
+        let mut session = self.store.open().await?;
+        session.begin().await?;
+        Ok(session)
+    }
+
+    /// Commits if the statements succeeded in time.
+    async fn finish<T>(
+        &self,
+        mut session: S::Session,
+        result: Result<Result<T, impl Into<BoxError>>, Elapsed>,
+    ) -> Result<T, BoxError> {
+        let Ok(result) = result else {
             // As at a handler's deadline: the connection is closed, so nothing is committed.
             session.discard();
-            return Err(format!("the statements did not finish within {RETRY_DEADLINE:?}").into());
+            return Err(format!("the statements did not finish within {DEADLINE:?}").into());
         };
-        if retried.is_ok() {
+        if result.is_ok() {
             session.prove_and_commit(&ConsumerName::new(&self.scope.consumer)?, &[]).await?
         } else {
             session.rollback().await?
         }
-        Ok(retried?)
+        result.map_err(Into::into)
     }
 
     fn overdue(&self, deferred: &[(String, Deferred)]) -> Option<String> {

@@ -10,6 +10,9 @@ use aftercommit::inbox::InboxStore;
 use aftercommit::sql::sqlx;
 use async_trait::async_trait;
 
+/// The records that are saved or deleted in one round trip.
+pub(super) const MAX_RECORDS: usize = 500;
+
 /// Identifies one mirror's records.
 #[derive(Clone)]
 pub(crate) struct Scope {
@@ -41,6 +44,14 @@ pub(crate) trait Records: InboxStore {
     /// Reads the records whose names have this prefix, without locking them.
     async fn list(&self, scope: &Scope, prefix: &str) -> Result<Vec<Record>, sqlx::Error>;
 
-    /// Deletes the records with this prefix that were last saved longer ago than `age`.
-    async fn expire(&self, scope: &Scope, prefix: &str, age: Duration) -> Result<(), sqlx::Error>;
+    /// The names with this prefix of the records that were last saved longer ago than `age`.
+    async fn expired(&self, scope: &Scope, prefix: &str, age: Duration) -> Result<Vec<String>, sqlx::Error>;
+
+    /// Deletes those that are still that old.
+    async fn expire(
+        db: &mut Self::Connection,
+        scope: &Scope,
+        names: &[String],
+        age: Duration,
+    ) -> Result<(), sqlx::Error>;
 }

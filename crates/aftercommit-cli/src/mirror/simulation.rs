@@ -2,15 +2,20 @@
 
 mod original;
 
+use std::time::Duration;
+
 use aftercommit::inbox::Session as _;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe};
 use aftercommit::{BatchHandler as _, FailureClass, Subscription};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use self::original::{Original, Workload};
+use self::original::{OTHER_TABLE, Original, Workload};
+use super::state::KEY_CHANGE;
 use super::{Maintenance, Mirror, MirrorHandler, MirrorStore, scope};
 use crate::mapping::Decoder;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+use crate::mirror::test_store::on_server;
 
 async fn simulate<S: MirrorStore>(
     store: &S,
@@ -33,6 +38,7 @@ async fn simulate<S: MirrorStore>(
             changes_keys: random.random_bool(0.7),
             truncates: !is_flattened && random.random_bool(0.4),
             resends: random.random_bool(0.7),
+            has_other_table: !is_flattened && random.random_bool(0.5),
         };
         let original = Original::run(workload, &mut random);
         query(format!("DELETE FROM {table}")).await;
@@ -62,9 +68,10 @@ async fn mirror<S: MirrorStore>(
 ) -> Option<Vec<String>> {
     let subscription = Subscription::new("c", format!("s{seed}")).unwrap();
     let scope = scope(store, &subscription).await.unwrap();
-    let mirror = Mirror::new(table.to_owned());
+    let mut mirror = Mirror::new(table.to_owned());
     let maintenance = Maintenance::new(store.clone(), mirror.clone(), scope.clone());
-    let handler = MirrorHandler::new(store.clone(), mirror, scope, Decoder::new(1), "kafka");
+    let start = |mirror| MirrorHandler::new(store.clone(), mirror, scope.clone(), Decoder::new(1), "kafka");
+    let mut handler = start(mirror.clone());
     let retry = async || {
         let partitions = maintenance.deferred().await.unwrap().into_iter().map(|(name, _)| name);
         maintenance.retry(partitions.collect()).await.unwrap()
@@ -84,8 +91,16 @@ async fn mirror<S: MirrorStore>(
             Err(failure) => {
                 session.rollback().await.unwrap();
                 let event = &events[done];
-                let is_overtaken =
-                    events[..done].iter().any(|it| it.partition != event.partition && it.lsn > event.lsn);
+                if event.is_other && mirror.exclude_tables.is_empty() {
+                    // The operator follows the advice. A batch reports a pause as transient.
+                    assert_ne!(failure.class(), FailureClass::Poison, "seed {seed}: {}", failure.chain());
+                    mirror.exclude_tables.push(OTHER_TABLE.to_owned());
+                    handler = start(mirror.clone());
+                    continue;
+                }
+                let is_overtaken = events[..done]
+                    .iter()
+                    .any(|it| it.partition != event.partition && it.lsn > event.lsn && !it.is_other);
                 let found = (failure.class(), event.operation, is_overtaken);
                 assert_eq!(found, (FailureClass::Poison, "t", true), "seed {seed}: {}", failure.chain());
                 return None;
@@ -97,6 +112,10 @@ async fn mirror<S: MirrorStore>(
         }
     }
     while retry().await > 0 {}
+    assert_eq!(mirror.exclude_tables.is_empty(), events.iter().all(|it| !it.is_other), "seed {seed}");
+    let expired = store.expired(&scope, KEY_CHANGE, Duration::ZERO).await.unwrap();
+    maintenance.expire(Duration::ZERO).await.unwrap();
+    assert!(store.list(&scope, KEY_CHANGE).await.unwrap().iter().all(|(name, _)| !expired.contains(name)));
     Some(maintenance.deferred().await.unwrap().into_iter().map(|(_, it)| it.change.key.concat()).collect())
 }
 
@@ -114,31 +133,14 @@ async fn on_sqlite(seeds: u64) {
     simulate(&store, "copy", seeds, query!(store)).await;
 }
 
-#[cfg(any(feature = "postgres", feature = "mysql"))]
-macro_rules! on_server {
-    ($store:ident, $options:ident, $url:expr, $drop:literal, $seeds:expr) => {{
-        let schema = format!("cli_{}", uuid::Uuid::new_v4().simple());
-        let options = aftercommit::sql::$options::default().schema(&schema).unwrap();
-        let store = aftercommit::sql::$store::connect_with(&$url.unwrap(), options).await.unwrap();
-        simulate(&store, &format!("{schema}.copy"), $seeds, query!(store)).await;
-        sqlx::raw_sql(AssertSqlSafe(format!($drop, schema))).execute(store.pool()).await.unwrap();
-    }};
-}
-
 /// SQLite, which is the fastest, runs five times as many.
 async fn on_each_database(seeds: u64) {
     #[cfg(feature = "sqlite")]
     on_sqlite(seeds * 5).await;
     #[cfg(feature = "postgres")]
-    on_server!(PgInbox, PgInboxOptions, xtask::services::postgres::url(), "DROP SCHEMA {} CASCADE", seeds);
+    on_server!(Postgres, |store, schema| simulate(&store, &format!("{schema}.copy"), seeds, query!(store)));
     #[cfg(feature = "mysql")]
-    on_server!(
-        MySqlInbox,
-        MySqlInboxOptions,
-        xtask::services::mysql::Flavor::MySql.url(),
-        "DROP SCHEMA {}",
-        seeds
-    );
+    on_server!(MySql, |store, schema| simulate(&store, &format!("{schema}.copy"), seeds, query!(store)));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::change::{Change, Key, Row};
+use super::event::Event;
 use super::records::{Record, Records, Scope};
 
 /// The prefixes of the records' names.
@@ -25,6 +26,10 @@ pub(super) struct Position {
 }
 
 impl Position {
+    pub(super) const fn of(event: &Event) -> Self {
+        Self { time: event.time, log: event.log_position }
+    }
+
     /// Whether it is known to be earlier. The time must agree, because a log starts again on a new server.
     pub(super) fn precedes(self, other: Self) -> bool {
         match (self.log.zip(other.log), self.time.zip(other.time)) {
@@ -36,6 +41,8 @@ impl Position {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Source {
+    /// The table of the first event that wrote a row.
+    original: Option<String>,
     /// The names of all partitions' records.
     pub(super) partitions: BTreeSet<String>,
     /// The latest truncation, which a partition inherits with its first event.
@@ -44,8 +51,8 @@ pub(super) struct Source {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Partition {
-    /// The table of the first event that wrote a row.
-    pub(super) original: Option<String>,
+    /// A copy of the source's, so that lanes need not lock that record.
+    original: Option<String>,
     /// The newest event that wrote a row.
     pub(super) newest: Option<Position>,
     /// Events before it are skipped.
@@ -144,6 +151,24 @@ impl<'a> State<'a> {
             self.partitions.insert(name, partition);
         }
         Ok(())
+    }
+
+    /// The table from which the copy has its rows. If there is none yet, the source stays locked, so that only one lane decides.
+    pub(super) async fn original<S: Records>(
+        &mut self,
+        db: &mut S::Connection,
+    ) -> Result<Option<String>, sqlx::Error> {
+        if let Some(original) = self.partitions.values().find_map(|it| it.original.clone()) {
+            return Ok(Some(original));
+        }
+        let original = self.source::<S>(db).await?.original.clone();
+        self.partitions.values_mut().for_each(|it| it.original.clone_from(&original));
+        Ok(original)
+    }
+
+    /// Takes effect only if [`original`](Self::original) found none.
+    pub(super) fn set_original(&mut self, table: Option<&String>) {
+        self.source.original = self.source.original.take().or_else(|| table.cloned());
     }
 
     /// A partition that is [locked](Self::lock_partitions).

@@ -18,6 +18,9 @@ use crate::table::MAX_CELL;
 /// Debezium's topic routing adds this to the key, but not to the row.
 const ROUTING_FIELD: &str = "__dbz__physicalTableIdentifier";
 
+/// Enough for any table with its schema, because the name is copied from the error into the config.
+const MAX_TABLE_NAME: usize = 300;
+
 /// What an event does to the table.
 pub(super) enum Action {
     Truncate,
@@ -30,6 +33,10 @@ pub(super) enum Action {
 
 impl Action {
     pub(super) const NONE: Self = Self::Write { changes: Vec::new(), key_change: None };
+
+    pub(super) fn writes_row(&self) -> bool {
+        matches!(self, Self::Write { changes, .. } if changes.iter().any(|change| change.row.is_some()))
+    }
 
     pub(super) fn lines(&self) -> Vec<String> {
         let Self::Write { changes, .. } = self else { return vec!["truncate".to_owned()] };
@@ -58,17 +65,26 @@ pub(super) struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
-    /// `known` is the table of the earlier events. Another table's delete would look like one of this table.
-    pub(super) fn check_original(self, event: &Event, known: Option<&String>) -> Result<(), MirrorError> {
-        match (event.operation, event.table.as_ref().zip(known)) {
-            (Operation::Truncate, _) if self.mirror.merges => Err(MirrorError::Invalid(
+    /// Refuses an event that may be about other rows than the copy's. `original` is the table of the earlier events.
+    pub(super) fn check_original(self, event: &Event, original: Option<&String>) -> Result<(), MirrorError> {
+        let Mirror { merges, exclude_tables, .. } = self.mirror;
+        match (event.operation, &event.table, original) {
+            (operation, ..) if operation == Operation::Other || self.mirror.excludes(event) => Ok(()),
+            (Operation::Truncate, ..) if *merges => Err(MirrorError::Invalid(
                 "one of the merged tables was truncated; delete its rows from the copy, and discard this message".to_owned(),
             )),
-            (operation, Some((table, known))) if table != known && operation != Operation::Other && !self.mirror.merges => {
-                Err(MirrorError::Invalid(format!(
-                    "the event is from {}, but the earlier ones are from {}; give each table its own source, or if both belong \
-                     in {}, set merge = true in the config file",
-                    readable(table, MAX_QUOTED), readable(known, MAX_QUOTED), self.table.quoted
+            (_, None, _) if !exclude_tables.is_empty() => Err(MirrorError::Invalid(format!(
+                "the message does not name its table, and may be from one in `exclude_tables`; compare its row in {} with the \
+                 original, and discard it; a source for each table avoids this",
+                self.table.quoted
+            ))),
+            // Not a dead letter: once a delete was discarded, its tombstone would look like one of this table.
+            (_, Some(table), Some(original)) if table != original && !merges => {
+                let [table, original] = [table, original].map(|name| readable(name, MAX_TABLE_NAME));
+                Err(MirrorError::Mismatch(format!(
+                    "the event is from {table}, but the earlier ones are from {original}; in the config file, add {table:?} to \
+                     `exclude_tables`, or if both belong in {}, set merge = true",
+                    self.table.quoted
                 )))
             }
             _ => Ok(()),
@@ -78,6 +94,7 @@ impl<'a> Translator<'a> {
     pub(super) fn action(self, event: &Event) -> Result<Action, MirrorError> {
         let message_key = event.key.as_deref().unwrap_or_default();
         let (changes, old, new) = match event.operation {
+            _ if self.mirror.excludes(event) => return Ok(Action::NONE),
             Operation::Truncate => return Ok(Action::Truncate),
             Operation::Other => return Ok(Action::NONE),
             Operation::Delete | Operation::Tombstone => {

@@ -31,7 +31,6 @@ pub(crate) struct Received<'a> {
 
 struct Step<'a> {
     partition: &'a str,
-    position: Position,
     /// See [`Partition::deleted`](super::state::Partition::deleted).
     deleted: Option<String>,
     event: &'a Event,
@@ -68,7 +67,9 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
     pub(crate) async fn apply(&mut self, events: &[Received<'_>]) -> Result<usize, MirrorError> {
         let partitions = BTreeSet::from_iter(events.iter().map(|it| it.partition.clone()));
         self.state.lock_partitions::<S>(self.db, partitions).await?;
-        let steps = self.translate(events)?;
+        let names_table = events.iter().any(|it| it.event.table.is_some());
+        let original = if names_table { self.state.original::<S>(self.db).await? } else { None };
+        let steps = self.translate(events, original)?;
         // All at once, because lanes that locked them in log order could deadlock.
         let key_changes = BTreeSet::from_iter(steps.iter().filter_map(|step| match &step.action {
             Action::Write { key_change, .. } => key_change.clone(),
@@ -108,25 +109,31 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
             .unwrap_or_default()
     }
 
-    fn translate<'e>(&self, events: &'e [Received<'_>]) -> Result<Vec<Step<'e>>, MirrorError> {
+    fn translate<'e>(
+        &self,
+        events: &'e [Received<'_>],
+        mut original: Option<String>,
+    ) -> Result<Vec<Step<'e>>, MirrorError> {
         let translator = Translator { mirror: self.mirror, table: &self.table };
         let mut last_deleted: HashMap<_, _> =
             self.state.partitions.iter().map(|(name, it)| (name, it.deleted.clone())).collect();
-        let mut original = self.state.partitions.values().find_map(|it| it.original.as_ref());
         let mut steps = Vec::with_capacity(events.len());
         for Received { event, partition, key } in events {
             let deleted = (event.operation == Operation::Delete).then(|| digest(*key));
             let previous = last_deleted.insert(partition, deleted.clone()).flatten();
             // After its delete, a tombstone adds nothing, so its key may have any format.
             let is_redundant = event.operation == Operation::Tombstone && previous == Some(digest(*key));
-            let action = if is_redundant { Ok(Action::NONE) } else { translator.action(event) };
-            let action = match translator.check_original(event, original).and(action) {
+            let action = if is_redundant {
+                Ok(Action::NONE)
+            } else {
+                translator.check_original(event, original.as_ref()).and_then(|()| translator.action(event))
+            };
+            let action = match action {
                 Err(_) if !steps.is_empty() => break,
                 action => action?,
             };
-            original = original.or(event.table.as_ref().filter(|_| event.operation == Operation::Upsert));
-            let position = Position { time: event.time, log: event.log_position };
-            steps.push(Step { partition, position, deleted, event, action });
+            original = original.or_else(|| event.table.clone().filter(|_| action.writes_row()));
+            steps.push(Step { partition, deleted, event, action });
         }
         Ok(steps)
     }
@@ -135,7 +142,7 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
     fn independent<'s>(&self, step: &'s Step<'_>) -> Option<&'s [Change]> {
         let partition = self.state.partitions.get(step.partition)?;
         match &step.action {
-            Action::Write { .. } if partition.skips(step.position) => Some(&[]),
+            Action::Write { .. } if partition.skips(Position::of(step.event)) => Some(&[]),
             Action::Write { changes, key_change: None } => {
                 changes.iter().all(|it| partition.deferred_change(&it.key).is_none()).then_some(changes)
             }
@@ -146,9 +153,9 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
     fn record(&mut self, step: &Step<'_>) {
         let partition = self.state.partition(step.partition);
         partition.deleted.clone_from(&step.deleted);
-        if step.event.operation == Operation::Upsert {
-            partition.newest = partition.newest.max(Some(step.position));
-            partition.original = partition.original.take().or_else(|| step.event.table.clone());
+        if step.action.writes_row() {
+            partition.newest = partition.newest.max(Some(Position::of(step.event)));
+            self.state.set_original(step.event.table.as_ref());
         }
     }
 
@@ -158,7 +165,7 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
 
     async fn apply_one(&mut self, step: &Step<'_>) -> Result<(), MirrorError> {
         let Action::Write { changes, key_change } = &step.action else { return self.truncate(step).await };
-        if self.state.partition(step.partition).skips(step.position) {
+        if self.state.partition(step.partition).skips(Position::of(step.event)) {
             return Ok(());
         }
         for change in changes {
@@ -171,10 +178,8 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
     }
 
     /// A truncation is in one partition, but deletes the rows of all. The others then skip their earlier events.
-    async fn truncate(
-        &mut self,
-        &Step { partition: own, position, .. }: &Step<'_>,
-    ) -> Result<(), MirrorError> {
+    async fn truncate(&mut self, step: &Step<'_>) -> Result<(), MirrorError> {
+        let (own, position) = (step.partition, Position::of(step.event));
         let names = self.state.source::<S>(self.db).await?.partitions.clone();
         self.state.lock_partitions::<S>(self.db, names).await?;
         let partitions = &mut self.state.partitions;

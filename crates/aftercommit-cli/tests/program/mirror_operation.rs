@@ -20,6 +20,14 @@ fn account(lsn: usize, op: &str, id: usize, email: &str) -> String {
     event(lsn, op, &json!({"id": id, "email": email}))
 }
 
+fn from_table(table: &str, event: &str) -> String {
+    event.replace("\"lsn\"", &format!("\"schema\":\"public\",\"table\":\"{table}\",\"lsn\""))
+}
+
+fn tombstone(id: usize) -> String {
+    format!("{}\tnull", json!({"id": id}))
+}
+
 fn rows(job: &Job, column: &str) -> Vec<String> {
     job.rows(&format!("SELECT concat(id, {column}) FROM t ORDER BY id"))
 }
@@ -133,14 +141,15 @@ fn table_that_would_differ_from_its_original_is_refused() {
 
 #[test]
 fn events_that_could_delete_the_wrong_rows_are_refused() {
-    let from = |table: &str, op| {
-        account(1, op, 1, "a").replace("\"lsn\"", &format!("\"table\":\"{table}\",\"lsn\""))
-    };
+    let from = |table, op| from_table(table, &account(1, op, 1, "a"));
+    let flattened = json!({"id": 1, "__deleted": "true", "__schema": "public", "__table": "b"}).to_string();
     let schema = format!(
         "{TABLE}; CREATE TABLE child (id int REFERENCES t); INSERT INTO t VALUES (9, ''); INSERT INTO child VALUES (9)"
     );
     for (merge, second, code, expected) in [
-        (false, from("b", "d"), 1, "dead-lettered: the event is from .b, but the earlier ones are from .a"),
+        (false, from("b", "d"), 1, "pause the mirror: the event is from public.b, but"),
+        (false, flattened, 1, "pause the mirror: the event is from public.b, but"),
+        (false, tombstone(1), 0, "delete (1)"),
         (true, from("b", "d"), 0, "delete (1)"),
         (true, from("b", "t"), 1, "dead-lettered: one of the merged tables was truncated"),
         (false, from("a", "t"), 1, "pause the mirror: failed to truncate"),
@@ -150,6 +159,30 @@ fn events_that_could_delete_the_wrong_rows_are_refused() {
         let output = job.home.run(&["consume", "--config", "c.toml", "--try", "in.jsonl"]).expect(code).out;
         assert!(output.contains(expected), "{output}");
     }
+}
+
+#[test]
+fn tombstone_of_another_table_deletes_no_row() {
+    let job = Job::new(None, TABLE, "mirror = 't'");
+    let from = |table, lsn, op, id: usize| from_table(table, &account(lsn, op, id, &format!("@{id}")));
+    let discard = ["dlq", "discard", "--config", "c.toml", "--all"];
+    job.publish([from("a", 1, "c", 1), from("b", 2, "d", 1), tombstone(1), from("a", 3, "c", 2)], &[]);
+    let mut mirror = job.start(&[]);
+    mirror.until_logged("the event is from public.b");
+    job.home.run(&discard);
+    mirror.stop();
+
+    job.configure("mirror = 't'\nexclude_tables = ['public.b']");
+    let mut mirror = job.start(&[]);
+    mirror.until("the later event", |_| rows(&job, "email").contains(&"2@2".to_owned()));
+    assert_eq!(rows(&job, "email"), ["1@1", "2@2"]);
+
+    // As after compaction, which leaves no trace of the table.
+    job.publish([tombstone(2), from("b", 4, "t", 0), from("a", 5, "d", 1), tombstone(1)], &[]);
+    mirror.until_logged("the message does not name its table");
+    mirror.until("the dead letter", |_| !job.rows("SELECT 'x' FROM inbox_failures").is_empty());
+    job.home.run(&discard).expect(0);
+    mirror.until("the delete", |_| rows(&job, "email") == ["2@2"]);
 }
 
 /// Each row takes the address that the previous one has just given up. One of three instances is killed.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
+use aftercommit_core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
 use aftercommit_core::message::UNREADABLE;
 use aftercommit_core::{ConfigError, HeaderValue, IdPolicy, Message, MissingId};
 
@@ -96,9 +96,6 @@ const PREFETCH_PER_LEASE_LANE: usize = 5;
 /// A shorter lease would expire between two round trips to the database.
 const MIN_LEASE: Duration = Duration::from_millis(100);
 const MAX_LEASE: Duration = Duration::from_hours(24);
-
-/// Mainly catches a budget that was given in another unit.
-const MIN_MEMORY_BUDGET: usize = 1 << 20;
 
 const MAX_BATCH_WAIT: Duration = Duration::from_secs(3600);
 

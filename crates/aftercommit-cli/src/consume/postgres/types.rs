@@ -13,7 +13,8 @@ use super::block;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
 use crate::config::syntax::Syntax;
-use crate::consume::dialect::{Prepared, code};
+use crate::consume::dialect::Prepared;
+use crate::database::error_code;
 
 /// Names a type without any length limit, because a cast would truncate where an assignment fails. So it resolves a domain,
 /// and passes -1, which names `char(n)` as `bpchar`.
@@ -225,7 +226,7 @@ async fn plan(conn: &mut PgConnection, sql: &str) -> Result<(), sqlx::Error> {
     let planned = sqlx::query(AssertSqlSafe(format!("EXPLAIN {sql}"))).execute(&mut *tx).await;
     tx.rollback().await?;
     match planned {
-        Err(error) if code(&error).is_some_and(|code| code == "42501" || code == "42P10") => Err(error),
+        Err(error) if error_code(&error).is_some_and(|code| code == "42501" || code == "42P10") => Err(error),
         _ => Ok(()),
     }
 }

@@ -67,6 +67,8 @@ fn flattened_delete_is_recognised_in_every_mode() {
     }
     let update = event(r#"{"id":1,"__v":2,"__deleted":"false","__op":"u","__table":"t","__source_ts_ms":3}"#);
     assert_eq!(row(&update.after), "id=1 __v=2");
+    assert_eq!(update.table.unwrap(), "t");
+    assert_eq!(event(r#"{"id":1,"__source_db":"d","__source_table":"t"}"#).table.unwrap(), "d.t");
 }
 
 #[test]
@@ -82,11 +84,7 @@ fn columns_named_like_an_envelope_are_columns() {
         (&wrapped(r#"{"schema":null,"payload":null}"#), 2),
     ] {
         let row = event(body);
-        assert_eq!(
-            (row.operation, row.is_envelope, row.after.len()),
-            (Operation::Upsert, false, columns),
-            "{body}"
-        );
+        assert_eq!((row.operation, row.after.len()), (Operation::Upsert, columns), "{body}");
     }
 }
 

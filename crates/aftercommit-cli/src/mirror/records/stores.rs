@@ -5,15 +5,11 @@
 
 use std::time::Duration;
 
-use aftercommit::core::{ConsumerName, StoreError};
-use aftercommit::inbox::{InboxStore as _, Session as _};
+use aftercommit::core::StoreError;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, Executor as _, QueryBuilder, Row as _};
 use async_trait::async_trait;
 
-use super::{Record, Records, Scope};
-
-/// The records in one round trip of `save` or `expire`.
-const MAX_RECORDS: usize = 500;
+use super::{MAX_RECORDS, Record, Records, Scope};
 
 /// The size of the values in one statement, unless a single one is larger. MySQL limits a packet's size.
 const MAX_BYTES: usize = 1 << 20;
@@ -45,6 +41,10 @@ impl Syntax {
         let next = start.next_back().and_then(|last| (last..=char::MAX).nth(1));
         let end = next.map(|next| format!(" AND name < {}", self.text(&format!("{}{next}", start.as_str()))));
         format!("name >= {}{}", self.text(prefix), end.unwrap_or_default())
+    }
+
+    fn is_older(&self, age: Duration) -> String {
+        format!("updated_at < {}", (self.seconds_ago)(age.as_secs_f64()))
     }
 
     fn select(&self, scope: &Scope, value: &str, condition: &str) -> String {
@@ -141,29 +141,31 @@ macro_rules! impl_records {
                     fetch!(self.pool(), SQL.select(scope, "value", &SQL.has_prefix(prefix)))
                 }
 
-                async fn expire(
+                async fn expired(
                     &self,
                     scope: &Scope,
                     prefix: &str,
                     age: Duration,
+                ) -> Result<Vec<String>, sqlx::Error> {
+                    let condition = format!("{} AND {}", SQL.has_prefix(prefix), SQL.is_older(age));
+                    let records = fetch!(self.pool(), SQL.select(scope, "''", &condition))?;
+                    Ok(records.into_iter().map(|(name, _)| name).collect())
+                }
+
+                async fn expire(
+                    db: &mut Self::Connection,
+                    scope: &Scope,
+                    names: &[String],
+                    age: Duration,
                 ) -> Result<(), sqlx::Error> {
-                    let is_old = format!("updated_at < {}", (SQL.seconds_ago)(age.as_secs_f64()));
-                    let condition = format!("{} AND {is_old}", SQL.has_prefix(prefix));
-                    let (old, within) =
-                        (fetch!(self.pool(), SQL.select(scope, "''", &condition))?, SQL.within(scope));
+                    let (within, is_old) = (SQL.within(scope), SQL.is_older(age));
                     // By name, to lock no range, and in the order in which the lanes lock them.
-                    let delete = |(name, _): &Record| {
-                        format!("DELETE {within} name = {} AND {is_old}", SQL.text(name))
-                    };
-                    let consumer = ConsumerName::new(&scope.consumer).map_err(std::io::Error::other)?;
-                    for chunk in old.chunks(MAX_RECORDS) {
-                        let sql = Vec::from_iter(chunk.iter().map(delete)).join("; ");
-                        let mut session = self.open().await.map_err(std::io::Error::other)?;
-                        session.begin().await.map_err(std::io::Error::other)?;
-                        session.connection().execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
-                        session.prove_and_commit(&consumer, &[]).await.map_err(std::io::Error::other)?;
-                    }
-                    Ok(())
+                    let deletes = names
+                        .iter()
+                        .map(|name| format!("DELETE {within} name = {} AND {is_old}", SQL.text(name)));
+                    db.execute(sqlx::raw_sql(AssertSqlSafe(Vec::from_iter(deletes).join("; "))))
+                        .await
+                        .map(drop)
                 }
             }
         };

@@ -3,6 +3,8 @@ use aftercommit::inbox::Session as _;
 use futures_util::future::join_all;
 
 use super::*;
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+use crate::mirror::test_store::on_server;
 
 async fn begin<S: Records>(store: &S) -> S::Session {
     let mut session = store.open().await.unwrap();
@@ -40,11 +42,17 @@ async fn check<S: Records>(store: &S) {
         append(store, &scope, &["a", "a/0", "a/2", "a/4", "a0"], "x").await;
     }
     holder.rollback().await.unwrap();
+    drop(holder);
 
     let large = "x".repeat(600_000);
     append(store, &other, &["a/1", "a/2"], &large).await;
-    store.expire(&other, "a/", Duration::from_secs(600)).await.unwrap();
-    store.expire(&scope, "a/", Duration::ZERO).await.unwrap();
+    let age = Duration::from_secs(600);
+    assert_eq!(store.expired(&other, "a/", age).await.unwrap(), [""; 0]);
+    let (expired, mut session) =
+        (store.expired(&scope, "a/", Duration::ZERO).await.unwrap(), begin(store).await);
+    S::expire(session.connection(), &other, &expired, age).await.unwrap();
+    S::expire(session.connection(), &scope, &expired, Duration::ZERO).await.unwrap();
+    session.prove_and_commit(&ConsumerName::new("c").unwrap(), &[]).await.unwrap();
     assert!(store.list(&other, "").await.unwrap().iter().map(|(_, value)| value).eq([&large; 2]));
     let names = Vec::from_iter(store.list(&scope, "").await.unwrap().into_iter().map(|(name, _)| name));
     assert_eq!(names, ["A/1", "a", "a0"]);
@@ -59,33 +67,14 @@ async fn records_work_on_sqlite() {
     check(&SqliteInbox::open(folder.path().join("a.db"), options).await.unwrap()).await;
 }
 
-#[cfg(any(feature = "postgres", feature = "mysql"))]
-macro_rules! on_server {
-    ($name:ident, $store:ident, $options:ident, $url:expr, $drop:literal) => {
-        #[tokio::test]
-        async fn $name() {
-            let schema = format!("cli_{}", uuid::Uuid::new_v4().simple());
-            let options = aftercommit::sql::$options::default().schema(&schema).unwrap();
-            let store = aftercommit::sql::$store::connect_with(&$url.unwrap(), options).await.unwrap();
-            check(&store).await;
-            sqlx::raw_sql(sqlx::AssertSqlSafe(format!($drop, schema))).execute(store.pool()).await.unwrap();
-        }
-    };
+#[cfg(feature = "postgres")]
+#[tokio::test]
+async fn records_work_on_postgres() {
+    on_server!(Postgres, |store, schema| check(&store));
 }
 
-#[cfg(feature = "postgres")]
-on_server!(
-    records_work_on_postgres,
-    PgInbox,
-    PgInboxOptions,
-    xtask::services::postgres::url(),
-    "DROP SCHEMA {} CASCADE"
-);
 #[cfg(feature = "mysql")]
-on_server!(
-    records_work_on_mysql,
-    MySqlInbox,
-    MySqlInboxOptions,
-    xtask::services::mysql::Flavor::MySql.url(),
-    "DROP SCHEMA {}"
-);
+#[tokio::test]
+async fn records_work_on_mysql() {
+    on_server!(MySql, |store, schema| check(&store));
+}

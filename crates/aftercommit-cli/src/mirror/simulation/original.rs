@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 
 use crate::mirror::DEFAULT_PLACEHOLDER;
 
+/// It shares the source and the keys of the original.
+pub(super) const OTHER_TABLE: &str = "other";
+
 const KEYS: usize = 8;
 const EMAILS: usize = 10;
 
@@ -19,6 +22,7 @@ pub(super) struct Workload {
     pub(super) changes_keys: bool,
     pub(super) truncates: bool,
     pub(super) resends: bool,
+    pub(super) has_other_table: bool,
 }
 
 #[derive(Clone)]
@@ -26,6 +30,8 @@ pub(super) struct Logged {
     pub(super) lsn: usize,
     pub(super) operation: &'static str,
     pub(super) partition: usize,
+    /// Whether it is from the other table.
+    pub(super) is_other: bool,
     pub(super) message: Message,
 }
 
@@ -35,12 +41,24 @@ pub(super) struct Original {
     rows: BTreeMap<usize, (usize, String)>,
     /// The events of each transaction.
     log: Vec<Vec<Logged>>,
+    /// Whether the current transaction changes the other table.
+    is_other: bool,
 }
 
 impl Original {
     pub(super) fn run(workload: Workload, random: &mut StdRng) -> Self {
-        let mut original = Self { workload, rows: BTreeMap::new(), log: Vec::new() };
-        (0..50).for_each(|_| original.transact(random));
+        let mut original = Self { workload, rows: BTreeMap::new(), log: Vec::new(), is_other: false };
+        let mut other_rows = BTreeMap::new();
+        for _ in 0..50 {
+            original.transact(random);
+            if workload.has_other_table && random.random_bool(0.5) {
+                let own_rows = std::mem::replace(&mut original.rows, other_rows);
+                original.is_other = true;
+                original.transact(random);
+                original.is_other = false;
+                other_rows = std::mem::replace(&mut original.rows, own_rows);
+            }
+        }
         original
     }
 
@@ -104,7 +122,8 @@ impl Original {
         header: Option<(&str, usize)>,
     ) {
         let (lsn, key) = (self.log.len(), |id: usize| json!({"id": id}));
-        let source = json!({"connector": "postgresql", "ts_ms": lsn / 4, "lsn": lsn});
+        let table = if self.is_other { OTHER_TABLE } else { "original" };
+        let source = json!({"connector": "postgresql", "table": table, "ts_ms": lsn / 4, "lsn": lsn});
         let before = id.filter(|_| operation == "d").map(key);
         let envelope = json!({"before": before, "after": after, "source": source, "op": operation});
         let body = if self.workload.is_flattened { after } else { &envelope };
@@ -115,7 +134,7 @@ impl Original {
             message.headers.set(name, key(other).to_string().as_str());
         }
         let partition = id.unwrap_or(0) % self.workload.partitions;
-        self.log[lsn - 1].push(Logged { lsn, operation, partition, message });
+        self.log[lsn - 1].push(Logged { lsn, operation, partition, is_other: self.is_other, message });
     }
 
     /// The events in the order of their delivery. The connector may be killed after any event, and partitions lag.
@@ -137,7 +156,8 @@ impl Original {
             event.message.origin.position = Some(format!("{}/0", event.partition));
         }
         let mut sent = Vec::from_iter(sent.into_iter().enumerate());
-        sent.sort_by_key(|(index, event)| index + lags[event.partition]);
+        // The first row decides which table is the original.
+        sent[1..].sort_by_key(|(index, event)| index + lags[event.partition]);
         sent.into_iter().map(|(_, event)| event).collect()
     }
 }

@@ -1,13 +1,14 @@
 //! The copy on MySQL and MariaDB. The rows are bound as one JSON array, so a statement does not depend on their number.
 
 use aftercommit::sql::MySqlInbox;
-use aftercommit::sql::sqlx::mysql::{MySqlArguments, MySqlDatabaseError, MySqlRow};
+use aftercommit::sql::sqlx::mysql::{MySqlArguments, MySqlRow};
 use aftercommit::sql::sqlx::query::Query;
 use aftercommit::sql::sqlx::{self, AssertSqlSafe, MySqlConnection, Row as _};
 use aftercommit_diagnostics::DatabaseKind::MySql;
 use async_trait::async_trait;
 
 use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
+use crate::database::mysql::error_number;
 use crate::mirror::table::{Column, Kind, Table, quote};
 
 const TABLE: &str = "SELECT table_schema, table_name, \
@@ -63,7 +64,7 @@ impl Target for MySqlInbox {
         // This takes the metadata lock of a write. Without a primary key, the catalogue reports a unique key as one.
         let lock = format!("SELECT 1 FROM {quoted} FORCE INDEX (PRIMARY) LIMIT 0 FOR UPDATE");
         let has_key = match sqlx::raw_sql(AssertSqlSafe(lock)).execute(&mut *db).await {
-            Err(error) if number(&error) == Some(NO_SUCH_INDEX) => false,
+            Err(error) if error_number(&error) == Some(NO_SUCH_INDEX) => false,
             other => other.map(|_| true)?,
         };
         let rows = sqlx::query(COLUMNS).bind(&path.0).bind(&path.1).fetch_all(db).await?;
@@ -149,12 +150,8 @@ impl Target for MySqlInbox {
     }
 
     fn is_conflict(error: &sqlx::Error) -> bool {
-        number(error).is_some_and(|number| CONFLICTS.contains(&number))
+        error_number(error).is_some_and(|number| CONFLICTS.contains(&number))
     }
-}
-
-fn number(error: &sqlx::Error) -> Option<u16> {
-    error.as_database_error()?.try_downcast_ref().map(MySqlDatabaseError::number)
 }
 
 /// The name is first taken literally, and then as SQL.

@@ -7,6 +7,7 @@ use aftercommit_diagnostics::DatabaseKind::Postgres;
 use async_trait::async_trait;
 
 use super::{Dependencies, Rows, Savepoint, Target, list, names};
+use crate::database::error_code;
 use crate::mirror::table::{Column, Kind, Table};
 
 /// The name is first taken literally, and then as SQL.
@@ -109,7 +110,7 @@ impl Target for PgInbox {
     }
 
     fn is_conflict(error: &sqlx::Error) -> bool {
-        error.as_database_error().and_then(|it| it.code()).is_some_and(|code| CONFLICTS.contains(&&*code))
+        error_code(error).is_some_and(|code| CONFLICTS.contains(&&*code))
     }
 }
 

@@ -8,6 +8,7 @@ use aftercommit_diagnostics::DatabaseKind::Sqlite;
 use async_trait::async_trait;
 
 use super::{Dependencies, Row, Rows, Savepoint, Target, list, names};
+use crate::database::error_code;
 use crate::mirror::encode::{BYTES, TEXT, hex, sqlite_text};
 use crate::mirror::table::{Column, Kind, Table, quote};
 
@@ -102,7 +103,7 @@ impl Target for SqliteInbox {
     }
 
     fn is_conflict(error: &sqlx::Error) -> bool {
-        error.as_database_error().and_then(|it| it.code()).is_some_and(|code| CONFLICTS.contains(&&*code))
+        error_code(error).is_some_and(|code| CONFLICTS.contains(&&*code))
     }
 }
 

@@ -19,7 +19,7 @@ impl<S: MirrorStore> Writer<'_, S> {
         let (known, mut new) = (self.state.key_change::<S>(self.db, name).await?, KeyChange::default());
         if let Some(row) = &mut change.row {
             // Without a position, a resend cannot be told from another row that moves between the same keys.
-            let is_same_row = known.needed.is_none() || step.position.log.is_some();
+            let is_same_row = known.needed.is_none() || step.event.log_position.is_some();
             row.key_change = is_same_row.then(|| name.to_owned());
             new.needed = Some(row.unchanged().cloned().collect());
         } else if known.old_row.is_none() {
