@@ -48,7 +48,7 @@ pub(crate) async fn check<S: MirrorStore>(store: &S, mirror: &Mirror) -> Result<
             // Tables are mirrored independently, so a parent's delete can arrive after the rows of its successor.
             Some(name) => Err(MirrorError::Mismatch(format!(
                 "its foreign key {name} could change rows that the original has; remove the ON DELETE and ON UPDATE \
-                 actions, whose effects arrive as events"
+                 actions"
             ))),
             None => Ok(table),
         }

@@ -10,7 +10,7 @@ mod times;
 use aftercommit_diagnostics::DatabaseKind::{self, MySql, Postgres, Sqlite};
 use serde_json::value::RawValue;
 
-use self::number::Decimal;
+pub(super) use self::number::Decimal;
 use super::datum::Datum;
 use super::table::{Affinity, Column, Kind};
 
@@ -203,7 +203,6 @@ fn document(value: String, column: &Column, database: DatabaseKind) -> Result<St
         return Err(needs_text("the value is not JSON"));
     }
     match database {
-        MySql if !number::fit_mysql_json(&value) => Err(needs_text("MySQL would round a number in the JSON")),
         Sqlite if Decimal::parse(value.trim()).is_some() => {
             number::encode(&Datum::Text(value.trim().to_owned()), column, database)
         }

@@ -55,6 +55,9 @@ const MYSQL: &[Case] = &[
     ["decimal(65,30)", "decimal", "0.123456789012345678901234567891", "0.123456789012345678901234567891"],
     ["float", "", "3.4028235e38", "3.4028234663852886e38"],
     ["float(7,2)", "", "19.99", "19.99"],
+    // As MySQL stores them, and its connector publishes them.
+    ["float(10,6)", "decimal", "122.12345886230469", "122.123456"],
+    ["double(7,2)", "", "-0.010000000000000009", "-0.01"],
     ["double", "", "-1.2345678901234568e-300", "-1.2345678901234568e-300"],
     ["year", "", "0", "0"],
     ["bit(1)", "", "false", "0"],
@@ -221,4 +224,32 @@ fn values_are_exact_on_mysql() {
 #[test]
 fn values_are_exact_on_mariadb() {
     on_server(Flavor::MariaDb);
+}
+
+#[test]
+fn number_that_mysqls_json_parser_changes_is_refused() {
+    crate::mysql::Database::new(Flavor::MySql).run(|url| {
+        let job =
+            Job::new(Some(url.to_owned()), "CREATE TABLE t (id int PRIMARY KEY, doc json)", "mirror = 't'");
+        // Each is in MySQL's own notation. Which of them change depends on its version.
+        for number in [
+            "0.1",
+            "0.30000000000000004",
+            "0.9999999999999999",
+            "0.12345678901234567891",
+            "1000000000000000.2",
+            "18446744073709551615",
+            "1.5e300",
+            "3e-30",
+        ] {
+            let is_changed = job.rows(&format!("SELECT concat(CAST('{number}' AS json))")) != [number];
+            let row = json!({"id": 1, "doc": format!(r#"{{"\\": ["0.9999999999999999", true, {number}]}}"#)});
+            fs::write(job.home.path("try.jsonl"), event("c", "null", &row.to_string())).unwrap();
+            let tried = job
+                .home
+                .run(&["consume", "--config", "c.toml", "--try", "try.jsonl"])
+                .expect(is_changed.into());
+            assert_eq!(tried.out.contains("would change a number in `doc`"), is_changed, "{number}");
+        }
+    });
 }

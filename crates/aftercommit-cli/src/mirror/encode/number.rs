@@ -13,14 +13,14 @@ const MAX_DIGITS: u64 = 131_072;
 
 /// `digits` × 10^`exponent`. The digits neither begin nor end with a zero, so equal numbers compare as equal.
 #[derive(Default, PartialEq)]
-pub(super) struct Decimal {
+pub(crate) struct Decimal {
     is_negative: bool,
     digits: String,
     exponent: i64,
 }
 
 impl Decimal {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -109,7 +109,9 @@ pub(super) fn encode(datum: &Datum, column: &Column, database: DatabaseKind) -> 
         kind if kind != Kind::Double && database == Sqlite && plain.parse::<i64>().is_ok() => Ok(plain),
         kind => {
             if database == MySql {
-                number.check(column.size(), column.modifiers.get(1).copied())?;
+                let scale = column.modifiers.get(1).copied();
+                let shown = scale.and_then(|scale| shown_by_mysql(text.parse().ok()?, kind, scale));
+                shown.as_ref().unwrap_or(&number).check(column.size(), scale)?;
             }
             if kind != Kind::Float {
                 let value = text.parse::<f64>().ok().filter(|value| number.equals(value));
@@ -125,6 +127,16 @@ pub(super) fn encode(datum: &Datum, column: &Column, database: DatabaseKind) -> 
             value.ok_or_else(|| "the value would be rounded to single precision; widen the column".to_owned())
         }
     }
+}
+
+/// The decimal that `FLOAT(M,D)` or `DOUBLE(M,D)` stores as exactly this value, if there is one. MySQL rounds only the fraction, in
+/// binary, so it stores 1.14 as 1.1400000000000001.
+fn shown_by_mysql(value: f64, kind: Kind, scale: i32) -> Option<Decimal> {
+    let (whole, factor) = (value.floor(), 10_f64.powi(scale));
+    let rounded = whole + ((value - whole) * factor).round_ties_even() / factor;
+    let stored = if kind == Kind::Float { f64::from(rounded as f32) } else { rounded };
+    let digits = usize::try_from(scale).ok()?;
+    Decimal::parse(&format!("{value:.digits$}")).filter(|_| stored.to_bits() == value.to_bits())
 }
 
 fn integer(text: String, column: &Column, database: DatabaseKind) -> Result<String, String> {
@@ -147,16 +159,4 @@ fn integer(text: String, column: &Column, database: DatabaseKind) -> Result<Stri
         return Ok(text);
     }
     Err(format!("the value is not between {} and {}; widen the column", range.start, range.end - 1))
-}
-
-/// Whether each number of a valid document is a 64-bit integer or a double.
-pub(super) fn fit_mysql_json(json: &str) -> bool {
-    let unescaped = json.replace("\\\\", "").replace("\\\"", "");
-    let outside_strings = unescaped.split('"').step_by(2);
-    outside_strings.flat_map(|part| part.split([',', ':', '[', ']', '{', '}'])).map(str::trim).all(|token| {
-        token.parse::<i64>().is_ok()
-            || token.parse::<u64>().is_ok()
-            || Decimal::parse(token)
-                .is_none_or(|number| token.parse::<f64>().is_ok_and(|it| number.equals(it)))
-    })
 }

@@ -1,5 +1,7 @@
 //! The copy on MySQL and MariaDB. The rows are bound as one JSON array, so a statement does not depend on their number.
 
+mod json_numbers;
+
 use aftercommit::sql::MySqlInbox;
 use aftercommit::sql::sqlx::mysql::{MySqlArguments, MySqlRow};
 use aftercommit::sql::sqlx::query::Query;
@@ -86,6 +88,7 @@ impl Target for MySqlInbox {
 
     /// ON DUPLICATE KEY would update a row that any unique key matches, under that key's collation.
     async fn upsert(db: &mut MySqlConnection, table: &Table, rows: &Rows<'_>) -> Result<(), sqlx::Error> {
+        json_numbers::check(db, rows).await?;
         let columns = &rows.columns;
         let values = list(columns, ", ", |n, column| Some(value(n, column)));
         let insert =
@@ -102,6 +105,7 @@ impl Target for MySqlInbox {
     }
 
     async fn update(db: &mut MySqlConnection, table: &Table, rows: &Rows<'_>) -> Result<bool, sqlx::Error> {
+        json_numbers::check(db, rows).await?;
         let mut all_exist = true;
         for chunk in chunks(table, rows) {
             all_exist &= update(db, table, &rows.columns, &chunk).await?.is_empty();
