@@ -19,6 +19,8 @@ mod handler;
 #[cfg(feature = "_database")]
 mod maintenance;
 #[cfg(feature = "_database")]
+mod original;
+#[cfg(feature = "_database")]
 mod records;
 pub(crate) mod schema;
 #[cfg(test)]
@@ -92,8 +94,10 @@ impl Mirror {
         }
     }
 
-    fn excludes(&self, event: &event::Event) -> bool {
-        event.table.as_ref().is_some_and(|table| self.exclude_tables.contains(table))
+    /// Whether the event is known to concern no row of the copy.
+    fn skips(&self, event: &event::Event) -> bool {
+        event.operation == event::Operation::Other
+            || event.table.as_ref().is_some_and(|table| self.exclude_tables.contains(table))
     }
 
     /// The name of a field's column; `None` if the field is excluded.

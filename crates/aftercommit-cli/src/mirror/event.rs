@@ -24,6 +24,9 @@ const ENVELOPE: [&str; 9] =
 const METADATA: &str = "deleted version connector name snapshot db sequence schema table txId lsn xmin origin origin_lsn \
                         server_id gtid file pos row thread query id total_order data_collection_order";
 
+/// Debezium's topic routing adds this to the key, but not to the row.
+pub(super) const ROUTING_FIELD: &str = "__dbz__physicalTableIdentifier";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Upsert,
@@ -46,6 +49,8 @@ pub(crate) struct Event {
     pub(crate) other_key: Vec<Field>,
     /// The original's name, after its schema or else its database.
     pub(crate) table: Option<String>,
+    /// What tells the keys of different tables apart: the routing field, or else the name of the key's schema.
+    pub(crate) key_name: Option<String>,
     /// When the original changed, in milliseconds since 1970.
     pub(crate) time: Option<i64>,
     /// Zero and the LSN, or the binlog file's number and the position in it.
@@ -98,7 +103,10 @@ impl Parser {
 
     /// The error is a dead letter's reason.
     pub(crate) fn parse(&self, message: &Message) -> Result<Event, String> {
-        let key = self.key(message.key.as_deref().unwrap_or_default());
+        let (key, key_name) = match self.key(message.key.as_deref().unwrap_or_default()) {
+            Ok((fields, name)) => (Ok(fields), name),
+            Err(reason) => (Err(reason), None),
+        };
         let mut event = Event {
             operation: Operation::Tombstone,
             before: Vec::new(),
@@ -106,6 +114,7 @@ impl Parser {
             other_key: self.other_key(message, key.as_deref().unwrap_or_default()).unwrap_or_default(),
             key,
             table: None,
+            key_name,
             time: None,
             log_position: None,
         };
@@ -174,17 +183,22 @@ impl Parser {
         Ok((None, whole))
     }
 
-    fn key(&self, key: &[u8]) -> Result<Vec<Field>, String> {
+    /// Returns [`Event::key`] and [`Event::key_name`].
+    fn key(&self, key: &[u8]) -> Result<(Vec<Field>, Option<String>), String> {
         let text = self.decoder.key(key)?;
         let is_plain = |text: &&str| {
             !text.starts_with('{') && !text.starts_with("Struct{") && !text.contains(char::is_control)
         };
         let (schema, json) = match self.open(&text, self.decoder.writer_schema(key)) {
-            Ok((_, Payload::Null)) => return Ok(Vec::new()),
-            Ok((schema, Payload::Object(object))) => return Ok(fields(object, schema.as_deref())),
+            Ok((_, Payload::Null)) => return Ok((Vec::new(), None)),
+            Ok((schema, Payload::Object(object))) => {
+                let routed = object.text(ROUTING_FIELD).map(Cow::into_owned);
+                let name = routed.or_else(|| Some(schema.as_ref()?.name.clone())).filter(|it| !it.is_empty());
+                return Ok((fields(object, schema.as_deref()), name));
+            }
             Ok((schema, Payload::Other(json))) => (schema, json.to_owned()),
             Err(_) => match str::from_utf8(key).ok().filter(is_plain) {
-                Some("") => return Ok(Vec::new()),
+                Some("") => return Ok((Vec::new(), None)),
                 Some(plain) => (None, Value::from(plain).to_string()),
                 None => {
                     return Err(format!(
@@ -195,7 +209,7 @@ impl Parser {
                 }
             },
         };
-        Ok(vec![Field { name: String::new(), json, schema, is_from_mysql: None }])
+        Ok((vec![Field { name: String::new(), json, schema, is_from_mysql: None }], None))
     }
 
     fn other_key(&self, message: &Message, key: &[Field]) -> Option<Vec<Field>> {

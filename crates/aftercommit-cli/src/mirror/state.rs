@@ -9,6 +9,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::change::{Change, Key, Row};
 use super::event::Event;
+use super::original::Original;
 use super::records::{Record, Records, Scope};
 
 /// The prefixes of the records' names.
@@ -41,8 +42,8 @@ impl Position {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Source {
-    /// The table of the first event that wrote a row.
-    original: Option<String>,
+    #[serde(flatten)]
+    original: Original,
     /// The names of all partitions' records.
     pub(super) partitions: BTreeSet<String>,
     /// The latest truncation, which a partition inherits with its first event.
@@ -52,7 +53,8 @@ pub(super) struct Source {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Partition {
     /// A copy of the source's, so that lanes need not lock that record.
-    original: Option<String>,
+    #[serde(flatten)]
+    original: Original,
     /// The newest event that wrote a row.
     pub(super) newest: Option<Position>,
     /// Events before it are skipped.
@@ -153,22 +155,24 @@ impl<'a> State<'a> {
         Ok(())
     }
 
-    /// The table from which the copy has its rows. If there is none yet, the source stays locked, so that only one lane decides.
+    /// The original with which to compare these events. If they could add to it, the source stays locked, so that only one lane does.
     pub(super) async fn original<S: Records>(
         &mut self,
         db: &mut S::Connection,
-    ) -> Result<Option<String>, sqlx::Error> {
-        if let Some(original) = self.partitions.values().find_map(|it| it.original.clone()) {
-            return Ok(Some(original));
+        events: &[&Event],
+    ) -> Result<Original, sqlx::Error> {
+        let mut copies = self.partitions.values().map(|it| &it.original);
+        if let Some(original) = copies.find(|it| !events.iter().any(|event| it.lacks_name_of(event))) {
+            return Ok(original.clone());
         }
         let original = self.source::<S>(db).await?.original.clone();
         self.partitions.values_mut().for_each(|it| it.original.clone_from(&original));
         Ok(original)
     }
 
-    /// Takes effect only if [`original`](Self::original) found none.
-    pub(super) fn set_original(&mut self, table: Option<&String>) {
-        self.source.original = self.source.original.take().or_else(|| table.cloned());
+    /// A change is saved only if [`original`](Self::original) has locked the source.
+    pub(super) const fn original_mut(&mut self) -> &mut Original {
+        &mut self.source.original
     }
 
     /// A partition that is [locked](Self::lock_partitions).

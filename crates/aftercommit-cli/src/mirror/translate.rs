@@ -9,17 +9,11 @@ use super::change::{Cell, Change, Key, Row};
 use super::decode::{column_type, decode};
 use super::encode::encode;
 use super::error::MirrorError;
-use super::event::{Event, Field, Operation};
+use super::event::{Event, Field, Operation, ROUTING_FIELD};
 use super::state::{KEY_CHANGE, digest};
 use super::table::{Column, Table, quote};
 use crate::mapping::{MAX_QUOTED, Value};
 use crate::table::MAX_CELL;
-
-/// Debezium's topic routing adds this to the key, but not to the row.
-const ROUTING_FIELD: &str = "__dbz__physicalTableIdentifier";
-
-/// Enough for any table with its schema, because the name is copied from the error into the config.
-const MAX_TABLE_NAME: usize = 300;
 
 /// What an event does to the table.
 pub(super) enum Action {
@@ -65,36 +59,10 @@ pub(super) struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
-    /// Refuses an event that may be about other rows than the copy's. `original` is the table of the earlier events.
-    pub(super) fn check_original(self, event: &Event, original: Option<&String>) -> Result<(), MirrorError> {
-        let Mirror { merges, exclude_tables, .. } = self.mirror;
-        match (event.operation, &event.table, original) {
-            (operation, ..) if operation == Operation::Other || self.mirror.excludes(event) => Ok(()),
-            (Operation::Truncate, ..) if *merges => Err(MirrorError::Invalid(
-                "one of the merged tables was truncated; delete its rows from the copy, and discard this message".to_owned(),
-            )),
-            (_, None, _) if !exclude_tables.is_empty() => Err(MirrorError::Invalid(format!(
-                "the message does not name its table, and may be from one in `exclude_tables`; compare its row in {} with the \
-                 original, and discard it; a source for each table avoids this",
-                self.table.quoted
-            ))),
-            // Not a dead letter: once a delete was discarded, its tombstone would look like one of this table.
-            (_, Some(table), Some(original)) if table != original && !merges => {
-                let [table, original] = [table, original].map(|name| readable(name, MAX_TABLE_NAME));
-                Err(MirrorError::Mismatch(format!(
-                    "the event is from {table}, but the earlier ones are from {original}; in the config file, add {table:?} to \
-                     `exclude_tables`, or if both belong in {}, set merge = true",
-                    self.table.quoted
-                )))
-            }
-            _ => Ok(()),
-        }
-    }
-
     pub(super) fn action(self, event: &Event) -> Result<Action, MirrorError> {
         let message_key = event.key.as_deref().unwrap_or_default();
         let (changes, old, new) = match event.operation {
-            _ if self.mirror.excludes(event) => return Ok(Action::NONE),
+            _ if self.mirror.skips(event) => return Ok(Action::NONE),
             Operation::Truncate => return Ok(Action::Truncate),
             Operation::Other => return Ok(Action::NONE),
             Operation::Delete | Operation::Tombstone => {

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use super::change::{Change, combine};
 use super::error::MirrorError;
 use super::event::{Event, Operation};
+use super::original::Original;
 use super::state::{Position, State, digest};
 use super::table::Table;
 use super::translate::{Action, Translator};
@@ -67,8 +68,8 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
     pub(crate) async fn apply(&mut self, events: &[Received<'_>]) -> Result<usize, MirrorError> {
         let partitions = BTreeSet::from_iter(events.iter().map(|it| it.partition.clone()));
         self.state.lock_partitions::<S>(self.db, partitions).await?;
-        let names_table = events.iter().any(|it| it.event.table.is_some());
-        let original = if names_table { self.state.original::<S>(self.db).await? } else { None };
+        let original =
+            self.state.original::<S>(self.db, &Vec::from_iter(events.iter().map(|it| &*it.event))).await?;
         let steps = self.translate(events, original)?;
         // All at once, because lanes that locked them in log order could deadlock.
         let key_changes = BTreeSet::from_iter(steps.iter().filter_map(|step| match &step.action {
@@ -112,7 +113,7 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
     fn translate<'e>(
         &self,
         events: &'e [Received<'_>],
-        mut original: Option<String>,
+        mut original: Original,
     ) -> Result<Vec<Step<'e>>, MirrorError> {
         let translator = Translator { mirror: self.mirror, table: &self.table };
         let mut last_deleted: HashMap<_, _> =
@@ -126,13 +127,13 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
             let action = if is_redundant {
                 Ok(Action::NONE)
             } else {
-                translator.check_original(event, original.as_ref()).and_then(|()| translator.action(event))
+                original.check(event, self.mirror).and_then(|()| translator.action(event))
             };
             let action = match action {
                 Err(_) if !steps.is_empty() => break,
                 action => action?,
             };
-            original = original.or_else(|| event.table.clone().filter(|_| action.writes_row()));
+            original.record(event, self.mirror);
             steps.push(Step { partition, deleted, event, action });
         }
         Ok(steps)
@@ -155,8 +156,8 @@ impl<'a, S: MirrorStore> Writer<'a, S> {
         partition.deleted.clone_from(&step.deleted);
         if step.action.writes_row() {
             partition.newest = partition.newest.max(Some(Position::of(step.event)));
-            self.state.set_original(step.event.table.as_ref());
         }
+        self.state.original_mut().record(step.event, self.mirror);
     }
 
     async fn write(&mut self, changes: &[&Change]) -> Result<(), MirrorError> {

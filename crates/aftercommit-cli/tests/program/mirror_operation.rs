@@ -161,6 +161,39 @@ fn events_that_could_delete_the_wrong_rows_are_refused() {
     }
 }
 
+fn try_lines(config: &str, lines: &[String], code: i32) -> String {
+    let job = Job::new(None, TABLE, &format!("mirror = 't'\n{config}"));
+    fs::write(job.home.path("in.jsonl"), lines.join("\n")).unwrap();
+    job.home.run(&["consume", "--config", "c.toml", "--try", "in.jsonl"]).expect(code).out
+}
+
+#[test]
+fn another_table_is_noticed_although_its_event_was_first_and_wrote_no_row() {
+    for op in ["d", "t"] {
+        let lines = [from_table("b", &account(2, op, 1, "a")), from_table("a", &account(1, "c", 1, "a"))];
+        assert!(try_lines("", &lines, 1).contains("the earlier ones are from public.b"));
+        assert!(try_lines("exclude_tables = 'public.b'", &lines, 0).contains("write (1)"));
+    }
+}
+
+#[test]
+fn key_of_another_table_is_refused_if_the_message_names_no_table() {
+    let routed = |table| json!({"id": 1, "__dbz__physicalTableIdentifier": table});
+    let named = |table| json!({"schema": {"type": "struct", "name": table}, "payload": {"id": 1}});
+    let row = r#"{"id":1,"email":"a"}"#;
+    for [own, other] in [["a", "b"].map(routed), ["a.Key", "b.Key"].map(named)] {
+        for body in ["null", row] {
+            let ending_with =
+                |key| [format!("{other}\tnull"), format!("{own}\t{row}"), format!("{key}\t{body}")];
+            assert!(
+                try_lines("", &ending_with(&other), 1).contains("dead-lettered: the message's key is from b")
+            );
+            try_lines("", &ending_with(&own), 0);
+            try_lines("merge = true", &ending_with(&other), 0);
+        }
+    }
+}
+
 #[test]
 fn tombstone_of_another_table_deletes_no_row() {
     let job = Job::new(None, TABLE, "mirror = 't'");

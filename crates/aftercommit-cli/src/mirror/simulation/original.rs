@@ -156,7 +156,7 @@ impl Original {
             event.message.origin.position = Some(format!("{}/0", event.partition));
         }
         let mut sent = Vec::from_iter(sent.into_iter().enumerate());
-        // The first row decides which table is the original.
+        // The first event decides which table is the original.
         sent[1..].sort_by_key(|(index, event)| index + lags[event.partition]);
         sent.into_iter().map(|(_, event)| event).collect()
     }
