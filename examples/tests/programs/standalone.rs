@@ -131,10 +131,7 @@ fn query_macros_use_chrono_and_with_the_released_feature_time() {
 #[test]
 fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
     let mut project = StandaloneProject::new("getting-started.md", "shipping");
-    let stderr = |project: &StandaloneProject| {
-        String::from_utf8(project.build().arg("1001").output().unwrap().stderr).unwrap()
-    };
-    let logs = stderr(&project);
+    let logs = String::from_utf8(project.build().arg("1001").output().unwrap().stderr).unwrap();
     assert!(logs.lines().all(|line| line.contains("INFO")), "{logs}");
 
     let correct = project.code.clone();
@@ -157,5 +154,7 @@ fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
     project.manifest = project
         .manifest
         .replace("[dependencies]\n", "[dependencies]\nold = { package = \"sqlx\", version = \"0.8\" }\n");
-    assert!(stderr(&project).contains("SQLite 3.46.0: before 3.51.3"));
+    let log = project.folder.path().join("service.log");
+    let _service = Process::start(project.build().stderr(std::fs::File::create(&log).unwrap()));
+    until("the warning", || std::fs::read_to_string(&log).unwrap().contains("SQLite 3.46.0: before 3.51.3"));
 }

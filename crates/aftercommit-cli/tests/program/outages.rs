@@ -42,7 +42,12 @@ fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn
 #[test]
 fn readiness_follows_outages_on_rabbitmq() {
     let node = rabbitmq::Node::start(Default::default()).unwrap();
-    readiness_follows(&node.amqp_url(), || node.kill().unwrap(), || node.start_again().unwrap());
+    let kill = || {
+        // RabbitMQ saves a new quorum queue's registration with a delay, and cannot recover the queue without it.
+        node.ctl(&["eval", "[dets:sync(Table) || Table <- dets:all()]."]).unwrap();
+        node.kill().unwrap();
+    };
+    readiness_follows(&node.amqp_url(), kill, || node.start_again().unwrap());
 }
 
 #[cfg(feature = "kafka")]
