@@ -8,8 +8,10 @@ use crate::error::CliError;
 use crate::mirror::Mirror;
 use crate::mirror::schema::Type;
 
-/// `mirror`, `exclude`, `rename`, `types`, `placeholder`, `merge` and `exclude_tables`.
-pub(super) type Keys<'a> = [Option<Entry<'a>>; 7];
+pub(super) const MIRROR_KEYS: [&str; 7] =
+    ["mirror", "exclude", "rename", "types", "placeholder", "merge", "exclude_tables"];
+
+pub(super) type Keys<'a> = super::table::Keys<'a, { MIRROR_KEYS.len() }>;
 
 pub(super) fn mirror(keys: &Keys<'_>) -> Result<Option<Mirror>, CliError> {
     let [Some(table), exclude, rename, types, placeholder, merge, exclude_tables] = keys else {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use aftercommit::Subscription;
 use aftercommit::core::ConsumerName;
 
-use super::mirror::{Keys, mirror};
+use super::mirror::{Keys, MIRROR_KEYS, mirror};
 use super::parse_binding;
 use super::read::name_with;
 use super::table::Entry;
@@ -27,20 +27,10 @@ pub(super) fn sources(
         ));
     }
     for item in &items {
-        let [name, own, own_mirror @ ..] = if item.is_table() {
-            item.keys([
-                "name",
-                "bindings",
-                "mirror",
-                "exclude",
-                "rename",
-                "types",
-                "placeholder",
-                "merge",
-                "exclude_tables",
-            ])?
+        let ([name, own], own_mirror) = if item.is_table() {
+            item.keys_with(["name", "bindings"], MIRROR_KEYS)?
         } else {
-            [Some(item.clone()), None, None, None, None, None, None, None, None]
+            ([Some(item.clone()), None], Keys::default())
         };
         let name = name.ok_or_else(|| item.missing("name", "\"orders\""))?;
         let mut subscription = name_with(&name, |source| Subscription::new(consumer.as_str(), source))?;

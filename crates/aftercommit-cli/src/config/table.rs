@@ -54,6 +54,9 @@ pub(super) struct Entry<'a> {
     pub(super) at: Location,
 }
 
+/// A table's entries, in the order of the names that were asked for.
+pub(super) type Keys<'a, const N: usize> = [Option<Entry<'a>>; N];
+
 impl<'a> Entry<'a> {
     fn expected(&self, what: &str) -> CliError {
         self.at.error(format!("expected {what}, found {}", self.value.type_str()))
@@ -77,12 +80,22 @@ impl<'a> Entry<'a> {
     }
 
     /// The entries with these names. Any other key is an error.
-    pub(super) fn keys<const N: usize>(&self, names: [&str; N]) -> Result<[Option<Self>; N], CliError> {
-        let entries = self.entries()?;
+    pub(super) fn keys<const N: usize>(&self, names: [&str; N]) -> Result<Keys<'a, N>, CliError> {
+        self.keys_with(names, []).map(|(entries, [])| entries)
+    }
+
+    /// Like [`keys`](Self::keys), for a table that also has a group of keys in common with others.
+    pub(super) fn keys_with<const N: usize, const M: usize>(
+        &self,
+        own: [&str; N],
+        shared: [&str; M],
+    ) -> Result<(Keys<'a, N>, Keys<'a, M>), CliError> {
+        let (entries, names) = (self.entries()?, [&own[..], &shared[..]].concat());
         if let Some(unknown) = entries.iter().find(|entry| !names.contains(&entry.name)) {
             return Err(unknown.at.error(format!("unknown key; expected one of {}", names.join(", "))));
         }
-        Ok(names.map(|name| entries.iter().find(|entry| entry.name == name).cloned()))
+        let find = |name: &str| entries.iter().find(|entry| entry.name == name).cloned();
+        Ok((own.map(find), shared.map(find)))
     }
 
     pub(super) fn missing(&self, key: &str, example: &str) -> CliError {

@@ -147,22 +147,30 @@ fn events_that_could_delete_the_wrong_rows_are_refused() {
         "{TABLE}; CREATE TABLE child (id int REFERENCES t); INSERT INTO t VALUES (9, ''); INSERT INTO child VALUES (9)"
     );
     for (merge, second, code, expected) in [
-        (false, from("b", "d"), 1, "pause the mirror: the event is from public.b, but"),
-        (false, flattened, 1, "pause the mirror: the event is from public.b, but"),
+        (
+            false,
+            from("b", "d"),
+            1,
+            "pause the mirror: the event is from public.b, but the earlier ones are from public.a",
+        ),
+        (
+            false,
+            flattened,
+            1,
+            "pause the mirror: the event is from public.b, but the earlier ones are from public.a",
+        ),
         (false, tombstone(1), 0, "delete (1)"),
         (true, from("b", "d"), 0, "delete (1)"),
         (true, from("b", "t"), 1, "dead-lettered: one of the merged tables was truncated"),
         (false, from("a", "t"), 1, "pause the mirror: failed to truncate"),
     ] {
-        let job = Job::new(None, &schema, &format!("mirror = 't'\nmerge = {merge}"));
-        fs::write(job.home.path("in.jsonl"), [from("a", "c"), second].join("\n")).unwrap();
-        let output = job.home.run(&["consume", "--config", "c.toml", "--try", "in.jsonl"]).expect(code).out;
+        let output = try_lines(&schema, &format!("merge = {merge}"), &[from("a", "c"), second], code);
         assert!(output.contains(expected), "{output}");
     }
 }
 
-fn try_lines(config: &str, lines: &[String], code: i32) -> String {
-    let job = Job::new(None, TABLE, &format!("mirror = 't'\n{config}"));
+fn try_lines(schema: &str, config: &str, lines: &[String], code: i32) -> String {
+    let job = Job::new(None, schema, &format!("mirror = 't'\n{config}"));
     fs::write(job.home.path("in.jsonl"), lines.join("\n")).unwrap();
     job.home.run(&["consume", "--config", "c.toml", "--try", "in.jsonl"]).expect(code).out
 }
@@ -171,8 +179,8 @@ fn try_lines(config: &str, lines: &[String], code: i32) -> String {
 fn another_table_is_noticed_although_its_event_was_first_and_wrote_no_row() {
     for op in ["d", "t"] {
         let lines = [from_table("b", &account(2, op, 1, "a")), from_table("a", &account(1, "c", 1, "a"))];
-        assert!(try_lines("", &lines, 1).contains("the earlier ones are from public.b"));
-        assert!(try_lines("exclude_tables = 'public.b'", &lines, 0).contains("write (1)"));
+        assert!(try_lines(TABLE, "", &lines, 1).contains("the earlier ones are from public.b"));
+        assert!(try_lines(TABLE, "exclude_tables = 'public.b'", &lines, 0).contains("write (1)"));
     }
 }
 
@@ -186,10 +194,11 @@ fn key_of_another_table_is_refused_if_the_message_names_no_table() {
             let ending_with =
                 |key| [format!("{other}\tnull"), format!("{own}\t{row}"), format!("{key}\t{body}")];
             assert!(
-                try_lines("", &ending_with(&other), 1).contains("dead-lettered: the message's key is from b")
+                try_lines(TABLE, "", &ending_with(&other), 1)
+                    .contains("dead-lettered: the message's key is from b")
             );
-            try_lines("", &ending_with(&own), 0);
-            try_lines("merge = true", &ending_with(&other), 0);
+            try_lines(TABLE, "", &ending_with(&own), 0);
+            try_lines(TABLE, "merge = true", &ending_with(&other), 0);
         }
     }
 }
