@@ -4,6 +4,7 @@ use std::fmt::Debug;
 
 use aftercommit_core::FailureStorage;
 use aftercommit_inbox::audit::Change;
+use aftercommit_inbox::control::facts::RecordedLoss;
 use aftercommit_inbox::failures::{Query, State};
 use aftercommit_inbox::letters::IfHandled;
 use aftercommit_outbox::admin::{Filter, Status};
@@ -54,6 +55,10 @@ pub enum Operation<'a> {
     DeadLetter(&'a Query),
     /// Moves a consumer's stored messages from one source to another.
     Move(&'a str, &'a str, &'a str),
+    /// Acknowledges these losses of a consumer.
+    Acknowledge(&'a str, &'a [RecordedLoss]),
+    /// Forgets the relays that are not running.
+    ForgetRelays,
 }
 
 impl Operation<'_> {
@@ -80,6 +85,11 @@ impl Operation<'_> {
                 format!("inbox records of {consumer} before {}", cutoff.format(&Rfc3339).unwrap_or_default())
             }
             Self::Forget(consumer, source) => format!("source {source} of {consumer}"),
+            Self::Acknowledge(consumer, losses) => {
+                let ranges = Vec::from_iter(losses.iter().map(|it| it.loss.to_string()));
+                format!("losses of {consumer}: {}", ranges.join("; "))
+            }
+            Self::ForgetRelays => "the relays that are not running".to_owned(),
         }
     }
 
@@ -97,7 +107,8 @@ impl Operation<'_> {
             Self::DeadLetter(query) => ("dead-letter", query.message_id.clone()),
             Self::Move(..) => ("move", None),
             Self::Prune(..) => ("prune", None),
-            Self::Forget(..) => ("forget", None),
+            Self::Forget(..) | Self::ForgetRelays => ("forget", None),
+            Self::Acknowledge(..) => ("acknowledge", None),
         };
         let mut change = Change::default();
         (change.operator, change.origin) = (operator.name.clone(), operator.origin.to_owned());

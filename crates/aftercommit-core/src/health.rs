@@ -16,6 +16,12 @@ impl Signal {
         Self { part, down: Arc::new(Mutex::new(Some(reason.into()))) }
     }
 
+    /// Creates a signal that is up.
+    #[must_use]
+    pub fn up(part: &'static str) -> Self {
+        Self { part, down: Arc::default() }
+    }
+
     /// Returns the name of the component.
     #[must_use]
     pub const fn part(&self) -> &'static str {

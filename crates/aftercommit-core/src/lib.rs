@@ -17,6 +17,7 @@
 //! | [`identity`] | consumer names and message ids |
 //! | [`failure`], [`retry`], [`dead_letter`], [`origin`] | handler failures, retries and dead letters |
 //! | [`capabilities`], [`health`], [`progress`] | a broker's guarantees, health status and consumer positions |
+//! | [`facts`] | what consumers and relays record for operators |
 //! | [`trace`] | spans for processing and publishing, and W3C trace context |
 //! | [`sqlite`] | the check of the linked SQLite version |
 //! | [`backoff`], [`settings`], [`waiting`], [`budget`] | helpers for broker crates: backoff, URL parsing, bounded buffering |
@@ -39,6 +40,7 @@ pub mod envelope;
 #[doc(hidden)]
 pub mod environment;
 mod event_type;
+pub mod facts;
 pub mod failure;
 mod fault;
 pub mod headers;

@@ -14,6 +14,7 @@
 //! # Ok(()) }
 //! ```
 
+pub mod facts;
 mod store;
 
 use tokio::sync::watch;

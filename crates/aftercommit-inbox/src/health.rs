@@ -43,6 +43,10 @@ pub(crate) struct Status {
     /// `None` until the source has been opened.
     pub(crate) order: Option<aftercommit_core::Order>,
     pub(crate) last_error: Option<(String, OffsetDateTime)>,
+    /// Why the inbox is not pruned.
+    pub(crate) retention_obstacle: Option<String>,
+    /// See [`Health::report_signal`].
+    pub(crate) reported: Vec<Signal>,
 }
 
 /// The parts that a pause stops.
@@ -65,6 +69,12 @@ pub struct HealthIssue {
     pub part: &'static str,
     /// The reason, without secrets.
     pub reason: String,
+}
+
+impl HealthIssue {
+    pub(crate) fn of(signal: &Signal) -> Option<Self> {
+        Some(Self { part: signal.part(), reason: signal.reason()? })
+    }
 }
 
 impl std::fmt::Display for HealthIssue {
@@ -110,6 +120,12 @@ impl Health {
         self.0.iter().all(SubscriptionHealth::is_paused)
     }
 
+    /// Adds a condition of the application to the heartbeats of these subscriptions, so that operators see them as not ready while it
+    /// is down. It changes neither consumption nor [`not_ready`](Self::not_ready).
+    pub fn report_signal(&self, signal: &Signal) {
+        self.0.iter().for_each(|subscription| subscription.status().reported.push(signal.clone()));
+    }
+
     fn collect(&self, check: fn(&SubscriptionHealth) -> Vec<HealthIssue>) -> Vec<HealthIssue> {
         let named = |subscription: &SubscriptionHealth| {
             let mut complaints = check(subscription);
@@ -149,9 +165,7 @@ impl SubscriptionHealth {
         let (is_pausing, status) = (self.pause.any(), self.status());
         let run = status.run.as_ref().filter(|_| !is_pausing);
         let signals = run.iter().flat_map(|run| &run.signals).chain(&self.signals);
-        complaints.extend(
-            signals.filter_map(|signal| Some(HealthIssue { part: signal.part(), reason: signal.reason()? })),
-        );
+        complaints.extend(signals.filter_map(HealthIssue::of));
         let full = run.and_then(|run| run.dispatch.as_ref()?.lock().full_reason(Instant::now()));
         complaints.extend(full.map(|reason| HealthIssue { part: "prefetch", reason }));
         complaints

@@ -3,6 +3,7 @@
 pub(crate) mod outcome;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use aftercommit_core::{
     ConsumerName, Delivery, FailureClass, Redelivered, SettleError, Settled, Subscription,
@@ -74,6 +75,8 @@ pub(crate) struct Metrics {
     parked: Vec<(FailureClass, Counter)>,
     faults: Vec<(Fault, Counter)>,
     settled: Vec<(&'static str, Counter)>,
+    /// The sum of `settled`.
+    settlements: AtomicU64,
     redelivered: Counter,
     pub(crate) lost: Counter,
     generated_ids: Counter,
@@ -126,6 +129,7 @@ impl Metrics {
             parked: classes.map(|it| (it, labelled(name::PARKED, "class", it.as_str()))).to_vec(),
             faults: faults.map(|it| (it, labelled(name::FAULTS, "fault", it.as_str()))).to_vec(),
             settled: settled.map(|it| (it, labelled(name::SETTLED, "result", it))).to_vec(),
+            settlements: AtomicU64::new(0),
             redelivered: counter!(name::REDELIVERED, &labels),
             lost: counter!(name::LOST, &labels),
             generated_ids: counter!(name::MADE_UP, &labels),
@@ -198,6 +202,11 @@ impl Metrics {
             Err(_) => "failed",
         };
         add(&self.settled, &result);
+        self.settlements.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn settlements(&self) -> u64 {
+        self.settlements.load(Ordering::Relaxed)
     }
 }
 

@@ -29,6 +29,9 @@ use crate::panic::lock;
 /// How long [`Settler::submit_soon`] collects settlements.
 const LINGER: Duration = Duration::from_millis(8);
 
+/// The parts of the health check that are down while the broker refuses a copy.
+pub(crate) const COPY_PARTS: [&str; 2] = ["dead letters", "tiers"];
+
 /// How to settle a delivery.
 #[derive(Debug)]
 pub(crate) enum Action {
@@ -83,7 +86,7 @@ pub(crate) struct Settler {
 impl Settler {
     pub(crate) fn new(deps: Dependencies) -> Self {
         let dead_letter = deps.broker.dead_letter(&deps.subscription);
-        let (dead_letter_gate, tier_gate) = (Gate::new("dead letters"), Gate::new("tiers"));
+        let [dead_letter_gate, tier_gate] = COPY_PARTS.map(Gate::new);
         let (tasks, lingering) = (TaskTracker::new(), Mutex::default());
         let dead_lettering = TaskTracker::new();
         dead_lettering.close();

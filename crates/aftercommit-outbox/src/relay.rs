@@ -1,6 +1,7 @@
 //! Configures a relay and starts its tasks.
 
 pub(crate) mod health;
+mod heartbeat;
 mod maintenance;
 pub(crate) mod retrying_store;
 mod routes;
@@ -11,6 +12,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::facts::process_name;
 use aftercommit_core::{Broker, Signal, Subscription};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -26,6 +28,7 @@ use crate::lane::scan::{RescanSignal, ScanWindow};
 use crate::lane::stalled::StalledLane;
 use crate::metrics::Metrics;
 use crate::order::Orders;
+use crate::relay::heartbeat::Heartbeats;
 use crate::relay::maintenance::Maintenance;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::RouteCheck;
@@ -260,8 +263,7 @@ impl<S: OutboxStore> Relay<S> {
         );
         let sender =
             Arc::new(sender.allow_unroutable(settings.allowed_unroutable.clone(), metrics.unroutable()));
-        let signal = Signal::new("database", "not used yet");
-        signal.set_up();
+        let signal = Signal::up("database");
         let (stop, wake) = (CancellationToken::new(), Arc::new(Notify::new()));
         let mut signals = vec![signal.clone(), sender.signal()];
         let (lease, cannot_claim) = (settings.lease, Arc::default());
@@ -319,7 +321,16 @@ impl<S: OutboxStore> Relay<S> {
         stalled_lane.wake = Arc::default();
         tasks.spawn(StalledLane { broker, sender: Arc::clone(&sender), lane: stalled_lane }.run());
         let (every, retention) = (settings.check_every, settings.retention);
-        tasks.spawn(Maintenance { store, every, retention, prune_limit }.run());
+        let scheduled = Signal::up("scheduled events");
+        let heartbeats = Heartbeats {
+            store: Arc::clone(&store.inner),
+            id: format!("{}:{relay}", process_name()),
+            signals: signals.clone(),
+            scheduled: scheduled.clone(),
+            stop: stop.clone(),
+        };
+        tasks.spawn(heartbeats.run());
+        tasks.spawn(Maintenance { store, every, retention, prune_limit, scheduled }.run());
         tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "relay started");
         Ok(Running::new(tasks, signals, wake, stop, settings.shutdown_timeout))
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::envelope::header;
+use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::{Destination, Fault, Message, Outgoing, StoreError};
 use async_trait::async_trait;
 
@@ -134,6 +135,13 @@ pub trait OutboxStore: Send + Sync + 'static {
     /// Fails if there may be [scheduled](Self::schedule) events that claims and the [backlog](Self::backlog) omit, for example for
     /// lack of a privilege. The default succeeds.
     async fn check_scheduled(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Records a relay's heartbeat for operators. A missing table or privilege is a [`Fault::Schema`]. The default records nothing. A
+    /// store that wraps another should forward this call.
+    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
+        let _ = heartbeat;
         Ok(())
     }
 

@@ -5,18 +5,17 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{BoxFuture, ConsumerName, FailureStorage, StoreError};
+use aftercommit_inbox::control::facts::FactStore;
 use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 use async_trait::async_trait;
 
-use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, Value, list, or_null};
+use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, UPSERT, Value, list, or_null};
 use crate::sharing::{lock, queries};
 
 /// A statement's time is fixed when it arrives, so a concurrent one may have stored a slightly later time.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(1);
 
 const HEARTBEAT: &str = "recording a heartbeat";
-
-const UPSERT: &[&str] = &["SELECT", "INSERT", "UPDATE"];
 
 pub(crate) struct ControlTables(pub(crate) Box<dyn Database>);
 
@@ -31,24 +30,6 @@ impl ControlTables {
     fn current_minute(&self) -> String {
         let dialect @ Dialect { clock, .. } = self.0.dialect();
         format!("{} {} 60000000", (clock.micros_of)(clock.now), dialect.divided_by())
-    }
-
-    /// Runs a periodic statement on an optional table. The server would log each failure, so the privileges are checked before the
-    /// first statement and after a failed one.
-    async fn if_allowed(
-        &self,
-        table: &'static str,
-        privileges: &[&str],
-        statement: BoxFuture<'_, Result<Vec<Row>, StoreError>>,
-    ) -> Result<Vec<Row>, StoreError> {
-        let allowed = &self.0.sharing().allowed;
-        if !lock(allowed).contains(table) {
-            self.0.require(table, privileges).await?;
-            lock(allowed).insert(table);
-        }
-        statement.await.inspect_err(|_| {
-            lock(allowed).remove(table);
-        })
     }
 
     async fn record_heartbeats(&self, instances: Vec<Instance>) -> Result<(), StoreError> {
@@ -76,7 +57,35 @@ impl ControlTables {
         self.0.change(HEARTBEAT, &sql, Durability::Unsynced).await.map(drop)
     }
 
-    fn key(&self, instance: &Instance) -> [String; 3] {
+    pub(crate) fn select_pauses(&self, consumer: Option<&ConsumerName>) -> String {
+        let since = (self.0.dialect().clock.micros_of)("paused_at");
+        format!(
+            "SELECT consumer_name, reason, {since} AS since FROM {{pauses}} WHERE {} ORDER BY 1",
+            self.of(consumer)
+        )
+    }
+
+    pub(crate) fn select_instances(&self, consumer: Option<&ConsumerName>) -> String {
+        let (clock, selected) = (&self.0.dialect().clock, self.of(consumer));
+        let times = ["last_error_at", "started_at", "seen_at"].map(clock.micros_of).join(", ");
+        let [overdue, expired] =
+            [Instance::UNRESPONSIVE_AFTER, Instance::EXPIRES_AFTER].map(|age| clock.ago(age));
+        format!(
+            "SELECT consumer_name, source, instance, CASE WHEN seen_at < {overdue} THEN '{}' ELSE state END, \"lag\", last_error, {times} \
+             FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
+            InstanceState::Unresponsive.as_str()
+        )
+    }
+
+    pub(crate) fn select_activity(&self) -> String {
+        format!(
+            "SELECT consumer_name, source, failure_storage = 'database', {} - minute, handled, retried, dead_lettered \
+             FROM {{activity}} ORDER BY consumer_name, source, minute",
+            self.current_minute()
+        )
+    }
+
+    pub(crate) fn key(&self, instance: &Instance) -> [String; 3] {
         [&*instance.consumer, &instance.source, &instance.id].map(self.0.dialect().text)
     }
 }
@@ -86,6 +95,10 @@ impl ConsumerControl for ControlTables {
     async fn check(&self) -> Result<(), StoreError> {
         self.0.require("{pauses}", &["SELECT"]).await?;
         self.0.require("{instances}", READ_WRITE).await
+    }
+
+    fn facts(&self) -> Option<&dyn FactStore> {
+        Some(self)
     }
 
     async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError> {
@@ -109,33 +122,16 @@ impl ConsumerControl for ControlTables {
 
     async fn pauses(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Pause>, StoreError> {
         const CALL: &str = "reading pauses";
-        let since = (self.0.dialect().clock.micros_of)("paused_at");
-        let sql = format!(
-            "SELECT consumer_name, reason, {since} AS since FROM {{pauses}} WHERE {} ORDER BY 1",
-            self.of(consumer)
-        );
-        let decode = |row: &Row| {
-            let mut pause = Pause::default();
-            (pause.consumer, pause.reason, pause.since) = (row.string(0), row.string(1), row.time(2));
-            pause
-        };
+        let sql = self.select_pauses(consumer);
         let rows = match consumer {
             Some(_) => queries::poll(&*self.0, CALL, sql, <[Row]>::is_empty).await?,
             None => self.0.select(CALL, &sql, &[]).await?,
         };
-        Ok(rows.iter().map(decode).collect())
+        Ok(rows.iter().map(decode_pause).collect())
     }
 
     async fn instances(&self, consumer: Option<&ConsumerName>) -> Result<Vec<Instance>, StoreError> {
-        let (clock, selected) = (&self.0.dialect().clock, self.of(consumer));
-        let times = ["last_error_at", "started_at", "seen_at"].map(clock.micros_of).join(", ");
-        let [overdue, expired] =
-            [Instance::UNRESPONSIVE_AFTER, Instance::EXPIRES_AFTER].map(|age| clock.ago(age));
-        let sql = format!(
-            "SELECT consumer_name, source, instance, CASE WHEN seen_at < {overdue} THEN '{}' ELSE state END, \"lag\", last_error, {times} \
-             FROM {{instances}} WHERE {selected} AND seen_at >= {expired} ORDER BY 1, 2, 3",
-            InstanceState::Unresponsive.as_str()
-        );
+        let sql = self.select_instances(consumer);
         let rows = self.0.select("listing instances", &sql, &[]).await?;
         self.0.confirm_empty("{instances}", rows.is_empty()).await?;
         Ok(rows.iter().map(decode_instance).collect())
@@ -170,18 +166,14 @@ impl ConsumerControl for ControlTables {
             self.0.dialect().on_duplicate("consumer_name, source, minute")
         );
         let record = self.0.change("recording the activity", &sql, Durability::Unsynced);
-        self.if_allowed("{activity}", READ_WRITE, record).await.map(drop)
+        if_allowed(&*self.0, "{activity}", READ_WRITE, record).await.map(drop)
     }
 
     async fn activity(&self) -> Result<Vec<Activity>, StoreError> {
         if !self.0.can_read("{activity}").await? {
             return Ok(Vec::new());
         }
-        let sql = format!(
-            "SELECT consumer_name, source, failure_storage = 'database', {} - minute, handled, retried, dead_lettered \
-             FROM {{activity}} ORDER BY consumer_name, source, minute",
-            self.current_minute()
-        );
+        let sql = self.select_activity();
         Ok(self.0.select("reading the activity", &sql, &[]).await?.iter().map(decode_activity).collect())
     }
 
@@ -201,7 +193,7 @@ impl ConsumerControl for ControlTables {
             dialect.clock.after(CLOCK_TOLERANCE)
         );
         let record = self.0.change("recording a success", &sql, Durability::Unsynced);
-        self.if_allowed("{successes}", UPSERT, record).await.map(drop)
+        if_allowed(&*self.0, "{successes}", UPSERT, record).await.map(drop)
     }
 
     async fn last_success(
@@ -218,12 +210,36 @@ impl ConsumerControl for ControlTables {
             clock.after(CLOCK_TOLERANCE)
         );
         let read = self.0.select("reading the last success", &sql, &[]);
-        let rows = self.if_allowed("{successes}", UPSERT, read).await?;
+        let rows = if_allowed(&*self.0, "{successes}", UPSERT, read).await?;
         Ok(rows.first().map(|row| Duration::from_micros(row.count(0))))
     }
 }
 
-fn decode_activity(row: &Row) -> Activity {
+/// Runs a periodic statement on an optional table. The server would log each failure, so the privileges are checked before the
+/// first statement and after a failed one.
+pub(crate) async fn if_allowed(
+    db: &dyn Database,
+    table: &'static str,
+    privileges: &[&str],
+    statement: BoxFuture<'_, Result<Vec<Row>, StoreError>>,
+) -> Result<Vec<Row>, StoreError> {
+    let allowed = &db.sharing().allowed;
+    if !lock(allowed).contains(table) {
+        db.require(table, privileges).await?;
+        lock(allowed).insert(table);
+    }
+    statement.await.inspect_err(|_| {
+        lock(allowed).remove(table);
+    })
+}
+
+pub(crate) fn decode_pause(row: &Row) -> Pause {
+    let mut pause = Pause::default();
+    (pause.consumer, pause.reason, pause.since) = (row.string(0), row.string(1), row.time(2));
+    pause
+}
+
+pub(crate) fn decode_activity(row: &Row) -> Activity {
     let mut it = Activity::default();
     (it.consumer, it.source) = (row.string(0), row.string(1));
     it.failures = if row.is_true(2) { FailureStorage::Database } else { FailureStorage::Broker };
@@ -231,7 +247,7 @@ fn decode_activity(row: &Row) -> Activity {
     it
 }
 
-fn decode_instance(row: &Row) -> Instance {
+pub(crate) fn decode_instance(row: &Row) -> Instance {
     let mut instance = Instance::default();
     [instance.consumer, instance.source, instance.id] = [0, 1, 2].map(|column| row.string(column));
     instance.state = InstanceState::ALL

@@ -10,11 +10,22 @@ use sqlx::{Encode, Type};
 use time::OffsetDateTime;
 
 use crate::clock::parse_time;
-use crate::names::{Name, Tables};
+use crate::names::plain_name;
 use crate::sharing::Sharing;
 pub(crate) use crate::syntax::{Dialect, list, or_null};
 
 pub(crate) const READ_WRITE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"];
+pub(crate) const UPSERT: &[&str] = &["SELECT", "INSERT", "UPDATE"];
+
+/// Separates an outage, which would fail every further statement, from one statement's own result.
+pub(crate) fn unless_unavailable<T>(
+    result: Result<T, StoreError>,
+) -> Result<Result<T, StoreError>, StoreError> {
+    match result {
+        Err(error) if error.fault() == Fault::Unavailable => Err(error),
+        result => Ok(result),
+    }
+}
 
 /// A store's pool.
 #[async_trait]
@@ -28,6 +39,21 @@ pub(crate) trait Database: Send + Sync {
     /// Whether the table of this placeholder exists. A missing table is empty, but the rows of one that the role cannot read are
     /// unknown: that is a [`Fault::Schema`] that names the fix.
     async fn can_read(&self, table: &str) -> Result<bool, StoreError>;
+
+    /// [`can_read`](Self::can_read) for each table, in one request if all are readable. The outer error is an outage.
+    async fn can_read_each(&self, tables: &[&str]) -> Result<Vec<Result<bool, StoreError>>, StoreError> {
+        let sql = Vec::from_iter(tables.iter().map(|table| format!("SELECT * FROM {table} WHERE false")));
+        let all = unless_unavailable(self.select("checking privileges", &sql.join("; "), &[]).await)?;
+        let mut results = Vec::new();
+        for table in tables {
+            results.push(if all.is_ok() {
+                Ok(true)
+            } else {
+                unless_unavailable(self.can_read(table).await)?
+            });
+        }
+        Ok(results)
+    }
 
     /// Fails if a query of this table found nothing only because the role [cannot read](Self::can_read) its rows. Row-level security
     /// hides them without an error.
@@ -44,10 +70,9 @@ pub(crate) trait Database: Send + Sync {
         if self.allows(table, privileges).await? {
             return Ok(());
         }
-        let (name, privileges) = (Tables::new(None, &Name::default()).fill(table), privileges.join(", "));
+        let (name, privileges) = (plain_name(table), privileges.join(", "));
         let what = format!(
-            "table {} is missing or not accessible; run migrate(), and on a database server grant {privileges} on it",
-            name.trim_matches('"')
+            "table {name} is missing or not accessible; run migrate(), and on a database server grant {privileges} on it"
         );
         Err(StoreError::new(Fault::Schema, what))
     }

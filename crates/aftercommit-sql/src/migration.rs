@@ -28,7 +28,8 @@ macro_rules! additions {
     ($dialect:literal) => {
         $crate::migration::additions!($dialect: "inbox" "leases", "inbox" "retention", "inbox" "archive", "inbox" "failures",
             "inbox" "failure_keys", "inbox" "aggregates", "inbox" "sources", "inbox" "pauses", "inbox" "instances",
-            "outbox" "scheduled", "inbox" "activity", "inbox" "audit", "outbox" "routes", "inbox" "successes", "inbox" "mirror")
+            "outbox" "scheduled", "inbox" "activity", "inbox" "audit", "outbox" "routes", "inbox" "successes", "inbox" "mirror",
+            "inbox" "conditions", "inbox" "losses", "outbox" "relays")
     };
     ($dialect:literal: $($side:literal $name:literal),+) => {
         &[$($crate::migration::Addition {

@@ -32,6 +32,9 @@ pub(crate) struct Tables {
     routes: String,
     successes: String,
     mirror: String,
+    conditions: String,
+    losses: String,
+    relays: String,
 }
 
 impl Tables {
@@ -72,6 +75,9 @@ impl Tables {
             routes: table("outbox_routes"),
             successes: table("inbox_successes"),
             mirror: table("inbox_mirror"),
+            conditions: table("inbox_conditions"),
+            losses: table("inbox_losses"),
+            relays: table("outbox_relays"),
         }
     }
 
@@ -99,6 +105,9 @@ impl Tables {
             .replace("{routes}", &self.routes)
             .replace("{successes}", &self.successes)
             .replace("{mirror}", &self.mirror)
+            .replace("{conditions}", &self.conditions)
+            .replace("{losses}", &self.losses)
+            .replace("{relays}", &self.relays)
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.
@@ -112,6 +121,12 @@ impl Tables {
 #[cfg(any(feature = "sqlx-postgres", feature = "sqlx-sqlite"))]
 pub(crate) fn shared_sql(sql: String) -> SqlStr {
     AssertSqlSafe(std::sync::Arc::<str>::from(sql)).into_sql_str()
+}
+
+/// The name of a placeholder's table, without schema, prefix or quotes.
+#[cfg(feature = "_database")]
+pub(crate) fn plain_name(table: &str) -> String {
+    Tables::quoted_by(str::to_owned, None, &Name::default()).fill(table)
 }
 
 pub(crate) fn quoted(name: &str) -> String {

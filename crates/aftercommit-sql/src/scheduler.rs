@@ -11,6 +11,7 @@ use aftercommit_core::{Fault, StoreError, chain, inert};
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest};
 
 use crate::executor::{Database, Dialect, Durability, READ_WRITE, Row, list};
+use crate::outbox_backlog;
 
 /// Below the relay's default poll interval, so that each round of polls checks once.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -73,25 +74,19 @@ impl Scheduler {
         self.failure().clone().map_or(Ok(()), |(fault, what)| Err(StoreError::new(fault, what)))
     }
 
-    /// Adds the events that are due but have not been moved. If it cannot read them, [`check`](Self::check) gives the reason.
-    pub(crate) async fn add_overdue(
-        &self,
-        db: &dyn Database,
-        backlog: Backlog,
-    ) -> Result<Backlog, StoreError> {
+    /// Measures the outbox, with the events that are due but have not been moved. If it cannot read those, [`check`](Self::check)
+    /// gives the reason.
+    pub(crate) async fn backlog(&self, db: &dyn Database) -> Result<Backlog, StoreError> {
+        let backlog = outbox_backlog::read(db).await?;
         if !self.is_accessible.load(Relaxed) && !db.allows("{scheduled}", &["SELECT"]).await? {
             return Ok(backlog);
         }
-        let clock = &db.dialect().clock;
-        let wait = clock.micros_between("min(not_before)", clock.now);
-        let sql = format!("SELECT count(*), {wait} FROM {{scheduled}} WHERE not_before <= {}", clock.now);
-        let rows = match db.select("counting scheduled events", &sql, &[]).await {
+        let sql = outbox_backlog::of_scheduled(db.dialect());
+        let due = match db.select("counting scheduled events", &sql, &[]).await {
             Err(error) if is_table_unusable(&error) => return Ok(backlog),
-            rows => rows?,
+            rows => outbox_backlog::decode(&rows?),
         };
-        let column = |index| rows.first().map_or(0, |row| row.count(index));
-        let oldest = backlog.oldest.max(Duration::from_micros(column(1)));
-        Ok(Backlog::new(backlog.pending + column(0), backlog.failed, oldest))
+        Ok(Backlog::new(backlog.pending + due.pending, backlog.failed, backlog.oldest.max(due.longest_wait)))
     }
 
     fn take_turn(&self) -> bool {

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 
+use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_outbox::routes::RouteStore;
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
@@ -91,6 +92,10 @@ impl<S: OutboxStore> OutboxStore for FaultyOutbox<S> {
 
     async fn check_scheduled(&self) -> Result<(), StoreError> {
         self.inner.check_scheduled().await
+    }
+
+    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
+        self.inner.record_heartbeat(heartbeat).await
     }
 
     fn route_store(&self) -> Option<Arc<dyn RouteStore>> {

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use aftercommit_core::facts::Condition;
 use aftercommit_core::{ConsumerName, FailureStorage, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
+
+use super::facts::FactStore;
 
 /// Pauses and instances in the database; see [`InboxStore::consumer_control`](crate::InboxStore::consumer_control).
 ///
@@ -17,6 +20,11 @@ use time::OffsetDateTime;
 pub trait ConsumerControl: Send + Sync {
     /// Fails with [`Fault::Schema`](crate::Fault::Schema) if an instance lacks a table or a privilege.
     async fn check(&self) -> Result<(), StoreError>;
+
+    /// Returns the further facts that the database's status needs. Default: `None`, with which that status is partly unknown.
+    fn facts(&self) -> Option<&dyn FactStore> {
+        None
+    }
 
     /// Pauses all instances of a consumer, including those that start later. Pausing again replaces the reason.
     async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError>;
@@ -125,6 +133,8 @@ pub struct Instance {
     pub started_at: Option<OffsetDateTime>,
     /// Its last heartbeat. The store sets it.
     pub seen_at: Option<OffsetDateTime>,
+    /// What it observes. Only a [`FactStore`] records and reads them.
+    pub conditions: Vec<Condition>,
 }
 
 impl Instance {

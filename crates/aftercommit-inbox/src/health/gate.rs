@@ -13,9 +13,7 @@ pub(crate) struct Gate {
 
 impl Gate {
     pub(crate) fn new(part: &'static str) -> Self {
-        let signal = Signal::new(part, "not used yet");
-        signal.set_up();
-        Self { waiting: watch::Sender::new(0), signal }
+        Self { waiting: watch::Sender::new(0), signal: Signal::up(part) }
     }
 
     pub(crate) fn signal(&self) -> Signal {

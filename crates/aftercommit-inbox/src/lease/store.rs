@@ -1,9 +1,8 @@
 //! The database interface of lease mode.
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
-use aftercommit_core::dead_letter::readable;
+use aftercommit_core::facts::process_name;
 use aftercommit_core::{ConsumerName, Fault, MessageId};
 use async_trait::async_trait;
 
@@ -125,11 +124,7 @@ impl LeaseKey {
 
 /// Returns a unique token that names this process.
 pub(crate) fn new_token() -> String {
-    static PROCESS: LazyLock<String> = LazyLock::new(|| {
-        let host = std::env::var("HOSTNAME").map(|host| format!("{}:", readable(&host, 64)));
-        format!("{}{}", host.unwrap_or_default(), std::process::id())
-    });
-    format!("{}:{}", *PROCESS, environment::new_uuid().simple())
+    format!("{}:{}", process_name(), environment::new_uuid().simple())
 }
 
 /// The result of [`LeaseStore::acquire_lease`].

@@ -2,24 +2,35 @@
 
 use std::time::Duration;
 
+pub(super) use aftercommit_core::facts::HEARTBEAT_INTERVAL as INTERVAL;
+use aftercommit_core::facts::{Condition, ConditionKind};
 use aftercommit_core::{chain, inert};
 use tokio::time::Instant;
 
 use super::{Maintenance, pause};
 use crate::control::{Activity, ConsumerControl, Instance, InstanceState};
 use crate::environment;
+use crate::health::HealthIssue;
 use crate::metrics::outcome::Outcome;
+use crate::settle::COPY_PARTS;
 
-/// A change of the state is reported sooner.
-pub(super) const INTERVAL: Duration = Duration::from_secs(5);
+/// See [`ConditionKind::NoProgress`].
+const NO_PROGRESS_AFTER: Duration = Duration::from_mins(1);
 
 impl Maintenance {
     pub(super) async fn send_heartbeats(&self, store: &dyn ConsumerControl) {
         let (mut instance, mut due) = (Instance::default(), Instant::now());
-        let mut reported = ([0; 3], due);
+        let (mut reported, mut progress) = (([0; 3], due), (0, due));
         loop {
-            let current = self.describe(&instance);
+            let current = self.describe(&instance, self.time_without_progress(&mut progress));
             if current != instance || Instant::now() >= due {
+                // A healthy instance has none, and writes nothing.
+                if (!current.conditions.is_empty() || !instance.conditions.is_empty())
+                    && let Some(facts) = store.facts()
+                    && let Err(error) = facts.record_conditions(&current).await
+                {
+                    tracing::debug!(error = %inert(chain(&error)), "failed to record the conditions");
+                }
                 (instance, due) = (current, self.settings.ticks.next(INTERVAL));
                 if let Err(error) = store.heartbeat(&instance).await {
                     // The lanes report an unavailable database.
@@ -63,9 +74,44 @@ impl Maintenance {
         }
     }
 
-    /// A reason for not being ready keeps the time that it has in `previous`.
-    fn describe(&self, previous: &Instance) -> Instance {
-        let issue = self.health.not_ready().into_iter().next();
+    /// For how long the source has had a lag while the number of `settled` deliveries has not changed.
+    fn time_without_progress(&self, (settled, since): &mut (u64, Instant)) -> Duration {
+        let (total, lag) = (self.metrics.settlements(), self.health.status().lag);
+        if std::mem::replace(settled, total) != total || lag.unwrap_or(0) == 0 || self.health.pause.any() {
+            *since = Instant::now();
+        }
+        since.elapsed()
+    }
+
+    fn issues(&self) -> Vec<HealthIssue> {
+        let (mut issues, status) = (self.health.not_ready(), self.health.status());
+        issues.extend(status.reported.iter().filter_map(HealthIssue::of));
+        issues
+    }
+
+    fn conditions(&self, issues: &[HealthIssue], without_progress: Duration) -> Vec<Condition> {
+        let (now, obstacle) = (environment::now_utc(), self.health.status().retention_obstacle.clone());
+        let refused = issues.iter().find(|it| COPY_PARTS.contains(&it.part));
+        let is_stalled = without_progress >= NO_PROGRESS_AFTER;
+        let observed = [
+            (ConditionKind::NotReady, issues.first().map(HealthIssue::to_string), now),
+            (ConditionKind::Paused, self.health.pause.any().then(String::new), now),
+            (ConditionKind::CopyRefused, refused.map(|it| it.reason.clone()), now),
+            (ConditionKind::NoProgress, is_stalled.then(String::new), now - without_progress),
+            (ConditionKind::RetentionBlocked, obstacle, now),
+        ];
+        observed
+            .into_iter()
+            .filter_map(|(kind, reason, since)| Some(Condition::new(kind, &reason?, since)))
+            .collect()
+    }
+
+    /// A condition, and a reason for not being ready, keep the times that they have in `previous`.
+    fn describe(&self, previous: &Instance, without_progress: Duration) -> Instance {
+        let issues = self.issues();
+        let conditions = self.conditions(&issues, without_progress).into_iter();
+        let conditions = conditions.map(|it| it.continuing(&previous.conditions)).collect();
+        let issue = issues.first();
         let state = match &issue {
             _ if self.health.is_paused() => InstanceState::Paused,
             _ if self.health.pause.any() => InstanceState::Pausing,
@@ -74,12 +120,22 @@ impl Maintenance {
             None => InstanceState::Running,
         };
         let status = self.health.status();
-        let reason = issue.map(|issue| format!("{}: {}", issue.part, issue.reason));
+        let reason = issue.map(HealthIssue::to_string);
         let since = previous.last_error_at.filter(|_| previous.last_error == reason);
         let current = reason.map(|reason| (reason, since.unwrap_or_else(environment::now_utc)));
         let (last_error, last_error_at) = current.or_else(|| status.last_error.clone()).unzip();
         let (consumer, source) = (self.subscription.consumer.to_string(), self.subscription.source.clone());
         let (id, lag) = (self.instance.clone(), status.lag);
-        Instance { consumer, source, id, state, lag, last_error, last_error_at, ..Instance::default() }
+        Instance {
+            consumer,
+            source,
+            id,
+            state,
+            lag,
+            last_error,
+            last_error_at,
+            conditions,
+            ..Instance::default()
+        }
     }
 }

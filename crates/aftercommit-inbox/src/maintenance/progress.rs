@@ -77,6 +77,7 @@ impl ProgressRecorder<'_> {
             self.report.prune_interval = None;
             if let Some(pruner) = &mut pruner {
                 pruner.update(&result, sampled.err());
+                self.context.health.status().retention_obstacle.clone_from(&pruner.obstacle);
             }
             recorded = result.ok();
         }

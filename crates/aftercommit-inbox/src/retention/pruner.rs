@@ -1,9 +1,8 @@
 //! Prunes in the background when it is this instance's turn, and reports what prevents pruning.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use aftercommit_core::{Subscription, chain, inert};
+use aftercommit_core::{Signal, Subscription, chain, inert};
 use metrics::Gauge;
 use time::OffsetDateTime;
 use tokio::task::JoinHandle;
@@ -27,8 +26,10 @@ pub(crate) struct Pruner {
     first_prune_at: Instant,
     warn_at: Instant,
     pruning: Option<JoinHandle<()>>,
-    /// Whether the last prune was refused, as for a missing privilege.
-    is_refused: Arc<AtomicBool>,
+    /// Down if the last prune was refused, as for a missing privilege.
+    last_prune: Signal,
+    /// Why the inbox is not pruned, as of the last update.
+    pub(crate) obstacle: Option<String>,
 }
 
 impl Pruner {
@@ -57,7 +58,8 @@ impl Pruner {
             blocked,
             stop,
             pruning: None,
-            is_refused: Arc::default(),
+            last_prune: Signal::up("retention"),
+            obstacle: None,
         }
     }
 
@@ -96,8 +98,10 @@ impl Pruner {
     fn report(&mut self, lag: Option<time::Duration>, reason: Option<String>) {
         let is_blocked = lag.is_none_or(|lag| lag > self.settings.retention);
         self.lag.set(lag.map_or(f64::NAN, time::Duration::as_seconds_f64));
-        self.blocked.set(u8::from(is_blocked || self.is_refused.load(Ordering::Relaxed)));
-        if let Some(reason) = reason.filter(|_| is_blocked && Instant::now() >= self.warn_at) {
+        self.blocked.set(u8::from(is_blocked || !self.last_prune.is_up()));
+        let reason = reason.filter(|_| is_blocked);
+        self.obstacle = self.last_prune.reason().or_else(|| reason.clone());
+        if let Some(reason) = reason.filter(|_| Instant::now() >= self.warn_at) {
             self.warn_at = Instant::now() + self.settings.interval.max(MIN_WARNING_INTERVAL);
             tracing::warn!(
                 consumer = %self.settings.consumer, reason = %inert(&reason),
@@ -110,14 +114,17 @@ impl Pruner {
         let prune =
             Prune { archive: self.settings.archives, ..Prune::new(self.settings.consumer.clone(), cutoff) };
         let (store, metrics, stop) = (Arc::clone(&self.store), self.metrics.clone(), self.stop.clone());
-        let is_refused = Arc::clone(&self.is_refused);
+        let last_prune = self.last_prune.clone();
         self.pruning = Some(environment::spawn(async move {
             let (consumer, mut counted) = (&prune.consumer, 0);
             let count = |total: Pruned| {
                 metrics.pruned.increment(total.records - std::mem::replace(&mut counted, total.records))
             };
             let result = prune.run(&*store, &stop, count).await;
-            is_refused.store(result.as_ref().is_err_and(|error| !error.is_retryable()), Ordering::Relaxed);
+            match &result {
+                Err(error) if !error.is_retryable() => last_prune.set_down(chain(error)),
+                _ => last_prune.set_up(),
+            }
             match result {
                 Ok(pruned) => {
                     tracing::info!(%consumer, records = pruned.records, attempts = pruned.attempts, "pruned the inbox");

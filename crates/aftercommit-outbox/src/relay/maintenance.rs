@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_core::{StoreError, chain, inert};
+use aftercommit_core::{Signal, StoreError, chain, inert};
 
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::PruneLimit;
@@ -17,23 +17,24 @@ pub(crate) struct Maintenance<S> {
     pub(crate) retention: Option<Duration>,
     /// `None` if the relay republishes for no consumer.
     pub(crate) prune_limit: Option<PruneLimit>,
+    /// Down while scheduled events cannot be counted or published.
+    pub(crate) scheduled: Signal,
 }
 
 impl<S: OutboxStore> Maintenance<S> {
     pub(crate) async fn run(self) {
         let stop = self.store.stop.clone();
-        let mut has_warned = false;
         while !stop.is_cancelled() {
             // `observe` has reported any error, and the next run retries.
-            let _ = self.run_once(&mut has_warned).await;
+            let _ = self.run_once().await;
             let _ = stop.run_until_cancelled(tokio::time::sleep(self.every)).await;
         }
     }
 
-    async fn run_once(&self, has_warned: &mut bool) -> Result<(), StoreError> {
+    async fn run_once(&self) -> Result<(), StoreError> {
         let backlog = self.store.observe(self.store.inner.backlog().await)?;
         self.store.metrics.backlog(&backlog);
-        self.check_scheduled(has_warned).await;
+        self.check_scheduled().await;
         let Some(retention) = self.retention else { return Ok(()) };
         while !self.store.stop.is_cancelled() {
             let pruned = match &self.prune_limit {
@@ -50,15 +51,16 @@ impl<S: OutboxStore> Maintenance<S> {
     }
 
     /// The relay stays ready, because it still publishes the other events.
-    async fn check_scheduled(&self, has_warned: &mut bool) {
+    async fn check_scheduled(&self) {
         let error = self.store.inner.check_scheduled().await.err();
         self.store.metrics.scheduled_inaccessible(error.is_some());
-        if let Some(error) = error.as_ref().filter(|_| !*has_warned) {
+        let Some(error) = error.map(|error| chain(&error)) else { return self.scheduled.set_up() };
+        if self.scheduled.is_up() {
             tracing::warn!(
-                error = %inert(chain(error)),
+                error = %inert(&error),
                 "the number of overdue scheduled events is unknown; the backlog metrics may omit them"
             );
         }
-        *has_warned = error.is_some();
+        self.scheduled.set_down(error);
     }
 }

@@ -233,6 +233,7 @@ impl Database for MySqlInbox {
         let column = match table {
             "{events}" | "{scheduled}" => "event_id",
             "{audit}" => "note",
+            "{relays}" => "instance",
             _ => "consumer_name",
         };
         let prepare = |privilege: &&str| {

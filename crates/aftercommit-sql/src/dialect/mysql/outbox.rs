@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::StoreError;
+use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_outbox::routes::RouteStore;
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Claimed, Event, OutboxStore, Token, Unsent};
@@ -240,20 +241,11 @@ impl OutboxStore for MySqlOutbox {
     /// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the
     /// longest delays have been retried most, so a sample of them gives the oldest age.
     async fn backlog(&self) -> Result<Backlog, StoreError> {
-        let [due, postponed] =
-            ["next_attempt_at", "min(occurred_at)"].map(|time| DIALECT.clock.micros_between(time, NOW));
-        let events = "FROM {events} FORCE INDEX (by_due) WHERE";
-        let sql = format!(
-            "SELECT (SELECT count(*) {events} outcome IS NULL), (SELECT count(*) {events} outcome = 'failed'), \
-             (SELECT {due} {events} {DUE} ORDER BY next_attempt_at LIMIT 1), \
-             (SELECT {postponed} FROM (SELECT occurred_at, claims {events} outcome IS NULL AND next_attempt_at > {NOW} \
-             ORDER BY next_attempt_at DESC LIMIT 1000) AS postponed WHERE claims > 0)"
-        );
-        let rows = self.inbox.select("counting events", &sql, &[]).await?;
-        let [pending, failed, due, postponed] =
-            [0, 1, 2, 3].map(|column| rows.first().map_or(0, |row| row.count(column)));
-        let backlog = Backlog::new(pending, failed, Duration::from_micros(due.max(postponed)));
-        self.scheduler.add_overdue(&self.inbox, backlog).await
+        self.scheduler.backlog(&self.inbox).await
+    }
+
+    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
+        crate::facts::record_relay(&self.inbox, heartbeat).await
     }
 
     async fn check_scheduled(&self) -> Result<(), StoreError> {

@@ -12,7 +12,7 @@ use super::session::PgSession;
 use super::statements::{Setting, set_local, timeouts};
 use super::syntax::DIALECT;
 use super::{fault, standalone};
-use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind};
+use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, bind, list};
 use crate::server::Feature;
 use crate::session::Phase;
 use crate::sharing::Sharing;
@@ -146,23 +146,19 @@ impl Database for PgInbox {
     }
 
     async fn can_read(&self, table: &str) -> Result<bool, StoreError> {
-        let name = self.installation().await?.tables.fill(table);
+        self.can_read_each(&[table]).await?.pop().unwrap_or(Ok(false))
+    }
+
+    async fn can_read_each(&self, tables: &[&str]) -> Result<Vec<Result<bool, StoreError>>, StoreError> {
+        let installed = self.installation().await?;
+        let names = Vec::from_iter(tables.iter().map(|table| installed.tables.fill(table)));
         let sql = format!(
             "SELECT has_table_privilege(t, 'SELECT'), NOT row_security_active(t) OR ({ALLOWS_ALL_ROWS}), quote_ident(current_user) \
-             FROM (SELECT to_regclass({})::oid AS t) AS found WHERE t IS NOT NULL",
-            (self.dialect().text)(&name)
+             FROM unnest(ARRAY[{}]::oid[]) WITH ORDINALITY AS found (t, number) ORDER BY number",
+            list(names.iter().map(|name| format!("to_regclass({})", (self.dialect().text)(name))))
         );
-        let Some(row) = self.select("checking privileges", &sql, &[]).await?.pop() else { return Ok(false) };
-        let role = row.string(2);
-        let what = match (row.is_true(0), row.is_true(1)) {
-            (true, true) => return Ok(true),
-            (false, _) => format!("the role cannot read {name}; run GRANT SELECT ON {name} TO {role}"),
-            (true, false) => format!(
-                "row-level security may hide rows of {name} from the role; give it BYPASSRLS, or run \
-                 CREATE POLICY aftercommit_reads ON {name} FOR SELECT TO {role} USING (true)"
-            ),
-        };
-        Err(StoreError::new(Fault::Schema, what))
+        let rows = self.select("checking privileges", &sql, &[]).await?;
+        Ok(names.iter().zip(&rows).map(|(name, row)| decode_access(name, row)).collect())
     }
 
     async fn allows(&self, table: &str, privileges: &[&str]) -> Result<bool, StoreError> {
@@ -216,4 +212,21 @@ impl Database for PgInbox {
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
         Ok(Box::new(self.open_in_turn().await?))
     }
+}
+
+/// The privilege is NULL for a table that does not exist.
+fn decode_access(name: &str, row: &Row) -> Result<bool, StoreError> {
+    if row.int(0).is_none() {
+        return Ok(false);
+    }
+    let role = row.string(2);
+    let what = match (row.is_true(0), row.is_true(1)) {
+        (true, true) => return Ok(true),
+        (false, _) => format!("the role cannot read {name}; run GRANT SELECT ON {name} TO {role}"),
+        (true, false) => format!(
+            "row-level security may hide rows of {name} from the role; give it BYPASSRLS, or run \
+             CREATE POLICY aftercommit_reads ON {name} FOR SELECT TO {role} USING (true)"
+        ),
+    };
+    Err(StoreError::new(Fault::Schema, what))
 }

@@ -12,6 +12,7 @@ pub(super) mod statements;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::routes::RouteStore;
@@ -258,11 +259,11 @@ impl OutboxStore for PgOutbox {
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
-        let installed = self.inbox.installation().await?;
-        let begin = installed.sql.begin_durable.clone();
-        let query = sqlx::query(installed.outbox.backlog.clone());
-        let backlog = self.fetch_one("counting events", begin, query, row::backlog).await?;
-        self.scheduler.add_overdue(&self.inbox, backlog).await
+        self.scheduler.backlog(&self.inbox).await
+    }
+
+    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
+        crate::facts::record_relay(&self.inbox, heartbeat).await
     }
 
     async fn check_scheduled(&self) -> Result<(), StoreError> {

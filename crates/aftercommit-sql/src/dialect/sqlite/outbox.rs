@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use aftercommit_core::facts::RelayHeartbeat;
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::routes::RouteStore;
@@ -221,12 +222,11 @@ impl OutboxStore for SqliteOutbox {
     }
 
     async fn backlog(&self) -> Result<Backlog, StoreError> {
-        const CALL: &str = "counting events";
-        let rows = self.run(CALL, sqlx::query(self.sql.backlog.clone())).await?;
-        let backlog = rows.first().ok_or(sqlx::Error::RowNotFound).and_then(row::backlog);
-        self.scheduler
-            .add_overdue(&self.inbox, backlog.map_err(|source| self.decode_error(CALL, source))?)
-            .await
+        self.scheduler.backlog(&self.inbox).await
+    }
+
+    async fn record_heartbeat(&self, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
+        crate::facts::record_relay(&self.inbox, heartbeat).await
     }
 
     async fn check_scheduled(&self) -> Result<(), StoreError> {

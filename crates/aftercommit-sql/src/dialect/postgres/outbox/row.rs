@@ -1,9 +1,7 @@
 //! Decodes the rows that outbox statements return.
 
-use std::time::Duration;
-
 use aftercommit_core::{Destination, Message};
-use aftercommit_outbox::{Backlog, Claimed};
+use aftercommit_outbox::Claimed;
 use bytes::Bytes;
 use sqlx::postgres::PgRow;
 use sqlx::{Column, Row};
@@ -59,13 +57,4 @@ pub(super) fn count(row: &PgRow) -> Result<usize, sqlx::Error> {
 /// The number of deleted events, and the publication time of the newest.
 pub(super) fn pruned(row: &PgRow) -> Result<(usize, Option<OffsetDateTime>), sqlx::Error> {
     Ok((count(row)?, row.try_get(1)?))
-}
-
-pub(super) fn backlog(row: &PgRow) -> Result<Backlog, sqlx::Error> {
-    Ok(Backlog {
-        pending: row.try_get::<i64, _>(0)?.unsigned_abs(),
-        failed: row.try_get::<i64, _>(1)?.unsigned_abs(),
-        oldest: Duration::try_from_secs_f64(row.try_get::<Option<f64>, _>(2)?.unwrap_or_default())
-            .unwrap_or_default(),
-    })
 }

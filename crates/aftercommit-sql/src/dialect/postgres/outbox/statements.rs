@@ -27,7 +27,6 @@ pub(in super::super) struct Statements {
     pub(super) complete: SqlStr,
     pub(super) put_back: SqlStr,
     pub(super) prune: SqlStr,
-    pub(super) backlog: SqlStr,
 }
 
 /// Rows get their positions in the order of the arrays.
@@ -69,15 +68,6 @@ const PRUNE: &str = "WITH old AS MATERIALIZED (SELECT event_id FROM {events} \
     gone AS (DELETE FROM {events} AS e USING old WHERE e.event_id = old.event_id RETURNING published_at) \
     SELECT count(*), max(published_at) FROM gone";
 
-/// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the
-/// longest delays have been retried most, so a sample of them gives the oldest age.
-const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NULL), \
-    (SELECT count(*) FROM {events} WHERE outcome = 'failed'), \
-    coalesce(greatest((SELECT extract(epoch FROM now() - next_attempt_at)::float8 FROM {events} WHERE {due} \
-    ORDER BY next_attempt_at LIMIT 1), \
-    (SELECT extract(epoch FROM now() - min(occurred_at))::float8 FROM (SELECT occurred_at, claims FROM {events} \
-    WHERE outcome IS NULL AND next_attempt_at > now() ORDER BY next_attempt_at DESC LIMIT 1000) AS postponed WHERE claims > 0)), 0)";
-
 /// Forces the index plan. A plan made for an empty outbox keeps scanning the whole table until the next ANALYZE: two
 /// seconds per claim at 40,000 events. Disabling plan types inflates the estimated cost, which would trigger seconds of
 /// JIT compilation.
@@ -111,7 +101,6 @@ impl Statements {
             complete: sql(COMPLETE),
             put_back: sql(PUT_BACK),
             prune: sql(PRUNE),
-            backlog: sql(BACKLOG),
         }
     }
 }

@@ -1,8 +1,5 @@
 //! Decodes the rows that outbox statements return.
 
-use std::time::Duration;
-
-use aftercommit_outbox::Backlog;
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 use time::OffsetDateTime;
@@ -34,14 +31,5 @@ pub(super) fn has_utf8_keys(row: &SqliteRow) -> bool {
     ["event_id", "destination", "routing_key", "aggregate_id"].into_iter().all(|column| {
         let bytes = row.try_get_unchecked::<Option<Vec<u8>>, _>(column);
         bytes.is_ok_and(|bytes| std::str::from_utf8(&bytes.unwrap_or_default()).is_ok())
-    })
-}
-
-pub(super) fn backlog(row: &SqliteRow) -> Result<Backlog, sqlx::Error> {
-    Ok(Backlog {
-        pending: row.try_get::<i64, _>(0)?.unsigned_abs(),
-        failed: row.try_get::<i64, _>(1)?.unsigned_abs(),
-        oldest: Duration::try_from_secs_f64(row.try_get::<Option<f64>, _>(2)?.unwrap_or_default())
-            .unwrap_or_default(),
     })
 }

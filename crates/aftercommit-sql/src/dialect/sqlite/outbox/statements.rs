@@ -16,7 +16,6 @@ pub(super) struct Statements {
     pub(super) put_back: SqlStr,
     pub(super) fail_non_utf8: SqlStr,
     pub(super) prune: SqlStr,
-    pub(super) backlog: SqlStr,
 }
 
 /// Unpublished and due, with no lease or an expired one.
@@ -47,16 +46,6 @@ const PRUNE: &str = "DELETE FROM {events} WHERE position IN (SELECT position FRO
     strftime('%Y-%m-%dT%H:%M:%fZ', coalesce(?3 / 1000.0, unixepoch() + 1), 'unixepoch')) \
     ORDER BY published_at LIMIT ?2) RETURNING 1";
 
-/// Each retry moves an event's due time, so a delayed event's age counts from `occurred_at`. The events with the
-/// longest delays have been retried most, so a sample of them gives the oldest age.
-const BACKLOG: &str = "SELECT (SELECT count(*) FROM {events} WHERE outcome IS NULL), \
-    (SELECT count(*) FROM {events} WHERE outcome = 'failed'), \
-    max(coalesce((SELECT (julianday('now') - julianday(next_attempt_at)) * 86400.0 FROM {events} WHERE {due} \
-    ORDER BY next_attempt_at LIMIT 1), 0.0), \
-    coalesce((SELECT (julianday('now') - min(julianday(occurred_at))) * 86400.0 FROM (SELECT occurred_at, claims FROM {events} \
-    WHERE outcome IS NULL AND next_attempt_at > strftime('%Y-%m-%dT%H:%M:%fZ', 'now') \
-    ORDER BY next_attempt_at DESC LIMIT 1000) WHERE claims > 0), 0.0))";
-
 impl Statements {
     pub(super) fn new(options: &SqliteInboxOptions) -> Self {
         let tables = options.tables();
@@ -71,7 +60,6 @@ impl Statements {
             put_back: sql(PUT_BACK),
             fail_non_utf8: sql(FAIL_NON_UTF8),
             prune: sql(PRUNE),
-            backlog: sql(BACKLOG),
         }
     }
 }

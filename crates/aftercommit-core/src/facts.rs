@@ -1,0 +1,141 @@
+//! What consumers and relays record about themselves, so that operators can be told what needs attention.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use time::OffsetDateTime;
+
+use crate::dead_letter::{MAX_ERROR, readable};
+
+/// The interval between the heartbeats of a consumer or relay. A change is reported sooner.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Returns `HOSTNAME:pid`. The first part is left out if the variable is not set.
+#[must_use]
+pub fn process_name() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let host = std::env::var("HOSTNAME").map(|host| format!("{}:", readable(&host, 64)));
+        format!("{}{}", host.unwrap_or_default(), std::process::id())
+    });
+    &NAME
+}
+
+/// Something that a running consumer or relay observes about itself. It lasts only while its heartbeats repeat it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Condition {
+    /// What is observed.
+    pub kind: ConditionKind,
+    /// The latest reason, without secrets. It may be empty.
+    pub reason: String,
+    /// When it began, on the process's clock.
+    pub since: OffsetDateTime,
+}
+
+impl Condition {
+    /// Creates a condition. A long reason is shortened.
+    #[must_use]
+    pub fn new(kind: ConditionKind, reason: &str, since: OffsetDateTime) -> Self {
+        Self { kind, reason: readable(reason, MAX_ERROR), since }
+    }
+
+    /// Keeps the beginning that this kind of condition has in the previous heartbeat, although its reason may have changed.
+    #[must_use]
+    pub fn continuing(self, previous: &[Self]) -> Self {
+        Self { since: self.kind.find(previous).map_or(self.since, |it| it.since), ..self }
+    }
+}
+
+/// The kind of a [`Condition`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConditionKind {
+    /// Its readiness check fails.
+    NotReady,
+    /// It is paused.
+    Paused,
+    /// The broker refuses a dead letter or a retry.
+    CopyRefused,
+    /// Its source has had a lag for a minute, in which it settled no delivery.
+    NoProgress,
+    /// It cannot prune the inbox.
+    RetentionBlocked,
+    /// It cannot count or publish scheduled events.
+    ScheduledInaccessible,
+}
+
+impl ConditionKind {
+    /// Every kind.
+    pub const ALL: &[Self] = &[
+        Self::NotReady,
+        Self::Paused,
+        Self::CopyRefused,
+        Self::NoProgress,
+        Self::RetentionBlocked,
+        Self::ScheduledInaccessible,
+    ];
+
+    /// The name under which it is stored.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::NotReady => "not_ready",
+            Self::Paused => "paused",
+            Self::CopyRefused => "copy_refused",
+            Self::NoProgress => "no_progress",
+            Self::RetentionBlocked => "retention_blocked",
+            Self::ScheduledInaccessible => "scheduled_inaccessible",
+        }
+    }
+
+    /// Returns the condition of this kind.
+    #[must_use]
+    pub fn find(self, conditions: &[Condition]) -> Option<&Condition> {
+        conditions.iter().find(|it| it.kind == self)
+    }
+}
+
+/// A relay's heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RelayHeartbeat {
+    /// The [process's name](process_name), a colon, and the first part of the relay's claim tokens.
+    pub id: String,
+    /// What it observes.
+    pub conditions: Vec<Condition>,
+    /// Whether it has shut down.
+    pub has_stopped: bool,
+}
+
+impl RelayHeartbeat {
+    /// The host and the process id: its [`id`](Self::id) without the random part.
+    #[must_use]
+    pub fn process(&self) -> &str {
+        self.id.rsplit_once(':').map_or(&self.id, |(process, _)| process)
+    }
+}
+
+/// Messages that the broker deleted before a consumer read them. It displays as their offsets and partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Loss {
+    /// The partition or queue, such as `partition 3 of orders`, in at most 600 bytes.
+    pub partition: String,
+    /// The deleted offsets.
+    pub offsets: Range<i64>,
+}
+
+impl Loss {
+    /// Creates a loss.
+    #[must_use]
+    pub fn new(partition: impl Into<String>, offsets: Range<i64>) -> Self {
+        Self { partition: partition.into(), offsets }
+    }
+}
+
+impl std::fmt::Display for Loss {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "offsets {} to {} in {}", self.offsets.start, self.offsets.end - 1, self.partition)
+    }
+}

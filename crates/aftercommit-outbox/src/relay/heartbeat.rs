@@ -1,0 +1,72 @@
+//! Reports the relay's state to operators.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use aftercommit_core::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL, RelayHeartbeat};
+use aftercommit_core::{Fault, Signal, chain, inert};
+use time::OffsetDateTime;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::store::OutboxStore;
+
+/// How soon a change is reported.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the last heartbeat may delay a shutdown. Without it, the relay is listed as unresponsive.
+const SHUTDOWN_DELAY: Duration = Duration::from_millis(500);
+
+pub(crate) struct Heartbeats<S> {
+    pub(crate) store: Arc<S>,
+    pub(crate) id: String,
+    /// The parts of the readiness check.
+    pub(crate) signals: Vec<Signal>,
+    pub(crate) scheduled: Signal,
+    pub(crate) stop: CancellationToken,
+}
+
+impl<S: OutboxStore> Heartbeats<S> {
+    pub(crate) async fn run(self) {
+        let (stop, task) = (self.stop.clone(), tokio::spawn(self.send()));
+        stop.cancelled().await;
+        // A timeout detaches the task, so its statement is not cancelled.
+        let _ = timeout(SHUTDOWN_DELAY, task).await;
+    }
+
+    async fn send(self) {
+        let (mut sent, mut due, mut has_warned) = (RelayHeartbeat::default(), Instant::now(), false);
+        while !sent.has_stopped {
+            let current = self.describe(&sent.conditions);
+            if current != sent || Instant::now() >= due {
+                (sent, due) = (current, Instant::now() + HEARTBEAT_INTERVAL);
+                match self.store.record_heartbeat(&sent).await {
+                    Ok(()) => has_warned = false,
+                    Err(error) if error.fault() == Fault::Schema && !has_warned => {
+                        has_warned = true;
+                        tracing::warn!(error = %inert(chain(&error)), "operators cannot see that this relay runs");
+                    }
+                    // The lanes report an unavailable database.
+                    Err(error) => {
+                        tracing::debug!(error = %inert(chain(&error)), "failed to record a heartbeat")
+                    }
+                }
+            }
+            self.stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
+        }
+    }
+
+    fn describe(&self, previous: &[Condition]) -> RelayHeartbeat {
+        let not_ready = self.signals.iter().find_map(|it| Some(format!("{}: {}", it.part(), it.reason()?)));
+        let observed = [
+            (ConditionKind::NotReady, not_ready),
+            (ConditionKind::ScheduledInaccessible, self.scheduled.reason()),
+        ];
+        let mut heartbeat = RelayHeartbeat::default();
+        (heartbeat.id, heartbeat.has_stopped) = (self.id.clone(), self.stop.is_cancelled());
+        heartbeat.conditions.extend(observed.into_iter().filter_map(|(kind, reason)| {
+            Some(Condition::new(kind, &reason?, OffsetDateTime::now_utc()).continuing(previous))
+        }));
+        heartbeat
+    }
+}

@@ -1,0 +1,131 @@
+//! Conditions in `inbox_conditions`, losses in `inbox_losses`, and relays' heartbeats in `outbox_relays`.
+
+mod conditions;
+mod read;
+
+use aftercommit_core::facts::{Loss, RelayHeartbeat};
+use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::control::Instance;
+use aftercommit_inbox::control::facts::{Backlogs, FactStore, RecordedLoss, Reports, Side};
+use async_trait::async_trait;
+
+use crate::control::{ControlTables, if_allowed};
+use crate::executor::{Database, Dialect, Durability, READ_WRITE, UPSERT, list};
+
+#[async_trait]
+impl FactStore for ControlTables {
+    async fn check(&self, side: Side) -> Result<(), StoreError> {
+        if side == Side::Outbox {
+            return self.0.require("{relays}", READ_WRITE).await;
+        }
+        for table in ["{instances}", "{activity}", "{conditions}"] {
+            self.0.require(table, READ_WRITE).await?;
+        }
+        self.0.require("{losses}", UPSERT).await
+    }
+
+    async fn reports(&self) -> Result<Reports, StoreError> {
+        read::reports(self).await
+    }
+
+    async fn backlogs(&self) -> Result<Backlogs, StoreError> {
+        read::backlogs(&*self.0).await
+    }
+
+    async fn record_conditions(&self, instance: &Instance) -> Result<(), StoreError> {
+        let dialect @ Dialect { clock, text, .. } = self.0.dialect();
+        let (key, conditions) = (self.key(instance), text(&conditions::encode(&instance.conditions)));
+        let sql = format!(
+            "DELETE FROM {{conditions}} WHERE consumer_name = {} AND seen_at < {}; \
+             INSERT INTO {{conditions}} (consumer_name, source, instance, conditions, seen_at) VALUES ({}, {conditions}, {now}) \
+             {} conditions = {conditions}, seen_at = {now}",
+            key[0],
+            clock.ago(Instance::EXPIRES_AFTER),
+            list(&key),
+            dialect.on_duplicate("consumer_name, source, instance"),
+            now = clock.now,
+        );
+        let record = self.0.change("recording an instance's conditions", &sql, Durability::Unsynced);
+        if_allowed(&*self.0, "{conditions}", READ_WRITE, record).await.map(drop)
+    }
+
+    async fn record_losses(
+        &self,
+        consumer: &ConsumerName,
+        source: &str,
+        losses: &[Loss],
+    ) -> Result<(), StoreError> {
+        let dialect = self.0.dialect();
+        let upsert = |loss: &Loss| {
+            format!(
+                "INSERT INTO {{losses}} ({LOSS_KEY}, end_offset, detected_at) VALUES ({}, {end}, {}) \
+                 {} end_offset = CASE WHEN {{losses}}.end_offset > {end} THEN {{losses}}.end_offset ELSE {end} END",
+                loss_key(dialect, consumer.as_str(), source, loss),
+                dialect.clock.now,
+                dialect.on_duplicate(LOSS_KEY),
+                end = loss.offsets.end,
+            )
+        };
+        self.0.require("{losses}", UPSERT).await?;
+        change_all(&*self.0, "recording a loss", losses.iter().map(upsert).collect()).await
+    }
+
+    async fn delete_losses(&self, losses: &[RecordedLoss]) -> Result<(), StoreError> {
+        let delete = |RecordedLoss { consumer, source, loss, .. }: &RecordedLoss| {
+            let key = loss_key(self.0.dialect(), consumer, source, loss);
+            format!("DELETE FROM {{losses}} WHERE ({LOSS_KEY}, end_offset) = ({key}, {})", loss.offsets.end)
+        };
+        change_all(&*self.0, "acknowledging losses", losses.iter().map(delete).collect()).await
+    }
+
+    async fn forget_source(&self, consumer: &ConsumerName, source: &str) -> Result<(), StoreError> {
+        let [consumer, source] = [consumer.as_str(), source].map(self.0.dialect().text);
+        let delete =
+            |table| format!("DELETE FROM {table} WHERE consumer_name = {consumer} AND source = {source}");
+        change_all(&*self.0, "forgetting a source", ["{instances}", "{activity}"].map(delete).into()).await
+    }
+
+    async fn forget_relays(&self) -> Result<u64, StoreError> {
+        let ended = format!("FROM {{relays}} WHERE NOT ({})", is_running(self.0.dialect()));
+        let sql = format!("SELECT 1 {ended}; DELETE {ended}");
+        Ok(self.0.change("forgetting the relays", &sql, Durability::Full).await?.len() as u64)
+    }
+}
+
+/// It also deletes the expired relays, so the last relay's row stays until another runs.
+pub(crate) async fn record_relay(db: &dyn Database, heartbeat: &RelayHeartbeat) -> Result<(), StoreError> {
+    let dialect @ Dialect { clock, text, .. } = db.dialect();
+    let [id, conditions] = [&*heartbeat.id, &conditions::encode(&heartbeat.conditions)].map(text);
+    let (now, has_stopped) = (clock.now, heartbeat.has_stopped);
+    let sql = format!(
+        "DELETE FROM {{relays}} WHERE seen_at < {}; \
+         INSERT INTO {{relays}} (instance, conditions, has_stopped, started_at, seen_at) \
+         VALUES ({id}, {conditions}, {has_stopped}, {now}, {now}) \
+         {} conditions = {conditions}, has_stopped = {has_stopped}, seen_at = {now}",
+        clock.ago(Instance::EXPIRES_AFTER),
+        dialect.on_duplicate("instance"),
+    );
+    let record = db.change("recording a relay's heartbeat", &sql, Durability::Unsynced);
+    if_allowed(db, "{relays}", READ_WRITE, record).await.map(drop)
+}
+
+const LOSS_KEY: &str = "consumer_name, source, partition_name, first_offset";
+
+fn loss_key(dialect: &Dialect, consumer: &str, source: &str, loss: &Loss) -> String {
+    format!("{}, {}", list([consumer, source, &loss.partition].map(dialect.text)), loss.offsets.start)
+}
+
+fn is_running(dialect: &Dialect) -> String {
+    format!("has_stopped = false AND seen_at >= {}", dialect.clock.ago(Instance::UNRESPONSIVE_AFTER))
+}
+
+async fn change_all(
+    db: &dyn Database,
+    call: &'static str,
+    statements: Vec<String>,
+) -> Result<(), StoreError> {
+    if statements.is_empty() {
+        return Ok(());
+    }
+    db.change(call, &statements.join("; "), Durability::Full).await.map(drop)
+}

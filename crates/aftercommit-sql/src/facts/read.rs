@@ -1,0 +1,156 @@
+//! Reads the facts of many tables in two requests: one for the privileges, and one for the rows.
+
+use std::time::Duration;
+
+use aftercommit_core::facts::Loss;
+use aftercommit_core::{Fault, StoreError, chain};
+use aftercommit_inbox::control::Instance;
+use aftercommit_inbox::control::facts::Side::{self, Inbox, Outbox};
+use aftercommit_inbox::control::facts::{
+    Backlogs, KnownRelay, KnownSource, Read, RecordedLoss, Reports, StoredBacklog, Unreadable,
+};
+use aftercommit_inbox::failures::State;
+use time::OffsetDateTime;
+
+use super::{LOSS_KEY, conditions, is_running};
+use crate::control::{ControlTables, decode_activity, decode_instance, decode_pause};
+use crate::executor::{Database, Row, list, unless_unavailable};
+use crate::names::plain_name;
+use crate::outbox_backlog;
+
+const CALL: &str = "reading the status";
+
+pub(super) async fn reports(tables: &ControlTables) -> Result<Reports, StoreError> {
+    let (dialect, clock) = (tables.0.dialect(), &tables.0.dialect().clock);
+    let times = |columns: &[&str]| list(columns.iter().copied().map(clock.micros_of));
+    let observed = format!(
+        "SELECT consumer_name, source, instance, conditions FROM {{conditions}} WHERE seen_at >= {}",
+        clock.ago(Instance::UNRESPONSIVE_AFTER)
+    );
+    // A deduplicator has no broker, where messages could wait for it.
+    let sources = format!(
+        "SELECT consumer_name, source, {} FROM {{sources}} WHERE broker <> 'none' GROUP BY 1, 2 ORDER BY 1, 2",
+        times(&["max(delivered_through)", "max(expires_at)"])
+    );
+    let losses = format!(
+        "SELECT {LOSS_KEY}, end_offset, {} FROM {{losses}} ORDER BY 1, 2, 3, 4",
+        times(&["detected_at"])
+    );
+    let relays = format!(
+        "SELECT instance, conditions, has_stopped = true, {}, {} FROM {{relays}} ORDER BY 1",
+        is_running(dialect),
+        times(&["started_at", "seen_at"])
+    );
+    let queries = [
+        (Inbox, "{instances}", tables.select_instances(None)),
+        (Inbox, "{conditions}", observed),
+        (Inbox, "{pauses}", tables.select_pauses(None)),
+        (Inbox, "{activity}", tables.select_activity()),
+        (Inbox, "{sources}", sources),
+        (Inbox, "{losses}", losses),
+        (Outbox, "{relays}", relays),
+    ];
+    let (now, [instances, observed, pauses, activity, sources, losses, relays]) =
+        read_each(&*tables.0, queries).await?;
+    let mut reports = Reports::new(now);
+    reports.instances = decode(instances, |row| {
+        let mut instance = decode_instance(row);
+        let own = observed.iter().flatten().find(|it| it.0[..3] == row.0[..3]);
+        instance.conditions = own.map(|it| conditions::decode(&it.string(3))).unwrap_or_default();
+        instance
+    });
+    reports.conditions = observed.map(drop);
+    reports.pauses = decode(pauses, decode_pause);
+    reports.activity = decode(activity, decode_activity);
+    reports.sources = decode(sources, decode_source);
+    reports.losses = decode(losses, decode_loss);
+    reports.relays = decode(relays, decode_relay);
+    Ok(reports)
+}
+
+pub(super) async fn backlogs(db: &dyn Database) -> Result<Backlogs, StoreError> {
+    let (dialect, clock) = (db.dialect(), &db.dialect().clock);
+    // The concatenation keeps the planner from reading the whole table in the order of an index.
+    let stored = format!(
+        "SELECT b.*, (SELECT {} FROM {{failure_keys}} AS k WHERE k.consumer_name = b.consumer AND k.source = b.source) \
+         FROM (SELECT consumer_name || '' AS consumer, source, state, count(*) AS messages, {} AS oldest FROM {{failures}} \
+         GROUP BY 1, 2, 3) AS b ORDER BY 1, 2, 3",
+        clock.micros_between("min(due_at)", clock.now),
+        (clock.micros_of)("min(stored_at)"),
+    );
+    let queries = [
+        (Inbox, "{failures}", stored),
+        (Outbox, "{events}", outbox_backlog::of_events(dialect)),
+        (Outbox, "{scheduled}", outbox_backlog::of_scheduled(dialect)),
+    ];
+    let (_, [stored, events, scheduled]) = read_each(db, queries).await?;
+    let mut backlogs = Backlogs::default();
+    backlogs.stored = stored.map(|rows| rows.iter().filter_map(decode_stored).collect());
+    [backlogs.events, backlogs.scheduled] =
+        [events, scheduled].map(|read| read.map(|rows| outbox_backlog::decode(&rows)));
+    Ok(backlogs)
+}
+
+/// Returns the database's time, and the rows of each table's query. Each query must have at least two columns.
+async fn read_each<const N: usize>(
+    db: &dyn Database,
+    queries: [(Side, &'static str, String); N],
+) -> Result<(OffsetDateTime, [Read<Vec<Row>>; N]), StoreError> {
+    let mut access = db.can_read_each(&queries.each_ref().map(|(_, table, _)| *table)).await?.into_iter();
+    let mut results = queries.each_ref().map(|(side, table, _)| match access.next() {
+        Some(Ok(true)) => Ok(Vec::new()),
+        Some(Err(error)) => Err(Unreadable::new(*side, chain(&error))),
+        _ => Err(Unreadable::new(*side, format!("table {} does not exist", plain_name(table)))),
+    });
+    let readable = Vec::from_iter(queries.iter().zip(&mut results).filter(|(_, result)| result.is_ok()));
+    // Its single column also marks the end of each query's rows.
+    let now = format!("SELECT {}", (db.dialect().clock.micros_of)(db.dialect().clock.now));
+    let script = String::from_iter(readable.iter().map(|((.., sql), _)| format!("{sql}; {now}; "))) + &now;
+    let last = if let Ok(rows) = unless_unavailable(db.select(CALL, &script, &[]).await)? {
+        let mut rows = rows.into_iter();
+        for (_, result) in readable {
+            *result = Ok(rows.by_ref().take_while(|row| row.0.len() > 1).collect());
+        }
+        rows.next()
+    } else {
+        // A table that is locked must not hide the facts of the others.
+        for ((side, table, sql), result) in readable {
+            *result = unless_unavailable(db.select(CALL, sql, &[]).await)?.map_err(|error| {
+                Unreadable::new(*side, format!("table {}: {}", plain_name(table), chain(&error)))
+            });
+        }
+        db.select(CALL, &now, &[]).await?.pop()
+    };
+    let no_time = || StoreError::new(Fault::Refused, format!("{CALL}: the database returned no time"));
+    Ok((last.and_then(|row| row.time(0)).ok_or_else(no_time)?, results))
+}
+
+fn decode<T>(rows: Read<Vec<Row>>, decode: impl Fn(&Row) -> T) -> Read<Vec<T>> {
+    Ok(rows?.iter().map(decode).collect())
+}
+
+fn decode_source(row: &Row) -> KnownSource {
+    let mut it = KnownSource::default();
+    (it.consumer, it.source) = (row.string(0), row.string(1));
+    (it.delivered_through, it.expires_at) = (row.time(2), row.time(3));
+    it
+}
+
+fn decode_loss(row: &Row) -> RecordedLoss {
+    let [first, end] = [3, 4].map(|column| row.int(column).unwrap_or_default());
+    RecordedLoss::new(row.string(0), row.string(1), Loss::new(row.string(2), first..end), row.time(5))
+}
+
+fn decode_relay(row: &Row) -> KnownRelay {
+    let mut it = KnownRelay::default();
+    (it.heartbeat.id, it.heartbeat.conditions) = (row.string(0), conditions::decode(&row.string(1)));
+    (it.heartbeat.has_stopped, it.is_running) = (row.is_true(2), row.is_true(3));
+    (it.started_at, it.seen_at) = (row.time(4), row.time(5));
+    it
+}
+
+fn decode_stored(row: &Row) -> Option<StoredBacklog> {
+    let mut it = StoredBacklog::new(row.string(0), row.string(1), State::parse(row.text(2)?)?, row.count(3));
+    (it.oldest, it.overdue) = (row.time(4), Duration::from_micros(row.count(5)));
+    Some(it)
+}

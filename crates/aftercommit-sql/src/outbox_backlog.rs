@@ -1,0 +1,46 @@
+//! Measures the unpublished events.
+
+use std::time::Duration;
+
+use aftercommit_core::StoreError;
+use aftercommit_inbox::control::facts::EventBacklog;
+use aftercommit_outbox::Backlog;
+
+use crate::executor::{Database, Dialect, Row};
+
+/// A postponed event has waited since it occurred. Those that were refused most often are due last, so a sample from that end finds
+/// them. One that was never claimed is only delayed by its producer.
+pub(crate) fn of_events(dialect: &Dialect) -> String {
+    let (clock, now) = (&dialect.clock, dialect.clock.now);
+    let [due, postponed] = ["next_attempt_at", "occurred_at"].map(|time| clock.micros_between(time, now));
+    let (events, occurred) =
+        (format!("FROM {{events}} {} WHERE", dialect.using("by_due")), (clock.micros_of)("occurred_at"));
+    format!(
+        "SELECT (SELECT count(*) {events} outcome IS NULL), \
+         (SELECT {due} {events} outcome IS NULL AND next_attempt_at <= {now} \
+         AND (locked_until IS NULL OR locked_until <= {now}) ORDER BY next_attempt_at LIMIT 1), \
+         (SELECT max({postponed}) FROM (SELECT occurred_at, claims {events} outcome IS NULL AND next_attempt_at > {now} \
+         ORDER BY next_attempt_at DESC LIMIT 1000) AS postponed WHERE claims > 0), \
+         count(*), min({occurred}) {events} outcome = 'failed'"
+    )
+}
+
+/// The scheduled events that are due, in the first columns of [`of_events`].
+pub(crate) fn of_scheduled(Dialect { clock, .. }: &Dialect) -> String {
+    let wait = clock.micros_between("min(not_before)", clock.now);
+    format!("SELECT count(*), {wait} FROM {{scheduled}} WHERE not_before <= {}", clock.now)
+}
+
+pub(crate) fn decode(rows: &[Row]) -> EventBacklog {
+    let mut backlog = EventBacklog::default();
+    if let Some(row) = rows.first() {
+        (backlog.pending, backlog.failed, backlog.oldest_failed) = (row.count(0), row.count(3), row.time(4));
+        backlog.longest_wait = Duration::from_micros(row.count(1).max(row.count(2)));
+    }
+    backlog
+}
+
+pub(crate) async fn read(db: &dyn Database) -> Result<Backlog, StoreError> {
+    let backlog = decode(&db.select("counting events", &of_events(db.dialect()), &[]).await?);
+    Ok(Backlog::new(backlog.pending, backlog.failed, backlog.longest_wait))
+}
