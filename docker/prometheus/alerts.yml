@@ -1,15 +1,17 @@
 # Alert rules for `aftercommit relay` and `aftercommit consume`, and for programs that use the library's endpoints.
-# Adjust the thresholds to your traffic. Those for lag are above 0 because Kafka counts transaction markers as lag.
+# `aftercommit_finding` has the findings of `aftercommit status`. A rule decides how long one may last before it fires.
+# Every process reports its whole database, hence `max`. To raise a threshold, compare the finding's value, as in `… > 50000`.
 groups:
   - name: aftercommit
     rules:
       - alert: AftercommitDown
-        expr: up{job="aftercommit"} == 0
+        expr: up{job="aftercommit"} == 0 or absent(up{job="aftercommit"})
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot be scraped"
+          summary: "{{ or $labels.instance `The job` }} cannot be scraped"
           description: Check that the process runs with --listen.
+      # From the process itself, because the cause may be the database.
       - alert: AftercommitNotReady
         expr: aftercommit_ready == 0
         for: 5m
@@ -17,90 +19,123 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready"
           description: Its /readyz/messaging names the cause.
-      - alert: AftercommitConsumerPaused
-        expr: max by (consumer) (aftercommit_consumer_paused) == 1
+      - alert: AftercommitStatusUnknown
+        expr: max by (job, instance) (aftercommit_finding{kind="unknown"})
+          or (up{job="aftercommit"} == 1 unless on (job, instance) aftercommit_findings)
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.consumer }} is paused"
-          description: Run aftercommit consumer list for the reason.
-      - alert: AftercommitRetentionBlocked
-        expr: max by (consumer) (aftercommit_retention_blocked) == 1
-        for: 15m
-        labels: {severity: warning}
+          summary: "{{ $labels.instance }} has no complete status, so alerts may be missing"
+          description: Its log names the missing table or privilege. A Rust program without a Service must export the status.
+      - alert: AftercommitMessagesDeletedUnread
+        expr: max by (consumer, source) (aftercommit_finding{kind="messages_deleted_unread"})
+        labels: {severity: critical}
         annotations:
-          summary: "The inbox of {{ $labels.consumer }} is not pruned"
-          description: Its log gives the reason, and aftercommit inbox stats lists its sources.
-      - alert: AftercommitDeadLetters
-        expr: sum by (consumer) (increase(aftercommit_parked_total[10m])) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.consumer }} has dead-lettered messages"
-          description: Run aftercommit dlq stats, fix the cause and replay them.
-      - alert: AftercommitDeadLettersUnresolved
-        expr: max by (consumer) (aftercommit_stored_messages{state="dead"}) > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.consumer }} has dead letters in its database"
-          description: Run aftercommit dlq stats, then replay or discard them.
-      - alert: AftercommitManyMessagesWaiting
-        expr: sum by (consumer) (max by (consumer, state) (aftercommit_stored_messages{state!="dead"})) > 1000
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.consumer }} has many messages waiting in its database"
-          description: They do not count as lag. Run aftercommit dlq stats, and again with --state retrying, to see what they wait for.
-      - alert: AftercommitStoredMessagesOverdue
-        expr: max by (consumer) (aftercommit_stored_overdue_seconds) > 300
+          summary: "The broker deleted unread messages of {{ $labels.source }}"
+          description: Run aftercommit status for their offsets, publish them again, and acknowledge the loss.
+      - alert: AftercommitNoInstance
+        expr: max by (consumer, source) (aftercommit_finding{kind="no_instance"})
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.consumer }} has not taken stored messages that are due"
-          description: Unless a large replay is in progress, check that an instance reads each source that aftercommit dlq stats lists.
-      - alert: AftercommitDeadLetterRefused
-        expr: sum by (consumer) (increase(aftercommit_parking_failures_total[10m])) > 0
+          summary: "{{ $labels.consumer }} has no running instance on {{ $labels.source }}"
+          description: Start one. If the source is retired, run aftercommit inbox forget.
+      - alert: AftercommitNoRelay
+        expr: max by (job) (aftercommit_finding{kind="no_relay"})
+        for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The broker refuses dead letters or retries of {{ $labels.consumer }}"
-          description: Run aftercommit doctor. The messages stay unacknowledged meanwhile.
-      - alert: AftercommitMessagesDeletedUnread
-        expr: sum by (topic, group) (increase(aftercommit_deleted_unread_total[1h])) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "The broker deleted unread messages of {{ $labels.topic }}"
-          description: Raise the topic's retention, and publish the lost messages again.
+          summary: "No relay is running"
+          description: Start one. If the outbox is retired, run aftercommit status forget-relays.
       - alert: AftercommitConsumerStalled
-        expr: max by (consumer) (aftercommit_consumer_lag) > 100 and sum by (consumer) (rate(aftercommit_messages_total[5m])) == 0
-          unless min by (consumer) (aftercommit_consumer_paused) == 1
-        for: 10m
+        expr: max by (consumer) (aftercommit_finding{kind="consumer_stalled"})
+        for: 14m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.consumer }} has a backlog and handles nothing"
           description: Read its log and /readyz/messaging.
       - alert: AftercommitConsumerLagHigh
-        expr: max by (consumer, source) (aftercommit_consumer_lag) > 10000
+        expr: max by (consumer, source) (aftercommit_finding{kind="consumer_lag_high"})
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.consumer }} is far behind on {{ $labels.source }}"
           description: Add instances, lanes or max_batch.
-      - alert: AftercommitOutboxDelayed
-        expr: max by (job) (aftercommit_outbox_oldest_seconds) > 300
-        for: 5m
+      - alert: AftercommitConsumerPaused
+        expr: max by (consumer) (aftercommit_finding{kind="consumer_paused"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} is paused"
+          description: Run aftercommit status for the reason.
+      # Recent ones at the broker, or more in the database than ten minutes ago.
+      - alert: AftercommitDeadLetters
+        expr: max by (consumer) (aftercommit_finding{kind="dead_letters_at_broker"})
+          or (max by (consumer) (aftercommit_finding{kind="dead_letters"}) unless max by (consumer) (aftercommit_finding{kind="dead_letters"})
+          <= max by (consumer) (max_over_time(aftercommit_finding{kind="dead_letters"}[2m] offset 10m)))
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} has dead-lettered messages"
+          description: Run aftercommit dlq stats, fix the cause and replay them.
+      - alert: AftercommitDeadLettersUnresolved
+        expr: max by (consumer) (aftercommit_finding{kind="dead_letters"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} has dead letters in its database"
+          description: Run aftercommit dlq stats, then replay or discard them.
+      - alert: AftercommitDeadLetterRefused
+        expr: max by (consumer) (aftercommit_finding{kind="dead_letter_refused"})
         labels: {severity: critical}
         annotations:
-          summary: "An outbox event is more than 5 minutes overdue"
+          summary: "The broker refuses dead letters or retries of {{ $labels.consumer }}"
+          description: Run aftercommit doctor. The messages stay unacknowledged meanwhile.
+      - alert: AftercommitManyMessagesWaiting
+        expr: max by (consumer) (aftercommit_finding{kind="many_messages_waiting"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer }} has many messages waiting in its database"
+          description: They do not count as lag. Run aftercommit status for the cause and the fix.
+      - alert: AftercommitMessagesBlocked
+        expr: max by (consumer) (aftercommit_finding{kind="messages_blocked"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages of {{ $labels.consumer }} have long been waiting for another message"
+          description: Run aftercommit status for the cause and the fix.
+      - alert: AftercommitStoredMessagesOverdue
+        expr: max by (consumer) (aftercommit_finding{kind=~"stored_messages_overdue|unread_source"})
+        for: 9m
+        labels: {severity: critical}
+        annotations:
+          summary: "No instance of {{ $labels.consumer }} takes some of its stored messages"
+          description: Run aftercommit status for the cause and the fix.
+      # The second part is for a Deduplicator, which sends no heartbeats.
+      - alert: AftercommitRetentionBlocked
+        expr: max by (consumer) (aftercommit_finding{kind="retention_blocked"})
+          or max by (consumer) (aftercommit_retention_blocked{product="none"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The inbox of {{ $labels.consumer }} is not pruned"
+          description: Its log gives the reason, and aftercommit inbox stats lists its sources.
+      - alert: AftercommitOutboxDelayed
+        expr: max by (job) (aftercommit_finding{kind="outbox_delayed"})
+        for: 9m
+        labels: {severity: critical}
+        annotations:
+          summary: "Outbox events are not being published in time"
           description: Run aftercommit outbox list.
       - alert: AftercommitScheduledEventsInaccessible
-        expr: max by (job) (aftercommit_outbox_scheduled_inaccessible) > 0
+        expr: max by (job) (aftercommit_finding{kind="scheduled_events_inaccessible"})
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A relay cannot count or publish scheduled events"
-          description: The relay's log gives the cause. Grant the privileges on outbox_scheduled, or end the transaction that locks it.
+          description: Grant the privileges on outbox_scheduled, or end the transaction that locks it.
       - alert: AftercommitOutboxEventsFailed
-        expr: max by (job) (aftercommit_outbox_failed) > 0
+        expr: max by (job) (aftercommit_finding{kind="outbox_events_failed"})
         labels: {severity: warning}
         annotations:
           summary: "Outbox events have failed"

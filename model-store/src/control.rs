@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{ConsumerName, StoreError};
+use aftercommit_inbox::control::facts::FactStore;
 use aftercommit_inbox::control::{Activity, ConsumerControl, Instance, InstanceState, Pause};
 use async_trait::async_trait;
 
@@ -65,6 +66,10 @@ fn activity(db: &Engine) -> Vec<Activity> {
 impl ConsumerControl for Tables {
     async fn check(&self) -> Result<(), StoreError> {
         self.0.check_tables().await
+    }
+
+    fn facts(&self) -> Option<&dyn FactStore> {
+        Some(self)
     }
 
     async fn pause(&self, consumer: &ConsumerName, reason: &str) -> Result<(), StoreError> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, FailureClass};
+use aftercommit_inbox::control::facts::RecordedLoss;
 use aftercommit_inbox::control::{Activity, Instance, Pause};
 use aftercommit_inbox::failures::{KeyId, State};
 use aftercommit_inbox::retention::MAX_AGE;
@@ -115,6 +116,8 @@ pub(crate) struct Engine {
     pub(crate) instances: Table<[String; 3], Instance>,
     /// By consumer, source and minute.
     pub(crate) activity: Table<(String, String, i64), Activity>,
+    /// By consumer, source, partition and first offset.
+    pub(crate) losses: Table<([String; 3], i64), RecordedLoss>,
     pub(crate) transaction: Transaction,
     pub(crate) observer: Option<Box<dyn Fn(ClientId, Change) + Send + Sync>>,
     /// The connections that have released locks since the server last resumed their waiters.
@@ -140,6 +143,7 @@ impl Engine {
         visit(&mut self.successes);
         visit(&mut self.instances);
         visit(&mut self.activity);
+        visit(&mut self.losses);
     }
 
     /// Starts an execution.

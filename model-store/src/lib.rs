@@ -9,6 +9,7 @@
 //! # Differences from PostgreSQL
 //! - A statement that has waited for a lock keeps its locks and its timestamp, and runs again on the latest rows.
 //! - Every commit is durable, and there are no standbys, privileges, migrations, outbox or audit log.
+//! - Of the facts for operators, only losses are kept.
 //! - Business writes take no locks.
 //! - Round trips that neither read nor lock rows, such as PREPARE, are left out.
 
@@ -20,6 +21,7 @@ mod database;
 mod edit;
 mod engine;
 mod error;
+mod facts;
 mod failures;
 mod leases;
 mod progress;

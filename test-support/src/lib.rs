@@ -8,6 +8,8 @@
 pub mod broker;
 #[cfg(feature = "kafka")]
 pub mod kafka;
+pub mod logs;
+pub mod losses;
 #[cfg(feature = "memory")]
 pub mod memory;
 pub mod message;

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use aftercommit_core::{ConsumerName, FailureStorage, Fault, StoreError};
+use aftercommit_inbox::control::facts::Unreadable;
 use aftercommit_inbox::control::{Activity, Instance, InstanceState, Pause};
 use aftercommit_inbox::failures::Totals;
 
+use crate::status::Reports;
 use crate::{Admin, Recording};
 
 /// A consumer's state.
@@ -25,6 +27,30 @@ pub struct ConsumerReport {
 }
 
 impl ConsumerReport {
+    /// Reports the consumers that have these names or appear in the `reports`, sorted by name.
+    ///
+    /// # Errors
+    /// [`Fault::Schema`] if the instances or the pauses are unknown.
+    pub fn all(reports: &Reports, names: Vec<String>) -> Result<Vec<Self>, StoreError> {
+        let unknown = |table: &Unreadable| StoreError::new(Fault::Schema, &table.reason);
+        let (instances, pauses) =
+            (reports.instances.as_ref().map_err(unknown)?, reports.pauses.as_ref().map_err(unknown)?);
+        let (activity, mut names) =
+            (reports.activity.as_deref().unwrap_or_default(), BTreeSet::from_iter(names));
+        names.extend(instances.iter().map(|it| it.consumer.clone()));
+        names.extend(pauses.iter().map(|it| it.consumer.clone()));
+        names.extend(activity.iter().map(|it| it.consumer.clone()));
+        names.extend(reports.sources.iter().flatten().map(|it| it.consumer.clone()));
+        let report = |name: String| Self {
+            pause: pauses.iter().find(|it| it.consumer == name).cloned(),
+            instances: instances.iter().filter(|it| it.consumer == name).cloned().collect(),
+            activity: activity.iter().filter(|it| it.consumer == name).cloned().collect(),
+            activity_error: reports.activity.as_ref().err().map(|it| it.reason.clone()),
+            name,
+        };
+        Ok(names.into_iter().map(report).collect())
+    }
+
     /// Its instances whose heartbeat is not overdue.
     pub fn responsive_instances(&self) -> impl Iterator<Item = &Instance> {
         self.instances.iter().filter(|it| it.state != InstanceState::Unresponsive)
@@ -57,23 +83,8 @@ impl Admin {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn consumers(&self) -> Result<Vec<ConsumerReport>, StoreError> {
-        let (instances, pauses) = (self.control.instances(None).await?, self.control.pauses(None).await?);
-        let (activity, activity_error) = match self.control.activity().await {
-            Err(error) if error.fault() == Fault::Schema => (Vec::new(), Some(error.to_string())),
-            activity => (activity?, None),
-        };
-        let mut names = BTreeSet::from_iter(self.inbox.consumers().await?);
-        names.extend(instances.iter().map(|it| it.consumer.clone()));
-        names.extend(pauses.iter().map(|it| it.consumer.clone()));
-        names.extend(activity.iter().map(|it| it.consumer.clone()));
-        let report = |name: String| ConsumerReport {
-            pause: pauses.iter().find(|it| it.consumer == name).cloned(),
-            instances: instances.iter().filter(|it| it.consumer == name).cloned().collect(),
-            activity: activity.iter().filter(|it| it.consumer == name).cloned().collect(),
-            activity_error: activity_error.clone(),
-            name,
-        };
-        Ok(names.into_iter().map(report).collect())
+        let (reports, names) = tokio::join!(self.reports(), self.inbox.consumers());
+        ConsumerReport::all(&reports?, names?)
     }
 
     /// Counts the stored messages of each consumer that the inbox knows. It reads an index entry of every one.

@@ -1,10 +1,10 @@
-//! The database's startup checks as findings, without a start.
+//! The database's startup checks and its [status](crate::status) as findings, without a start.
 
 use aftercommit_core::{Concern, Fault, Finding, Severity, StoreError, Subscription};
-use aftercommit_inbox::failures::Query;
-use aftercommit_inbox::failures::admin::Backlog;
 
 use crate::Admin;
+use crate::status::{self, Kind, Side, Status};
+use crate::text::Age as _;
 
 const FIX: &str =
     "fix the cause named; `aftercommit migrate` creates missing tables, as does the first start of `consume`";
@@ -69,7 +69,7 @@ pub struct Uses<'a> {
 }
 
 impl Admin {
-    /// Checks the tables and privileges, and finds stored messages that no instance takes.
+    /// Checks the tables and privileges, and adds the [status](Self::status) of the database or of the given consumer.
     /// [`InboxAdmin::diagnose`](aftercommit_inbox::InboxAdmin::diagnose) checks the server's settings.
     ///
     /// # Cancel safety
@@ -83,13 +83,16 @@ impl Admin {
             consumer = self.failure_store.check().await;
         }
         let is_readable = uses.may_be_operator && self.inbox.consumers().await.is_ok();
-        let mut others = if consumer.is_ok() || is_readable {
-            self.check_stored(uses.subscriptions).await.unwrap_or_else(|error| {
-                vec![Finding::unchecked("stored messages", self.explain(&error).0, "fix the cause named")]
-            })
-        } else {
-            Vec::new()
-        };
+        let relay = if uses.skips_outbox { Ok(()) } else { self.outbox.check_start().await };
+        let sides = [(Side::Inbox, consumer.is_ok()), (Side::Outbox, relay.is_ok() && !uses.skips_outbox)];
+        let usable =
+            Vec::from_iter(sides.into_iter().filter_map(|(side, is_usable)| is_usable.then_some(side)));
+        let mut others = self.check_status(uses, &usable).await.unwrap_or_else(|error| {
+            vec![Finding::unchecked("the status", self.explain(&error).0, "fix the cause named")]
+        });
+        if !uses.may_be_operator {
+            others.extend(self.check_optional_tables(&usable).await);
+        }
         if consumer.is_ok()
             && uses.retention
             && let Err(error) = self.progress.check().await.and(self.failures.exists().await)
@@ -97,7 +100,6 @@ impl Admin {
             let what = format!("nothing is pruned: {}", self.explain(&error).0);
             others.push(Finding::warn("the inbox retention", what, FIX));
         }
-        let relay = if uses.skips_outbox { Ok(()) } else { self.outbox.check_start().await };
         // A service may need only one of the two, and have no privileges on the other.
         let is_needed = [
             !uses.subscriptions.is_empty() || relay.is_err(),
@@ -128,30 +130,50 @@ impl Admin {
         self.inbox.check_start().await.is_ok()
     }
 
-    async fn check_stored(&self, subscriptions: &[Subscription]) -> Result<Vec<Finding>, StoreError> {
-        if !self.failures.exists().await? {
-            return Ok(Vec::new());
+    /// What does not prevent a start.
+    async fn check_optional_tables(&self, usable: &[Side]) -> Vec<Finding> {
+        let (mut findings, cause) = (Vec::new(), |error| self.explain(&error).0);
+        for side in usable {
+            if let Some(facts) = self.control.facts()
+                && let Err(error) = facts.check(*side).await
+            {
+                let what = format!("this role cannot record it, so alerts may be missing: {}", cause(error));
+                findings.push(Finding::warn("the status", what, FIX));
+            }
         }
-        let mut query = Query::default();
-        query.consumer = subscriptions.first().map(|subscription| subscription.consumer.to_string());
-        let mut unread = self.unread_sources(subscriptions).await?;
-        unread.retain(|it| query.consumer.as_ref().is_none_or(|consumer| *consumer == it.consumer));
-        let mut backlogs = self.failures.backlogs(&query).await?;
-        backlogs.retain(|backlog| {
-            !unread.iter().any(|it| it.consumer == backlog.consumer && it.source == backlog.source)
-        });
-        let unread = unread.iter().map(|it| Finding::warn("an unread source", it.to_string(), it.fix()));
-        Ok(unread.chain(backlogs.iter().filter_map(check_backlog)).collect())
+        if usable.contains(&Side::Outbox)
+            && let Err(error) = self.outbox.check_scheduling().await
+        {
+            let what = format!("a relay with this role does not publish them: {}", cause(error));
+            findings.push(Finding::warn("scheduled events", what, FIX));
+        }
+        findings
+    }
+
+    async fn check_status(&self, uses: Uses<'_>, usable: &[Side]) -> Result<Vec<Finding>, StoreError> {
+        let (backlogs, reports) = (self.backlogs().await?, self.reports().await?);
+        let mut status = Status::before_start(&reports, &backlogs, uses.subscriptions);
+        if let Some(subscription) = uses.subscriptions.first().filter(|_| !uses.may_be_operator) {
+            status = status.of_consumer(subscription.consumer.as_str());
+        }
+        // A side that cannot be used has a finding already.
+        status
+            .findings
+            .retain(|it| it.kind != Kind::Unknown || uses.may_be_operator || usable.contains(&it.side));
+        Ok(status.findings.into_iter().map(|it| convert(it, reports.now)).collect())
     }
 }
 
-fn check_backlog(backlog: &Backlog) -> Option<Finding> {
-    const FIX: &str = "run this consumer on this source until `aftercommit dlq stats` shows none waiting; if the source was renamed, run `aftercommit dlq move`";
-    let place = format!("the stored messages of {} from {}", backlog.consumer, backlog.source);
-    let count = backlog.waiting + backlog.retrying + backlog.early;
-    let overdue = backlog.overdue_seconds;
-    let what = format!(
-        "the database has {count} waiting, and no instance has taken one that has been due for {overdue}s"
-    );
-    (overdue >= MIN_OVERDUE_SECONDS).then(|| Finding::warn(place, what, FIX))
+/// Only a loss fails the check, so that an incident does not block the deploy that ends it.
+fn convert(finding: status::Finding, now: time::OffsetDateTime) -> Finding {
+    let age = finding.since.map(|since| format!(" for {}", (now - since).unsigned_abs().rounded()));
+    let place = format!("the status ({}{})", finding.severity().as_str(), age.unwrap_or_default());
+    let status::Finding { kind, what, detail, fix, command, .. } = finding;
+    let create = match kind {
+        Kind::MessagesDeletedUnread => Finding::risk,
+        Kind::Unknown => Finding::unchecked,
+        _ => Finding::warn,
+    };
+    let fix = command.map_or_else(|| fix.to_owned(), |command| format!("{fix}: `{command}`"));
+    create(place, detail.map(|detail| format!("{what}: {detail}")).unwrap_or(what), fix)
 }

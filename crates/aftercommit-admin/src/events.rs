@@ -1,8 +1,10 @@
-//! Retries and discards outbox events.
+//! Retries, discards and cancels outbox events.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use aftercommit_core::{Fault, StoreError};
+use aftercommit_inbox::audit::Discarded;
 use aftercommit_inbox::failures::admin::retry_conflicts;
 use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
 use serde::{Deserialize, Serialize};
@@ -26,6 +28,9 @@ pub enum EventAction {
     /// that offers the other actions does not accept it.
     #[serde(rename = "discard-pending", skip_deserializing)]
     DiscardPending,
+    /// See [`OutboxAdmin::cancel_scheduled`](aftercommit_outbox::OutboxAdmin::cancel_scheduled). It is never deserialized either.
+    #[serde(skip_deserializing)]
+    Cancel,
 }
 
 /// Identifies the events that were counted. The outbox does not record when an event failed, so a position alone would also
@@ -70,13 +75,40 @@ impl Admin {
                 return Ok(false);
             }
             batch.most = left.min(BATCH);
-            let entries = self.change_batch(action, &batch).await?;
+            let (entries, next) = self.change_recorded(action, &batch, recording).await?;
             entries.iter().for_each(&mut changed);
             recording.add_changed(entries.len() as u64);
-            let Some(last) = entries.last().filter(|_| entries.len() == batch.most) else { break };
-            (batch.after, left) = (last.position, left - batch.most);
+            let Some(next) = next else { break };
+            (batch.after, left) = (next, left.saturating_sub(entries.len()));
         }
         Ok(true)
+    }
+
+    /// Returns the changed events, and where to continue. A deletion reads its batch, records it, and deletes no other event.
+    async fn change_recorded(
+        &self,
+        action: EventAction,
+        batch: &Batch,
+        recording: &Recording,
+    ) -> Result<(Vec<Entry>, Option<i64>), StoreError> {
+        let is_recorded = action != EventAction::Retry && !batch.dry_run && recording.id().is_some();
+        let mut batch = Batch { dry_run: batch.dry_run || is_recorded, ..batch.clone() };
+        let found = self.change_batch(action, &batch).await?;
+        let next = next_position(&found, &batch);
+        if !is_recorded || found.is_empty() {
+            return Ok((found, next));
+        }
+        let numbers =
+            recording.discards.add(found.iter().map(|it| Discarded::event(&it.id)).collect()).await?;
+        // Neither suffices alone: SQLite reuses a deleted row's position, and an id that is not UTF-8 was decoded lossily.
+        if !found.iter().any(|it| it.id.contains(char::REPLACEMENT_CHARACTER)) {
+            batch.filter.ids = Some(found.iter().map(|it| it.id.clone()).collect());
+        }
+        (batch.filter.positions, batch.dry_run) = (Some(found.iter().map(|it| it.position).collect()), false);
+        let deleted = retry_conflicts(|| self.change_batch(action, &batch)).await?;
+        let positions = BTreeSet::from_iter(deleted.iter().map(|it| it.position));
+        recording.discards.withdraw(&numbers, |index| !positions.contains(&found[index].position)).await;
+        Ok((deleted, next))
     }
 
     async fn change_batch(&self, action: EventAction, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
@@ -84,6 +116,7 @@ impl Admin {
             EventAction::Retry => self.outbox.retry(batch).await,
             EventAction::Discard => self.outbox.discard(batch).await,
             EventAction::DiscardPending => self.outbox.discard_pending(batch).await,
+            EventAction::Cancel => self.outbox.cancel_scheduled(batch).await,
         }
     }
 
@@ -122,11 +155,16 @@ impl Admin {
     ) -> Result<(), StoreError> {
         let mut batch = Batch { filter: filter.clone(), after, most: first_batch, dry_run: true };
         batch.filter.status = Some(Status::Failed);
+        // A custom store may ignore these fields.
+        let is_named = |entry: &Entry| {
+            filter.ids.as_ref().is_none_or(|ids| ids.contains(&entry.id))
+                && filter.positions.as_ref().is_none_or(|positions| positions.contains(&entry.position))
+        };
         loop {
             let entries = self.outbox.discard(&batch).await?;
-            let next = entries.last().filter(|_| entries.len() == batch.most).map(|last| last.position);
+            let next = next_position(&entries, &batch);
             let (ControlFlow::Continue(()), Some(next)) =
-                (entries.into_iter().try_for_each(&mut visit), next)
+                (entries.into_iter().filter(is_named).try_for_each(&mut visit), next)
             else {
                 return Ok(());
             };
@@ -179,11 +217,38 @@ impl Admin {
             let what = "nothing was changed, because the failed events are no longer those that were counted; select them again";
             return Err(StoreError::new(Fault::Refused, what));
         }
-        for id in ids.into_iter().take_while(|_| !recording.stop().is_cancelled()) {
-            let mut batch = Batch::new(Filter::default(), 1);
-            (batch.filter.id, batch.filter.status) = (Some(id), Some(Status::Failed));
-            recording.add_changed(retry_conflicts(|| self.change_batch(action, &batch)).await?.len() as u64);
+        for ids in ids.chunks(BATCH).take_while(|_| !recording.stop().is_cancelled()) {
+            self.change_each(action, ids, recording).await?;
         }
         Ok(())
     }
+
+    async fn change_each(
+        &self,
+        action: EventAction,
+        ids: &[String],
+        recording: &Recording,
+    ) -> Result<(), StoreError> {
+        let deleted = if action == EventAction::Retry { &[] } else { ids };
+        let numbers = recording.discards.add(deleted.iter().map(|id| Discarded::event(id)).collect()).await?;
+        let (mut kept, mut result) = (vec![true; ids.len()], Ok(()));
+        for (id, is_kept) in ids.iter().zip(&mut kept) {
+            if result.is_err() || recording.stop().is_cancelled() {
+                break;
+            }
+            let mut batch = Batch::new(Filter::default(), 1);
+            (batch.filter.id, batch.filter.status) = (Some(id.clone()), Some(Status::Failed));
+            let changed = retry_conflicts(|| self.change_batch(action, &batch)).await;
+            // After an error, the event may be gone.
+            *is_kept = changed.as_ref().is_ok_and(Vec::is_empty);
+            result = changed.map(|entries| recording.add_changed(entries.len() as u64));
+        }
+        recording.discards.withdraw(&numbers, |index| kept[index]).await;
+        result
+    }
+}
+
+/// Where the next batch begins, unless this one was the last.
+fn next_position(entries: &[Entry], batch: &Batch) -> Option<i64> {
+    entries.last().filter(|_| entries.len() == batch.most).map(|last| last.position)
 }

@@ -12,7 +12,7 @@
 //! let query = Query::default().consumer("billing");
 //! let replay = Operation::Replay(&query, FailureStorage::Database, IfHandled::Keep);
 //! let recording = admin.record(&Operator::new("alice", "script"), &replay, None, Default::default()).await?;
-//! let bulk = Bulk::replay().stop_on(recording.stop().clone());
+//! let bulk = recording.attach(Bulk::replay());
 //! recording.run(admin.failures().run(&query, &bulk, |_, outcome, _| recording.count(&outcome))).await?;
 //! # Ok(()) }
 //! ```
@@ -23,7 +23,10 @@ mod events;
 mod operation;
 mod recording;
 mod sources;
+pub mod status;
 mod stored;
+#[doc(hidden)]
+pub mod text;
 mod trace;
 
 use std::sync::Arc;
@@ -175,12 +178,17 @@ impl<S: InboxStore + InboxAdmin> Inbox for S {
 /// The same for [`OutboxStore`].
 trait Outbox: OutboxAdmin {
     fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+    fn check_scheduling(&self) -> BoxFuture<'_, Result<(), StoreError>>;
     fn current_backlog(&self) -> BoxFuture<'_, Result<Backlog, StoreError>>;
 }
 
 impl<S: OutboxStore + OutboxAdmin> Outbox for S {
     fn check_start(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         self.check()
+    }
+
+    fn check_scheduling(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.check_scheduled()
     }
 
     fn current_backlog(&self) -> BoxFuture<'_, Result<Backlog, StoreError>> {

@@ -45,7 +45,7 @@ pub enum Operation<'a> {
     Discard(&'a Query, FailureStorage),
     /// Moves dead letters from the broker to the database.
     Import(&'a Query),
-    /// Retries or discards outbox events.
+    /// Retries, discards or cancels outbox events.
     Events(EventAction, &'a Filter),
     /// Deletes or archives a consumer's inbox records that are older than a time.
     Prune(&'a str, OffsetDateTime),
@@ -80,7 +80,7 @@ impl Operation<'_> {
             Self::Move(consumer, from, to) => {
                 format!("stored messages of {consumer} from {from:?} to {to:?}")
             }
-            Self::Events(_, filter) => events(filter),
+            Self::Events(action, filter) => events(action, filter),
             Self::Prune(consumer, cutoff) => {
                 format!("inbox records of {consumer} before {}", cutoff.format(&Rfc3339).unwrap_or_default())
             }
@@ -104,6 +104,7 @@ impl Operation<'_> {
             Self::Events(EventAction::Discard | EventAction::DiscardPending, filter) => {
                 ("discard", filter.id.clone())
             }
+            Self::Events(EventAction::Cancel, filter) => ("cancel", filter.id.clone()),
             Self::DeadLetter(query) => ("dead-letter", query.message_id.clone()),
             Self::Move(..) => ("move", None),
             Self::Prune(..) => ("prune", None),
@@ -139,13 +140,17 @@ fn messages(query: &Query, storage: FailureStorage) -> String {
         condition("error containing", query.error.as_ref()),
         condition("older than", query.older_than),
         condition("newer than", query.newer_than),
+        condition("aggregate", query.aggregate_id.as_ref()),
+        condition("correlation id", query.correlation_id.as_ref()),
+        condition("rows", query.rows.as_ref()),
     ];
     format!("{noun} of {consumer}{place}{}", conditions.concat())
 }
 
-fn events(filter: &Filter) -> String {
+fn events(action: EventAction, filter: &Filter) -> String {
     let status = if filter.id.is_some() { filter.status } else { filter.status.or(Some(Status::Failed)) };
-    let status = status.map(|status| format!("{} ", status.as_str())).unwrap_or_default();
+    let status = if action == EventAction::Cancel { Some("scheduled") } else { status.map(Status::as_str) };
+    let status = status.map(|status| format!("{status} ")).unwrap_or_default();
     let conditions = [
         condition("id", filter.id.as_ref()),
         condition("destination", filter.destination.as_ref()),
@@ -153,6 +158,10 @@ fn events(filter: &Filter) -> String {
         condition("aggregate", filter.aggregate_id.as_ref()),
         condition("older than", filter.older_than),
         condition("newer than", filter.newer_than),
+        condition("key", filter.key.as_deref().map(String::from_utf8_lossy)),
+        condition("correlation id", filter.correlation_id.as_ref()),
+        condition("ids", filter.ids.as_ref()),
+        condition("positions", filter.positions.as_ref()),
     ];
     format!("{status}outbox events{}", conditions.concat())
 }

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::{StoreError, chain, inert};
-use aftercommit_inbox::audit::{AuditLog, Progress, Status};
+use aftercommit_inbox::audit::{AuditLog, DiscardLog, Progress, Status};
 use aftercommit_inbox::failures::admin::retry_conflicts;
-use aftercommit_inbox::letters::{Objection, Outcome};
+use aftercommit_inbox::letters::{Bulk, Objection, Outcome};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +21,7 @@ const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Recording {
     entry: Option<(Arc<dyn AuditLog>, i64)>,
     counts: Mutex<Counts>,
+    pub(crate) discards: DiscardLog,
     stop: CancellationToken,
 }
 
@@ -49,7 +50,8 @@ impl Admin {
     ) -> Result<Recording, StoreError> {
         let change = operation.by(operator, selected);
         let id = retry_conflicts(|| self.audit.begin(&change)).await?;
-        Ok(Recording { entry: Some((Arc::clone(&self.audit), id)), ..Recording::disabled(stop) })
+        let discards = DiscardLog::new(Arc::clone(&self.audit), id);
+        Ok(Recording { entry: Some((Arc::clone(&self.audit), id)), discards, ..Recording::disabled(stop) })
     }
 }
 
@@ -57,7 +59,7 @@ impl Recording {
     /// Creates one without an entry, for a dry run or where there is no audit log.
     #[must_use]
     pub fn disabled(stop: CancellationToken) -> Self {
-        Self { entry: None, counts: Mutex::default(), stop }
+        Self { entry: None, counts: Mutex::default(), discards: DiscardLog::default(), stop }
     }
 
     /// The id of its entry.
@@ -70,6 +72,12 @@ impl Recording {
     #[must_use]
     pub const fn stop(&self) -> &CancellationToken {
         &self.stop
+    }
+
+    /// Makes a replay or discard [stop](Self::stop) with this change, and record the messages that it discards.
+    #[must_use]
+    pub fn attach(&self, bulk: Bulk) -> Bulk {
+        bulk.stop_on(self.stop.clone()).record_in(self.discards.clone())
     }
 
     /// Counts one message of a replay or discard.
@@ -147,7 +155,8 @@ impl Recording {
         (progress.status, progress.changed, progress.kept) =
             (status, counts.changed, counts.kept.values().sum());
         let reasons = counts.kept.iter().map(|(reason, count)| format!("{count} {reason}"));
-        progress.note = Vec::from_iter(reasons.chain(error)).join("; ");
+        let warning = self.discards.warning().map(str::to_owned);
+        progress.note = Vec::from_iter(reasons.chain(warning).chain(error)).join("; ");
         progress
     }
 

@@ -8,6 +8,7 @@ use aftercommit_inbox::failures::Scope;
 use aftercommit_inbox::failures::admin::retry_conflicts;
 use serde::Serialize;
 
+use crate::text::command;
 use crate::{Admin, Recording};
 
 /// A source that has stored messages, while their consumer reads only other sources. It displays as that statement.
@@ -29,12 +30,28 @@ impl UnreadSource {
     /// What an operator can do, with the command in backticks.
     #[must_use]
     pub fn fix(&self) -> String {
-        let to = if let [only] = &self.current_sources[..] { only } else { "SOURCE" };
-        let options = ["--consumer", &self.consumer, "--source", &self.source, "--to", to];
-        let options = shlex::try_join(options).unwrap_or_default();
+        let command = self.command();
         format!(
-            "if the source was renamed, run `aftercommit dlq move {options}` on this database; otherwise start an instance on it"
+            "if the source was renamed, run `{command}` on this database; otherwise start an instance on it"
         )
+    }
+
+    pub(crate) fn command(&self) -> String {
+        let to = if let [only] = &self.current_sources[..] { only } else { "SOURCE" };
+        command("dlq move", &[("consumer", &self.consumer), ("source", &self.source), ("to", to)])
+    }
+
+    /// `read` has the consumer and source of each current subscription.
+    pub(crate) fn of(
+        consumer: String,
+        source: String,
+        messages: u64,
+        read: &BTreeSet<(String, String)>,
+    ) -> Option<Self> {
+        let of_consumer = read.iter().filter(|(name, _)| *name == consumer);
+        let current_sources = Vec::from_iter(of_consumer.map(|(_, source)| source.clone()));
+        let is_unread = !current_sources.is_empty() && !current_sources.contains(&source);
+        is_unread.then_some(Self { consumer, source, messages, current_sources })
     }
 }
 
@@ -64,14 +81,8 @@ impl Admin {
         if read.is_empty() {
             return Ok(Vec::new());
         }
-        let unread =
-            self.failure_admin.sources().await?.into_iter().filter_map(|(consumer, source, messages)| {
-                let of_consumer = read.iter().filter(|(name, _)| *name == consumer);
-                let current_sources = Vec::from_iter(of_consumer.map(|(_, source)| source.clone()));
-                let is_unread = !current_sources.is_empty() && !current_sources.contains(&source);
-                is_unread.then_some(UnreadSource { consumer, source, messages, current_sources })
-            });
-        Ok(unread.collect())
+        let unread = |(consumer, source, messages)| UnreadSource::of(consumer, source, messages, &read);
+        Ok(self.failure_admin.sources().await?.into_iter().filter_map(unread).collect())
     }
 
     /// The consumer and source of each responsive instance. None are known without access to their table, which is optional.

@@ -1,11 +1,10 @@
 //! Everything that the database records about one id.
 
 use aftercommit_core::StoreError;
+use aftercommit_inbox::failures::Query;
 use aftercommit_inbox::failures::admin::Detail;
-use aftercommit_inbox::failures::{Query, State};
 use aftercommit_inbox::{admin as inbox, audit};
 use aftercommit_outbox::admin as outbox;
-use futures_util::TryStreamExt as _;
 
 use crate::Admin;
 
@@ -23,26 +22,25 @@ pub struct Trace {
     pub stored: Result<Vec<Detail>, StoreError>,
     /// Its attempts, leases and inbox records.
     pub inbox: Result<Vec<inbox::Entry>, StoreError>,
-    /// The operators' changes that named it.
+    /// The operators' changes that named or discarded it.
     pub changes: Result<Vec<audit::Entry>, StoreError>,
 }
 
 impl Admin {
-    /// Looks an id up in every table, in the order in which a message moves through them, so that one that moves meanwhile is found.
-    /// The time does not depend on the number of records.
+    /// Looks an id up in every table. A table that a message leaves is read before the one that it enters, so that one that moves
+    /// meanwhile is found. The time does not depend on the number of records.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn trace(&self, id: &str) -> Trace {
         let (mut event, mut changes) = (outbox::Filter::default(), audit::Filter::default());
         (event.id, changes.message_id) = (Some(id.to_owned()), Some(id.to_owned()));
-        Trace {
-            scheduled: self.outbox.list_scheduled(&event, 1).await,
-            outbox: self.outbox.list(&event, 1).await,
-            stored: self.stored_messages(None, id).await,
-            inbox: self.inbox_entries(None, id).await,
-            changes: self.audit.list(&changes, MAX_CHANGES).await,
-        }
+        let ((scheduled, outbox), (stored, inbox), changes) = tokio::join!(
+            async { (self.outbox.list_scheduled(&event, 1).await, self.outbox.list(&event, 1).await) },
+            async { (self.stored_messages(None, id).await, self.inbox_entries(None, id).await) },
+            self.audit.list(&changes, MAX_CHANGES),
+        );
+        Trace { scheduled, outbox, stored, inbox, changes }
     }
 
     /// Returns a message's rows in the failure table, in any state.
@@ -53,13 +51,9 @@ impl Admin {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn stored_messages(&self, consumer: Option<&str>, id: &str) -> Result<Vec<Detail>, StoreError> {
-        let mut rows = Vec::new();
-        for state in State::ALL {
-            let mut query = Query::default().state(*state);
-            (query.consumer, query.message_id) = (consumer.map(str::to_owned), Some(id.to_owned()));
-            rows.extend(self.failures.export(&query).try_collect::<Vec<_>>().await?);
-        }
-        Ok(rows)
+        let mut query = Query::default();
+        (query.consumer, query.message_id) = (consumer.map(str::to_owned), Some(id.to_owned()));
+        self.failures.show_in_any_state(&query).await
     }
 
     /// Returns a message's entries in the inbox, the most recent first.
@@ -74,18 +68,8 @@ impl Admin {
         consumer: Option<&str>,
         id: &str,
     ) -> Result<Vec<inbox::Entry>, StoreError> {
-        // The inbox's key begins with the consumer.
-        let consumers = match consumer {
-            Some(consumer) => vec![consumer.to_owned()],
-            None => self.inbox.consumers().await?,
-        };
-        let mut entries = Vec::new();
-        for consumer in consumers {
-            let mut filter = inbox::Filter::default();
-            (filter.consumer, filter.id) = (Some(consumer), Some(id.to_owned()));
-            entries.extend(self.inbox.list(&filter, usize::MAX).await?);
-        }
-        entries.sort_by_key(|entry| entry.at.map(std::cmp::Reverse));
-        Ok(entries)
+        let mut filter = inbox::Filter::default();
+        (filter.consumer, filter.id) = (consumer.map(str::to_owned), Some(id.to_owned()));
+        self.inbox.list(&filter, usize::MAX).await
     }
 }

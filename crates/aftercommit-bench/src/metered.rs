@@ -6,6 +6,7 @@ mod tally;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::source::LossRecorder;
 use aftercommit_core::{
     Acker, Batch, Broker, BrokerError, Capabilities, Destination, Finding, Message, Outgoing, PublishError,
     Publisher, Receipt, Redelivery, SettleError, Settled, Signal, Source, SourceError, Subscription,
@@ -68,6 +69,16 @@ impl Broker for Metered {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let inner = self.inner.source(subscription).await?;
+        let tally = Tally::new(Arc::clone(&self.meter), inner.capabilities().settlement);
+        Ok(Box::new(MeteredSource { inner, tally: Arc::new(tally) }))
+    }
+
+    async fn source_with_recorder(
+        &self,
+        subscription: &Subscription,
+        recorder: Arc<dyn LossRecorder>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
+        let inner = self.inner.source_with_recorder(subscription, recorder).await?;
         let tally = Tally::new(Arc::clone(&self.meter), inner.capabilities().settlement);
         Ok(Box::new(MeteredSource { inner, tally: Arc::new(tally) }))
     }

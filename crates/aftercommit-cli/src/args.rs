@@ -1,6 +1,7 @@
 //! The command-line arguments. The doc comments on commands and fields are the `--help` texts.
 
 mod audit;
+mod connection;
 mod console;
 mod consume;
 pub(crate) mod consumer;
@@ -14,14 +15,14 @@ pub(crate) mod outbox;
 mod publish;
 mod relay;
 mod service;
+pub(crate) mod status;
 mod store;
 pub(crate) mod url;
 
-use aftercommit_diagnostics::check_database_url;
 use clap::{Parser, Subcommand};
 
-use crate::error::CliError;
 pub(crate) use audit::AuditArgs;
+pub(crate) use connection::ConnectionArgs;
 pub(crate) use console::ConsoleArgs;
 pub(crate) use consume::{ConsumeArgs, SampleArgs};
 pub(crate) use dlq::{
@@ -44,7 +45,7 @@ Exit codes:
   0    success
   1    the guarantee was broken or an assertion failed (expected with --counter); `dlq` or `outbox` did not process every
        selected message; `inbox reconcile` found a difference; `show` found no such message; `doctor` found a risk of loss;
-       `consumer pause --wait` timed out; a sample of `consume --try` failed
+       `status` has a finding; `consumer pause --wait` timed out; a sample of `consume --try` failed
   2    invalid arguments, environment variables, config file or input
   3    the command could not run: a server, file or build feature is unavailable
   4    a counter-experiment passed, so the experiment proves nothing
@@ -70,6 +71,8 @@ pub(crate) enum Command {
     Init(InitArgs),
     /// Apply messages to a database with the SQL of a config file, each exactly once, until stopped
     Consume(Box<ConsumeArgs>),
+    /// Show what needs attention, since when, and the command that fixes it
+    Status(Box<status::StatusArgs>),
     /// List running consumers, and pause or resume them
     Consumer(Box<consumer::ConsumerArgs>),
     /// Serve a web console to find why messages failed, replay them, and pause consumers
@@ -84,7 +87,7 @@ pub(crate) enum Command {
     Relay(Box<RelayArgs>),
     /// Inspect, replay, discard, export or import dead letters
     Dlq(Box<DlqArgs>),
-    /// Inspect outbox events, and retry or discard failed ones
+    /// Inspect outbox events, retry or discard failed ones, and cancel scheduled ones
     Outbox(Box<OutboxArgs>),
     /// Inspect or prune an inbox, or compare two services' databases
     Inbox(Box<InboxArgs>),
@@ -108,6 +111,7 @@ impl Command {
             Self::Demo(args) => args.run.json,
             Self::Lab(args) => args.run.json,
             Self::Consumer(args) => args.command.target().json,
+            Self::Status(args) => args.target().json,
             Self::Audit(args) => args.json,
             Self::Publish(args) => args.json,
             Self::Doctor(args) => args.json,
@@ -135,15 +139,15 @@ impl Command {
         match self {
             Self::Demo(args) => args.run.notes(),
             Self::Lab(args) => args.run.notes(),
-            Self::Migrate(args) if args.print.is_none() => {
-                url::DATABASE.note(args.database.as_deref()).into_iter().collect()
-            }
-            Self::Init(args) => url::DATABASE.note(args.database.as_deref()).into_iter().collect(),
+            Self::Migrate(args) if args.print.is_none() => args.connection.notes(),
+            Self::Init(args) => args.connection.notes(),
             Self::Relay(args) => args.notes(),
             Self::Dlq(args) => args.command.notes(),
-            Self::Outbox(args) => args.command.notes(),
+            Self::Outbox(args) => args.command.events().connection.notes(),
+            Self::Audit(args) => args.connection.notes(),
+            Self::Consumer(args) => args.command.target().connection.notes(),
             Self::Inbox(args) => match &args.command {
-                InboxCommand::Records(command) => command.records().notes(),
+                InboxCommand::Records(command) => command.records().connection.notes(),
                 InboxCommand::Reconcile(args) => args.notes(),
             },
             _ => Vec::new(),
@@ -156,25 +160,19 @@ Examples:
   aftercommit migrate --database postgres://app@localhost/shop --schema inventory
   aftercommit migrate --database mysql://app@localhost/shop
   aftercommit migrate --database sqlite:inventory.db
+  aftercommit migrate --config stock.toml
   aftercommit migrate --print postgres > migrations/0002_aftercommit.sql";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = MIGRATE_EXAMPLES)]
 pub(crate) struct MigrateArgs {
-    /// Database URL: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    database: Option<url::SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     /// Print this kind of database's SQL for `sqlx migrate` or Flyway, without connecting. `mysql` is also for MariaDB
-    #[arg(long, value_name = "KIND", value_parser = ["postgres", "mysql", "sqlite"], conflicts_with = "database")]
+    #[arg(long, value_name = "KIND", value_parser = ["postgres", "mysql", "sqlite"], conflicts_with_all = ["database", "config"])]
     pub(crate) print: Option<String>,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
-}
-
-impl MigrateArgs {
-    pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.required(self.database.as_deref(), check_database_url)
-    }
 }
 
 #[cfg(test)]

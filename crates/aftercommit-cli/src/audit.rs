@@ -1,14 +1,15 @@
 //! Records the commands' changes in the audit log, and lists it.
 
+mod discarded;
+
 use aftercommit::admin::{Admin, Operation, Operator, Recording};
 use aftercommit::core::Fault;
-use aftercommit::inbox::audit::{Entry, Filter};
+use aftercommit::inbox::audit::{AuditLog, Entry, Filter};
 use aftercommit_diagnostics::describe;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::AuditArgs;
-use crate::config::{Config, required_database_url};
 use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
 use crate::inbox::error::failed;
@@ -49,28 +50,43 @@ pub(crate) async fn record(
 
 /// The `audit` command.
 pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CliError> {
-    let config =
-        args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
-    let url = required_database_url(args.database.as_deref(), config.as_ref())?;
+    let (url, _) = args.connection.resolve()?;
     stoppable("closing the database", async |stop| {
         let database =
             unless_stopped(stop, "the database", Database::open(&url, &args.store, DatabaseLabel::ONLY))
                 .await?;
-        let mut filter = Filter::default();
-        filter.message_id.clone_from(&args.id);
-        let list = async { database.admin()?.audit_log().list(&filter, args.limit).await.map_err(failed) };
-        let entries = unless_stopped(stop, "the database", list).await;
+        let read = async {
+            let admin = database.admin()?;
+            match args.change {
+                Some(change) => discarded::list(admin.audit_log(), change, args).await,
+                None => list(admin.audit_log(), args).await,
+            }
+        };
+        let code = unless_stopped(stop, "the database", read).await;
         database.close().await;
-        print(&entries?, args.json);
-        Ok(exit::OK)
+        code
     })
     .await
 }
 
+async fn list(log: &dyn AuditLog, args: &AuditArgs) -> Result<u8, CliError> {
+    let mut filter = Filter::default();
+    filter.message_id.clone_from(&args.id);
+    print(&log.list(&filter, args.limit).await.map_err(failed)?, args.json);
+    // Otherwise an empty result would suggest that nobody discarded the message.
+    if args.id.is_some()
+        && let Err(error) = log.discarded(0, 0, 0).await
+    {
+        output::err(format!("warning: bulk discards were not searched: {}", describe(&error)));
+    }
+    Ok(exit::OK)
+}
+
 fn print(entries: &[Entry], as_json: bool) {
-    let row = |Entry { change, progress, started_at, .. }: &Entry| {
+    let row = |Entry { id, change, progress, started_at, .. }: &Entry| {
         let note = if progress.note.is_empty() { String::new() } else { format!(" ({})", progress.note) };
         [
+            id.to_string(),
             or_dash(to_the_second(*started_at)),
             printable(&change.operator),
             printable(&change.origin),
@@ -84,8 +100,11 @@ fn print(entries: &[Entry], as_json: bool) {
     } else if entries.is_empty() {
         output::err("no recorded changes");
     } else {
-        aligned(["STARTED", "OPERATOR", "FROM", "STATUS", "CHANGED", "CHANGE"], entries.iter().map(row))
-            .iter()
-            .for_each(output::out);
+        aligned(
+            ["NUMBER", "STARTED", "OPERATOR", "FROM", "STATUS", "CHANGED", "CHANGE"],
+            entries.iter().map(row),
+        )
+        .iter()
+        .for_each(output::out);
     }
 }

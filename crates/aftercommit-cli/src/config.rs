@@ -1,4 +1,4 @@
-//! The config file of `consume`, which `publish`, `doctor` and `dlq` also read.
+//! The config file of `consume`, from which the other commands take their URLs.
 
 mod environment;
 mod location;
@@ -27,7 +27,7 @@ use std::time::Duration;
 use aftercommit::Subscription;
 use aftercommit::core::body::json_text;
 use aftercommit::core::{Binding, FailureStorage};
-use aftercommit_diagnostics::{UrlError, check_broker_url, check_database_url};
+use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
 use self::location::Location;
 use crate::args::url::{self, SecretUrl, UrlSetting};
@@ -86,6 +86,15 @@ impl Config {
         Err(CliError::NotCompiled(vec!["config"]))
     }
 
+    /// A URL as the file has it, with its variables.
+    pub(crate) fn url_template(&self, setting: UrlSetting) -> Option<&(SecretUrl, Location)> {
+        match setting {
+            url::BROKER => self.broker.as_ref(),
+            url::DATABASE => self.database.as_ref(),
+            _ => None,
+        }
+    }
+
     /// The first subscription, for what all have in common.
     pub(crate) fn first(&self) -> &Subscription {
         &self.subscriptions[0]
@@ -131,7 +140,7 @@ impl Config {
 
 /// The broker's URL: from the option, else the file, else the environment.
 pub(crate) fn broker_url(option: Option<&str>, config: Option<&Config>) -> Result<Option<String>, CliError> {
-    choose(url::BROKER, option, config.and_then(|config| config.broker.as_ref()), check_broker_url)
+    choose(url::BROKER, option, config, check_broker_url)
 }
 
 /// Like [`broker_url`], for the database.
@@ -139,7 +148,7 @@ pub(crate) fn database_url(
     option: Option<&str>,
     config: Option<&Config>,
 ) -> Result<Option<String>, CliError> {
-    choose(url::DATABASE, option, config.and_then(|config| config.database.as_ref()), check_database_url)
+    choose(url::DATABASE, option, config, check_database_url)
 }
 
 /// Like [`database_url`], for a command that cannot run without one.
@@ -150,20 +159,22 @@ pub(crate) fn required_database_url(
     database_url(option, config)?.ok_or_else(|| missing_url("database"))
 }
 
-fn choose(
+/// The precedence of every command: the option, else the file, else the environment.
+pub(crate) fn choose<T, E: Into<CliError>>(
     setting: UrlSetting,
     option: Option<&str>,
-    in_file: Option<&(SecretUrl, Location)>,
-    check: fn(&str) -> Result<&'static str, UrlError>,
+    config: Option<&Config>,
+    check: impl FnOnce(&str) -> Result<T, E>,
 ) -> Result<Option<String>, CliError> {
-    let (None, Some((template, at))) = (option, in_file) else {
+    let (None, Some((template, at))) = (option, config.and_then(|config| config.url_template(setting)))
+    else {
         return setting.given(option)?.map(|given| given.checked(check)).transpose();
     };
     let url = environment::expand_url(template).map_err(|what| at.error(what))?;
-    match check(&url) {
+    match check(&url).map_err(Into::into) {
         Ok(_) => Ok(Some(url)),
-        Err(error @ UrlError::NotCompiled(_)) => Err(error.into()),
-        Err(error) => Err(at.error(error)),
+        Err(CliError::Usage(what)) => Err(at.error(what)),
+        Err(error) => Err(error),
     }
 }
 

@@ -7,13 +7,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use aftercommit::admin::Admin;
-use aftercommit::console::{Access, Console, User};
+use aftercommit::console::{Access, Console, PathPrefix, User};
 use tokio::net::{TcpListener, lookup_host};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::ConsoleArgs;
 use crate::audit::operator_name;
-use crate::config::{Config, required_database_url};
 use crate::database::{Database, DatabaseLabel};
 use crate::doctor::Subject;
 use crate::error::CliError;
@@ -23,12 +22,11 @@ use crate::{exit, output};
 const DEFAULT_PORT: u16 = 8740;
 
 pub(crate) async fn run(args: &ConsoleArgs) -> Result<u8, CliError> {
-    let config =
-        args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
-    let url = required_database_url(args.database.as_deref(), config.as_ref())?;
+    let (url, config) = args.connection.resolve()?;
     let retention = args.retention.or_else(|| config.as_ref()?.retention);
     let server =
         Server::bind(args.listen.as_deref(), credentials::load(args.credentials.as_deref())?).await?;
+    let server = Server { prefix: args.path_prefix.clone().unwrap_or_default(), ..server };
     // Safe to abort at any point, because changes commit in batches.
     stoppable("finishing the current batch", async |stop| {
         let database =
@@ -71,6 +69,7 @@ async fn require_tables(admin: &Admin) -> Result<(), CliError> {
 pub(crate) struct Server {
     listener: TcpListener,
     host: Option<String>,
+    prefix: PathPrefix,
     passwords: Option<Access>,
 }
 
@@ -100,7 +99,7 @@ impl Server {
             );
         }
         let host = address.and_then(|address| Some(address.rsplit_once(':')?.0.to_owned()));
-        Ok(Self { listener, host, passwords })
+        Ok(Self { listener, host, prefix: PathPrefix::default(), passwords })
     }
 
     /// Prints the link, and serves until `stop` is cancelled.
@@ -119,10 +118,11 @@ impl Server {
             |access| (access, String::new()),
         );
         output::err("the console is at this link; press Ctrl-C to stop");
-        output::out(format!("http://{address}/{query}"));
+        output::out(format!("http://{address}{}/{query}", self.prefix));
         // With the port, because another local server is not to be trusted as an origin.
         let host = self.host.map(|host| format!("{host}:{}", address.port()));
-        let console = configure(host.into_iter().fold(Console::new(admin, access), Console::allow_host));
+        let console = Console::new(admin, access).path_prefix(self.prefix);
+        let console = configure(host.into_iter().fold(console, Console::allow_host));
         console.serve(self.listener, stop.clone()).await.map_err(CliError::context("the console failed"))?;
         Ok(exit::OK)
     }

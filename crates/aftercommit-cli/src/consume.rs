@@ -19,7 +19,8 @@ mod try_mirror;
 use std::sync::Arc;
 
 use aftercommit::ConsumerError;
-use aftercommit::core::Fault;
+use aftercommit::admin::status::{Monitor, Side};
+use aftercommit::core::{Fault, Signal};
 use aftercommit::inbox::RetentionStore;
 use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
@@ -155,13 +156,17 @@ impl Job<'_> {
         output::err(order::describe(config, running.delivery_order()));
         output::err(format!("consuming from {}; press Ctrl-C to stop", sources.join(", ")));
         service.watch_consumer(running.health());
-        mirrors.iter().for_each(|it| service.watch_signal(it.signal.clone()));
+        service.watch_status(Monitor::new(store, [Side::Inbox]));
+        for mirror in &mirrors {
+            service.watch_signal(mirror.signal.clone());
+            running.health().report_signal(&mirror.scope.source, &mirror.signal);
+        }
         let (counts, health, stopped) = (running.counts(), running.health(), stop.child_token());
         let until = async {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = progress::report(&counts, &effects) => {}
-                () = service.probe("database", || store.open()) => {}
+                () = service.probe(Signal::up("database"), || store.open()) => {}
             }
         };
         let consume = async {

@@ -1,5 +1,6 @@
 //! `consumer list`, `pause` and `resume`.
 
+pub(crate) mod known;
 mod list;
 
 use std::time::{Duration, Instant};
@@ -11,7 +12,6 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::consumer::{ConsumerCommand, PauseArgs, TargetArgs};
-use crate::config::{Config, required_database_url};
 use crate::database::Database;
 use crate::error::CliError;
 use crate::inbox::error::{LABEL, failed};
@@ -23,14 +23,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(command: &ConsumerCommand) -> Result<u8, CliError> {
     let target = command.target();
-    let config =
-        target.config.as_deref().map(|path| Config::load(path, target.database.as_deref())).transpose()?;
-    let url = required_database_url(target.database.as_deref(), config.as_ref())?;
+    let (url, config) = target.connection.resolve()?;
     let consumer = target.consumer.clone().or(config.map(|config| config.first().consumer.clone()));
     stoppable("closing the database", async |stop| {
         let database =
             unless_stopped(stop, "the database", Database::open(&url, &target.store, LABEL)).await?;
-        let done = stop.run_until_cancelled(execute(command, consumer.as_ref(), &database)).await;
+        let done = stop.run_until_cancelled(execute(command, consumer.as_ref(), &database, stop)).await;
         database.close().await;
         done.unwrap_or(Err(CliError::Interrupted))
     })
@@ -41,7 +39,16 @@ async fn execute(
     command: &ConsumerCommand,
     consumer: Option<&ConsumerName>,
     database: &Database,
+    stop: &CancellationToken,
 ) -> Result<u8, CliError> {
+    // A config file's consumer may not have started yet.
+    match (command, &command.target().consumer) {
+        (ConsumerCommand::Pause(args), Some(name)) if !args.force => {
+            require_known(name, database, ", or pass --force").await?
+        }
+        (ConsumerCommand::Resume(_), Some(name)) => require_known(name, database, "").await?,
+        _ => known::warn(&database.admin()?, consumer.map(ConsumerName::as_str), stop).await?,
+    }
     match (command, consumer) {
         (ConsumerCommand::List(target), _) => {
             list::run(database.admin()?.control(), consumer, target.json).await
@@ -54,32 +61,22 @@ async fn execute(
     }
 }
 
-/// A mistyped name must not look like a success during an incident.
-async fn require_known(
-    target: &TargetArgs,
-    consumer: &ConsumerName,
-    database: &Database,
-    hint: &str,
-) -> Result<(), CliError> {
+/// Like [`known::require`], for a role that may have only the privileges to pause.
+async fn require_known(consumer: &ConsumerName, database: &Database, hint: &str) -> Result<(), CliError> {
     let admin = database.admin()?;
     let control = admin.control();
-    if target.consumer.is_none()
-        || !control.instances(Some(consumer)).await.map_err(failed)?.is_empty()
+    if !control.instances(Some(consumer)).await.map_err(failed)?.is_empty()
         || !control.pauses(Some(consumer)).await.map_err(failed)?.is_empty()
         || !database.is_empty_for(consumer).await.map_err(failed)?
     {
         return Ok(());
     }
-    let name = printable(consumer.as_str());
-    Err(CliError::Usage(format!(
-        "consumer {name} has neither instances nor inbox records; check the name with `consumer list`{hint}"
-    )))
+    let unlisted = |_| Some(format!("unknown consumer {}", printable(consumer.as_str())));
+    let unknown = known::unknown(&admin, consumer.as_str()).await.unwrap_or_else(unlisted);
+    unknown.map_or(Ok(()), |what| Err(CliError::Usage(format!("{what}; check the name{hint}"))))
 }
 
 async fn pause(args: &PauseArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CliError> {
-    if !args.force {
-        require_known(&args.target, consumer, database, ", or pass --force").await?;
-    }
     let admin = database.admin()?;
     let (control, name) = (admin.control(), printable(consumer.as_str()));
     let earlier = control.pauses(Some(consumer)).await.map_err(failed)?.pop();
@@ -135,7 +132,6 @@ async fn wait(
 }
 
 async fn resume(target: &TargetArgs, consumer: &ConsumerName, database: &Database) -> Result<u8, CliError> {
-    require_known(target, consumer, database, "").await?;
     let admin = database.admin()?;
     let recording =
         audit::record(&admin, &Operation::Resume(consumer.as_str()), false, &CancellationToken::new())

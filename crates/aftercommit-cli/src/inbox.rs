@@ -12,19 +12,21 @@ use tokio_util::sync::CancellationToken;
 
 use self::error::{LABEL, failed};
 use crate::args::inbox::RecordsCommand;
+use crate::consumer::known;
 use crate::database::Database;
 use crate::error::CliError;
 use crate::interrupt::{stoppable, unless_stopped};
 
-pub(crate) async fn run(command: &RecordsCommand) -> Result<u8, CliError> {
+pub(crate) async fn run(mut command: RecordsCommand) -> Result<u8, CliError> {
+    let url = command.resolve()?;
     stoppable("finishing the current batch", async |stop| {
         let records = command.records();
-        let url = records.database()?;
         let opened = Database::open(&url, &records.store, LABEL);
         let database = unless_stopped(stop, "the database", opened).await?;
         let admin = &database.admin()?;
+        known::warn(admin, records.consumer(), stop).await?;
         let inbox = admin.inbox();
-        let done = match command {
+        let done = match &command {
             RecordsCommand::List(args) => entries::list(args, inbox, stop).await,
             RecordsCommand::Show(args) => show::run(args, admin, stop).await,
             RecordsCommand::Stats(args) => stats::run(args, inbox, stop).await,

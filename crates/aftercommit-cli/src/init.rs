@@ -11,7 +11,7 @@ mod unit;
 use std::io::Write as _;
 
 use aftercommit::core::inert;
-use aftercommit_diagnostics::{check_broker_url, check_database_url, shell_quote};
+use aftercommit_diagnostics::{check_broker_url, shell_quote};
 
 use self::fields::Fields;
 use self::mirror::Format;
@@ -24,7 +24,7 @@ use crate::{exit, output, samples};
 
 const AVRO_ADVICE: &str = "the sample is in Avro's JSON encoding, so its values were not checked; set `schema_registry` in the config file";
 
-pub(crate) async fn run(args: &InitArgs) -> Result<u8, CliError> {
+pub(crate) async fn run(mut args: InitArgs) -> Result<u8, CliError> {
     let samples = samples::read(&args.sample)?;
     let fields = Fields::of(samples.iter().filter_map(|sample| sample.body.as_deref())).ok_or_else(|| {
         let name = args.sample.display();
@@ -35,7 +35,12 @@ pub(crate) async fn run(args: &InitArgs) -> Result<u8, CliError> {
     if args.broker.is_some() {
         url::BROKER.required(args.broker.as_deref(), check_broker_url)?;
     }
-    let url = url::DATABASE.required(args.database.as_deref(), check_database_url)?;
+    let (url, existing) = args.connection.resolve()?;
+    // Unexpanded, so that no variable's value is written to the new file.
+    let template = |setting| Some(existing.as_ref()?.url_template(setting)?.0.clone());
+    args.broker = args.broker.or_else(|| template(url::BROKER));
+    args.connection.database = args.connection.database.or_else(|| template(url::DATABASE));
+    let args = &args;
     let database = Database::open(&url, &StoreArgs::default(), DatabaseLabel::ONLY).await?;
     let format = Format::of(&samples);
     let written = async {

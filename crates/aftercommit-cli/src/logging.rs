@@ -13,9 +13,10 @@ use crate::error::CliError;
 use crate::output::{self, STATUS};
 use crate::telemetry::{self, Exporter};
 
-/// Errors, stalled destinations and warnings about a database URL. lapin is off because it logs intentional disconnects
-/// as errors, and so are failed events, which `relay` prints in more detail.
-const DEFAULT_FILTER: &str = "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info,aftercommit_sql::url=warn";
+/// Errors, stalled destinations and warnings about a database URL or the audit log. lapin is off because it logs intentional
+/// disconnects as errors, and so are failed events, which `relay` prints in more detail.
+const DEFAULT_FILTER: &str = "error,lapin=off,aftercommit_outbox::shipment=off,aftercommit_outbox::silent=info,aftercommit_sql::url=warn,\
+    aftercommit_inbox::audit=warn";
 
 /// The log is the only way that the warnings of `relay` and `consume` reach the operator.
 const SERVICE_FILTER: &str = "aftercommit=warn";

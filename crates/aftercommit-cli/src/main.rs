@@ -40,6 +40,7 @@ mod relay;
 mod samples;
 mod service;
 mod shell;
+mod status;
 mod table;
 mod telemetry;
 
@@ -83,18 +84,21 @@ async fn run(command: Command) -> ExitCode {
         #[cfg(feature = "_database")]
         Command::Migrate(args) => migrate::run(&args).await,
         #[cfg(not(feature = "_database"))]
-        Command::Migrate(args) => args.database().and(Err(CliError::NotCompiled(database::FEATURES.into()))),
+        Command::Migrate(args) => {
+            args.connection.resolve().and(Err(CliError::NotCompiled(database::FEATURES.into())))
+        }
         #[cfg(feature = "_database")]
         Command::Consume(args) => consume::run(&args).await,
         #[cfg(not(feature = "_database"))]
         Command::Consume(_) | Command::Init(_) => Err(CliError::NotCompiled(database::FEATURES.into())),
         #[cfg(feature = "_database")]
-        Command::Init(args) => init::run(&args).await,
+        Command::Init(args) => init::run(args).await,
         Command::Consumer(args) => consumer::run(&args.command).await,
         #[cfg(feature = "console")]
         Command::Console(args) => console::run(&args).await,
         #[cfg(not(feature = "console"))]
         Command::Console(_) => Err(CliError::NotCompiled(vec!["console"])),
+        Command::Status(args) => status::run(&args).await,
         Command::Audit(args) => audit::run(&args).await,
         Command::Publish(args) => publish::run(&args).await,
         Command::Doctor(args) => doctor::run(&args).await,
@@ -102,7 +106,7 @@ async fn run(command: Command) -> ExitCode {
         Command::Dlq(args) => dlq::run(args.command).await,
         Command::Outbox(args) => outbox::run(&args.command).await,
         Command::Inbox(args) => match args.command {
-            InboxCommand::Records(command) => inbox::run(&command).await,
+            InboxCommand::Records(command) => inbox::run(command).await,
             #[cfg(feature = "_database")]
             InboxCommand::Reconcile(args) => reconcile::run(&args).await,
             #[cfg(not(feature = "_database"))]

@@ -26,7 +26,7 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<u8, CliError> {
         output::raw(script(kind, &args.store)?.as_bytes());
         return Ok(exit::OK);
     }
-    let url = args.database()?;
+    let (url, _) = args.connection.resolve()?;
     let advice = if DatabaseKind::of(&url)? == DatabaseKind::Sqlite { FILE_ADVICE } else { SCHEMA_ADVICE };
     let opened = Database::connect(Purpose::Migrate, &url, &args.store).await?;
     let database = opened.map_err(|error| failed(error, "the database", advice))?;

@@ -4,6 +4,7 @@ mod action;
 mod format;
 mod inspect;
 mod report;
+mod scheduled;
 
 use aftercommit::admin::EventAction;
 use aftercommit::core::StoreError;
@@ -23,7 +24,7 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
     // Safe to abort at any point, because each event changes atomically.
     stoppable(ON_INTERRUPT, async |stop| {
         let (filter, events) = (command.filter()?, command.events());
-        let url = events.database()?;
+        let (url, _) = events.connection.resolve()?;
         let opened = Database::open(&url, &events.store, LABEL);
         let database = unless_stopped(stop, opened).await?;
         let admin = &database.admin()?;
@@ -35,6 +36,7 @@ pub(crate) async fn run(command: &OutboxCommand) -> Result<u8, CliError> {
             OutboxCommand::Retry(args) => {
                 action::run(EventAction::Retry, &args.action, filter, admin, stop).await
             }
+            OutboxCommand::Cancel(args) => action::run(EventAction::Cancel, args, filter, admin, stop).await,
             OutboxCommand::Discard(args) => {
                 let action = if args.pending { EventAction::DiscardPending } else { EventAction::Discard };
                 action::run(action, &args.action, filter, admin, stop).await

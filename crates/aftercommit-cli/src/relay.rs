@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::Broker;
+use aftercommit::admin::status::{Monitor, Side};
 use aftercommit::core::dead_letter::{MAX_ERROR, MAX_FIELD, readable};
 use aftercommit::core::{Signal, inert, is_terminal_control};
 use aftercommit::outbox::{OutboxStore, Relay, RelayError, Running};
@@ -22,7 +23,7 @@ pub(crate) const TABLES_ADVICE: &str = "fix the cause named above; if tables are
     database and schema (--schema NAME), or create them with `aftercommit migrate`";
 
 pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
-    let (broker, database) = (args.broker()?, args.database()?);
+    let (broker, database) = args.urls()?;
     // Safe to abort at any point: another relay, or a restart, publishes the remaining events.
     stoppable(ON_INTERRUPT, async |stop| {
         let service = Service::start(&args.service).await?;
@@ -30,12 +31,14 @@ pub(crate) async fn run(args: &RelayArgs) -> Result<u8, CliError> {
         let Some((running, broker, database)) = started else { return Ok(exit::OK) };
         output::err("publishing events; press Ctrl-C to stop");
         service.watch_relay(running.health());
-        let signals = running.signals().to_vec();
+        service.watch_status(with_store!(&database, |store| Monitor::new(store, [Side::Outbox])));
+        let (signals, probed) = (running.signals().to_vec(), Signal::up("broker"));
+        running.report_signal(&probed);
         let until = async {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = report_health_changes(&signals, args.consumers.assumes_failures_at_broker()) => {}
-                () = service.probe("broker", || broker.publisher()) => {}
+                () = service.probe(probed, || broker.publisher()) => {}
             }
         };
         let done = running.until(until).await;

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
+use aftercommit::admin::status::Monitor;
 use aftercommit::core::{Signal, backoff, inert};
 #[cfg(feature = "endpoints")]
 use aftercommit::endpoints::Endpoints;
@@ -51,6 +52,12 @@ impl Service {
         }
     }
 
+    pub(crate) fn watch_status(&self, monitor: Monitor) {
+        if let Some(endpoints) = &self.endpoints {
+            endpoints.watch_status(monitor);
+        }
+    }
+
     pub(crate) fn watch_relay(&self, health: aftercommit::outbox::Health) {
         if let Some(endpoints) = &self.endpoints {
             endpoints.watch_relay(health);
@@ -85,12 +92,10 @@ impl Service {
     /// Makes `/readyz` follow a server that an idle process does not use. Never returns.
     pub(crate) async fn probe<T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
         &self,
-        part: &'static str,
+        signal: Signal,
         connect: impl Fn() -> F,
     ) {
         let Some(endpoints) = &self.endpoints else { return std::future::pending().await };
-        let signal = Signal::new(part, "not probed yet");
-        signal.set_up();
         endpoints.watch_signal(signal.clone());
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
@@ -136,4 +141,5 @@ impl Endpoints {
     fn watch_consumer(&self, _: aftercommit::Health) {}
     fn watch_relay(&self, _: aftercommit::outbox::Health) {}
     fn watch_signal(&self, _: Signal) {}
+    fn watch_status(&self, _: Monitor) {}
 }

@@ -15,6 +15,12 @@ let loadedAt = Date.now();
 let pressedAt = 0;
 addEventListener("pointerdown", () => (pressedAt = Date.now()));
 
+/** The ids of the selected rows' checkboxes, which are missing while their list is being read again. */
+const selected = new Set();
+
+/** @returns {NodeListOf<HTMLInputElement>} */
+const checkboxes = () => document.querySelectorAll(".check input");
+
 /** @param {string} reason */
 function markStale(reason) {
   const text = `This data is stale: it was read at ${main.dataset.readAt}. ${reason}`;
@@ -28,11 +34,13 @@ function replace(page) {
   const focused = document.activeElement;
   const selector = focused?.id ? `#${CSS.escape(focused.id)}` : `a[href="${CSS.escape(focused?.getAttribute("href") ?? "")}"]`;
   const index = focused ? [...document.querySelectorAll(selector)].indexOf(focused) : -1;
+  for (const box of checkboxes()) selected[box.checked ? "add" : "delete"](box.id);
   for (const part of document.querySelectorAll("[data-live]")) {
     const fresh = page.getElementById(part.id);
     for (const open of part.querySelectorAll("details[open]")) page.getElementById(open.id)?.setAttribute("open", "");
     if (fresh && !fresh.isEqualNode(part)) part.replaceWith(fresh);
   }
+  for (const box of checkboxes()) box.checked = selected.has(box.id);
   /** @type {HTMLElement | undefined} */ (document.querySelectorAll(selector)[index])?.focus({ preventScroll: true });
   const { readAt, refresh = "" } = /** @type {HTMLElement} */ (page.getElementById("main")).dataset;
   Object.assign(main.dataset, { readAt, refresh });

@@ -42,6 +42,15 @@ impl PageError {
         )
     }
 
+    pub(crate) fn nothing_selected() -> Self {
+        Self::new(
+            StatusCode::BAD_REQUEST,
+            "Nothing is selected",
+            "Nothing was changed.",
+            "Go back, and select at least one row.",
+        )
+    }
+
     pub(crate) fn forbidden(what: &str, fix: &'static str) -> Self {
         Self::new(StatusCode::FORBIDDEN, "Not allowed", what, fix)
     }

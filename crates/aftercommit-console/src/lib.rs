@@ -29,6 +29,7 @@ mod content;
 mod error;
 mod format;
 mod guard;
+mod mount;
 mod pages;
 mod reads;
 mod request;
@@ -45,6 +46,7 @@ use tokio_util::task::TaskTracker;
 pub use access::{Access, User};
 /// The version of axum that the router belongs to.
 pub use axum;
+pub use mount::PathPrefix;
 
 type Doctor = Arc<dyn Fn() -> BoxFuture<'static, Vec<Finding>> + Send + Sync>;
 
@@ -56,6 +58,7 @@ pub struct Console {
     hosts: Vec<String>,
     is_read_only: bool,
     name: String,
+    prefix: PathPrefix,
     doctor: Option<Doctor>,
     reads: reads::Reads,
     /// The changes in progress, and what stops them.
@@ -67,6 +70,11 @@ impl Console {
     /// Creates a console. It reads the database only for a request.
     #[must_use]
     pub fn new(admin: Admin, access: Access) -> Self {
+        let failures = admin.failures().clone();
+        let reads = reads::Reads::new(Arc::new(move || {
+            let failures = failures.clone();
+            Box::pin(async move { drop(failures.is_readable().await) })
+        }));
         Self {
             admin,
             access,
@@ -74,7 +82,8 @@ impl Console {
             is_read_only: false,
             name: String::new(),
             doctor: None,
-            reads: reads::Reads::default(),
+            prefix: PathPrefix::default(),
+            reads,
             changes: TaskTracker::new(),
             stop: CancellationToken::new(),
         }
@@ -85,6 +94,13 @@ impl Console {
     #[must_use]
     pub fn allow_host(mut self, host: impl Into<String>) -> Self {
         self.hosts.push(host.into());
+        self
+    }
+
+    /// Serves the console under this path, for a proxy that does not remove it: `console.path_prefix("/ops".parse()?)`.
+    #[must_use]
+    pub fn path_prefix(mut self, prefix: PathPrefix) -> Self {
+        self.prefix = prefix;
         self
     }
 
@@ -114,9 +130,12 @@ impl Console {
     }
 
     /// Returns the router. Mount it with `nest_service`, which also accepts the path with a trailing slash.
+    ///
+    /// `healthz` and `readyz` respond with `ok` to anyone, on any host name.
     pub fn router(self) -> Router {
         let console = Arc::new(self);
-        guard::protect(pages::routes().with_state(Arc::clone(&console)), console)
+        let pages = pages::routes().with_state(Arc::clone(&console));
+        mount::mount(guard::protect(pages, Arc::clone(&console)), &console.prefix)
     }
 
     /// Serves the console until `stop` is cancelled, and then stops the changes in progress after their current batch.

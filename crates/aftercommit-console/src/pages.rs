@@ -1,6 +1,7 @@
 //! The routes, and what all pages share. Every page is one segment below the console's path, so that all links can be relative.
 
 mod audit;
+mod cancel;
 mod chart;
 mod consumer;
 mod doctor;
@@ -10,6 +11,7 @@ mod event_action;
 mod failure;
 mod failure_action;
 mod failures;
+mod matches;
 mod outbox;
 mod overview;
 mod pause;
@@ -34,7 +36,7 @@ use crate::error::PageError;
 use crate::format::Time as _;
 use crate::request::{Session, last_segment};
 
-const PAGE_SIZE: usize = 50;
+pub(crate) const PAGE_SIZE: usize = 50;
 
 /// Milliseconds until a live page, and one that waits for a result, reloads.
 const LIVE_INTERVAL: u32 = 5000;
@@ -65,6 +67,7 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/event", get(event::show))
         .route("/event-body", get(event::body))
         .route("/event-action", get(event_action::confirm).post(event_action::start))
+        .route("/event-cancel", get(cancel::confirm).post(cancel::start))
         .route("/doctor", get(doctor::show))
         .route("/audit", get(audit::list))
         .route("/change", get(audit::show))
@@ -97,6 +100,7 @@ struct Layout {
     /// The milliseconds until the page reloads.
     refresh: Option<u32>,
     is_live: bool,
+    has_checkboxes: bool,
     read_at: String,
     search: String,
 }
@@ -111,6 +115,7 @@ impl Layout {
             may_change: session.may_change(),
             refresh: None,
             is_live: false,
+            has_checkboxes: false,
             read_at: Some(OffsetDateTime::now_utc()).absolute(),
             search: String::new(),
         }
@@ -119,6 +124,11 @@ impl Layout {
     /// Has the page refresh itself for as long as it is open.
     fn live(self, is_live: bool) -> Self {
         Self { is_live, refresh: self.refresh.or(is_live.then_some(LIVE_INTERVAL)), ..self }
+    }
+
+    /// Lets a user who may make changes select rows. Without a script, the page then does not reload, which would clear the selection.
+    fn selectable(self, has_rows: bool) -> Self {
+        Self { has_checkboxes: has_rows && self.may_change, ..self }
     }
 
     /// Has the page reload soon, because it waits for a result.
@@ -190,6 +200,8 @@ impl Tone {
 /// A link among tabs.
 struct Tab {
     text: &'static str,
+    /// `None` while it is being counted, or if it cannot be.
+    count: Option<u64>,
     link: String,
     is_current: bool,
 }

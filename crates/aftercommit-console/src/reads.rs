@@ -1,20 +1,26 @@
 //! Runs the queries whose time grows with a table in the background, and shares their results.
 //!
-//! A query is repeated only after [`IDLE_FACTOR`] times its duration, however many pages ask for it. So the figures of a small table are
-//! always current, and those of a large one cost the database a fixed share of its time.
+//! A query is repeated only after [`IDLE_FACTOR`] times its duration without the network's latency, however many pages ask for it. So the
+//! figures of a small table are always current, and those of a large one cost the database a fixed share of its time.
 
 use std::any::Any;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{BoxFuture, StoreError};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::error::PageError;
 
 const IDLE_FACTOR: u32 = 50;
+
+/// By how much a result's lifetime may exceed the previous one's, so that a brief load or lock has only a brief effect.
+const MAX_GROWTH: u32 = 4;
+
+/// The number of requests whose latency is deducted from a query's duration. A count takes at most three.
+const REQUESTS_PER_QUERY: u32 = 4;
 
 /// How long a page waits for a query.
 const WAIT: Duration = Duration::from_millis(50);
@@ -30,7 +36,11 @@ const MAX_RESULTS: usize = 64;
 /// What a consumer leaves free in a pool that it shares.
 const MAX_RUNNING: usize = 2;
 
+/// Sends the database one request that reads no table.
+type Ping = Arc<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
+
 pub(crate) struct Reads {
+    ping: Ping,
     slots: Mutex<HashMap<String, watch::Sender<Slot>>>,
     permits: Arc<Semaphore>,
 }
@@ -46,7 +56,7 @@ struct Sample {
     result: Result<Arc<dyn Any + Send + Sync>, PageError>,
     began: Instant,
     expires: Instant,
-    took: Duration,
+    lifetime: Duration,
     is_slow: bool,
 }
 
@@ -72,13 +82,11 @@ impl<T> Reading<T> {
     }
 }
 
-impl Default for Reads {
-    fn default() -> Self {
-        Self { slots: Mutex::default(), permits: Arc::new(Semaphore::new(MAX_RUNNING)) }
-    }
-}
-
 impl Reads {
+    pub(crate) fn new(ping: Ping) -> Self {
+        Self { ping, slots: Mutex::default(), permits: Arc::new(Semaphore::new(MAX_RUNNING)) }
+    }
+
     /// Returns the result under `key`, and runs `query` if that has expired.
     pub(crate) async fn get<T: Send + Sync + 'static>(
         &self,
@@ -90,7 +98,7 @@ impl Reads {
             !slot.is_running && slot.sample.as_ref().is_none_or(|it| it.expires <= Instant::now())
         };
         if slot.send_if_modified(|slot| is_due(slot) && !std::mem::replace(&mut slot.is_running, true)) {
-            tokio::spawn(run(slot.clone(), Arc::clone(&self.permits), query));
+            tokio::spawn(run(slot.clone(), Arc::clone(&self.permits), Arc::clone(&self.ping), query));
         }
         let is_worth_waiting =
             |slot: &Slot| slot.is_running && !slot.sample.as_ref().is_some_and(|it| it.is_slow);
@@ -126,6 +134,7 @@ impl Reads {
 async fn run<T: Send + Sync + 'static>(
     slot: watch::Sender<Slot>,
     permits: Arc<Semaphore>,
+    ping: Ping,
     query: impl Future<Output = Result<T, StoreError>>,
 ) {
     let requested = Instant::now();
@@ -133,16 +142,21 @@ async fn run<T: Send + Sync + 'static>(
     let began = Instant::now();
     let result = query.await.map(|value| Arc::new(value) as _).map_err(PageError::from);
     let (took, is_slow) = (began.elapsed(), requested.elapsed() >= WAIT);
-    // One slow run may only have waited for a connection or a lock.
-    let previous = slot.borrow().sample.as_ref().filter(|it| it.result.is_ok()).map(|it| it.took);
-    let idle = previous.unwrap_or_default().min(took) * IDLE_FACTOR;
+    let previous = slot.borrow().sample.as_ref().filter(|it| it.result.is_ok()).map(|it| it.lifetime);
+    let limit = previous.map_or(Duration::ZERO, |previous| MIN_LIFETIME.max(previous * MAX_GROWTH));
+    let mut idle = limit.min(took * IDLE_FACTOR);
+    if idle > MIN_LIFETIME && result.is_ok() {
+        let sent = Instant::now();
+        ping().await;
+        idle = limit.min(took.saturating_sub(sent.elapsed() * REQUESTS_PER_QUERY) * IDLE_FACTOR);
+    }
     let lifetime = match &result {
         Err(_) => MIN_LIFETIME,
         Ok(_) if is_slow => MIN_LIFETIME.max(idle),
         Ok(_) => idle,
     };
     slot.send_replace(Slot {
-        sample: Some(Sample { result, began, expires: Instant::now() + lifetime, took, is_slow }),
+        sample: Some(Sample { result, began, expires: Instant::now() + lifetime, lifetime, is_slow }),
         is_running: false,
     });
 }
@@ -156,6 +170,10 @@ mod tests {
 
     use super::*;
 
+    fn with_latency(latency: Duration) -> Reads {
+        Reads::new(Arc::new(move || Box::pin(sleep(latency))))
+    }
+
     /// Reads the number of times that a query of this duration has run.
     async fn runs(reads: &Reads, counter: &Arc<AtomicU32>, duration: Duration) -> Reading<u32> {
         let counter = Arc::clone(counter);
@@ -168,7 +186,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn fast_query_is_current_on_every_page() {
-        let (reads, counter) = (Reads::default(), Arc::default());
+        let (reads, counter) = (with_latency(Duration::ZERO), Arc::default());
         for page in 1..5 {
             assert_eq!(
                 runs(&reads, &counter, Duration::from_millis(5)).await.current(),
@@ -180,7 +198,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_query_delays_no_page_and_runs_for_a_fixed_share_of_the_time() {
-        let (reads, counter, second) = (Reads::default(), Arc::default(), Duration::from_secs(1));
+        let (reads, counter, second) = (with_latency(Duration::ZERO), Arc::default(), Duration::from_secs(1));
         assert!(runs(&reads, &counter, second).await.is_pending());
         sleep(second).await;
         for _ in 0..2000 {
@@ -189,7 +207,8 @@ mod tests {
             assert_eq!(began.elapsed(), Duration::ZERO);
             sleep(second / 10).await;
         }
-        assert_eq!(counter.load(Ordering::Relaxed), 5);
+        // After pauses of 2, 8 and 32 s, and then of 50 s each.
+        assert_eq!(counter.load(Ordering::Relaxed), 7);
         sleep(Duration::from_secs(3600)).await;
         let old = runs(&reads, &counter, second).await;
         assert!(old.is_pending() && old.age > Some(Duration::from_secs(3600)) && old.current().is_none());
@@ -197,7 +216,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn one_slow_run_does_not_keep_a_small_table_stale() {
-        let (reads, counter) = (Reads::default(), Arc::default());
+        let (reads, counter) = (with_latency(Duration::ZERO), Arc::default());
         for millis in [3000, 5, 3000, 5] {
             runs(&reads, &counter, Duration::from_millis(millis)).await;
             sleep(Duration::from_secs(6)).await;
@@ -206,8 +225,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn latency_does_not_count_as_the_cost_of_a_query() {
+        let latency = Duration::from_millis(450);
+        for (work, expected) in [(Duration::ZERO, 40), (Duration::from_secs(3), 4)] {
+            let (reads, counter) = (with_latency(latency), Arc::default());
+            for _ in 0..40 {
+                runs(&reads, &counter, latency * 3 + work).await;
+                sleep(Duration::from_millis(4500)).await;
+            }
+            assert_eq!(counter.load(Ordering::Relaxed), expected, "{work:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn brief_load_keeps_a_small_table_stale_only_briefly() {
+        let (reads, counter) = (with_latency(Duration::ZERO), Arc::default());
+        for millis in [5, 2000, 2000, 5] {
+            runs(&reads, &counter, Duration::from_millis(millis)).await;
+            sleep(Duration::from_secs(11)).await;
+        }
+        assert_eq!(counter.load(Ordering::Relaxed), 4);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn slow_error_does_not_outlast_the_outage() {
-        let reads = Reads::default();
+        let reads = with_latency(Duration::ZERO);
         let unavailable = || async {
             sleep(Duration::from_secs(5)).await;
             Err::<u32, _>(StoreError::new(Fault::Unavailable, "refused"))

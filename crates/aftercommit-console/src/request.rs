@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::PageError;
+use crate::pages::PAGE_SIZE;
 use crate::{Console, User};
 
 /// The console and the authenticated user of one request.
@@ -81,9 +82,36 @@ impl<S: Sync, T: Serialize + DeserializeOwned> FromRequestParts<S> for Exact<T> 
         let known =
             parse::<HashMap<String, String>>(&serde_urlencoded::to_string(&selection).unwrap_or_default())?;
         let mut given = parse::<Vec<(String, String)>>(text)?.into_iter();
-        match given.find(|(name, value)| name != "action" && !value.is_empty() && !known.contains_key(name)) {
+        let is_known =
+            |name: &str| matches!(name, "action" | "only" | "selected") || known.contains_key(name);
+        match given.find(|(name, value)| !value.is_empty() && !is_known(name)) {
             Some((name, _)) => Err(PageError::invalid(format!("there is no filter {name:?}"))),
             None => Ok(Self(selection)),
+        }
+    }
+}
+
+/// The ids of the rows that were checked in a list, if the request comes from one.
+///
+/// The list's form always sends `only`, so that checking no row cannot select all of them. Its values are percent-encoded a second time,
+/// because a form does not preserve control characters.
+pub(crate) struct Checked<T>(pub(crate) Option<Vec<T>>);
+
+impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Checked<T> {
+    type Rejection = PageError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, PageError> {
+        let (pairs, mut ids) =
+            (parse::<Vec<(String, String)>>(parts.uri.query().unwrap_or_default())?, Vec::new());
+        for (_, value) in pairs.iter().filter(|(name, _)| name == "selected") {
+            let decoded = parse::<Vec<(String, T)>>(&format!("id={}", value.replace('&', "%26")))?;
+            ids.extend(decoded.into_iter().map(|(_, id)| id));
+        }
+        match ids.len() {
+            0 if pairs.iter().any(|(name, _)| name == "only") => Err(PageError::nothing_selected()),
+            0 => Ok(Self(None)),
+            1..=PAGE_SIZE => Ok(Self(Some(ids))),
+            _ => Err(PageError::invalid(format!("more than {PAGE_SIZE} rows are selected"))),
         }
     }
 }

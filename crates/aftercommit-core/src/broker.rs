@@ -1,5 +1,6 @@
 //! A connection to a broker, which opens sources and publishers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,7 +9,7 @@ use crate::BoxError;
 use crate::message::Message;
 use crate::progress::Progress;
 use crate::publisher::{Destination, Outgoing, Publisher};
-use crate::source::Source;
+use crate::source::{LossRecorder, Source};
 use crate::subscription::{ConfigError, Subscription};
 
 /// A connection to a message broker. Each broker crate returns one from its `connect(config)` function.
@@ -62,6 +63,26 @@ pub trait Broker: Send + Sync {
     /// # Cancel safety
     /// If cancelled, no subscription stays open.
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError>;
+
+    /// Like [`source`](Self::source), which it calls by default, but passes the messages that it finds deleted unread to `recorder`.
+    /// A broker that wraps another should forward this call.
+    ///
+    /// The consumer's position is the only evidence of a loss, so the source moves it past one only after the recorder has returned.
+    /// If the source ends first, it cancels that call, and the next source finds the loss again.
+    ///
+    /// # Errors
+    /// As [`source`](Self::source).
+    ///
+    /// # Cancel safety
+    /// As [`source`](Self::source).
+    async fn source_with_recorder(
+        &self,
+        subscription: &Subscription,
+        recorder: Arc<dyn LossRecorder>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
+        drop(recorder);
+        self.source(subscription).await
+    }
 
     /// Opens a publisher.
     ///

@@ -5,6 +5,7 @@ use async_trait::async_trait;
 use crate::BoxError;
 use crate::capabilities::Capabilities;
 use crate::delivery::Batch;
+use crate::facts::Loss;
 use crate::health::Signal;
 
 /// The stream of deliveries of one subscription.
@@ -70,6 +71,16 @@ pub trait Source: Send {
     /// # Cancel safety
     /// If cancelled, the subscription is closed without the flush.
     async fn close(self: Box<Self>) -> Result<(), SourceError>;
+}
+
+/// Records the messages that the broker deleted unread; see [`Broker::source_with_recorder`](crate::Broker::source_with_recorder).
+#[async_trait]
+pub trait LossRecorder: std::fmt::Debug + Send + Sync {
+    /// Returns when the losses are recorded durably, or when waiting cannot help. It waits through a database outage.
+    ///
+    /// # Cancel safety
+    /// If cancelled, they may have been recorded. Recording them again is harmless.
+    async fn record(&self, losses: &[Loss]);
 }
 
 /// The result of [`Source::backlog`].

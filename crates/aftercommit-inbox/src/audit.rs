@@ -3,12 +3,16 @@
 //! An entry is committed before its change begins, so a crash cannot leave a change without one. The entry also carries the change's
 //! progress and a request to stop it, so that any process can show or stop a change that another runs.
 
+mod discards;
+
 use std::time::Duration;
 
-use aftercommit_core::StoreError;
+use aftercommit_core::{Fault, StoreError};
 use async_trait::async_trait;
 use serde::Serialize;
 use time::OffsetDateTime;
+
+pub use discards::{DiscardLog, Discarded};
 
 use crate::failures::admin::serialize_time;
 
@@ -21,7 +25,7 @@ use crate::failures::admin::serialize_time;
 /// All methods are cancel safe: each write is atomic.
 #[async_trait]
 pub trait AuditLog: Send + Sync {
-    /// Adds a running entry durably, and returns its id. Fails with [`Fault::Schema`](crate::Fault::Schema) without the table or the
+    /// Adds a running entry durably, and returns its id. Fails with [`Fault::Schema`] without the table or the
     /// privileges on it.
     async fn begin(&self, change: &Change) -> Result<i64, StoreError>;
 
@@ -33,6 +37,30 @@ pub trait AuditLog: Send + Sync {
 
     /// Returns at most `limit` entries, the newest first.
     async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError>;
+
+    /// Durably adds messages that the change with this id is about to discard; see [`DiscardLog`]. Fails with [`Fault::Schema`]
+    /// without their table or the privileges on it, and by default.
+    async fn add_discarded(&self, _id: i64, _messages: &[Discarded]) -> Result<(), StoreError> {
+        Err(unsupported("add_discarded"))
+    }
+
+    /// Records that the change did not discard the messages with these [numbers](Discarded::number). The default fails.
+    async fn withdraw_discarded(&self, _id: i64, _numbers: &[u64]) -> Result<(), StoreError> {
+        Err(unsupported("withdraw_discarded"))
+    }
+
+    /// Returns at most `limit` of the messages that a change discarded, in order, after a [number](Discarded::number) or 0. If the
+    /// change is running, has failed or was interrupted, the last ones may still exist. Fails like [`add_discarded`](Self::add_discarded).
+    async fn discarded(&self, _id: i64, _after: u64, _limit: usize) -> Result<Vec<Discarded>, StoreError> {
+        Err(unsupported("discarded"))
+    }
+}
+
+fn unsupported(method: &str) -> StoreError {
+    StoreError::new(
+        Fault::Schema,
+        format!("this audit log does not keep discarded messages; implement `{method}`"),
+    )
 }
 
 /// Selects entries. The default selects all.
@@ -41,7 +69,8 @@ pub trait AuditLog: Send + Sync {
 pub struct Filter {
     /// Selects the entries up to this id.
     pub through: Option<i64>,
-    /// Selects the changes that named this message or event.
+    /// Selects the changes that named this message or event and, if the role can read them, those that
+    /// [discarded](AuditLog::discarded) it.
     pub message_id: Option<String>,
 }
 

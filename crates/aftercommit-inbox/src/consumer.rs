@@ -1,6 +1,7 @@
 //! The consumer and its builder methods.
 
 pub(crate) mod advice;
+mod losses;
 mod messages;
 mod run;
 pub(crate) mod running;

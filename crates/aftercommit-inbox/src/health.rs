@@ -46,7 +46,7 @@ pub(crate) struct Status {
     /// Why the inbox is not pruned.
     pub(crate) retention_obstacle: Option<String>,
     /// See [`Health::report_signal`].
-    pub(crate) reported: Vec<Signal>,
+    pub(crate) reported: Vec<(String, Signal)>,
 }
 
 /// The parts that a pause stops.
@@ -120,10 +120,10 @@ impl Health {
         self.0.iter().all(SubscriptionHealth::is_paused)
     }
 
-    /// Adds a condition of the application to the heartbeats of these subscriptions, so that operators see them as not ready while it
+    /// Adds a condition of the application to the heartbeats for a source, so that operators see this instance as not ready while that
     /// is down. It changes neither consumption nor [`not_ready`](Self::not_ready).
-    pub fn report_signal(&self, signal: &Signal) {
-        self.0.iter().for_each(|subscription| subscription.status().reported.push(signal.clone()));
+    pub fn report_signal(&self, source: &str, signal: &Signal) {
+        self.0.iter().for_each(|it| it.status().reported.push((source.to_owned(), signal.clone())));
     }
 
     fn collect(&self, check: fn(&SubscriptionHealth) -> Vec<HealthIssue>) -> Vec<HealthIssue> {

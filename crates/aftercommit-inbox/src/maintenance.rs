@@ -13,7 +13,7 @@ mod totals;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use aftercommit_core::{Broker, Signal, Subscription};
+use aftercommit_core::{Broker, Subscription};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 
@@ -47,7 +47,7 @@ pub(crate) struct Maintenance {
     pub(crate) settings: Settings,
     pub(crate) health: SubscriptionHealth,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) topology: Signal,
+    pub(crate) topology: topology::TopologyCheck,
     pub(crate) advisor: Option<Advisor>,
     /// `None` if the subscription reports no progress.
     pub(crate) intake: Option<Arc<Intake>>,

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::ordering_key;
+use aftercommit_core::source::LossRecorder;
 use aftercommit_core::{
     BoxFuture, Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source,
     Subscription,
@@ -14,6 +15,7 @@ use crate::dead_letters::Snapshot;
 use crate::error::PRODUCT;
 use crate::publisher::{KafkaPublisher, check_properties};
 use crate::source::KafkaSource;
+use crate::source::recorder::Recorder;
 use crate::source::topics::Topics;
 use crate::topology;
 
@@ -58,6 +60,17 @@ impl Kafka {
             Ok(Self { config: Arc::new(config) })
         })
     }
+
+    async fn open(
+        &self,
+        subscription: &Subscription,
+        recorder: Option<Recorder>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
+        topology::check_names(subscription)?;
+        let topics = Topics::look_up(&self.config, subscription).await?;
+        let group = topology::group(&self.config, subscription);
+        Ok(Box::new(KafkaSource::open(&self.config, topics, &group, subscription, recorder)?))
+    }
 }
 
 #[async_trait]
@@ -81,10 +94,15 @@ impl Broker for Kafka {
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        topology::check_names(subscription)?;
-        let topics = Topics::look_up(&self.config, subscription).await?;
-        let group = topology::group(&self.config, subscription);
-        Ok(Box::new(KafkaSource::open(&self.config, topics, &group, subscription)?))
+        self.open(subscription, None).await
+    }
+
+    async fn source_with_recorder(
+        &self,
+        subscription: &Subscription,
+        recorder: Arc<dyn LossRecorder>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
+        self.open(subscription, Some(Recorder::new(recorder))).await
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
@@ -110,7 +128,7 @@ impl Broker for Kafka {
         let config = Config { start: Start::Earliest, ..(*self.config).clone() };
         let topics = Topics::new(&*topic, Vec::new());
         let snapshot = Snapshot::take(&config, &topic).await?;
-        Ok(snapshot.track(KafkaSource::open(&config, topics, &topic, subscription)?))
+        Ok(snapshot.track(KafkaSource::open(&config, topics, &topic, subscription, None)?))
     }
 
     async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {

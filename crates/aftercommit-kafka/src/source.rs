@@ -5,6 +5,7 @@ mod fetch;
 mod group;
 mod health;
 pub(crate) mod partition;
+pub(crate) mod recorder;
 mod settings;
 pub(crate) mod topics;
 mod unparker;
@@ -21,6 +22,7 @@ use crate::error::PRODUCT;
 use buffer::End;
 use group::membership::Membership;
 use group::rejoin;
+use recorder::Recorder;
 use settings::SourceSettings;
 use topics::Topics;
 
@@ -56,6 +58,7 @@ impl KafkaSource {
         topics: Topics,
         group: &str,
         subscription: &Subscription,
+        recorder: Option<Recorder>,
     ) -> Result<Self, BrokerError> {
         settings::check(config)?;
         let Subscription { prefetch, memory_budget, orders_keyless, .. } = *subscription;
@@ -67,6 +70,7 @@ impl KafkaSource {
             prefetch,
             memory_budget,
             orders_keyless,
+            recorder,
         };
         let signal = Signal::new("source", "joining the group");
         let state = State::Member(Membership::open(&settings, signal.clone())?);

@@ -24,6 +24,21 @@ pub trait OutboxAdmin: Send + Sync {
     /// Published events, if requested, come newest first.
     async fn list(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError>;
 
+    /// Like [`list`](Self::list), with the newest events of each status first: failed ones by position, and pending ones by due
+    /// time. It omits the events from position `before` on, which continues a list of failed ones. The default reads all matches.
+    async fn list_newest(
+        &self,
+        filter: &Filter,
+        before: Option<i64>,
+        most: usize,
+    ) -> Result<Vec<Entry>, StoreError> {
+        let mut entries = self.list(filter, usize::MAX).await?;
+        if filter.status != Some(Status::Published) {
+            entries.reverse();
+        }
+        Ok(entries.into_iter().filter(|it| before.is_none_or(|end| it.position < end)).take(most).collect())
+    }
+
     /// Lists up to `most` [scheduled](crate::OutboxStore::schedule) events, soonest first. They are pending, with their time as
     /// [`next_attempt_at`](Entry::next_attempt_at). The other methods see them only once they are due. Default: none.
     async fn list_scheduled(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError> {
@@ -42,6 +57,20 @@ pub trait OutboxAdmin: Send + Sync {
             Fault::Refused,
             "this store cannot reschedule events; implement make_scheduled_due",
         ))
+    }
+
+    /// Deletes scheduled events, so that they are never published, and returns them in insertion order. An event that a relay has
+    /// moved to the outbox is neither deleted nor returned. The default refuses.
+    async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+        let _ = batch;
+        let what = "this store cannot cancel scheduled events for an operator; implement cancel_scheduled";
+        Err(StoreError::new(Fault::Refused, what))
+    }
+
+    /// Counts scheduled events by destination. They are pending. Default: none.
+    async fn scheduled_stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+        let _ = filter;
+        Ok(Vec::new())
     }
 
     /// Returns an event of any status with its message, or `None` if the id is unknown.
@@ -72,6 +101,10 @@ pub trait OutboxAdmin: Send + Sync {
 pub struct Filter {
     /// The event with this id, in any status.
     pub id: Option<String>,
+    /// Events with one of these ids. Unlike [`id`](Self::id), it only narrows what the other fields select.
+    pub ids: Option<Vec<String>>,
+    /// Likewise for [positions](Entry::position). SQLite can give a deleted event's position to a new one.
+    pub positions: Option<Vec<i64>>,
     /// Events with this status. [`Status::Published`] may match very many.
     pub status: Option<Status>,
     /// Events for this exchange or topic.
@@ -80,6 +113,10 @@ pub struct Filter {
     pub event_type: Option<String>,
     /// Events of this aggregate.
     pub aggregate_id: Option<String>,
+    /// Events that are published with this key: their own or, without one, their aggregate id.
+    pub key: Option<Vec<u8>>,
+    /// Events with this correlation id.
+    pub correlation_id: Option<String>,
     /// Events that occurred longer ago than this.
     pub older_than: Option<Duration>,
     /// Events that occurred within this time.

@@ -1,5 +1,6 @@
 //! Configures a relay and starts its tasks.
 
+mod broker_probe;
 pub(crate) mod health;
 mod heartbeat;
 mod maintenance;
@@ -28,6 +29,7 @@ use crate::lane::scan::{RescanSignal, ScanWindow};
 use crate::lane::stalled::StalledLane;
 use crate::metrics::Metrics;
 use crate::order::Orders;
+use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::heartbeat::Heartbeats;
 use crate::relay::maintenance::Maintenance;
 use crate::relay::retrying_store::RetryingStore;
@@ -319,20 +321,24 @@ impl<S: OutboxStore> Relay<S> {
         let mut stalled_lane = lane(settings.lanes + 1, LaneKind::All);
         // `Running::wake` must wake a lane for fresh events, not this one.
         stalled_lane.wake = Arc::default();
-        tasks.spawn(StalledLane { broker, sender: Arc::clone(&sender), lane: stalled_lane }.run());
+        tasks.spawn(
+            StalledLane { broker: Arc::clone(&broker), sender: Arc::clone(&sender), lane: stalled_lane }
+                .run(),
+        );
         let (every, retention) = (settings.check_every, settings.retention);
-        let scheduled = Signal::up("scheduled events");
+        let (scheduled, reported) = (Signal::up("scheduled events"), Arc::new(signals.clone().into()));
         let heartbeats = Heartbeats {
             store: Arc::clone(&store.inner),
             id: format!("{}:{relay}", process_name()),
-            signals: signals.clone(),
+            signals: Arc::clone(&reported),
             scheduled: scheduled.clone(),
             stop: stop.clone(),
         };
         tasks.spawn(heartbeats.run());
-        tasks.spawn(Maintenance { store, every, retention, prune_limit, scheduled }.run());
+        let probe = BrokerProbe { broker, sender, settings: Arc::clone(&settings) };
+        tasks.spawn(Maintenance { store, every, retention, prune_limit, scheduled, probe }.run());
         tracing::info!(%relay, lanes = settings.lanes, batch = settings.batch, "relay started");
-        Ok(Running::new(tasks, signals, wake, stop, settings.shutdown_timeout))
+        Ok(Running::new(tasks, signals, reported, wake, stop, settings.shutdown_timeout))
     }
 
     /// Runs the relay until `until` completes, then shuts down gracefully: stops claiming and finishes events in

@@ -48,6 +48,8 @@ pub(crate) struct Sender {
     permits: Arc<RwLock<()>>,
     isolation: Mutex<IsolationState>,
     signal: Signal,
+    /// When a publish of either sender last ended without a response.
+    unanswered_at: Arc<Mutex<Instant>>,
     stalled: Arc<StalledDestinations>,
     log_throttle: Arc<LogThrottle>,
     is_for_stalled: bool,
@@ -86,8 +88,6 @@ impl Sender {
         publish_timeout: Duration,
         in_flight: usize,
     ) -> Self {
-        let signal = Signal::new("broker", "not used yet");
-        signal.set_up();
         let window = || Semaphore::new(in_flight.min(Semaphore::MAX_PERMITS));
         Self {
             publisher,
@@ -98,7 +98,8 @@ impl Sender {
             retry_window: window(),
             permits: Arc::default(),
             isolation: Mutex::default(),
-            signal,
+            signal: Signal::up("broker"),
+            unanswered_at: Arc::new(Mutex::new(Instant::now())),
             stalled: Arc::default(),
             log_throttle: Arc::default(),
             is_for_stalled: false,
@@ -116,6 +117,7 @@ impl Sender {
     pub(crate) fn for_stalled(&self, publisher: Box<dyn Publisher>, in_flight: usize) -> Self {
         Self {
             signal: self.signal(),
+            unanswered_at: Arc::clone(&self.unanswered_at),
             stalled: Arc::clone(&self.stalled),
             log_throttle: Arc::clone(&self.log_throttle),
             is_for_stalled: true,
@@ -171,7 +173,11 @@ impl Sender {
             isolation.last_response = Some(Instant::now());
         }
         let responded_recently = isolation.last_response.is_some_and(|at| at.elapsed() < STALL_THRESHOLD);
-        match outcomes.iter().find_map(PublishOutcome::unknown) {
+        let unanswered = outcomes.iter().find_map(PublishOutcome::unknown);
+        if unanswered.is_some() {
+            *self.unanswered_at() = Instant::now();
+        }
+        match unanswered {
             _ if has_response => self.signal.set_up(),
             // Stalled destinations are expected not to answer.
             Some((error, _)) if !responded_recently && !self.is_for_stalled => {
@@ -213,6 +219,24 @@ impl Sender {
         if isolation.nothing_is_due == [true; 2] {
             isolation.remaining = 0;
         }
+    }
+
+    /// When the last publish was unanswered, if the broker counts as unavailable.
+    pub(crate) fn last_failure(&self) -> Option<Instant> {
+        (!self.signal.is_up()).then(|| *self.unanswered_at())
+    }
+
+    /// Ends an outage and its backoff without a publish, unless another publish has failed since `last_failure`.
+    pub(crate) fn end_outage(&self, last_failure: Instant) {
+        let mut isolation = self.isolation();
+        if self.last_failure() == Some(last_failure) {
+            isolation.consecutive_failures = 0;
+            self.signal.set_up();
+        }
+    }
+
+    fn unanswered_at(&self) -> MutexGuard<'_, Instant> {
+        self.unanswered_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn isolation(&self) -> MutexGuard<'_, IsolationState> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::source::LossRecorder;
 use aftercommit_core::{
     BoxFuture, Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source,
     Subscription,
@@ -82,7 +83,15 @@ impl Broker for RocketMq {
     }
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
-        Ok(Box::new(RocketMqSource::messages(self.client().await?, subscription).await?))
+        Ok(Box::new(RocketMqSource::messages(self.client().await?, subscription, None).await?))
+    }
+
+    async fn source_with_recorder(
+        &self,
+        subscription: &Subscription,
+        recorder: Arc<dyn LossRecorder>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
+        Ok(Box::new(RocketMqSource::messages(self.client().await?, subscription, Some(recorder)).await?))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {

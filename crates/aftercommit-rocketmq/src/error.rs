@@ -29,6 +29,14 @@ pub enum ClientError {
         /// The server's text.
         message: String,
     },
+    /// The group's position was not changed, because it shows a loss that the consumer has yet to record.
+    #[error(
+        "timed out recording that messages of {topic} were deleted unread; check the consumer's database"
+    )]
+    LossNotRecorded {
+        /// The topic.
+        topic: String,
+    },
 }
 
 impl ClientError {
@@ -44,7 +52,7 @@ impl ClientError {
     /// The server's code, if it responded.
     pub(crate) const fn code(&self) -> Option<i32> {
         match self {
-            Self::Transport { .. } => None,
+            Self::Transport { .. } | Self::LossNotRecorded { .. } => None,
             Self::Status { code, .. } => Some(*code),
         }
     }
@@ -67,7 +75,7 @@ impl ClientError {
             Self::Status { address, code: code::UNAUTHORIZED | code::FORBIDDEN, message } => {
                 BrokerError::Denied { product: PRODUCT, address, reason: message }
             }
-            error @ Self::Status { .. } => {
+            error @ (Self::Status { .. } | Self::LossNotRecorded { .. }) => {
                 BrokerError::Backend { product: PRODUCT, action, source: Box::new(error) }
             }
         }

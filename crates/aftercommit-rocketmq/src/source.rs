@@ -19,6 +19,7 @@ mod supervisor;
 
 use std::sync::Arc;
 
+use aftercommit_core::source::LossRecorder;
 use aftercommit_core::{
     Backlog, Batch, BrokerError, Capabilities, Delay, Hint, Order, Settled, Settlement, Signal, Source,
     SourceError, Subscription,
@@ -62,9 +63,10 @@ impl RocketMqSource {
     pub(crate) async fn messages(
         client: Arc<Client>,
         subscription: &Subscription,
+        recorder: Option<Arc<dyn LossRecorder>>,
     ) -> Result<Self, BrokerError> {
         let names = Names::find(&client, subscription).await?;
-        let mut source = Self::new(Arc::clone(&client), subscription, names, false);
+        let mut source = Self::new(Arc::clone(&client), subscription, names, false, recorder);
         let (shared, names) = (&source.shared, &source.shared.names);
         if subscription.is_new_consumer {
             require_start_position(&client.config, &names.source)?;
@@ -91,11 +93,11 @@ impl RocketMqSource {
         subscription: &Subscription,
     ) -> Result<Self, BrokerError> {
         let names = Names::new(&client.config, subscription)?;
-        let mut source = Self::new(client, subscription, names, true);
+        let mut source = Self::new(client, subscription, names, true, None);
         Supervisor::open(Arc::clone(&source.shared), source.shared.names.dead.clone(), "*").await?.start();
         if let Some(admin) = Admin::new(&source.shared.client.config) {
             // The first poll moves the group past expired dead letters, after which nothing shows their loss.
-            if let Err(error) = set_positions(&admin, &source.shared.names.dead).await {
+            if let Err(error) = set_positions(&admin, &source.shared.names.dead, None).await {
                 tracing::warn!(%error, "failed to check whether dead letters have expired");
             }
             source.lock = ReaderLock::request(Arc::clone(&source.shared), admin).await;
@@ -103,7 +105,13 @@ impl RocketMqSource {
         Ok(source)
     }
 
-    fn new(client: Arc<Client>, subscription: &Subscription, names: Names, reads_dead_letters: bool) -> Self {
+    fn new(
+        client: Arc<Client>,
+        subscription: &Subscription,
+        names: Names,
+        reads_dead_letters: bool,
+        recorder: Option<Arc<dyn LossRecorder>>,
+    ) -> Self {
         let dropped = CancellationToken::new();
         let shared = Shared {
             names,
@@ -111,6 +119,7 @@ impl RocketMqSource {
             client,
             subscription: subscription.clone(),
             reads_dead_letters,
+            recorder,
             buffer: Arc::new(Buffer::new(
                 subscription.prefetch.unwrap_or(PREFETCH).into(),
                 subscription.memory_budget,

@@ -1,11 +1,12 @@
-//! The audit log in `inbox_audit`.
+//! The audit log in `inbox_audit` and `inbox_discards`.
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::audit::{AuditLog, Change, Entry, Filter, Progress, Status};
+use aftercommit_inbox::audit::{AuditLog, Change, Discarded, Entry, Filter, Progress, Status};
 use async_trait::async_trait;
 
-use crate::executor::{Database, Durability, Row, list, or_null};
+use crate::executor::{Database, Durability, Row, UPSERT, list, or_null};
+use crate::syntax::row_limit;
 
 /// Enough for a target that quotes a whole error.
 const MAX_TEXT: usize = 8192;
@@ -16,13 +17,32 @@ impl AuditTable {
     fn text(&self, text: &str, max: usize) -> String {
         (self.0.dialect().text)(&readable(text, max))
     }
+
+    async fn entries(
+        &self,
+        filter: &Filter,
+        condition: &str,
+        limit: usize,
+    ) -> Result<Vec<Entry>, StoreError> {
+        let clock = &self.0.dialect().clock;
+        let sql = format!(
+            "SELECT id, operator, origin, action, target, message_id, selected, \
+             CASE WHEN status = 'running' AND updated_at < {} THEN 'interrupted' ELSE status END, changed, kept, note, stopped_by, {} \
+             FROM {{audit}} WHERE id <= {} AND {condition} ORDER BY id DESC LIMIT {}",
+            clock.ago(Status::INTERRUPTED_AFTER),
+            list(["started_at", "updated_at"].map(clock.micros_of)),
+            filter.through.unwrap_or(i64::MAX),
+            row_limit(limit),
+        );
+        Ok(self.0.select("reading the audit log", &sql, &[]).await?.iter().map(decode).collect())
+    }
 }
 
 #[async_trait]
 impl AuditLog for AuditTable {
     async fn begin(&self, change: &Change) -> Result<i64, StoreError> {
         const CALL: &str = "recording a change in the audit log";
-        self.0.require("{audit}", &["SELECT", "INSERT", "UPDATE"]).await?;
+        self.0.require("{audit}", UPSERT).await?;
         let now = self.0.dialect().clock.now;
         let sql = format!(
             "INSERT INTO {{audit}} (operator, origin, action, target, message_id, selected, started_at, updated_at) \
@@ -63,19 +83,59 @@ impl AuditLog for AuditTable {
     }
 
     async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-        let clock = &self.0.dialect().clock;
-        let of_message =
-            filter.message_id.as_ref().map(|id| format!("message_id = {}", self.text(id, MAX_FIELD)));
-        let sql = format!(
-            "SELECT id, operator, origin, action, target, message_id, selected, \
-             CASE WHEN status = 'running' AND updated_at < {} THEN 'interrupted' ELSE status END, changed, kept, note, stopped_by, {} \
-             FROM {{audit}} WHERE id <= {} AND {} ORDER BY id DESC LIMIT {}",
-            clock.ago(Status::INTERRUPTED_AFTER),
-            list(["started_at", "updated_at"].map(clock.micros_of)),
-            filter.through.unwrap_or(i64::MAX),
-            of_message.as_deref().unwrap_or("true"),
-            i64::try_from(limit).unwrap_or(i64::MAX),
+        let Some(id) = &filter.message_id else { return self.entries(filter, "true", limit).await };
+        let named = format!("message_id = {}", self.text(id, MAX_FIELD));
+        // Without the derived table, MySQL runs the union for each entry.
+        let or_discarded = format!(
+            "id IN (SELECT id FROM (SELECT id FROM {{audit}} WHERE {named} \
+             UNION SELECT audit_id FROM {{discards}} WHERE {named} AND kept = 0) AS changes)"
         );
+        match self.entries(filter, &or_discarded, limit).await {
+            Err(error) if !error.is_retryable() && !self.0.allows("{discards}", &["SELECT"]).await? => {
+                self.entries(filter, &named, limit).await
+            }
+            entries => entries,
+        }
+    }
+
+    async fn add_discarded(&self, id: i64, messages: &[Discarded]) -> Result<(), StoreError> {
+        if messages.is_empty() {
+            return Ok(());
+        }
+        self.0.require("{discards}", UPSERT).await?;
+        let rows = list(messages.iter().map(|it| {
+            let texts = [&it.message_id, &it.consumer, &it.origin]
+                .map(|text| or_null(text.as_ref().map(|text| self.text(text, MAX_FIELD))));
+            format!("({id}, {}, {})", it.number, list(texts))
+        }));
+        let sql = format!(
+            "INSERT INTO {{discards}} (audit_id, ordinal, message_id, consumer_name, origin) VALUES {rows}"
+        );
+        self.0.change("recording discarded messages in the audit log", &sql, Durability::Full).await.map(drop)
+    }
+
+    async fn withdraw_discarded(&self, id: i64, numbers: &[u64]) -> Result<(), StoreError> {
+        let sql = format!(
+            "UPDATE {{discards}} SET kept = 1 WHERE audit_id = {id} AND ordinal IN ({})",
+            list(numbers)
+        );
+        self.0.change("updating the audit log", &sql, Durability::Full).await.map(drop)
+    }
+
+    async fn discarded(&self, id: i64, after: u64, limit: usize) -> Result<Vec<Discarded>, StoreError> {
+        self.0.require("{discards}", &["SELECT"]).await?;
+        let sql = format!(
+            "SELECT ordinal, message_id, consumer_name, origin FROM {{discards}} \
+             WHERE audit_id = {id} AND ordinal > {after} AND kept = 0 ORDER BY ordinal LIMIT {}",
+            row_limit(limit)
+        );
+        let decode = |row: &Row| {
+            let mut message = Discarded::default();
+            message.number = row.count(0);
+            [message.message_id, message.consumer, message.origin] =
+                [1, 2, 3].map(|column| row.text(column).map(str::to_owned));
+            message
+        };
         Ok(self.0.select("reading the audit log", &sql, &[]).await?.iter().map(decode).collect())
     }
 }

@@ -103,6 +103,13 @@ pub(crate) trait Database: Send + Sync {
         self.select(call, sql, values).await
     }
 
+    /// A [`scan`](Self::scan) of this table that is [confirmed](Self::confirm_empty) concurrently, for a lookup that often finds nothing.
+    async fn look_up(&self, call: &'static str, table: &str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        let (rows, access) =
+            futures_util::future::join(self.scan(call, sql, &[]), self.can_read(table)).await;
+        rows.and_then(|rows| if rows.is_empty() { access.map(|_| rows) } else { Ok(rows) })
+    }
+
     /// Names a missing table of lease mode or retention, on a database whose own error would not give the fix.
     async fn check_admin_tables(&self) -> Result<(), StoreError> {
         Ok(())
@@ -225,8 +232,11 @@ impl Row {
                     Ok(text) => Value::Text(Some(text)),
                     Err(_) => Value::Bytes(Some(row.try_get_unchecked::<Vec<u8>, _>(index)?.into())),
                 },
-                // Only for prepared statements: sqlx decodes the text format correctly only in UTC.
-                "TIMESTAMPTZ" => Value::time(row.try_get_unchecked(index)?),
+                // The text format must be in UTC. sqlx cannot decode it without a fraction, but `time` can once its offset has minutes.
+                "TIMESTAMPTZ" => match row.try_get_unchecked(index) {
+                    Ok(time) => Value::time(time),
+                    Err(_) => Value::text(row.try_get_unchecked::<String, _>(index)? + ":00"),
+                },
                 "BYTEA" | "BLOB" => Value::Bytes(Some(row.try_get_unchecked::<Vec<u8>, _>(index)?.into())),
                 other => return Err(sqlx::Error::TypeNotFound { type_name: other.to_owned() }),
             })

@@ -1,12 +1,18 @@
-//! `InboxAdmin` for every database. `$1` is the consumer and `$2` the message id; either may be NULL.
+//! `InboxAdmin` for every database.
 
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::admin::{Entry, Filter, State, Summary};
 
-use crate::executor::{Database, Dialect, Row, Value};
+use crate::executor::{self, Database, Dialect, Row};
 use crate::progress;
+
+/// The tables of the [`states`].
+const TABLES: [&str; 4] = ["{messages}", "{attempts}", "{leases}", "{archive}"];
+
+/// How many consumers one request finds on MySQL.
+const CONSUMERS_PER_REQUEST: usize = 200;
 
 /// One row for each inbox record, unfinished message and archived record.
 fn states(dialect: &Dialect) -> String {
@@ -29,16 +35,15 @@ fn states(dialect: &Dialect) -> String {
     )
 }
 
-/// A condition that mentions the parameter in either case, and can use an index if it has a value.
-fn equals(column: &str, parameter: &str, value: Option<&str>) -> String {
-    if value.is_some() { format!("{column} = {parameter}") } else { format!("{parameter} IS NULL") }
+fn equals(dialect: &Dialect, column: &str, value: Option<&str>) -> String {
+    value.map_or_else(|| "true".to_owned(), |value| format!("{column} = {}", dialect.search_text(value)))
 }
 
-fn list_sql(dialect: &Dialect, filter: &Filter, limit: usize) -> String {
+fn list_sql(dialect: &Dialect, of_consumers: String, filter: &Filter, limit: usize) -> String {
     let clock = &dialect.clock;
     let conditions = [
-        Some(equals("consumer_name", "$1", filter.consumer.as_deref())),
-        Some(equals("message_id", "$2", filter.id.as_deref())),
+        Some(of_consumers),
+        Some(equals(dialect, "message_id", filter.id.as_deref())),
         filter.state.map(|state| format!("state = '{}'", state.as_str())),
         filter.older_than.map(|age| format!("at < {}", clock.ago(age))),
         filter.newer_than.map(|age| format!("at >= {}", clock.ago(age))),
@@ -63,9 +68,17 @@ fn list_sql(dialect: &Dialect, filter: &Filter, limit: usize) -> String {
 
 pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
     db.check_admin_tables().await?;
-    let values = [filter.consumer.clone(), filter.id.clone()].map(Value::Text);
-    let rows = db.scan("listing the inbox", &list_sql(db.dialect(), filter, limit), &values).await?;
-    db.confirm_empty("{messages}", rows.is_empty()).await?;
+    let dialect = db.dialect();
+    // The tables' keys begin with the consumer.
+    let of_consumers = if filter.consumer.is_none() && filter.id.is_some() {
+        let names = consumers_in(db, &TABLES).await?;
+        format!("consumer_name IN ({})", executor::list(names.iter().map(|name| (dialect.text)(name))))
+    } else {
+        equals(dialect, "consumer_name", filter.consumer.as_deref())
+    };
+    let rows = db
+        .look_up("listing the inbox", "{messages}", &list_sql(dialect, of_consumers, filter, limit))
+        .await?;
     Ok(rows.iter().map(entry).collect())
 }
 
@@ -83,7 +96,7 @@ fn entry(row: &Row) -> Entry {
 
 fn stats_sql(dialect: &Dialect, consumer: Option<&str>) -> String {
     let (now, states, condition) =
-        (dialect.clock.now, states(dialect), equals("consumer_name", "$1", consumer));
+        (dialect.clock.now, states(dialect), equals(dialect, "consumer_name", consumer));
     let millis = dialect.to_integer("round(r.retention_seconds * 1000)");
     let counts = ["done", "processing", "unfinished", "archived"]
         .map(|state| format!("count(CASE WHEN state = '{state}' THEN 1 END) AS {state}"))
@@ -100,8 +113,7 @@ fn stats_sql(dialect: &Dialect, consumer: Option<&str>) -> String {
 
 pub(crate) async fn stats(db: &dyn Database, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
     db.check_admin_tables().await?;
-    let values = [Value::Text(consumer.map(str::to_owned))];
-    let rows = db.scan("counting the inbox", &stats_sql(db.dialect(), consumer), &values).await?;
+    let rows = db.scan("counting the inbox", &stats_sql(db.dialect(), consumer), &[]).await?;
     with_sources(db, rows.iter().filter_map(summary).collect()).await
 }
 
@@ -133,33 +145,50 @@ async fn with_sources(db: &dyn Database, mut summaries: Vec<Summary>) -> Result<
     Ok(summaries)
 }
 
-/// Lists the consumers that have rows in these tables, with one index lookup for each consumer and table. In a recursive query, MySQL
-/// would scan the index for each.
+/// Lists the consumers that have rows in these tables, with one index lookup for each consumer and table.
 async fn consumers_in(db: &dyn Database, tables: &[&str]) -> Result<Vec<String>, StoreError> {
-    let (mut db, mut names) = (db.executor().await?, Vec::<String>::new());
-    loop {
-        let last = (db.dialect().text)(names.last().map_or("", String::as_str));
+    let after = |last: &str| {
         let next =
             |table| format!("SELECT min(consumer_name) AS name FROM {table} WHERE consumer_name > {last}");
-        let sql = format!(
+        format!(
             "SELECT min(name) FROM ({}) AS n",
             Vec::from_iter(tables.iter().map(next)).join(" UNION ALL ")
-        );
-        match db.read("listing the consumers", &sql, &[]).await?.first().and_then(|row| row.text(0)) {
-            Some(name) => names.push(name.to_owned()),
-            None => return Ok(names),
+        )
+    };
+    let (dialect, mut names) = (db.dialect(), Vec::<String>::new());
+    loop {
+        let last = (dialect.text)(names.last().map_or("", String::as_str));
+        // MySQL would scan the index in a recursive query, and for DISTINCT too while its statistics are out of date.
+        let sql = if dialect.is_mysql {
+            format!(
+                "SET @aftercommit = {last}; PREPARE aftercommit FROM '{} INTO @aftercommit'; {}DEALLOCATE PREPARE aftercommit",
+                after("@aftercommit"),
+                "EXECUTE aftercommit; SELECT @aftercommit; ".repeat(CONSUMERS_PER_REQUEST)
+            )
+        } else {
+            format!(
+                "WITH RECURSIVE c (found) AS (SELECT ({}) UNION ALL SELECT ({}) FROM c WHERE found IS NOT NULL) SELECT found FROM c",
+                after(&last),
+                after("c.found")
+            )
+        };
+        let rows = db.select("listing the consumers", &sql, &[]).await?;
+        names.extend(rows.iter().filter_map(|row| row.text(0)).map(str::to_owned));
+        if rows.last().and_then(|row| row.text(0)).is_none() {
+            return Ok(names);
         }
     }
 }
 
 pub(crate) async fn consumers(db: &dyn Database) -> Result<Vec<String>, StoreError> {
-    let mut tables = vec!["{messages}", "{attempts}", "{leases}", "{archive}"];
+    let (mut tables, mut access) = (TABLES.to_vec(), db.can_read_each(&["{messages}", "{failures}"]).await?);
     // A consumer that has only stored messages matters only to the queries of those, which fail without the privilege.
-    if db.allows("{failures}", &["SELECT"]).await? {
+    if matches!(access.pop(), Some(Ok(true))) {
         tables.push("{failures}");
     }
     let names = consumers_in(db, &tables).await?;
-    db.confirm_empty("{messages}", names.is_empty()).await.map(|()| names)
+    // Row-level security hides rows without an error.
+    access.pop().filter(|_| names.is_empty()).transpose().map(|_| names)
 }
 
 /// Finds the consumers with one index lookup each, and reads records only for those that do not report their progress.

@@ -35,6 +35,7 @@ pub(crate) struct Tables {
     conditions: String,
     losses: String,
     relays: String,
+    discards: String,
 }
 
 impl Tables {
@@ -78,6 +79,7 @@ impl Tables {
             conditions: table("inbox_conditions"),
             losses: table("inbox_losses"),
             relays: table("outbox_relays"),
+            discards: table("inbox_discards"),
         }
     }
 
@@ -108,6 +110,7 @@ impl Tables {
             .replace("{conditions}", &self.conditions)
             .replace("{losses}", &self.losses)
             .replace("{relays}", &self.relays)
+            .replace("{discards}", &self.discards)
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.

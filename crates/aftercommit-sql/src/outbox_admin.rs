@@ -1,5 +1,7 @@
 //! `OutboxAdmin` for every database.
 
+pub(crate) mod scheduled;
+
 use std::time::Duration;
 
 use aftercommit_core::{Fault, Message, StoreError};
@@ -38,17 +40,32 @@ pub(crate) enum Action {
 struct Subset {
     condition: &'static str,
     order: &'static str,
+    newest_first: &'static str,
     position: &'static str,
 }
 
-const FAILED: Subset = Subset { condition: "outcome = 'failed'", order: "position", position: "position" };
+const FAILED: Subset = Subset {
+    condition: "outcome = 'failed'",
+    order: "position",
+    newest_first: "position DESC",
+    position: "position",
+};
 /// The unary plus stops SQLite from scanning the whole table in key order.
-const WAITING: Subset =
-    Subset { condition: "outcome IS NULL", order: "next_attempt_at, position", position: "+position" };
-const PUBLISHED: Subset =
-    Subset { condition: "published_at IS NOT NULL", order: "published_at DESC", position: "position" };
+const WAITING: Subset = Subset {
+    condition: "outcome IS NULL",
+    order: "next_attempt_at, position",
+    newest_first: "next_attempt_at DESC, position DESC",
+    position: "+position",
+};
+const PUBLISHED: Subset = Subset {
+    condition: "published_at IS NOT NULL",
+    order: "published_at DESC",
+    newest_first: "published_at DESC",
+    position: "position",
+};
 /// For a filter that has an event id.
-const BY_ID: Subset = Subset { condition: "true", order: "position", position: "position" };
+const BY_ID: Subset =
+    Subset { condition: "true", order: "position", newest_first: "position DESC", position: "position" };
 
 /// The events that an operator may change: not claimed by a relay, and not published.
 const IDLE: &str = "status IN ('failed', 'pending')";
@@ -83,26 +100,37 @@ fn age(dialect: &Dialect) -> String {
     dialect.clock.micros_between("occurred_at", dialect.clock.now)
 }
 
-/// Returns a filter's condition and its parameters.
-fn matching(dialect: &Dialect, filter: &Filter) -> (String, Vec<Value>) {
-    let text = |column, text: Option<&str>| Some((format!("{column} ="), Value::text(text?)));
+/// A filter's condition. It has no parameters, which would take further round trips.
+fn matching(dialect: &Dialect, filter: &Filter) -> String {
+    let text = |column, text: Option<&str>| Some(format!("{column} = {}", dialect.search_text(text?)));
     let age = |comparison, limit: Option<Duration>| {
         let micros = limit?.as_micros().try_into().unwrap_or(i64::MAX);
-        Some((format!("{} {comparison}", age(dialect)), Value::Int(Some(micros))))
+        Some(format!("{} {comparison} {micros}", age(dialect)))
+    };
+    let key = |key: &[u8]| {
+        let aggregate = executor::or_null(str::from_utf8(key).ok().map(|key| dialect.search_text(key)));
+        format!(
+            "(partition_key = {} OR (partition_key IS NULL AND aggregate_id = {aggregate}))",
+            (dialect.bytes)(key)
+        )
+    };
+    let ids = |ids: &[String]| {
+        format!("event_id IN ({})", executor::list(ids.iter().map(|id| dialect.search_text(id))))
     };
     let tests = [
         text("event_id", filter.id.as_deref()),
+        filter.ids.as_deref().map(ids),
+        filter.positions.as_ref().map(|positions| format!("position IN ({})", executor::list(positions))),
         text("destination", filter.destination.as_deref()),
         text("event_type", filter.event_type.as_deref()),
         text("aggregate_id", filter.aggregate_id.as_deref()),
+        filter.key.as_deref().map(key),
+        text("correlation_id", filter.correlation_id.as_deref()),
         text("status", filter.status.map(Status::as_str)),
         age(">", filter.older_than),
         age("<=", filter.newer_than),
     ];
-    let numbered = (1..).zip(tests.into_iter().flatten());
-    let (tests, values): (String, _) =
-        numbered.map(|(n, (test, value))| (format!(" AND {test} ${n}"), value)).unzip();
-    (format!("true{tests}"), values)
+    tests.into_iter().flatten().fold("true".to_owned(), |all, test| format!("{all} AND {test}"))
 }
 
 fn decode<T>(
@@ -120,52 +148,46 @@ fn decode<T>(
 }
 
 pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
-    const CALL: &str = "listing events";
-    let ((matches, values), columns, limit) =
-        (matching(db.dialect(), filter), columns(db.dialect(), ENTRY), row_limit(limit));
-    let all = union(filter, |Subset { condition, order, .. }| {
-        format!(
-            "SELECT * FROM (SELECT {columns} FROM {{events}} WHERE {condition} AND {matches} ORDER BY {order} LIMIT {limit}) AS part"
-        )
-    });
-    decode(CALL, &db.scan(CALL, &format!("{all} LIMIT {limit}"), &values).await?, ENTRY, entry)
+    list_by(db, filter, |subset| format!("ORDER BY {}", subset.order), limit).await
 }
 
-pub(crate) async fn list_scheduled(
+pub(crate) async fn list_newest(
     db: &dyn Database,
     filter: &Filter,
+    before: Option<i64>,
     limit: usize,
 ) -> Result<Vec<Entry>, StoreError> {
-    const CALL: &str = "listing scheduled events";
-    const NAMES: &str = "position, event_id, status, destination, routing_key, event_type, aggregate_id, occurred_at, next_attempt_at, size";
-    let ((matches, values), limit) = (matching(db.dialect(), filter), row_limit(limit));
-    let sql = format!(
-        "SELECT {NAMES} FROM (SELECT s.*, 'pending' AS status, not_before AS next_attempt_at, length(payload) AS size \
-         FROM {{scheduled}} AS s) AS scheduled WHERE {matches} ORDER BY next_attempt_at, position LIMIT {limit}"
-    );
-    decode(CALL, &db.scan(CALL, &sql, &values).await?, NAMES, entry)
+    let order = |Subset { newest_first, position, .. }: &Subset| {
+        let before = before.map(|before| format!("AND {position} < {before}")).unwrap_or_default();
+        format!("{before} ORDER BY {newest_first}")
+    };
+    list_by(db, filter, order, limit).await
 }
 
-pub(crate) async fn show_scheduled(db: &dyn Database, id: &str) -> Result<Option<Message>, StoreError> {
-    const CALL: &str = "reading a scheduled event";
-    let names = format!("event_id, event_type, aggregate_id, occurred_at, {MESSAGE}");
-    let sql = format!("SELECT {} FROM {{scheduled}} WHERE event_id = $1", columns(db.dialect(), &names));
-    let rows = db.scan(CALL, &sql, &[Value::text(id)]).await?;
-    Ok(decode(CALL, &rows, &names, |row| Ok(claimed(row)?.1.outgoing().message))?.pop())
-}
-
-pub(crate) async fn make_scheduled_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), StoreError> {
-    let now = outbox.database().dialect().clock.now;
-    let sql =
-        format!("UPDATE {{scheduled}} SET not_before = {now} WHERE event_id = $1 AND not_before > {now}");
-    outbox.change_events("rescheduling an event", &sql, &[Value::text(id)]).await.map(drop)
+/// `order` returns what follows a subset's conditions.
+async fn list_by(
+    db: &dyn Database,
+    filter: &Filter,
+    order: impl Fn(&Subset) -> String,
+    limit: usize,
+) -> Result<Vec<Entry>, StoreError> {
+    const CALL: &str = "listing events";
+    let (matches, columns, limit) =
+        (matching(db.dialect(), filter), columns(db.dialect(), ENTRY), row_limit(limit));
+    let all = union(filter, |subset| {
+        let (condition, order) = (subset.condition, order(subset));
+        format!(
+            "SELECT * FROM (SELECT {columns} FROM {{events}} WHERE {condition} AND {matches} {order} LIMIT {limit}) AS part"
+        )
+    });
+    decode(CALL, &db.scan(CALL, &format!("{all} LIMIT {limit}"), &[]).await?, ENTRY, entry)
 }
 
 pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
     const CALL: &str = "reading an event";
     let names = format!("{ENTRY}, {MESSAGE}");
-    let sql = format!("SELECT {} FROM {{events}} WHERE event_id = $1", columns(db.dialect(), &names));
-    let rows = db.scan(CALL, &sql, &[Value::text(id)]).await?;
+    let (columns, id) = (columns(db.dialect(), &names), db.dialect().search_text(id));
+    let rows = db.scan(CALL, &format!("SELECT {columns} FROM {{events}} WHERE event_id = {id}"), &[]).await?;
     Ok(decode(CALL, &rows, &names, |row| Ok((entry(row)?, claimed(row)?.1.outgoing().message)))?.pop())
 }
 
@@ -177,7 +199,7 @@ pub(crate) async fn change(
 ) -> Result<Vec<Entry>, StoreError> {
     let call = if action == Action::Retry { "retrying events" } else { "discarding events" };
     let (db, dialect) = (outbox.database(), outbox.database().dialect());
-    let ((ids, values), columns) = (batch_ids(dialect, action, batch), columns(dialect, ENTRY));
+    let (ids, columns) = (batch_ids(dialect, action, batch), columns(dialect, ENTRY));
     // The status is last, because MySQL assigns from left to right.
     let retry = format!(
         "UPDATE {{events}} {} SET next_attempt_at = CASE status WHEN 'failed' THEN {now} ELSE {}(next_attempt_at, {now}) END, \
@@ -191,16 +213,16 @@ pub(crate) async fn change(
         // The subquery is evaluated once, up front, so that no more rows are locked than its limit.
         let chosen = format!("WHERE event_id {} AND {IDLE}", any_of(&ids));
         if batch.dry_run {
-            db.scan(call, &format!("{select} {chosen}"), &values).await?
+            db.scan(call, &format!("{select} {chosen}"), &[]).await?
         } else {
             let change = if action == Action::Retry { &retry } else { "DELETE FROM {events}" };
-            outbox.change_events(call, &format!("{change} {chosen} RETURNING {columns}"), &values).await?
+            outbox.change_events(call, &format!("{change} {chosen} RETURNING {columns}"), &[]).await?
         }
     } else {
         // MySQL has no RETURNING.
         let mut db = db.executor().await?;
         let ids = Vec::from_iter(
-            db.write(call, &ids, &values)
+            db.write(call, &ids, &[])
                 .await?
                 .iter()
                 .map(|row| (dialect.bytes)(&row.bytes(0).unwrap_or_default())),
@@ -219,8 +241,8 @@ pub(crate) async fn change(
     Ok(changed)
 }
 
-/// Returns a query that locks a batch and selects its ids, and its parameters.
-fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> (String, Vec<Value>) {
+/// Returns a query that locks a batch and selects its ids.
+fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> String {
     let Subset { condition, position, .. } = match batch.filter.status {
         _ if batch.filter.id.is_some() => BY_ID,
         _ if action == Action::DiscardPending => WAITING,
@@ -229,30 +251,32 @@ fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> (String, Vec<V
     };
     let status = if action == Action::DiscardPending { "status = 'pending'" } else { IDLE };
     let lock = if batch.dry_run { "" } else { dialect.for_update_skip_locked };
-    let ((matches, values), after, limit) =
-        (matching(dialect, &batch.filter), batch.after, row_limit(batch.most));
-    let sql = format!(
+    let (matches, after, limit) = (matching(dialect, &batch.filter), batch.after, row_limit(batch.most));
+    format!(
         "SELECT event_id FROM {{events}} WHERE {condition} AND {status} AND {matches} AND {position} > {after} \
          ORDER BY {position} LIMIT {limit} {lock}"
-    );
-    (sql, values)
+    )
 }
 
 pub(crate) async fn stats(db: &dyn Database, filter: &Filter) -> Result<Vec<Group>, StoreError> {
-    const CALL: &str = "counting events";
-    let ((matches, values), age, next) =
-        (matching(db.dialect(), filter), age(db.dialect()), unpublished(">"));
+    let (matches, age, next) = (matching(db.dialect(), filter), age(db.dialect()), unpublished(">"));
     let all = union(filter, |Subset { condition, .. }| {
         format!(
             "SELECT destination, status, attempts, {age} AS age, CASE WHEN status = 'failed' AND {next} IS NOT NULL \
              THEN aggregate_id END AS waiting FROM {{events}} WHERE {condition} AND {matches}"
         )
     });
+    groups(db, &all).await
+}
+
+/// Counts the rows of a query by destination and status.
+async fn groups(db: &dyn Database, all: &str) -> Result<Vec<Group>, StoreError> {
+    const CALL: &str = "counting events";
     let sql = format!(
         "SELECT destination, status, count(*), max(age), max(attempts), count(DISTINCT waiting) FROM ({all}) AS events \
          GROUP BY destination, status ORDER BY destination, status"
     );
-    decode(CALL, &db.scan(CALL, &sql, &values).await?, "destination", |named @ NamedRow { row, .. }| {
+    decode(CALL, &db.scan(CALL, &sql, &[]).await?, "destination", |named @ NamedRow { row, .. }| {
         Ok(Group {
             destination: named.text("destination")?.unwrap_or_default(),
             status: row.text(1).and_then(Status::of).ok_or(sqlx::Error::RowNotFound)?,

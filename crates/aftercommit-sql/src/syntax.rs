@@ -34,6 +34,11 @@ impl Dialect {
         if self.is_mysql { "nullif(claim_token < 0, 1)" } else { "1" }
     }
 
+    /// An expression for a text that an operator searches for. No stored text contains NUL, and PostgreSQL rejects it.
+    pub(crate) fn search_text(&self, text: &str) -> String {
+        if text.contains('\0') { "NULL".to_owned() } else { (self.text)(text) }
+    }
+
     /// Precedes the assignments to a row whose `key` an INSERT repeats. Its old values are `{table}.column`. MySQL assigns from
     /// left to right, so no assignment may depend on a column that an earlier one changes.
     pub(crate) fn on_duplicate(&self, key: &str) -> String {

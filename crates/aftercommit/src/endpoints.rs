@@ -2,7 +2,7 @@
 //!
 //! | Path | Response |
 //! |---|---|
-//! | `/metrics` | every metric of the process in Prometheus's text format, and [`READY`] |
+//! | `/metrics` | every metric of the process in Prometheus's text format, [`READY`], and the database's [status](Endpoints::watch_status) |
 //! | `/healthz` | 200, or 503 with the reasons that the process needs a restart |
 //! | `/readyz/messaging` | 200, or 503 with the reasons that it is not handling or publishing messages |
 //! | `/readyz` | The same, but a [`Service`](crate::Service) causes 503 only if it [should get no requests](ServiceHandle::not_serving) |
@@ -10,9 +10,10 @@
 //! A service sets them up with [`endpoints`](crate::Service::endpoints) or [`listen`](crate::Service::listen). Without one:
 //!
 //! ```no_run
+//! use aftercommit::admin::status::{Monitor, Side};
 //! use aftercommit::endpoints::Endpoints;
 //! # use aftercommit::{Broker, Consumer, Subscription, inbox::InboxStore};
-//! # async fn example<S: InboxStore>(consumer: Consumer<S>, broker: std::sync::Arc<dyn Broker>, orders: Subscription)
+//! # async fn example<S: InboxStore>(store: S, consumer: Consumer<S>, broker: std::sync::Arc<dyn Broker>, orders: Subscription)
 //! # -> Result<(), Box<dyn std::error::Error>> {
 //! // Before the consumer starts, because it registers its metrics then.
 //! let endpoints = Endpoints::install()?;
@@ -21,6 +22,7 @@
 //!
 //! let running = consumer.start(broker, orders).await?;
 //! endpoints.watch_consumer(running.health());
+//! endpoints.watch_status(Monitor::new(&store, [Side::Inbox]));
 //! running.until(aftercommit::shutdown_signal()).await?;
 //! # Ok(()) }
 //! ```
@@ -28,6 +30,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use aftercommit_admin::status::{Monitor, Status};
 use aftercommit_core::{BoxError, Signal, inert};
 use aftercommit_inbox::metric;
 use axum::Router;
@@ -36,6 +39,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use futures_util::future::join_all;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::net::TcpListener;
 
@@ -66,6 +70,7 @@ struct Watched {
     consumers: Vec<aftercommit_inbox::Health>,
     relays: Vec<aftercommit_outbox::Health>,
     signals: Vec<Signal>,
+    monitors: Vec<Monitor>,
 }
 
 /// The error of [`Endpoints::install`].
@@ -135,6 +140,11 @@ impl Endpoints {
         self.watched().signals.push(signal);
     }
 
+    /// Adds a database's findings to `/metrics`, which the shipped alert rules need. A watched service adds its own.
+    pub fn watch_status(&self, monitor: Monitor) {
+        self.watched().monitors.push(monitor);
+    }
+
     /// Returns the routes, to be merged into the application's router.
     pub fn router<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         let readiness = |of_service: fn(&ServiceHandle) -> Vec<String>| {
@@ -143,7 +153,7 @@ impl Endpoints {
             })
         };
         Router::new()
-            .route("/metrics", get(async |State(endpoints): State<Self>| endpoints.scrape()))
+            .route("/metrics", get(async |State(endpoints): State<Self>| endpoints.scrape().await))
             .route(
                 "/healthz",
                 get(async |State(endpoints): State<Self>| respond(&endpoints.watched().not_alive())),
@@ -164,9 +174,14 @@ impl Endpoints {
         axum::serve(listener, self.router()).await
     }
 
-    fn scrape(&self) -> impl IntoResponse + use<> {
+    async fn scrape(&self) -> impl IntoResponse + use<> {
+        let (monitors, mut status) = (self.watched().monitors(), Status::default());
+        let each = join_all(monitors.iter().map(Monitor::status)).await;
+        status.findings.extend(each.into_iter().flat_map(|it| it.findings));
+        // Without a monitor, a count of zero would claim that nothing is wrong.
+        let findings = if monitors.is_empty() { String::new() } else { status.gauges() };
         let ready = u8::from(self.watched().not_ready(ServiceHandle::not_ready).is_empty());
-        let text = format!("{}# TYPE {READY} gauge\n{READY} {ready}\n", self.metrics.render());
+        let text = format!("{}{findings}# TYPE {READY} gauge\n{READY} {ready}\n", self.metrics.render());
         ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
     }
 
@@ -176,6 +191,10 @@ impl Endpoints {
 }
 
 impl Watched {
+    fn monitors(&self) -> Vec<Monitor> {
+        self.services.iter().filter_map(ServiceHandle::monitor).chain(self.monitors.iter().cloned()).collect()
+    }
+
     fn not_ready(&self, of_service: fn(&ServiceHandle) -> Vec<String>) -> Vec<String> {
         let is_starting = self.services.is_empty() && self.consumers.is_empty() && self.relays.is_empty();
         let starting = is_starting.then(|| "process: starting".to_owned());

@@ -95,7 +95,7 @@
 //! | `testing` | [`testing`]: runs a [`Service`] in a test, without a broker |
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
 //! | `console` | [`console`](mod@console): the web console as an axum router |
-//! | `admin` | [`admin`](mod@admin): the audited operations and reports behind the console and the CLI; `console` includes it |
+//! | `admin` | [`admin`](mod@admin): the audited operations and reports behind the console and the CLI; `console` and `endpoints` include it |
 //!
 //! # For implementers
 //!

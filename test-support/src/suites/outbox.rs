@@ -85,6 +85,7 @@ erase! {
     async fn prune(age: Duration, limit: usize) -> Result<usize>;
     async fn backlog() -> Result<Backlog>;
     async fn check_scheduled() -> Result<()>;
+    async fn record_heartbeat(heartbeat: &aftercommit_core::facts::RelayHeartbeat) -> Result<()>;
 }
 
 forward! {

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::StoreArgs;
+use aftercommit::console::PathPrefix;
+
 use super::duration::parse_duration;
-use super::url::SecretUrl;
+use super::{ConnectionArgs, StoreArgs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -13,17 +14,14 @@ Examples:
   aftercommit console --config stock.toml --read-only
   aftercommit console --config stock.toml --listen 0.0.0.0:8740 --credentials users.txt --allow-host console.shop.internal
 
-Without credentials it listens only on loopback, and prints a link with a random token.";
+Without credentials it listens only on loopback, and prints a link with a random token.
+/healthz and /readyz need no credential. With --config, the doctor page also checks the broker.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ConsoleArgs {
-    /// Take the database, the retention and the doctor's checks from this config file of `consume`
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Database URL: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    pub(crate) database: Option<SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     /// The address to listen on (default: 127.0.0.1:8740, or a free port if that is taken). Beyond loopback it needs credentials
     #[arg(long, value_name = "ADDR")]
     pub(crate) listen: Option<String>,
@@ -33,6 +31,9 @@ pub(crate) struct ConsoleArgs {
     /// Also accept requests for this host name, besides localhost and IP addresses (repeatable)
     #[arg(long, value_name = "NAME", value_parser = parse_host)]
     pub(crate) allow_host: Vec<String>,
+    /// Serve the console under this path, such as /ops, for a proxy that does not remove it
+    #[arg(long, value_name = "PATH")]
+    pub(crate) path_prefix: Option<PathPrefix>,
     /// Refuse every change
     #[arg(long)]
     pub(crate) read_only: bool,

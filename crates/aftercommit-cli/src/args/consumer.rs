@@ -1,13 +1,12 @@
 //! The arguments of `consumer`.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use aftercommit::core::ConsumerName;
 use clap::Subcommand;
 
 use super::duration::parse_duration;
-use super::{StoreArgs, url};
+use super::{ConnectionArgs, StoreArgs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -45,15 +44,11 @@ impl ConsumerCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TargetArgs {
-    /// Take the database and the consumer from this config file of `consume`
-    #[arg(long, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// The consumer's database: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    pub(crate) database: Option<url::SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
-    /// The consumer (for `list`, default: all)
+    /// The consumer (default: the config file's, else for `list` all)
     #[arg(long, value_name = "NAME", value_parser = |name: &str| ConsumerName::new(name))]
     pub(crate) consumer: Option<ConsumerName>,
     /// Print one JSON object, also on failure
@@ -71,7 +66,7 @@ pub(crate) struct PauseArgs {
     /// Wait up to this long, such as 2m, until every responsive instance has finished its messages in flight
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     pub(crate) wait: Option<Duration>,
-    /// Accept a name that has neither instances nor inbox records, as before a first deploy
+    /// Accept a name that the database does not know, as before a first deploy
     #[arg(long)]
     pub(crate) force: bool,
 }

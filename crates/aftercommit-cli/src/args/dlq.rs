@@ -1,7 +1,6 @@
 //! The arguments of `dlq`.
 
 use std::num::{NonZeroU32, NonZeroUsize};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use aftercommit::FailureClass;
@@ -13,7 +12,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
-use super::{StoreArgs, url};
+use super::{ConnectionArgs, StoreArgs, url};
 use crate::config::parse_storage;
 use crate::error::CliError;
 
@@ -131,29 +130,22 @@ impl DlqCommand {
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let letters = match self {
-            Self::Letters(command) => command.letters(),
-            Self::Move(args) => return Vec::from_iter(url::DATABASE.note(args.database.as_deref())),
-        };
-        let LettersArgs { config: None, broker, database, .. } = letters else { return Vec::new() };
-        url::BROKER
-            .note(broker.as_deref())
-            .into_iter()
-            .chain(url::DATABASE.note(database.as_deref()))
-            .collect()
+        match self {
+            Self::Letters(command) => {
+                command.letters().connection.notes_with_broker(command.letters().broker.as_deref())
+            }
+            Self::Move(args) => args.connection.notes(),
+        }
     }
 }
 
 /// Selects dead letters.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("database", |arg| arg.help("The consumer's database: `postgres://…`, `mysql://…` or `sqlite:FILE`. For dead letters at a \
+    broker, it has the audit log, and `replay` uses it to skip messages that were already handled [env: AFTERCOMMIT_DATABASE_URL]")))]
 pub(crate) struct LettersArgs {
-    /// A config file of `consume`, which supplies the consumer, the source, the storage and the URLs
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["source", "consumer"])]
-    pub(crate) config: Option<PathBuf>,
-    /// The consumer's database: `postgres://…`, `mysql://…` or `sqlite:FILE`. For dead letters at a broker, `replay` uses it to skip
-    /// messages that were already handled [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    pub(crate) database: Option<url::SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     /// Broker URL, such as `amqp://host:5672` or `sqlqueue:FILE` [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
     pub(crate) broker: Option<url::SecretUrl>,
@@ -161,16 +153,16 @@ pub(crate) struct LettersArgs {
     /// --source and --consumer are given)
     #[arg(long, value_name = "STORAGE", value_parser = parse_storage)]
     pub(crate) failures: Option<FailureStorage>,
-    /// The queue or topic that the consumer reads (default in a database: all)
+    /// The queue or topic that the consumer reads (default: the config file's, else in a database all)
     #[arg(long, value_name = "NAME")]
     pub(crate) source: Option<String>,
-    /// The consumer's name (default in a database: all)
+    /// The consumer's name (default: the config file's, else in a database all)
     #[arg(long, value_name = "NAME")]
     pub(crate) consumer: Option<String>,
     /// In a database: select `retrying`, `waiting` or `early` messages instead of dead letters
     #[arg(long, value_parser = parse_state, default_value = "dead")]
     pub(crate) state: State,
-    /// Only dead letters whose last error, or its cause in `stats`, contains this text, ignoring ASCII case
+    /// Only dead letters whose last error, or its `cause` in `stats --json`, contains this text, ignoring ASCII case
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     error: Option<String>,
     /// Only dead letters with this ordering key
@@ -356,12 +348,11 @@ pub(crate) struct DeadLetterArgs {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct MoveArgs {
-    /// The consumer's database: `postgres://…`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    pub(crate) database: Option<url::SecretUrl>,
-    /// The consumer's name
-    #[arg(long, value_name = "NAME")]
-    pub(crate) consumer: String,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    /// The consumer's name (default: the config file's)
+    #[arg(long, value_name = "NAME", required_unless_present = "config")]
+    pub(crate) consumer: Option<String>,
     /// The queue or topic that it no longer reads
     #[arg(long, value_name = "NAME")]
     pub(crate) source: String,

@@ -8,13 +8,13 @@ use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
-use super::{StoreArgs, url};
+use super::{ConnectionArgs, StoreArgs, url};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
   aftercommit inbox stats --database postgres://app@localhost/shop
-  aftercommit inbox show evt-17 --database sqlite:stock.db
+  aftercommit inbox show --id evt-17 --database sqlite:stock.db
   aftercommit inbox prune --database sqlite:stock.db --older-than 7d --dry-run";
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -22,11 +22,12 @@ Examples:
   aftercommit inbox list --database sqlite:stock.db --consumer billing --newer-than 1h --json";
 const SHOW_EXAMPLES: &str = "\
 Examples:
-  aftercommit inbox show evt-17 --database sqlite:stock.db
-  aftercommit inbox show evt-17 --database sqlite:stock.db --consumer billing --json";
+  aftercommit inbox show --id evt-17 --database sqlite:stock.db
+  aftercommit inbox show --id evt-17 --database sqlite:stock.db --consumer billing --json";
 const STATS_EXAMPLES: &str = "\
 Examples:
-  aftercommit inbox stats --database sqlite:stock.db";
+  aftercommit inbox stats --database sqlite:stock.db
+  aftercommit inbox stats --config stock.toml";
 const PRUNE_EXAMPLES: &str = "\
 Examples:
   aftercommit inbox prune --database sqlite:stock.db --older-than 7d --dry-run
@@ -79,7 +80,7 @@ pub(crate) enum RecordsCommand {
     #[command(after_help = PRUNE_EXAMPLES)]
     Prune(PruneArgs),
     /// Forget a retired source, so that it no longer prevents pruning
-    #[command(after_help = FORGET_EXAMPLES, mut_arg("consumer", |arg| arg.required(true).help("The consumer")))]
+    #[command(after_help = FORGET_EXAMPLES, mut_arg("consumer", |arg| arg.required_unless_present("config").help("The consumer (default: the config file's)")))]
     Forget(ForgetArgs),
 }
 
@@ -105,16 +106,29 @@ impl RecordsCommand {
             Self::Forget(args) => &args.records,
         }
     }
+
+    /// Returns the database's URL, and takes a missing consumer from the config file.
+    pub(crate) fn resolve(&mut self) -> Result<String, CliError> {
+        let records = match self {
+            Self::List(args) => &mut args.records,
+            Self::Show(args) => &mut args.records,
+            Self::Stats(args) => args,
+            Self::Prune(args) => &mut args.records,
+            Self::Forget(args) => &mut args.records,
+        };
+        let (url, config) = records.connection.resolve()?;
+        records.consumer = records.consumer.take().or(config.map(|config| config.first().consumer.clone()));
+        Ok(url)
+    }
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RecordsArgs {
-    /// The consumer's database: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    database: Option<url::SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
-    /// Only this consumer (default: all)
+    /// Only this consumer (default: the config file's, else all)
     #[arg(long, value_name = "NAME", value_parser = |name: &str| ConsumerName::new(name))]
     consumer: Option<ConsumerName>,
     /// Print one JSON object, also on failure
@@ -123,16 +137,8 @@ pub(crate) struct RecordsArgs {
 }
 
 impl RecordsArgs {
-    pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.required(self.database.as_deref(), check_database_url)
-    }
-
     pub(crate) fn consumer(&self) -> Option<&str> {
         self.consumer.as_ref().map(ConsumerName::as_str)
-    }
-
-    pub(super) fn notes(&self) -> Vec<String> {
-        url::DATABASE.note(self.database.as_deref()).into_iter().collect()
     }
 }
 
@@ -180,9 +186,19 @@ pub(crate) struct ListArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ShowArgs {
     /// The message id
-    pub(crate) id: String,
+    #[arg(long, value_name = "ID", required_unless_present = "bare_id")]
+    id: Option<String>,
+    /// The released spelling of `--id`
+    #[arg(value_name = "ID", hide = true, conflicts_with = "id")]
+    bare_id: Option<String>,
     #[command(flatten)]
     pub(crate) records: RecordsArgs,
+}
+
+impl ShowArgs {
+    pub(crate) fn id(&self) -> &str {
+        self.id.as_deref().or(self.bare_id.as_deref()).unwrap_or_default()
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -204,11 +220,10 @@ pub(crate) struct PruneArgs {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("database", |arg| arg.help("The first database, usually the producing service's: `postgres://…`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]")))]
 pub(crate) struct ReconcileArgs {
-    /// The first database, usually the producing service's: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE`
-    /// [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    database: Option<url::SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     /// Read-only query for the first database's keys: one column, and one row for each occurrence
     #[arg(long, value_name = "SQL")]
     pub(crate) keys: String,
@@ -230,13 +245,12 @@ pub(crate) struct ReconcileArgs {
 
 impl ReconcileArgs {
     pub(crate) fn databases(&self) -> Result<[String; 2], CliError> {
-        let first = url::DATABASE.required(self.database.as_deref(), check_database_url)?;
+        let (first, _) = self.connection.resolve()?;
         let second = url::WITH.required(self.with.as_deref(), check_database_url)?;
         Ok([first, second])
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let first = url::DATABASE.note(self.database.as_deref());
-        first.into_iter().chain(url::WITH.note(self.with.as_deref())).collect()
+        self.connection.notes().into_iter().chain(url::WITH.note(self.with.as_deref())).collect()
     }
 }

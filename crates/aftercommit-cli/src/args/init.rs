@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::ConnectionArgs;
 use super::url::SecretUrl;
 
 const EXAMPLES: &str = "\
@@ -15,6 +16,7 @@ Check the result with `aftercommit consume --config FILE --try SAMPLE`. A URL th
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("config", |arg| arg.help("An existing config file whose URLs are used and copied; --output names the new one")))]
 pub(crate) struct InitArgs {
     /// A file with a message's JSON body, or with one on each line
     #[arg(long, value_name = "FILE")]
@@ -25,9 +27,8 @@ pub(crate) struct InitArgs {
     /// Mirror the table, although the sample is a flattened row with nothing that marks it as a change event
     #[arg(long)]
     pub(crate) mirror: bool,
-    /// Database URL [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    pub(crate) database: Option<SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     /// Broker URL to write to the file. The broker is not contacted
     #[arg(long, value_name = "URL")]
     pub(crate) broker: Option<SecretUrl>,

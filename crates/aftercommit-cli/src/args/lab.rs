@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use aftercommit_lab::{Counter, broker_of, database_of};
 use clap::ValueEnum;
 
-use super::url;
+use super::{ConnectionArgs, url};
+use crate::config::choose;
 use crate::error::CliError;
 
 const DEMO_EXAMPLES: &str = "\
@@ -21,6 +22,7 @@ Examples:
 
 /// The arguments that `demo` and `lab` share.
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("database", |arg| arg.help("Database URL. Default: `sqlite:`, a temporary file [env: AFTERCOMMIT_DATABASE_URL]")))]
 pub(crate) struct RunArgs {
     /// Broker URL. Default: `sqlqueue:`, a temporary file; for `lab rabbitmq`, `amqp://guest:guest@127.0.0.1:25472`;
     /// for `lab kafka`, `kafka://127.0.0.1:25492`; for `lab pulsar`,
@@ -28,9 +30,8 @@ pub(crate) struct RunArgs {
     /// `rocketmq://127.0.0.1:25481?nameserver=127.0.0.1:25476` [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
     broker: Option<url::SecretUrl>,
-    /// Database URL. Default: `sqlite:`, a temporary file [env: AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    database: Option<url::SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     /// Print one JSON object instead of log lines, also on failure
     #[arg(long)]
     pub(crate) json: bool,
@@ -39,7 +40,20 @@ pub(crate) struct RunArgs {
 impl RunArgs {
     /// The broker and database URLs. Missing features for both are reported in one error.
     pub(crate) fn urls(&self, kind: Option<Broker>) -> Result<(String, String), CliError> {
-        match (self.broker(kind), self.database()) {
+        let config = self.connection.load()?;
+        let url = |setting, option, default: &str, check: &dyn Fn(&str) -> Result<(), CliError>| {
+            choose(setting, option, config.as_ref(), check)?
+                .map_or_else(|| check(default).map(|()| default.to_owned()), Ok)
+        };
+        let broker =
+            url(url::BROKER, self.broker.as_deref(), kind.unwrap_or(Broker::Sqlqueue).url(), &|url| {
+                kind.map_or(Ok(()), |kind| kind.check_scheme(url))?;
+                Ok(broker_of(url).map(drop)?)
+            });
+        let database = url(url::DATABASE, self.connection.database.as_deref(), "sqlite:", &|url| {
+            Ok(database_of(url).map(drop)?)
+        });
+        match (broker, database) {
             (Err(CliError::NotCompiled(broker)), Err(CliError::NotCompiled(database))) => {
                 Err(CliError::NotCompiled([broker, database].concat()))
             }
@@ -47,23 +61,8 @@ impl RunArgs {
         }
     }
 
-    fn broker(&self, kind: Option<Broker>) -> Result<String, CliError> {
-        let default = kind.unwrap_or(Broker::Sqlqueue).url();
-        url::BROKER.or(self.broker.as_deref(), default)?.checked(|url| {
-            if let Some(kind) = kind {
-                kind.check_scheme(url)?;
-            }
-            broker_of(url).map_err(CliError::from)
-        })
-    }
-
-    fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.or(self.database.as_deref(), "sqlite:")?.checked(database_of)
-    }
-
     pub(super) fn notes(&self) -> Vec<String> {
-        let broker = url::BROKER.note(self.broker.as_deref());
-        broker.into_iter().chain(url::DATABASE.note(self.database.as_deref())).collect()
+        self.connection.notes_with_broker(self.broker.as_deref())
     }
 }
 
@@ -79,7 +78,7 @@ pub(crate) struct DemoArgs {
     #[arg(long, value_enum, default_value_t = Order::CommitFirst)]
     pub(crate) order: Order,
     /// Instead, run a shop with live orders, some of which fail, and serve the web console for it until stopped. It needs no server
-    #[arg(long, conflicts_with_all = ["broker", "database", "json", "seed", "order"])]
+    #[arg(long, conflicts_with_all = ["broker", "config", "database", "json", "seed", "order"])]
     pub(crate) console: bool,
     /// The console's address, as for `console` (default: 127.0.0.1:8740, or a free port if that is taken)
     #[arg(long, value_name = "ADDR", requires = "console")]

@@ -3,17 +3,16 @@
 use std::time::Duration;
 
 use aftercommit::outbox::admin::{Filter, Status};
-use aftercommit_diagnostics::check_database_url;
 use clap::{Subcommand, ValueEnum};
 
 use super::duration::parse_duration;
-use super::{StoreArgs, url};
+use super::{ConnectionArgs, StoreArgs};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
   aftercommit outbox stats --database postgres://app@localhost/shop
-  aftercommit outbox list --database sqlite:shop.db --status failed
+  aftercommit outbox list --config stock.toml --status failed
   aftercommit outbox retry --database sqlite:shop.db --destination orders.events";
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -34,6 +33,10 @@ Examples:
   aftercommit outbox discard --database sqlite:shop.db --id evt-17
   aftercommit outbox discard --database sqlite:shop.db --type order.tested --older-than 30d --dry-run
   aftercommit outbox discard --database sqlite:shop.db --type order.tested --pending";
+const CANCEL_EXAMPLES: &str = "\
+Examples:
+  aftercommit outbox cancel --database sqlite:shop.db --id order-7-expired
+  aftercommit outbox cancel --database sqlite:shop.db --type order.expired --dry-run";
 const STATS_EXAMPLES: &str = "\
 Examples:
   aftercommit outbox stats --database sqlite:shop.db
@@ -48,7 +51,7 @@ pub(crate) struct OutboxArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OutboxCommand {
-    /// List unpublished events, failed ones first
+    /// List unpublished events, failed ones first and scheduled ones last
     #[command(after_help = LIST_EXAMPLES)]
     List(ListArgs),
     /// Show one event with its headers and body
@@ -60,6 +63,9 @@ pub(crate) enum OutboxCommand {
     /// Delete failed events permanently, which unblocks later events of their aggregates
     #[command(after_help = DISCARD_EXAMPLES)]
     Discard(DiscardArgs),
+    /// Delete scheduled events permanently, unless a relay has already moved them to the outbox
+    #[command(after_help = CANCEL_EXAMPLES)]
+    Cancel(ActionArgs),
     /// Count events by destination and status
     #[command(after_help = STATS_EXAMPLES)]
     Stats(StatsArgs),
@@ -72,44 +78,34 @@ impl OutboxCommand {
             Self::Show(args) => &args.events,
             Self::Retry(args) => &args.action.events,
             Self::Discard(args) => &args.action.events,
+            Self::Cancel(args) => &args.events,
             Self::Stats(args) => &args.events,
         }
     }
 
-    /// The filter. Fails if `retry` or `discard` has neither a filter nor `--all`.
+    /// The filter. Fails if a change has neither a filter nor `--all`.
     pub(crate) fn filter(&self) -> Result<Filter, CliError> {
         match self {
             Self::List(args) => Ok(args.filter.filter(args.status.map(Into::into))),
             Self::Stats(args) => Ok(args.filter.filter(args.status.map(Into::into))),
+            Self::Cancel(args) => args.filter(None),
             Self::Show(_) => Ok(Filter::default()),
             Self::Retry(args) => args.action.filter(args.pending.then_some(Status::Pending)),
             Self::Discard(args) => args.action.filter(args.pending.then_some(Status::Pending)),
         }
-    }
-
-    pub(super) fn notes(&self) -> Vec<String> {
-        url::DATABASE.note(self.events().database.as_deref()).into_iter().collect()
     }
 }
 
 /// The arguments that all `outbox` commands share.
 #[derive(Debug, clap::Args)]
 pub(crate) struct EventsArgs {
-    /// The outbox's database: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env:
-    /// AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    database: Option<url::SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
     /// Print one JSON object, also on failure
     #[arg(long)]
     pub(crate) json: bool,
-}
-
-impl EventsArgs {
-    pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.required(self.database.as_deref(), check_database_url)
-    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -180,7 +176,7 @@ pub(crate) struct ListArgs {
     /// Only events in this status (default: all but published)
     #[arg(long, value_enum)]
     status: Option<StatusName>,
-    /// List the scheduled events instead, soonest first
+    /// Only scheduled events, soonest first
     #[arg(long, conflicts_with = "status")]
     pub(crate) scheduled: bool,
     /// Maximum number of events to list
@@ -211,7 +207,7 @@ pub(crate) struct StatsArgs {
     status: Option<StatusName>,
 }
 
-/// The arguments that `retry` and `discard` share.
+/// The arguments that `retry`, `discard` and `cancel` share.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ActionArgs {
     #[command(flatten)]

@@ -6,16 +6,17 @@ mod tuning;
 use std::time::Duration;
 
 use aftercommit::outbox::{Order, Orders, OutboxStore, Relay};
-use aftercommit_diagnostics::{check_broker_url, check_database_url};
 
 use self::consumers::Consumers;
 use self::tuning::Tuning;
 use super::duration::parse_duration;
-use super::{ServiceArgs, StoreArgs, url};
+use super::{ConnectionArgs, ServiceArgs, StoreArgs, url};
+use crate::config::{broker_url, missing_url, required_database_url};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
 Examples:
+  aftercommit relay --config stock.toml
   aftercommit relay --database postgres://app@localhost/shop --broker amqp://guest:guest@localhost:5672
   aftercommit relay --database sqlite:shop.db --broker kafka://localhost:9092 --order partition --order metrics=none
   aftercommit relay --database sqlite:shop.db --broker amqp://guest:guest@localhost:5672 --allow-unroutable-type order.noted
@@ -23,7 +24,7 @@ Examples:
     --consumer inventory-service --source inventory.orders --binding orders.events/order.created --failures database \
     --consumer shipping --source shipping --binding orders.events/order.paid --failures database
 
-A relay creates no queue; it waits until each required consumer has declared its own.
+A relay creates no queue; it waits until each required consumer has declared its own. --config supplies only the URLs.
 Any number of relays may run on one outbox. SIGTERM and Ctrl-C shut the relay down gracefully.";
 
 #[derive(Debug, clap::Args)]
@@ -32,10 +33,8 @@ pub(crate) struct RelayArgs {
     /// URL of the broker to publish to [env: AFTERCOMMIT_BROKER_URL]
     #[arg(long, value_name = "URL")]
     broker: Option<url::SecretUrl>,
-    /// The outbox's database: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env:
-    /// AFTERCOMMIT_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    database: Option<url::SecretUrl>,
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
     /// Publish order within an aggregate: `strict` (default), `partition` or `none`. Except with `none`, events without a
@@ -85,17 +84,16 @@ impl RelayArgs {
             .keep_published(Some(self.keep_published)))
     }
 
-    pub(crate) fn broker(&self) -> Result<String, CliError> {
-        url::BROKER.required(self.broker.as_deref(), check_broker_url)
-    }
-
-    pub(crate) fn database(&self) -> Result<String, CliError> {
-        url::DATABASE.required(self.database.as_deref(), check_database_url)
+    /// The URLs of the broker and the database.
+    pub(crate) fn urls(&self) -> Result<(String, String), CliError> {
+        let config = self.connection.load()?;
+        let broker =
+            broker_url(self.broker.as_deref(), config.as_ref())?.ok_or_else(|| missing_url("broker"))?;
+        Ok((broker, required_database_url(self.connection.database.as_deref(), config.as_ref())?))
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
-        let broker = url::BROKER.note(self.broker.as_deref());
-        broker.into_iter().chain(url::DATABASE.note(self.database.as_deref())).collect()
+        self.connection.notes_with_broker(self.broker.as_deref())
     }
 }
 

@@ -38,6 +38,26 @@ fn help_examples_parse() {
 }
 
 #[test]
+fn commands_share_their_options_for_config_files_and_ids() {
+    let (mut commands, mut seen) = (vec![Args::command()], 0);
+    while let Some(command) = commands.pop() {
+        let name = command.get_name();
+        let option = |long| command.get_arguments().find(|it| it.get_long() == Some(long));
+        for url in ["broker", "database"].into_iter().filter_map(option) {
+            let config = option("config").unwrap_or_else(|| panic!("{name} lacks --config"));
+            let excludes = |a, b| command.get_arg_conflicts_with(a).contains(&b);
+            assert!(!url.is_required_set() && !excludes(url, config) && !excludes(config, url), "{name}");
+            seen += 1;
+        }
+        for id in command.get_positionals().filter(|it| it.get_id().as_str().ends_with("id")) {
+            assert!(id.is_hide_set() && option("id").is_some(), "{name} must take its id as --id");
+        }
+        commands.extend(command.get_subcommands().cloned());
+    }
+    assert!(seen >= 45, "{seen}");
+}
+
+#[test]
 fn debug_output_hides_url_passwords() {
     let words =
         ["aftercommit", "demo", "--broker", "amqp://u:secret@h", "--database", "postgres://u:secret@h"];

@@ -33,7 +33,7 @@ impl std::fmt::Debug for SecretUrl {
 }
 
 /// An option and the environment variable that it falls back to.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UrlSetting {
     option: &'static str,
     variable: &'static str,
@@ -65,11 +65,6 @@ impl UrlSetting {
         let url = url.into_string();
         let url = url.map_err(|_| CliError::Usage(format!("{} is not valid UTF-8", self.variable)))?;
         Ok(Some(UrlArg { url, name: self.variable }))
-    }
-
-    pub(crate) fn or(self, option: Option<&str>, default: &str) -> Result<UrlArg, CliError> {
-        let given = self.given(option)?;
-        Ok(given.unwrap_or_else(|| UrlArg { url: default.to_owned(), name: self.option }))
     }
 
     /// A note for error reports if the URL comes from the variable.

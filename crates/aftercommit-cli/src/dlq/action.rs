@@ -62,8 +62,7 @@ impl Job<'_> {
             Action::Replay(if_handled) => Bulk::replay().if_handled(if_handled),
             Action::Discard => Bulk::discard(),
         };
-        let bulk =
-            args.rate.into_iter().fold(bulk, Bulk::rate).dry_run(args.dry_run).stop_on(target.stop.clone());
+        let bulk = args.rate.into_iter().fold(bulk, Bulk::rate).dry_run(args.dry_run);
         let mut report = Report::new(args, target, action);
         let ran = if target.is_database {
             let run = async |admin: Admin| {
@@ -71,7 +70,7 @@ impl Job<'_> {
             };
             target.with_admin(Purpose::Operator, run).await?
         } else {
-            self.run_at_broker(&filter, &bulk, |letter, outcome, summary| {
+            self.run_at_broker(&filter, bulk, |letter, outcome, summary| {
                 report.record(letter, outcome, summary)
             })
             .await?
@@ -115,7 +114,7 @@ impl Job<'_> {
         let recording = self.record(admin, &query, FailureStorage::Database).await?;
         let progress =
             counting(&recording, |letter, outcome, summary| report.record(letter, outcome, summary));
-        Ok(recording.run(admin.failures().run(&query, &bulk, progress)).await)
+        Ok(recording.run(admin.failures().run(&query, &recording.attach(bulk), progress)).await)
     }
 
     async fn record(
@@ -140,7 +139,7 @@ impl Job<'_> {
     async fn run_at_broker(
         &self,
         filter: &Filter,
-        bulk: &Bulk,
+        bulk: Bulk,
         progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<Result<Summary, Incomplete>, CliError> {
         let (target, is_replay) = (self.target, self.action != Action::Discard);
@@ -157,8 +156,12 @@ impl Job<'_> {
         }
         let database = match inbox::attach(&mut letters, target).await {
             // A discard needs no database, and the variable may be set for other commands.
-            Err(error) if !is_replay && target.args.database.is_none() && !target.stop.is_cancelled() => {
-                output::err(format!("not removing attempts and leases from the inbox: {error}"));
+            Err(error)
+                if !is_replay && target.args.connection.database.is_none() && !target.stop.is_cancelled() =>
+            {
+                output::err(format!(
+                    "not recording this change in the audit log, and not removing attempts and leases from the inbox: {error}"
+                ));
                 None
             }
             attached => attached?,
@@ -172,7 +175,9 @@ impl Job<'_> {
                 None => Recording::disabled(target.stop.clone()),
             };
             match target.wait_for_broker(async { letters.take(filter).await.map_err(failed) }).await {
-                Ok(taking) => Ok(recording.run(taking.run(bulk, counting(&recording, progress))).await),
+                Ok(taking) => Ok(recording
+                    .run(taking.run(&recording.attach(bulk), counting(&recording, progress)))
+                    .await),
                 Err(error) => recording.run(async { Err(error) }).await,
             }
         }

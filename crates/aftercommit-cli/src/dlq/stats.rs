@@ -52,7 +52,7 @@ pub(super) async fn run(args: &StatsArgs, target: &Target<'_>) -> Result<u8, Cli
 
 fn print(Stats { causes, backlogs, .. }: &Stats) {
     let cause = |it: &Cause| {
-        let text = it.cause.as_deref().map(|text| readable(text, 2 * MAX_CELL));
+        let text = it.example.as_deref().or(it.cause.as_deref()).map(|text| readable(text, 2 * MAX_CELL));
         [
             it.consumer.clone(),
             it.count.to_string(),
@@ -66,7 +66,7 @@ fn print(Stats { causes, backlogs, .. }: &Stats) {
         [it.consumer.clone(), it.source.clone(), waiting, retrying, early, format!("{}s", it.overdue_seconds)]
     };
     let tables = [
-        aligned(["CONSUMER", "COUNT", "CLASS", "LAST FAILED", "CAUSE"], causes.iter().map(cause)),
+        aligned(["CONSUMER", "COUNT", "CLASS", "LAST FAILED", "EXAMPLE"], causes.iter().map(cause)),
         aligned(
             ["CONSUMER", "SOURCE", "WAITING", "RETRYING", "EARLY", "OVERDUE"],
             backlogs.iter().map(backlog),

@@ -13,7 +13,7 @@ use super::action::select;
 use super::target::{LABEL, Target};
 use super::{PROGRESS_INTERVAL, RETRY_ADVICE, store_failed, unread};
 use crate::args::{DeadLetterArgs, MoveArgs};
-use crate::config::required_database_url;
+use crate::consumer::known;
 use crate::database::{Database, Purpose};
 use crate::error::CliError;
 use crate::interrupt::unless_stopped;
@@ -48,7 +48,10 @@ pub(super) async fn dead_letter(args: &DeadLetterArgs, target: &Target<'_>) -> R
 pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> Result<u8, CliError> {
     const MISSING: &str =
         "this consumer has no stored message from that source; check --consumer and --source";
-    let (consumer, source) = (args.consumer.as_str(), args.source.as_str());
+    let (url, config) = args.connection.resolve()?;
+    let consumer =
+        args.consumer.as_deref().or(config.as_ref().map(|config| config.first().consumer.as_str()));
+    let (consumer, source) = (consumer.unwrap_or_default(), args.source.as_str());
     let (from, to) =
         (Subscription::new(consumer, source)?, Subscription::new(consumer, args.to.as_str())?.source);
     if source == to {
@@ -56,11 +59,11 @@ pub(super) async fn move_messages(args: &MoveArgs, stop: &CancellationToken) -> 
             "--source and --to are the same; pass the new source as --to".to_owned(),
         ));
     }
-    let url = required_database_url(args.database.as_deref(), None)?;
     let open = Database::open_for(Purpose::Operator, &url, &args.store, LABEL);
     let database = unless_stopped(stop, "the database", open).await?;
     let code = async {
         let (admin, mut total) = (database.admin()?, Total::new("moved", "moved", args.json));
+        known::warn(&admin, Some(consumer), stop).await?;
         let recording = audit::record(&admin, &Operation::Move(consumer, source, &to), false, stop).await?;
         let moved = async {
             admin.move_messages(&from, &to, recording, |count| total.set(count)).await?;

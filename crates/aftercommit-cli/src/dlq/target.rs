@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::args::{LettersArgs, url};
 use crate::config::{Config, broker_url, database_url};
+use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel, Purpose, require_queue_file};
 use crate::error::CliError;
 use crate::interrupt::unless_stopped;
@@ -27,8 +28,7 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub(super) fn new(args: &'a LettersArgs, stop: &'a CancellationToken) -> Result<Self, CliError> {
-        let config =
-            args.config.as_deref().map(|path| Config::load(path, args.database.as_deref())).transpose()?;
+        let config = args.connection.load()?;
         let is_database =
             if let Some(storage) = args.failures.or_else(|| Some(config.as_ref()?.first().failures)) {
                 storage == FailureStorage::Database
@@ -36,7 +36,7 @@ impl<'a> Target<'a> {
                 // With all that the broker needs, --database only names the inbox.
                 let is_named = args.consumer.is_some() && args.source.is_some();
                 let has_broker = args.broker.is_some() || (is_named && url::BROKER.given(None)?.is_some());
-                !has_broker && url::DATABASE.given(args.database.as_deref())?.is_some()
+                !has_broker && url::DATABASE.given(args.connection.database.as_deref())?.is_some()
             };
         Ok(Self { args, stop, is_database, config })
     }
@@ -70,12 +70,15 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn database_url(&self) -> Result<Option<String>, CliError> {
-        database_url(self.args.database.as_deref(), self.config.as_ref())
+        database_url(self.args.connection.database.as_deref(), self.config.as_ref())
     }
 
     pub(super) async fn open_database(&self, purpose: Purpose) -> Result<Database, CliError> {
         let url = self.database_url()?.ok_or_else(|| crate::config::missing_url("database"))?;
-        self.wait_for_database(Database::open_for(purpose, &url, &self.args.store, LABEL)).await
+        let database =
+            self.wait_for_database(Database::open_for(purpose, &url, &self.args.store, LABEL)).await?;
+        known::warn(&database.admin()?, self.consumer(), self.stop).await?;
+        Ok(database)
     }
 
     /// Opens the database for one operation.

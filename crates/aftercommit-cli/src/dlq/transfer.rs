@@ -48,7 +48,7 @@ pub(super) async fn export(args: &TransferArgs, target: &Target<'_>) -> Result<u
 }
 
 pub(super) async fn import(args: &TransferArgs, target: &Target<'_>) -> Result<u8, CliError> {
-    if args.letters.config.is_some() && !target.is_database {
+    if args.letters.connection.config.is_some() && !target.is_database {
         let what = "this consumer keeps its failures at the broker, and would not handle imported ones; set failures = \"database\" in its config file first";
         return Err(CliError::Usage(what.to_owned()));
     }

@@ -5,6 +5,7 @@ use aftercommit::core::{Finding, Severity};
 
 use super::Subject;
 use crate::consume::check_statements;
+use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel, Purpose, with_store};
 use crate::error::CliError;
 
@@ -50,6 +51,9 @@ async fn findings(database: &Database, subject: &Subject) -> Result<Vec<Finding>
             findings = findings.into_iter().map(accepted).collect();
         }
         findings.push(Finding::unchecked("failover", what, fix));
+    }
+    if let Some(named) = subject.subscriptions.first().filter(|_| subject.config.is_none()) {
+        known::warn(&admin, Some(named.consumer.as_str()), &Default::default()).await?;
     }
     findings.extend(admin.check_tables(uses).await);
     if subject.config.as_ref().is_some_and(|config| !config.mirrors.is_empty())

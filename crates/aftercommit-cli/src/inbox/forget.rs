@@ -2,6 +2,7 @@
 
 use aftercommit::admin::{Admin, Operation};
 use aftercommit::core::ConsumerName;
+use aftercommit::inbox::control::InstanceState;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
@@ -18,13 +19,22 @@ pub(super) async fn run(args: &ForgetArgs, admin: &Admin, stop: &CancellationTok
     let [name, source] = [consumer.as_str(), &args.source].map(printable);
     // After a move to another broker, the same name is both retired and in use.
     let mut selected = Vec::from_iter(sources.iter().filter(|it| it.source == args.source));
-    if selected.is_empty() {
+    // An instance that has reported no progress is still known by its heartbeats.
+    let reports = admin.reports().await.map_err(failed)?;
+    let is_own = |name: &str, source: &str| name == consumer.as_str() && source == args.source;
+    let instances =
+        Vec::from_iter(reports.instances.iter().flatten().filter(|it| is_own(&it.consumer, &it.source)));
+    let has_heartbeats =
+        !instances.is_empty() || reports.activity.iter().flatten().any(|it| is_own(&it.consumer, &it.source));
+    let is_running = instances.iter().any(|it| it.state != InstanceState::Unresponsive);
+    let is_in_use = is_running || selected.iter().any(|it| it.is_active);
+    if selected.is_empty() && !has_heartbeats {
         return Err(CliError::Usage(format!(
             "consumer {name} has no source {source}; `inbox stats` lists its sources"
         )));
     }
     selected.retain(|it| args.force || !it.is_active);
-    if selected.is_empty() {
+    if selected.is_empty() && is_in_use && !args.force {
         let advice = "stop its instances first; if they were killed or have just stopped, pass --force";
         return Err(CliError::failed(
             format!("an instance of {name} may still be consuming {source}"),
@@ -38,6 +48,19 @@ pub(super) async fn run(args: &ForgetArgs, admin: &Admin, stop: &CancellationTok
             store.forget(&consumer, &it.broker, &it.source).await.map_err(failed)?;
             recording.add_changed(1);
         }
+        if let Some(facts) = admin.control().facts().filter(|_| has_heartbeats && (args.force || !is_in_use))
+        {
+            match facts.forget_source(&consumer, &args.source).await {
+                // Pruning does not depend on it, and a role may have only the privileges for that.
+                Err(error) if !error.is_retryable() && !selected.is_empty() => {
+                    output::err(format!(
+                        "`aftercommit status` will still report this source: {}",
+                        failed(error)
+                    ));
+                }
+                result => result.map_err(failed)?,
+            }
+        }
         Ok::<_, CliError>(())
     };
     recording.run(forget).await?;
@@ -45,7 +68,8 @@ pub(super) async fn run(args: &ForgetArgs, admin: &Admin, stop: &CancellationTok
     if args.records.json {
         output::out(json!({ "consumer": consumer.as_str(), "source": args.source, "brokers": brokers }));
     } else {
-        output::out(format!("{name}: forgot {source} on {}", brokers.join(" and ")));
+        let on = if brokers.is_empty() { "" } else { " on " };
+        output::out(format!("{name}: forgot {source}{on}{}", brokers.join(" and ")));
     }
     Ok(exit::OK)
 }

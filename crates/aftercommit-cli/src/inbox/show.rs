@@ -16,7 +16,7 @@ use crate::table::{at, printable};
 use crate::{exit, output};
 
 pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken) -> Result<u8, CliError> {
-    let (consumer, id) = (args.records.consumer(), &args.id);
+    let (consumer, id) = (args.records.consumer(), args.id());
     let stored = async {
         match admin.failures().exists().await {
             Ok(true) => admin.stored_messages(consumer, id).await.map(|rows| (Some(rows), None)),
@@ -35,7 +35,7 @@ pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken
         ));
     }
     let has_read_rows = rows.is_some();
-    let messages = combine(entries, rows.unwrap_or_default(), &args.id);
+    let messages = combine(entries, rows.unwrap_or_default(), args.id());
     if messages.is_empty() {
         const NOT_FOUND: &str = "message not found in the inbox";
         let unread = if has_read_rows {
@@ -44,7 +44,7 @@ pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken
             "; inbox_failures is missing or not readable, and was not searched"
         };
         let causes = format!(
-            "it was not handled yet, was discarded or pruned (`aftercommit inbox stats`), or is an old dead letter at the broker (`aftercommit dlq show`){unread}"
+            "it was not handled yet, was discarded (`aftercommit audit --id ID`) or pruned (`aftercommit inbox stats`), or is an old dead letter at the broker (`aftercommit dlq show`){unread}"
         );
         output::err(format!("{NOT_FOUND}: {causes}"));
         if args.records.json {

@@ -112,7 +112,7 @@ source = {source}
 {}
 ",
         url("broker", args.broker.as_deref()),
-        url("database", args.database.as_deref()),
+        url("database", args.connection.database.as_deref()),
     )
 }
 

@@ -43,7 +43,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
 pub(crate) struct Maintenance<S> {
     store: S,
     mirror: Mirror,
-    scope: Scope,
+    pub(crate) scope: Scope,
     pub(crate) signal: Signal,
 }
 

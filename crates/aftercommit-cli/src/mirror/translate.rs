@@ -62,9 +62,9 @@ impl<'a> Translator<'a> {
     pub(super) fn action(self, event: &Event) -> Result<Action, MirrorError> {
         let message_key = event.key.as_deref().unwrap_or_default();
         let (changes, old, new) = match event.operation {
+            Operation::Other => return Ok(Action::NONE),
             _ if self.mirror.skips(event) => return Ok(Action::NONE),
             Operation::Truncate => return Ok(Action::Truncate),
-            Operation::Other => return Ok(Action::NONE),
             Operation::Delete | Operation::Tombstone => {
                 self.check_key(message_key)?;
                 let key = self.deleted_key(event)?;

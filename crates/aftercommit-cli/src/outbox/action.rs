@@ -1,16 +1,17 @@
-//! `outbox retry` and `outbox discard`.
+//! `outbox retry`, `discard` and `cancel`.
 
 use aftercommit::admin::{Admin, EventAction, Operation};
-use aftercommit::outbox::admin::{Batch, Entry, Filter, Status};
+use aftercommit::outbox::admin::{Batch, Filter, Status};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use super::report::Report;
+use super::scheduled::{Found, find};
 use super::{NOT_FOUND, failed};
 use crate::args::outbox::ActionArgs;
-use crate::audit;
 use crate::error::CliError;
 use crate::table::{or_dash, to_the_second};
+use crate::{audit, shell};
 
 pub(super) async fn run(
     action: EventAction,
@@ -20,7 +21,7 @@ pub(super) async fn run(
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
     let mut report =
-        Report::new(args, if action == EventAction::Retry { action } else { EventAction::Discard });
+        Report::new(args, if action == EventAction::DiscardPending { EventAction::Discard } else { action });
     let mut pending = filter.clone();
     pending.status = Some(Status::Pending);
     let recording = audit::record(admin, &Operation::Events(action, &filter), args.dry_run, stop).await?;
@@ -32,7 +33,7 @@ pub(super) async fn run(
         .and_then(|is_complete| if is_complete { Ok(()) } else { Err(CliError::Interrupted) });
     let skip_reason = match &args.filter.id {
         Some(id) if done.is_ok() && report.is_empty() => {
-            Some(reason(admin.outbox().show(id).await.map_err(failed)?))
+            Some(reason(action, args, find(admin.outbox(), id).await.map_err(failed)?))
         }
         _ => None,
     };
@@ -45,9 +46,19 @@ pub(super) async fn run(
 }
 
 /// Why the event named by `--id` was not changed.
-fn reason<T>(found: Option<(Entry, T)>) -> String {
-    let Some((entry, _)) = found else { return NOT_FOUND.to_owned() };
+fn reason(action: EventAction, args: &ActionArgs, found: Option<Found>) -> String {
+    let Some(Found { entry, is_scheduled, .. }) = found else { return NOT_FOUND.to_owned() };
+    let command = |verb| shell::outbox(&args.events.store, verb);
     match entry.status {
+        _ if is_scheduled && action != EventAction::Cancel => format!(
+            "the event is scheduled for {}; {} deletes it",
+            or_dash(to_the_second(entry.next_attempt_at)),
+            command("cancel")
+        ),
+        Status::Pending | Status::Failed if !is_scheduled && action == EventAction::Cancel => format!(
+            "the event is already in the outbox; {} deletes it until a relay claims it",
+            command("discard")
+        ),
         Status::Published => {
             format!("the event was already published at {}", or_dash(to_the_second(entry.published_at)))
         }

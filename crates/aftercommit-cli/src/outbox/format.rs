@@ -20,19 +20,24 @@ pub(super) fn label(entry: &Entry) -> String {
     format!("{} ({})", field(&entry.id), or_dash(optional(entry.event_type.as_ref())))
 }
 
-pub(super) fn table(entries: &[Entry]) -> Vec<String> {
-    let row = |entry: &Entry| {
+/// The library reports a scheduled event as pending.
+pub(super) fn status(status: Status, is_scheduled: bool) -> String {
+    if is_scheduled { "scheduled" } else { status.as_str() }.to_owned()
+}
+
+pub(super) fn table(entries: &[Entry], scheduled: &[Entry]) -> Vec<String> {
+    let row = |entry: &Entry, is_scheduled| {
         [
             field(&entry.id),
             or_dash(entry.event_type.as_deref().map(short)),
             destination(entry),
-            entry.status.as_str().to_owned(),
+            status(entry.status, is_scheduled),
             entry.attempts.to_string(),
             or_dash(to_the_second(entry.occurred_at)),
             detail(entry),
         ]
     };
-    aligned(HEAD, entries.iter().map(row))
+    aligned(HEAD, entries.iter().map(|it| row(it, false)).chain(scheduled.iter().map(|it| row(it, true))))
 }
 
 /// Truncates for a table cell; `show` prints the full text.
@@ -72,11 +77,11 @@ fn detail(entry: &Entry) -> String {
 }
 
 /// The labelled fields that have a value.
-pub(super) fn fields(entry: &Entry) -> Vec<(&'static str, String)> {
+pub(super) fn fields(entry: &Entry, is_scheduled: bool) -> Vec<(&'static str, String)> {
     let found = [
         ("event id", Some(field(&entry.id))),
         ("event type", optional(entry.event_type.as_ref())),
-        ("status", Some(entry.status.as_str().to_owned())),
+        ("status", Some(status(entry.status, is_scheduled))),
         ("last error", entry.last_error.clone()),
         ("attempts", Some(entry.attempts.to_string())),
         ("claims", Some(entry.claims.to_string())),

@@ -1,10 +1,11 @@
 //! `outbox list`, `outbox show` and `outbox stats`.
 
 use aftercommit::outbox::OutboxAdmin;
-use aftercommit::outbox::admin::{Filter, Group, Status};
+use aftercommit::outbox::admin::{Entry, Filter, Group, Status};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
+use super::scheduled::{Found, find, optional};
 use super::{NOT_FOUND, failed, format, unless_stopped};
 use crate::args::format_age;
 use crate::args::outbox::{ListArgs, ShowArgs, StatsArgs};
@@ -23,18 +24,31 @@ pub(super) async fn list(
     let list = if args.scheduled { outbox.list_scheduled(filter, limit) } else { outbox.list(filter, limit) };
     let query = async { list.await.map_err(failed) };
     let mut entries = unless_stopped(stop, query).await?;
-    let is_truncated = entries.len() > args.limit;
-    entries.truncate(args.limit);
+    let end = truncate(&mut entries, args.limit);
+    let (room, mut scheduled) = (args.limit - entries.len(), Some(Vec::new()));
+    if !args.scheduled && filter.status.is_none() {
+        let query = outbox.list_scheduled(filter, room.saturating_add(1));
+        scheduled = unless_stopped(stop, async { Ok(optional(query).await) }).await?;
+    }
+    let scheduled_end = scheduled.as_mut().and_then(|scheduled| truncate(scheduled, room));
     if args.events.json {
-        let all: Vec<_> = entries.iter().map(format::object).collect();
-        output::out(json!({ "events": all, "end": is_truncated.then_some("limit") }));
+        // Separate keys, because a script may discard the `events`, or wait until there are none.
+        let objects = |entries: &[Entry]| Value::from_iter(entries.iter().map(format::object));
+        output::out(json!({
+            "events": objects(&entries),
+            "end": end,
+            "scheduledEvents": scheduled.as_deref().map(objects),
+            "scheduledEnd": scheduled_end,
+        }));
         return Ok(exit::OK);
     }
-    if !entries.is_empty() {
-        format::table(&entries).iter().for_each(output::out);
+    let scheduled = if args.scheduled { std::mem::take(&mut entries) } else { scheduled.unwrap_or_default() };
+    let (count, is_truncated) = (entries.len() + scheduled.len(), end.or(scheduled_end).is_some());
+    if count > 0 {
+        format::table(&entries, &scheduled).iter().for_each(output::out);
     }
     let end = if is_truncated { "; stopped at the limit (--limit)" } else { "" };
-    output::err(format!("{}{end}", summary(entries.len(), is_truncated || args.scheduled, filter)));
+    output::err(format!("{}{end}", summary(count, is_truncated || args.scheduled, filter)));
     if entries.iter().any(|entry| entry.status == Status::Failed) {
         let store = &args.events.store;
         let (retry, discard) = (shell::outbox(store, "retry"), shell::outbox(store, "discard"));
@@ -43,6 +57,13 @@ pub(super) async fn list(
         ));
     }
     Ok(exit::OK)
+}
+
+/// Returns why the list ends, if there were more.
+fn truncate(entries: &mut Vec<Entry>, limit: usize) -> Option<&'static str> {
+    let end = (entries.len() > limit).then_some("limit");
+    entries.truncate(limit);
+    end
 }
 
 fn summary(events: usize, is_partial: bool, filter: &Filter) -> String {
@@ -60,10 +81,10 @@ pub(super) async fn show(
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
-    let query = async { outbox.show(&args.id).await.map_err(failed) };
-    let Some((entry, message)) = unless_stopped(stop, query).await? else {
-        const CAUSES: &str = "it may be scheduled (see `outbox list --scheduled`), or published and deleted after its retention, or its transaction \
-             was rolled back";
+    let query = async { find(outbox, &args.id).await.map_err(failed) };
+    let Some(Found { entry, message, is_scheduled }) = unless_stopped(stop, query).await? else {
+        const CAUSES: &str = "it was published and deleted after its retention, or discarded or cancelled (see `aftercommit audit --id ID`), \
+             or its transaction was rolled back";
         output::err(format!("{NOT_FOUND}: {CAUSES}"));
         if args.events.json {
             output::out(exit::error_object(NOT_FOUND, Some(CAUSES), exit::FAILED));
@@ -74,10 +95,11 @@ pub(super) async fn show(
         message::raw(&message);
     } else if args.events.json {
         let mut object = format::object(&entry);
+        object["scheduled"] = is_scheduled.into();
         message::add(&message, |_| true, &mut object);
         output::out(object);
     } else {
-        message::print(format::fields(&entry), &message, |_| true);
+        message::print(format::fields(&entry, is_scheduled), &message, |_| true);
     }
     Ok(exit::OK)
 }
@@ -89,26 +111,35 @@ pub(super) async fn stats(
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
     let groups = unless_stopped(stop, async { outbox.stats(filter).await.map_err(failed) }).await?;
+    let scheduled = match filter.status {
+        Some(_) => Some(Vec::new()),
+        None => unless_stopped(stop, async { Ok(optional(outbox.scheduled_stats(filter)).await) }).await?,
+    };
     if args.events.json {
-        output::out(json!({ "groups": groups.iter().map(object).collect::<Vec<_>>() }));
+        let objects = |groups: &[Group]| Value::from_iter(groups.iter().map(object));
+        output::out(
+            json!({ "groups": objects(&groups), "scheduledGroups": scheduled.as_deref().map(objects) }),
+        );
         return Ok(exit::OK);
     }
-    if groups.is_empty() {
+    let scheduled = scheduled.unwrap_or_default();
+    if groups.is_empty() && scheduled.is_empty() {
         output::err(summary(0, false, filter));
         return Ok(exit::OK);
     }
     let head = ["DESTINATION", "STATUS", "EVENTS", "OLDEST", "MAX ATTEMPTS", "AGGREGATES BEHIND"];
-    let row = |group: &Group| {
+    let row = |group: &Group, is_scheduled| {
         [
             format::destination_name(&group.destination),
-            group.status.as_str().to_owned(),
+            format::status(group.status, is_scheduled),
             group.events.to_string(),
             format_age(group.oldest),
             group.attempts.to_string(),
             group.holds_up.to_string(),
         ]
     };
-    aligned(head, groups.iter().map(row)).iter().for_each(output::out);
+    let rows = groups.iter().map(|it| row(it, false)).chain(scheduled.iter().map(|it| row(it, true)));
+    aligned(head, rows).iter().for_each(output::out);
     if groups.iter().any(|group| group.status == Status::Failed) {
         let list = shell::outbox(&args.events.store, "list --status failed");
         output::err(format!("{list} shows the errors"));

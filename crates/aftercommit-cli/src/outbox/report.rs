@@ -1,4 +1,4 @@
-//! Reports the progress and result of `outbox retry` and `outbox discard`.
+//! Reports the progress and result of `outbox retry`, `discard` and `cancel`.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ pub(super) struct Report<'a> {
     args: &'a ActionArgs,
     action: EventAction,
     done: usize,
-    /// For `--json`: the events that were discarded, or that a dry run selected.
+    /// For `--json`: the events that were deleted, or that a dry run selected.
     events: Vec<Value>,
     /// The ids of the events that a discard moved to the front of their aggregates.
     unblocked: HashSet<String>,
@@ -64,7 +64,7 @@ impl<'a> Report<'a> {
         if let (EventAction::Discard, true, Some(next)) = (self.action, is_first, &entry.holds_up) {
             self.unblocked.insert(next.clone());
         }
-        if self.args.dry_run || self.action == EventAction::Discard {
+        if self.args.dry_run || self.action != EventAction::Retry {
             self.record(entry);
         }
         if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
@@ -83,10 +83,10 @@ impl<'a> Report<'a> {
 
     /// The verbs for a real run and for a dry run.
     const fn verbs(&self) -> (&'static str, &'static str) {
-        if matches!(self.action, EventAction::Retry) {
-            ("retried", "would retry")
-        } else {
-            ("discarded", "would discard")
+        match self.action {
+            EventAction::Retry => ("retried", "would retry"),
+            EventAction::Cancel => ("cancelled", "would cancel"),
+            _ => ("discarded", "would discard"),
         }
     }
 

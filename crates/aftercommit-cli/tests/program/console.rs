@@ -7,12 +7,18 @@ mod flow;
 #[macro_use]
 mod pages;
 mod repairs;
+#[cfg(feature = "postgres")]
+mod round_trips;
+mod selections;
+#[cfg(feature = "endpoints")]
+mod status;
 mod webdriver;
 
 use std::fs::{self, File};
 
 use serde_json::json;
 
+use self::pages::migrated;
 use crate::job::Job;
 use crate::run::Home;
 use crate::service::{Service, until};

@@ -14,6 +14,17 @@
     allow(dead_code, unused_imports, reason = "with fewer features there are fewer tests")
 )]
 
+#[cfg(all(
+    feature = "config",
+    feature = "endpoints",
+    feature = "kafka",
+    feature = "postgres",
+    feature = "sqlite",
+    feature = "sqlqueue"
+))]
+mod alerts;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod audit;
 #[cfg(all(feature = "config", feature = "postgres", feature = "sqlqueue", feature = "sqlite"))]
 mod batches;
 #[cfg(all(feature = "config", feature = "otel", feature = "sqlqueue", feature = "sqlite"))]
@@ -86,6 +97,8 @@ mod mirror_values;
     feature = "sqlite"
 ))]
 mod mysql;
+#[cfg(all(feature = "config", feature = "sqlqueue", feature = "sqlite"))]
+mod operators;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "sqlqueue", feature = "sqlite"))]
 mod order;
 #[cfg(all(feature = "config", feature = "endpoints", feature = "rabbitmq", feature = "postgres"))]

@@ -78,6 +78,9 @@ fn conflict_with_a_foreign_row_survives_a_restart_and_clears_without_traffic() {
     until_readiness(&mut mirror, 503, "the row (1) of");
     let (_, metrics) = get(&mirror.address(), "/metrics");
     assert!(metrics.contains("aftercommit_mirror_deferred_rows{consumer=\"c\",source=\"s\"} 1"), "{metrics}");
+    mirror.until("doctor", |_| {
+        job.home.run(&["doctor", "--config", "c.toml"]).out.contains("a change is deferred")
+    });
     job.rows("DELETE FROM t WHERE id = 9");
     until_readiness(&mut mirror, 200, "");
     assert_eq!(rows(&job, "email"), ["1a", "2b"]);

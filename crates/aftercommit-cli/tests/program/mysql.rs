@@ -69,6 +69,7 @@ on_both_servers!(
     migrate_creates_the_tables_once: super::migrate,
     inbox_commands_work: super::inbox,
     outbox_commands_work: super::outbox,
+    bulk_discards_are_traceable: |url| crate::audit::bulk_discards_are_traceable(Some(url.to_owned())),
     relay_feeds_a_consumer: super::relay,
     reconcile_compares_bytes_and_only_reads: super::reconcile,
     dead_letters_replay_in_order: |url| crate::stored::switch_and_replay(Some(url.to_owned())),

@@ -4,7 +4,7 @@ use xtask::services::postgres::Shutdown;
 use xtask::services::{postgres, rabbitmq};
 
 use crate::run::Home;
-use crate::service::{Service, example, get, query};
+use crate::service::{Service, example, get, query, until};
 
 fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn()) {
     let (home, database) = (Home::new(), postgres::Node::start(Default::default()).unwrap());
@@ -21,7 +21,7 @@ fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn
         for (service, component) in services.iter_mut().zip(components) {
             let address = service.address();
             service.until(component, |_| matches!(get(&address, "/readyz"), (found, body) if found == status && body.contains(component)));
-            assert_eq!(get(&address, "/healthz").0, 200);
+            assert_eq!(["/healthz", "/metrics"].map(|path| get(&address, path).0), [200; 2]);
         }
     };
     expect(503, ["startup: failed to connect"; 2]);
@@ -30,6 +30,9 @@ fn readiness_follows(broker: &str, stop_broker: impl Fn(), start_broker: impl Fn
     expect(200, ["ok"; 2]);
     stop_broker();
     expect(503, ["broker: ", "source: "]);
+    until("the status", || {
+        home.run(&["status", "--database", &url]).out.matches("is not ready").count() >= 2
+    });
     start_broker();
     expect(200, ["ok"; 2]);
     database.stop(Shutdown::Immediate).unwrap();

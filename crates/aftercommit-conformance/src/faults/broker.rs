@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use aftercommit_core::source::LossRecorder;
 use aftercommit_core::{
     Broker, BrokerError, Destination, Finding, Message, Outgoing, Progress, Publisher, Source, Subscription,
 };
@@ -52,6 +53,14 @@ impl Broker for FaultyBroker {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         Ok(self.wrap(self.inner.source(subscription).await?))
+    }
+
+    async fn source_with_recorder(
+        &self,
+        subscription: &Subscription,
+        recorder: Arc<dyn LossRecorder>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
+        Ok(self.wrap(self.inner.source_with_recorder(subscription, recorder).await?))
     }
 
     async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {

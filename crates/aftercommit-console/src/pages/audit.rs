@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use aftercommit_admin::Recording;
-use aftercommit_inbox::audit::{Entry, Filter, Status};
+use aftercommit_inbox::audit::{Discarded, Entry, Filter, Status};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use serde::Deserialize;
 
 use super::{Badge, Layout, PAGE_SIZE, PageResult, Tone, render};
-use crate::error::PageError;
-use crate::format::{Number as _, Time as _};
+use crate::error::{PageError, Problem, part};
+use crate::format::{Number as _, Text as _, Time as _};
 use crate::request::{Params, Session};
 
 #[derive(Deserialize)]
@@ -21,6 +21,12 @@ pub(super) struct Position {
 #[derive(Deserialize)]
 pub(super) struct Target {
     id: i64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct DiscardedPosition {
+    #[serde(default)]
+    after: u64,
 }
 
 #[derive(Template)]
@@ -38,6 +44,9 @@ struct Change {
     layout: Layout,
     entry: Entry,
     is_running: bool,
+    /// One more than is shown, if there are more.
+    discarded: Result<Vec<Discarded>, Problem>,
+    is_first: bool,
 }
 
 async fn entries(session: &Session, through: Option<i64>, limit: usize) -> Result<Vec<Entry>, PageError> {
@@ -58,16 +67,32 @@ pub(super) async fn list(session: Session, Params(Position { through }): Params<
     }))
 }
 
-pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
+pub(super) async fn show(
+    session: Session,
+    Params(Target { id }): Params<Target>,
+    Params(DiscardedPosition { after }): Params<DiscardedPosition>,
+) -> PageResult {
     let entry = entries(&session, Some(id), 1).await?.pop().filter(|entry| entry.id == id);
     let entry = entry
         .ok_or_else(|| PageError::not_found("The audit log has no such entry.", "Check the address."))?;
     let is_running = entry.progress.status == Status::Running;
+    let read = async || {
+        let discarded = session.admin().audit_log().discarded(id, after, PAGE_SIZE + 1).await;
+        part(session.admin(), "the removed messages", discarded)
+    };
+    let discarded = match entry.change.action.as_str() {
+        "discard" | "cancel" if !is_running => read().await?,
+        // A replay rarely discards, so it does not need that table.
+        "replay" if !is_running => Ok(read().await?.unwrap_or_default()),
+        _ => Ok(Vec::new()),
+    };
     Ok(render(&Change {
         layout: Layout::new(&session, "audit", &format!("Change {id}: {}", entry.change.action))
             .pending(is_running),
         entry,
         is_running,
+        discarded,
+        is_first: after == 0,
     }))
 }
 
@@ -96,6 +121,11 @@ pub(super) fn follow<E: std::error::Error + Send + 'static>(
         let _ = recording.run(change).await;
     });
     Redirect::to(&page).into_response()
+}
+
+/// Whether a change removed every message that it recorded. It records a batch before it removes it.
+pub(super) const fn has_exact_ids(entry: &Entry) -> bool {
+    matches!(entry.progress.status, Status::Done | Status::Stopped)
 }
 
 pub(super) const fn status(entry: &Entry) -> Badge {

@@ -1,5 +1,6 @@
 //! One outbox event.
 
+use aftercommit_core::Message;
 use aftercommit_outbox::admin::{Entry, Filter, Status};
 use askama::Template;
 use serde::Deserialize;
@@ -10,6 +11,8 @@ use crate::content::{Content, envelope, fields};
 use crate::error::PageError;
 use crate::format::Time as _;
 use crate::request::{Params, Session, link};
+
+pub(super) const SCHEDULED: Badge = Tone::Neutral.badge("Scheduled");
 
 #[derive(Deserialize)]
 pub(super) struct Target {
@@ -23,22 +26,31 @@ struct Event {
     status: Badge,
     entry: Entry,
     fields: Vec<(&'static str, String)>,
-    /// `None` for a scheduled event.
+    is_scheduled: bool,
+    /// `None` if the store cannot read a scheduled event's message.
     content: Option<Content>,
 }
 
 fn not_found() -> PageError {
-    let what = "The outbox has no event with this id: it was discarded, or published and then deleted.";
+    let what =
+        "The outbox has no event with this id: it was cancelled or discarded, or published and then deleted.";
     PageError::not_found(what, "Search for the id to see what is recorded.")
 }
 
-pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
+/// Returns the event, its message and whether it is scheduled.
+async fn find(session: &Session, id: &str) -> Result<(Entry, Option<Message>, bool), PageError> {
     let (outbox, mut filter) = (session.admin().outbox(), Filter::default());
-    filter.id = Some(id.clone());
-    let (entry, message) = match outbox.show(&id).await? {
-        Some((entry, message)) => (entry, Some(message)),
-        None => (outbox.list_scheduled(&filter, 1).await?.pop().ok_or_else(not_found)?, None),
-    };
+    filter.id = Some(id.to_owned());
+    // Before the outbox, so that an event that a relay moves meanwhile is found.
+    let (scheduled, message) = tokio::join!(outbox.list_scheduled(&filter, 1), outbox.show_scheduled(id));
+    Ok(match outbox.show(id).await? {
+        Some((entry, message)) => (entry, Some(message), false),
+        None => (scheduled?.pop().ok_or_else(not_found)?, message?, true),
+    })
+}
+
+pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
+    let (entry, message, is_scheduled) = find(&session, &id).await?;
     let time = |time: Option<OffsetDateTime>| time.map(|_| time.absolute());
     let own = [
         ("Destination", Some(destination(&entry))),
@@ -53,7 +65,8 @@ pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>
     ];
     Ok(render(&Event {
         layout: Layout::new(&session, "outbox", &id),
-        status: if message.is_some() { status(&entry.status) } else { Tone::Neutral.badge("Scheduled") },
+        status: if is_scheduled { SCHEDULED } else { status(&entry.status) },
+        is_scheduled,
         fields: fields(own.into_iter().chain(message.iter().flat_map(envelope))),
         content: message.map(|message| Content::new(&message, link("event-body", &[("id", &id)]))),
         entry,
@@ -61,7 +74,7 @@ pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>
 }
 
 pub(super) async fn body(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
-    Ok(download(&session.admin().outbox().show(&id).await?.ok_or_else(not_found)?.1))
+    Ok(download(&find(&session, &id).await?.1.ok_or_else(not_found)?))
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "templates pass references")]

@@ -1,7 +1,7 @@
 //! One dead letter or waiting message.
 
 use aftercommit_inbox::failures::admin::{Detail, HistoryItem};
-use aftercommit_inbox::failures::{Query, State, cause};
+use aftercommit_inbox::failures::{Query, cause};
 use askama::Template;
 use serde::Deserialize;
 use time::OffsetDateTime;
@@ -34,17 +34,14 @@ struct Failure {
 impl Target {
     /// Finds the row in any state, so that a link stays valid when a retry becomes a dead letter.
     async fn find(&self, session: &Session) -> Result<Detail, PageError> {
-        for state in State::ALL {
-            let mut query = Query::default().state(*state);
-            query.position = Some(self.row.to_string());
-            if let Some(detail) = session.admin().failures().show(&query).await? {
-                return Ok(detail);
-            }
-        }
-        Err(PageError::not_found(
-            "This message is not stored: it was handled or discarded.",
-            "Search for its id to see what is recorded.",
-        ))
+        let mut query = Query::default();
+        query.position = Some(self.row.to_string());
+        session.admin().failures().show_in_any_state(&query).await?.pop().ok_or_else(|| {
+            PageError::not_found(
+                "This message is not stored: it was handled or discarded.",
+                "Search for its id to see what is recorded.",
+            )
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use aftercommit_admin::{Admin, Operation, UnreadSource};
 use aftercommit_core::{FailureStorage, StoreError};
-use aftercommit_inbox::failures::admin::{Matches, Span};
+use aftercommit_inbox::failures::admin::{Entry, Matches, Span};
 use aftercommit_inbox::failures::{Query, State};
 use aftercommit_inbox::letters::{Bulk, IfHandled, Objection};
 use askama::Template;
@@ -16,8 +16,8 @@ use time::OffsetDateTime;
 use super::selection::{Selection, names};
 use super::{Layout, PageResult, audit, render};
 use crate::error::PageError;
-use crate::format::Number as _;
-use crate::request::{Exact, Params, Session, parse};
+use crate::format::{Number as _, Text as _};
+use crate::request::{Checked, Exact, Params, Session, parse};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -49,6 +49,10 @@ struct Form {
 #[derive(Default)]
 struct Preview {
     matches: Matches,
+    /// The rows that were checked in a list.
+    checked: Vec<Entry>,
+    /// An error of the selected cause.
+    example: Option<String>,
     overtaken: u64,
     maybe_overtaken: u64,
     unread: Vec<UnreadSource>,
@@ -56,14 +60,30 @@ struct Preview {
 
 async fn preview(admin: Admin, action: Action, mut query: Query) -> Result<Preview, StoreError> {
     let matches = admin.failures().select(&query).await?;
+    let (mut checked, mut example) = (Vec::new(), None);
+    if query.rows.is_some() {
+        checked = admin.failures().list(&query, None).await?.letters;
+        checked.sort_by_key(|entry| entry.row);
+    } else if let Some(span) = matches.span.filter(|_| query.cause.is_some()) {
+        let mut last = query.clone();
+        last.rows = Some(vec![span.last]);
+        example = admin.failures().list(&last, None).await?.letters.pop().and_then(|it| it.letter.error);
+    }
     if action == Action::Discard {
-        return Ok(Preview { matches, ..Preview::default() });
+        return Ok(Preview { matches, checked, example, ..Preview::default() });
     }
     query.span = matches.span;
     let (rows, mut unread) = (admin.overtaken(&query).await?, admin.unread_sources(&[]).await?);
     unread.retain(|it| matches.consumers.iter().any(|(consumer, _)| *consumer == it.consumer));
     let overtaken = rows.values().filter(|it| **it == Objection::Overtaken).count() as u64;
-    Ok(Preview { matches, overtaken, maybe_overtaken: rows.len() as u64 - overtaken, unread })
+    Ok(Preview {
+        matches,
+        checked,
+        example,
+        overtaken,
+        maybe_overtaken: rows.len() as u64 - overtaken,
+        unread,
+    })
 }
 
 #[derive(Template)]
@@ -78,6 +98,8 @@ struct Confirmation {
     /// `None` while the messages are being counted.
     preview: Option<Arc<Preview>>,
     count: u64,
+    /// How many rows were checked in a list.
+    checked: usize,
     back: String,
 }
 
@@ -94,9 +116,11 @@ pub(super) async fn confirm(
     session: Session,
     Params(Request { action }): Params<Request>,
     Exact(selection): Exact<Selection>,
+    Checked(rows): Checked<i64>,
 ) -> PageResult {
     session.require_changes()?;
-    let query = selection.query()?;
+    let (mut query, checked) = (selection.query()?, rows.as_ref().map_or(0, Vec::len));
+    query.rows = rows;
     let (target, state) = (action.operation(&query, IfHandled::Keep).target(), query.state);
     let preview = session
         .console
@@ -117,6 +141,7 @@ pub(super) async fn confirm(
         target,
         preview,
         count,
+        checked,
     }))
 }
 
@@ -124,9 +149,11 @@ pub(super) async fn start(
     session: Session,
     Params(Request { action }): Params<Request>,
     Exact(selection): Exact<Selection>,
+    Checked(rows): Checked<i64>,
     form: String,
 ) -> PageResult {
     let (mut query, form) = (selection.query()?, parse::<Form>(&form)?);
+    query.rows = rows;
     let time = |micros: i64| {
         OffsetDateTime::from_unix_timestamp_nanos(i128::from(micros) * 1000).map_err(PageError::invalid)
     };
@@ -145,7 +172,7 @@ pub(super) async fn start(
     let recording = Arc::new(recording.map_err(|error| PageError::not_changed(session.admin(), error))?);
     let bulk =
         if action == Action::Discard { Bulk::discard() } else { Bulk::replay().if_handled(if_handled) };
-    let (mut bulk, admin) = (bulk.stop_on(recording.stop().clone()), session.admin().clone());
+    let (mut bulk, admin) = (recording.attach(bulk), session.admin().clone());
     Ok(audit::follow(&session, Arc::clone(&recording), async move {
         if form.skip_overtaken {
             // Checked again, because the confirmation may be old.

@@ -1,8 +1,8 @@
 //! The list of dead letters, retries or waiting messages, and their causes.
 
-use aftercommit_core::FailureClass;
-use aftercommit_inbox::failures::State;
-use aftercommit_inbox::failures::admin::{Cause, Cursor, Page, Stats};
+use aftercommit_core::{FailureClass, StoreError};
+use aftercommit_inbox::failures::admin::{Backlog, Cause, Cursor, Page, Stats};
+use aftercommit_inbox::failures::{Query, State, StoredFailures};
 use askama::Template;
 use serde::Deserialize;
 
@@ -15,6 +15,8 @@ use crate::reads::Reading;
 use crate::request::{Params, Session, link};
 
 const MAX_CAUSES: usize = 20;
+
+const TABS: [State; 4] = [State::Dead, State::Retrying, State::Waiting, State::Early];
 
 #[derive(Deserialize)]
 pub(super) struct Position {
@@ -29,6 +31,7 @@ struct Failures {
     state: State,
     names: Names,
     tabs: Vec<Tab>,
+    counts_age: Option<std::time::Duration>,
     consumers: Vec<String>,
     at_broker: Vec<AtBroker>,
     /// `None` while it is being searched for.
@@ -45,25 +48,32 @@ pub(super) async fn list(
     let (mut query, reads) = (selection.query()?, &session.console.reads);
     let invalid = || PageError::invalid("the position in the list is malformed");
     let after = position.after.as_deref().map(|text| Cursor::parse(text).ok_or_else(invalid)).transpose()?;
-    let consumers =
-        part(session.admin(), "the consumers", session.admin().consumers().await)?.unwrap_or_default();
-
-    query.limit = Some(PAGE_SIZE);
+    (query.limit, query.newest_first) = (Some(PAGE_SIZE), true);
     let (failures, listed) = (session.admin().failures().clone(), query.clone());
     let list = async move { failures.list(&listed, after).await };
     // Only dead letters are indexed for every filter, and no index helps with errors that quote free text.
-    let page = if query.state == State::Dead && query.error.is_none() && query.cause.is_none() {
-        Some(list.await?)
-    } else {
-        reads.get(format!("list {query:?} {after:?}"), list).await?.current().as_deref().cloned()
+    let page = async {
+        Ok::<_, PageError>(if query.state == State::Dead && query.error.is_none() && query.cause.is_none() {
+            Some(list.await?)
+        } else {
+            reads.get(format!("list {query:?} {after:?}"), list).await?.current().as_deref().cloned()
+        })
     };
+    let (page, consumers) = tokio::join!(page, session.admin().consumers());
+    let (page, consumers) = (page?, part(session.admin(), "the consumers", consumers)?.unwrap_or_default());
 
     query.limit = Some(MAX_CAUSES);
-    let (failures, state) = (session.admin().failures().clone(), query.state);
-    let stats = reads.get(format!("causes {query:?}"), async move { failures.causes(&query).await }).await?;
+    let (failures, state, consumer) =
+        (session.admin().failures().clone(), query.state, query.consumer.clone());
+    let counts = reads.get(format!("states {consumer:?}"), count_tabs(failures.clone(), consumer));
+    let stats = reads.get(format!("causes {query:?}"), async move { failures.causes(&query).await });
+    let (stats, counts) = tokio::join!(stats, counts);
+    // The counts also read the table of keys, which the list does not need.
+    let (stats, counts) = (stats?, counts.ok());
 
-    let tab = |it: State| Tab {
+    let tab = |(index, it): (usize, State)| Tab {
         text: names(it).title,
+        count: counts.as_ref().and_then(|counts| Some(counts.value.as_ref()?[index])),
         link: Selection::of(it, &selection.consumer).link(),
         is_current: it == state,
     };
@@ -74,8 +84,10 @@ pub(super) async fn list(
         .extend(super::given(&selection.consumer).filter(|name| consumers.iter().all(|it| it.name != *name)));
     Ok(render(&Failures {
         layout: Layout::new(&session, "failures", names(state).title)
-            .pending(page.is_none() || stats.is_pending()),
-        tabs: [State::Dead, State::Retrying, State::Waiting, State::Early].map(tab).into(),
+            .pending(page.is_none() || stats.is_pending() || counts.as_ref().is_some_and(Reading::is_pending))
+            .selectable(page.as_ref().is_some_and(|page| !page.letters.is_empty())),
+        tabs: TABS.into_iter().enumerate().map(tab).collect(),
+        counts_age: counts.and_then(|counts| counts.age),
         at_broker: selected.filter_map(AtBroker::of).collect(),
         consumers: consumer_names,
         names: names(state),
@@ -87,7 +99,22 @@ pub(super) async fn list(
     }))
 }
 
+/// Counts the messages of each of the [`TABS`], whose links keep only the consumer.
+async fn count_tabs(failures: StoredFailures, consumer: Option<String>) -> Result<[u64; 4], StoreError> {
+    let mut query = Query::default();
+    query.consumer = consumer;
+    let dead = failures.count(&query).await?.iter().map(|(_, count)| count).sum();
+    let backlogs = failures.backlogs(&query).await?;
+    let sum = |count: fn(&Backlog) -> u64| backlogs.iter().map(count).sum();
+    Ok([dead, sum(|it| it.retrying), sum(|it| it.waiting), sum(|it| it.early)])
+}
+
 impl Failures {
+    /// The error of the first listed message.
+    fn example(&self) -> Option<&str> {
+        self.page.as_ref()?.letters.first()?.letter.error.as_deref()
+    }
+
     /// The current selection, narrowed to one cause.
     fn group(&self, cause: &Cause) -> Selection {
         Selection {

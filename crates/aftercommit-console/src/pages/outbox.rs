@@ -1,6 +1,7 @@
 //! The outbox's failed, blocking, pending and scheduled events.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aftercommit_admin::Admin;
 use aftercommit_core::StoreError;
@@ -13,6 +14,9 @@ use super::{Layout, PAGE_SIZE, PageResult, Tab, given, render};
 use crate::format::{Age as _, Number as _, Text as _, Time as _};
 use crate::reads::Reading;
 use crate::request::{Params, Session, link};
+
+/// How many failed events one query reads in the search for blocking ones.
+const SCAN_SIZE: usize = 1000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -28,6 +32,7 @@ enum View {
 #[serde(default)]
 pub(super) struct Position {
     view: View,
+    /// The position of the previous page's last event, or 0.
     after: i64,
 }
 
@@ -51,6 +56,7 @@ struct Outbox {
     view: View,
     events: Events,
     tabs: Vec<Tab>,
+    counts_age: Option<Duration>,
     /// One more than is shown, if there are more. `None` while they are being searched for.
     entries: Option<Arc<Vec<Entry>>>,
     is_first: bool,
@@ -107,21 +113,43 @@ impl View {
         matches!(self, Self::Failed | Self::Blocked)
     }
 
-    async fn read(self, admin: Admin, mut filter: Filter, after: i64) -> Result<Vec<Entry>, StoreError> {
-        let limit = PAGE_SIZE + 1;
+    const fn order(self) -> &'static str {
         match self {
-            Self::Failed => admin.failed_events(&filter, after, limit, |_| true).await,
-            Self::Blocked => {
-                admin
-                    .failed_events(&filter, after, limit, |it| {
-                        it.holds_up.is_some() && it.waits_for.is_none()
-                    })
-                    .await
+            Self::Failed | Self::Blocked | Self::Pending => "Newest first",
+            Self::Scheduled => "Soonest first",
+        }
+    }
+
+    /// How many of a group's events the view lists.
+    const fn count(self, group: &Group) -> u64 {
+        match (self, group.status) {
+            (Self::Failed, Status::Failed) | (Self::Pending | Self::Scheduled, Status::Pending) => {
+                group.events
             }
-            Self::Scheduled => admin.outbox().list_scheduled(&filter, limit).await,
-            Self::Pending => {
-                filter.status = Some(Status::Pending);
-                admin.outbox().list(&filter, limit).await
+            (Self::Blocked, Status::Failed) => group.holds_up,
+            _ => 0,
+        }
+    }
+
+    async fn read(self, admin: Admin, mut filter: Filter, after: i64) -> Result<Vec<Entry>, StoreError> {
+        let (outbox, limit, mut before) = (admin.outbox(), PAGE_SIZE + 1, (after != 0).then_some(after));
+        filter.status = Some(if self.has_failed_events() { Status::Failed } else { Status::Pending });
+        match self {
+            Self::Failed | Self::Pending => outbox.list_newest(&filter, before, limit).await,
+            Self::Scheduled => outbox.list_scheduled(&filter, limit).await,
+            Self::Blocked => {
+                let mut found = Vec::new();
+                loop {
+                    let failed = outbox.list_newest(&filter, before, SCAN_SIZE).await?;
+                    before = failed.get(SCAN_SIZE - 1).map(|last| last.position);
+                    found.extend(
+                        failed.into_iter().filter(|it| it.holds_up.is_some() && it.waits_for.is_none()),
+                    );
+                    if found.len() >= limit || before.is_none() {
+                        found.truncate(limit);
+                        return Ok(found);
+                    }
+                }
             }
         }
     }
@@ -134,23 +162,42 @@ pub(super) async fn list(
 ) -> PageResult {
     let (reads, admin, filter) = (&session.console.reads, session.admin().clone(), events.filter());
     let (key, read) =
-        (format!("events {view:?} {filter:?} {after}"), view.read(admin.clone(), filter, after));
+        (format!("events {view:?} {filter:?} {after}"), view.read(admin.clone(), filter.clone(), after));
     // No index has the filters.
     let entries = if events.is_filtered() || view == View::Blocked {
         reads.get(key, read).await?.current()
     } else {
         Some(Arc::new(read.await?))
     };
-    let stats =
-        reads.get("groups".to_owned(), async move { admin.outbox().stats(&Filter::default()).await }).await?;
+    let count = |is_scheduled: bool| {
+        let (admin, filter) = (admin.clone(), filter.clone());
+        reads.get(format!("groups {is_scheduled} {filter:?}"), async move {
+            if is_scheduled { admin.outbox().scheduled_stats(&filter) } else { admin.outbox().stats(&filter) }
+                .await
+        })
+    };
+    let (stats, scheduled) = tokio::join!(count(false), count(true));
+    // The other views do not need the table of scheduled events.
+    let (stats, scheduled) = (stats?, scheduled.ok());
+    let groups = |it: View| {
+        if it == View::Scheduled { scheduled.as_ref()?.value.as_ref() } else { stats.value.as_ref() }
+    };
     let tab = |it: View| Tab {
         text: it.texts()[1],
+        count: groups(it).map(|groups| groups.iter().map(|group| it.count(group)).sum()),
         link: link(&events.link(), &[("view", it)]),
         is_current: it == view,
     };
     Ok(render(&Outbox {
-        layout: Layout::new(&session, "outbox", "Outbox").pending(entries.is_none() || stats.is_pending()),
+        layout: Layout::new(&session, "outbox", "Outbox")
+            .pending(
+                entries.is_none()
+                    || stats.is_pending()
+                    || scheduled.as_ref().is_some_and(Reading::is_pending),
+            )
+            .selectable(view != View::Pending && entries.as_ref().is_some_and(|it| !it.is_empty())),
         tabs: [View::Failed, View::Blocked, View::Pending, View::Scheduled].map(tab).into(),
+        counts_age: stats.age.max(scheduled.and_then(|it| it.age)),
         is_first: after == 0,
         view,
         events,

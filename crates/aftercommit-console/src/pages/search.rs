@@ -7,27 +7,23 @@ use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::Detail;
 use aftercommit_outbox::admin::{self as outbox, Status};
 use askama::Template;
-use serde::Deserialize;
+use axum::response::{IntoResponse as _, Redirect};
 use time::OffsetDateTime;
 
 use super::event::destination;
 use super::failure::{describe, time_of};
+use super::matches::{self, Field, Search};
 use super::selection::{Selection, names};
 use super::{Layout, PageResult, Tone, given, render};
 use crate::error::{PageError, Problem, part};
 use crate::format::{Number as _, Time as _};
 use crate::request::{Params, Session, link};
 
-#[derive(Deserialize)]
-pub(super) struct Target {
-    #[serde(default)]
-    id: String,
-}
-
 #[derive(Template)]
 #[template(path = "search.html")]
 struct Timeline {
     layout: Layout,
+    search: Search,
     problems: Vec<Problem>,
     steps: Vec<Step>,
 }
@@ -52,17 +48,22 @@ impl Step {
     }
 }
 
-pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>) -> PageResult {
-    let mut page =
-        Timeline { layout: Layout::new(&session, "", "Search"), problems: Vec::new(), steps: Vec::new() };
-    // An id may end with a space, but a pasted one more often does.
-    let mut candidates = vec![id.as_str(), id.trim()];
-    candidates.dedup();
-    for candidate in candidates.into_iter().filter(|it| !it.is_empty()) {
-        page.read(&session, candidate).await?;
-        if !page.steps.is_empty() {
-            break;
-        }
+pub(super) async fn show(session: Session, Params(search): Params<Search>) -> PageResult {
+    let id = search.text.clone();
+    if search.by != Field::Id && !id.is_empty() {
+        return matches::show(&session, search).await;
+    }
+    let mut page = Timeline {
+        layout: Layout::new(&session, "", "Search"),
+        search,
+        problems: Vec::new(),
+        steps: Vec::new(),
+    };
+    if !id.is_empty() {
+        page.read(&session, &id).await?;
+    }
+    if let Some(trimmed) = page.search.trimmed_link().filter(|_| page.steps.is_empty()) {
+        return Ok(Redirect::to(&trimmed).into_response());
     }
     Ok(render(&page))
 }
@@ -70,7 +71,6 @@ pub(super) async fn show(session: Session, Params(Target { id }): Params<Target>
 impl Timeline {
     async fn read(&mut self, session: &Session, id: &str) -> Result<(), PageError> {
         let trace = session.admin().trace(id).await;
-        self.problems.clear();
         id.clone_into(&mut self.layout.search);
         let scheduled = self.rows(session, "the scheduled events", trace.scheduled)?;
         let events = self.rows(session, "the outbox", trace.outbox)?;
@@ -188,11 +188,14 @@ fn inbox_steps(entry: &inbox::Entry, is_stored: bool) -> Vec<Step> {
 
 fn change_step(entry: &audit::Entry) -> Step {
     let audit::Change { operator, action, .. } = &entry.change;
-    let text = format!(
-        "Requested {action}: {}, {} changed",
-        entry.progress.status.as_str(),
-        entry.progress.changed.grouped()
-    );
+    let (status, changed) = (entry.progress.status.as_str(), entry.progress.changed.grouped());
+    // A change that names no message is found by those that it removed.
+    let subject = match entry.change.message_id {
+        Some(_) => "Requested",
+        None if super::audit::has_exact_ids(entry) => "Removed by a bulk",
+        None => "Selected for removal by a bulk",
+    };
+    let text = format!("{subject} {action}: {status}, {changed} changed");
     Step::new(entry.started_at, operator, Tone::Neutral, text)
         .with(given(&entry.progress.note), Some(format!("change?id={}", entry.id)))
 }

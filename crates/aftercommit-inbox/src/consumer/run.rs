@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 use crate::batch_members::Receipts;
 use crate::batch_members::acknowledgements::Acknowledgements;
 use crate::consumer::Consumer;
+use crate::consumer::losses::Recorder;
 use crate::consumer::supervisor::{LaneFailure, Supervisor};
 use crate::consumer::worker::{Opened, Shared, Worker};
 use crate::decide::Policy;
@@ -39,7 +40,8 @@ impl<S: InboxStore> Worker<S> {
         let broker = &self.shared.broker;
         let publisher =
             if self.subscription.has_failures_at_broker() { Some(broker.publisher().await?) } else { None };
-        let source = broker.source(&self.subscription).await?;
+        let recorder = Recorder::new(self.shared.consumer.store.consumer_control(), &self.subscription);
+        let source = broker.source_with_recorder(&self.subscription, Arc::new(recorder)).await?;
         self.subscription.is_new_consumer = false;
         if self.settings.ids.source == IdSource::Position && !source.capabilities().has_positions {
             let reason =

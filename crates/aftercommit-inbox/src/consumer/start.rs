@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::Arc;
 
-use aftercommit_core::{Broker, ConfigError, ConsumerName, Signal, Subscription};
+use aftercommit_core::{Broker, ConfigError, ConsumerName, Subscription};
 
 use crate::consumer::Consumer;
 use crate::consumer::advice::{Advisor, Limits, Load};
@@ -17,7 +17,7 @@ use crate::handler::mode::Mode;
 use crate::health::SubscriptionHealth;
 use crate::lane::sessions::Sessions;
 use crate::lease::new_token;
-use crate::maintenance::topology::check_topology;
+use crate::maintenance::topology::TopologyCheck;
 use crate::maintenance::{Maintenance, Ticks};
 use crate::metrics::Metrics;
 use crate::rate_limit::Limiter;
@@ -187,8 +187,8 @@ async fn prepare<S: InboxStore>(
     let failures = Storage::open(consumer.store.failure_store(), &mut subscription, &settings).await?;
     subscription.is_new_consumer = !has_history(consumer, &subscription.consumer).await;
     subscription.orders_keyless = settings.ordered_keyless || settings.hooks.key.is_some();
-    let topology = Signal::new("topology", "not checked yet");
-    let refused = check_topology(&**broker, &subscription, &topology).await?;
+    let topology = TopologyCheck::new();
+    let refused = topology.run(&**broker, &subscription).await?;
     if !refused.is_empty() {
         return Err(ConsumerError::Topology(refused));
     }
@@ -210,7 +210,7 @@ async fn prepare<S: InboxStore>(
         subscription: subscription.clone(),
         instance: instance.to_owned(),
         settings: settings.clone(),
-        health: SubscriptionHealth::new(name, vec![topology.clone()], settings.stuck_after),
+        health: SubscriptionHealth::new(name, vec![topology.signal.clone()], settings.stuck_after),
         metrics: Metrics::new(&subscription.consumer, broker.product()),
         topology,
         advisor: has_advice.then(|| Advisor::new(load.clone(), limits)),

@@ -7,6 +7,7 @@ mod query;
 mod stats;
 mod store;
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use aftercommit_core::{Fault, StoreError};
@@ -107,7 +108,7 @@ impl StoredFailures {
         let mut found = self.store.search(query, after, limit.saturating_add(1)).await?;
         let has_more = found.len() > limit;
         found.truncate(limit);
-        let next = has_more.then(|| found.last().copied().or(after).unwrap_or(Cursor::START));
+        let next = has_more.then(|| found.last().copied().or(after).unwrap_or_else(|| Cursor::start(query)));
         let mut letters = Vec::new();
         for batch in found.chunks(MAX_BATCH) {
             letters.extend(self.store.entries(&Vec::from_iter(batch.iter().map(|at| at.row))).await?);
@@ -127,6 +128,26 @@ impl StoredFailures {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the newest [`Query::limit`] matches (default: 100) in any state, the newest first. It may read every stored message.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    pub async fn list_in_any_state(&self, query: &Query) -> Result<Vec<Entry>, StoreError> {
+        let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
+        let mut entries = self.store.entries_in_any_state(query, limit).await?;
+        entries.sort_by_key(|it| Reverse((it.letter.last_failed_at.or(it.stored_at), it.row)));
+        entries.truncate(limit);
+        Ok(entries)
+    }
+
+    /// Returns all matches in any state, with their messages and histories. The query should have an id or a position.
+    ///
+    /// # Errors
+    /// [`StoreError`] if a query fails.
+    pub async fn show_in_any_state(&self, query: &Query) -> Result<Vec<Detail>, StoreError> {
+        self.store.details_in_any_state(query).await
     }
 
     /// Counts the matches of each consumer that has any, regardless of the limit.

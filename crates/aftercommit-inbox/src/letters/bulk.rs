@@ -12,6 +12,7 @@ use super::{
     DeadLetters, Filter, Incomplete, Letter, LettersError, MAX_BATCH, Objection, Outcome, Seen, Summary,
     Taking, pipeline,
 };
+use crate::audit::{DiscardLog, Discarded};
 use crate::evidence::EvidenceKind;
 
 const FIRST_BATCH: usize = 32;
@@ -43,6 +44,7 @@ pub struct Bulk {
     pub(crate) kept: BTreeMap<i64, Objection>,
     pub(crate) dry_run: bool,
     pub(crate) stop: CancellationToken,
+    pub(crate) discards: DiscardLog,
 }
 
 impl Bulk {
@@ -56,6 +58,7 @@ impl Bulk {
             kept: BTreeMap::new(),
             dry_run: false,
             stop: CancellationToken::new(),
+            discards: DiscardLog::default(),
         }
     }
 
@@ -97,6 +100,12 @@ impl Bulk {
     pub fn stop_on(mut self, stop: CancellationToken) -> Self {
         self.stop = stop;
         self
+    }
+
+    /// Records the discarded messages in the audit log.
+    #[must_use]
+    pub fn record_in(self, discards: DiscardLog) -> Self {
+        Self { discards, ..self }
     }
 
     pub(crate) fn checks_inbox(&self) -> bool {
@@ -250,6 +259,9 @@ impl Run<'_> {
         self.taking.check_held()?;
         let letters = |of: &[usize]| Vec::from_iter(of.iter().map(|index| &batch[*index].letter));
         self.taking.prepare(&letters(&replays), &letters(&discards)).await?;
+        // None is withdrawn: an acknowledgement that fails may still have reached the broker.
+        let discarded = Vec::from_iter(letters(&discards).into_iter().map(Discarded::letter));
+        self.bulk.discards.add(discarded).await?;
         let dead_letters = &self.taking.dead_letters;
         let messages: Result<_, _> =
             replays.iter().map(|index| dead_letters.replay_message(&batch[*index].message)).collect();

@@ -85,7 +85,8 @@ impl Maintenance {
 
     fn issues(&self) -> Vec<HealthIssue> {
         let (mut issues, status) = (self.health.not_ready(), self.health.status());
-        issues.extend(status.reported.iter().filter_map(HealthIssue::of));
+        let own = status.reported.iter().filter(|(source, _)| *source == self.subscription.source);
+        issues.extend(own.filter_map(|(_, signal)| HealthIssue::of(signal)));
         issues
     }
 

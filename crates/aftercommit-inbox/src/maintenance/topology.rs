@@ -1,37 +1,52 @@
 //! Checks the broker's topology, at startup and periodically.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{Broker, BrokerError, Finding, Severity, Signal, Subscription, inert};
 
 use super::Maintenance;
+use crate::panic::lock;
 
 /// The timeout of one topology check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Logs the warnings, updates the health signal, and returns the findings that refuse a start.
-pub(crate) async fn check_topology(
-    broker: &dyn Broker,
-    subscription: &Subscription,
-    topology: &Signal,
-) -> Result<Vec<Finding>, BrokerError> {
-    let checked = tokio::time::timeout(CHECK_TIMEOUT, broker.check(subscription)).await;
-    let findings = checked.map_err(|_| BrokerError::Backend {
-        product: broker.product(),
-        action: "check the topology",
-        source: format!("timed out after {CHECK_TIMEOUT:?}").into(),
-    })??;
-    let (refused, warned): (Vec<_>, Vec<_>) =
-        findings.into_iter().partition(|finding| finding.severity == Severity::Refuse);
-    for finding in &warned {
-        tracing::warn!(consumer = %subscription.consumer, "{finding}");
+pub(crate) struct TopologyCheck {
+    pub(crate) signal: Signal,
+    /// The findings of the last check, which are not reported again.
+    known: Mutex<Vec<Finding>>,
+}
+
+impl TopologyCheck {
+    pub(crate) fn new() -> Self {
+        Self { signal: Signal::new("topology", "not checked yet"), known: Mutex::default() }
     }
-    match refused.first() {
-        None => topology.set_up(),
-        Some(finding) => topology.set_down(finding.to_string()),
+
+    /// Updates the health signal, logs the new warnings, and returns the new findings that refuse a start.
+    pub(crate) async fn run(
+        &self,
+        broker: &dyn Broker,
+        subscription: &Subscription,
+    ) -> Result<Vec<Finding>, BrokerError> {
+        let checked = tokio::time::timeout(CHECK_TIMEOUT, broker.check(subscription)).await;
+        let findings = checked.map_err(|_| BrokerError::Backend {
+            product: broker.product(),
+            action: "check the topology",
+            source: format!("timed out after {CHECK_TIMEOUT:?}").into(),
+        })??;
+        let is_refusal = |finding: &Finding| finding.severity == Severity::Refuse;
+        match findings.iter().find(|finding| is_refusal(finding)) {
+            None => self.signal.set_up(),
+            Some(finding) => self.signal.set_down(finding.to_string()),
+        }
+        let known = std::mem::replace(&mut *lock(&self.known), findings.clone());
+        let (refused, warned): (Vec<_>, Vec<_>) =
+            findings.into_iter().filter(|finding| !known.contains(finding)).partition(is_refusal);
+        for finding in &warned {
+            tracing::warn!(consumer = %subscription.consumer, "{finding}");
+        }
+        Ok(refused)
     }
-    Ok(refused)
 }
 
 impl Maintenance {
@@ -39,16 +54,20 @@ impl Maintenance {
     /// not ready. Consumption continues, because messages that still arrive are handled correctly.
     pub(super) async fn recheck_topology(self: Arc<Self>) {
         let Self { broker, subscription, settings, health, topology, .. } = &*self;
+        let mut last_error = None;
         while health.stop.run_until_cancelled(tokio::time::sleep(settings.check_every)).await.is_some() {
-            match check_topology(&**broker, subscription, topology).await {
+            match topology.run(&**broker, subscription).await {
                 Ok(findings) => {
+                    last_error = None;
                     for finding in findings {
                         tracing::error!(consumer = %subscription.consumer, "the topology breaks the delivery guarantee: {finding}");
                     }
                 }
                 // The source's health already reports an unreachable broker.
                 Err(error) => {
-                    tracing::warn!(consumer = %subscription.consumer, error = %inert(&error), "failed to check the topology");
+                    if last_error.replace(error.to_string()) != last_error {
+                        tracing::warn!(consumer = %subscription.consumer, error = %inert(&error), "failed to check the topology");
+                    }
                 }
             }
         }

@@ -3,6 +3,7 @@ use std::time::Duration;
 use aftercommit_core::ConfigError;
 use rdkafka::ClientConfig;
 
+use super::recorder::Recorder;
 use super::topics::Topics;
 use crate::client;
 use crate::config::{Assignor, Config};
@@ -19,6 +20,7 @@ pub(crate) struct SourceSettings {
     pub(crate) prefetch: u16,
     pub(crate) memory_budget: Option<usize>,
     pub(crate) orders_keyless: bool,
+    pub(crate) recorder: Option<Recorder>,
 }
 
 pub(super) fn client_config(config: &Config, group: &str) -> ClientConfig {

@@ -5,11 +5,11 @@ mod closing;
 mod error_responses;
 mod fairness;
 mod faults;
-mod logs;
 mod malformed;
 mod publisher;
 mod raw;
 mod read_ahead;
+mod readiness;
 mod records;
 mod redelivery;
 mod retention;
@@ -18,3 +18,5 @@ mod start;
 mod support;
 mod tiers;
 mod topology;
+
+use test_support::logs;

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use aftercommit::core::source::LossRecorder;
 use aftercommit::core::{BrokerError, Finding, PublishError, Receipt, Source};
 use aftercommit::{Broker, Destination, Message, Outgoing, Publisher, Subscription};
 use aftercommit_conformance::faults::Script;
@@ -33,6 +34,15 @@ impl Broker for LabBroker {
 
     async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
         let inner = self.inner.source(subscription).await?;
+        Ok(Box::new(LabSource::new(inner, self.journal.clone(), self.script.clone())))
+    }
+
+    async fn source_with_recorder(
+        &self,
+        subscription: &Subscription,
+        recorder: Arc<dyn LossRecorder>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
+        let inner = self.inner.source_with_recorder(subscription, recorder).await?;
         Ok(Box::new(LabSource::new(inner, self.journal.clone(), self.script.clone())))
     }
 

@@ -1,6 +1,6 @@
 //! Reports the relay's state to operators.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::facts::{Condition, ConditionKind, HEARTBEAT_INTERVAL, RelayHeartbeat};
@@ -17,11 +17,13 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the last heartbeat may delay a shutdown. Without it, the relay is listed as unresponsive.
 const SHUTDOWN_DELAY: Duration = Duration::from_millis(500);
 
+/// The parts of the readiness check, and those that the application adds.
+pub(crate) type ReportedSignals = Arc<Mutex<Vec<Signal>>>;
+
 pub(crate) struct Heartbeats<S> {
     pub(crate) store: Arc<S>,
     pub(crate) id: String,
-    /// The parts of the readiness check.
-    pub(crate) signals: Vec<Signal>,
+    pub(crate) signals: ReportedSignals,
     pub(crate) scheduled: Signal,
     pub(crate) stop: CancellationToken,
 }
@@ -57,7 +59,8 @@ impl<S: OutboxStore> Heartbeats<S> {
     }
 
     fn describe(&self, previous: &[Condition]) -> RelayHeartbeat {
-        let not_ready = self.signals.iter().find_map(|it| Some(format!("{}: {}", it.part(), it.reason()?)));
+        let signals = self.signals.lock().unwrap_or_else(PoisonError::into_inner);
+        let not_ready = signals.iter().find_map(|it| Some(format!("{}: {}", it.part(), it.reason()?)));
         let observed = [
             (ConditionKind::NotReady, not_ready),
             (ConditionKind::ScheduledInaccessible, self.scheduled.reason()),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Signal, StoreError, chain, inert};
 
+use crate::relay::broker_probe::BrokerProbe;
 use crate::relay::retrying_store::RetryingStore;
 use crate::relay::routes::PruneLimit;
 use crate::store::OutboxStore;
@@ -19,6 +20,7 @@ pub(crate) struct Maintenance<S> {
     pub(crate) prune_limit: Option<PruneLimit>,
     /// Down while scheduled events cannot be counted or published.
     pub(crate) scheduled: Signal,
+    pub(crate) probe: BrokerProbe,
 }
 
 impl<S: OutboxStore> Maintenance<S> {
@@ -35,6 +37,7 @@ impl<S: OutboxStore> Maintenance<S> {
         let backlog = self.store.observe(self.store.inner.backlog().await)?;
         self.store.metrics.backlog(&backlog);
         self.check_scheduled().await;
+        self.store.stop.run_until_cancelled(self.probe.run(backlog.pending)).await;
         let Some(retention) = self.retention else { return Ok(()) };
         while !self.store.stop.is_cancelled() {
             let pruned = match &self.prune_limit {

@@ -10,12 +10,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::RelayError;
 use crate::relay::health::Health;
+use crate::relay::heartbeat::ReportedSignals;
 
 /// A running relay. Dropping it begins a graceful shutdown in the background.
 #[derive(Debug)]
 #[must_use = "dropping it shuts the relay down; keep it, and await `until`"]
 pub struct Running {
     signals: Vec<Signal>,
+    reported: ReportedSignals,
     wake: Arc<Notify>,
     stop: CancellationToken,
     ended: CancellationToken,
@@ -26,6 +28,7 @@ impl Running {
     pub(crate) fn new(
         lanes: JoinSet<()>,
         signals: Vec<Signal>,
+        reported: ReportedSignals,
         wake: Arc<Notify>,
         stop: CancellationToken,
         shutdown_timeout: Duration,
@@ -37,7 +40,7 @@ impl Running {
             let _ended = guard;
             supervised.await
         });
-        Self { signals, wake, stop, ended, task }
+        Self { signals, reported, wake, stop, ended, task }
     }
 
     /// Returns the health signals: `database`, `broker`, and `routes` if there are [required](crate::Relay::require_route)
@@ -45,6 +48,12 @@ impl Running {
     #[must_use]
     pub fn signals(&self) -> &[Signal] {
         &self.signals
+    }
+
+    /// Adds a condition of the application to the relay's heartbeats, so that operators see it as not ready while that is down. It
+    /// changes neither publishing nor [`health`](Self::health).
+    pub fn report_signal(&self, signal: &Signal) {
+        self.reported.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(signal.clone());
     }
 
     /// Returns a handle for readiness and liveness checks.

@@ -71,7 +71,13 @@ impl Supervisor {
                 sleep(backoff.next_delay()).await;
                 match Session::open(&self.spec, self.buffer.budget()).await {
                     Ok(session) => return session,
-                    Err(error) => self.signal.set_down(error.to_string()),
+                    Err(error) => {
+                        let reason = error.to_string();
+                        if self.signal.reason().as_ref() != Some(&reason) {
+                            warn!(queue = %self.spec.queue, reason, "failed to resubscribe; retrying");
+                            self.signal.set_down(reason);
+                        }
+                    }
                 }
             }
         };

@@ -61,11 +61,11 @@ impl Monitor {
     }
 
     async fn follow(&mut self) -> Result<(), ClientError> {
-        let Shared { client, names, .. } = &*self.shared;
+        let Shared { client, names, recorder, .. } = &*self.shared;
         let Some(admin) = Admin::new(&client.config) else { return Ok(()) };
         let layout = admin.layout(names).await?;
         if layout != self.layout {
-            topology::prepare(client, names).await?;
+            topology::prepare(client, names, recorder.as_deref()).await?;
             self.layout = layout;
         }
         Ok(())

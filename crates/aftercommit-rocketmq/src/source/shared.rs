@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_core::Subscription;
+use aftercommit_core::source::LossRecorder;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -18,6 +19,7 @@ pub(super) struct Shared {
     pub(super) subscription: Subscription,
     pub(super) names: Names,
     pub(super) reads_dead_letters: bool,
+    pub(super) recorder: Option<Arc<dyn LossRecorder>>,
     /// Publishes the copies that the source itself makes.
     pub(super) publisher: RocketMqPublisher,
     pub(super) buffer: Arc<Buffer>,

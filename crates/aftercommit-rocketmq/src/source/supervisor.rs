@@ -162,7 +162,8 @@ impl Supervisor {
         let is_added =
             |broker: &BrokerRoute| broker.readable_queues > 0 && !self.feeds.contains_key(&broker.name);
         if !self.shared.reads_dead_letters && route.brokers.iter().any(is_added) {
-            topology::prepare(&self.shared.client, &self.shared.names).await?;
+            topology::prepare(&self.shared.client, &self.shared.names, self.shared.recorder.as_deref())
+                .await?;
         }
         Ok(())
     }

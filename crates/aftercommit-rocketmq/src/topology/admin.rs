@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit_core::facts::Loss;
 use aftercommit_core::progress;
 use serde_json::{Value, json};
 
@@ -60,6 +61,7 @@ pub(crate) struct Layout(pub(super) Vec<(Master, bool)>);
 /// A group's position in one queue.
 #[derive(Debug)]
 pub(super) struct Position {
+    broker: String,
     address: String,
     queue: String,
     /// The oldest stored message.
@@ -72,6 +74,13 @@ impl Position {
     /// The number of messages that the broker deleted before the group read them.
     pub(super) fn deleted_unread(&self) -> u64 {
         self.committed.map_or(0, |committed| self.first.saturating_sub(committed))
+    }
+
+    /// Those messages, if there are any.
+    pub(super) fn loss(&self, topic: &str) -> Option<Loss> {
+        let offsets = self.committed?.cast_signed()..self.first.cast_signed();
+        (!offsets.is_empty())
+            .then(|| Loss::new(format!("queue {} of {topic} on {}", self.queue, self.broker), offsets))
     }
 }
 
@@ -191,12 +200,18 @@ impl Admin {
 
     pub(super) async fn positions(&self, of: &Subscribed) -> Result<Vec<Position>, ClientError> {
         let mut positions = Vec::new();
-        for Master { address, queues, .. } in self.masters(&of.topic).await? {
+        for Master { name, address, queues, .. } in self.masters(&of.topic).await? {
             for queue in (0..queues).map(|queue| queue.to_string()) {
                 let fields = [("topic", &*of.topic), ("queueId", &queue)];
                 let first = self.offset(&address, op::GET_MIN_OFFSET, &fields).await?;
                 let committed = self.committed(&address, &of.topic, &queue, &of.group).await?;
-                positions.push(Position { address: address.clone(), queue, first, committed });
+                positions.push(Position {
+                    broker: name.clone(),
+                    address: address.clone(),
+                    queue,
+                    first,
+                    committed,
+                });
             }
         }
         Ok(positions)
@@ -267,10 +282,12 @@ impl Admin {
         of: &Subscribed,
         queue: u64,
     ) -> Result<(), ClientError> {
-        let (address, queue) = (on.address.clone(), queue.to_string());
+        let (broker, address, queue) = (on.name.clone(), on.address.clone(), queue.to_string());
         match self.committed(&address, &of.topic, &queue, &of.group).await? {
             Some(_) => Ok(()),
-            None => self.start_at_first(of, &Position { address, queue, first: 0, committed: None }).await,
+            None => {
+                self.start_at_first(of, &Position { broker, address, queue, first: 0, committed: None }).await
+            }
         }
     }
 

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use aftercommit_core::source::LossRecorder;
 use aftercommit_core::{BrokerError, Finding, Subscription};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::admin::Position;
 use super::check::check_topics;
 use super::groups::configure_groups;
 use super::{Admin, Names, Subscribed, name_server, quoted, topology_error};
@@ -17,6 +19,8 @@ const VISIBLE_WITHIN: Duration = Duration::from_secs(45);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of queues that can be added to a broker at once; see [`reserve_positions`].
 const RESERVED_QUEUES: u64 = 128;
+/// How long opening a source waits for the database to record a loss.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Messages that the broker deleted before the group read them.
 const DELETED_UNREAD: &str = "aftercommit_deleted_unread_total";
 
@@ -64,7 +68,12 @@ async fn create(client: &Client, admin: &Admin, names: &Names) -> Result<(), Bro
         configured => configured.map_err(failed)?,
     }
     for subscribed in names.used() {
-        set_positions(admin, subscribed).await.map_err(failed)?;
+        // A position below the oldest message stays: it shows a loss that only a consumer can record.
+        for position in admin.positions(subscribed).await.map_err(failed)? {
+            if position.committed.is_none() {
+                admin.start_at_first(subscribed, &position).await.map_err(failed)?;
+            }
+        }
     }
     Ok(())
 }
@@ -115,7 +124,11 @@ pub(crate) fn require_start_position(config: &Config, source: &Subscribed) -> Re
 }
 
 /// Gives the groups their settings and positions on the current brokers and queues, if the URL has a name server.
-pub(crate) async fn prepare(client: &Client, names: &Names) -> Result<(), ClientError> {
+pub(crate) async fn prepare(
+    client: &Client,
+    names: &Names,
+    recorder: Option<&dyn LossRecorder>,
+) -> Result<(), ClientError> {
     let Some(admin) = Admin::new(&client.config) else { return Ok(()) };
     // A consumer may lack the permission to administer brokers. The startup check reports that.
     let if_permitted = |result: Result<(), ClientError>| match result {
@@ -127,7 +140,7 @@ pub(crate) async fn prepare(client: &Client, names: &Names) -> Result<(), Client
     };
     if_permitted(configure_groups(client, &admin, names).await)?;
     for subscribed in names.used() {
-        set_positions(&admin, subscribed).await?;
+        set_positions(&admin, subscribed, recorder).await?;
     }
     if_permitted(reserve_positions(&admin, &names.source).await)
 }
@@ -148,11 +161,15 @@ async fn reserve_positions(admin: &Admin, source: &Subscribed) -> Result<(), Cli
 /// Starts a new group at the oldest stored message, and reports messages that the broker deleted unread.
 ///
 /// By itself, the broker starts a group at the newest message unless the first one is still in its page cache.
-pub(crate) async fn set_positions(admin: &Admin, subscribed: &Subscribed) -> Result<(), ClientError> {
+pub(crate) async fn set_positions(
+    admin: &Admin,
+    subscribed: &Subscribed,
+    recorder: Option<&dyn LossRecorder>,
+) -> Result<(), ClientError> {
     let Subscribed { topic, group, .. } = subscribed;
     // Registered at zero, so that an alert sees its first increase.
     let counter = metrics::counter!(DELETED_UNREAD, "product" => PRODUCT, "group" => group.clone(), "topic" => topic.clone());
-    for position in admin.positions(subscribed).await? {
+    for position in recorded_positions(admin, subscribed, recorder).await? {
         let deleted = position.deleted_unread();
         if deleted > 0 {
             tracing::error!(
@@ -168,4 +185,24 @@ pub(crate) async fn set_positions(admin: &Admin, subscribed: &Subscribed) -> Res
         }
     }
     Ok(())
+}
+
+/// Returns the group's positions once the losses that they show are recorded.
+async fn recorded_positions(
+    admin: &Admin,
+    subscribed: &Subscribed,
+    recorder: Option<&dyn LossRecorder>,
+) -> Result<Vec<Position>, ClientError> {
+    let mut recorded = Vec::new();
+    // They are read again after each wait, in which another instance may have advanced them.
+    loop {
+        let positions = admin.positions(subscribed).await?;
+        let losses = positions.iter().filter_map(|position| position.loss(&subscribed.topic));
+        let losses = Vec::from_iter(losses.filter(|loss| !recorded.contains(loss)));
+        let Some(recorder) = recorder.filter(|_| !losses.is_empty()) else { return Ok(positions) };
+        if timeout(RECORD_TIMEOUT, recorder.record(&losses)).await.is_err() {
+            return Err(ClientError::LossNotRecorded { topic: subscribed.topic.clone() });
+        }
+        recorded.extend(losses);
+    }
 }

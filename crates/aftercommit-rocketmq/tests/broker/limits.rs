@@ -1,6 +1,9 @@
 //! The ways in which the broker itself removes messages: its delivery limit and its retention.
 
-use aftercommit_core::{Message, Redelivered};
+use std::sync::Arc;
+
+use aftercommit_core::{Message, Redelivered, chain};
+use test_support::losses::HeldRecorder;
 use xtask::services::rocketmq::NodeOptions;
 
 use crate::support::{
@@ -70,9 +73,17 @@ async fn messages_that_the_broker_deleted_unread_are_reported_once() {
     let is_reported =
         async || findings(&*broker, &subscription).await.contains("deleted 2 messages before they were read");
     until("the finding", 2 * TIMEOUT, is_reported).await;
-    assert_eq!(
-        consume(&mut broker.source(&subscription).await.unwrap()).await.id.as_deref(),
-        Some(&b"3"[..])
-    );
+    broker.declare(&subscription).await.unwrap();
+    let recorder = Arc::new(HeldRecorder::default());
+    let open = || broker.source_with_recorder(&subscription, recorder.clone());
+    let error = open().await.err().unwrap();
+    assert!(error.is_retryable() && chain(&error).contains("check the consumer's database"), "{error}");
+
+    recorder.release();
+    assert_eq!(consume(&mut open().await.unwrap()).await.id.as_deref(), Some(&b"3"[..]));
+    drop(open().await.unwrap());
+    let losses = recorder.reported(0).await;
+    assert_eq!(Vec::from_iter(losses.iter().map(|loss| loss.offsets.clone())), [0..2, 0..2]);
+    assert!(losses[0].partition.starts_with(&format!("queue 0 of {} on ", subscription.source)));
     assert!(!findings(&*broker, &subscription).await.contains("before they were read"));
 }

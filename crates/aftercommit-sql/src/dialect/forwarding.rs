@@ -104,7 +104,7 @@ macro_rules! impl_outbox_admin {
         const _: () = {
             use aftercommit_core::Message;
             use aftercommit_outbox::admin::{Batch, Entry, Filter, Group};
-            use $crate::outbox_admin::{self, Action};
+            use $crate::outbox_admin::{self, Action, scheduled};
 
             #[async_trait::async_trait]
             impl aftercommit_outbox::OutboxAdmin for $outbox {
@@ -112,20 +112,37 @@ macro_rules! impl_outbox_admin {
                     outbox_admin::list(self.database(), filter, limit).await
                 }
 
+                async fn list_newest(
+                    &self,
+                    filter: &Filter,
+                    before: Option<i64>,
+                    limit: usize,
+                ) -> Result<Vec<Entry>, StoreError> {
+                    outbox_admin::list_newest(self.database(), filter, before, limit).await
+                }
+
                 async fn list_scheduled(
                     &self,
                     filter: &Filter,
                     limit: usize,
                 ) -> Result<Vec<Entry>, StoreError> {
-                    outbox_admin::list_scheduled(self.database(), filter, limit).await
+                    scheduled::list(self.database(), filter, limit).await
                 }
 
                 async fn show_scheduled(&self, id: &str) -> Result<Option<Message>, StoreError> {
-                    outbox_admin::show_scheduled(self.database(), id).await
+                    scheduled::show(self.database(), id).await
                 }
 
                 async fn make_scheduled_due(&self, id: &str) -> Result<(), StoreError> {
-                    outbox_admin::make_scheduled_due(self, id).await
+                    scheduled::make_due(self, id).await
+                }
+
+                async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+                    scheduled::cancel(self, batch).await
+                }
+
+                async fn scheduled_stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+                    scheduled::stats(self.database(), filter).await
                 }
 
                 async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {

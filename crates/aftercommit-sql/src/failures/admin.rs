@@ -67,6 +67,25 @@ impl FailureAdmin for Admin {
         Ok(self.read(&sql).await?.iter().map(rows::detail).collect())
     }
 
+    async fn entries_in_any_state(&self, query: &Query, limit: usize) -> Result<Vec<Entry>, StoreError> {
+        let newest =
+            format!("ORDER BY {} DESC, id DESC LIMIT {}", conditions::time(self.0.dialect()), bounded(limit));
+        Ok(self
+            .in_any_state(&rows::columns(self.0.dialect()), query, &newest)
+            .await?
+            .iter()
+            .map(rows::entry)
+            .collect())
+    }
+
+    async fn details_in_any_state(&self, query: &Query) -> Result<Vec<Detail>, StoreError> {
+        let columns = format!("{}, body, history", rows::columns(self.0.dialect()));
+        let mut details =
+            Vec::from_iter(self.in_any_state(&columns, query, "").await?.iter().map(rows::detail));
+        details.sort_by_key(|detail| detail.entry.row);
+        Ok(details)
+    }
+
     async fn matches(&self, query: &Query) -> Result<Matches, StoreError> {
         let matches = stats::matches(self, query).await?;
         self.0.confirm_empty("{failures}", matches.span.is_none()).await.map(|()| matches)
@@ -137,6 +156,15 @@ impl FailureAdmin for Admin {
 }
 
 impl Admin {
+    /// Dead letters and the other rows have separate indexes. One statement reads both, so that a row that changes is seen once.
+    async fn in_any_state(&self, columns: &str, query: &Query, order: &str) -> Result<Vec<Row>, StoreError> {
+        let filters = conditions::filters(&*self.0, query);
+        let parts = ["=", "<>"].map(|is| {
+            format!("SELECT {columns} FROM (SELECT * FROM {{failures}} WHERE state {is} 'dead' AND {filters} {order}) AS part")
+        });
+        self.0.look_up("reading stored messages", "{failures}", &parts.join(" UNION ALL ")).await
+    }
+
     async fn scan_columns(
         &self,
         columns: &str,

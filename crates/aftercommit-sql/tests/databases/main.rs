@@ -4,6 +4,7 @@
 #[macro_use]
 mod database;
 
+mod broker_reports;
 mod claims;
 mod consumers;
 mod counters;
@@ -25,11 +26,13 @@ mod producer;
 mod producer_store;
 mod progress;
 mod reconfiguration;
+mod relay_readiness;
 mod repairs;
 mod retention;
 mod routes;
 mod scheduled;
 mod sea_orm_handlers;
+mod searches;
 mod semisync;
 mod sequences;
 mod shared_pool;

@@ -9,7 +9,7 @@ use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 use crate::database::{HOUR, SqlStore, billing, key};
 use crate::stage::postgres;
 
-const ADDED: [&str; 15] = [
+const ADDED: [&str; 19] = [
     "inbox_leases",
     "inbox_retention",
     "inbox_archive",
@@ -25,6 +25,10 @@ const ADDED: [&str; 15] = [
     "outbox_routes",
     "inbox_successes",
     "inbox_mirror",
+    "inbox_conditions",
+    "inbox_losses",
+    "outbox_relays",
+    "inbox_discards",
 ];
 
 /// Handles a message in transactional mode. Returns `false` for a duplicate.

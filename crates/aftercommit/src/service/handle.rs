@@ -2,6 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+#[cfg(feature = "endpoints")]
+use aftercommit_admin::status::Monitor;
 use aftercommit_core::Signal;
 use aftercommit_inbox::control::PauseHandle;
 use aftercommit_inbox::{Counts, Health, HealthIssue};
@@ -24,6 +26,8 @@ pub(super) struct State {
     pub(super) start_error: Option<String>,
     pub(super) consumers: Option<(Health, Counts, PauseHandle)>,
     pub(super) relay: Option<(Vec<Signal>, WakeHandle)>,
+    #[cfg(feature = "endpoints")]
+    pub(super) monitor: Option<Monitor>,
 }
 
 impl ServiceHandle {
@@ -33,6 +37,11 @@ impl ServiceHandle {
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[cfg(feature = "endpoints")]
+    pub(crate) fn monitor(&self) -> Option<Monitor> {
+        self.state().monitor.clone()
     }
 
     /// Wakes the relay after a commit, so that it publishes before its next poll. It does nothing while no relay runs.

@@ -51,8 +51,18 @@ impl<S: InboxStore + RetentionStore> Parts<S> {
                 result => result?,
             }
         }
+        #[cfg(feature = "endpoints")]
+        self.monitor_status();
         self.handle.state().is_migrated = true;
         Ok(())
+    }
+
+    #[cfg(feature = "endpoints")]
+    fn monitor_status(&self) {
+        use aftercommit_admin::status::{Monitor, Side};
+
+        let sides = [self.consumers.first().map(|_| Side::Inbox), self.relay.as_ref().map(|_| Side::Outbox)];
+        self.handle.state().monitor = Some(Monitor::new(&self.store, sides.into_iter().flatten()));
     }
 
     /// Starts the relay last, so that it publishes nothing before the consumers' queues are checked. Cancel safe.

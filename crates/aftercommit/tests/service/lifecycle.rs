@@ -15,14 +15,18 @@ use tokio::time::timeout;
 
 use crate::fixture::{APPLIED, Fixture, eventually, handler, orders, while_running};
 
+async fn get(address: SocketAddr, path: &str) -> String {
+    let (mut stream, mut response) = (TcpStream::connect(address).await.unwrap(), String::new());
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
 /// Returns the status of `/healthz`, `/readyz` and `/readyz/messaging`.
 async fn probe(address: SocketAddr) -> String {
     let mut statuses = Vec::new();
     for path in ["/healthz", "/readyz", "/readyz/messaging"] {
-        let (mut stream, mut response) = (TcpStream::connect(address).await.unwrap(), String::new());
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
-        stream.read_to_string(&mut response).await.unwrap();
-        statuses.push(response.split(' ').nth(1).unwrap().to_owned());
+        statuses.push(get(address, path).await.split(' ').nth(1).unwrap().to_owned());
     }
     statuses.join(" ")
 }
@@ -41,10 +45,13 @@ async fn server_stays_ready_through_broker_outages() {
     for (id, applied) in [("a1", &["mail a1"][..]), ("a2", &["mail a1", "mail a2"])] {
         it.broker.take_down();
         eventually(async || probe(address).await == "200 200 503", true).await;
+        // A consumer that has not started has no heartbeat.
+        eventually(async || get(address, "/metrics").await.contains("kind=\"not_ready\""), id == "a2").await;
         it.append(id).await;
         it.broker.bring_up();
         it.wait_for_rows(APPLIED, applied).await;
         eventually(async || probe(address).await == "200 200 200", true).await;
+        eventually(async || get(address, "/metrics").await.contains("aftercommit_findings 0\n"), true).await;
     }
     handle.shut_down();
     running.await.unwrap().unwrap();

@@ -113,6 +113,13 @@ fn read_only_console_refuses_every_change_and_offers_none() {
         );
     }
     assert!(!console.shows("overview", "billing").contains("pause?"));
+    query(
+        &url,
+        "INSERT INTO outbox_scheduled (event_id, destination, not_before) VALUES ('s1', 'orders', '2100-01-01T00:00:00.000Z')",
+    );
+    for page in ["outbox?view=scheduled", "event?id=s1"] {
+        assert!(!console.shows(page, "s1").contains("selected"), "{page}");
+    }
     assert_eq!(query(&url, "SELECT action FROM inbox_audit"), [""; 0]);
 }
 
@@ -181,4 +188,36 @@ fn router_mounts_under_a_service_path_and_its_authentication() {
         );
     }
     assert_eq!(query(&url, "SELECT DISTINCT operator FROM inbox_audit"), ["carol"]);
+}
+
+#[test]
+fn prefix_covers_every_page_and_only_the_probe_is_open() {
+    let (home, url) = home();
+    for (given, prefix) in [("ops/v1.0/", "/ops/v1.0"), ("/healthz/x", "/healthz/x"), ("/", "")] {
+        let console = Console::start(&home, &["console", "--database", DATABASE, "--path-prefix", given]);
+        let base = console.url("");
+        let origin = base.strip_suffix(&format!("{prefix}/")).unwrap();
+        for probe in [format!("{origin}/healthz"), format!("{origin}/readyz"), console.url("healthz")] {
+            let reply = send("GET", &probe, &[("host", "balancer.test")], "");
+            assert_eq!((reply.status, &*reply.text()), (200, "ok\n"), "{probe}");
+            assert_eq!(send("HEAD", &probe, &[], "").status, 200);
+        }
+        for route in routes().into_iter().chain(["healthz/audit"]) {
+            assert_eq!(send("GET", &console.url(route), &[], "").status, 401, "{route}");
+        }
+        assert_eq!(console.get("").header("location"), "overview");
+        assert_eq!(console.get(&href(&console.shows("failures", "billing"), "console.css")).status, 200);
+        assert_eq!(console.post("pause?consumer=billing", "").header("location"), "overview");
+        if let Some((_, last)) = prefix.rsplit_once('/') {
+            let get =
+                |path| send("GET", &format!("{origin}{path}"), &[("authorization", &console.bearer())], "");
+            assert_eq!(get(prefix).header("location"), format!("./{last}/overview"));
+            assert_eq!(get("/overview").status, 404);
+        }
+    }
+    assert_eq!(query(&url, "SELECT action FROM inbox_audit"), ["pause"; 3]);
+    for prefix in ["https://shop.test/ops", "/a//b", "/../a", "/{id}", "/ops/*", "/a b"] {
+        let refused = home.run(&["console", "--database", DATABASE, "--path-prefix", prefix]).expect(2);
+        assert!(refused.err.contains("such as /ops/messages"), "{}", refused.all());
+    }
 }

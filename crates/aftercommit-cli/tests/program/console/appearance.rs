@@ -39,6 +39,7 @@ impl Inspector {
             !["Counting…", "Searching…", "Checking…", "cause…"].iter().any(|it| text.contains(it))
         });
         browser.run(&format!("{axe}; document.querySelector('details')?.setAttribute('open', '')"));
+        browser.run("document.querySelector('.check input')?.click()");
         for (width, scheme) in [(1280, "light"), (1280, "dark"), (375, "light"), (375, "dark")] {
             browser.emulate(width, scheme);
             if let Some(folder) = std::env::var_os("AFTERCOMMIT_SCREENSHOTS") {
@@ -78,7 +79,7 @@ fn empty_pages_are_accessible() {
         "DROP TABLE inbox_failures; DROP TABLE outbox_events",
     );
     for page in ["overview", "failures"] {
-        console.shows(page, "Cannot read");
+        console.shows(page, "aftercommit migrate");
         inspector.inspect(&console, &format!("unreadable-{page}"), page);
     }
 }
@@ -111,6 +112,29 @@ fn full_pages_are_accessible() {
     ] {
         inspector.inspect(&console, &format!("full-{name}"), page);
     }
+}
+
+#[test]
+fn searches_and_selections_are_accessible() {
+    let home = Home::new();
+    let console = Console::start(&home, &["demo", "--console"]);
+    let inspector = Inspector::new(&home, &console);
+    let failure = href(&console.shows("search?id=order-1001", "Stored as a dead letter"), "failure?row=");
+    let scheduled = href(&console.shows("outbox?view=scheduled", "Cancel selected"), "event?id=");
+    let cancel = scheduled.replace("event?id=", "event-cancel?selected=gone&selected=");
+    console.shows("outbox", "points-1020-1");
+    for (name, page) in [
+        ("matches", "search?by=key&id=order-1001&published=true"),
+        ("replay", &failure.replace("failure?row=", "failure-action?action=replay&selected=1&selected=")),
+        ("retry", "event-action?action=retry&selected=points-1020-1"),
+        ("none", "event-cancel?only=selected"),
+        ("scheduled", &scheduled),
+        ("cancel", &cancel),
+    ] {
+        inspector.inspect(&console, &format!("selected-{name}"), page);
+    }
+    console.confirm(&cancel, &console.confirmation(&cancel, "Cancel 1 scheduled event?"), "Removed messages");
+    inspector.inspect(&console, "selected-change", "change?id=1");
 }
 
 /// A console with one dead letter for each body, in whose other fields is markup. Returns their pages.

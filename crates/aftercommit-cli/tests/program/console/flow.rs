@@ -92,3 +92,40 @@ fn open_page_is_marked_stale_during_an_outage_and_recovers() {
     console.service.stop();
     browser.shows("The console does not respond");
 }
+
+#[test]
+fn selection_survives_a_refresh_and_needs_no_script() {
+    let job = super::migrated(None);
+    let rows =
+        ["s1", "s2", "s 3%"].map(|id| format!("('{id}', 'orders', '2100-01-01T00:00:00.000Z')")).join(", ");
+    job.rows(&format!(
+        "INSERT INTO outbox_scheduled (event_id, destination, not_before) VALUES {rows}; \
+         INSERT INTO inbox_failures (fingerprint, message_id, consumer_name, source, key_id, state, size, envelope) \
+         SELECT event_id, event_id, 'c', 's', hex(zeroblob(16)), 'dead', 0, '' FROM outbox_scheduled"
+    ));
+    let console =
+        Console::start(&job.home, &["console", "--config", "c.toml", "--path-prefix", "/ops/messages"]);
+    let browser = Browser::start(&job.home);
+    browser.open(&console.link.replace("/?", "/outbox?view=scheduled&"));
+    browser.check("Select s1");
+    browser.check("Select s 3%");
+    job.rows("UPDATE outbox_scheduled SET event_type = 'refreshed'");
+    // As on a page whose counts are pending.
+    browser.run("document.getElementById('main').dataset.refresh = 1; return import('./console.js?again').then(() => {})");
+    browser.shows("refreshed");
+    browser.activate("#selection", "Cancel selected");
+    browser.shows("Cancel 2 scheduled events?");
+    browser.activate("form", "Cancel 2");
+    browser.shows("2 of 2 changed");
+    assert_eq!(job.rows("SELECT event_id FROM outbox_scheduled"), ["s2"]);
+
+    browser.disable_scripts();
+    browser.emulate(375, "light");
+    browser.open(&console.url("failures"));
+    browser.check("Select s2");
+    browser.activate("#selection", "Discard selected");
+    browser.shows("Discard 1 dead letter?");
+    browser.activate("form", "Discard 1");
+    browser.shows("1 of 1 changed");
+    assert_eq!(job.rows("SELECT message_id FROM inbox_failures ORDER BY 1"), ["s 3%", "s1"]);
+}

@@ -32,7 +32,7 @@ on_every_database!(
     empty_unmatched_and_unreadable_pages_differ
 );
 
-fn migrated(database: Option<String>) -> Job {
+pub(super) fn migrated(database: Option<String>) -> Job {
     let job = ledger(database, "database");
     job.home.run(&["migrate", "--database", &job.database]).expect(0);
     job
@@ -58,7 +58,7 @@ fn confirmation_excludes_dead_letters_that_arrive_later(database: Option<String>
     console.confirm(&replay, &form, "0 of 3 changed");
     wait_for_rows(&job, "inbox_failures", 2);
     assert_eq!(job.rows("SELECT id FROM entries ORDER BY id"), ["a1", "a2", "a3"]);
-    console.shows("search?id=a1+", "Handled and recorded in the inbox");
+    console.shows(console.get("search?id=a1+").header("location"), "Handled and recorded in the inbox");
 
     let timeline = console.shows("search?id=b1", "Stored as a dead letter");
     assert!(timeline.contains("Attempt 1 failed (poison)"), "{timeline}");
@@ -85,7 +85,7 @@ fn outbox_changes_cover_exactly_the_counted_events(database: Option<String>) {
     let (console, fail) = (Console::of(&job), |id| {
         job.rows(&format!("UPDATE outbox_events SET status = 'failed' WHERE event_id = '{id}'"))
     });
-    console.shows("overview", "The outbox has 2 failed events");
+    console.shows("overview", "the outbox has 2 failed events");
     assert!(!console.shows("outbox?view=blocked", "no queue").contains("too large"));
     console.shows("event?id=second", "it waits for <a href=\"event?id=first\">");
     console.shows(
@@ -139,7 +139,8 @@ fn empty_unmatched_and_unreadable_pages_differ(database: Option<String>) {
 
     job.rows("DROP TABLE inbox_failures; DROP TABLE inbox_audit; INSERT INTO inbox_messages (consumer_name, message_id) VALUES ('c', 'm')");
     for page in ["overview", "failures", "search?id=m", "audit"] {
-        let html = console.shows(page, "Cannot read");
+        let html =
+            console.shows(page, if page == "overview" { "inbox is incomplete" } else { "Cannot read" });
         assert!(
             html.contains("aftercommit migrate")
                 && !html.contains("Nothing in this database")
@@ -165,7 +166,8 @@ fn documented_privileges_suffice_and_pass_the_doctor() {
     consumer.stop();
     job.rows(&format!(
         "CREATE ROLE {role}; GRANT SELECT ON ALL TABLES IN SCHEMA public TO {role}; \
-         INSERT INTO outbox_events (destination, status) VALUES ('orders', 'failed')"
+         INSERT INTO outbox_events (destination, status) VALUES ('orders', 'failed'); \
+         INSERT INTO outbox_scheduled (event_id, destination, not_before) VALUES ('s', 'orders', '2100-01-01')"
     ));
     let url = format!("{}?options=-c%20role%3D{role}", database.url());
     let console = Console::start(&job.home, &["console", "--config", "c.toml", "--database", &url]);
@@ -178,12 +180,15 @@ fn documented_privileges_suffice_and_pass_the_doctor() {
         assert!(!console.shows(page, text).contains("Cannot read"), "{page}");
     }
     job.rows(&format!(
-        "GRANT INSERT, UPDATE ON inbox_audit TO {role}; GRANT INSERT, UPDATE, DELETE ON inbox_pauses, inbox_failure_keys TO {role}; \
-         GRANT UPDATE, DELETE ON inbox_failures, outbox_events TO {role}; GRANT DELETE ON inbox_attempts, inbox_leases TO {role}"
+        "GRANT INSERT, UPDATE ON inbox_audit, inbox_discards TO {role}; GRANT INSERT, UPDATE, DELETE ON inbox_pauses, inbox_failure_keys TO {role}; \
+         GRANT UPDATE, DELETE ON inbox_failures, outbox_events, outbox_scheduled TO {role}; GRANT DELETE ON inbox_attempts, inbox_leases TO {role}"
     ));
-    for page in
-        ["failure-action?action=replay&id=a1", "failure-action?action=discard", "event-action?action=retry"]
-    {
+    for page in [
+        "failure-action?action=replay&id=a1",
+        "failure-action?action=discard",
+        "event-action?action=retry",
+        "event-cancel?selected=s",
+    ] {
         console.confirm(page, &console.confirmation(page, " 1 "), "1 of 1 changed");
     }
     assert_eq!(
@@ -205,7 +210,7 @@ fn broker_storage_shows_its_command_instead_of_a_zero_count() {
     job.rows("DELETE FROM inbox_instances");
     let (console, command) =
         (Console::of(&job), "aftercommit dlq stats --broker URL --consumer c --source s");
-    let overview = console.shows("overview", "c sent 2 dead letters to the broker in the last hour");
+    let overview = console.shows("overview", "c sent 2 dead letters to the broker in the last 10 min");
     assert!(
         overview.contains("<dt>Dead letters</dt><dd><small>at the broker") && overview.contains(command),
         "{overview}"
@@ -220,39 +225,6 @@ fn broker_storage_shows_its_command_instead_of_a_zero_count() {
     // As after a consumer of an earlier release.
     job.rows("DELETE FROM inbox_activity");
     console.shows("overview", "<dt>Dead letters</dt><dd><small>unknown");
-}
-
-#[test]
-fn overview_names_each_condition_and_puts_the_urgent_first() {
-    let job = migrated(None);
-    let ago = |seconds: i32| format!("strftime('%Y-%m-%dT%H:%M:%fZ', 'now', '{} seconds')", -seconds);
-    // A heartbeat in the future stays current, however long the test takes.
-    let (live, old) = (ago(-3600), ago(120));
-    job.rows(&format!(
-        "INSERT INTO inbox_instances (consumer_name, source, instance, state, last_error, started_at, seen_at) VALUES \
-         ('a', 's', 'pod-1:7:x', 'running', NULL, {old}, {live}), ('a', 's', 'pod-2:7:y', 'running', NULL, {old}, {old}), \
-         ('b', 's', 'z', 'circuit_open', 'timeout', {old}, {live}), ('b', 't', 'z', 'not_ready', 'no queue', {old}, {live}); \
-         INSERT INTO inbox_activity VALUES ('a', 'refunds', unixepoch() / 60, 'database', 0, 0, 0), ('retired', 's', 0, 'database', 0, 0, 0); \
-         INSERT INTO inbox_failures (fingerprint, consumer_name, source, key_id, state, size, envelope) VALUES \
-         ('1', 'b', 's', 'k', 'retrying', 0, ''), ('2', 'b', 's', 'k', 'waiting', 0, ''); \
-         INSERT INTO inbox_failure_keys (key_id, consumer_name, source, due_at) VALUES ('k', 'b', 's', {old}); \
-         INSERT INTO outbox_events (destination, next_attempt_at) VALUES ('orders', {old})"
-    ));
-    let html = Console::of(&job).shows("overview", "Needs attention");
-    let alerts = html
-        .split("<li class=\"")
-        .skip(1)
-        .map(|item| item.split('>').nth(2).unwrap().split(['<', '2', '3', '4']).next().unwrap());
-    let expected = [
-        "b has stored messages that no instance has taken for ",
-        "b has an open circuit breaker",
-        "b is not ready",
-        "An outbox event has waited for ",
-        "a has no running instance on refunds",
-        "a has an unresponsive instance",
-        "b has 1 retrying message and 1 waiting message",
-    ];
-    assert_eq!(Vec::from_iter(alerts), expected);
 }
 
 #[test]
@@ -313,8 +285,8 @@ fn long_change_shows_progress_and_can_be_stopped_by_another_process() {
     wait_for_rows(&job, "inbox_failures WHERE state = 'dead'", 120);
     let first = console.shows("failures", "120 dead letters");
     consumer.stop();
-    let second = console.shows(&href(&first, "failures?after="), ">m50<");
-    assert!(first.contains(">m49<") && !second.contains(">m49<") && second.contains("Next page"));
+    let second = console.shows(&href(&first, "failures?after="), ">m69<");
+    assert!(first.contains(">m70<") && !second.contains(">m70<") && second.contains("Next page"));
 
     let replay = crate::service::Service::start(
         &job.home,

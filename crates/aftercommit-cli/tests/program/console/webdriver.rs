@@ -86,8 +86,19 @@ impl Browser {
 
     /// Moves the focus with Tab to the first link or button in `scope` with this text, and presses Enter.
     pub(super) fn activate(&self, scope: &str, text: &str) {
+        self.focus(&format!("{scope} :is(a, button, summary)"), "innerText", text);
+        self.press(&ENTER.to_string());
+    }
+
+    /// The same for the checkbox with this label, and the space bar.
+    pub(super) fn check(&self, label: &str) {
+        self.focus(".check input", "ariaLabel", label);
+        self.press(" ");
+    }
+
+    fn focus(&self, selector: &str, property: &str, text: &str) {
         let is_focused = format!(
-            "const it = document.activeElement; return it.matches('{scope} :is(a, button, summary)') && it.innerText.startsWith({}) \
+            "const it = document.activeElement; return it.matches('{selector}') && it.{property}.startsWith({}) \
              && getComputedStyle(it).outlineStyle !== 'none'",
             json!(text)
         );
@@ -100,7 +111,6 @@ impl Browser {
             "the keyboard does not reach {text}: {}",
             self.run("return document.body.innerText")
         );
-        self.press(&ENTER.to_string());
     }
 
     pub(super) fn press(&self, keys: &str) {
@@ -112,6 +122,11 @@ impl Browser {
 
     fn devtools(&self, name: &str, params: &Value) -> Value {
         self.post("goog/cdp/execute", &json!({ "cmd": name, "params": params })).unwrap()
+    }
+
+    /// Disables the pages' own scripts.
+    pub(super) fn disable_scripts(&self) {
+        self.devtools("Emulation.setScriptExecutionDisabled", &json!({ "value": true }));
     }
 
     pub(super) fn emulate(&self, width: u32, scheme: &str) {

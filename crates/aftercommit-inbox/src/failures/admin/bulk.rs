@@ -7,6 +7,7 @@ use aftercommit_core::{ConsumerName, Fault, StoreError, backoff};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Entry, Query, Span, StoredFailures};
+use crate::audit::Discarded;
 use crate::failures::State;
 use crate::letters::{Bulk, End, Incomplete, Letter, Objection, Outcome, Summary, objection};
 
@@ -90,24 +91,34 @@ impl Run<'_> {
         span: Span,
     ) -> Result<Vec<(&'b Entry, Outcome)>, StoreError> {
         let (mut planned, mut replay, mut discard) = (Vec::new(), Vec::new(), Vec::new());
+        let mut discarded = Vec::new();
         for (entry @ Entry { row, letter, source, .. }, objection) in
             batch.iter().zip(self.objections(batch).await?)
         {
+            // A custom store may ignore this field.
+            if self.query.rows.as_ref().is_some_and(|rows| !rows.contains(row)) {
+                continue;
+            }
             let key = letter.ordering_key.clone().map(|key| (letter.consumer.clone(), source.clone(), key));
             let objection = objection.or_else(|| self.bulk.kept.get(row).copied());
             let outcome = self.bulk.decide(objection, key, &mut self.blocked);
             match outcome {
                 Outcome::Replayed => replay.push(*row),
-                Outcome::Discarded => discard.push(*row),
+                Outcome::Discarded => {
+                    discard.push(*row);
+                    discarded.push(Discarded::letter(letter));
+                }
                 _ => {}
             }
             planned.push((entry, outcome));
         }
         if !self.bulk.dry_run && replay.len() + discard.len() > 0 {
+            let numbers = self.bulk.discards.add(discarded).await?;
             let changed =
                 retry_conflicts(|| self.failures.store.apply(self.query.state, span, &replay, &discard))
                     .await?;
             let changed: BTreeSet<_> = changed.into_iter().collect();
+            self.bulk.discards.withdraw(&numbers, |index| !changed.contains(&discard[index])).await;
             planned.retain(|(entry, outcome)| {
                 matches!(outcome, Outcome::Kept(_)) || changed.contains(&entry.row)
             });

@@ -26,6 +26,8 @@ pub struct Query {
     pub message_id: Option<String>,
     /// Selects the row with this id.
     pub position: Option<String>,
+    /// Selects the rows with these ids.
+    pub rows: Option<Vec<i64>>,
     /// See [`Filter::older_than`].
     pub older_than: Option<Duration>,
     /// See [`Filter::newer_than`].
@@ -38,6 +40,12 @@ pub struct Query {
     pub span: Option<Span>,
     /// See [`Filter::key`].
     pub key: Option<Vec<u8>>,
+    /// Selects this aggregate. No index has it.
+    pub aggregate_id: Option<String>,
+    /// Selects this correlation id. No index has it.
+    pub correlation_id: Option<String>,
+    /// Reverses a [list](super::StoredFailures::list). A run or an export keeps the order of arrival.
+    pub newest_first: bool,
     /// The maximum number of results.
     pub limit: Option<usize>,
 }
@@ -61,6 +69,10 @@ impl Query {
             error,
             cause: None,
             span: None,
+            rows: None,
+            aggregate_id: None,
+            correlation_id: None,
+            newest_first: false,
             key,
             limit,
         }
@@ -105,7 +117,12 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    pub(super) const START: Self = Self::new(OffsetDateTime::UNIX_EPOCH, 0);
+    /// The place before a list's first row.
+    pub(super) fn start(query: &Query) -> Self {
+        // Every database can represent the year 9636.
+        let weeks = if query.newest_first { 400_000 } else { 0 };
+        Self::new(OffsetDateTime::UNIX_EPOCH + time::Duration::weeks(weeks), 0)
+    }
 
     /// Creates a cursor.
     #[must_use]

@@ -30,7 +30,7 @@ pub trait FailureAdmin: Send + Sync {
     /// As [`FailureStore::check`](crate::failures::FailureStore::check).
     async fn check(&self) -> Result<(), StoreError>;
 
-    /// Returns the first matches after a cursor, sorted.
+    /// Returns the first matches after a cursor, sorted: in reverse for [`Query::newest_first`].
     async fn search(
         &self,
         query: &Query,
@@ -43,6 +43,22 @@ pub trait FailureAdmin: Send + Sync {
 
     /// Reads those of the rows that exist with their messages, in the order of their ids.
     async fn details(&self, rows: &[i64]) -> Result<Vec<Detail>, StoreError>;
+
+    /// Reads at least the `limit` newest matches, in any order, regardless of [`Query::state`]. The default searches each state.
+    async fn entries_in_any_state(&self, query: &Query, limit: usize) -> Result<Vec<Entry>, StoreError> {
+        let mut rows = Vec::new();
+        for state in State::ALL {
+            let query = Query { state: *state, newest_first: true, ..query.clone() };
+            rows.extend(self.search(&query, None, limit).await?.iter().map(|at| at.row));
+        }
+        self.entries(&rows).await
+    }
+
+    /// Reads all matches with their messages, in the order of their ids, regardless of [`Query::state`].
+    async fn details_in_any_state(&self, query: &Query) -> Result<Vec<Detail>, StoreError> {
+        let entries = self.entries_in_any_state(query, usize::MAX).await?;
+        self.details(&Vec::from_iter(entries.iter().map(|entry| entry.row))).await
+    }
 
     /// Counts the matches.
     async fn matches(&self, query: &Query) -> Result<Matches, StoreError>;

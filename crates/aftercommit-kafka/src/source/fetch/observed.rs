@@ -1,3 +1,5 @@
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Instant;
 
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
@@ -8,12 +10,15 @@ use super::corrupt::{Corrupt, is_corrupt};
 use super::gaps::Gaps;
 use super::state::{FetchState, fault};
 use crate::error::{is_missing, reason};
+use crate::source::recorder::Recording;
 use crate::source::topics::{Partition, Topics};
 
 /// What was observed during one assignment of one partition.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     pub(super) gaps: Gaps,
+    /// The deleted offsets that the position has yet to pass, in ascending order.
+    pub(super) deleted: VecDeque<(Range<i64>, Option<Recording>)>,
     pub(super) fetch_state: FetchState,
     corrupt: Option<Corrupt>,
     /// Whether its failure was logged.
@@ -21,6 +26,12 @@ pub(super) struct Observed {
 }
 
 impl Observed {
+    /// No offset from this one on is delivered or passed, because the committed offset is the only evidence of an unrecorded loss.
+    pub(super) fn limit(&self) -> i64 {
+        let unrecorded = self.deleted.front().map(|(range, _)| range.start);
+        unrecorded.into_iter().chain(self.gaps.undecided()).min().unwrap_or(i64::MAX)
+    }
+
     /// Notes a record from the partition's queue.
     pub(super) fn read(&mut self, offset: i64) {
         self.gaps.read(offset);

@@ -99,14 +99,14 @@ impl<C: ConsumerContext> Queues<C> {
         }
     }
 
-    /// Notes the client's position. Returns it, or the offset of an earlier record that was read and not delivered.
+    /// Notes the client's position. Returns it, or the offset of an earlier undelivered record or unrecorded loss.
     pub(crate) fn pass(&self, partition: Partition, position: i64) -> i64 {
         let mut open = self.lock();
         let Some(reader) = open.queues.get_mut(&partition) else { return position };
         if reader.ahead.dropped().is_none() {
             reader.observed.gaps.pass(position);
         }
-        reader.ahead.next_offset().map_or(position, |next| next.min(position))
+        reader.ahead.next_offset().map_or(position, |next| next.min(position)).min(reader.observed.limit())
     }
 
     /// Notes that the client found a position out of range. It does not report the partition.
@@ -132,17 +132,24 @@ impl<C: ConsumerContext> Queues<C> {
         }
     }
 
-    /// Reads what the client has fetched, fills the buffer, and resumes partitions for which there is room.
+    /// Reads what the client has fetched.
+    pub(crate) fn drain(&self, client: &BaseConsumer<C>, topics: &Topics) -> FillResult {
+        let mut found = FillResult::default();
+        self.lock().drain(client, topics, &mut found);
+        found
+    }
+
+    /// Fills the buffer, and resumes partitions for which there is room.
     pub(crate) fn fill(
         &self,
         client: &BaseConsumer<C>,
         buffer: &DeliveryBuffer,
         settings: &SourceSettings,
-    ) -> FillResult {
-        let (mut open, mut found) = (self.lock(), FillResult::default());
-        open.drain(client, &settings.topics, &mut found);
+        found: &mut FillResult,
+    ) {
+        let mut open = self.lock();
         // Settlements may free slots during a pass. If the last pass finds none, the next settlement wakes this thread.
-        while open.deliver(buffer, &settings.topics, &mut found) {}
+        while open.deliver(buffer, &settings.topics, found) {}
         buffer.free_settled();
         if is_time(&mut open.last_resume, RESUME_INTERVAL) {
             open.divide(client, settings, buffer);
@@ -150,7 +157,6 @@ impl<C: ConsumerContext> Queues<C> {
         if open.queues.values().any(Reader::is_paused) {
             found.wake_at(Instant::now() + RESUME_INTERVAL);
         }
-        found
     }
 
     fn lock(&self) -> MutexGuard<'_, Open<C>> {
@@ -191,7 +197,10 @@ impl<C: ConsumerContext> Open<C> {
             && let Some(Reverse((slots, _, partition))) = waiting.pop()
         {
             let may_deliver = shares.admits(partition) && buffer.may_read(partition);
-            let Some(reader) = self.queues.get_mut(&partition).filter(|_| may_deliver) else { continue };
+            let Some(reader) = self.queues.get_mut(&partition).filter(|it| may_deliver && !it.is_at_limit())
+            else {
+                continue;
+            };
             let Some(record) = reader.ahead.pop() else {
                 if let Some(due) = reader.ahead.due() {
                     found.wake_at(due);

@@ -77,6 +77,11 @@ impl<C: ConsumerContext> Reader<C> {
         matches!(self.flow, Flow::Paused)
     }
 
+    /// Whether its next record follows a possible loss that is not recorded yet.
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.ahead.next_offset() >= Some(self.observed.limit())
+    }
+
     fn is_refilling(&self) -> bool {
         matches!(self.flow, Flow::Resumed(at) if at.elapsed() < RESERVATION)
     }

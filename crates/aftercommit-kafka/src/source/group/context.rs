@@ -80,7 +80,7 @@ impl Context {
             queues: Queues::new(&settings),
             commits: Commits::default(),
             starts: Starts::default(),
-            monitor: Monitor::new(&settings),
+            monitor: Monitor::new(&settings, unparker.clone()),
             known_brokers: KnownBrokers::default(),
             deleted_tiers: DeletedTiers::default(),
             served: AtomicBool::new(false),
@@ -104,6 +104,26 @@ impl Context {
 
     /// Serves the client's events and fills the buffer, without blocking. Returns when it must be called again.
     pub(crate) fn poll_once(&self, client: &BaseConsumer<Self>) -> Option<Instant> {
+        self.serve_events(client);
+        let mut found = self.queues.drain(client, &self.settings.topics);
+        let (missing, others): (Vec<_>, Vec<_>) =
+            found.errors.drain(..).partition(|(_, error)| is_missing(error));
+        for (partition, error) in &others {
+            self.on_partition_error(client, *partition, error);
+        }
+        self.on_missing(missing.into_iter().map(|(partition, _)| partition).collect());
+        if self.deleted_tiers.take_rejoin() {
+            self.resubscribe(client);
+        }
+        // The notice of a reset precedes the records after it, but on another queue, and must be known before they are delivered.
+        self.serve_events(client);
+        self.monitor.pass_recorded(&self.settings, &self.queues, &self.buffer);
+        self.queues.fill(client, &self.buffer, &self.settings, &mut found);
+        self.starts.check(&self.buffer, &self.health);
+        found.due
+    }
+
+    fn serve_events(&self, client: &BaseConsumer<Self>) {
         loop {
             self.served.store(false, Ordering::Relaxed);
             match client.poll(Duration::ZERO) {
@@ -115,18 +135,6 @@ impl Context {
                 None => break,
             }
         }
-        let found = self.queues.fill(client, &self.buffer, &self.settings);
-        let (missing, others): (Vec<_>, Vec<_>) =
-            found.errors.into_iter().partition(|(_, error)| is_missing(error));
-        for (partition, error) in &others {
-            self.on_partition_error(client, *partition, error);
-        }
-        self.on_missing(missing.into_iter().map(|(partition, _)| partition).collect());
-        if self.deleted_tiers.take_rejoin() {
-            self.resubscribe(client);
-        }
-        self.starts.check(&self.buffer, &self.health);
-        found.due
     }
 
     /// Handles partitions that no longer exist. The group revokes and reassigns those of the source topic, but does not

@@ -44,7 +44,7 @@ impl Drop for Stop {
 impl Membership {
     /// Creates the client, subscribes and starts the threads.
     pub(crate) fn open(settings: &SourceSettings, signal: Signal) -> Result<Self, BrokerError> {
-        let SourceSettings { config, topics, group, prefetch, memory_budget, orders_keyless } = settings;
+        let SourceSettings { config, topics, group, prefetch, memory_budget, orders_keyless, .. } = settings;
         let topic = topics.source();
         let unparkers = Unparkers::default();
         let unparker = unparkers.poller.clone();

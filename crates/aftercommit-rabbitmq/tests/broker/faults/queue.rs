@@ -1,5 +1,6 @@
 use aftercommit_core::SettleError;
 use aftercommit_rabbitmq::QueueType;
+use test_support::logs;
 
 use super::{until_down, until_up};
 use crate::management;
@@ -7,6 +8,7 @@ use crate::support::{Queue, ack, assert_no_delivery, config, recv_one, text};
 
 #[tokio::test]
 async fn consuming_resumes_when_a_deleted_queue_is_recreated() {
+    logs::capture();
     for kind in [QueueType::Quorum, QueueType::Classic] {
         let queue = Queue::with(config().with_queue_type(kind), "recreated", None).await;
         queue.publish(["old"]).await;
@@ -15,9 +17,12 @@ async fn consuming_resumes_when_a_deleted_queue_is_recreated() {
         let stale = recv_one(&mut source).await;
         management::delete_queue(&queue.subscription.source);
         until_down(&health).await;
+        let failure = ["failed to resubscribe", &queue.subscription.source];
+        logs::wait_for(&failure).await;
         assert_no_delivery(&mut source).await;
         let reason = health.reason().unwrap();
         assert!(reason.contains(&queue.subscription.source), "{reason}");
+        assert_eq!(logs::count(&failure), 1);
         queue.broker.declare(&queue.subscription).await.unwrap();
         until_up(&health).await;
         queue.publish(["new"]).await;

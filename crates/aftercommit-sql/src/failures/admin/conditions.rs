@@ -3,7 +3,7 @@
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::{Query, Span};
 
-use crate::executor::{Database, Dialect};
+use crate::executor::{Database, Dialect, list};
 
 /// The time by which lists are sorted, as the indexes have it.
 pub(super) const fn time(dialect: &Dialect) -> &'static str {
@@ -18,13 +18,14 @@ pub(super) fn all(conditions: impl IntoIterator<Item = Option<String>>) -> Strin
     if conditions.is_empty() { "true".to_owned() } else { conditions.join(" AND ") }
 }
 
-/// No stored text contains NUL, and PostgreSQL rejects it.
-pub(super) fn text(dialect: &Dialect, text: &str) -> String {
-    if text.contains('\0') { "NULL".to_owned() } else { (dialect.text)(text) }
+fn equals(dialect: &Dialect, column: &str, value: Option<&str>) -> Option<String> {
+    value.map(|value| format!("{column} = {}", dialect.search_text(value)))
 }
 
-fn equals(dialect: &Dialect, column: &str, value: Option<&str>) -> Option<String> {
-    value.map(|value| format!("{column} = {}", text(dialect, value)))
+/// Tests a field without parsing the envelope, which may be corrupt. No text in it can pass for the field, because its quotes are escaped.
+fn in_envelope(dialect: &Dialect, field: &str, value: Option<&str>) -> Option<String> {
+    let member = (dialect.text)(&format!("\"{field}\":{}", serde_json::Value::from(value?)));
+    Some(format!("replace({0}, (SELECT {member}), '') <> {0}", dialect.to_text("envelope")))
 }
 
 /// Every condition of a query, in the form that the partial indexes need.
@@ -55,6 +56,7 @@ pub(super) fn filters(db: &dyn Database, query: &Query) -> String {
             .position
             .as_ref()
             .map(|id| id.parse::<i64>().map_or_else(|_| "false".to_owned(), |id| format!("id = {id}"))),
+        query.rows.as_ref().map(|rows| format!("id IN ({})", list(rows))),
         // An id is more selective.
         key_prefix(db, query).filter(|_| query.message_id.is_none()),
         Some(within_group(db, query)),
@@ -79,10 +81,12 @@ pub(super) fn key_prefix(db: &dyn Database, query: &Query) -> Option<String> {
 pub(super) fn within_group(db: &dyn Database, query: &Query) -> String {
     let (dialect, contains) = (db.dialect(), db.dialect().contains);
     let time = time(dialect);
-    let error = query.error.as_ref().map(|error| text(dialect, &error.to_ascii_lowercase()));
+    let error = query.error.as_ref().map(|error| dialect.search_text(&error.to_ascii_lowercase()));
     all([
         query.key.as_ref().map(|key| format!("message_key = {}", (db.dialect().bytes)(key))),
         equals(dialect, "coalesce(cause, '')", query.cause.as_deref()),
+        in_envelope(dialect, "aggregate_id", query.aggregate_id.as_deref()),
+        in_envelope(dialect, "correlation_id", query.correlation_id.as_deref()),
         query.older_than.map(|age| format!("{time} < {}", dialect.clock.ago(age))),
         query.newer_than.map(|age| format!("{time} >= {}", dialect.clock.ago(age))),
         query.older_than.or(query.newer_than).map(|_| "last_failed_at IS NOT NULL".to_owned()),

@@ -10,7 +10,7 @@ use aftercommit_inbox::failures::admin::{Query, Span};
 use aftercommit_inbox::letters::Objection;
 use serde_json::Value;
 
-use super::{Admin, changes, conditions, rows, stats};
+use super::{Admin, changes, rows, stats};
 use crate::executor::{Row, list};
 use crate::failures::successors::{self, FOLLOWED, IS_TRACKED};
 
@@ -131,8 +131,7 @@ impl Successors {
         if ids.is_empty() {
             return Ok(found);
         }
-        let (consumer, ids) =
-            ((dialect.text)(consumer), list(ids.iter().map(|id| conditions::text(dialect, id))));
+        let (consumer, ids) = ((dialect.text)(consumer), list(ids.iter().map(|id| dialect.search_text(id))));
         let rows = format!(
             "SELECT message_id, key_id FROM {{failures}} WHERE message_id IN ({ids}) AND message_id IS NOT NULL"
         );

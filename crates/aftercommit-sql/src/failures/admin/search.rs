@@ -35,9 +35,12 @@ pub(super) async fn search(
 ) -> Result<Vec<Cursor>, StoreError> {
     let (db, clock) = (&*admin.0, &admin.0.dialect().clock);
     let time = conditions::time(db.dialect());
+    let (past, direction) = if query.newest_first { ("<", "DESC") } else { (">", "ASC") };
+    let order = format!("ORDER BY {time} {direction}, id {direction}");
     // SQLite seeks in an expression index only with the first condition.
-    let after = after
-        .map(|after| format!("{time} >= {0} AND ({time}, id) > ({0}, {1})", clock.at(after.at), after.row));
+    let after = after.map(|after| {
+        format!("{time} {past}= {0} AND ({time}, id) {past} ({0}, {1})", clock.at(after.at), after.row)
+    });
     let any_of = db.dialect().any_of;
     for (any_of, index) in
         any_of.into_iter().flat_map(|any_of| indexes(db, query).into_iter().map(move |index| (any_of, index)))
@@ -45,12 +48,18 @@ pub(super) async fn search(
         if let Some(groups) = groups(admin, query, &index).await? {
             let conditions =
                 conditions::all([Some(index.rows), Some(conditions::within_group(db, query)), after]);
-            return merge(admin, any_of, &index.name, groups, &conditions, limit).await;
+            let first = |limit| {
+                let name = &index.name;
+                any_of(&format!(
+                    "SELECT id FROM {{failures}} WHERE {name} = (g.name || '') AND {conditions} {order} LIMIT {limit}"
+                ))
+            };
+            return merge(admin, &groups, first, direction, limit).await;
         }
     }
     let conditions = conditions::all([Some(conditions::matching(db, query)), after]);
     let sql = format!(
-        "SELECT {}, id FROM {{failures}} WHERE {conditions} ORDER BY {time}, id LIMIT {limit}",
+        "SELECT {}, id FROM {{failures}} WHERE {conditions} {order} LIMIT {limit}",
         (clock.micros_of)(time)
     );
     Ok(admin.read(&sql).await?.iter().filter_map(cursor).collect())
@@ -68,7 +77,11 @@ struct Index {
 
 /// The indexes of groups that suit a query, the best first.
 fn indexes(db: &dyn Database, query: &Query) -> Vec<Index> {
-    if query.state != State::Dead || query.message_id.is_some() || query.position.is_some() {
+    if query.state != State::Dead
+        || query.message_id.is_some()
+        || query.position.is_some()
+        || query.rows.is_some()
+    {
         return Vec::new();
     }
     let (key, separator) =
@@ -89,10 +102,7 @@ async fn groups(admin: &Admin, query: &Query, index: &Index) -> Result<Option<Ve
     let Index { rows, name, columns } = index;
     // A newline sorts directly after the separator.
     let [from, to] = ['\t', '\n'].map(|end| {
-        query
-            .consumer
-            .as_ref()
-            .map(|consumer| conditions::text(admin.0.dialect(), &format!("{consumer}{end}")))
+        query.consumer.as_ref().map(|consumer| admin.0.dialect().search_text(&format!("{consumer}{end}")))
     });
     // The concatenations remove SQLite's text affinity, with which it would not use the index.
     let below = conditions::all([to.map(|to| format!("{name} < ({to} || '')"))]);
@@ -126,52 +136,28 @@ fn may_match(query: &Query, name: &str, columns: usize) -> bool {
 }
 
 /// Reads each group's share of the page, and then more of those whose rows are all on it. A whole page of each group would be
-/// mostly wasted.
+/// mostly wasted. `first` tests an id against a number of the first rows of the group `g`.
 async fn merge(
     admin: &Admin,
-    any_of: fn(&str) -> String,
-    name: &str,
-    mut groups: Vec<String>,
-    conditions: &str,
+    groups: &[String],
+    first: impl Fn(usize) -> String,
+    direction: &str,
     limit: usize,
 ) -> Result<Vec<Cursor>, StoreError> {
-    let (dialect, mut page, mut share) = (admin.0.dialect(), Vec::new(), 0_usize);
-    let time = conditions::time(dialect);
-    while !groups.is_empty() && share < limit {
-        share = (limit / groups.len() + 2).max(share.saturating_mul(2)).min(limit);
-        let first = format!(
-            "SELECT id FROM {{failures}} WHERE {name} = (g.name || '') AND {conditions} ORDER BY {time}, id LIMIT {share}"
-        );
-        let sql = format!(
-            "WITH g (n, name) AS (VALUES {}) SELECT {}, id, n FROM g CROSS JOIN {{failures}} AS f WHERE f.id {}",
-            list(groups.iter().enumerate().map(|(n, name)| format!("({n}, {})", (dialect.text)(name)))),
-            (dialect.clock.micros_of)(time),
-            any_of(&first),
-        );
-        let found = Vec::from_iter(
-            admin
-                .read(&sql)
-                .await?
-                .iter()
-                .filter_map(|row| Some((usize::try_from(row.int(2)?).ok()?, cursor(row)?))),
-        );
-        page.extend(found.iter().map(|(_, cursor)| *cursor));
-        page.sort_unstable();
-        page.dedup();
-        page.truncate(limit);
-        let mut on_page = vec![0; groups.len()];
-        for (group, _) in found.iter().filter(|(_, cursor)| page.len() < limit || Some(cursor) < page.last())
-        {
-            on_page[*group] += 1;
-        }
-        groups = groups
-            .into_iter()
-            .zip(on_page)
-            .filter(|(_, rows)| *rows == share)
-            .map(|(group, _)| group)
-            .collect();
-    }
-    Ok(page)
+    let Some(share) = limit.checked_div(groups.len()) else { return Ok(Vec::new()) };
+    let (dialect, share) = (admin.0.dialect(), (share + 2).min(limit));
+    let time = (dialect.clock.micros_of)(conditions::time(dialect));
+    let page = format!("ORDER BY 1 {direction}, 2 {direction} LIMIT {limit}");
+    let sql = format!(
+        "WITH g (name) AS (VALUES {}), \
+         shares (at, id, name) AS (SELECT {time}, id, name FROM g CROSS JOIN {{failures}} AS f WHERE f.id {} {page}), \
+         exhausted (name) AS MATERIALIZED (SELECT name FROM shares GROUP BY name HAVING count(*) = {share} AND {share} < {limit}) \
+         SELECT at, id FROM shares UNION SELECT {time}, id FROM exhausted AS g CROSS JOIN {{failures}} AS f WHERE f.id {} {page}",
+        list(groups.iter().map(|name| format!("({})", (dialect.text)(name)))),
+        first(share),
+        first(limit),
+    );
+    Ok(admin.read(&sql).await?.iter().filter_map(cursor).collect())
 }
 
 fn cursor(row: &Row) -> Option<Cursor> {

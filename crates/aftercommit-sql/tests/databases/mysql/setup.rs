@@ -31,7 +31,16 @@ async fn interrupted_migration_can_be_run_again(stage: &Stage) {
     }
     assert_eq!(
         store.pending_tables().await.unwrap(),
-        ["inbox_audit", "outbox_routes", "inbox_successes", "inbox_mirror"]
+        [
+            "inbox_audit",
+            "outbox_routes",
+            "inbox_successes",
+            "inbox_mirror",
+            "inbox_conditions",
+            "inbox_losses",
+            "outbox_relays",
+            "inbox_discards"
+        ]
     );
     // As after a crash of the server between the two tables of the first version.
     stage.execute("DELETE FROM {s}.inbox_schema_versions; DROP TABLE {s}.inbox_attempts").await.unwrap();

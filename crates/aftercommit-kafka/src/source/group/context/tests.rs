@@ -17,6 +17,7 @@ fn client_with_queued_events() -> BaseConsumer<Context> {
         prefetch: 1,
         memory_budget: None,
         orders_keyless: false,
+        recorder: None,
     };
     let health = SourceHealth::new(aftercommit_core::Signal::new("source", "new"));
     let context = Context::new(settings, buffer, unparkers.poller, health, StopSignal::default());

@@ -1,4 +1,4 @@
-//! Captures this process's log, which is the only trace of some events on a source's threads.
+//! Captures this process's log, which is the only trace of some events.
 
 use std::io::{Result, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::Level;
 
-use crate::support::TIMEOUT;
+use crate::broker::TIMEOUT;
 
 static LOG: Mutex<String> = Mutex::new(String::new());
 
@@ -29,17 +29,21 @@ impl Write for LogWriter {
 }
 
 /// Call before anything relevant is logged.
-pub(crate) fn capture() {
+pub fn capture() {
     let log = tracing_subscriber::fmt().with_ansi(false).with_max_level(Level::INFO);
     // Another test may have installed the subscriber.
     let _ = tracing::subscriber::set_global_default(log.with_writer(|| LogWriter).finish());
 }
 
+/// Counts the lines with all these words.
+pub fn count(words: &[&str]) -> usize {
+    captured().lines().filter(|line| words.iter().all(|word| line.contains(word))).count()
+}
+
 /// Waits for a line with all these words.
-pub(crate) async fn wait_for(words: &[&str]) {
-    let is_logged = || captured().lines().any(|line| words.iter().all(|word| line.contains(word)));
+pub async fn wait_for(words: &[&str]) {
     let waiting = async {
-        while !is_logged() {
+        while count(words) == 0 {
             sleep(Duration::from_millis(20)).await;
         }
     };

@@ -1,0 +1,200 @@
+//! The findings that follow from consumers' heartbeats and pauses.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use aftercommit_core::FailureStorage;
+use aftercommit_core::facts::{Condition, ConditionKind};
+use aftercommit_inbox::control::facts::KnownSource;
+use aftercommit_inbox::control::{Activity, Instance, InstanceState, Pause};
+use time::OffsetDateTime;
+
+use super::{Finding, Kind, Reports};
+use crate::text::Number as _;
+
+/// A lower lag may be no backlog at all, because Kafka counts transaction markers.
+const BACKLOG_LAG: u64 = 100;
+const HIGH_LAG: u64 = 10_000;
+
+/// Above the default retry delays, for which a message in a retry tier holds the source's progress back.
+const OLD_BACKLOG: Duration = Duration::from_hours(1);
+
+/// The database does not know when a dead letter at the broker is resolved.
+const RECENT_MINUTES: u64 = 10;
+
+/// What was reported about one consumer on one source.
+struct Subscription<'a> {
+    consumer: &'a str,
+    source: &'a str,
+    now: OffsetDateTime,
+    running: Vec<&'a Instance>,
+    unresponsive: Vec<&'a Instance>,
+    activity: Vec<&'a Activity>,
+    progress: Option<&'a KnownSource>,
+}
+
+pub(super) fn evaluate(reports: &Reports) -> Vec<Finding> {
+    let pauses = reports.pauses.as_deref().unwrap_or_default();
+    let mut findings = Vec::from_iter(pauses.iter().map(paused));
+    // Without the heartbeats, every source would appear to have no instance.
+    let Ok(instances) = &reports.instances else { return findings };
+    let (activity, sources) = (reports.activity.iter().flatten(), reports.sources.iter().flatten());
+    let mut known = BTreeSet::from_iter(instances.iter().map(|it| (&it.consumer, &it.source)));
+    known.extend(activity.clone().map(|it| (&it.consumer, &it.source)));
+    known.extend(sources.clone().map(|it| (&it.consumer, &it.source)));
+    for key @ (consumer, source) in known {
+        let own = instances.iter().filter(|it| (&it.consumer, &it.source) == key);
+        let (unresponsive, running) = own.partition(|it| it.state == InstanceState::Unresponsive);
+        let activity = activity.clone().filter(|it| (&it.consumer, &it.source) == key).collect();
+        let progress = sources.clone().find(|it| (&it.consumer, &it.source) == key);
+        let it =
+            Subscription { consumer, source, now: reports.now, running, unresponsive, activity, progress };
+        // An operator's pause already says that nothing is handled.
+        if !pauses.iter().any(|pause| pause.consumer == *consumer) {
+            findings.extend([it.no_instance(), it.paused_by_application()].into_iter().flatten());
+        }
+        let others = [
+            it.copy_refused(),
+            it.not_ready(),
+            it.stalled(),
+            it.high_lag(),
+            it.recent_dead_letters(),
+            it.retention_blocked(),
+            it.unresponsive_instance(),
+        ];
+        findings.extend(others.into_iter().flatten());
+    }
+    findings
+}
+
+fn paused(pause: &Pause) -> Finding {
+    Finding::of_consumer(
+        Kind::ConsumerPaused,
+        &pause.consumer,
+        "is paused",
+        "when the reason has ended, resume it",
+    )
+    .detail(&pause.reason)
+    .since(pause.since)
+    .command("consumer resume", &[])
+}
+
+impl Subscription<'_> {
+    fn finding(&self, kind: Kind, what: &str, fix: &'static str) -> Finding {
+        Finding::of_consumer(kind, self.consumer, &format!("{what} on {}", self.source), fix)
+            .source(self.source)
+    }
+
+    /// The oldest condition of this kind on a running instance.
+    fn condition(&self, kind: ConditionKind) -> Option<&Condition> {
+        self.running.iter().filter_map(|it| kind.find(&it.conditions)).min_by_key(|it| it.since)
+    }
+
+    fn backlog(&self) -> Option<u64> {
+        self.running.iter().filter_map(|it| it.lag).max().filter(|lag| *lag > BACKLOG_LAG)
+    }
+
+    fn time_of(&self, minute: &Activity) -> OffsetDateTime {
+        self.now - Duration::from_mins(minute.minutes_ago)
+    }
+
+    fn no_instance(&self) -> Option<Finding> {
+        let heartbeats = self.unresponsive.iter().filter_map(|it| it.seen_at);
+        let last_seen = heartbeats.chain(self.activity.iter().map(|it| self.time_of(it))).max();
+        // An instance that sends no heartbeats still reports its progress.
+        let since = last_seen.or_else(|| self.progress?.expires_at.filter(|expiry| *expiry <= self.now))?;
+        self.running.is_empty().then(|| {
+            self.finding(
+                Kind::NoInstance,
+                "has no running instance",
+                "start one; if the source is retired, forget it",
+            )
+            .since(Some(since))
+            .command("inbox forget", &[("source", self.source)])
+        })
+    }
+
+    fn paused_by_application(&self) -> Option<Finding> {
+        self.running.iter().find(|it| it.state == InstanceState::Paused)?;
+        let finding =
+            self.finding(Kind::ConsumerPaused, "has a paused instance", "resume it in the application");
+        Some(finding.since(self.condition(ConditionKind::Paused).map(|it| it.since)))
+    }
+
+    fn copy_refused(&self) -> Option<Finding> {
+        let fix = "create the destination, or raise its limits; the originals stay unacknowledged until then";
+        let finding = self.finding(Kind::DeadLetterRefused, "cannot publish dead letters or retries", fix);
+        Some(finding.observed(self.condition(ConditionKind::CopyRefused)?))
+    }
+
+    /// It follows the heartbeat's state, which earlier releases record too.
+    fn not_ready(&self) -> Option<Finding> {
+        let is_open = |it: &Instance| it.state == InstanceState::CircuitOpen;
+        let instance = self.running.iter().find(|it| is_open(it) || it.state == InstanceState::NotReady)?;
+        let finding = if is_open(instance) {
+            let fix = "fix the dependency that the error names, or find the message that keeps failing";
+            self.finding(Kind::NotReady, "has an open circuit breaker", fix)
+                .command("dlq list --state retrying", &[])
+        } else {
+            self.finding(Kind::NotReady, "is not ready", "fix the cause named; an outage needs no restart")
+        };
+        let since = self.condition(ConditionKind::NotReady).map(|it| it.since).or(instance.last_error_at);
+        Some(finding.detail(instance.last_error.as_deref().unwrap_or_default()).since(since))
+    }
+
+    /// A standby makes no progress either, so it must hold for every instance.
+    fn stalled(&self) -> Option<Finding> {
+        let active = self.running.iter().filter(|it| it.state != InstanceState::Paused);
+        let times = active.map(|it| Some(ConditionKind::NoProgress.find(&it.conditions)?.since));
+        let (lag, since) = (self.backlog()?, times.collect::<Option<Vec<_>>>()?.into_iter().max()?);
+        let what = format!("makes no progress at a lag of {}", lag.grouped());
+        let fix = "find what its handlers wait for, in its log or its instances' last errors";
+        Some(
+            self.finding(Kind::ConsumerStalled, &what, fix)
+                .value(lag)
+                .since(Some(since))
+                .command("consumer list", &[]),
+        )
+    }
+
+    fn high_lag(&self) -> Option<Finding> {
+        let (lag, oldest) = (self.backlog()?, self.progress.and_then(|it| it.delivered_through));
+        (lag > HIGH_LAG || oldest.is_some_and(|time| self.now - time >= OLD_BACKLOG)).then(|| {
+            let fix = "raise its lanes, batch size or rate limit, or add instances";
+            self.finding(Kind::ConsumerLagHigh, &format!("has a lag of {}", lag.grouped()), fix)
+                .value(lag)
+                .since(oldest)
+        })
+    }
+
+    fn recent_dead_letters(&self) -> Option<Finding> {
+        let minutes = self.activity.iter().filter(|it| {
+            it.failures == FailureStorage::Broker && it.dead_lettered > 0 && it.minutes_ago < RECENT_MINUTES
+        });
+        let since = minutes.clone().map(|it| self.time_of(it)).min()?;
+        let count: u64 = minutes.map(|it| it.dead_lettered).sum();
+        let what = format!("sent {} to the broker in the last {RECENT_MINUTES} min", count.of("dead letter"));
+        let finding =
+            self.finding(Kind::DeadLettersAtBroker, &what, "find and fix the causes, then replay them");
+        Some(
+            finding
+                .value(count)
+                .since(Some(since))
+                .command("dlq stats --broker URL", &[("source", self.source)]),
+        )
+    }
+
+    fn retention_blocked(&self) -> Option<Finding> {
+        let fix = "fix the cause named, or find the source that is behind";
+        let finding = self.finding(Kind::RetentionBlocked, "does not prune its inbox", fix);
+        Some(finding.observed(self.condition(ConditionKind::RetentionBlocked)?).command("inbox stats", &[]))
+    }
+
+    fn unresponsive_instance(&self) -> Option<Finding> {
+        let latest_start = self.running.iter().map(|it| it.started_at).max()?;
+        let instance = self.unresponsive.iter().find(|it| it.seen_at >= latest_start)?;
+        let fix = "check its process and its connection to the database";
+        let finding = self.finding(Kind::UnresponsiveInstance, "has an unresponsive instance", fix);
+        Some(finding.detail(instance.process()).since(instance.seen_at))
+    }
+}

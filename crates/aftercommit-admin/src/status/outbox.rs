@@ -1,0 +1,68 @@
+//! The findings about relays and events.
+
+use std::time::Duration;
+
+use aftercommit_core::facts::ConditionKind;
+use aftercommit_inbox::control::facts::{EventBacklog, KnownRelay};
+use time::OffsetDateTime;
+
+use super::{Backlogs, Finding, Kind, Reports};
+use crate::text::{Age as _, Number as _};
+
+const LONG_WAIT: Duration = Duration::from_mins(1);
+
+pub(super) fn evaluate(reports: &Reports, backlogs: &Backlogs) -> Vec<Finding> {
+    let (relays, events) =
+        (reports.relays.as_deref().unwrap_or_default(), backlogs.all_events().unwrap_or_default());
+    let observed = |condition: ConditionKind, kind, what, fix| {
+        let running = relays.iter().filter(|it| it.is_running).map(|it| &it.heartbeat);
+        let found = running.filter_map(|it| Some((it.process(), condition.find(&it.conditions)?)));
+        let (relay, condition) = found.min_by_key(|(_, it)| it.since)?;
+        Some(Finding::of_outbox(kind, format!("the relay {relay} {what}"), fix).observed(condition))
+    };
+    let findings = [
+        no_relay(relays),
+        observed(
+            ConditionKind::NotReady,
+            Kind::NotReady,
+            "is not ready",
+            "fix the cause named; an outage needs no restart",
+        ),
+        observed(
+            ConditionKind::ScheduledInaccessible,
+            Kind::ScheduledEventsInaccessible,
+            "cannot publish scheduled events",
+            "grant it the privileges on outbox_scheduled, or end the transaction that locks that table",
+        ),
+        delayed(events, reports.now),
+        failed(events),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+fn no_relay(relays: &[KnownRelay]) -> Option<Finding> {
+    let last_seen = relays.iter().map(|it| it.seen_at).max()?;
+    let fix = "start one; if this outbox is retired, forget its relays";
+    let finding = Finding::of_outbox(Kind::NoRelay, "no relay is running".to_owned(), fix);
+    relays
+        .iter()
+        .all(|it| !it.is_running)
+        .then(|| finding.since(last_seen).command("status forget-relays", &[]))
+}
+
+fn delayed(EventBacklog { longest_wait, .. }: EventBacklog, now: OffsetDateTime) -> Option<Finding> {
+    let what = format!("an outbox event has waited for {}", longest_wait.rounded());
+    let fix = "check that a relay runs and keeps up, and find the event's error or what blocks it";
+    (longest_wait >= LONG_WAIT).then(|| {
+        Finding::of_outbox(Kind::OutboxDelayed, what, fix)
+            .value(longest_wait.as_secs())
+            .since(Some(now - longest_wait))
+            .command("outbox list", &[])
+    })
+}
+
+fn failed(EventBacklog { failed, oldest_failed, .. }: EventBacklog) -> Option<Finding> {
+    let what = format!("the outbox has {}", failed.of("failed event"));
+    let finding = Finding::of_outbox(Kind::OutboxEventsFailed, what, "fix their errors, then retry them");
+    (failed > 0).then(|| finding.value(failed).since(oldest_failed).command("outbox retry --all", &[]))
+}

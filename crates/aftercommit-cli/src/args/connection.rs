@@ -1,0 +1,40 @@
+//! `--config` and `--database`, which the commands share.
+
+use std::path::PathBuf;
+
+use super::url::{self, SecretUrl};
+use crate::config::{Config, required_database_url};
+use crate::error::CliError;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ConnectionArgs {
+    /// A config file of `consume`, which supplies the URLs. An option overrides the file, and the file overrides the environment
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Database URL: `postgres://user:password@host:port/database`, `mysql://…` or `sqlite:FILE` [env: AFTERCOMMIT_DATABASE_URL]
+    #[arg(long, value_name = "URL")]
+    pub(crate) database: Option<SecretUrl>,
+}
+
+impl ConnectionArgs {
+    /// Reads the config file, if one is given.
+    pub(crate) fn load(&self) -> Result<Option<Config>, CliError> {
+        self.config.as_deref().map(|path| Config::load(path, self.database.as_deref())).transpose()
+    }
+
+    /// The database's URL, which is required, and the config file.
+    pub(crate) fn resolve(&self) -> Result<(String, Option<Config>), CliError> {
+        let config = self.load()?;
+        Ok((required_database_url(self.database.as_deref(), config.as_ref())?, config))
+    }
+
+    /// For an error report: whether the database's URL came from the environment. With a file, it may not have.
+    pub(super) fn notes(&self) -> Vec<String> {
+        Vec::from_iter(url::DATABASE.note(self.database.as_deref()).filter(|_| self.config.is_none()))
+    }
+
+    /// The same for a command that also has `--broker`.
+    pub(super) fn notes_with_broker(&self, option: Option<&str>) -> Vec<String> {
+        url::BROKER.note(option).filter(|_| self.config.is_none()).into_iter().chain(self.notes()).collect()
+    }
+}

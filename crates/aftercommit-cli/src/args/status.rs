@@ -1,0 +1,63 @@
+//! The arguments of `status`.
+
+use clap::Subcommand;
+
+use super::{ConnectionArgs, StoreArgs};
+
+const EXAMPLES: &str = "\
+Examples:
+  aftercommit status --database postgres://app@localhost/shop
+  aftercommit status --config stock.toml --json
+  aftercommit status acknowledge --config stock.toml --consumer inventory
+
+It exits with 1 for a critical finding or a warning, and otherwise with 3 if the database or a table could not be read.";
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+pub(crate) struct StatusArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<StatusCommand>,
+    /// Show only this consumer's findings (default: those of all consumers and the outbox)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) consumer: Option<String>,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum StatusCommand {
+    /// Acknowledge the messages that the broker deleted before a consumer read them. The audit log keeps their offsets
+    #[command(after_help = EXAMPLES)]
+    Acknowledge {
+        /// The consumer
+        #[arg(long, value_name = "NAME")]
+        consumer: String,
+        #[command(flatten)]
+        target: TargetArgs,
+    },
+    /// Forget the relays that are not running, so that a retired outbox is no longer reported
+    #[command(
+        after_help = "Example:\n  aftercommit status forget-relays --database postgres://app@localhost/shop"
+    )]
+    ForgetRelays(TargetArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct TargetArgs {
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    /// Print one JSON object, also on failure
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+impl StatusArgs {
+    pub(crate) const fn target(&self) -> &TargetArgs {
+        match &self.command {
+            Some(StatusCommand::Acknowledge { target, .. } | StatusCommand::ForgetRelays(target)) => target,
+            None => &self.target,
+        }
+    }
+}

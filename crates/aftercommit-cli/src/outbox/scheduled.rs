@@ -1,0 +1,39 @@
+//! Adds the scheduled events, which have their own table, to a command's result.
+
+use aftercommit::core::{Message, StoreError};
+use aftercommit::outbox::OutboxAdmin;
+use aftercommit::outbox::admin::{Entry, Filter};
+use aftercommit_diagnostics::describe;
+
+use crate::output;
+
+/// A failure is only a warning, because the commands also work without that table or the privilege on it.
+pub(super) async fn optional<T>(query: impl Future<Output = Result<T, StoreError>>) -> Option<T> {
+    let warn = |error: &StoreError| {
+        output::err(format!("warning: scheduled events are not included: {}", describe(error)))
+    };
+    query.await.inspect_err(warn).ok()
+}
+
+/// An event in either table.
+pub(super) struct Found {
+    pub(super) entry: Entry,
+    pub(super) message: Message,
+    pub(super) is_scheduled: bool,
+}
+
+pub(super) async fn find(outbox: &dyn OutboxAdmin, id: &str) -> Result<Option<Found>, StoreError> {
+    let found = |is_scheduled| move |(entry, message)| Found { entry, message, is_scheduled };
+    if let event @ Some(_) = outbox.show(id).await? {
+        return Ok(event.map(found(false)));
+    }
+    let mut filter = Filter::default();
+    filter.id = Some(id.to_owned());
+    let scheduled =
+        async { Ok(outbox.list_scheduled(&filter, 1).await?.pop().zip(outbox.show_scheduled(id).await?)) };
+    if let Some(event @ Some(_)) = optional(scheduled).await {
+        return Ok(event.map(found(true)));
+    }
+    // A relay may have moved it in between.
+    Ok(outbox.show(id).await?.map(found(false)))
+}

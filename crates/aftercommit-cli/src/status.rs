@@ -1,0 +1,144 @@
+//! `status`, `status acknowledge` and `status forget-relays`.
+
+use aftercommit::admin::status::{Finding, Kind, Severity};
+use aftercommit::admin::{Admin, Operation};
+use aftercommit::core::inert;
+use aftercommit_diagnostics::shell_quote;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use crate::args::status::{StatusArgs, StatusCommand, TargetArgs};
+use crate::consumer::known;
+use crate::database::{Database, DatabaseLabel};
+use crate::error::CliError;
+use crate::inbox::error::failed;
+use crate::interrupt::{stoppable, unless_stopped};
+use crate::table::to_the_second;
+use crate::{audit, exit, output};
+
+pub(crate) async fn run(args: &StatusArgs) -> Result<u8, CliError> {
+    let target = args.target();
+    let (url, _) = target.connection.resolve()?;
+    stoppable("closing the database", async |stop| {
+        let open = Database::open(&url, &target.store, DatabaseLabel::ONLY);
+        let database = unless_stopped(stop, "the database", open).await?;
+        let admin = database.admin()?;
+        let done = match &args.command {
+            None => unless_stopped(stop, "the database", show(&admin, args)).await,
+            Some(StatusCommand::Acknowledge { consumer, .. }) => {
+                acknowledge(&admin, consumer, target.json, stop).await
+            }
+            Some(StatusCommand::ForgetRelays(_)) => forget_relays(&admin, target.json, stop).await,
+        };
+        database.close().await;
+        done
+    })
+    .await
+}
+
+async fn show(admin: &Admin, args: &StatusArgs) -> Result<u8, CliError> {
+    let mut status = admin.status().await.map_err(failed)?;
+    if let Some(consumer) = &args.consumer {
+        status = status.of_consumer(consumer);
+        if status.findings.is_empty() {
+            known::require(admin, consumer).await?;
+        }
+    }
+    let (mut findings, options) = (status.findings, repeated_options(args.target()));
+    findings.iter_mut().flat_map(|it| &mut it.command).for_each(|command| *command += &options);
+    let code = if findings.iter().any(|it| it.kind != Kind::Unknown && it.severity() <= Severity::Warning) {
+        exit::FAILED
+    } else if findings.iter().any(|it| it.kind == Kind::Unknown) {
+        exit::NOT_RUN
+    } else {
+        exit::OK
+    };
+    if args.target().json {
+        output::out(json!({ "findings": Vec::from_iter(findings.iter().map(to_json)), "exitCode": code }));
+    } else if findings.is_empty() {
+        output::out("nothing needs attention");
+    } else {
+        output::out(Vec::from_iter(findings.iter().map(to_text)).join("\n\n"));
+    }
+    Ok(code)
+}
+
+/// Without them, a pasted command could change another service's tables. A URL may have a password, so it becomes a placeholder.
+fn repeated_options(TargetArgs { connection, store, .. }: &TargetArgs) -> String {
+    let options = [
+        ("config", connection.config.as_ref().map(|path| path.display().to_string())),
+        ("database", connection.database.as_ref().map(|_| "URL".to_owned())),
+        ("schema", store.schema.clone()),
+        ("table-prefix", store.table_prefix.clone()),
+    ];
+    options
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!(" --{name} {}", shell_quote(&value?))))
+        .collect()
+}
+
+fn to_json(it: &Finding) -> serde_json::Value {
+    json!({
+        "kind": it.kind.as_str(), "severity": it.severity().as_str(), "consumer": it.consumer, "source": it.source,
+        "what": it.what, "detail": it.detail, "since": to_the_second(it.since), "value": it.value,
+        "fix": it.fix, "command": it.command,
+    })
+}
+
+fn to_text(it: &Finding) -> String {
+    let since = to_the_second(it.since);
+    let lines = [
+        ("detail", it.detail.as_deref()),
+        ("since", since.as_deref()),
+        ("fix", Some(it.fix)),
+        ("command", it.command.as_deref()),
+    ];
+    let lines = lines.into_iter().filter_map(|(name, text)| Some(format!("\n  {name}: {}", inert(text?))));
+    format!("{}: {}{}", it.severity().as_str(), inert(&it.what), String::from_iter(lines))
+}
+
+async fn acknowledge(
+    admin: &Admin,
+    consumer: &str,
+    as_json: bool,
+    stop: &CancellationToken,
+) -> Result<u8, CliError> {
+    let reports =
+        unless_stopped(stop, "the database", async { admin.reports().await.map_err(failed) }).await?;
+    let advice = "fix the cause named above; `aftercommit migrate` creates missing tables";
+    let mut losses = reports
+        .losses
+        .map_err(|it| CliError::failed(format!("failed to read the losses: {}", it.reason), advice))?;
+    losses.retain(|it| it.consumer == consumer);
+    if losses.is_empty() {
+        known::require(admin, consumer).await?;
+        output::err(format!("{} has no unacknowledged loss", inert(consumer)));
+    }
+    // An entry of the audit log has room for this many of the longest names.
+    for losses in losses.chunks(12) {
+        let recording = audit::record(admin, &Operation::Acknowledge(consumer, losses), false, stop).await?;
+        admin.acknowledge(losses, recording).await.map_err(failed)?;
+        if !as_json {
+            losses.iter().for_each(|it| output::out(format!("acknowledged {}", inert(&it.loss))));
+        }
+    }
+    if as_json {
+        let ranges = losses.iter().map(|it| {
+            let (first, last) = (it.loss.offsets.start, it.loss.offsets.end - 1);
+            json!({ "source": it.source, "partition": it.loss.partition, "firstOffset": first, "lastOffset": last })
+        });
+        output::out(json!({ "consumer": consumer, "acknowledged": Vec::from_iter(ranges) }));
+    }
+    Ok(exit::OK)
+}
+
+async fn forget_relays(admin: &Admin, as_json: bool, stop: &CancellationToken) -> Result<u8, CliError> {
+    let recording = audit::record(admin, &Operation::ForgetRelays, false, stop).await?;
+    let count = admin.forget_relays(recording).await.map_err(failed)?;
+    if as_json {
+        output::out(json!({ "forgotten": count }));
+    } else {
+        output::out(format!("forgot {count} relay{}", if count == 1 { "" } else { "s" }));
+    }
+    Ok(exit::OK)
+}

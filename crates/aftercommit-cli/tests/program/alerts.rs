@@ -1,0 +1,236 @@
+//! Each shipped alert fires for its real fault, and clears after the commands that production.md gives.
+//!
+//! A scrape is repeated for the minutes that a rule waits. Where a finding needs an age, the row is backdated.
+
+mod rules;
+mod site;
+
+use std::collections::BTreeSet;
+
+use xtask::services::kafka::Node;
+
+use self::site::{STORED, Site};
+
+const NO_RETRIES: &str = "failures = 'database'\nretry = []";
+const LATE_RETRY: &str = "failures = 'database'\nretry = ['1h']";
+const OPEN_ACCOUNT: &str = "INSERT INTO accounts VALUES ('new')";
+
+/// Its destination does not exist yet.
+const EVENT: &str = r#"INSERT INTO outbox_events (destination, occurred_at, payload)
+    VALUES ('t', now() - interval '1 h', '{"id": "e", "account": "open"}')"#;
+
+macro_rules! alerts {
+    ($($alert:literal $test:ident,)+) => {
+        mod fires_and_clears {
+            $(#[test]
+            fn $test() {
+                super::$test(&mut super::Site::new($alert));
+            })+
+        }
+
+        #[test]
+        fn every_shipped_alert_has_a_test() {
+            assert_eq!(rules::shipped(), BTreeSet::from([$($alert.to_owned()),+]));
+        }
+    };
+}
+
+alerts!(
+    "Down" killed_process,
+    "NotReady" missing_table,
+    "StatusUnknown" upgrade_without_migration,
+    "MessagesDeletedUnread" records_deleted_during_an_outage,
+    "NoInstance" last_instance_leaves,
+    "NoRelay" last_relay_leaves,
+    "ConsumerStalled" backlog_without_progress,
+    "ConsumerLagHigh" slow_consumer,
+    "ConsumerPaused" forgotten_pause,
+    "DeadLetters" stored_dead_letters,
+    "DeadLetters" dead_letters_at_the_broker,
+    "DeadLettersUnresolved" dead_letters_of_an_earlier_instance,
+    "DeadLetterRefused" dead_letter_above_the_size_limit,
+    "ManyMessagesWaiting" retry_blocks_many_messages,
+    "MessagesBlocked" retry_blocks_a_message_for_long,
+    "StoredMessagesOverdue" renamed_source,
+    "RetentionBlocked" retired_source,
+    "OutboxDelayed" event_is_refused,
+    "OutboxEventsFailed" event_has_failed,
+    "ScheduledEventsInaccessible" relay_lacks_a_privilege,
+);
+
+fn killed_process(site: &mut Site) {
+    site.consume(STORED).clears().targets[0].1 = None;
+    assert_eq!(Vec::from_iter(site.watch(5, |_| true)), ["Down"]);
+    assert_eq!(Vec::from_iter(site.stop_oldest().watch(20, |_| true)), ["Down"]);
+    site.follow_runbook().consume(STORED).clears();
+}
+
+fn missing_table(site: &mut Site) {
+    site.consume(STORED).sql("ALTER TABLE entries RENAME TO other").publish("open", 1);
+    site.fires("not_ready", "entries").follow_runbook();
+    site.sql("ALTER TABLE other RENAME TO entries").clears().until_rows("entries", 1);
+}
+
+fn upgrade_without_migration(site: &mut Site) {
+    site.run("migrate").expect(0);
+    site.sql("DROP TABLE inbox_losses").consume("migrate = false");
+    site.fires("unknown", "inbox_losses").follow_runbook().clears();
+}
+
+fn on_kafka(site: &mut Site) -> Node {
+    let node = Node::start(Default::default()).unwrap();
+    site.broker = format!("kafka://{}", node.bootstrap());
+    node
+}
+
+fn records_deleted_during_an_outage(site: &mut Site) {
+    let node = on_kafka(site);
+    let kafka = node.operator().unwrap();
+    kafka.create_topic("s", 1, &[]).unwrap();
+    site.consume(STORED).publish("open", 10).until_rows("entries", 10).stop_oldest().publish("open", 1000);
+    kafka.delete_records("s", 0, 910).unwrap();
+    site.consume(STORED).until_rows("entries", 110).fires("messages_deleted_unread", "lost 900 messages");
+    site.stop_oldest().consume(STORED).fires("messages_deleted_unread", "offsets 10 to 909");
+    site.follow_runbook().clears();
+    site.stop_oldest().consume(STORED).publish("open", 1).until_rows("entries", 111).clears();
+}
+
+fn last_instance_leaves(site: &mut Site) {
+    site.consume(STORED).relay().until_rows("inbox_sources", 1).clears();
+    site.stop_oldest().fires("no_instance", "c has no running instance on s").follow_runbook().clears();
+}
+
+fn last_relay_leaves(site: &mut Site) {
+    site.run("migrate").expect(0);
+    site.relay().relay().consume(STORED).stop_oldest().clears();
+    site.stop_oldest().fires("no_relay", "no relay is running").relay().clears();
+    drop(site.targets.pop());
+    site.fires("no_relay", "no relay is running").follow_runbook().clears();
+}
+
+fn backlog_without_progress(site: &mut Site) {
+    site.consume(STORED).sql("ALTER TABLE entries RENAME TO other").publish("open", 500);
+    site.fires("consumer_stalled", "lag of 500").follow_runbook();
+    site.sql("ALTER TABLE other RENAME TO entries").clears();
+}
+
+fn slow_consumer(site: &mut Site) {
+    site.consume("rate_limit = 1").publish("open", 10_500).fires("consumer_lag_high", "lag of 10,");
+    site.follow_runbook().stop_oldest().consume("max_batch = 100").until_rows("entries", 10_500).clears();
+}
+
+fn forgotten_pause(site: &mut Site) {
+    site.consume(STORED).run("consumer pause --consumer c --reason maintenance").expect(0);
+    site.fires("consumer_paused", "maintenance").follow_runbook().clears();
+}
+
+fn stored_dead_letters(site: &mut Site) {
+    site.consume(NO_RETRIES).publish("new", 2).until_rows("inbox_failures WHERE state = 'dead'", 2);
+    site.fires("dead_letters", "2 dead letters")
+        .sql(OPEN_ACCOUNT)
+        .follow_runbook()
+        .clears()
+        .until_rows("entries", 2);
+}
+
+fn dead_letters_at_the_broker(site: &mut Site) {
+    site.consume("retry = []").publish("new", 1).fires("dead_letters_at_broker", "1 dead letter");
+    site.sql(OPEN_ACCOUNT).run("dlq replay --config FILE --all").expect(0);
+    site.until_rows("entries", 1).sql("UPDATE inbox_activity SET minute = minute - 10").clears();
+}
+
+fn dead_letters_of_an_earlier_instance(site: &mut Site) {
+    site.consume(NO_RETRIES)
+        .publish("new", 1)
+        .until_rows("inbox_failures", 1)
+        .stop_oldest()
+        .consume(NO_RETRIES);
+    site.fires("dead_letters", "1 dead letter").follow_runbook().clears();
+}
+
+fn dead_letter_above_the_size_limit(site: &mut Site) {
+    let node = on_kafka(site);
+    let kafka = node.operator().unwrap();
+    site.consume("retry = []");
+    kafka.configure_topic("s.c.dead", &[("max.message.bytes", "100")]).unwrap();
+    site.publish("new", 1).fires("dead_letter_refused", "cannot publish dead letters").follow_runbook();
+    kafka.configure_topic("s.c.dead", &[("max.message.bytes", "2000000")]).unwrap();
+    site.until_rows("inbox_activity WHERE dead_lettered = 1", 1);
+    site.sql("UPDATE inbox_activity SET minute = minute - 10").clears();
+}
+
+fn retry_blocks_many_messages(site: &mut Site) {
+    site.consume(LATE_RETRY).publish("new", 1001).fires("many_messages_waiting", "1,001 messages");
+    site.sql(OPEN_ACCOUNT).follow_runbook().clears().until_rows("entries", 1001);
+}
+
+fn retry_blocks_a_message_for_long(site: &mut Site) {
+    site.consume(LATE_RETRY).publish("new", 2).until_rows("inbox_failures", 2).clears();
+    site.sql("UPDATE inbox_failures SET stored_at = stored_at - interval '15 min'");
+    site.fires("messages_blocked", "1 waiting message").sql(OPEN_ACCOUNT).follow_runbook().clears();
+}
+
+fn renamed_source(site: &mut Site) {
+    site.consume(LATE_RETRY).relay().publish("new", 1).until_rows("inbox_failures", 1).stop_oldest();
+    for table in ["inbox_failures", "inbox_failure_keys"] {
+        site.sql(&format!("UPDATE {table} SET due_at = now() - interval '1 min'"));
+    }
+    site.fires("stored_messages_overdue", "from s");
+    site.sql(OPEN_ACCOUNT)
+        .consume(&format!("{LATE_RETRY}\nsource = 't'"))
+        .fires("unread_source", "reads only t");
+    site.follow_runbook().clears().until_rows("entries", 1);
+}
+
+fn retired_source(site: &mut Site) {
+    let config = format!("{NO_RETRIES}\nretention = '8s'");
+    site.consume(&config)
+        .until_rows("inbox_sources", 1)
+        .stop_oldest()
+        .consume(&format!("{config}\nsource = 't'"));
+    site.until_rows("inbox_conditions WHERE conditions LIKE '%no instance consumes s%'", 1);
+    site.fires("retention_blocked", "no instance consumes s").follow_runbook().clears();
+}
+
+fn event_is_refused(site: &mut Site) {
+    site.consume(STORED).relay().sql(EVENT).until_rows("outbox_events WHERE attempts > 3", 1);
+    site.fires("outbox_delayed", "has waited for").follow_runbook();
+    site.consume("source = 't'").until_rows("entries", 1).clears();
+}
+
+fn event_has_failed(site: &mut Site) {
+    let url = site.database.url();
+    site.consume(STORED).start(&["relay", "--database", &url, "--attempts", "1"]).sql(EVENT);
+    site.fires("outbox_events_failed", "1 failed event");
+    site.consume("source = 't'").follow_runbook().until_rows("entries", 1).clears();
+}
+
+/// It has only a relay's privileges, so the inbox's tables must not count as unknown.
+fn relay_lacks_a_privilege(site: &mut Site) {
+    let role = site.database.name().to_owned();
+    let url = format!("{}?options=-c%20role%3D{role}", site.database.url());
+    site.consume(STORED).sql(&format!(
+        "CREATE ROLE {role}; GRANT SELECT ON inbox_schema_versions TO {role}; GRANT ALL ON outbox_events, outbox_relays TO {role}"
+    ));
+    site.start(&["relay", "--database", &url]).fires("scheduled_events_inaccessible", "outbox_scheduled");
+    site.follow_runbook().sql(&format!("GRANT ALL ON outbox_scheduled TO {role}")).clears().targets.clear();
+    site.sql(&format!("DROP OWNED BY {role}; DROP ROLE {role}"));
+}
+
+#[test]
+fn healthy_service_fires_none_through_a_deploy_and_an_idle_hour() {
+    const CONFIG: &str = "failures = 'database'\ncircuit_breaker = true\nretention = '7d'";
+    let site = &mut Site::new("");
+    let _node = on_kafka(site);
+    let pass = |site: &mut Site, minutes| assert_eq!(site.watch(minutes, |_| true), BTreeSet::new());
+    pass(site.consume(CONFIG).consume(CONFIG).consume(CONFIG).relay(), 1);
+    for replaced in 1..=3 {
+        pass(site.publish("open", 100).stop_oldest(), 1);
+        pass(site.consume(CONFIG).until_rows("entries", 100 * replaced), 1);
+    }
+    pass(site.stop_oldest(), 1);
+    // Longer than any interval after which an idle instance reports something else.
+    site.relay().until_rows("inbox_instances WHERE seen_at > started_at + interval '90 s' AND lag = 0", 3);
+    pass(site, 60);
+    assert_eq!(site.run("status").expect(0).out, "nothing needs attention\n");
+}

@@ -1,0 +1,30 @@
+//! A source becomes ready again without a record.
+
+use crate::support::{broker, config, delete_topics, subscription, until_not_ready, until_ready};
+
+#[tokio::test]
+async fn member_without_partitions_is_ready_once_its_topic_is_recreated() {
+    let config = config()
+        .with_partitions(1)
+        .unwrap()
+        .with_property("topic.metadata.refresh.interval.ms", "1000")
+        .unwrap();
+    let (broker, subscription) = (broker(config).await, subscription("standby").failures_in_database());
+    broker.declare(&subscription).await.unwrap();
+    let sources = [broker.source(&subscription).await.unwrap(), broker.source(&subscription).await.unwrap()];
+    for source in &sources {
+        until_ready(&source.health()).await;
+    }
+    delete_topics(vec![subscription.source.clone()]).await;
+    for source in &sources {
+        until_not_ready(&source.health(), "does not exist").await;
+    }
+    broker.declare(&subscription).await.unwrap();
+    for source in &sources {
+        until_ready(&source.health()).await;
+    }
+    for source in sources {
+        source.close().await.unwrap();
+    }
+    delete_topics(vec![subscription.source]).await;
+}

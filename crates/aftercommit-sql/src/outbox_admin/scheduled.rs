@@ -1,0 +1,105 @@
+//! The operator's calls for scheduled events.
+
+use aftercommit_core::{Message, StoreError};
+use aftercommit_outbox::admin::{Batch, Entry, Filter, Group, Status};
+
+use super::{AdminOutbox, MESSAGE, age, columns, decode, groups};
+use crate::executor::{self, Database, Dialect, Durability, Row, Value};
+use crate::outbox_row::{claimed, entry};
+use crate::syntax::row_limit;
+
+/// The columns of an entry, and their expressions.
+const NAMES: &str = "position, event_id, status, destination, routing_key, event_type, aggregate_id, occurred_at, next_attempt_at, size";
+const COLUMNS: &str = "position, event_id, 'pending', destination, routing_key, event_type, aggregate_id, occurred_at, not_before, length(payload)";
+
+const CANCELLING: &str = "cancelling scheduled events";
+
+/// The table has no status: all of its events are pending.
+fn matching(dialect: &Dialect, filter: &Filter) -> String {
+    let mut filter = filter.clone();
+    match filter.status.take() {
+        None | Some(Status::Pending) => super::matching(dialect, &filter),
+        Some(_) => "false".to_owned(),
+    }
+}
+
+pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    const CALL: &str = "listing scheduled events";
+    let (matches, limit) = (matching(db.dialect(), filter), row_limit(limit));
+    let sql = format!(
+        "SELECT {COLUMNS} FROM {{scheduled}} WHERE {matches} ORDER BY not_before, position LIMIT {limit}"
+    );
+    decode(CALL, &db.scan(CALL, &sql, &[]).await?, NAMES, entry)
+}
+
+pub(crate) async fn stats(db: &dyn Database, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+    let (matches, age) = (matching(db.dialect(), filter), age(db.dialect()));
+    let all = format!(
+        "SELECT destination, 'pending' AS status, 0 AS attempts, {age} AS age, NULL AS waiting FROM {{scheduled}} WHERE {matches}"
+    );
+    groups(db, &all).await
+}
+
+pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<Message>, StoreError> {
+    const CALL: &str = "reading a scheduled event";
+    let names = format!("event_id, event_type, aggregate_id, occurred_at, {MESSAGE}");
+    let (columns, id) = (columns(db.dialect(), &names), db.dialect().search_text(id));
+    let rows =
+        db.scan(CALL, &format!("SELECT {columns} FROM {{scheduled}} WHERE event_id = {id}"), &[]).await?;
+    Ok(decode(CALL, &rows, &names, |row| Ok(claimed(row)?.1.outgoing().message))?.pop())
+}
+
+pub(crate) async fn make_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), StoreError> {
+    let now = outbox.database().dialect().clock.now;
+    let sql =
+        format!("UPDATE {{scheduled}} SET not_before = {now} WHERE event_id = $1 AND not_before > {now}");
+    outbox.change_events("rescheduling an event", &sql, &[Value::text(id)]).await.map(drop)
+}
+
+/// Waits for a locked event instead of skipping it, because a relay may lock more events than it moves.
+pub(crate) async fn cancel(outbox: &dyn AdminOutbox, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+    let (db, dialect) = (outbox.database(), outbox.database().dialect());
+    let rows = if batch.dry_run {
+        db.scan(CANCELLING, &select(dialect, COLUMNS, batch), &[]).await?
+    } else if let Some(any_of) = dialect.any_of {
+        let chosen = any_of(&format!("{} {}", select(dialect, "position", batch), dialect.for_update));
+        let sql = format!("DELETE FROM {{scheduled}} WHERE position {chosen} RETURNING {COLUMNS}");
+        outbox.change_events(CANCELLING, &sql, &[]).await?
+    } else {
+        cancel_on_mysql(db, batch.clone()).await?
+    };
+    let mut cancelled = decode(CANCELLING, &rows, NAMES, entry)?;
+    cancelled.sort_unstable_by_key(|entry| entry.position);
+    Ok(cancelled)
+}
+
+fn select(dialect: &Dialect, columns: &str, Batch { filter, after, most, .. }: &Batch) -> String {
+    let (matches, limit) = (matching(dialect, filter), row_limit(*most));
+    format!(
+        "SELECT {columns} FROM {{scheduled}} WHERE {matches} AND position > {after} ORDER BY position LIMIT {limit}"
+    )
+}
+
+/// Locks by the primary key, because a locking scan would wait for unrelated events. It replaces those that a relay moves meanwhile,
+/// because callers take a short batch for the last one.
+async fn cancel_on_mysql(db: &dyn Database, mut left: Batch) -> Result<Vec<Row>, StoreError> {
+    let (dialect, mut db, mut cancelled) = (db.dialect(), db.executor().await?, Vec::new());
+    let id = |row: &Row| (dialect.bytes)(&row.bytes(1).unwrap_or_default());
+    loop {
+        let found = db.write(CANCELLING, &select(dialect, "position, event_id", &left), &[]).await?;
+        let Some(last) = found.last().and_then(|row| row.int(0)) else { break };
+        // An event that was scheduled again under its id has a later position.
+        let lock = format!(
+            "SELECT {COLUMNS} FROM {{scheduled}} {} WHERE event_id IN ({}) AND position <= {last} {}",
+            dialect.using("PRIMARY"),
+            executor::list(found.iter().map(id)),
+            dialect.for_update
+        );
+        let locked = db.write(CANCELLING, &lock, &[]).await?;
+        (left.after, left.most) = (last, left.most - locked.len());
+        cancelled.extend(locked);
+    }
+    let delete = dialect.delete("{scheduled}", "PRIMARY", "event_id", cancelled.iter().map(id));
+    db.write(CANCELLING, &delete, &[]).await?;
+    db.commit(CANCELLING, Durability::Full).await.map(|()| cancelled)
+}

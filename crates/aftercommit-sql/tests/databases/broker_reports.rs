@@ -1,0 +1,159 @@
+//! What a consumer does with the losses and findings that its broker reports.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_core::facts::Loss;
+use aftercommit_core::source::LossRecorder;
+use aftercommit_core::{
+    Broker, BrokerError, Destination, Finding, Message, Outgoing, Publisher, Source, Subscription,
+    environment,
+};
+use aftercommit_inbox::control::facts::RecordedLoss;
+use aftercommit_inbox::{Consumer, InboxStore, Running};
+use aftercommit_memory::MemoryBroker;
+use aftercommit_model_store as model;
+use async_trait::async_trait;
+use test_support::logs;
+use test_support::model::in_virtual_time;
+use tokio::time::{sleep, timeout};
+
+use crate::database::{Database, HOUR, SqlStore, Store};
+use crate::harness::{Recorder, stop};
+
+on_each_database!(with_model[loss_is_recorded_until_it_is_acknowledged], loss_is_logged_without_its_table);
+
+#[derive(Default)]
+struct Reporting {
+    inner: MemoryBroker,
+    findings: Mutex<Vec<Finding>>,
+    recorder: Mutex<Option<Arc<dyn LossRecorder>>>,
+}
+
+impl Reporting {
+    async fn start(self: &Arc<Self>, store: impl InboxStore) -> Running {
+        logs::capture();
+        let subscription = Subscription::new("billing", "orders").unwrap();
+        self.declare(&subscription).await.unwrap();
+        Consumer::new(store, Recorder::default())
+            .operator_control(false)
+            .start(self.clone(), subscription)
+            .await
+            .unwrap()
+    }
+
+    async fn report(&self, partition: &str, end: i64) {
+        let recorder = self.recorder.lock().unwrap().clone().unwrap();
+        recorder.record(&[Loss::new(partition, 10..end)]).await;
+    }
+}
+
+#[async_trait]
+impl Broker for Reporting {
+    fn product(&self) -> &'static str {
+        self.inner.product()
+    }
+
+    async fn declare(&self, subscription: &Subscription) -> Result<(), BrokerError> {
+        self.inner.declare(subscription).await
+    }
+
+    async fn check(&self, _: &Subscription) -> Result<Vec<Finding>, BrokerError> {
+        Ok(self.findings.lock().unwrap().clone())
+    }
+
+    async fn source(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
+        self.inner.source(subscription).await
+    }
+
+    async fn source_with_recorder(
+        &self,
+        subscription: &Subscription,
+        recorder: Arc<dyn LossRecorder>,
+    ) -> Result<Box<dyn Source>, BrokerError> {
+        *self.recorder.lock().unwrap() = Some(recorder);
+        self.source(subscription).await
+    }
+
+    async fn publisher(&self) -> Result<Box<dyn Publisher>, BrokerError> {
+        self.inner.publisher().await
+    }
+
+    fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
+        self.inner.again(subscription, message, after)
+    }
+
+    fn dead_letter(&self, subscription: &Subscription) -> Destination {
+        self.inner.dead_letter(subscription)
+    }
+
+    async fn dead_letters(&self, subscription: &Subscription) -> Result<Box<dyn Source>, BrokerError> {
+        self.inner.dead_letters(subscription).await
+    }
+}
+
+async fn recorded(store: &impl InboxStore) -> Vec<RecordedLoss> {
+    store.consumer_control().unwrap().facts().unwrap().reports().await.unwrap().losses.unwrap()
+}
+
+async fn loss_is_recorded_until_it_is_acknowledged<S: Store>(database: &Database<S>) {
+    let broker = Arc::new(Reporting::default());
+    let running = broker.start(database.stage.store(4).await.unwrap()).await;
+    for end in [20, 910, 30] {
+        broker.report("partition 0", end).await;
+    }
+    let losses = recorded(&database.store).await;
+    let described = losses.iter().map(|it| format!("{} on {}: {}", it.consumer, it.source, it.loss));
+    assert_eq!(Vec::from_iter(described), ["billing on orders: offsets 10 to 909 in partition 0"]);
+    database.store.consumer_control().unwrap().facts().unwrap().delete_losses(&losses).await.unwrap();
+    stop(running).await;
+    assert_eq!(recorded(&database.store).await, []);
+}
+
+async fn loss_is_logged_without_its_table<S: SqlStore>(database: &Database<S>) {
+    database.store.execute("DROP TABLE {s}.inbox_losses").await;
+    let (broker, partition) =
+        (Arc::new(Reporting::default()), format!("partition {}", rand::random::<u64>()));
+    let running = broker.start(database.stage.store(4).await.unwrap()).await;
+    timeout(test_support::broker::TIMEOUT, broker.report(&partition, 20)).await.unwrap();
+    assert_eq!(logs::count(&["ERROR", &partition, "inbox_losses"]), 1);
+    stop(running).await;
+}
+
+#[test]
+fn source_waits_through_an_outage_until_its_loss_is_recorded() {
+    in_virtual_time(async {
+        let (broker, database) =
+            (Arc::new(Reporting::default()), model::Database::new(environment::now_utc()));
+        let running = broker.start(database.connect(4)).await;
+        database.set_available(false);
+        let mut reporting = std::pin::pin!(broker.report("partition 0", 20));
+        timeout(HOUR, &mut reporting).await.unwrap_err();
+        database.set_available(true);
+        timeout(Duration::from_mins(1), reporting).await.unwrap();
+        assert_eq!(recorded(&database.connect(1)).await.len(), 1);
+        stop(running).await;
+    });
+}
+
+#[test]
+fn finding_is_logged_once_until_it_changes() {
+    in_virtual_time(async {
+        let (broker, place) = (Arc::new(Reporting::default()), "queue with changing findings");
+        let (warning, refusal) =
+            (Finding::warn(place, "limited", "fix"), Finding::refuse(place, "unbound", "fix"));
+        broker.findings.lock().unwrap().push(warning.clone());
+        let running = broker.start(Database::model().await.store).await;
+        for (findings, lines, is_ready) in [
+            (vec![warning.clone()], 1, true),
+            (vec![warning.clone(), refusal], 2, false),
+            (vec![], 2, true),
+            (vec![warning], 3, true),
+        ] {
+            *broker.findings.lock().unwrap() = findings;
+            sleep(Duration::from_mins(5)).await;
+            assert_eq!((logs::count(&[place]), running.health().is_ready()), (lines, is_ready));
+        }
+        stop(running).await;
+    });
+}
