@@ -16,8 +16,8 @@ const LATE_RETRY: &str = "failures = 'database'\nretry = ['1h']";
 const OPEN_ACCOUNT: &str = "INSERT INTO accounts VALUES ('new')";
 
 /// Its destination does not exist yet.
-const EVENT: &str = r#"INSERT INTO outbox_events (destination, occurred_at, payload)
-    VALUES ('t', now() - interval '1 h', '{"id": "e", "account": "open"}')"#;
+const EVENT: &str = r#"INSERT INTO outbox_events (destination, routing_key, occurred_at, payload)
+    VALUES ('', 't', now() - interval '1 h', '{"id": "e", "account": "open"}')"#;
 
 macro_rules! alerts {
     ($($alert:literal $test:ident,)+) => {

@@ -26,8 +26,8 @@ impl Site {
     /// A message fails until its account exists.
     pub(super) fn new(alert: &'static str) -> Self {
         let database = Database::new();
-        let schema =
-            "CREATE TABLE accounts AS SELECT 'open' AS id; CREATE TABLE entries (account text NOT NULL)";
+        let schema = "CREATE TABLE accounts (id text PRIMARY KEY); INSERT INTO accounts VALUES ('open'); \
+            CREATE TABLE entries (account text REFERENCES accounts)";
         let (job, broker) = (Job::new(Some(database.url()), schema, ""), "sqlqueue:queue.db".to_owned());
         Self { targets: Vec::new(), job, database, broker, minutes: Vec::new(), alert }
     }
@@ -35,7 +35,7 @@ impl Site {
     pub(super) fn consume(&mut self, config: &str) -> &mut Self {
         self.job.configure(&format!(
             "id = '/id'\n{config}\n[on.'*']\nparams.account.text = '/account'\n\
-             sql = 'INSERT INTO entries VALUES ((SELECT id FROM accounts WHERE id = :account))'"
+             sql = 'INSERT INTO entries VALUES (:account)'"
         ));
         self.start(&["consume", "--config", "c.toml"])
     }
