@@ -6,7 +6,7 @@ use aftercommit_lab::{Counter, broker_of, database_of};
 use clap::ValueEnum;
 
 use super::{ConnectionArgs, url};
-use crate::config::choose;
+use crate::config::{Config, choose};
 use crate::error::CliError;
 
 const DEMO_EXAMPLES: &str = "\
@@ -41,10 +41,12 @@ impl RunArgs {
     /// The broker and database URLs. Missing features for both are reported in one error.
     pub(crate) fn urls(&self, kind: Option<Broker>) -> Result<(String, String), CliError> {
         let config = self.connection.load()?;
-        let url = |setting, option, default: &str, check: &dyn Fn(&str) -> Result<(), CliError>| {
-            choose(setting, option, config.as_ref(), check)?
-                .map_or_else(|| check(default).map(|()| default.to_owned()), Ok)
-        };
+        let url =
+            |setting, option: Option<&str>, default: &str, check: &dyn Fn(&str) -> Result<(), CliError>| {
+                let option = option.or_else(|| temporary_file(config.as_ref()?, setting));
+                choose(setting, option, config.as_ref(), check)?
+                    .map_or_else(|| check(default).map(|()| default.to_owned()), Ok)
+            };
         let broker =
             url(url::BROKER, self.broker.as_deref(), kind.unwrap_or(Broker::Sqlqueue).url(), &|url| {
                 kind.map_or(Ok(()), |kind| kind.check_scheme(url))?;
@@ -64,6 +66,13 @@ impl RunArgs {
     pub(super) fn notes(&self) -> Vec<String> {
         self.connection.notes_with_broker(self.broker.as_deref())
     }
+}
+
+/// A run never uses a consumer's own queue file or SQLite database, so this returns the URL of a temporary one in its place.
+fn temporary_file(config: &Config, setting: url::UrlSetting) -> Option<&'static str> {
+    config.url_template(setting)?;
+    let url = choose(setting, None, Some(config), |_| Ok::<_, CliError>(())).ok()??;
+    ["sqlqueue:", "sqlite:"].into_iter().find(|scheme| url.starts_with(scheme))
 }
 
 #[derive(Debug, clap::Args)]

@@ -14,7 +14,7 @@ fn fill(job: &Job, count: usize) {
         "INSERT INTO inbox_failures (fingerprint, message_id, consumer_name, source, key_id, state, size, envelope, stored_at) VALUES {}; \
          INSERT INTO outbox_events (event_id, destination, status) VALUES {}; \
          INSERT INTO outbox_scheduled (event_id, destination, not_before) VALUES {}",
-        rows(&format!("('f#', 'm#', 'c', 's', 'k#', 'dead', 0, '{{}}', {})", time.replace("2100", "2020"))),
+        rows(&format!("('f#', 'm#', 'c', 's', '{key:032x}', 'dead', 0, '{{}}', {})", time.replace("2100", "2020"), key = 1)),
         rows("('e#', 'orders', 'failed')"),
         rows(&format!("('s#', 'orders', {time})")),
     ));
