@@ -69,7 +69,7 @@ pub struct Uses<'a> {
 }
 
 impl Admin {
-    /// Checks the tables and privileges, and adds the [status](Self::status) of the database or of the given consumer.
+    /// Checks the tables and privileges, and adds the [status](Self::status).
     /// [`InboxAdmin::diagnose`](aftercommit_inbox::InboxAdmin::diagnose) checks the server's settings.
     ///
     /// # Cancel safety
@@ -153,10 +153,7 @@ impl Admin {
     async fn check_status(&self, uses: Uses<'_>, usable: &[Side]) -> Result<Vec<Finding>, StoreError> {
         let (backlogs, reports) = (self.backlogs().await?, self.reports().await?);
         let mut status = Status::before_start(&reports, &backlogs, uses.subscriptions);
-        if let Some(subscription) = uses.subscriptions.first().filter(|_| !uses.may_be_operator) {
-            status = status.of_consumer(subscription.consumer.as_str());
-        }
-        // A side that cannot be used has a finding already.
+        // A side that cannot be used has a finding already, or is not needed.
         status
             .findings
             .retain(|it| it.kind != Kind::Unknown || uses.may_be_operator || usable.contains(&it.side));

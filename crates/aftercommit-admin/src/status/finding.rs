@@ -170,7 +170,7 @@ impl Finding {
             "the status of the {} is incomplete",
             if side == Side::Inbox { "inbox" } else { "outbox" }
         );
-        let fix = "check the schema, the table prefix and the role's privileges; if tables are missing, create them";
+        let fix = "fix the cause named; if tables are missing although the schema and prefix are right, create them";
         Self { side, ..Self::of_outbox(Kind::Unknown, what, fix) }.detail(reason).command("migrate", &[])
     }
 

@@ -53,6 +53,7 @@ struct Evaluator {
     due: Instant,
     backlogs: Backlogs,
     count_due: Instant,
+    count_took: Duration,
     logged: Vec<String>,
 }
 
@@ -66,8 +67,16 @@ impl Monitor {
 
     fn on(control: Option<Arc<dyn ConsumerControl>>, sides: Vec<Side>) -> Self {
         let (unchecked, due, backlogs) = (sides.clone(), Instant::now(), Backlogs::default());
-        let evaluator =
-            Evaluator { control, sides, unchecked, due, backlogs, count_due: due, logged: Vec::new() };
+        let evaluator = Evaluator {
+            control,
+            sides,
+            unchecked,
+            due,
+            backlogs,
+            count_due: due,
+            count_took: Duration::ZERO,
+            logged: Vec::new(),
+        };
         Self { evaluator: Arc::new(Mutex::new(evaluator)), latest: watch::Sender::default() }
     }
 
@@ -102,12 +111,14 @@ impl Evaluator {
     async fn evaluate(&mut self) -> Result<Status, StoreError> {
         let (facts, began) = (facts(self.control.as_deref())?, Instant::now());
         let counted = if began >= self.count_due { Some(facts.backlogs().await) } else { None };
-        let idle = (began.elapsed().saturating_sub(FAST_COUNT) * IDLE_FACTOR).min(MAX_COUNT_INTERVAL);
+        let took = began.elapsed();
         let reports = facts.reports().await?;
         if let Some(counted) = counted {
             // The database is available, so a count that timed out must not hide the other findings.
             self.backlogs = counted.unwrap_or_else(|error| uncounted(&chain(&error)));
-            self.count_due = began + idle;
+            // One slow count may only have waited for a connection or a lock.
+            let excess = std::mem::replace(&mut self.count_took, took).min(took).saturating_sub(FAST_COUNT);
+            self.count_due = began + (excess * IDLE_FACTOR).min(MAX_COUNT_INTERVAL);
         }
         let mut status = Status::of(&reports, &self.backlogs);
         status.findings.retain(|it| it.kind != Kind::Unknown || self.sides.contains(&it.side));
