@@ -10,6 +10,7 @@ mod committed;
 pub(super) mod context;
 mod deleted_tiers;
 pub(super) mod membership;
+mod missing_topic;
 mod poller;
 mod rebalance;
 mod refusal;

@@ -14,6 +14,7 @@ use rdkafka::statistics::Statistics;
 use super::commits::{Commits, Uncommitted};
 use super::committed::load;
 use super::deleted_tiers::DeletedTiers;
+use super::missing_topic::MissingTopic;
 use super::refusal;
 use super::start::Starts;
 use super::unflushed::Unflushed;
@@ -61,6 +62,7 @@ pub(crate) struct Context {
     monitor: Monitor,
     known_brokers: KnownBrokers,
     deleted_tiers: DeletedTiers,
+    missing_topic: MissingTopic,
     /// Set by callbacks: the last poll served an event that was neither a message nor an error.
     pub(crate) served: AtomicBool,
     /// The source topic no longer exists.
@@ -83,6 +85,7 @@ impl Context {
             monitor: Monitor::new(&settings, unparker.clone()),
             known_brokers: KnownBrokers::default(),
             deleted_tiers: DeletedTiers::default(),
+            missing_topic: MissingTopic::default(),
             served: AtomicBool::new(false),
             is_topic_missing: AtomicBool::new(false),
             settings,
@@ -172,6 +175,7 @@ impl Context {
     pub(crate) fn commit(&self, client: &BaseConsumer<Self>) -> Result<bool, KafkaError> {
         let SourceSettings { config, topics, .. } = &self.settings;
         let timeout = response_timeout(config);
+        self.missing_topic.check(client, self.topic(), &self.health, timeout);
         let loaded = load(client, topics, &self.buffer, timeout)
             .and_then(|()| self.deleted_tiers.check_offsets(client, topics, timeout));
         match &loaded {
