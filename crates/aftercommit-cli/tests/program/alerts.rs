@@ -53,6 +53,7 @@ alerts!(
     "MessagesBlocked" retry_blocks_a_message_for_long,
     "StoredMessagesOverdue" renamed_source,
     "RetentionBlocked" retired_source,
+    "RetentionBlocked" progress_stays_unknown,
     "OutboxDelayed" event_is_refused,
     "OutboxEventsFailed" event_has_failed,
     "ScheduledEventsInaccessible" relay_lacks_a_privilege,
@@ -190,6 +191,17 @@ fn retired_source(site: &mut Site) {
         .consume(&format!("{config}\nsource = 't'"));
     site.until_rows("inbox_conditions WHERE conditions LIKE '%no instance consumes s%'", 1);
     site.fires("retention_blocked", "no instance consumes s").follow_runbook().clears();
+}
+
+/// As after the kill of a new consumer's first instance. That is no fault while its report is about to expire.
+fn progress_stays_unknown(site: &mut Site) {
+    site.run("migrate").expect(0);
+    site.sql("INSERT INTO inbox_sources VALUES ('c', 'sqlqueue', 's', 'killed', NULL, NULL, NULL, now() + interval '1 h')");
+    site.consume(&format!("{NO_RETRIES}\nretention = '30s'")).fires("retention_blocked", "old backlog");
+    let late = "SELECT ((conditions::json #>> '{retention_blocked,since}')::bigint - date_part('epoch', started_at) >= 25)::text \
+        FROM inbox_conditions JOIN inbox_instances USING (instance)";
+    assert_eq!(site.job.rows(late), ["true"]);
+    site.sql("UPDATE inbox_sources SET expires_at = now() WHERE instance = 'killed'").clears();
 }
 
 fn event_is_refused(site: &mut Site) {

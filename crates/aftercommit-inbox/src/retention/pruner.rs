@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{Prune, Pruned, Recorded, Report, Retention, RetentionStore, SourceProgress};
+use super::{Prune, Pruned, REDELIVERY_TIME, Recorded, Report, Retention, RetentionStore, SourceProgress};
 use crate::environment;
 use crate::metrics::{Metrics, name, source_gauge};
 
@@ -84,7 +84,10 @@ impl Pruner {
             return;
         };
         let reason = if *is_active {
-            let is_starting = Instant::now() < self.first_prune_at;
+            // A new source's progress can stay unknown until the reports of its first instances have expired.
+            let unknown_for =
+                consumed_through.is_none().then(|| self.settings.retention.min(2 * REDELIVERY_TIME));
+            let is_starting = Instant::now() < self.first_prune_at + unknown_for.unwrap_or_default();
             obstacle.or_else(|| {
                 (!is_starting)
                     .then(|| format!("{source} has an old backlog, or an instance that is not ready"))
