@@ -1,6 +1,6 @@
 //! Cancels scheduled events after a confirmation.
 //!
-//! The confirmation carries the positions of the events that it listed, so it excludes one that is scheduled later.
+//! The confirmation carries the ids and positions of the events that it listed, so it excludes one that is scheduled later.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,13 +75,10 @@ async fn cancel(
     mut left: BTreeSet<String>,
     recording: &Recording,
 ) -> Result<(), StoreError> {
-    let unconfirmed = left.len().saturating_sub(batch.most);
     let cancelled = |entry: &Entry| {
         left.remove(&entry.id);
     };
-    if !admin.change_events(EventAction::Cancel, batch, recording, cancelled).await?
-        || left.len() <= unconfirmed
-    {
+    if !admin.change_events(EventAction::Cancel, batch, recording, cancelled).await? || left.is_empty() {
         return Ok(());
     }
     let mut reasons = Vec::new();

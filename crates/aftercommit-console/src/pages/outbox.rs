@@ -115,7 +115,8 @@ impl View {
 
     const fn order(self) -> &'static str {
         match self {
-            Self::Failed | Self::Blocked | Self::Pending => "Newest first",
+            Self::Failed | Self::Blocked => "Newest first",
+            Self::Pending => "Newest first, by due time",
             Self::Scheduled => "Soonest first",
         }
     }

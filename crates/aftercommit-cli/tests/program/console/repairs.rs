@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Console, wait_for_rows};
+use super::{Console, href, wait_for_rows};
 use crate::job::Job;
 use crate::run::{Output, assert_prints};
 
@@ -42,6 +42,10 @@ fn replay_reports_and_skips_overtaken_dead_letters(database: Option<String>) {
     let form = console.confirmation(REPLAY, "For 1 dead letter, a newer message");
     console.confirm(REPLAY, &format!("{form}&skip_overtaken=true"), "1 overtaken by a newer message");
     wait_for_rows(&job, "prices WHERE id = 'b1'", 1);
+    let row = href(&console.shows("search?id=a1", "dead letter"), "failure?row=");
+    let selected = row.replace("failure?row=", &format!("{REPLAY}&selected="));
+    let form = console.confirmation(&selected, "For 1 dead letter, a newer message");
+    console.confirm(&selected, &format!("{form}&skip_overtaken=true"), "1 overtaken by a newer message");
     assert_prints(&run(&job, "dlq replay --all --skip-overtaken", 1), &["replayed 0, left 1"]);
     assert_prints(&run(&job, "dlq replay --all", 0), &["replayed after a newer message of its key: a1"]);
     wait_for_rows(&job, "prices", 3);

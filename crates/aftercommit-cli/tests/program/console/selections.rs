@@ -91,10 +91,12 @@ fn only_selected_events_change(database: Option<String>) {
 
 fn cancellation_reports_an_event_that_a_relay_took_first(database: Option<String>) {
     let job = migrated(database);
-    let rows = ["s1", "s2", "s3", "s4"]
-        .map(|id| format!("('{id}', 'orders', 'saga-1', '2100-01-01T00:00:00.000Z')"));
+    // It creates the queue.
+    publish(&job, None, &["m"]);
+    let rows =
+        ["s1", "s2", "s3", "s4"].map(|id| format!("('{id}', '', 's', 'saga-1', '2100-01-01T00:00:00.000Z')"));
     job.rows(&format!(
-        "INSERT INTO outbox_scheduled (event_id, destination, correlation_id, not_before) VALUES {}",
+        "INSERT INTO outbox_scheduled (event_id, destination, routing_key, correlation_id, not_before) VALUES {}",
         rows.join(", ")
     ));
     let console = Console::of(&job);
