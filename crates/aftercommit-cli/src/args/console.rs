@@ -3,10 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+#[cfg(feature = "console")]
 use aftercommit::console::PathPrefix;
 
 use super::duration::parse_duration;
 use super::{ConnectionArgs, StoreArgs};
+
+/// The option is still accepted, so that the error names the missing feature.
+#[cfg(not(feature = "console"))]
+type PathPrefix = String;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -43,7 +43,9 @@ fn operator_replays_a_group_and_pauses_and_resumes() {
     browser.shows("Pause c?");
     browser.activate("", "Skip to the content");
     browser.press(&format!("{TAB}upgrade{ENTER}"));
-    browser.shows("c is paused\nupgrade");
+    browser.until("the pause and its reason", |text| {
+        text.contains("c is paused") && text.contains("\nupgrade\n")
+    });
     wait_for_rows(&job, "inbox_instances WHERE state = 'paused'", 1);
     publish(&job, Some("new"), &["a1", "a4"]);
     browser.shows("c\nPaused");
