@@ -1,4 +1,4 @@
-//! The database's startup checks and its [status](crate::status) as findings, without a start.
+//! The database's startup checks and its [status] as findings, without a start.
 
 use aftercommit_core::{Concern, Fault, Finding, Severity, StoreError, Subscription};
 

@@ -27,7 +27,7 @@ pub use aftercommit_inbox::control::facts::{Backlogs, Reports, Side};
 pub use self::finding::{Finding, Kind, Severity};
 pub use self::monitor::Monitor;
 
-/// The name of the gauge that has one series for each finding, with its [`value`](Finding::value).
+/// The name of the gauge that has one series for each finding, with its [`value`](field@Finding::value).
 pub const FINDING: &str = "aftercommit_finding";
 
 /// The name of the gauge that counts those series. It is present also while there are none.

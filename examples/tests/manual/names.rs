@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use crate::pages::{Page, root};
 
 const SUITES: &str = "crates/aftercommit-conformance/src";
-const METRICS: &str = "crates/aftercommit-inbox/src/metrics.rs";
+const METRICS: [&str; 2] =
+    ["crates/aftercommit-inbox/src/metrics.rs", "crates/aftercommit-admin/src/status.rs"];
 
 /// The number of cited conformance tests, and those that do not exist.
 pub(crate) fn conformance_tests(pages: &[Page]) -> (usize, Vec<String>) {
@@ -35,7 +36,7 @@ pub(crate) fn conformance_tests(pages: &[Page]) -> (usize, Vec<String>) {
 
 /// The metrics in the code, and those that begin a row of a table.
 pub(crate) fn metrics(page: &Page) -> (BTreeSet<String>, BTreeSet<String>) {
-    let code = fs::read_to_string(root().join(METRICS)).unwrap();
+    let code = METRICS.map(|file| fs::read_to_string(root().join(file)).unwrap()).concat();
     let quoted = code.split('"').skip(1).step_by(2).filter(|text| text.starts_with("aftercommit_"));
     let rows = page.text.lines().filter_map(|line| line.strip_prefix("| `aftercommit_"));
     let rows = rows.filter_map(|row| Some(format!("aftercommit_{}", row.split('`').next()?)));

@@ -30,7 +30,7 @@ impl Severity {
     }
 }
 
-/// What a [`Finding`] is about. Its [value](Finding::value) is 1 unless stated here.
+/// What a [`Finding`] is about. Its [value](field@Finding::value) is 1 unless stated here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Kind {

@@ -3,7 +3,7 @@ CREATE TABLE {discards} (
     audit_id      bigint NOT NULL,
     ordinal       bigint NOT NULL,
     message_id    text COLLATE "C",
-    consumer_name text,
+    consumer_name text COLLATE "C",
     origin        text,
     kept          integer NOT NULL DEFAULT 0,
     PRIMARY KEY (audit_id, ordinal)
