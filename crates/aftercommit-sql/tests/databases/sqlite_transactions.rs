@@ -1,6 +1,6 @@
 //! An application's transactions under the store's write lock.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use aftercommit_inbox::{Fault, InboxStore as _, Session as _};
 use aftercommit_outbox::OutboxStore as _;
@@ -81,6 +81,19 @@ async fn begin_inside_a_handlers_transaction_fails_and_names_the_fix() {
     assert_eq!(store.classify(&error), None);
     session.rollback().await.unwrap();
     store.begin().await.unwrap().commit().await.unwrap();
+}
+
+#[tokio::test]
+async fn schedule_waits_for_another_writer_in_a_deferred_transaction() {
+    let (_folder, store) = open(4, MINUTE).await;
+    let (outbox, events) = (store.outbox(), [event("reminder")]);
+    let (other, mut tx) = (store.begin().await.unwrap(), store.pool().begin().await.unwrap());
+    let mut scheduling = outbox.schedule(&mut tx, &events, SystemTime::UNIX_EPOCH);
+    tokio::time::timeout(Duration::from_millis(200), &mut scheduling).await.unwrap_err();
+    other.commit().await.unwrap();
+    scheduling.await.unwrap();
+    tx.commit().await.unwrap();
+    assert_eq!(publish_ids(&outbox, 10).await, ["reminder"]);
 }
 
 #[tokio::test]

@@ -88,7 +88,10 @@ pub(super) fn error(file: &Path, fault: Fault, call: &'static str, source: sqlx:
         Some(code::CORRUPT | code::NOTADB) => {
             "the file is corrupt or not an SQLite database; stop the programs that use it and restore a backup"
         }
-        Some(code::BUSY) => "another process holds the write lock; end the transaction in that process",
+        Some(code::BUSY) => {
+            "another connection holds the write lock; end the transaction if it is in another process; \
+             within one process, begin every write with the inbox's or outbox's begin()"
+        }
         _ if fault == Fault::Schema => {
             "the inbox and outbox tables are missing or differ from what migrate() creates; \
              restore them, or set a table prefix"

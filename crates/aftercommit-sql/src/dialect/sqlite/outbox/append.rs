@@ -38,6 +38,12 @@ pub(super) async fn schedule(
     require_transaction(db)?;
     let statements: Result<Vec<_>, _> =
         events.iter().map(|event| sql.producer.schedule(event, not_before)).collect();
+    // A deferred transaction that has read fails at once if there is another writer, whatever its busy timeout.
+    if !events.is_empty()
+        && let Err(source) = sqlx::query(sql.lock.clone()).execute(&mut *db).await
+    {
+        return Err(error(db, CALL, source).await);
+    }
     for event in events {
         require_unused(find(db, CALL, sql, event.id().as_str()).await?.as_ref())?;
     }

@@ -8,6 +8,8 @@ use crate::outbox_sql::{Backend, OutboxSql};
 
 pub(super) struct Statements {
     pub(super) producer: OutboxSql,
+    /// Takes the write lock, and changes nothing.
+    pub(super) lock: SqlStr,
     pub(super) find: SqlStr,
     pub(super) claim: SqlStr,
     pub(super) window_end: SqlStr,
@@ -52,6 +54,7 @@ impl Statements {
         let sql = |text: &str| tables.sql(&text.replace("{due}", DUE));
         Self {
             producer: OutboxSql::new(Backend::Sqlite, None, options.prefix.clone()),
+            lock: sql("DELETE FROM {scheduled} WHERE 0"),
             find: sql("SELECT event_id FROM {events} WHERE event_id = ?1"),
             claim: sql(&claim_sql::template(claim_sql::CLAIM)),
             window_end: sql(&claim_sql::template(claim_sql::WINDOW_END)),
