@@ -86,7 +86,7 @@ impl<S: SqlStore> Store for S {
 pub(crate) trait SqlStore: LeaseStore + InboxAdmin {
     const USES_XA: bool = false;
 
-    /// Runs SQL; `{s}` qualifies a table.
+    /// Runs SQL that writes; `{s}` qualifies a table.
     async fn execute(&self, sql: &str);
 
     /// An expression for a time that lies `seconds` after a column's.
@@ -128,7 +128,10 @@ impl SqlStore for MySqlInbox {
 
 impl SqlStore for SqliteInbox {
     async fn execute(&self, sql: &str) {
-        sqlx::raw_sql(AssertSqlSafe(sql.replace("{s}", "main"))).execute(self.pool()).await.unwrap();
+        // A statement on the pool only polls for the write lock, which busy consumers and relays pass to each other.
+        let mut tx = self.begin().await.unwrap();
+        sqlx::raw_sql(AssertSqlSafe(sql.replace("{s}", "main"))).execute(&mut *tx).await.unwrap();
+        tx.commit().await.unwrap();
     }
 
     fn shifted(column: &str, seconds: i64) -> String {

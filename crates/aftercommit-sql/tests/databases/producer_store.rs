@@ -27,6 +27,9 @@ pub(crate) trait ProducerStore:
     /// Runs a statement as any driver would, and returns the number of affected rows.
     async fn run(db: &mut Self::Connection, statement: Statement) -> u64;
 
+    /// Commits events. Unlike [`transaction`](Self::transaction), it gets SQLite's write lock however often a relay polls.
+    async fn append(&self, events: &[Event]);
+
     async fn transaction(&self) -> Transaction<'static, Self::Sqlx> {
         self.sqlx_pool().begin().await.unwrap()
     }
@@ -39,7 +42,7 @@ pub(crate) trait ProducerStore:
 }
 
 macro_rules! producing {
-    ($inbox:ty, $outbox:ty, $sqlx:ty, $store:ident => $statements:expr) => {
+    ($inbox:ty, $outbox:ty, $sqlx:ty, $writer:ident => $begin:expr, $store:ident => $statements:expr) => {
         impl ProducerStore for $inbox {
             type Sqlx = $sqlx;
             type Outbox = $outbox;
@@ -57,6 +60,13 @@ macro_rules! producing {
                 $statements
             }
 
+            async fn append(&self, events: &[Event]) {
+                let $writer = self;
+                let mut tx = $begin.await.unwrap();
+                self.outbox().append(&mut tx, events).await.unwrap();
+                tx.commit().await.unwrap();
+            }
+
             async fn run(db: &mut Self::Connection, statement: Statement) -> u64 {
                 let query = statement
                     .text
@@ -69,9 +79,10 @@ macro_rules! producing {
     };
 }
 
-producing!(PgInbox, PgOutbox, sqlx::Postgres, store => OutboxSql::postgres().schema(store.schema().await.unwrap()).unwrap());
-producing!(MySqlInbox, MySqlOutbox, sqlx::MySql, _store => OutboxSql::mysql());
-producing!(SqliteInbox, SqliteOutbox, sqlx::Sqlite, _store => OutboxSql::sqlite());
+producing!(PgInbox, PgOutbox, sqlx::Postgres, store => store.pool().begin(),
+    store => OutboxSql::postgres().schema(store.schema().await.unwrap()).unwrap());
+producing!(MySqlInbox, MySqlOutbox, sqlx::MySql, store => store.pool().begin(), _store => OutboxSql::mysql());
+producing!(SqliteInbox, SqliteOutbox, sqlx::Sqlite, store => store.begin(), _store => OutboxSql::sqlite());
 
 /// An event of the aggregate `order-1`.
 pub(crate) fn event(id: &str) -> Event {

@@ -13,13 +13,6 @@ use crate::producer_store::ProducerStore;
 
 const SOON: Duration = Duration::from_millis(20);
 
-async fn append(store: &impl ProducerStore, id: &'static str) {
-    let event = Event::new(Destination::new("").with_routing_key("orders"), Message::new("{}").with_id(id));
-    let mut tx = store.transaction().await;
-    store.new_outbox().append(&mut tx, &[event.unwrap()]).await.unwrap();
-    tx.commit().await.unwrap();
-}
-
 /// Another relay takes the event that this one has failed to publish, and completes it or keeps it pending.
 async fn recovers(store: &impl ProducerStore, is_pending: bool) {
     let (broker, outbox) = (MemoryBroker::new(), store.new_outbox());
@@ -28,7 +21,8 @@ async fn recovers(store: &impl ProducerStore, is_pending: bool) {
     let relay = relay.start(Arc::new(broker.connect())).await.unwrap();
     let is_reported = async || relay.health().not_ready().iter().any(|it| it.starts_with("broker: "));
     broker.take_down();
-    append(store, "1").await;
+    let event = Event::new(Destination::new("").with_routing_key("orders"), Message::new("{}").with_id("1"));
+    store.append(&[event.unwrap()]).await;
     eventually(is_reported, true).await;
 
     let (token, orders) = (Token::new("other", 1), Orders::default());

@@ -70,14 +70,8 @@ impl<'a, S: ProducerStore> Shop<'a, S> {
         relay.start(Arc::new(self.broker.connect())).await.unwrap()
     }
 
-    async fn append(&self, events: &[Event]) {
-        let mut tx = self.store.transaction().await;
-        self.store.new_outbox().append(&mut tx, events).await.unwrap();
-        tx.commit().await.unwrap();
-    }
-
     async fn write(&self, numbers: Range<usize>) {
-        self.append(&Vec::from_iter(numbers.map(|number| event(number, "orders", "created")))).await;
+        self.store.append(&Vec::from_iter(numbers.map(|number| event(number, "orders", "created")))).await;
     }
 
     async fn until_published(&self) {
@@ -234,10 +228,11 @@ async fn good_check_does_not_close_a_gap_that_it_has_not_seen<S: ProducerStore>(
 
 async fn pending_events_are_discarded_only_on_request<S: ProducerStore>(database: &Database<S>) {
     let (shop, outbox) = (Shop::open(database).await, database.store.new_outbox());
-    shop.append(
-        &[(0, "noted"), (1, "noted"), (2, "noted"), (3, "paid")].map(|(n, key)| event(n, "orders", key)),
-    )
-    .await;
+    shop.store
+        .append(
+            &[(0, "noted"), (1, "noted"), (2, "noted"), (3, "paid")].map(|(n, key)| event(n, "orders", key)),
+        )
+        .await;
     assert_eq!(claim(&outbox, 1).await, ["0"]);
     shop.store.execute("UPDATE {s}.outbox_events SET status = 'failed' WHERE event_id = '1'").await;
     let mut batch = Batch::new(Filter::default(), 10);
@@ -254,14 +249,15 @@ async fn only_declared_events_may_be_unroutable() {
     let database = Database::sqlite().await;
     let shop = Shop::open(&database).await;
     shop.broker.make_exchange("audit");
-    shop.append(&[
-        event(0, "orders", "noted"),
-        event(AGGREGATES, "orders", "created"),
-        event(1, "audit", "anything"),
-        event(2, "orders", "misspelled"),
-        event(3, "missing", "noted"),
-    ])
-    .await;
+    shop.store
+        .append(&[
+            event(0, "orders", "noted"),
+            event(AGGREGATES, "orders", "created"),
+            event(1, "audit", "anything"),
+            event(2, "orders", "misspelled"),
+            event(3, "missing", "noted"),
+        ])
+        .await;
     let relay =
         shop.start(shop.relay().attempts(1).allow_unroutable("audit").allow_unroutable_type("noted")).await;
     shop.until_published().await;

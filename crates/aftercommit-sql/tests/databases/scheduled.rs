@@ -35,12 +35,6 @@ async fn schedule(store: &impl ProducerStore, ids: &[&str], time: SystemTime) {
     tx.commit().await.unwrap();
 }
 
-async fn append(store: &impl ProducerStore, id: &str) {
-    let mut tx = store.transaction().await;
-    store.new_outbox().append(&mut tx, &[event(id)]).await.unwrap();
-    tx.commit().await.unwrap();
-}
-
 async fn cancel(store: &impl ProducerStore, id: &str) -> Cancellation {
     let mut tx = store.transaction().await;
     let result = store.new_outbox().cancel(&mut tx, id).await.unwrap();
@@ -57,10 +51,10 @@ async fn event_is_not_in_the_backlog_and_blocks_nothing_until_due<S: ProducerSto
     let listed = outbox.list_scheduled(&Filter::default(), 2).await.unwrap();
     assert_eq!(Vec::from_iter(listed.iter().map(|entry| entry.id.as_str())), ["second", "third"]);
     assert!(listed[0].next_attempt_at.unwrap() >= now + HOUR);
-    append(store, "at once").await;
+    store.append(&[event("at once")]).await;
     assert_eq!(publish_ids(&outbox, 10).await, ["at once"]);
 
-    append(store, "first").await;
+    store.append(&[event("first")]).await;
     store.advance(HOUR * 3).await;
     let backlog = outbox.backlog().await.unwrap();
     assert!(backlog.pending == 4 && backlog.oldest > HOUR, "overdue events are a backlog: {backlog:?}");
@@ -155,7 +149,7 @@ async fn overdue_events_are_published_once_and_in_order_by_several_relays<S: Pro
 async fn invalid_events_are_refused<S: ProducerStore>(database: &Database<S>) {
     let (store, later) = (&database.store, SystemTime::now() + HOUR);
     let outbox = store.new_outbox();
-    append(store, "appended").await;
+    store.append(&[event("appended")]).await;
     schedule(store, &["scheduled"], later).await;
     for (invalid, time, reason) in [
         (event("a").with_sequence(1).unwrap(), later, "without a sequence"),
@@ -177,7 +171,7 @@ async fn invalid_events_are_refused<S: ProducerStore>(database: &Database<S>) {
 async fn event_whose_id_was_reused_fails_without_blocking_others<S: ProducerStore>(database: &Database<S>) {
     let (store, outbox) = (&database.store, database.store.new_outbox());
     schedule(store, &["taken", "other"], SystemTime::UNIX_EPOCH).await;
-    append(store, "taken").await;
+    store.append(&[event("taken")]).await;
     assert_eq!(publish_ids(&outbox, 10).await, ["taken", "other"]);
     let failed = outbox.list(&Filter::default(), 10).await.unwrap();
     let [entry] = &failed[..] else { panic!("{failed:?}") };
@@ -194,7 +188,7 @@ async fn relay_works_without_the_table_and_uses_it_once_migrated<S: ProducerStor
     let (store, outbox) = (&database.store, database.store.new_outbox());
     store.execute("DROP TABLE {s}.outbox_scheduled").await;
     outbox.check().await.unwrap();
-    append(store, "a").await;
+    store.append(&[event("a")]).await;
     assert_eq!(outbox.backlog().await.unwrap().pending, 1);
     assert_eq!(publish_ids(&outbox, 10).await, ["a"]);
     outbox.check_scheduled().await.unwrap();
@@ -213,7 +207,7 @@ async fn relay_works_without_the_table_and_uses_it_once_migrated<S: ProducerStor
 }
 
 async fn postponed_event_that_was_never_claimed_has_no_age<S: ProducerStore>(database: &Database<S>) {
-    append(&database.store, "a").await;
+    database.store.append(&[event("a")]).await;
     let (later, earlier) = (S::shifted("next_attempt_at", 3600), S::shifted("occurred_at", -3600));
     database
         .store
@@ -249,7 +243,7 @@ async fn locked_table_does_not_stop_other_events() {
     let options =
         PgInboxOptions::default().schema(&schema).unwrap().lock_timeout(Duration::from_millis(50)).unwrap();
     let outbox = PgOutbox::with_options(database.store.pool().clone(), options);
-    append(&database.store, "a").await;
+    database.store.append(&[event("a")]).await;
     let mut tx = database.store.transaction().await;
     sqlx::raw_sql(sqlx::AssertSqlSafe(format!("LOCK {schema}.outbox_scheduled")))
         .execute(&mut *tx)
@@ -272,7 +266,7 @@ async fn table_without_privileges_is_reported() {
     let server = store.pool().connect_options().as_ref().clone().options([("role", &schema)]);
     let pool = sqlx::PgPool::connect_lazy_with(server);
     let outbox = PgOutbox::with_options(pool, PgInboxOptions::default().schema(&schema).unwrap());
-    append(store, "a").await;
+    store.append(&[event("a")]).await;
     assert_eq!(publish_ids(&outbox, 10).await, ["a"]);
     let error = outbox.check_scheduled().await.unwrap_err();
     assert!(error.to_string().contains("outbox_scheduled"), "{error}");

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker, Failure, Message, Subscription};
 use aftercommit_inbox::{Consumer, Deduplicator, Handled, Handler, InboxStore, Outcome, Running};
-use aftercommit_outbox::{Event, OutboxStore as _, Relay};
+use aftercommit_outbox::{Event, Relay};
 use aftercommit_sql::PgInbox;
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
+use sqlx::Connection as _;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -50,19 +51,13 @@ fn event(queue: &str, number: u64) -> Event {
     Event::new(destination, message(&format!("{queue}-{number}"), 0)).unwrap()
 }
 
-async fn append<S: ProducerStore>(store: &S, events: &[Event]) {
-    let mut transaction = store.transaction().await;
-    store.new_outbox().append(&mut transaction, events).await.unwrap();
-    transaction.commit().await.unwrap();
-}
-
 async fn ten_consumers_and_a_relay_leave_the_application_a_connection<S: ProducerStore + Clone>(
     database: &Database<S>,
 ) {
     let (store, broker) = (database.stage.store(10).await.unwrap(), crate::stage::broker());
     let (pool, handler, mut consumers) = (store.sqlx_pool(), Gated::default(), Vec::new());
     let names = Vec::from_iter((0..10).map(|number| format!("consumer-{number}")));
-    append(&store, &Vec::from_iter(names.iter().cycle().zip(0..200).map(|(name, n)| event(name, n)))).await;
+    store.append(&Vec::from_iter(names.iter().cycle().zip(0..200).map(|(name, n)| event(name, n)))).await;
     for name in &names {
         let (consumer, subscription) =
             (Consumer::new(store.clone(), handler.clone()), subscribe(&*broker, name).await);
@@ -73,12 +68,12 @@ async fn ten_consumers_and_a_relay_leave_the_application_a_connection<S: Produce
 
     let relay = Relay::new(store.new_outbox()).start(Arc::clone(&broker)).await.unwrap();
     eventually(async || handler.calls.load(SeqCst), store.max_sessions()).await;
-    store.execute("SELECT 1").await;
+    pool.acquire().await.unwrap().ping().await.unwrap();
     // On SQLite, the open transaction blocks every other writer.
     if store.max_sessions() > 1 {
         let mut source = broker.source(&subscribe(&*broker, "other").await).await.unwrap();
         let _application = pool.acquire().await.unwrap();
-        append(&store, &[event("other", 0)]).await;
+        store.append(&[event("other", 0)]).await;
         let relayed = tokio::time::timeout(Duration::from_secs(30), source.recv(1)).await.unwrap();
         assert_eq!(relayed.unwrap().into_vec().len(), 1);
         let control = database.store.consumer_control().unwrap();
@@ -89,7 +84,7 @@ async fn ten_consumers_and_a_relay_leave_the_application_a_connection<S: Produce
 
     handler.open.cancel();
     let applied = async || {
-        store.execute("SELECT 1").await;
+        pool.acquire().await.unwrap().ping().await.unwrap();
         consumers.counts().get(Outcome::Applied)
     };
     eventually(applied, 200).await;

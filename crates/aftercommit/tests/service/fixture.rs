@@ -33,7 +33,7 @@ impl Fixture {
     pub(crate) async fn append(&self, id: &'static str) {
         let event =
             Event::new(Destination::new("orders"), Message::new("").with_id(id).with_key(&id[..1])).unwrap();
-        let mut tx = self.store.pool().begin().await.unwrap();
+        let mut tx = self.store.begin().await.unwrap();
         self.store.outbox().append(&mut tx, &[event]).await.unwrap();
         tx.commit().await.unwrap();
     }
