@@ -10,6 +10,7 @@
 //! # Ok(()) }
 //! ```
 
+mod fallback;
 mod finding;
 mod instances;
 mod messages;

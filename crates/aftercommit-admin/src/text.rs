@@ -41,7 +41,8 @@ impl Age for Duration {
 }
 
 /// An `aftercommit` command with these options, quoted for a shell.
-pub(crate) fn command(words: &str, options: &[(&str, &str)]) -> String {
+#[must_use]
+pub fn command(words: &str, options: &[(&str, &str)]) -> String {
     let options = options.iter().map(|(name, value)| {
         let separator = if value.starts_with('-') { '=' } else { ' ' };
         format!(" --{name}{separator}{}", shlex::try_quote(value).unwrap_or_default())

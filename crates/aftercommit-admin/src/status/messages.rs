@@ -34,7 +34,7 @@ pub(super) fn evaluate(reports: &Reports, backlogs: &Backlogs, planned: &[Subscr
             [dead_letters(stored), many_waiting(stored), blocked(stored, reports.now)].into_iter().flatten(),
         );
         let is_paused = reports.pauses.iter().flatten().any(|it| it.consumer == stored[0].consumer);
-        for stored in stored.chunk_by(|a, b| a.source == b.source) {
+        for stored in stored.chunk_by(|a, b| a.source == b.source).filter(|it| !it[0].source.is_empty()) {
             findings
                 .extend(unread(stored, &read).or(overdue(&stored[0], reports.now).filter(|_| !is_paused)));
         }

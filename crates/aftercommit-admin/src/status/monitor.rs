@@ -6,10 +6,11 @@ use std::time::Duration;
 use aftercommit_core::{StoreError, chain, inert};
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::control::ConsumerControl;
+use aftercommit_inbox::control::facts::Unreadable;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
 
-use super::store::{facts, uncounted};
+use super::store::facts;
 use super::{Backlogs, Finding, Kind, Side, Status};
 
 /// Well below a scrape's timeout, so that a slow database does not hide the other metrics.
@@ -141,6 +142,12 @@ impl Evaluator {
         }
         self.logged = reasons;
     }
+}
+
+fn uncounted(reason: &str) -> Backlogs {
+    let (mut backlogs, unreadable) = (Backlogs::default(), |side| Unreadable::new(side, reason.to_owned()));
+    (backlogs.stored, backlogs.events) = (Err(unreadable(Side::Inbox)), Err(unreadable(Side::Outbox)));
+    backlogs
 }
 
 impl std::fmt::Debug for Monitor {

@@ -2,22 +2,14 @@
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::control::ConsumerControl;
-use aftercommit_inbox::control::facts::{FactStore, RecordedLoss, Unreadable};
-use time::OffsetDateTime;
+use aftercommit_inbox::control::facts::{FactStore, RecordedLoss};
 
-use super::{Backlogs, Reports, Side, Status};
+use super::fallback::{self, UNSUPPORTED};
+use super::{Backlogs, Reports, Status};
 use crate::{Admin, Recording};
-
-const UNSUPPORTED: &str = "this store records no status; implement or forward `ConsumerControl::facts`";
 
 pub(super) fn facts(control: Option<&dyn ConsumerControl>) -> Result<&dyn FactStore, StoreError> {
     control.and_then(ConsumerControl::facts).ok_or_else(|| StoreError::new(Fault::Schema, UNSUPPORTED))
-}
-
-pub(super) fn uncounted(reason: &str) -> Backlogs {
-    let (mut backlogs, unreadable) = (Backlogs::default(), |side| Unreadable::new(side, reason.to_owned()));
-    (backlogs.stored, backlogs.events) = (Err(unreadable(Side::Inbox)), Err(unreadable(Side::Outbox)));
-    backlogs
 }
 
 impl Admin {
@@ -41,14 +33,10 @@ impl Admin {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn reports(&self) -> Result<Reports, StoreError> {
-        if let Some(facts) = self.control.facts() {
-            return facts.reports().await;
+        match self.control.facts() {
+            Some(facts) => facts.reports().await,
+            None => fallback::reports(self).await,
         }
-        let mut reports = Reports::new(OffsetDateTime::now_utc());
-        reports.instances = Ok(self.control.instances(None).await?);
-        reports.pauses = Ok(self.control.pauses(None).await?);
-        reports.activity = Ok(self.control.activity().await?);
-        Ok(reports)
     }
 
     /// As [`FactStore::backlogs`].
@@ -61,7 +49,7 @@ impl Admin {
     pub async fn backlogs(&self) -> Result<Backlogs, StoreError> {
         match self.control.facts() {
             Some(facts) => facts.backlogs().await,
-            None => Ok(uncounted(UNSUPPORTED)),
+            None => fallback::backlogs(self).await,
         }
     }
 

@@ -1,6 +1,6 @@
 //! How the pages describe a consumer.
 
-use aftercommit_admin::ConsumerReport;
+use aftercommit_admin::{ConsumerReport, text};
 use aftercommit_core::FailureStorage;
 use aftercommit_inbox::control::{Instance, InstanceState};
 use askama::Template;
@@ -27,18 +27,7 @@ impl AtBroker {
             sources.push(consumer.instances.first().map_or("SOURCE", |instance| &instance.source));
         }
         let command = |source: &str| {
-            let words = [
-                "aftercommit",
-                "dlq",
-                "stats",
-                "--broker",
-                "URL",
-                "--consumer",
-                &consumer.name,
-                "--source",
-                source,
-            ];
-            shlex::try_join(words).unwrap_or_default()
+            text::command("dlq stats --broker URL", &[("consumer", &consumer.name), ("source", source)])
         };
         let commands = Vec::from_iter(sources.into_iter().map(command));
         (!commands.is_empty()).then(|| Self {

@@ -211,7 +211,7 @@ impl Backlogs {
 pub struct StoredBacklog {
     /// The consumer.
     pub consumer: String,
-    /// The queue or topic.
+    /// The queue or topic. Empty if the store cannot tell.
     pub source: String,
     /// Their state.
     pub state: State,
