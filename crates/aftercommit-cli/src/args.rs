@@ -22,7 +22,7 @@ pub(crate) mod url;
 use clap::{Parser, Subcommand};
 
 pub(crate) use audit::AuditArgs;
-pub(crate) use connection::ConnectionArgs;
+pub(crate) use connection::{ConnectionArgs, DatabaseArgs};
 pub(crate) use console::ConsoleArgs;
 pub(crate) use consume::{ConsumeArgs, SampleArgs};
 pub(crate) use dlq::{

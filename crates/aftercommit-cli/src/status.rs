@@ -7,7 +7,8 @@ use aftercommit_diagnostics::shell_quote;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use crate::args::status::{StatusArgs, StatusCommand, TargetArgs};
+use crate::args::DatabaseArgs;
+use crate::args::status::{StatusArgs, StatusCommand};
 use crate::consumer::known;
 use crate::database::{Database, DatabaseLabel};
 use crate::error::CliError;
@@ -64,7 +65,7 @@ async fn show(admin: &Admin, args: &StatusArgs) -> Result<u8, CliError> {
 }
 
 /// Without them, a pasted command could change another service's tables. A URL may have a password, so it becomes a placeholder.
-fn repeated_options(TargetArgs { connection, store, .. }: &TargetArgs) -> String {
+fn repeated_options(DatabaseArgs { connection, store, .. }: &DatabaseArgs) -> String {
     let options = [
         ("config", connection.config.as_ref().map(|path| path.display().to_string())),
         ("database", connection.database.as_ref().map(|_| "URL".to_owned())),

@@ -99,14 +99,13 @@ pub(crate) trait Database: Send + Sync {
     }
 
     /// Runs one query that may read whole tables, with the planner's default settings. Its rows may have timestamp columns.
-    async fn scan(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
-        self.select(call, sql, values).await
+    async fn scan(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.select(call, sql, &[]).await
     }
 
     /// A [`scan`](Self::scan) of this table that is [confirmed](Self::confirm_empty) concurrently, for a lookup that often finds nothing.
     async fn look_up(&self, call: &'static str, table: &str, sql: &str) -> Result<Vec<Row>, StoreError> {
-        let (rows, access) =
-            futures_util::future::join(self.scan(call, sql, &[]), self.can_read(table)).await;
+        let (rows, access) = futures_util::future::join(self.scan(call, sql), self.can_read(table)).await;
         rows.and_then(|rows| if rows.is_empty() { access.map(|_| rows) } else { Ok(rows) })
     }
 

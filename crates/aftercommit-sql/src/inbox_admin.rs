@@ -113,7 +113,7 @@ fn stats_sql(dialect: &Dialect, consumer: Option<&str>) -> String {
 
 pub(crate) async fn stats(db: &dyn Database, consumer: Option<&str>) -> Result<Vec<Summary>, StoreError> {
     db.check_admin_tables().await?;
-    let rows = db.scan("counting the inbox", &stats_sql(db.dialect(), consumer), &[]).await?;
+    let rows = db.scan("counting the inbox", &stats_sql(db.dialect(), consumer)).await?;
     with_sources(db, rows.iter().filter_map(summary).collect()).await
 }
 

@@ -180,14 +180,14 @@ async fn list_by(
             "SELECT * FROM (SELECT {columns} FROM {{events}} WHERE {condition} AND {matches} {order} LIMIT {limit}) AS part"
         )
     });
-    decode(CALL, &db.scan(CALL, &format!("{all} LIMIT {limit}"), &[]).await?, ENTRY, entry)
+    decode(CALL, &db.scan(CALL, &format!("{all} LIMIT {limit}")).await?, ENTRY, entry)
 }
 
 pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
     const CALL: &str = "reading an event";
     let names = format!("{ENTRY}, {MESSAGE}");
     let (columns, id) = (columns(db.dialect(), &names), db.dialect().search_text(id));
-    let rows = db.scan(CALL, &format!("SELECT {columns} FROM {{events}} WHERE event_id = {id}"), &[]).await?;
+    let rows = db.scan(CALL, &format!("SELECT {columns} FROM {{events}} WHERE event_id = {id}")).await?;
     Ok(decode(CALL, &rows, &names, |row| Ok((entry(row)?, claimed(row)?.1.outgoing().message)))?.pop())
 }
 
@@ -213,7 +213,7 @@ pub(crate) async fn change(
         // The subquery is evaluated once, up front, so that no more rows are locked than its limit.
         let chosen = format!("WHERE event_id {} AND {IDLE}", any_of(&ids));
         if batch.dry_run {
-            db.scan(call, &format!("{select} {chosen}"), &[]).await?
+            db.scan(call, &format!("{select} {chosen}")).await?
         } else {
             let change = if action == Action::Retry { &retry } else { "DELETE FROM {events}" };
             outbox.change_events(call, &format!("{change} {chosen} RETURNING {columns}"), &[]).await?
@@ -276,7 +276,7 @@ async fn groups(db: &dyn Database, all: &str) -> Result<Vec<Group>, StoreError> 
         "SELECT destination, status, count(*), max(age), max(attempts), count(DISTINCT waiting) FROM ({all}) AS events \
          GROUP BY destination, status ORDER BY destination, status"
     );
-    decode(CALL, &db.scan(CALL, &sql, &[]).await?, "destination", |named @ NamedRow { row, .. }| {
+    decode(CALL, &db.scan(CALL, &sql).await?, "destination", |named @ NamedRow { row, .. }| {
         Ok(Group {
             destination: named.text("destination")?.unwrap_or_default(),
             status: row.text(1).and_then(Status::of).ok_or(sqlx::Error::RowNotFound)?,

@@ -5,7 +5,7 @@ use aftercommit_inbox::retention::Report;
 use time::OffsetDateTime;
 
 use crate::clock::Clock;
-use crate::executor::{Database, Value};
+use crate::executor::Database;
 
 pub(crate) async fn pruned_through(
     db: &dyn Database,
@@ -14,8 +14,9 @@ pub(crate) async fn pruned_through(
     if !db.can_read("{retention}").await? {
         return Ok(None);
     }
-    let sql = "SELECT pruned_through FROM {retention} WHERE consumer_name = $1";
-    let rows = db.scan("reading the retention state", sql, &[Value::text(consumer.as_str())]).await?;
+    let name = (db.dialect().text)(consumer.as_str());
+    let sql = format!("SELECT pruned_through FROM {{retention}} WHERE consumer_name = {name}");
+    let rows = db.scan("reading the retention state", &sql).await?;
     Ok(rows.first().and_then(|row| row.time(0)))
 }
 

@@ -2,9 +2,22 @@
 
 use std::path::PathBuf;
 
+use super::StoreArgs;
 use super::url::{self, SecretUrl};
 use crate::config::{Config, required_database_url};
 use crate::error::CliError;
+
+/// The arguments of the commands that concern a whole database.
+#[derive(Debug, clap::Args)]
+pub(crate) struct DatabaseArgs {
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+    /// Print one JSON object, also on failure
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConnectionArgs {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use aftercommit::outbox::admin::{Filter, Status};
 use clap::{Subcommand, ValueEnum};
 
+use super::DatabaseArgs;
 use super::duration::parse_duration;
-use super::{ConnectionArgs, StoreArgs};
 use crate::error::CliError;
 
 const EXAMPLES: &str = "\
@@ -72,7 +72,7 @@ pub(crate) enum OutboxCommand {
 }
 
 impl OutboxCommand {
-    pub(crate) const fn events(&self) -> &EventsArgs {
+    pub(crate) const fn events(&self) -> &DatabaseArgs {
         match self {
             Self::List(args) => &args.events,
             Self::Show(args) => &args.events,
@@ -94,18 +94,6 @@ impl OutboxCommand {
             Self::Discard(args) => args.action.filter(args.pending.then_some(Status::Pending)),
         }
     }
-}
-
-/// The arguments that all `outbox` commands share.
-#[derive(Debug, clap::Args)]
-pub(crate) struct EventsArgs {
-    #[command(flatten)]
-    pub(crate) connection: ConnectionArgs,
-    #[command(flatten)]
-    pub(crate) store: StoreArgs,
-    /// Print one JSON object, also on failure
-    #[arg(long)]
-    pub(crate) json: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -170,7 +158,7 @@ impl From<StatusName> for Status {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListArgs {
     #[command(flatten)]
-    pub(crate) events: EventsArgs,
+    pub(crate) events: DatabaseArgs,
     #[command(flatten)]
     filter: FilterArgs,
     /// Only events in this status (default: all but published)
@@ -187,7 +175,7 @@ pub(crate) struct ListArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ShowArgs {
     #[command(flatten)]
-    pub(crate) events: EventsArgs,
+    pub(crate) events: DatabaseArgs,
     /// The event id
     #[arg(long, value_name = "ID")]
     pub(crate) id: String,
@@ -199,7 +187,7 @@ pub(crate) struct ShowArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct StatsArgs {
     #[command(flatten)]
-    pub(crate) events: EventsArgs,
+    pub(crate) events: DatabaseArgs,
     #[command(flatten)]
     filter: FilterArgs,
     /// Only events in this status (default: all but published)
@@ -211,7 +199,7 @@ pub(crate) struct StatsArgs {
 #[derive(Debug, clap::Args)]
 pub(crate) struct ActionArgs {
     #[command(flatten)]
-    pub(crate) events: EventsArgs,
+    pub(crate) events: DatabaseArgs,
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
     /// Select all events; required if no filter is given

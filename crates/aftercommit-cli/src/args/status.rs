@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::{ConnectionArgs, StoreArgs};
+use super::DatabaseArgs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -21,7 +21,7 @@ pub(crate) struct StatusArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) consumer: Option<String>,
     #[command(flatten)]
-    target: TargetArgs,
+    target: DatabaseArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -33,28 +33,17 @@ pub(crate) enum StatusCommand {
         #[arg(long, value_name = "NAME")]
         consumer: String,
         #[command(flatten)]
-        target: TargetArgs,
+        target: DatabaseArgs,
     },
     /// Forget the relays that are not running, so that a retired outbox is no longer reported
     #[command(
         after_help = "Example:\n  aftercommit status forget-relays --database postgres://app@localhost/shop"
     )]
-    ForgetRelays(TargetArgs),
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct TargetArgs {
-    #[command(flatten)]
-    pub(crate) connection: ConnectionArgs,
-    /// Print one JSON object, also on failure
-    #[arg(long)]
-    pub(crate) json: bool,
-    #[command(flatten)]
-    pub(crate) store: StoreArgs,
+    ForgetRelays(DatabaseArgs),
 }
 
 impl StatusArgs {
-    pub(crate) const fn target(&self) -> &TargetArgs {
+    pub(crate) const fn target(&self) -> &DatabaseArgs {
         match &self.command {
             Some(StatusCommand::Acknowledge { target, .. } | StatusCommand::ForgetRelays(target)) => target,
             None => &self.target,

@@ -49,8 +49,7 @@ pub(crate) struct Maintenance<S> {
 
 impl<S: MirrorStore> Maintenance<S> {
     pub(crate) fn new(store: S, mirror: Mirror, scope: Scope) -> Self {
-        let signal = Signal::new("mirror", "not checked yet");
-        signal.set_up();
+        let signal = Signal::up("mirror");
         Self { store, mirror, scope, signal }
     }
 

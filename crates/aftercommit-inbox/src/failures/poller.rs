@@ -47,8 +47,7 @@ pub(crate) struct Poller {
 
 impl Poller {
     pub(crate) fn new(storage: Arc<Storage>, context: &Arc<Context>, sizes: Sizes) -> Self {
-        let health = Signal::new("stored failures", "not read yet");
-        health.set_up();
+        let health = Signal::up("stored failures");
         Self {
             storage,
             context: Arc::clone(context),

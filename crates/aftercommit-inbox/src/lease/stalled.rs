@@ -40,8 +40,7 @@ pub(crate) struct Stalled {
 
 impl Completions {
     pub(crate) fn new(lanes: usize, retry: &RetryPolicy) -> Self {
-        let signal = Signal::new("lease completion", "not used yet");
-        signal.set_up();
+        let signal = Signal::up("lease completion");
         Self { lanes, retry: retry.clone(), state: Mutex::default(), signal }
     }
 

@@ -125,8 +125,7 @@ impl Breaker {
         product: &'static str,
         now: Instant,
     ) -> Self {
-        let signal = Signal::new(PART, "not used yet");
-        signal.set_up();
+        let signal = Signal::up(PART);
         Self {
             settings,
             consumer: subscription.consumer.clone(),

@@ -29,7 +29,7 @@ pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Re
     let sql = format!(
         "SELECT {COLUMNS} FROM {{scheduled}} WHERE {matches} ORDER BY not_before, position LIMIT {limit}"
     );
-    decode(CALL, &db.scan(CALL, &sql, &[]).await?, NAMES, entry)
+    decode(CALL, &db.scan(CALL, &sql).await?, NAMES, entry)
 }
 
 pub(crate) async fn stats(db: &dyn Database, filter: &Filter) -> Result<Vec<Group>, StoreError> {
@@ -44,8 +44,7 @@ pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<Message>,
     const CALL: &str = "reading a scheduled event";
     let names = format!("event_id, event_type, aggregate_id, occurred_at, {MESSAGE}");
     let (columns, id) = (columns(db.dialect(), &names), db.dialect().search_text(id));
-    let rows =
-        db.scan(CALL, &format!("SELECT {columns} FROM {{scheduled}} WHERE event_id = {id}"), &[]).await?;
+    let rows = db.scan(CALL, &format!("SELECT {columns} FROM {{scheduled}} WHERE event_id = {id}")).await?;
     Ok(decode(CALL, &rows, &names, |row| Ok(claimed(row)?.1.outgoing().message))?.pop())
 }
 
@@ -60,7 +59,7 @@ pub(crate) async fn make_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), S
 pub(crate) async fn cancel(outbox: &dyn AdminOutbox, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
     let (db, dialect) = (outbox.database(), outbox.database().dialect());
     let rows = if batch.dry_run {
-        db.scan(CANCELLING, &select(dialect, COLUMNS, batch), &[]).await?
+        db.scan(CANCELLING, &select(dialect, COLUMNS, batch)).await?
     } else if let Some(any_of) = dialect.any_of {
         let chosen = any_of(&format!("{} {}", select(dialect, "position", batch), dialect.for_update));
         let sql = format!("DELETE FROM {{scheduled}} WHERE position {chosen} RETURNING {COLUMNS}");

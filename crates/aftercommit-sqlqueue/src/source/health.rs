@@ -23,8 +23,7 @@ struct State {
 impl SourceHealth {
     /// Starts as up, because the queue was read just before the source was opened.
     pub(super) fn new(queue: &str) -> Self {
-        let signal = Signal::new("source", "opening");
-        signal.set_up();
+        let signal = Signal::up("source");
         Self { queue: queue.to_owned(), signal, state: Mutex::default() }
     }
 

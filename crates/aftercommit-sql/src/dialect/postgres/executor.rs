@@ -202,18 +202,14 @@ impl Database for PgInbox {
         session.commit(call, durability).await.map(|()| rows)
     }
 
-    async fn scan(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError> {
+    async fn scan(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         let mut session = self.open_in_turn().await?;
-        let (begin, sql) = (session.installed.sql.begin_durable.clone(), session.installed.tables.fill(sql));
-        if values.is_empty() {
-            // One round trip instead of four. Its rows are text, whose format depends on these settings.
-            let sql = format!(
-                "SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = ISO; SET LOCAL bytea_output = hex; {sql}"
-            );
-            return standalone::decode_rows(call, standalone::script(&mut session, call, &sql).await?);
-        }
-        let query = bind(sqlx::query(AssertSqlSafe(sql)), values).persistent(false);
-        standalone::decode_rows(call, standalone::run(&mut session, call, begin, query).await?)
+        // A script takes one round trip. Its rows are text, whose format depends on these settings.
+        let sql = format!(
+            "SET LOCAL TimeZone = 'UTC'; SET LOCAL DateStyle = ISO; SET LOCAL bytea_output = hex; {}",
+            session.installed.tables.fill(sql)
+        );
+        standalone::decode_rows(call, standalone::script(&mut session, call, &sql).await?)
     }
 
     async fn executor(&self) -> Result<Box<dyn Executor>, StoreError> {
