@@ -1,11 +1,14 @@
 //! Finds fields in JSON text without converting them, so that numbers keep every digit.
 
+pub(crate) mod object;
+
 use std::borrow::Cow;
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::value::RawValue;
+
+use self::object::{Object, WHITESPACE};
 
 /// A JSON Pointer (RFC 6901) to a field. It also leads into a string that contains JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,34 +44,39 @@ impl fmt::Display for Pointer {
     }
 }
 
-type Fields<'a> = BTreeMap<String, &'a RawValue>;
-
 /// The JSON text of a field, or `None` if it is missing or null. The error is that of a string of invalid JSON.
 type Lookup<'a> = Result<Option<Cow<'a, str>>, serde_json::Error>;
 
 /// Valid JSON text.
 pub(crate) struct Document<'a> {
-    root: &'a RawValue,
-    /// Most pointers name a top-level field, so these are indexed once.
-    fields: OnceCell<Option<Fields<'a>>>,
+    root: &'a str,
+    object: Option<Object<'a>>,
 }
 
 impl<'a> Document<'a> {
     pub(crate) fn parse(text: &'a [u8]) -> Result<Self, serde_json::Error> {
-        Ok(Self { root: serde_json::from_slice(text)?, fields: OnceCell::new() })
+        Self::parse_by(text, Object::parse)
     }
 
-    pub(crate) fn root(&self) -> &'a str {
-        self.root.get()
+    /// `object` parses a text that is an object.
+    pub(crate) fn parse_by(
+        text: &'a [u8],
+        object: impl FnOnce(&'a str) -> Result<Object<'a>, serde_json::Error>,
+    ) -> Result<Self, serde_json::Error> {
+        let root = str::from_utf8(text).unwrap_or_default().trim_matches(WHITESPACE);
+        Ok(match root.starts_with('{').then(|| object(root).ok()).flatten() {
+            None => Self { root: serde_json::from_slice::<&RawValue>(text)?.get(), object: None },
+            object => Self { root, object },
+        })
+    }
+
+    pub(crate) const fn root(&self) -> &'a str {
+        self.root
     }
 
     /// The JSON text of a field; `None` if it is missing or null.
     pub(crate) fn get(&self, pointer: &Pointer) -> Result<Option<Cow<'a, str>>, String> {
-        let fields = self.fields.get_or_init(|| serde_json::from_str(self.root.get()).ok());
-        let found = match (fields, pointer.steps.split_first()) {
-            (Some(fields), Some((first, rest))) => fields.get(first).map_or(Ok(None), |top| find(top, rest)),
-            _ => find(self.root, &pointer.steps),
-        };
+        let found = find(self.root, self.object.as_ref(), &pointer.steps);
         found.map_err(|error| format!("{pointer} leads into a string that is not valid JSON: {error}"))
     }
 
@@ -79,21 +87,22 @@ impl<'a> Document<'a> {
     }
 }
 
-fn find<'a>(value: &'a RawValue, steps: &[String]) -> Lookup<'a> {
-    let text = value.get();
+/// `parsed` is the text's object, if that is parsed already.
+fn find<'a>(text: &'a str, parsed: Option<&Object<'a>>, steps: &[String]) -> Lookup<'a> {
     let Some((step, rest)) = steps.split_first() else {
         return Ok((text != "null").then_some(Cow::Borrowed(text)));
     };
-    let child = match text.as_bytes().first() {
-        Some(b'{') => serde_json::from_str::<Fields<'a>>(text)?.remove(step),
-        Some(b'[') => {
-            let items: Vec<&RawValue> = serde_json::from_str(text)?;
-            step.parse().ok().and_then(|index: usize| items.get(index).copied())
+    let member = |object: &Object<'a>| object.members.iter().rfind(|it| it.0 == **step).map(|it| it.1);
+    let child = match (parsed, text.as_bytes().first()) {
+        (Some(object), _) => member(object),
+        (_, Some(b'{')) => member(&Object::parse(text)?),
+        (_, Some(b'[')) => {
+            step.parse().ok().and_then(|index: usize| object::items(text)?.get(index).copied())
         }
-        Some(b'"') => return find_in_string(&serde_json::from_str::<String>(text)?, steps),
+        (_, Some(b'"')) => return find_in_string(&serde_json::from_str::<String>(text)?, steps),
         _ => None,
     };
-    child.map_or(Ok(None), |child| find(child, rest))
+    child.map_or(Ok(None), |child| find(child, parsed.and_then(|it| it.child(child)), rest))
 }
 
 /// A producer may have serialised it twice. Further levels are an error, which bounds the recursion by the pointer's length.
@@ -102,26 +111,27 @@ fn find_in_string(content: &str, steps: &[String]) -> Lookup<'static> {
     let content =
         if is_quoted(content) { Cow::Owned(serde_json::from_str(content)?) } else { Cow::Borrowed(content) };
     if is_quoted(&content) {
-        return serde_json::from_str::<Fields<'_>>(&content).map(|_| None);
+        return serde_json::from_str::<BTreeMap<String, &RawValue>>(&content).map(|_| None);
     }
     if !content.trim_start().starts_with(['{', '[']) {
         return Ok(None);
     }
-    Ok(find(serde_json::from_str(&content)?, steps)?.map(|found| Cow::Owned(found.into_owned())))
+    let document = Document::parse(content.as_bytes())?;
+    Ok(find(document.root, document.object.as_ref(), steps)?.map(|found| Cow::Owned(found.into_owned())))
 }
 
-/// The content of a JSON string, or a number or boolean as it is written.
+/// Like [`object::text`], as a copy.
 pub(crate) fn scalar(json: &str) -> Option<String> {
-    match json.as_bytes().first()? {
-        b'"' => serde_json::from_str(json).ok(),
-        b'[' | b'{' => None,
-        _ => Some(json.to_owned()),
-    }
+    object::text(json).map(Cow::into_owned)
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::{Index, select};
+
     use super::*;
+    use crate::mapping::schema::Schemas;
 
     fn get(text: &str, pointer: &str) -> Result<Option<String>, String> {
         let found = Document::parse(text.as_bytes()).unwrap().get(&Pointer::parse(pointer).unwrap());
@@ -159,5 +169,52 @@ mod tests {
     #[test]
     fn malformed_pointer_is_refused() {
         assert!(["", "a", "$.a", "/a~", "/a~2"].iter().all(|text| Pointer::parse(text).is_err()));
+    }
+
+    fn any_json() -> impl Strategy<Value = String> {
+        let space = || select(&["", "", " ", "\n"][..]);
+        let leaves = &["null", "1.10", "1e999", r#""}é""#, r#""\"{""#, r#""{\"a\":2}""#, "{ }", "[{}]"][..];
+        select(leaves).prop_map(String::from).prop_recursive(4, 40, 3, move |value| {
+            let name = select(&["a", "a", "a", "b", r"\u0061", "payload", r"\ud800"][..]);
+            let member =
+                (name, space(), value).prop_map(|(name, s, value)| format!("\"{name}\"{s}:{s}{value}{s}"));
+            prop::collection::vec(member, 0..4).prop_map(|members| format!("{{{}}}", members.join(",")))
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(1000))]
+
+        #[test]
+        fn one_pass_gives_the_fields_and_errors_of_a_pass_for_each_level(
+            payload in any_json(),
+            end in select(&["}", " }\n", r#","payload":{"a":3}}"#][..]),
+            damage in prop::option::of((any::<Index>(), select(&b"{}\",: \x0c\xff"[..]))),
+        ) {
+            let mut text = format!(r#"{{"schema": {{"a":1}}, "payload": {payload}{end}"#).into_bytes();
+            if let Some((at, byte)) = damage {
+                text.insert(at.index(text.len() + 1), byte);
+            }
+            let pointers = ["/schema", "/schema/a", "/payload", "/payload/a", "/payload/a/a", "/payload/b/a", "/payload/a/a/a"];
+            let read = |document: Result<Document<'_>, serde_json::Error>| {
+                format!("{:?}", document.map(|it| (it.root(), pointers.map(|to| it.get(&Pointer::parse(to).unwrap())))))
+            };
+            let expected = read(serde_json::from_slice(&text).map(|it: &RawValue| Document { root: it.get(), object: None }));
+            let schemas = Schemas::default();
+            for _ in ["unknown schema", "known schema"] {
+                prop_assert_eq!(&read(Document::parse_by(&text, |it| schemas.parse(it, &["a", "payload"]))), &expected);
+                schemas.get(r#"{"a":1}"#).unwrap();
+            }
+        }
+    }
+
+    #[test]
+    fn last_of_repeated_names_is_found_at_any_depth() {
+        let deep = format!("{}1{}", r#"{"a":"#.repeat(200), "}".repeat(200));
+        for first in ["{}", &deep] {
+            let text = format!(r#"{{"a":{first},"a":{{"b":1,"b":2}}}}"#);
+            let document = Document::parse_by(text.as_bytes(), |it| Object::parse_with(it, &["a"])).unwrap();
+            assert_eq!(document.text(&Pointer::parse("/a/b").unwrap()).unwrap(), "2");
+        }
     }
 }

@@ -12,6 +12,9 @@ pub(crate) mod schema;
 mod tests;
 mod value;
 
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+
 use aftercommit::core::MessageId;
 use aftercommit::core::cloud_events::Attributes;
 use aftercommit::core::dead_letter::readable;
@@ -42,6 +45,17 @@ pub(crate) struct Mapping {
     pub(crate) key: Vec<Source>,
     pub(crate) routes: Vec<Route>,
     pub(crate) decoder: Decoder,
+    /// Derived from the other fields on first use.
+    pub(crate) used: OnceLock<Used>,
+}
+
+/// What a mapping reads from a message.
+#[derive(Clone, Debug)]
+pub(crate) struct Used {
+    /// The names of the objects that pointers lead into.
+    parents: Vec<String>,
+    /// Whether a key or parameter is the id.
+    id: bool,
 }
 
 /// What to do with the messages of some event types.
@@ -62,7 +76,8 @@ pub(crate) enum Id {
 /// What a message amounts to. Each error is a dead letter's reason.
 pub(crate) struct Mapped {
     pub(crate) event_type: Option<String>,
-    pub(crate) id: Result<MessageId, String>,
+    /// `None` for a position id that only the library needs, because deriving it reads the whole message.
+    pub(crate) id: Result<Option<MessageId>, String>,
     pub(crate) key: Option<Vec<u8>>,
     /// The index of its route.
     pub(crate) route: Result<usize, String>,
@@ -105,13 +120,25 @@ impl Mapping {
         names.any(|name| Some(name.as_str()) == event_type && name != ANY_TYPE)
     }
 
+    fn used(&self) -> &Used {
+        self.used.get_or_init(|| {
+            let id = if let Id::Parts(parts) = &self.id { &parts[..] } else { &[] };
+            let parameters = self.routes.iter().flat_map(|route| &route.parameters).map(|it| &it.source);
+            let mut sources = parameters.chain(id).chain(&self.key).chain(&self.event_type);
+            let paths = sources.clone().filter_map(|source| source.pointer.as_ref()?.steps().split_last());
+            let parents = BTreeSet::from_iter(paths.flat_map(|(_, parents)| parents).cloned());
+            Used { parents: Vec::from_iter(parents), id: sources.any(|source| source.part == Part::Id) }
+        })
+    }
+
     pub(crate) fn read(&self, message: &Message) -> Mapped {
         let decoded = self.decoder.lazily(message);
-        let mut reader = Reader::new(message, &decoded);
+        let mut reader = Reader::new(message, &decoded, &self.used().parents);
         let event_type = self.read_type(&reader, message);
         reader.event_type = event_type.clone().unwrap_or_default();
-        let id = self.read_id(&reader, message);
-        reader.id = id.as_ref().ok().cloned();
+        let needs_id = self.used().id || self.id != Id::Library(IdSource::Position);
+        let id = needs_id.then(|| self.read_id(&reader, message)).transpose();
+        reader.id = id.clone().unwrap_or_default();
         let route = event_type.and_then(|event_type| {
             self.route(event_type.as_deref()).map_err(|error| match &self.tombstone {
                 None if reader.is_tombstone() => {

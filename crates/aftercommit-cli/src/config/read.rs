@@ -145,6 +145,7 @@ pub(super) fn config(name: &str, text: &str, database_option: Option<&str>) -> R
         decoder: Decoder::new(
             max_decompressed_size.map_or(Ok(DEFAULT_MAX_DECOMPRESSED_SIZE), |size| size.count(i32::MAX))?,
         ),
+        used: std::sync::OnceLock::new(),
     };
     if let Some(entry) = tombstone {
         mapping.check_tombstone().map_err(|error| entry.at.error(error))?;

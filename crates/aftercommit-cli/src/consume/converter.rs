@@ -21,7 +21,7 @@ pub(super) struct Read {
     /// Whether the latest run of its statements affected a row.
     pub(super) has_effect: AtomicBool,
     /// Whether its statements failed when they were sent with those of other messages.
-    #[cfg_attr(not(feature = "postgres"), expect(dead_code))]
+    #[cfg_attr(not(any(feature = "postgres", feature = "mysql")), expect(dead_code))]
     pub(super) has_failed_in_batch: AtomicBool,
 }
 
@@ -52,7 +52,7 @@ pub(super) fn install<S: InboxStore>(
         .ids(match &mapping.id {
             Id::Library(source) => IdPolicy::new(source.clone()),
             Id::Parts(_) => IdPolicy::from_fn(move |message| {
-                read(&for_ids, message).ok()?.mapped.id.as_ref().ok().map(ToString::to_string)
+                read(&for_ids, message).ok()?.mapped.id.as_ref().ok()?.as_ref().map(ToString::to_string)
             }),
         });
     if !mapping.key.is_empty() {
@@ -89,8 +89,8 @@ impl Converter for MappingConverter {
         message.event_type.clone_from(event_type);
         match (id, &self.mapping.id) {
             // The library reports a missing id of its own, with the choices.
-            (_, Id::Library(IdSource::Position)) | (Err(_), Id::Library(_)) => {}
-            (Ok(id), _) => {
+            (_, Id::Library(IdSource::Position)) | (Err(_), Id::Library(_)) | (Ok(None), _) => {}
+            (Ok(Some(id)), _) => {
                 self.reused.increment(
                     self.reused_ids.check(id, event_type.as_deref(), message.body.as_deref()).into(),
                 );

@@ -45,7 +45,7 @@ pub(super) async fn run<S: Dialect>(
         let mapped = mapping.read(&message);
         print_values(&place, mapping, &mapped);
         let result = match (&mapped.id, &mapped.route, &mapped.values) {
-            (Ok(id), ..) if applied.contains_key(id) => {
+            (Ok(Some(id)), ..) if applied.contains_key(id) => {
                 let first = applied[id];
                 let skipped = format!("skipped as a duplicate of line {}", first.line);
                 if first.body == sample.body {
@@ -63,7 +63,7 @@ pub(super) async fn run<S: Dialect>(
                 session.savepoint().await.map_err(failed)?;
                 let result = apply(&handler, session.connection(), *route, values).await;
                 if result.is_ok() {
-                    applied.insert(id.clone(), sample);
+                    applied.extend(id.clone().map(|id| (id, sample)));
                     session.release().await.map_err(failed)?;
                 } else {
                     session.rollback_to().await.map_err(failed)?;
@@ -113,7 +113,7 @@ fn print_values(place: &str, mapping: &Mapping, mapped: &Mapped) {
     let shown = |text: Option<&str>| text.map_or_else(|| "none".to_owned(), |text| readable(text, 300));
     let id = match &mapping.id {
         Id::Library(IdSource::Native | IdSource::Position) => "from the broker".to_owned(),
-        _ => shown(mapped.id.as_ref().ok().map(MessageId::as_str)),
+        _ => shown(mapped.id.as_ref().ok().and_then(Option::as_ref).map(MessageId::as_str)),
     };
     let key = mapped.key.as_ref().map(|key| format!(", key {}", shown(Some(&String::from_utf8_lossy(key)))));
     output::out(format!(

@@ -15,8 +15,11 @@ use crate::json::{Document, Pointer, scalar};
 pub(super) struct Reader<'a> {
     message: &'a Message,
     decoded: &'a Decoded<'a>,
+    /// The names of the objects that pointers lead into.
+    parents: &'a [String],
     /// Parsed on first use, because the body may not be JSON.
     body: OnceCell<Result<Document<'a>, String>>,
+    key: OnceCell<Result<Document<'a>, String>>,
     /// The schemas looked for so far, by the part and the steps that lead to their wrapper.
     schemas: RefCell<Vec<(Part, Vec<String>, Option<Arc<Schema>>)>>,
     /// These two are set once they are resolved.
@@ -60,11 +63,13 @@ impl Found<'_> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) const fn new(message: &'a Message, decoded: &'a Decoded<'a>) -> Self {
+    pub(super) const fn new(message: &'a Message, decoded: &'a Decoded<'a>, parents: &'a [String]) -> Self {
         Self {
             message,
             decoded,
+            parents,
             body: OnceCell::new(),
+            key: OnceCell::new(),
             schemas: RefCell::new(Vec::new()),
             event_type: None,
             id: None,
@@ -148,9 +153,15 @@ impl<'a> Reader<'a> {
                 advice(&self.raw(part).ok().flatten().unwrap_or_default())
             )
         };
-        if *part == Part::Body {
-            let Some(text) = self.decoded.body()? else { return Ok(None) };
-            let document = self.body.get_or_init(|| Document::parse(text).map_err(not_json));
+        if matches!(part, Part::Body | Part::Key) {
+            let (text, document) = if *part == Part::Body {
+                (self.decoded.body()?, &self.body)
+            } else {
+                (self.decoded.key()?, &self.key)
+            };
+            let Some(text) = text else { return Ok(None) };
+            let object = |json| self.decoded.decoder.schemas.parse(json, self.parents);
+            let document = document.get_or_init(|| Document::parse_by(text, object).map_err(not_json));
             return get(document.as_ref()?, pointer.as_ref());
         }
         let Some(text) = self.text(part)? else { return Ok(None) };

@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use serde_json::Value;
 
 use crate::config::parameter::MAX_SCALE;
+use crate::json::object::{Object, WHITESPACE};
 
 /// The schemas of several hundred tables.
 const MAX_CACHED_BYTES: usize = 4 << 20;
@@ -166,8 +167,38 @@ struct Cache {
 }
 
 impl Schemas {
+    /// Like [`Object::parse_with`]. The schema before a `payload` is most of the text, so a known one is only compared.
+    pub(crate) fn parse<'a>(
+        &self,
+        json: &'a str,
+        parents: &[impl AsRef<str>],
+    ) -> Result<Object<'a>, serde_json::Error> {
+        let skip = |text: &'a str, tokens: [&str; 2]| {
+            tokens
+                .iter()
+                .try_fold(text, |rest, token| Some(rest.strip_prefix(token)?.trim_start_matches(WHITESPACE)))
+        };
+        let Some(start) = skip(json, ["{", r#""schema":"#]) else { return Object::parse_with(json, parents) };
+        if let Some((_, rest)) = self.strip_cached(start)
+            && let Some(payload) = skip(rest, [",", r#""payload":"#]).and_then(|it| it.strip_suffix('}'))
+            && let Ok(child) = Object::parse_with(payload, parents)
+        {
+            let mut object = Object::default();
+            object.push("schema".into(), &start[..start.len() - rest.len()], None);
+            object.push("payload".into(), payload.trim_ascii_end(), Some(child));
+            return Ok(object);
+        }
+        let object = Object::parse_with(json, parents)?;
+        if let [(_, schema), (name, _)] = &object.members[..]
+            && name == "payload"
+        {
+            self.get(schema);
+        }
+        Ok(object)
+    }
+
     /// The cached schema with which a text starts, and the rest of the text. Nothing is parsed.
-    pub(crate) fn strip_cached<'a>(&self, text: &'a str) -> Option<(Arc<Schema>, &'a str)> {
+    fn strip_cached<'a>(&self, text: &'a str) -> Option<(Arc<Schema>, &'a str)> {
         let cache = self.0.read().unwrap_or_else(PoisonError::into_inner);
         // No JSON object is a prefix of another, so only the preceding entry can be one of this text.
         let (known, schema) =

@@ -170,12 +170,23 @@ fn gzip_is_decompressed_up_to_the_limit() {
 }
 
 #[test]
+fn position_id_is_derived_for_a_parameter_or_key_that_uses_it() {
+    let mut message = Message::new("{}");
+    message.origin.position = Some("3/17".into());
+    let Ok(Resolved::Own(id)) = IdPolicy::position().resolve(&message) else { panic!("no id") };
+    assert_eq!(mapping("id = 'position'", "text = 'id'").read(&message).values, Ok(vec![text(id.as_str())]));
+    let key = mapping("id = 'position'\nkey = 'id'", "text = 'body'").read(&message).key;
+    assert_eq!(key.as_deref(), Some(id.as_str().as_bytes()));
+    assert_eq!(mapping("id = 'position'", "text = 'body'").read(&message).id, Ok(None));
+}
+
+#[test]
 fn type_is_the_same_in_the_id_the_key_and_the_values() {
     let mapping = mapping("type = 'header:kind'\nid = ['type', '/n']\nkey = ['type', '/n']", "text = 'type'");
     let mut message = Message::new(r#"{"n": 7}"#).with_type("own");
     message.headers.append("kind", "paid");
     let Mapped { event_type, id, key, values, .. } = mapping.read(&message);
-    assert_eq!((event_type.as_deref(), id.unwrap().as_str()), (Some("paid"), "paid:7"));
+    assert_eq!((event_type.as_deref(), id.unwrap().unwrap().as_str()), (Some("paid"), "paid:7"));
     assert_eq!((key.as_deref(), values), (Some(&b"paid:7"[..]), Ok(vec![text("paid")])));
 }
 
@@ -222,7 +233,7 @@ proptest! {
             ("'key'", vec![Field::Key]),
             ("['type', '/s', '/n', 'header:h']", vec![Field::EventType, json("/s"), json("/n"), Field::Header("h".to_owned())]),
         ] {
-            let mapped = mapping(&format!("id = {id}"), "text = 'type'").read(&message).id.ok().map(Resolved::Own);
+            let mapped = mapping(&format!("id = {id}"), "text = 'type'").read(&message).id.ok().flatten().map(Resolved::Own);
             prop_assert_eq!(mapped, IdPolicy::new(IdSource::Fields(fields)).resolve(&message).ok());
         }
     }

@@ -15,9 +15,9 @@ use self::placeholder::Placeholder;
 use super::Mirror;
 use super::datum::Datum;
 use super::event::Field;
-use super::event::object::{Object, items, text};
 use super::table::{Column, Kind};
 use crate::config::parameter::MAX_SCALE;
+use crate::json::object::{Object, items, text};
 use crate::mapping::schema::{Schema, Type};
 use crate::mapping::{connect_decimal, scaled};
 

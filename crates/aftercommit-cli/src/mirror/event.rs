@@ -1,6 +1,5 @@
 //! Reads a message as a change event: Debezium's envelope, or a row that `ExtractNewRecordState` has flattened.
 
-pub(super) mod object;
 #[cfg(test)]
 mod tests;
 
@@ -12,13 +11,16 @@ use aftercommit::core::HeaderValue;
 use aftercommit::core::dead_letter::readable;
 use serde_json::Value;
 
-use self::object::Object;
 use crate::json::Document;
+use crate::json::object::{self, Object};
 use crate::mapping::schema::Schema;
 use crate::mapping::{Decoder, MAX_QUOTED, advice};
 
 const ENVELOPE: [&str; 9] =
     ["before", "after", "source", "op", "ts_ms", "ts_us", "ts_ns", "transaction", "message"];
+
+/// The objects whose members are read.
+const PARENTS: [&str; 4] = ["payload", "before", "after", "source"];
 
 /// What flattening can add after `__`, besides the envelope's members. Any other such field is a column, such as `__v`.
 const METADATA: &str = "deleted version connector name snapshot db sequence schema table txId lsn xmin origin origin_lsn \
@@ -40,7 +42,7 @@ pub(crate) enum Operation {
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub(crate) operation: Operation,
-    /// Also the row of a flattened delete.
+    /// Also the row of a flattened delete. It only identifies a row, so an upsert whose message has a key omits it.
     pub(crate) before: Vec<Field>,
     pub(crate) after: Vec<Field>,
     /// The message's key. A scalar or plain text is one field with an empty name.
@@ -82,10 +84,13 @@ enum Payload<'a> {
 }
 
 impl<'a> Payload<'a> {
-    fn parse(json: &'a str) -> Result<Self, serde_json::Error> {
+    fn parse(
+        json: &'a str,
+        object: impl FnOnce(&'a str) -> Result<Object<'a>, serde_json::Error>,
+    ) -> Result<Self, serde_json::Error> {
         match json.trim_ascii() {
             "null" => Ok(Self::Null),
-            json if json.starts_with('{') => Object::parse(json).map(Self::Object),
+            json if json.starts_with('{') => object(json).map(Self::Object),
             json => Ok(Self::Other(Document::parse(json.as_bytes())?.root())),
         }
     }
@@ -129,16 +134,16 @@ impl Parser {
         if let Some(content) = content.as_ref().filter(|it| it.starts_with('{')) {
             opened = self.open(content.as_bytes(), None).map_err(not_json)?;
         }
-        let (schema, object) = match opened {
+        let (schema, mut object) = match opened {
             (_, Payload::Null) => return Ok(event),
             (schema, Payload::Object(object)) => (schema, object),
             (_, Payload::Other(_)) => return Err(not_an_event("it is not a JSON object")),
         };
-        let source = object.get("source").and_then(|json| Object::parse(json).ok()).unwrap_or_default();
+        let source = object.get("source").and_then(|json| object.take(json).ok()).unwrap_or_default();
         let is_envelope = is_envelope(&object, &source, schema.as_deref());
         let connector = if is_envelope { source.text("connector") } else { object.text("__connector") };
         if is_envelope {
-            event.read_envelope(&object, &source, schema.as_deref())?;
+            event.read_envelope(object, &source, schema.as_deref())?;
         } else {
             event.read_row(object, self.operation_header(message), schema.as_deref())?;
         }
@@ -156,28 +161,20 @@ impl Parser {
         avro: Option<Arc<Schema>>,
     ) -> Result<(Option<Arc<Schema>>, Payload<'a>), serde_json::Error> {
         let text = str::from_utf8(text).map_err(serde::de::Error::custom)?;
+        let mut whole = Payload::parse(text, |json| self.decoder.schemas.parse(json, &PARENTS))?;
         if avro.is_some() {
-            return Ok((avro, Payload::parse(text)?));
+            return Ok((avro, whole));
         }
-        // The schema is most of the text, so a known one is only compared.
-        if let Some(rest) = text.strip_prefix(r#"{"schema":"#)
-            && let Some((schema, rest)) = self.decoder.schemas.strip_cached(rest)
-            && let Some(payload) = rest.strip_prefix(r#","payload":"#).and_then(|it| it.strip_suffix('}'))
-            && let Ok(payload) = Payload::parse(payload)
-        {
-            return Ok((Some(schema), payload));
-        }
-        let whole = Payload::parse(text)?;
-        if let Payload::Object(object) = &whole
-            && object.0.iter().all(|(name, _)| matches!(&**name, "schema" | "payload"))
+        if let Payload::Object(object) = &mut whole
+            && object.members.iter().all(|(name, _)| matches!(&**name, "schema" | "payload"))
         {
             let payload = object.get("payload").unwrap_or("null");
             // A `schema` that is not an object is a column, and so is a scalar `payload` on its own.
             let schema = object.get("schema").map(|json| self.decoder.schemas.get(json));
             if schema.as_ref().is_none_or(Option::is_some)
-                && (object.0.len() == 2 || payload.starts_with('{'))
+                && (object.members.len() == 2 || payload.starts_with('{'))
             {
-                return Ok((schema.flatten(), Payload::parse(payload)?));
+                return Ok((schema.flatten(), Payload::parse(payload, |json| object.take(json))?));
             }
         }
         Ok((None, whole))
@@ -237,19 +234,23 @@ impl Parser {
 impl Event {
     fn read_envelope(
         &mut self,
-        envelope: &Object<'_>,
+        mut envelope: Object<'_>,
         source: &Object<'_>,
         schema: Option<&Schema>,
     ) -> Result<(), String> {
-        let row = |name: &str| {
+        self.operation = operation(&envelope.text("op").ok_or_else(|| not_an_event("it has no `op`"))?)?;
+        let mut row = |name: &str, is_used: bool| {
             let Some(json) = envelope.get(name) else { return Ok(Vec::new()) };
             let schema = schema.and_then(|it| it.fields.get(name)).map(Arc::as_ref);
-            Object::parse(&object::text(json).unwrap_or(json.into()))
-                .map(|row| fields(row, schema))
+            object::text(json)
+                .as_deref()
+                .map_or_else(|| envelope.take(json), Object::parse)
+                .map(|row| if is_used { fields(row, schema) } else { Vec::new() })
                 .map_err(|_| not_an_event(&format!("`{name}` is not a row")))
         };
-        self.operation = operation(&envelope.text("op").ok_or_else(|| not_an_event("it has no `op`"))?)?;
-        (self.before, self.after) = (row("before")?, row("after")?);
+        let has_key = self.key.as_ref().is_ok_and(|key| !key.is_empty());
+        self.before = row("before", self.operation != Operation::Upsert || !has_key)?;
+        self.after = row("after", true)?;
         if self.operation == Operation::Upsert && self.after.is_empty() {
             return Err(not_an_event("it is an insert or update without `after`"));
         }
@@ -271,15 +272,15 @@ impl Event {
             Some(code) => operation(&code)?,
             None => Operation::Upsert,
         };
-        if row.0.iter().any(|(name, _)| name.starts_with("__")) {
+        if row.members.iter().any(|(name, _)| name.starts_with("__")) {
             self.table = table(|name| {
                 row.text(&format!("__{name}")).or_else(|| row.text(&format!("__source_{name}")))
             });
         }
-        row.0.retain(|(name, _)| !name.strip_prefix("__").is_some_and(is_metadata));
+        row.members.retain(|(name, _)| !name.strip_prefix("__").is_some_and(is_metadata));
         match self.operation {
             Operation::Delete => self.before = fields(row, schema),
-            Operation::Upsert if row.0.is_empty() => return Err(not_an_event("it has no fields")),
+            Operation::Upsert if row.members.is_empty() => return Err(not_an_event("it has no fields")),
             _ => self.after = fields(row, schema),
         }
         Ok(())
@@ -294,12 +295,12 @@ fn is_envelope(object: &Object<'_>, source: &Object<'_>, schema: Option<&Schema>
         Some("Value") => false,
         _ if source.number::<i64>("ts_ms").is_some() => true,
         // Beside `op` alone, a string of JSON is a serialised row, because no member is left to be a key.
-        _ if object.0.iter().all(|(name, _)| matches!(&**name, "op" | "before" | "after")) => {
-            object.0.iter().any(|(_, json)| json.trim_start_matches('"').starts_with('{'))
+        _ if object.members.iter().all(|(name, _)| matches!(&**name, "op" | "before" | "after")) => {
+            object.members.iter().any(|(_, json)| json.trim_start_matches('"').starts_with('{'))
         }
         _ => {
-            object.0.iter().all(|(name, _)| ENVELOPE.contains(&&**name))
-                && object.0.iter().any(|(_, json)| json.starts_with('{'))
+            object.members.iter().all(|(name, _)| ENVELOPE.contains(&&**name))
+                && object.members.iter().any(|(_, json)| json.starts_with('{'))
         }
     }
 }
@@ -310,7 +311,7 @@ fn table<'a>(source: impl Fn(&str) -> Option<Cow<'a, str>>) -> Option<String> {
     Some(
         source("schema")
             .or_else(|| source("db"))
-            .map_or_else(|| table.to_string(), |it| format!("{it}.{table}")),
+            .map_or_else(|| table.to_string(), |it| [&it, ".", &table].concat()),
     )
 }
 
@@ -337,7 +338,7 @@ fn fields(row: Object<'_>, schema: Option<&Schema>) -> Vec<Field> {
         json: json.to_owned(),
         is_from_mysql: None,
     };
-    row.0.into_iter().map(field).collect()
+    row.members.into_iter().map(field).collect()
 }
 
 fn header<'a>(message: &'a Message, name: &str) -> Option<&'a [u8]> {

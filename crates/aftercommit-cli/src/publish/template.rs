@@ -138,7 +138,7 @@ fn apply(mapping: &Mapping, message: &mut Message) -> Result<Result<MessageId, S
     message.event_type = mapped.event_type;
     // So that the messages of a key share a partition.
     message.key = message.key.take().or_else(|| mapped.key.map(Into::into));
-    Ok(mapped.id)
+    Ok(mapped.id.and_then(|id| id.ok_or_else(|| "an unpublished message has no position id".to_owned())))
 }
 
 /// Refuses an option that the config file's consumer would ignore.

@@ -3,9 +3,9 @@
 use aftercommit_diagnostics::DatabaseKind;
 
 use super::{Context, base64, number, temporal};
+use crate::json::object::{Object, text};
 use crate::mapping::guess::{MILLIS_PER_DAY, shows_unit};
 use crate::mapping::schema::{Temporal, Type};
-use crate::mirror::event::object::{Object, text};
 use crate::mirror::table::Kind;
 
 const EPOCHS: [(u8, &str); 3] = [(3, "epoch_millis"), (6, "epoch_micros"), (9, "epoch_nanos")];
@@ -20,7 +20,7 @@ pub(super) fn by_shape(json: &str) -> Type {
         Some(b't' | b'f') => Type::Boolean,
         Some(b'[') => Type::Array,
         Some(b'{') => match Object::parse(json) {
-            Ok(object) if object.0.len() == 2 && object.number::<i32>("scale").is_some() => {
+            Ok(object) if object.members.len() == 2 && object.number::<i32>("scale").is_some() => {
                 Type::Decimal(None)
             }
             _ => Type::Map,

@@ -3,8 +3,8 @@
 use aftercommit_diagnostics::DatabaseKind;
 
 use super::{Context, base64};
+use crate::json::object::{Object, items, text};
 use crate::mirror::datum::Datum;
-use crate::mirror::event::object::{Object, items, text};
 use crate::mirror::table::Kind;
 
 /// In the most significant byte of an EWKB type.
@@ -12,7 +12,7 @@ const HAS_SRID: u8 = 0x20;
 
 pub(super) fn hstore(json: &str) -> Option<String> {
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\""));
-    let pairs = Object::parse(json).ok()?.0.into_iter().map(|(key, json)| {
+    let pairs = Object::parse(json).ok()?.members.into_iter().map(|(key, json)| {
         let value = if json == "null" { "NULL".to_owned() } else { quoted(&text(json)?) };
         Some(format!("{}=>{value}", quoted(&key)))
     });

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use md5::{Digest as _, Md5};
 
 use super::base64;
+use crate::json::object::{Object, items, text};
 use crate::mirror::datum::Datum;
-use crate::mirror::event::object::{Object, items, text};
 
 pub(super) struct Placeholder<'a> {
     bytes: Cow<'a, [u8]>,
@@ -38,7 +38,7 @@ impl<'a> Placeholder<'a> {
 
     fn is_hstore(&self, json: &str) -> bool {
         let is_match =
-            |it: Object<'_>| it.0.len() == 1 && it.text(&self.text).is_some_and(|it| it == self.text);
+            |it: Object<'_>| it.members.len() == 1 && it.text(&self.text).is_some_and(|it| it == self.text);
         json.starts_with('{') && Object::parse(json).is_ok_and(is_match)
     }
 

@@ -1,9 +1,9 @@
 //! Dates, times and intervals in each `time.precision.mode`: counted in a unit, in ISO 8601, or structured.
 
+use crate::json::object::Object;
 use crate::mapping::schema::{Temporal, Type};
 use crate::mapping::{NANOS_PER_DAY, nanoseconds, scaled};
 use crate::mirror::datum::Datum;
-use crate::mirror::event::object::Object;
 use crate::mirror::table::Kind;
 
 const SECOND: i128 = 1_000_000_000;
