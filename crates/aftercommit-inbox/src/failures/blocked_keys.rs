@@ -61,6 +61,8 @@ impl BlockedKeys {
         let (through, mut keys) = dispatch.lock().keys();
         let own = Vec::from_iter(deliveries.iter().filter_map(|delivery| key_of(delivery).map(Arc::from)));
         keys.extend(own.iter().cloned());
+        keys.sort_unstable();
+        keys.dedup();
         let ids = Vec::from_iter(keys.iter().map(|key| scope.key_id(key)));
         let mut blocked = session.blocked(scope, &ids).await?;
         blocked.sort_unstable();
