@@ -51,6 +51,10 @@ use clap::{CommandFactory, Parser};
 use args::{Args, Command, InboxCommand};
 use error::{CliError, USAGE_ADVICE};
 
+/// A message is allocated on one thread and freed on another, which is slow with glibc's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let command = match Args::try_parse() {
         Ok(args) => args.command,

@@ -58,7 +58,7 @@ fn array(elements: Vec<Datum>, column: &Column) -> Result<String, String> {
 fn scalar(datum: Datum, column: &Column, database: DatabaseKind) -> Result<String, String> {
     match (column.kind, datum) {
         (Kind::Integer | Kind::Decimal { .. } | Kind::Float | Kind::Double | Kind::Boolean, datum) => {
-            number::encode(&datum, column, database)
+            number::encode(datum, column, database)
         }
         (
             Kind::Date | Kind::Time { .. } | Kind::Timestamp { .. } | Kind::Instant { .. } | Kind::Interval,
@@ -74,7 +74,7 @@ fn scalar(datum: Datum, column: &Column, database: DatabaseKind) -> Result<Strin
         (
             Kind::Other,
             datum @ (Datum::Boolean(_) | Datum::Number(_) | Datum::Float(_) | Datum::Double(_)),
-        ) if database == Sqlite => number::encode(&datum, column, database),
+        ) if database == Sqlite => number::encode(datum, column, database),
         (Kind::Other, datum) if column.family == "time" => times::with_zone(datum, column),
         // A key must select its row after the original's scale has changed.
         (_, Datum::Number(value)) if column.is_key => {
@@ -204,7 +204,7 @@ fn document(value: String, column: &Column, database: DatabaseKind) -> Result<St
     }
     match database {
         Sqlite if Decimal::parse(value.trim()).is_some() => {
-            number::encode(&Datum::Text(value.trim().to_owned()), column, database)
+            number::encode(Datum::Text(value.trim().to_owned()), column, database)
         }
         _ => Ok(value),
     }

@@ -45,7 +45,7 @@ impl Layout {
             (Self::Partitions(index), Some(position)) => position.split(['/', ':']).nth(index),
             _ => None,
         };
-        format!("{PARTITION}{}", number.unwrap_or("0"))
+        [PARTITION, number.unwrap_or("0")].concat()
     }
 }
 

@@ -1,7 +1,5 @@
 //! Ids from a message's position at the broker; see [`IdSource::Position`](crate::IdSource::Position).
 
-use sha2::{Digest as _, Sha256};
-
 use super::message_id::{IdError, MessageId};
 use crate::headers::{HeaderValue, Headers};
 use crate::message::{Message, Origin};
@@ -71,14 +69,26 @@ fn id_at(origin: &Origin, message: &Message) -> Result<MessageId, IdError> {
     let position = origin.position.as_deref().ok_or(IdError::Missing)?;
     let time = message.published_at.map(|at| at.unix_timestamp_nanos().to_be_bytes());
     let topic = origin.destination.as_bytes();
-    let mut hasher = Sha256::new();
-    for part in
-        [Some(topic), time.as_ref().map(|time| &time[..]), message.key.as_deref(), message.body.as_deref()]
-    {
-        hasher.update(part.map_or(u64::MAX, |part| part.len() as u64).to_be_bytes());
-        hasher.update(part.unwrap_or_default());
-    }
-    MessageId::checked(&format!("position:{position}:{}", hex::encode(&hasher.finalize()[..16])))
+    let parts =
+        [Some(topic), time.as_ref().map(|time| &time[..]), message.key.as_deref(), message.body.as_deref()];
+    let parts = parts.map(|part| {
+        (part.map_or(u64::MAX, |part| part.len() as u64).to_be_bytes(), part.unwrap_or_default())
+    });
+    let digest = sha256(parts.iter().flat_map(|(length, part)| [&length[..], part]));
+    MessageId::checked(&["position:", position, ":", &hex::encode(&digest.as_ref()[..16])].concat())
+}
+
+#[cfg(feature = "ring")]
+fn sha256<'a>(parts: impl Iterator<Item = &'a [u8]>) -> impl AsRef<[u8]> {
+    let mut context = ring::digest::Context::new(&ring::digest::SHA256);
+    parts.for_each(|part| context.update(part));
+    context.finish()
+}
+
+#[cfg(not(feature = "ring"))]
+fn sha256<'a>(parts: impl Iterator<Item = &'a [u8]>) -> impl AsRef<[u8]> {
+    use sha2::{Digest as _, Sha256};
+    parts.fold(Sha256::new(), Sha256::chain_update).finalize()
 }
 
 #[cfg(test)]

@@ -76,7 +76,17 @@ pub(super) fn float(value: impl fmt::Debug) -> String {
     format!("{value:?}").replace("inf", "Infinity")
 }
 
-pub(super) fn encode(datum: &Datum, column: &Column, database: DatabaseKind) -> Result<String, String> {
+pub(super) fn encode(datum: Datum, column: &Column, database: DatabaseKind) -> Result<String, String> {
+    let is_canonical =
+        |text: &str| !text.starts_with('0') && text.len() < 20 && text.bytes().all(|it| it.is_ascii_digit());
+    match (column.kind, datum) {
+        (Kind::Integer, Datum::Number(text)) if is_canonical(&text) => integer(text, column, database),
+        (Kind::Boolean, Datum::Boolean(value)) => Ok(u8::from(value).to_string()),
+        (_, datum) => convert(&datum, column, database),
+    }
+}
+
+fn convert(datum: &Datum, column: &Column, database: DatabaseKind) -> Result<String, String> {
     let text = match datum {
         Datum::Number(text) | Datum::Text(text) => text.clone(),
         Datum::Boolean(value) => u8::from(*value).to_string(),

@@ -13,6 +13,8 @@ const MINUTE: i128 = 60 * SECOND;
 const HOUR: i128 = 60 * MINUTE;
 const DAY: i128 = 24 * HOUR;
 
+const TIMESTAMP_LENGTH: usize = "1970-01-01T00:00:00.000000000Z".len();
+
 /// The days of 400 years, after which the calendar repeats.
 const CYCLE: i128 = 146_097;
 
@@ -119,35 +121,60 @@ fn interval(value: String, column: &Column) -> Result<String, String> {
 
 /// The year, month and day, also beyond the range of the `time` crate. Year 0 is 1 BC.
 fn civil(days: i128) -> (i128, u8, u8) {
+    let cycles = days.div_euclid(CYCLE);
     let date =
-        OffsetDateTime::UNIX_EPOCH.date().saturating_add(Duration::days(days.rem_euclid(CYCLE) as i64));
-    (i128::from(date.year()) + days.div_euclid(CYCLE) * 400, date.month().into(), date.day())
+        OffsetDateTime::UNIX_EPOCH.date().saturating_add(Duration::days((days - cycles * CYCLE) as i64));
+    let (year, month, day) = date.to_calendar_date();
+    (i128::from(year) + cycles * 400, month.into(), day)
 }
 
 pub(super) fn date(days: i128) -> String {
     let (year, month, day) = civil(days);
-    format!("{}{:04}-{month:02}-{day:02}", sign(year), year.abs())
+    let mut text = String::with_capacity(TIMESTAMP_LENGTH);
+    push(&mut text, sign(year), year.unsigned_abs(), 4);
+    push(&mut text, "-", month, 2);
+    push(&mut text, "-", day, 2);
+    text
 }
 
 pub(super) fn clock(nanos: i128, min_digits: usize) -> String {
-    let [hours, minutes, seconds] = [nanos / HOUR, nanos / MINUTE % 60, nanos / SECOND % 60].map(i128::abs);
-    format!("{}{hours:02}:{minutes:02}:{seconds:02}{}", sign(nanos), fraction(nanos, min_digits))
+    with_clock(String::with_capacity(TIMESTAMP_LENGTH), nanos, min_digits)
+}
+
+fn with_clock(mut text: String, nanos: i128, min_digits: usize) -> String {
+    let seconds = (nanos % HOUR).unsigned_abs() as u64 / SECOND as u64;
+    push(&mut text, sign(nanos), (nanos / HOUR).unsigned_abs(), 2);
+    push(&mut text, ":", seconds / 60, 2);
+    push(&mut text, ":", seconds % 60, 2);
+    with_fraction(text, nanos, min_digits)
 }
 
 pub(super) fn timestamp(nanos: i128, is_utc: bool) -> String {
     // With a suffix, only fractions of equal length sort correctly as text.
     let (min_digits, zone) = if is_utc { (6, "Z") } else { (0, "") };
-    format!("{}T{}{zone}", date(nanos.div_euclid(DAY)), clock(nanos.rem_euclid(DAY), min_digits))
+    let days = nanos.div_euclid(DAY);
+    with_clock(date(days) + "T", nanos - days * DAY, min_digits) + zone
 }
 
 pub(super) fn duration(nanos: i128) -> String {
     let (days, hours, minutes, rest) = (nanos / DAY, nanos / HOUR % 24, nanos / MINUTE % 60, nanos % MINUTE);
-    format!("P{days}DT{hours}H{minutes}M{}{}{}S", sign(rest), rest.abs() / SECOND, fraction(rest, 0))
+    with_fraction(format!("P{days}DT{hours}H{minutes}M{}{}", sign(rest), rest.abs() / SECOND), rest, 0) + "S"
 }
 
-fn fraction(nanos: i128, min_digits: usize) -> String {
-    let digits = format!("{:09}", (nanos % SECOND).abs());
-    format!(".{:0<min_digits$}", digits.trim_end_matches('0')).trim_end_matches('.').to_owned()
+fn with_fraction(mut text: String, nanos: i128, min_digits: usize) -> String {
+    let point = text.len();
+    push(&mut text, ".", (nanos % SECOND).unsigned_abs() as u32, 9);
+    let digits = text[point + 1..].trim_end_matches('0').len().max(min_digits);
+    text.truncate(if digits == 0 { point } else { point + 1 + digits });
+    text
+}
+
+/// Appends a number with leading zeros, at a fraction of the cost of `format!`.
+fn push(text: &mut String, prefix: &str, number: impl itoa::Integer, width: usize) {
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(number);
+    text.extend(prefix.chars().chain((digits.len()..width).map(|_| '0')));
+    text.push_str(digits);
 }
 
 const fn sign(number: i128) -> &'static str {
