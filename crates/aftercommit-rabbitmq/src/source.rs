@@ -1,5 +1,6 @@
 //! A queue subscription that reconnects automatically.
 
+mod acked;
 mod acker;
 mod buffer;
 mod delivery_limit;

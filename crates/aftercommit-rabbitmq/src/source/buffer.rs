@@ -37,7 +37,7 @@ impl Item {
         self.message.load()
     }
 
-    pub(super) fn generation(&self) -> &Generation {
+    pub(super) const fn generation(&self) -> &Arc<Generation> {
         &self.generation
     }
 

@@ -1,26 +1,35 @@
 //! The channel that deliveries arrived on, and which of them are unacknowledged.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures_util::future::join_all;
 use lapin::Channel;
 use lapin::options::BasicAckOptions;
-use tokio::sync::{RwLock, RwLockReadGuard};
+use tokio::runtime::Handle;
+use tokio::sync::{RwLockReadGuard, oneshot};
 
+use super::acked::Acked;
 use super::in_flight::InFlightAcks;
 use super::kept::Kept;
+
+type Reply = oneshot::Sender<Result<(), lapin::Error>>;
 
 /// One generation of the subscription: the channel that deliveries arrived on. Once ended, it is never reused.
 #[derive(Debug)]
 pub(super) struct Generation {
     channel: Channel,
+    runtime: Handle,
     /// The consumer's acknowledgements. Closed when the generation ends.
     pub(super) in_flight: InFlightAcks,
     has_acked: AtomicBool,
     received: AtomicU64,
-    /// Acknowledgements wait while this is locked for writing.
-    pub(super) ack_gate: RwLock<()>,
+    /// The acknowledgements that are sent together next.
+    queued: Mutex<Vec<(u64, Reply)>>,
+    /// Acknowledgements wait while this is locked.
+    pub(super) acked: tokio::sync::Mutex<Acked>,
     /// Received and not acknowledged, by delivery tag. Only dead letters are kept here, for their rotation.
     unacked: Mutex<BTreeMap<u64, Option<Arc<Kept>>>>,
 }
@@ -29,10 +38,12 @@ impl Generation {
     pub(super) fn new(channel: Channel) -> Self {
         Self {
             channel,
+            runtime: Handle::current(),
             in_flight: InFlightAcks::default(),
             has_acked: AtomicBool::new(false),
             received: AtomicU64::new(0),
-            ack_gate: RwLock::new(()),
+            queued: Mutex::default(),
+            acked: tokio::sync::Mutex::default(),
             unacked: Mutex::default(),
         }
     }
@@ -42,14 +53,49 @@ impl Generation {
         self.in_flight.begin().filter(|_| self.channel.status().connected())
     }
 
-    /// Sends an acknowledgement. Not through lapin's acker, which returns `Ok(false)` instead of an error. A closed channel
-    /// is never reopened under the same handle, so a tag cannot reach another delivery.
-    pub(super) async fn ack(&self, tag: u64) -> Result<(), lapin::Error> {
-        drop(self.ack_gate.read().await);
+    /// Sends an acknowledgement together with any concurrent ones, even if this call is cancelled.
+    pub(super) async fn ack(self: &Arc<Self>, tag: u64) -> Result<(), lapin::Error> {
+        let (reply, sent) = oneshot::channel();
+        let is_first = {
+            let mut queued = self.queued();
+            queued.push((tag, reply));
+            queued.len() == 1
+        };
+        if is_first {
+            self.runtime.spawn(Arc::clone(self).send_queued());
+        }
+        // The task is dropped only with the runtime of the connection.
+        sent.await.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::ConnectionAborted).into()))
+    }
+
+    /// Not through lapin's acker, which returns `Ok(false)` instead of an error. A closed channel is never reopened under the same
+    /// handle, so a tag cannot reach another delivery.
+    async fn send_queued(self: Arc<Self>) {
+        // Locked until the frames are written: the broker closes the channel for a tag that an earlier frame has covered.
+        let mut acked = self.acked.lock().await;
+        let mut group = std::mem::take(&mut *self.queued());
+        group.sort_unstable_by_key(|(tag, _)| *tag);
         self.has_acked.store(true, Ordering::Release);
-        // First, because lapin sends the frame even if this call is cancelled, and the window must not look full then.
-        self.unacked().remove(&tag);
-        self.channel.basic_ack(tag, BasicAckOptions::default()).await
+        for (tag, _) in &group {
+            self.unacked().remove(tag);
+            acked.insert(*tag);
+        }
+        let singles = group.split_off(group.partition_point(|(tag, _)| *tag <= acked.prefix()));
+        let frames = std::iter::once(group).chain(singles.into_iter().map(|ack| vec![ack]));
+        join_all(frames.map(|acks| self.send_frame(acks))).await;
+    }
+
+    async fn send_frame(&self, acks: Vec<(u64, Reply)>) {
+        let Some((last, _)) = acks.last() else { return };
+        let result = self.channel.basic_ack(*last, BasicAckOptions { multiple: acks.len() > 1 }).await;
+        for (_, reply) in acks {
+            // The caller may have been cancelled.
+            let _ = reply.send(result.clone());
+        }
+    }
+
+    fn queued(&self) -> MutexGuard<'_, Vec<(u64, Reply)>> {
+        self.queued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a delivery as unacknowledged.

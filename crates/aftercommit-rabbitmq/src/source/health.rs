@@ -119,7 +119,7 @@ impl Prober<'_> {
         let SubscriptionSpec { config, queue, is_ordered, .. } = self.spec;
         // If more than a whole prefetch arrives during the barrier, it is assigned one message. That message returns to the head
         // of the queue when the channel closes, and no other can overtake it while our window stays full.
-        let _no_acks = self.generation.ack_gate.write().await;
+        let _no_acks = self.generation.acked.lock().await;
         if *is_ordered || config.management.is_some() || !self.generation.unacked().is_empty() {
             return Ok(());
         }

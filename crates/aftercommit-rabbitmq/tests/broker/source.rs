@@ -2,6 +2,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::{Delay, Redelivered, Redelivery, SettleError, Settled, Subscription};
 use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 
 use crate::support::{Queue, ack, assert_no_delivery, config, recv_many, recv_one, text};
 
@@ -36,6 +37,23 @@ async fn acknowledging_affects_only_that_delivery() {
     assert_eq!(redelivered.iter().map(text).collect::<Vec<_>>(), ["2", "4"]);
     assert!(redelivered.iter().all(|delivery| delivery.redelivered == Redelivered::Yes));
     assert_no_delivery(&mut source).await;
+}
+
+#[tokio::test]
+async fn concurrent_acknowledgements_leave_the_deliveries_between_them() {
+    for queue in [Queue::new("groups").await, Queue::classic("groups").await] {
+        queue.publish(1..=10).await;
+        let mut source = queue.source().await;
+        let mut deliveries = Vec::from_iter(recv_many(&mut source, 10).await.into_iter().map(Some));
+        // The second group completes a run whose last tag the broker no longer knows.
+        for group in [&[3, 4][..], &[2, 1], &[9, 5, 6, 8]] {
+            try_join_all(group.iter().map(|tag| ack(deliveries[tag - 1].take().unwrap()))).await.unwrap();
+        }
+        source.close().await.unwrap();
+        let mut source = queue.source().await;
+        assert_eq!(Vec::from_iter(recv_many(&mut source, 2).await.iter().map(text)), ["7", "10"]);
+        assert_no_delivery(&mut source).await;
+    }
 }
 
 #[tokio::test]

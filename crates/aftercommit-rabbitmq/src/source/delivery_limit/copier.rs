@@ -63,7 +63,7 @@ impl Copier {
     /// Acknowledges the original once its copy is confirmed.
     pub(super) async fn replace(
         &self,
-        generation: &Generation,
+        generation: &Arc<Generation>,
         tag: u64,
         copy: Message,
     ) -> Result<(), PublishError> {

@@ -3,6 +3,8 @@
 //! If one that was read is near the limit, or the limit is unknown, they are republished to the end of the queue. To keep the
 //! order, so are all that were behind them. Each copy records its order, in case that is interrupted.
 
+use std::sync::Arc;
+
 use aftercommit_core::{BoxError, BrokerError, Destination, Outgoing, Publisher as _};
 use futures_util::future::join_all;
 use lapin::options::BasicAckOptions;
@@ -50,7 +52,10 @@ impl Rotation {
     }
 
     /// Republishes every unacknowledged dead letter, and acknowledges it once its copy is confirmed.
-    pub(in crate::source) async fn replace_unacked(&self, generation: &Generation) -> Result<(), BoxError> {
+    pub(in crate::source) async fn replace_unacked(
+        &self,
+        generation: &Arc<Generation>,
+    ) -> Result<(), BoxError> {
         let queue = Destination::new("").with_routing_key(self.copier.spec.queue.as_str());
         let mut unacked = std::mem::take(&mut *generation.unacked());
         loop {
