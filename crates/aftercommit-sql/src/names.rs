@@ -85,32 +85,45 @@ impl Tables {
 
     /// Replaces `{messages}`, `{attempts}` and the other placeholders with the fields of the same names.
     pub(crate) fn fill(&self, sql: &str) -> String {
-        sql.replace("{prefix}", &self.prefix)
-            .replace("{messages_regclass}", &self.messages_regclass)
-            .replace("{messages}", &self.messages)
-            .replace("{attempts}", &self.attempts)
-            .replace("{events}", &self.events)
-            .replace("{scheduled}", &self.scheduled)
-            .replace("{sequences}", &self.sequences)
-            .replace("{versions}", &self.versions)
-            .replace("{leases}", &self.leases)
-            .replace("{retention}", &self.retention)
-            .replace("{archive}", &self.archive)
-            .replace("{failures}", &self.failures)
-            .replace("{failure_keys}", &self.failure_keys)
-            .replace("{aggregates}", &self.aggregates)
-            .replace("{activity}", &self.activity)
-            .replace("{audit}", &self.audit)
-            .replace("{instances}", &self.instances)
-            .replace("{pauses}", &self.pauses)
-            .replace("{sources}", &self.sources)
-            .replace("{routes}", &self.routes)
-            .replace("{successes}", &self.successes)
-            .replace("{mirror}", &self.mirror)
-            .replace("{conditions}", &self.conditions)
-            .replace("{losses}", &self.losses)
-            .replace("{relays}", &self.relays)
-            .replace("{discards}", &self.discards)
+        let (mut filled, mut parts) = (String::with_capacity(sql.len()), sql.split('{'));
+        filled.extend(parts.next());
+        for part in parts {
+            let replaced = part.split_once('}').and_then(|(name, rest)| Some([self.field(name)?, rest]));
+            filled.extend(replaced.unwrap_or(["{", part]));
+        }
+        filled
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        Some(match name {
+            "prefix" => &self.prefix,
+            "messages_regclass" => &self.messages_regclass,
+            "messages" => &self.messages,
+            "attempts" => &self.attempts,
+            "events" => &self.events,
+            "scheduled" => &self.scheduled,
+            "sequences" => &self.sequences,
+            "versions" => &self.versions,
+            "leases" => &self.leases,
+            "retention" => &self.retention,
+            "archive" => &self.archive,
+            "failures" => &self.failures,
+            "failure_keys" => &self.failure_keys,
+            "aggregates" => &self.aggregates,
+            "activity" => &self.activity,
+            "audit" => &self.audit,
+            "instances" => &self.instances,
+            "pauses" => &self.pauses,
+            "sources" => &self.sources,
+            "routes" => &self.routes,
+            "successes" => &self.successes,
+            "mirror" => &self.mirror,
+            "conditions" => &self.conditions,
+            "losses" => &self.losses,
+            "relays" => &self.relays,
+            "discards" => &self.discards,
+            _ => return None,
+        })
     }
 
     /// [`fill`](Self::fill) for a statement that is kept and reused.
@@ -199,6 +212,12 @@ mod tests {
         assert_eq!(tables.fill("{messages_regclass}"), r#"E'"a''b\\c"."inbox_messages"'::regclass"#);
         let tables = Tables::new(None, &Name::default());
         assert_eq!(tables.versions, r#""inbox_schema_versions""#);
+    }
+
+    #[test]
+    fn other_braces_and_placeholders_inside_names_are_kept() {
+        let tables = Tables::new(Some("{audit}"), &Name::default());
+        assert_eq!(tables.fill("'{}' {other} {{leases}} {"), r#"'{}' {other} {"{audit}"."inbox_leases"} {"#);
     }
 
     #[test]
