@@ -53,6 +53,17 @@ async fn claimed(store: &MySqlInbox, id: &str) -> MySqlSession {
     session
 }
 
+/// A session that has committed all but the last of these new ids, each together with the claim of the next.
+async fn claimed_ahead(store: &MySqlInbox, ids: &[&str]) -> MySqlSession {
+    let mut session = claimed(store, ids[0]).await;
+    for pair in ids.windows(2) {
+        let [current, next] = [pair[0], pair[1]].map(|id| MessageId::new(id).unwrap());
+        assert!(session.commit_and_claim(&billing(), &[&current], &mut || Some(next.clone())).await.unwrap());
+        assert_eq!(session.begin_and_claim(&billing(), &[&next]).await.unwrap(), [true]);
+    }
+    session
+}
+
 async fn commit(session: &mut MySqlSession, id: &str) -> Result<(), StoreError> {
     session.prove_and_commit(&billing(), &[&MessageId::new(id).unwrap()]).await
 }

@@ -1,15 +1,22 @@
 //! The statements of a handler's transaction. [`transaction`](super::transaction) explains them.
 
+use std::fmt::Display;
+
 use aftercommit_core::{ConsumerName, MessageId};
 
 use super::options::MySqlInboxOptions;
 use super::statements::COMMIT;
 use super::syntax::{DIALECT, text};
 use crate::executor::list;
+use crate::names::Tables;
 
 /// Only the transaction that has created the savepoint can release it.
 pub(super) const SAVEPOINT: &str = "SAVEPOINT aftercommit";
 pub(super) const RELEASE: &str = "RELEASE SAVEPOINT aftercommit";
+
+pub(super) const PREPARED_CLAIM: &str = "EXECUTE aftercommit_claim USING @aftercommit_consumer, @aftercommit_id, @aftercommit_claim, @aftercommit_token";
+pub(super) const PREPARED_PROOF: &str =
+    "EXECUTE aftercommit_proof USING @aftercommit_consumer, @aftercommit_id, @aftercommit_token";
 
 #[derive(Clone, Copy)]
 pub(super) struct Transaction {
@@ -69,23 +76,23 @@ impl Transaction {
         if self.has_unfinished { -self.token } else { self.token }
     }
 
-    /// Inserts the claims, and makes the `change` to those that exist.
-    ///
-    /// Rows are inserted in the order of the ids, which are sorted, so claims do not deadlock. `INSERT IGNORE` would also skip a row for
-    /// other reasons, and its message would be lost. An UPDATE of several rows may scan and lock the records of other transactions.
-    fn upsert(self, consumer: &ConsumerName, ids: &[&MessageId], change: &str) -> String {
+    fn rows(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
         let (consumer, token) = (text(consumer.as_str()), self.unfinished());
-        format!(
-            "INSERT INTO {{messages}} (consumer_name, message_id, claim_token) VALUES {} ON DUPLICATE KEY UPDATE claim_token = {change}",
-            list(ids.iter().map(|id| format!("({consumer}, {}, {token})", text(id.as_str()))))
-        )
+        list(ids.iter().map(|id| format!("({consumer}, {}, {token})", text(id.as_str()))))
     }
 
-    /// It affects one row per id unless another transaction has claimed one. That row's token is changed, keeping its sign, because only a
-    /// changed row counts as two whatever the pool's flags. The response's last insert id cannot tell: a trigger on the table resets it.
     pub(super) fn claim(self, consumer: &ConsumerName, ids: &[&MessageId]) -> String {
-        let changed = "if(claim_token < 0, -1, 1) * if(abs(claim_token) = 1, 2, 1)";
-        self.upsert(consumer, ids, &format!("if({}, claim_token, {changed})", self.is_own()))
+        claim(&self.rows(consumer, ids), self.token)
+    }
+
+    /// Assigns the arguments of [`PREPARED_CLAIM`] and [`PREPARED_PROOF`], as part of a SET.
+    pub(super) fn arguments(self, consumer: &ConsumerName, id: &MessageId) -> String {
+        let [consumer, id] = [consumer.as_str(), id.as_str()].map(text);
+        format!(
+            "@aftercommit_consumer = {consumer}, @aftercommit_id = {id}, @aftercommit_claim = {}, @aftercommit_token = {}",
+            self.unfinished(),
+            self.token
+        )
     }
 
     /// Returns the ids of this transaction's claims and of other unfinished ones, each with whether it is this transaction's. The limit
@@ -105,7 +112,8 @@ impl Transaction {
             return Vec::new();
         }
         let change = format!("if(claim_token = {}, {}, claim_token)", self.unfinished(), self.token);
-        let records = (self.has_unfinished && !ids.is_empty()).then(|| self.upsert(consumer, ids, &change));
+        let records =
+            (self.has_unfinished && !ids.is_empty()).then(|| upsert(&self.rows(consumer, ids), &change));
         std::iter::once(RELEASE.to_owned()).chain(records).collect()
     }
 
@@ -124,11 +132,42 @@ impl Transaction {
     /// Fails with [`OUT_OF_RANGE`](super::fault::OUT_OF_RANGE) if a record is missing or `may_commit` is false, so that a COMMIT in the
     /// same query does not run.
     pub(super) fn proof(self, consumer: &ConsumerName, ids: &[&MessageId], may_commit: &str) -> String {
-        format!(
-            "SELECT ~0 + (count(*) <> {} OR ({may_commit}) = 0) INTO @aftercommit FROM {{messages}} WHERE {} AND claim_token = {} LIMIT 1",
-            ids.len(),
-            DIALECT.of_messages(consumer, ids),
-            self.token
-        )
+        proof(&DIALECT.of_messages(consumer, ids), ids.len(), self.token, may_commit)
     }
+}
+
+/// Prepares the claim and the proof of one message, which saves the server about a seventh of a small transaction. SQL's EXECUTE can be
+/// part of a longer query, unlike the protocol's.
+pub(super) fn prepare(tables: &Tables, may_commit: &str) -> Vec<String> {
+    let proof = proof("consumer_name = ? AND message_id = ?", 1, '?', may_commit);
+    let statements = [("claim", claim("(?, ?, ?)", '?')), ("proof", proof)].map(|(name, sql)| {
+        [
+            format!("SET @aftercommit = CONVERT({} USING utf8mb4)", text(&tables.fill(&sql))),
+            format!("PREPARE aftercommit_{name} FROM @aftercommit"),
+        ]
+    });
+    statements.concat()
+}
+
+/// Inserts the claims, and makes the `change` to those that exist.
+///
+/// Rows are inserted in the order of the ids, which are sorted, so claims do not deadlock. `INSERT IGNORE` would also skip a row for
+/// other reasons, and its message would be lost. An UPDATE of several rows may scan and lock the records of other transactions.
+fn upsert(rows: &str, change: &str) -> String {
+    format!(
+        "INSERT INTO {{messages}} (consumer_name, message_id, claim_token) VALUES {rows} ON DUPLICATE KEY UPDATE claim_token = {change}"
+    )
+}
+
+/// It affects one row per id unless another transaction has claimed one. That row's token is changed, keeping its sign, because only a
+/// changed row counts as two whatever the pool's flags. The response's last insert id cannot tell: a trigger on the table resets it.
+fn claim(rows: &str, token: impl Display) -> String {
+    let changed = "if(claim_token < 0, -1, 1) * if(abs(claim_token) = 1, 2, 1)";
+    upsert(rows, &format!("if(abs(claim_token) = {token}, claim_token, {changed})"))
+}
+
+fn proof(rows: &str, count: usize, token: impl Display, may_commit: &str) -> String {
+    format!(
+        "SELECT ~0 + (count(*) <> {count} OR ({may_commit}) = 0) INTO @aftercommit FROM {{messages}} WHERE {rows} AND claim_token = {token} LIMIT 1"
+    )
 }

@@ -10,6 +10,7 @@ pub(super) const DEADLOCK: u16 = 1213;
 pub(super) const OUT_OF_RANGE: u16 = 1690;
 pub(super) const WRONG_VALUE: u16 = 1231;
 pub(super) const NO_SUCH_SAVEPOINT: u16 = 1305;
+pub(super) const TOO_MANY_PREPARED: u16 = 1461;
 pub(super) const IN_TRANSACTION: u16 = 1568;
 pub(super) const READ_ONLY_TRANSACTION: u16 = 1792;
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
@@ -26,7 +27,8 @@ const CONFLICT: [u16; 8] = [1020, LOCK_WAIT_TIMEOUT, DEADLOCK, 1402, 1613, XA_DE
 
 /// Those outside the SQLSTATE classes 08 and 28: out of memory (two codes); the host is blocked or refused; too many connections, queries
 /// or prepared statements; a statement must be prepared again; the connection was killed, lost or idle for too long.
-const UNAVAILABLE: [u16; 13] = [1037, 1041, 1129, 1130, 1203, 1226, 1461, 1615, 1927, 2006, 2013, 3169, 4031];
+const UNAVAILABLE: [u16; 13] =
+    [1037, 1041, 1129, 1130, 1203, 1226, TOO_MANY_PREPARED, 1615, 1927, 2006, 2013, 3169, 4031];
 
 /// The disk or a table is full.
 const FULL: [u16; 2] = [1021, 1114];

@@ -39,6 +39,10 @@ pub struct MySqlSession {
     pub(super) had_conflict: bool,
     /// The id that the last COMMIT's query has claimed, and how many rows that affected.
     pub(super) claimed_ahead: Option<(MessageId, u64)>,
+    /// Whether the connection has the [prepared](super::claims::prepare) statements. `None` until its first claim ahead tries that.
+    pub(super) is_prepared: Option<bool>,
+    /// The message that this transaction has set their arguments to.
+    pub(super) arguments: Option<(ConsumerName, MessageId)>,
     /// Whether its commit releases [`WRITER_LOCK`](super::executor::WRITER_LOCK).
     pub(super) is_writer: bool,
     expires_at: Option<Instant>,
@@ -56,6 +60,8 @@ impl MySqlSession {
             plain: Plain::default(),
             had_conflict: false,
             claimed_ahead: None,
+            is_prepared: None,
+            arguments: None,
             is_writer: false,
             expires_at,
             turn: None,

@@ -18,7 +18,7 @@ use sqlx::mysql::MySqlTransactionManager;
 use sqlx::{AssertSqlSafe, SqlSafeStr as _};
 use sqlx_core::transaction::TransactionManager as _;
 
-use super::claims::{SAVEPOINT, Transaction};
+use super::claims::{PREPARED_CLAIM, PREPARED_PROOF, SAVEPOINT, Transaction, prepare};
 use super::driver::decode;
 use super::fault;
 use super::plain::{Ended, Plain, rollback_error};
@@ -85,7 +85,7 @@ impl MySqlSession {
     }
 
     fn set_transaction(&mut self, transaction: Option<Transaction>) {
-        (self.transaction, self.plain) = (transaction, Plain::default());
+        (self.transaction, self.plain, self.arguments) = (transaction, Plain::default(), None);
     }
 
     /// Begins a transaction and claims the ids, in one round trip unless sqlx must count the transaction. Its depth stays at one
@@ -181,8 +181,15 @@ impl MySqlSession {
         if transaction.held != ids.len() {
             return Err(self.abort(Phase::Failed, CLAIM_MISSING));
         }
-        let may_commit = format!("{} AND {IS_READ_ONLY} = 0", self.shared.sql.is_durable);
-        Ok([transaction.finish(consumer, ids), vec![transaction.proof(consumer, ids, &may_commit)]].concat())
+        let proof = match &self.arguments {
+            Some((name, id)) if name == consumer && ids == [id] => PREPARED_PROOF.to_owned(),
+            _ => transaction.proof(consumer, ids, &self.may_commit()),
+        };
+        Ok([transaction.finish(consumer, ids), vec![proof]].concat())
+    }
+
+    fn may_commit(&self) -> String {
+        format!("{} AND {IS_READ_ONLY} = 0", self.shared.sql.is_durable)
     }
 
     pub(super) async fn run_proof(
@@ -246,19 +253,27 @@ impl MySqlSession {
             .map(|((consumer, _), id)| (Transaction::new(&self.shared.options), consumer, id));
         statements.extend(ending.commit(next.is_some()));
         let through_commit = statements.len();
-        match &next {
-            Some((next, consumer, id)) => statements.extend([
-                next.follow(),
-                SHORT_LOCK_TIMEOUT.to_owned(),
-                next.claim(consumer, &[id]),
-                self.shared.sql.after_claim.clone(),
-            ]),
-            None => statements.push(self.shared.sql.after_handler.clone()),
+        let mut through_prepare = None;
+        if let Some((next, consumer, id)) = &next {
+            statements.push(next.follow());
+            if self.is_prepared.is_none() {
+                statements.extend(prepare(&self.shared.tables, &self.may_commit()));
+                through_prepare = Some(statements.len());
+            }
+            statements.extend(if self.is_prepared == Some(false) {
+                [SHORT_LOCK_TIMEOUT.to_owned(), next.claim(consumer, &[id])]
+            } else {
+                [format!("{SHORT_LOCK_TIMEOUT}, {}", next.arguments(consumer, id)), PREPARED_CLAIM.to_owned()]
+            });
+            statements.push(self.shared.sql.after_claim.clone());
+        } else {
+            statements.push(self.shared.sql.after_handler.clone());
         }
         let started = Instant::now();
         let Response { completed, result } = self.execute(&statements).await;
         if completed >= through_commit {
             self.set_transaction(next.as_ref().map(|(next, ..)| *next));
+            self.is_prepared = self.is_prepared.or(through_prepare.map(|count| completed >= count));
         }
         match (result, next) {
             (Err(source), _) if completed < through_commit => {
@@ -271,12 +286,16 @@ impl MySqlSession {
                 };
                 return self.phase.finish(Err(error), Phase::Failed);
             }
-            (Ok(affected), Some((_, _, id))) => {
+            (Ok(affected), Some((_, consumer, id))) => {
+                self.arguments = (self.is_prepared == Some(true)).then(|| (consumer.clone(), id.clone()));
                 (self.phase, self.claimed_ahead) = (Phase::Open, Some((id, affected)))
             }
             (Ok(_), None) => self.phase = Phase::Idle,
             // COMMIT has succeeded, so the next call reports a lost connection.
-            (Err(source), Some(_)) if fault::of_statement(&source) != Fault::Unavailable => {
+            (Err(source), Some(_))
+                if fault::of_statement(&source) != Fault::Unavailable
+                    || fault::number(&source) == Some(fault::TOO_MANY_PREPARED) =>
+            {
                 drop(self.roll_back().await)
             }
             (Err(_), _) => self.phase = Phase::Dead,

@@ -9,8 +9,8 @@ use aftercommit_sql::MySqlInboxOptions;
 use sqlx::{ConnectOptions as _, Connection as _};
 
 use super::{
-    LOCK_SECOND_PARENT, claimed, commit, deadlock, expect_claimable_after_rollback, expect_nothing_committed,
-    migrated, run, store_of,
+    LOCK_SECOND_PARENT, claimed, claimed_ahead, commit, deadlock, expect_claimable_after_rollback,
+    expect_nothing_committed, migrated, run, store_of,
 };
 use crate::database::billing;
 use crate::stage::mysql::{Stage, store_with};
@@ -23,6 +23,7 @@ on_both_servers!(
     handler_can_use_temporary_tables_with_the_documented_setting,
     server_releases_the_claim_of_an_idle_transaction,
     commit_claims_the_next_id,
+    claim_ahead_is_proved_like_any_other,
     failure_that_follows_a_deadlock_is_a_conflict,
     duplicates_are_recognised_while_the_inbox_has_triggers,
 );
@@ -234,4 +235,22 @@ async fn commit_claims_the_next_id(stage: &Stage) {
         session.rollback().await.unwrap();
         assert_eq!(stage.claims().await.unwrap().len(), 2);
     }
+}
+
+async fn claim_ahead_is_proved_like_any_other(stage: &Stage) {
+    let store = migrated(stage).await;
+    for change in ["DELETE FROM inbox_messages", "UPDATE inbox_messages SET claim_token = 7"] {
+        let mut session = claimed_ahead(&store, &["1", "2", "3"]).await;
+        let sql = format!("INSERT INTO effects VALUES ('3'); {change} WHERE message_id = '3'");
+        run(session.connection(), &sql).await.unwrap();
+        assert_eq!(commit(&mut session, "3").await.unwrap_err().fault(), Fault::Aborted, "{change}");
+        session.rollback().await.unwrap();
+        stage.execute("DELETE FROM {s}.inbox_messages WHERE message_id < '3'").await.unwrap();
+        expect_nothing_committed(stage).await;
+    }
+    let mut session = claimed_ahead(&store, &["1", "2", "3"]).await;
+    assert_eq!(deadlock(stage, session.connection(), LOCK_SECOND_PARENT).await, Err(1213));
+    assert_eq!(commit(&mut session, "3").await.unwrap_err().fault(), Fault::Conflict);
+    session.rollback().await.unwrap();
+    assert_eq!(stage.claims().await.unwrap().len(), 2);
 }

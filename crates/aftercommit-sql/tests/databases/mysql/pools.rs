@@ -8,7 +8,7 @@ use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::ConnectOptions as _;
 
-use super::{claimed, commit, migrated, run};
+use super::{claimed, claimed_ahead, commit, migrated, run};
 use crate::database::billing;
 use crate::producer_store::publish;
 use crate::stage::mysql::{Stage, store_with};
@@ -75,6 +75,11 @@ async fn pool_settings_do_not_change_results(stage: &Stage) {
             "{setup}"
         );
         assert_eq!(published.destination, Destination::new("é").with_routing_key("🦀"), "{setup}");
+
+        let ids = ["X", "x", "x ", "é'🦀"].map(|id| MessageId::new(format!("{number}{id}")).unwrap());
+        let mut session = claimed_ahead(&store, &ids.each_ref().map(MessageId::as_str)).await;
+        commit(&mut session, ids[3].as_str()).await.unwrap();
+        assert_eq!(session.has_records(&billing(), &ids.each_ref()).await.unwrap(), [true; 4], "{setup}");
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::store::StoreStage as _;
-use aftercommit_core::{Destination, Fault, Message, Subscription, chain};
+use aftercommit_core::{Destination, Fault, Message, MessageId, Subscription, chain};
 use aftercommit_inbox::failures::{Record, Scope};
 use aftercommit_inbox::{InboxStore as _, Session as _};
 use aftercommit_outbox::{Event, OutboxStore as _};
@@ -12,7 +12,8 @@ use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use sqlx::ConnectOptions as _;
 use xtask::services::mysql::{Flavor, Node, NodeOptions};
 
-use super::{claimed, commit, expect_nothing_committed, migrated, run};
+use super::{claimed, claimed_ahead, commit, expect_nothing_committed, migrated, run};
+use crate::database::billing;
 use crate::stage::mysql::{Stage, store_with};
 
 pub(super) const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
@@ -50,6 +51,34 @@ async fn unsafe_settings_are_refused_at_startup_and_at_each_commit() {
         commit(&mut claimed(&allowed, "1").await, "1").await.unwrap();
         node.sql("SET GLOBAL read_only = ON").unwrap();
         assert_eq!(allowed.check().await.unwrap_err().fault(), Fault::Unavailable);
+    }
+}
+
+#[tokio::test]
+async fn claim_ahead_follows_changes_of_the_servers_settings() {
+    for flavor in FLAVORS {
+        let (node, stage) = start(flavor, "").await;
+        let store = migrated(&stage).await;
+        for (name, bad, good, fault) in [
+            ("innodb_flush_log_at_trx_commit", "2", "1", Fault::Unsafe),
+            ("read_only", "ON", "OFF", Fault::Unavailable),
+        ] {
+            let mut session = claimed_ahead(&store, &[bad, good, "refused"]).await;
+            node.sql(&format!("SET GLOBAL {name} = {bad}")).unwrap();
+            assert_eq!(commit(&mut session, "refused").await.unwrap_err().fault(), fault);
+            session.discard();
+            node.sql(&format!("SET GLOBAL {name} = {good}")).unwrap();
+        }
+        assert_eq!(stage.claims().await.unwrap().len(), 4);
+
+        let mut session = claimed(&store, "a").await;
+        node.sql("SET GLOBAL max_prepared_stmt_count = 0").unwrap();
+        for (ids, is_ahead) in [(["a", "b"], false), (["b", "c"], true), (["c", "d"], true)] {
+            let [current, next] = ids.map(|id| MessageId::new(id).unwrap());
+            let result = session.commit_and_claim(&billing(), &[&current], &mut || Some(next.clone())).await;
+            assert_eq!(result.unwrap(), is_ahead);
+            assert_eq!(session.begin_and_claim(&billing(), &[&next]).await.unwrap(), [true]);
+        }
     }
 }
 
