@@ -32,8 +32,6 @@ use crate::lane::job::{Job, PreparedBatch};
 use crate::metrics::Metrics;
 use crate::settle::Action;
 
-const BACKLOG_PER_LANE: usize = 10;
-
 pub(crate) struct Scheduler {
     queues: Queues,
     holds: Holds,
@@ -381,9 +379,9 @@ impl Scheduler {
         self.metrics.lost(self.queues.drop_lost());
     }
 
-    /// Whether the lanes have enough queued work that slightly later acknowledgements will not leave them idle.
-    pub(crate) const fn has_backlog(&self) -> bool {
-        self.queues.len() >= BACKLOG_PER_LANE * self.batches.len()
+    /// Whether this many deliveries are queued for each lane.
+    pub(crate) const fn has_backlog(&self, per_lane: usize) -> bool {
+        self.queues.len() >= per_lane * self.batches.len()
     }
 
     /// Starts no further batch, and returns the remaining deliveries. A later call returns those that lanes have added since.

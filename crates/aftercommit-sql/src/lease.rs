@@ -22,13 +22,12 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    /// The texts still have the tables' placeholders. A statement that changes a lease returns a row if it did.
+    /// The texts still have the tables' placeholders. `renew` and `release` return a row if they changed the lease.
     pub(crate) fn new(clock: &Clock, rows: &str) -> Self {
         let (now, end) = (clock.now, (clock.plus_seconds)("$4"));
-        let wanted = format!("WITH w (n, consumer, id, own) AS (VALUES {rows})");
+        let wanted = wanted(rows);
         let (record, lease) = (find("1", "messages"), |column: &str| find(column, "leases"));
-        let update =
-            |set: &str| format!("UPDATE {{leases}} SET {set} WHERE {MESSAGE} AND token = $3 RETURNING 1");
+        let update = |set: &str| format!("UPDATE {{leases}} SET {set} WHERE {MESSAGE} AND token = $3");
         Self {
             // The second condition spares the callers that poll a live lease from locking its row.
             acquire: format!(
@@ -39,14 +38,29 @@ impl Statements {
                 lease("expires_at")
             ),
             status: format!("{wanted} {}", status(clock, &record)),
-            renew: update(&format!("expires_at = {end}")),
-            release: update(&format!("token = NULL, expires_at = {end}")),
-            delete_first: format!(
-                "DELETE FROM {{leases}} WHERE {MESSAGE} AND token = $3 AND attempts = 1 RETURNING 1"
-            ),
+            renew: update(&format!("expires_at = {end}")) + " RETURNING 1",
+            release: update(&format!("token = NULL, expires_at = {end}")) + " RETURNING 1",
+            delete_first: format!("DELETE FROM {{leases}} WHERE {MESSAGE} AND token = $3 AND attempts = 1"),
             complete: update(&format!("token = NULL, expires_at = {now}")),
         }
     }
+
+    /// Its status reads each lease once. The limit keeps that a lookup per row, as in [`find`].
+    #[cfg(feature = "sqlx-postgres")]
+    pub(crate) fn postgres() -> Self {
+        let status = format!(
+            "{} SELECT {} IS NOT NULL, l.* FROM w LEFT JOIN LATERAL (SELECT token, attempts, taken_from, {} FROM {{leases}} \
+             WHERE consumer_name = w.consumer AND message_id = w.id LIMIT 1) l ON true ORDER BY n",
+            wanted("$1"),
+            find("1", "messages"),
+            (Clock::POSTGRES.seconds_until)("expires_at")
+        );
+        Self { status, ..Self::new(&Clock::POSTGRES, "$1") }
+    }
+}
+
+fn wanted(rows: &str) -> String {
+    format!("WITH w (n, consumer, id, own) AS (VALUES {rows})")
 }
 
 /// A column of the row of message `w`. A scalar subquery is always one index lookup per row. A join could read all rows of the consumer.

@@ -79,9 +79,9 @@ async fn close_wakes_waiting_lanes_and_returns_queued_deliveries() {
 async fn backlog_counts_keyed_and_unkeyed_deliveries() {
     let dispatch = dispatch(2);
     dispatch.push((1..20).map(|n| delivery(&n.to_string(), Some("key"))));
-    assert!(!dispatch.lock().has_backlog());
+    assert!(!dispatch.lock().has_backlog(10));
     dispatch.push([delivery("unkeyed", None)]);
-    assert!(dispatch.lock().has_backlog());
+    assert!(dispatch.lock().has_backlog(10));
 }
 
 fn take(dispatch: &Dispatch, lane: usize) -> Option<String> {
@@ -194,7 +194,7 @@ async fn lane_gets_the_oldest_free_delivery_and_no_key_is_in_two_lanes() {
                 running[lane].extend(key);
             }
         }
-        assert_eq!(dispatch.lock().has_backlog(), queued.len() >= 10 * lanes);
+        assert_eq!(dispatch.lock().has_backlog(10), queued.len() >= 10 * lanes);
         assert_eq!(
             ids(&dispatch.close()),
             Vec::from_iter(queued.into_iter().map(|(id, _)| id)),

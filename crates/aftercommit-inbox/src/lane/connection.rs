@@ -82,6 +82,11 @@ impl<S: InboxStore> Connection<S> {
         self.open().await
     }
 
+    /// Whether another lane is waiting for a session.
+    pub(super) fn is_contended(&self) -> bool {
+        self.sessions.is_contended()
+    }
+
     async fn take(&mut self) -> Result<S::Session, StoreError> {
         self.undo_claim_ahead().await;
         if let Some(session) = self.session.take() {

@@ -36,6 +36,12 @@ use crate::test_mode;
 /// The log target of failed messages, which filters name.
 const FAILURES: &str = "aftercommit_inbox::lane::failure";
 
+/// With this many queued deliveries for each lane, slightly later acknowledgements leave none idle.
+const BACKLOG: usize = 10;
+
+/// The same in lease mode, where a message takes two commits and a call, and the default prefetch is five for each lane.
+const LEASED_BACKLOG: usize = 2;
+
 pub(crate) struct Context {
     pub(crate) consumer: ConsumerName,
     pub(crate) settings: Settings,
@@ -158,7 +164,7 @@ impl Context {
                 .refund_turns(&Vec::from_iter(actions.iter().map(|(delivery, _)| delivery.partition_hash())));
         }
         if matches!(&actions[..], [(delivery, _)] if StoredRow::of(delivery).is_none())
-            && self.dispatch.lock().has_backlog()
+            && self.dispatch.lock().has_backlog(if self.is_leased { LEASED_BACKLOG } else { BACKLOG })
         {
             self.settler.submit_soon(actions);
         } else {

@@ -139,6 +139,7 @@ impl<S: InboxStore> Lane<S> {
 
     async fn lead(&mut self, leasing: &Leasing<S>, mut group: Group) -> Result<(), StoreError> {
         let _turn = leasing.groups.turn().await;
+        while self.connection.is_contended() && group.grow().await {}
         // Behind the completions, all lanes would start and finish together, and the database would idle in between.
         self.connection.open_first().await?;
         let (requested_at, arguments) =

@@ -19,6 +19,9 @@ const MAX_WAIT: Duration = Duration::from_millis(50);
 /// How much longer a group stays open under load. Planning and committing cost far more than another member.
 const LINGER: Duration = Duration::from_millis(2);
 
+/// How often a group may [linger again](Group::grow).
+const MAX_LINGERS: usize = 8;
+
 /// When the lease was requested, and the result.
 pub(crate) type Reply = (Instant, Acquisition);
 
@@ -35,6 +38,7 @@ pub(crate) struct Groups {
 pub(crate) struct Group {
     requests: Vec<Request>,
     joined: mpsc::UnboundedReceiver<Request>,
+    lingers: usize,
 }
 
 impl Groups {
@@ -49,7 +53,7 @@ impl Groups {
         let group = sent.err().map(|SendError(request)| {
             let (group, joined) = mpsc::unbounded_channel();
             *open = Some(group);
-            Group { requests: vec![request], joined }
+            Group { requests: vec![request], joined, lingers: 0 }
         });
         (group, reply)
     }
@@ -66,6 +70,14 @@ impl Groups {
 }
 
 impl Group {
+    /// Waits briefly for more members, and returns whether they arrive fast enough to do so again. This is for when lanes wait for
+    /// connections: an earlier lease would only lengthen that queue.
+    pub(crate) async fn grow(&mut self) -> bool {
+        tokio::time::sleep(LINGER).await;
+        self.lingers += 1;
+        self.lingers < MAX_LINGERS && self.joined.len() >= self.lingers
+    }
+
     /// Admits no more members, and returns their keys.
     pub(crate) fn close(&mut self) -> Vec<&LeaseKey> {
         self.joined.close();
@@ -114,6 +126,17 @@ mod tests {
         assert!(blocked.is_some() && start.elapsed().is_zero());
         assert!(groups.turn().await.is_none());
         assert_eq!(start.elapsed(), MAX_WAIT + LINGER);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn group_grows_only_while_members_arrive_and_for_a_limited_time() {
+        for (members, millis) in [(0, 2), (3, 8), (100, 16)] {
+            let (groups, start) = (Groups::default(), Instant::now());
+            let mut group = groups.join(key("leader")).0.unwrap();
+            (0..members).for_each(|number| drop(groups.join(key(&number.to_string()))));
+            while group.grow().await {}
+            assert_eq!((start.elapsed().as_millis(), group.close().len()), (millis, members + 1));
+        }
     }
 
     #[tokio::test]

@@ -14,7 +14,6 @@ use super::outbox::statements::Statements as OutboxStatements;
 use super::protocol::Protocol;
 use super::sequence_sql;
 use super::statements::Statements;
-use crate::clock::Clock;
 use crate::lease;
 use crate::names::Tables;
 
@@ -51,7 +50,7 @@ impl Installation {
             schema: schema.to_owned(),
             sql: Statements::new(options, &tables),
             sequences: sequence_sql::Statements::new(&tables),
-            leases: lease::Statements::new(&Clock::POSTGRES, "$1"),
+            leases: lease::Statements::postgres(),
             outbox: OutboxStatements::new(options, &tables),
             protocol: OnceLock::new(),
             tables,

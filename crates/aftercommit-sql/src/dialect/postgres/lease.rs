@@ -9,7 +9,7 @@ use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::{InboxStore as _, LeaseStore, StoreError};
 use async_trait::async_trait;
 use sqlx::AssertSqlSafe;
-use sqlx::postgres::{PgConnection, PgRow};
+use sqlx::postgres::PgConnection;
 
 use super::inbox::PgInbox;
 use super::installation::Installation;
@@ -94,22 +94,17 @@ impl LeaseStore for PgInbox {
         db: &mut PgConnection,
         key: &LeaseKey,
     ) -> Result<Result<(), NotHeld>, StoreError> {
+        const CALL: &str = "completing a lease";
         let installed = self.installation_on(db).await?;
-        let sql = |template| sql(&installed, template, key, Duration::ZERO);
-        for statement in [&installed.leases.delete_first, &installed.leases.complete] {
-            if !fetch(db, sql(statement)).await?.is_empty() {
+        let failed = |source| fault::error(fault::of_statement(&source), CALL, source);
+        for template in [&installed.leases.delete_first, &installed.leases.complete] {
+            let query = sqlx::raw_sql(AssertSqlSafe(sql(&installed, template, key, Duration::ZERO)));
+            if query.execute(&mut *db).await.map_err(failed)?.rows_affected() > 0 {
                 return Ok(Ok(()));
             }
         }
-        let rows =
-            fetch(db, sql_for_all(&installed, &installed.leases.status, &[key], Duration::ZERO)).await?;
-        Ok(Err(not_held(standalone::decode_one(COMPLETING, &rows)?)))
+        let status = sql_for_all(&installed, &installed.leases.status, &[key], Duration::ZERO);
+        let rows = sqlx::raw_sql(AssertSqlSafe(status)).fetch_all(db).await.map_err(failed)?;
+        Ok(Err(not_held(standalone::decode_one(CALL, &rows)?)))
     }
-}
-
-const COMPLETING: &str = "completing a lease";
-
-async fn fetch(db: &mut PgConnection, sql: String) -> Result<Vec<PgRow>, StoreError> {
-    let rows = sqlx::raw_sql(AssertSqlSafe(sql)).fetch_all(db).await;
-    rows.map_err(|source| fault::error(fault::of_statement(&source), COMPLETING, source))
 }

@@ -66,7 +66,7 @@ impl LeaseStore for SqliteInbox {
         let (query, failed) =
             (|sql| self.lease_query(sql, key, Duration::ZERO), |source| self.error(CALL, source));
         for statement in [&self.leases().delete_first, &self.leases().complete] {
-            if !query(statement).fetch_all(&mut *db).await.map_err(failed)?.is_empty() {
+            if query(statement).execute(&mut *db).await.map_err(failed)?.rows_affected() > 0 {
                 return Ok(Ok(()));
             }
         }
