@@ -8,7 +8,7 @@ use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use sqlx::sqlite::SqlitePoolOptions;
 use tempfile::TempDir;
 
-use crate::producer_store::{event, publish_ids};
+use crate::producer_store::{claim, event, publish_ids};
 use crate::stage::sqlite::durable;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -102,4 +102,14 @@ async fn commit_to_a_deleted_file_is_not_reported_as_a_success() {
     let tx = store.begin().await.unwrap();
     folder.close().unwrap();
     assert_eq!(tx.commit().await.unwrap_err().fault(), Fault::Unknown);
+}
+
+#[tokio::test]
+async fn claim_with_nothing_due_needs_no_write_lock() {
+    let (_folder, store) = open(4, Duration::from_millis(100)).await;
+    let (outbox, mut tx) = (store.outbox(), store.pool().begin().await.unwrap());
+    outbox.append(&mut tx, &[event("a")]).await.unwrap();
+    assert_eq!(claim(&outbox, 10).await, [""; 0]);
+    tx.commit().await.unwrap();
+    assert_eq!(claim(&outbox, 10).await, ["a"]);
 }

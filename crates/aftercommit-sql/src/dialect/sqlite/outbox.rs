@@ -184,6 +184,15 @@ impl OutboxStore for SqliteOutbox {
     ) -> Result<Vec<Claimed>, StoreError> {
         // The write lock already keeps moves apart.
         self.scheduler.before_claim(&self.inbox, "true", wanted).await?;
+        // An idle relay must not take the write lock from producers.
+        if self
+            .inbox
+            .read::<(i64,)>("claiming events", sqlx::query(self.sql.any_due.clone()))
+            .await?
+            .is_empty()
+        {
+            return self.inbox.open().await?.expect_same_file("claiming events").map(|()| Vec::new());
+        }
         outbox_claim::claim(self, token, lease, wanted).await
     }
 
