@@ -14,6 +14,8 @@ mod selection;
 pub(crate) mod storing;
 mod successors;
 
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, StoreError};
@@ -22,49 +24,73 @@ use aftercommit_inbox::failures::{
 };
 use async_trait::async_trait;
 
-use self::keys::{LAST_APPLIED, has_key, in_scope, key_ids};
+use self::keys::{LAST_APPLIED, due_from, has_key, in_scope, key_ids};
+use self::leasing::DueHint;
 use crate::executor::{Database, Dialect, Durability, Row};
 use crate::sharing::queries;
 
 /// The failure tables of a store.
-pub(crate) struct FailureTables(pub(crate) Box<dyn Database>);
+pub(crate) struct FailureTables {
+    db: Box<dyn Database>,
+    /// By consumer and source.
+    hints: Mutex<HashMap<(ConsumerName, String), Arc<DueHint>>>,
+}
+
+impl FailureTables {
+    pub(crate) fn new(db: Box<dyn Database>) -> Self {
+        Self { db, hints: Mutex::default() }
+    }
+
+    fn hint(&self, scope: &Scope) -> Arc<DueHint> {
+        let mut hints = self.hints.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(hints.entry((scope.consumer.clone(), scope.source.clone())).or_default())
+    }
+}
 
 #[async_trait]
 impl FailureStore for FailureTables {
     async fn check(&self) -> Result<(), StoreError> {
-        self.0.check_failure_tables().await
+        self.db.check_failure_tables().await
     }
 
     async fn enqueue(&self, scope: &Scope, records: &[Record]) -> Result<(), StoreError> {
-        storing::enqueue(&mut *self.0.executor().await?, scope, records).await
+        storing::enqueue(&mut *self.db.executor().await?, scope, records).await
     }
 
     async fn pending(&self, scope: &Scope) -> Result<Pending, StoreError> {
-        let dialect = self.0.dialect();
+        const CALL: &str = "polling stored messages";
+        let dialect = self.db.dialect();
         let keys = format!("FROM {{failure_keys}} WHERE {}", in_scope(dialect, scope));
         let until_due = dialect.clock.micros_between(dialect.clock.now, "due_at");
-        let sql = format!(
-            "SELECT (SELECT {until_due} {keys} ORDER BY due_at LIMIT 1) AS next_due, \
-             EXISTS (SELECT 1 {keys} AND aggregate_id IS NOT NULL) AS has_early"
-        );
-        let mut pending = Pending::default();
-        let has_no_keys = |rows: &[Row]| rows.iter().all(|row| row.int(0).is_none());
-        if let Some(row) = queries::poll(&*self.0, "polling stored messages", sql, has_no_keys).await?.first()
-        {
-            (pending.next_due, pending.has_early) = (row.int(0).map(duration), row.is_true(1));
+        let sql = |from| {
+            format!(
+                "SELECT (SELECT {until_due} {keys} {} ORDER BY due_at LIMIT 1) AS next_due, \
+             EXISTS (SELECT 1 {keys} AND aggregate_id IS NOT NULL) AS has_early",
+                due_from(dialect, from)
+            )
+        };
+        let hint = self.hint(scope);
+        if let Some(from) = hint.cursor() {
+            let pending = pending(&self.db.select(CALL, &sql(Some(from)), &[]).await?);
+            // No earlier key could change this answer.
+            if pending.next_due == Some(Duration::ZERO) {
+                return Ok(pending);
+            }
+            hint.reset();
         }
-        Ok(pending)
+        let has_no_keys = |rows: &[Row]| rows.iter().all(|row| row.int(0).is_none());
+        Ok(pending(&queries::poll(&*self.db, CALL, sql(None), has_no_keys).await?))
     }
 
     async fn wake_early(&self, scope: &Scope) -> Result<bool, StoreError> {
         const CALL: &str = "scheduling early events";
-        let dialect @ Dialect { clock, for_update_skip_locked, .. } = self.0.dialect();
+        let dialect @ Dialect { clock, for_update_skip_locked, .. } = self.db.dialect();
         let (now, in_scope, by_key) = (clock.now, in_scope(dialect, scope), dialect.using("PRIMARY"));
         let ready = format!(
             "SELECT key_id FROM {{failure_keys}} AS k WHERE {in_scope} AND aggregate_id IS NOT NULL AND owner IS NULL \
              AND due_at > {now} AND next_sequence - 1 <= {LAST_APPLIED} LIMIT 10000"
         );
-        let ready = key_ids(&self.0.select(CALL, &ready, &[]).await?);
+        let ready = key_ids(&self.db.select(CALL, &ready, &[]).await?);
         if ready.is_empty() {
             return Ok(false);
         }
@@ -72,7 +98,7 @@ impl FailureStore for FailureTables {
             "SELECT key_id FROM {{failure_keys}} {by_key} WHERE {} AND owner IS NULL {for_update_skip_locked}",
             has_key(&ready)
         );
-        let mut db = self.0.executor().await?;
+        let mut db = self.db.executor().await?;
         let free = has_key(&key_ids(&db.write(CALL, &free, &[]).await?));
         db.write(CALL, &format!("UPDATE {{failure_keys}} {by_key} SET due_at = {now} WHERE {free}"), &[])
             .await?;
@@ -80,18 +106,18 @@ impl FailureStore for FailureTables {
     }
 
     async fn lease(&self, scope: &Scope, request: &LeaseRequest) -> Result<Leased, StoreError> {
-        leasing::lease(&mut *self.0.executor().await?, scope, request).await
+        leasing::lease(&mut *self.db.executor().await?, scope, request, &self.hint(scope)).await
     }
 
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError> {
-        let Dialect { clock, text, .. } = self.0.dialect();
+        let Dialect { clock, text, .. } = self.db.dialect();
         let (consumer, overdue) = (text(consumer.as_str()), clock.micros_between("min(due_at)", clock.now));
         let sql = format!(
             "SELECT state, count(*) FROM {{failures}} WHERE consumer_name = {consumer} GROUP BY state \
              UNION ALL SELECT NULL, {overdue} FROM {{failure_keys}} WHERE consumer_name = {consumer}"
         );
         let mut totals = Totals::default();
-        for row in queries::select(&*self.0, "counting stored messages", sql).await? {
+        for row in queries::select(&*self.db, "counting stored messages", sql).await? {
             match (row.text(0).and_then(State::parse), row.int(1).unwrap_or(0)) {
                 (Some(state), rows) => totals.rows.push((state, rows.unsigned_abs())),
                 (None, micros) => totals.overdue = duration(micros),
@@ -99,6 +125,14 @@ impl FailureStore for FailureTables {
         }
         Ok(totals)
     }
+}
+
+fn pending(rows: &[Row]) -> Pending {
+    let mut pending = Pending::default();
+    if let Some(row) = rows.first() {
+        (pending.next_due, pending.has_early) = (row.int(0).map(duration), row.is_true(1));
+    }
+    pending
 }
 
 fn duration(micros: i64) -> Duration {

@@ -95,6 +95,8 @@ mod retention;
 #[cfg(feature = "_database")]
 mod row;
 #[cfg(feature = "_database")]
+mod scan_hint;
+#[cfg(feature = "_database")]
 mod scheduler;
 #[cfg(all(feature = "sea-orm", feature = "_database"))]
 pub mod sea_orm;

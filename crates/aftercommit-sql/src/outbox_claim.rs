@@ -14,15 +14,13 @@
 //!
 //! It stops at the claim's limits. Otherwise the claim continues with the next window, until it has seen every due event.
 
-mod scan_hint;
-
 use std::time::{Duration, Instant};
 
 use aftercommit_core::{StoreError, chain, inert};
 use aftercommit_outbox::{ClaimRequest, Claimed, Token};
 use async_trait::async_trait;
 
-pub(crate) use self::scan_hint::ScanHint;
+pub(crate) use crate::scan_hint::ScanHint;
 
 /// A key that is lower than every sequence and position.
 pub(crate) const BEFORE_ALL: &str = "-9223372036854775807";
@@ -90,7 +88,7 @@ pub(crate) async fn claim<S: WindowStore>(
         // These events would otherwise wait for their lease to expire.
         tracing::warn!(error = %inert(chain(&error)), "failed to claim more events; publishing those already claimed");
     }
-    claim.events.sort_unstable_by_key(|(position, _)| *position);
+    claim.events.sort_by_cached_key(|(position, _)| *position);
     Ok(claim.events.into_iter().map(|(_, event)| event).collect())
 }
 

@@ -8,7 +8,7 @@ macro_rules! optional_stores {
         }
 
         fn failure_store(&self) -> Option<Arc<dyn aftercommit_inbox::failures::FailureStore>> {
-            Some(Arc::new($crate::failures::FailureTables(Box::new(self.clone()))))
+            Some(Arc::new($crate::failures::FailureTables::new(Box::new(self.clone()))))
         }
 
         fn failure_admin(&self) -> Option<Arc<dyn aftercommit_inbox::failures::FailureAdmin>> {

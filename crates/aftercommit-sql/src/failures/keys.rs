@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_inbox::failures::{KeyId, Scope};
+use time::OffsetDateTime;
 
 use crate::executor::{Dialect, Row, list};
 
@@ -20,6 +21,11 @@ pub(super) fn in_scope(dialect: &Dialect, scope: &Scope) -> String {
         (dialect.text)(scope.consumer.as_str()),
         (dialect.text)(&scope.source)
     )
+}
+
+/// A further condition that skips the keys that were due before a time.
+pub(super) fn due_from(dialect: &Dialect, time: Option<OffsetDateTime>) -> String {
+    time.map_or_else(String::new, |time| format!("AND due_at >= {}", dialect.clock.at(time)))
 }
 
 pub(super) fn has_key<'a>(keys: impl IntoIterator<Item = &'a KeyId>) -> String {

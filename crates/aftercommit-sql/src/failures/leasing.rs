@@ -1,27 +1,34 @@
 //! The SQL of `FailureStore::lease`.
 
 use std::collections::{HashMap, HashSet};
+use std::time::Instant;
 
 use aftercommit_core::{MessageId, StoreError};
 use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
+use time::OffsetDateTime;
 
 use super::keys::{
-    BY_DUE, IN_ORDER, LAST_APPLIED, blocking_dead_letter, first_waiting, has_key, in_scope, key_ids,
-    reschedule,
+    BY_DUE, IN_ORDER, LAST_APPLIED, blocking_dead_letter, due_from, first_waiting, has_key, in_scope,
+    key_ids, reschedule,
 };
 use super::selection::{self, Candidate, Head, Rule};
 use super::{changed_keys, envelope, storing};
 use crate::executor::{Dialect, Durability, Executor, Row, Value, list};
+use crate::scan_hint::ScanHint;
 
 const CALL: &str = "leasing stored messages";
 
 /// Partitions take turns among at least this many of the longest-due keys.
 const MIN_DUE_KEYS: usize = 64;
 
+/// The due time of the first key that the last lease found, while there is a backlog.
+pub(super) type DueHint = ScanHint<OffsetDateTime>;
+
 pub(super) async fn lease(
     db: &mut dyn Executor,
     scope: &Scope,
     request: &LeaseRequest,
+    hint: &DueHint,
 ) -> Result<Leased, StoreError> {
     changed_keys::before_lease(db, scope, request).await?;
     let mut leased = Leased::default();
@@ -30,7 +37,7 @@ pub(super) async fn lease(
         let owned: HashSet<_> = key_ids(&db.write(CALL, &sql, &[]).await?).into_iter().collect();
         leased.lost = request.keep.iter().filter(|key| !owned.contains(key)).copied().collect();
     }
-    let candidates = candidates(db, scope, request).await?;
+    let candidates = candidates(db, scope, request, hint).await?;
     if !candidates.is_empty() {
         let chosen = selection::choose(&candidates, request.limits);
         let keys: HashSet<_> = chosen.iter().map(|(key, _)| *key).collect();
@@ -88,25 +95,15 @@ async fn candidates(
     db: &mut dyn Executor,
     scope: &Scope,
     request: &LeaseRequest,
+    hint: &DueHint,
 ) -> Result<Vec<Candidate>, StoreError> {
     if request.limits.keys == 0 {
         return Ok(Vec::new());
     }
     let dialect = db.dialect();
-    let not_kept =
-        if request.keep.is_empty() { String::new() } else { format!("AND NOT {}", has_key(&request.keep)) };
-    let sql = format!(
-        "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {}, partition_id \
-         FROM {{failure_keys}} AS k {} WHERE {} AND due_at <= {} {not_kept} ORDER BY due_at, first_id LIMIT {} {}",
-        blocking_dead_letter(dialect, scope),
-        dialect.using("by_due"),
-        in_scope(dialect, scope),
-        dialect.clock.now,
-        request.limits.keys.max(MIN_DUE_KEYS),
-        dialect.for_update_skip_locked,
+    let mut keys = Vec::from_iter(
+        lock_due_keys(db, scope, request, hint).await?.iter().filter_map(|row| due_key(scope, row)),
     );
-    let mut keys =
-        Vec::from_iter(db.write(CALL, &sql, &[]).await?.iter().filter_map(|row| due_key(scope, row)));
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -124,6 +121,47 @@ async fn candidates(
         .into_iter()
         .map(|(key, rule)| Candidate::new(key, rule, heads.remove(&key.id).unwrap_or_default(), per_key))
         .collect())
+}
+
+/// Locks the longest-due keys. The hint can only delay a key's turn, never change the order of its rows.
+async fn lock_due_keys(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    request: &LeaseRequest,
+    hint: &DueHint,
+) -> Result<Vec<Row>, StoreError> {
+    let (dialect, limit) = (db.dialect(), request.limits.keys.max(MIN_DUE_KEYS));
+    let not_kept =
+        if request.keep.is_empty() { String::new() } else { format!("AND NOT {}", has_key(&request.keep)) };
+    let sql = |from| {
+        format!(
+            "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {}, partition_id, {} \
+         FROM {{failure_keys}} AS k {} WHERE {} {} AND due_at <= {} {not_kept} ORDER BY due_at, first_id LIMIT {limit} {}",
+            blocking_dead_letter(dialect, scope),
+            (dialect.clock.micros_of)("due_at"),
+            dialect.using("by_due"),
+            in_scope(dialect, scope),
+            due_from(dialect, from),
+            dialect.clock.now,
+            dialect.for_update_skip_locked,
+        )
+    };
+    let cursor = |rows: &[Row]| rows.first().filter(|_| rows.len() == limit)?.time(6);
+    // One lane keeps the order across keys, so it must see every due key.
+    if let Some(from) = hint.start().filter(|_| !request.limits.is_serial) {
+        let started = Instant::now();
+        let rows = db.write(CALL, &sql(Some(from)), &[]).await?;
+        if rows.len() == limit {
+            hint.record_partial_scan(cursor(&rows), started.elapsed());
+            return Ok(rows);
+        }
+    }
+    let started = Instant::now();
+    let rows = db.write(CALL, &sql(None), &[]).await?;
+    // Unlike blocked events, keys before the cursor can all be leased, so it moves back to them.
+    hint.reset();
+    hint.record_full_scan(cursor(&rows), started.elapsed());
+    Ok(rows)
 }
 
 fn due_key(scope: &Scope, row: &Row) -> Option<(LeasedKey, Rule)> {

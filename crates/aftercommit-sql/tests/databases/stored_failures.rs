@@ -39,6 +39,7 @@ on_each_database!(
         row_is_removed_only_by_the_commit_of_its_transaction,
     ],
     missing_table_or_contradictory_policy_prevents_startup,
+    key_that_becomes_due_before_a_backlog_is_leased,
 );
 
 pub(crate) fn orders(retry: RetryPolicy) -> Subscription {
@@ -430,4 +431,26 @@ async fn removal_avoids_a_table_scan_and_restores_the_handlers_settings() {
     drop(session);
     harness.expect(10, &[]).await;
     database.remove().await;
+}
+
+/// As after a late commit, the key's due time lies before those of keys that were already leased.
+async fn key_that_becomes_due_before_a_backlog_is_leased<S: SqlStore>(database: &Database<S>) {
+    for is_serial in [false, true] {
+        let harness = Harness::new(database, orders(hourly())).await;
+        let scope = enqueue(&harness, (0..99).map(|n| message(&format!("k{n}"), 0))).await;
+        let (table, mut request) = (database.store.failure_store().unwrap(), request("first"));
+        request.limits.is_serial = is_serial;
+        let late = table.lease(&scope, &request).await.unwrap().keys[0].id;
+        let due = format!(
+            "UPDATE {{s}}.inbox_failure_keys SET due_at = {} WHERE key_id = '{late}'",
+            S::time("2020-01-01")
+        );
+        database.store.execute(&due).await;
+        let mut leased = Vec::new();
+        while table.pending(&scope).await.unwrap().next_due == Some(Duration::ZERO) {
+            leased.extend(table.lease(&scope, &request).await.unwrap().keys.iter().map(|key| key.id));
+        }
+        assert_eq!(leased.len(), 90);
+        assert!(if is_serial { leased[0] == late } else { leased.contains(&late) });
+    }
 }

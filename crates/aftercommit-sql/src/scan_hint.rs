@@ -5,6 +5,8 @@
 //! a claim resumes where the last complete one stopped (a *partial scan*). A *full scan* runs when that finds too little, and
 //! otherwise as often as it can while adding at most a tenth to the elapsed time. It finds events that committed late,
 //! became due again or were unblocked.
+//!
+//! The due keys of stored messages are scanned in the same way.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -34,7 +36,7 @@ impl<C> Default for ScanHint<C> {
 
 impl<C: Clone + Ord> ScanHint<C> {
     /// Returns the cursor for a partial scan, or `None` for a full scan.
-    pub(super) fn start(&self) -> Option<C> {
+    pub(crate) fn start(&self) -> Option<C> {
         let mut state = self.state();
         let last = state.last.clone()?;
         let (at, full_scan) = state.full_scan?;
@@ -50,13 +52,18 @@ impl<C: Clone + Ord> ScanHint<C> {
         None
     }
 
-    pub(super) fn record_partial_scan(&self, last: Option<C>, took: Duration) {
+    /// The cursor, even if a full scan is due.
+    pub(crate) fn cursor(&self) -> Option<C> {
+        self.state().last.clone()
+    }
+
+    pub(crate) fn record_partial_scan(&self, last: Option<C>, took: Duration) {
         let mut state = self.state();
         (state.last, state.partial_scan) = (last, Some(took));
     }
 
     /// The cursor does not move back, or each full scan would make a partial one reread the blocked events in between.
-    pub(super) fn record_full_scan(&self, last: Option<C>, took: Duration) {
+    pub(crate) fn record_full_scan(&self, last: Option<C>, took: Duration) {
         let mut state = self.state();
         state.last = if last.is_some() { last.max(state.last.take()) } else { None };
         (state.full_scan, state.partial_scan) = (Some((Instant::now(), took)), None);
