@@ -294,7 +294,8 @@ impl<S: OutboxStore> Relay<S> {
             store: store.clone(),
             sender: Arc::clone(&sender),
             settings: Arc::clone(&settings),
-            name: format!("{relay}/{index}"),
+            // A claim stores it in every row, and a row that outgrows its page needs new index entries.
+            name: format!("{:.12}/{index}", relay.to_string()),
             routes: routes.clone(),
             claims: 0,
             scan: if kind == LaneKind::Fresh { fresh_scan.clone() } else { ScanWindow::new(rescan.clone()) },

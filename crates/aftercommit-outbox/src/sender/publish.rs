@@ -36,6 +36,13 @@ impl Sender {
             }
             is_published && !is_slow
         };
+        // Most runs have one event, and joining would move its large future to the heap.
+        if !run.one_by_one
+            && let [index] = run.events[..]
+        {
+            unconstrained(pin!(send(index, &|| {}))).await;
+            return;
+        }
         if !run.one_by_one {
             // The publishes must queue for slots in order. If tokio's cooperative budget ran out midway, polling would
             // resume with the last one.

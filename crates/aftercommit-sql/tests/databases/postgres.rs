@@ -6,6 +6,7 @@ mod conflicts;
 mod consumer;
 mod hosted;
 mod idle;
+mod outbox_backlog;
 mod outbox_plans;
 mod outbox_standby;
 mod search_path;

@@ -3,6 +3,7 @@
 mod append;
 mod claim;
 mod claim_sql;
+mod heads;
 pub(super) mod index;
 mod prune_hint;
 mod replication;
@@ -35,6 +36,7 @@ use crate::row::UnsentUpdate;
 use crate::scheduler::Scheduler;
 use crate::server::Feature;
 use append::Producer;
+use heads::Heads;
 use prune_hint::PruneHint;
 use replication::UnconfirmedCommits;
 
@@ -66,6 +68,7 @@ pub struct PgOutbox {
     inbox: PgInbox,
     scheduler: Arc<Scheduler>,
     scan_hint: Arc<ScanHint<Cursor<OffsetDateTime>>>,
+    heads: Arc<Heads>,
     prune_hint: Arc<PruneHint>,
     unconfirmed: Arc<UnconfirmedCommits>,
 }
@@ -128,6 +131,7 @@ impl PgOutbox {
             inbox,
             scheduler: Arc::default(),
             scan_hint: Arc::default(),
+            heads: Arc::default(),
             prune_hint: Arc::default(),
             unconfirmed: Arc::default(),
         }

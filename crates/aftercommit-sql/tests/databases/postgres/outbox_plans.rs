@@ -9,6 +9,7 @@ use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use sqlx::ConnectOptions as _;
 
 use super::{shared_stage, store, within};
+use crate::producer_store::publish_ids;
 use crate::stage::postgres::Stage;
 
 const BACKLOG: i64 = 5000;
@@ -92,6 +93,37 @@ async fn backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
         }
         let read = rows_read(&stage, &outbox, 150).await;
         assert!(read < BACKLOG, "{read} rows were read after {published} published events");
+        stage.strike().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn backlog_beside_an_open_snapshot_does_not_reread_the_published_events() {
+    const PUBLISHED: i64 = 1000;
+    const QUEUES_READ: &str = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes \
+        WHERE schemaname = $1 AND indexrelname ~ 'outbox.*sequence'";
+    for sequence in ["n", "NULL"] {
+        let stage = shared_stage().await;
+        let outbox = store(&stage, stage.options()).await.outbox();
+        let mut report = stage.server().connect().await.unwrap();
+        sqlx::raw_sql("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").execute(&mut report).await.unwrap();
+        let events = format!(
+            "INSERT INTO {{s}}.outbox_events (event_id, destination, aggregate_id, sequence) \
+             SELECT n, '', 'a', {sequence} FROM generate_series(1, {PUBLISHED} + 20) AS n; \
+             UPDATE {{s}}.outbox_events SET status = 'published', published_at = now() WHERE position <= {PUBLISHED}"
+        );
+        stage.execute(&events).await.unwrap();
+        for number in 1..=20 {
+            assert_eq!(publish_ids(&outbox, 1).await, [(PUBLISHED + number).to_string()]);
+        }
+        sqlx::raw_sql("COMMIT").execute(&mut report).await.unwrap();
+        rows_read(&stage, &outbox, PUBLISHED + 40).await;
+        let read: i64 =
+            sqlx::query_scalar(QUEUES_READ).bind(stage.schema()).fetch_one(&mut report).await.unwrap();
+        assert!(
+            (PUBLISHED..5 * PUBLISHED).contains(&read),
+            "{read} entries were read with sequence {sequence}"
+        );
         stage.strike().await.unwrap();
     }
 }

@@ -1,11 +1,10 @@
 //! The statement that claims from one window of due events.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_outbox::{ClaimRequest, Token};
 use async_trait::async_trait;
-use sqlx::Row as _;
 use time::OffsetDateTime;
 
 use super::super::fault;
@@ -30,6 +29,9 @@ impl WindowStore for PgOutbox {
         const CALL: &str = "claiming events";
         let ones = || wanted.destinations.ones();
         let installed = self.inbox.installation().await?;
+        let started = Instant::now();
+        let (aggregates, destinations, kinds, anchors, heads, verified) = self.heads.columns(started);
+        let may_search = self.heads.may_search(started);
         let query = sqlx::query(installed.outbox.claim.clone())
             .bind(token.as_str())
             .bind(lease.as_secs_f64())
@@ -48,12 +50,23 @@ impl WindowStore for PgOutbox {
             .bind(window.size)
             .bind(window.min_queues)
             .bind(installed.tables.unsequenced.as_str())
+            .bind(aggregates)
+            .bind(destinations)
+            .bind(kinds)
+            .bind(anchors)
+            .bind(heads)
+            .bind(verified)
+            .bind(may_search)
             .persistent(self.inbox.options().named_statements);
-        let mut rows = self.run_durably(CALL, query).await?;
-        // The window's end is a last row without an event.
-        let end = rows.pop_if(|row| matches!(row.try_get::<Option<&str>, _>("event_id"), Ok(None)));
-        let found = row::read_all(&rows)
-            .and_then(|events| Ok(Found { events, end: end.as_ref().map(row::cursor).transpose()? }));
-        found.map_err(|source| fault::error(Fault::Schema, CALL, source))
+        let rows = self.run_durably(CALL, query).await?;
+        let row::Claim { found, heads } =
+            row::claim(&rows).map_err(|source| fault::error(Fault::Schema, CALL, source))?;
+        let bytes: usize =
+            found.events.iter().filter_map(|(_, event)| Some(event.message.body.as_ref()?.len())).sum();
+        self.heads.record(heads, found.events.len() >= wanted.most || bytes >= wanted.bytes, Instant::now());
+        if may_search && found.end.is_some() {
+            self.heads.record_search(started, started.elapsed());
+        }
+        Ok(found)
     }
 }

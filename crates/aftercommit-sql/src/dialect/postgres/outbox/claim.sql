@@ -1,21 +1,30 @@
--- Claims from one window of due events. `outbox_claim.rs` describes the steps.
-WITH RECURSIVE front AS MATERIALIZED (
-    SELECT row_number() OVER so_far AS rank, count(by_sequence) OVER so_far = 0 AS is_leading, * FROM (
-        SELECT ctid AS place, next_attempt_at, position, aggregate_id, destination, CASE
-            WHEN aggregate_id IS NULL OR $4 = (destination = ANY ($5::text[])) THEN NULL
-            WHEN sequence IS NOT NULL THEN true
-            WHEN attempts = 0 AND EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass($17) AND indisvalid) THEN false
-            END AS by_sequence
-        FROM {events} WHERE {due} AND {filters} AND (next_attempt_at, position) > (greatest($6, {since}), coalesce($7, 0))
-        ORDER BY next_attempt_at, position LIMIT $15) AS due
-    WINDOW so_far AS (ROWS UNBOUNDED PRECEDING)),
+-- Claims from one window of due events. `outbox_claim.rs` describes the steps, and `heads.rs` the anchors.
+-- Only the first scan reads past the published events that await a vacuum.
+WITH RECURSIVE first_due AS MATERIALIZED (
+    SELECT next_attempt_at, position FROM {events}
+    WHERE {due} AND {filters} AND (next_attempt_at, position) > (greatest($6, {since}), coalesce($7, 0))
+    ORDER BY next_attempt_at, position LIMIT 1),
+-- If events that are in no queue can fill the claim, one index scan locks them, and the window is usually not read. Refused events
+-- are too sparse to look for twice.
+leading_events AS MATERIALIZED (
+    SELECT place, size FROM (SELECT ctid AS place, {size} AS size, {by_sequence} {due_events} LIMIT $3 FOR UPDATE SKIP LOCKED) AS e
+    WHERE by_sequence IS NULL AND $14 IS NOT TRUE AND (
+        SELECT by_sequence IS NULL FROM (SELECT row_number() OVER (ROWS UNBOUNDED PRECEDING) AS rank, by_sequence
+        FROM (SELECT {by_sequence} {due_events} LIMIT $3) AS due) AS ranked WHERE by_sequence IS NOT NULL OR rank = $3 LIMIT 1)),
+front AS MATERIALIZED (
+    SELECT row_number() OVER (ROWS UNBOUNDED PRECEDING) AS rank, * FROM (
+        SELECT ctid AS place, next_attempt_at, position, sequence, aggregate_id, destination, {by_sequence} {due_events} LIMIT $15) AS due),
 window_end AS (SELECT next_attempt_at, position FROM front WHERE rank = $15),
 queues AS (
-    SELECT min(rank) AS rank, aggregate_id, destination, by_sequence FROM front WHERE by_sequence IS NOT NULL
-    GROUP BY aggregate_id, destination, by_sequence),
+    SELECT min(rank) AS rank, aggregate_id, destination, by_sequence, min(coalesce(sequence, position)) AS lowest
+    FROM front WHERE by_sequence IS NOT NULL GROUP BY aggregate_id, destination, by_sequence),
+few_queues AS (SELECT FROM window_end WHERE (SELECT count(*) FROM queues) BETWEEN 1 AND $16 - 1),
+remembered (aggregate_id, destination, by_sequence, anchor, head, verified_at, number) AS (
+    SELECT * FROM unnest($18::text[] COLLATE "C", $19::text[] COLLATE "C", $20::bool[], $21::bigint[], $22::bigint[], $23::timestamptz[])
+    WITH ORDINALITY),
 other_queues AS (
     (SELECT aggregate_id AS start, aggregate_id, destination, by_sequence FROM queues
-    WHERE EXISTS (SELECT FROM window_end) AND (SELECT count(*) FROM queues) < $16 ORDER BY rank DESC LIMIT 1)
+    WHERE $24 AND EXISTS (SELECT FROM few_queues) ORDER BY rank DESC LIMIT 1)
     UNION ALL
     SELECT * FROM (SELECT start, CASE WHEN by_sequence THEN coalesce(
             (SELECT aggregate_id FROM {events} WHERE {sequenced} AND aggregate_id > q.aggregate_id {first}),
@@ -26,30 +35,44 @@ other_queues AS (
         END AS aggregate_id, destination, by_sequence FROM other_queues AS q OFFSET 0) AS following
     WHERE aggregate_id <> start),
 candidates AS (
-    SELECT rank, place, aggregate_id, destination, by_sequence, {before_all} AS key FROM front
-    WHERE by_sequence IS NULL AND NOT is_leading
+    SELECT rank, place, aggregate_id, destination, by_sequence, NULL AS anchor, NULL AS head, NULL AS verified_at FROM front
+    WHERE by_sequence IS NULL AND place NOT IN (SELECT place FROM leading_events)
     UNION ALL
-    SELECT min(rank), NULL, aggregate_id, destination, by_sequence, {before_all} FROM (
-        SELECT * FROM queues UNION ALL (SELECT $15, aggregate_id, destination, by_sequence FROM other_queues LIMIT $16)) AS found
-    GROUP BY aggregate_id, destination, by_sequence
+    SELECT min(rank), NULL, aggregate_id, destination, by_sequence,
+        CASE WHEN min(lowest) < min(anchor) THEN NULL ELSE min(anchor) END, min(head), min(verified_at) FROM (
+        SELECT CASE WHEN NOT $24 AND number <= $16 AND EXISTS (SELECT FROM few_queues) THEN $15 END AS rank,
+            aggregate_id, destination, by_sequence, NULL AS lowest, anchor, head, verified_at FROM remembered
+        UNION ALL SELECT *, NULL, NULL, NULL FROM queues
+        UNION ALL (SELECT $15, aggregate_id, destination, by_sequence, NULL, NULL, NULL, NULL FROM other_queues LIMIT $16)) AS found
+    GROUP BY aggregate_id, destination, by_sequence HAVING min(rank) IS NOT NULL
     ORDER BY rank),
--- Evaluated only as far as the limit, so it locks no other row. The events before the first queue are read one by one, which may
--- make the rest of the window unnecessary. An event that cannot be locked ends its queue's share.
+-- Evaluated only as far as the limit, so it locks no other row. An event that cannot be locked ends its queue's share.
 locked AS (
-    SELECT * FROM (SELECT place, NULL::text COLLATE "C" AS aggregate_id, NULL::text COLLATE "C" AS destination, NULL::bool AS by_sequence,
-        NULL::bigint AS key, {size} AS size, NULL::tid[] AS following
-    FROM (SELECT place FROM front WHERE is_leading) AS q JOIN {events} AS e ON e.ctid = q.place
-    WHERE (e.ctid = q.place AND {due}) IS TRUE FOR UPDATE OF e SKIP LOCKED) AS leading_events
+    SELECT place, NULL::text COLLATE "C" AS aggregate_id, NULL::text COLLATE "C" AS destination, NULL::bool AS by_sequence,
+        NULL::bigint AS key, size, now() AS verified_at, NULL::tid[] AS following, place AS head_place, false AS is_remembered
+    FROM leading_events
     UNION ALL
-    SELECT e.*, NULL FROM candidates AS q, LATERAL (SELECT coalesce(q.place, ({next 1})[1]) AS place OFFSET 0) AS next, LATERAL (
+    SELECT e.*, next.verified_at, NULL, e.place, q.by_sequence IS NOT NULL AND (e.key >= {min_key} OR q.head IS NOT NULL)
+    FROM candidates AS q,
+    LATERAL (SELECT CASE WHEN can_resume THEN place ELSE coalesce(q.place, ({head})[1]) END AS place,
+        CASE WHEN can_resume THEN q.verified_at ELSE now() END AS verified_at FROM (
+        -- If nothing is due at the anchor, nothing is claimed, so that needs no full lookup either.
+        SELECT place, q.anchor IS NOT NULL AND (
+            SELECT claims = 0 AND coalesce(sequence, position) > q.head AND next_attempt_at <= q.verified_at
+                AND now() < q.verified_at + interval '{max_age} s'
+            FROM {events} WHERE ctid = place AND ({due}) IS TRUE) IS NOT FALSE AS can_resume
+        FROM (SELECT CASE WHEN q.anchor IS NOT NULL THEN ({head from anchor})[1] END AS place OFFSET 0) AS at_anchor
+        OFFSET 0) AS checked OFFSET 0) AS next, LATERAL (
         SELECT {locked} FROM {events} WHERE ctid = next.place
         AND (ctid = next.place AND {due} AND {filters} AND next_attempt_at >= {since}) IS TRUE FOR UPDATE SKIP LOCKED) AS e
     UNION ALL
     -- Entering the index costs more than reading on in it, so one lookup serves several turns.
-    SELECT e.*, nullif(next.places[2:], '{}') FROM locked AS q,
+    SELECT e.*, nullif(next.places[2:], '{}'), q.head_place, false FROM locked AS q,
     LATERAL (SELECT coalesce(q.following, {next 10}) AS places OFFSET 0) AS next, LATERAL (
-        SELECT {locked} FROM {events} WHERE ctid = next.places[1]
-        AND (ctid = next.places[1] AND {due}) IS TRUE FOR UPDATE SKIP LOCKED) AS e
+        SELECT {locked}, CASE WHEN next_attempt_at <= q.verified_at THEN q.verified_at ELSE now() END
+        FROM {events} WHERE ctid = next.places[1]
+        AND (ctid = next.places[1] AND {due} AND (next_attempt_at <= q.verified_at OR q.head_place = ({head})[1])) IS TRUE
+        FOR UPDATE SKIP LOCKED) AS e
     WHERE q.by_sequence IS NOT NULL),
 limited AS MATERIALIZED (SELECT * FROM locked LIMIT $3),
 claimed AS (
@@ -60,6 +83,9 @@ claimed AS (
     RETURNING next_attempt_at, position, event_id, sequence, attempts, claims, destination, routing_key, event_type,
     schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers::text, native::text, payload, occurred_at)
 SELECT * FROM claimed
+UNION ALL
+SELECT verified_at, key, NULL, CASE WHEN by_sequence THEN key END, NULL, NULL, destination, NULL, NULL, NULL, aggregate_id,
+    NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM limited WHERE is_remembered
 UNION ALL
 SELECT *, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM window_end
 WHERE (SELECT count(*) < $3 OR count(by_sequence) > 0 FROM limited)

@@ -7,11 +7,38 @@ use sqlx::postgres::PgRow;
 use sqlx::{Column, Row};
 use time::OffsetDateTime;
 
-use crate::outbox_claim::Cursor;
+use super::heads::{Head, Queue};
+use crate::outbox_claim::{Cursor, Found};
 use crate::row::headers;
 
+/// The result of `claim.sql`.
+pub(super) struct Claim {
+    pub(super) found: Found<OffsetDateTime>,
+    pub(super) heads: Vec<(Queue, Head)>,
+}
+
+/// The events come first. Of the other rows, the heads have an aggregate, and the window's end has none.
+pub(super) fn claim(rows: &[PgRow]) -> Result<Claim, sqlx::Error> {
+    let is_event = |row: &PgRow| !matches!(row.try_get::<Option<&str>, _>("event_id"), Ok(None));
+    let (events, others) = rows.split_at(rows.partition_point(is_event));
+    let (mut heads, mut end) = (Vec::new(), None);
+    for row in others {
+        let (time, key) = (row.try_get("next_attempt_at")?, row.try_get("position")?);
+        if let Some(aggregate) = row.try_get("aggregate_id")? {
+            let by_sequence = row.try_get::<Option<i64>, _>("sequence")?.is_some();
+            heads.push((
+                (aggregate, row.try_get("destination")?, by_sequence),
+                Head { key, verified_at: time },
+            ));
+        } else {
+            end = Some((time, key));
+        }
+    }
+    Ok(Claim { found: Found { events: read_all(events)?, end }, heads })
+}
+
 /// Decodes rows that have the same columns. Looking them up by name for each row would cost more than decoding them.
-pub(super) fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sqlx::Error> {
+fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Claimed)>, sqlx::Error> {
     let Some(first) = rows.first() else { return Ok(Vec::new()) };
     let at = |name| first.try_column(name).map(Column::ordinal);
     let (event_type, schema_version, aggregate_id) =
@@ -44,10 +71,6 @@ pub(super) fn read_all(rows: &[PgRow]) -> Result<Vec<(Cursor<OffsetDateTime>, Cl
         Ok(((row.try_get(due)?, row.try_get(position)?), event))
     };
     rows.iter().map(read).collect()
-}
-
-pub(super) fn cursor(row: &PgRow) -> Result<Cursor<OffsetDateTime>, sqlx::Error> {
-    Ok((row.try_get("next_attempt_at")?, row.try_get("position")?))
 }
 
 pub(super) fn count(row: &PgRow) -> Result<usize, sqlx::Error> {
