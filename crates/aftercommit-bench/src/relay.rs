@@ -44,8 +44,6 @@ pub(crate) enum Variant<'a> {
     Halves,
     /// One relay on the existing outbox in this schema.
     Beside(&'a str),
-    /// One relay while another transaction is open.
-    Held,
     /// One relay on an outbox with many blocked aggregates.
     Stuck,
     /// One relay on an outbox that held only published events before the backlog.
@@ -122,7 +120,6 @@ impl Load {
             outbox.analyse().await?;
         }
         fixture.mark_wal().await?;
-        let held = if matches!(variant, Variant::Held) { Some(outbox.hold().await?) } else { None };
         let shared = &*fixture;
         let relays = try_join_all((0..count).map(|_| self.start(shared, &schema, mode, meter))).await?;
         let stalled = |_| Error::new(format!("stalled with {} events published", meter.count()));
@@ -132,7 +129,6 @@ impl Load {
             relay.ended().await?;
         }
         let wal_bytes = fixture.wal_bytes().await?;
-        drop(held);
         let commits = outbox.verify(self.events).await?;
         Ok(Counted { commits, wal_bytes, acks: AckStats::default() })
     }

@@ -84,11 +84,11 @@ async fn fill(
     fixture.settle_database().await?;
     outbox.append_sequenced(events, aggregates, fixture).await?;
     outbox.analyse().await?;
-    Ok(Box::pin(outbox.published_sequences()))
+    Ok(Box::pin(outbox.published_sequences(0)))
 }
 
 /// Checks that the broker has the events that are marked as published, in the order of each aggregate.
-async fn verify(fixture: &Fixture, marked: &Sequences) -> Result<()> {
+pub(super) async fn verify(fixture: &Fixture, marked: &Sequences) -> Result<()> {
     let mut positions = Vec::with_capacity(marked.len());
     for id in fixture.published_ids(u32::try_from(marked.len())?).await? {
         let (aggregate, sequence) = marked

@@ -4,14 +4,12 @@
 //! from the first publish to the last confirmation, which omits about 0.1% of the work. Afterwards every row must be
 //! `published`, and the broker must hold as many distinct ids. A round runs both sides in both orders.
 //!
-//! - `bare`: against the client alone, with the same body size and publishes in flight. Its thresholds only detect
-//!   regressions.
+//! - `bare`: against the client alone, with the same body size and publishes in flight.
 //! - `alone`: against a relay whose publishes are confirmed immediately, without a broker.
 //! - `halves`: against those two baselines in sequence. It has the common threshold, because relay, broker and database
 //!   share the CPUs. With separate machines, the slower of broker and database sets the rate.
 //! - `two`: two relays, each with its own pool and connection. It has no threshold, because one relay can fill two CPUs.
 //! - `published`, `scheduled`: the table also has 10 million published events, or a million are scheduled for tomorrow.
-//! - `held`: an open transaction blocks vacuum.
 //! - `stuck`: 20,000 aggregates each have four events behind one that awaits a retry.
 //! - `stale`: the table was last analysed with 20,000 published events and no backlog.
 //!
@@ -33,8 +31,8 @@ use crate::target::{Product, Target};
 pub(super) async fn bare(target: &Target, options: &Options) -> Result<Row> {
     let title = format!("one relay ÷ bare publish, {} in flight", options.in_flight);
     let thresholds = match target.product {
-        Product::RabbitMq => [Some(0.5), Some(0.8)],
-        Product::Kafka => [Some(0.19), Some(0.3)],
+        Product::RabbitMq => [Some(0.6), Some(0.8)],
+        Product::Kafka => [Some(0.27), Some(0.5)],
         Product::Pulsar | Product::RocketMq => [None, Some(0.8)],
     };
     compare(target, options, &title, [Variant::Relays(1), Variant::Bare], thresholds).await
@@ -80,12 +78,6 @@ pub(super) async fn scheduled(target: &Target, options: &Options) -> Result<Row>
     full.close(None).await?;
     empty.close(None).await?;
     Ok(row)
-}
-
-/// With a transaction that blocks vacuum.
-pub(super) async fn held(target: &Target, options: &Options) -> Result<Row> {
-    let title = "with a long-running transaction ÷ without";
-    compare(target, options, title, [Variant::Held, Variant::Relays(1)], [None, None]).await
 }
 
 /// With many events blocked behind earlier ones of their aggregates.

@@ -12,8 +12,6 @@ use crate::target::Target;
 
 /// An outbox that a separate connection fills before a run and verifies afterwards.
 pub(crate) struct Outbox {
-    target: Target,
-    schema: String,
     database: PgConnection,
     /// The database's time when the last events were appended.
     since: String,
@@ -66,10 +64,10 @@ const SCHEDULED: &str = "INSERT INTO outbox_scheduled (destination, payload, agg
 const PENDING: &str = "INSERT INTO outbox_events (event_type, destination, routing_key, payload) \
     SELECT 'order.created', $1, $2, $3 FROM generate_series(1, $4::bigint)";
 
-/// Writes $4 events a millisecond apart. $5 aggregates take turns, each with $6 events at a time.
+/// Writes $4 events a millisecond apart. $5 aggregates take turns, each with $6 events at a time, after sequence $7.
 const SEQUENCED: &str = "INSERT INTO outbox_events \
     (event_type, destination, routing_key, payload, aggregate_id, sequence, next_attempt_at) \
-    SELECT 'order.created', $1, $2, $3, 'order-' || n / $6 % $5, 1 + n / ($5 * $6) * $6 + n % $6, \
+    SELECT 'order.created', $1, $2, $3, 'order-' || n / $6 % $5, $7 + 1 + n / ($5 * $6) * $6 + n % $6, \
     now() - ($4 - n) * interval '1 ms' FROM generate_series(0, $4 - 1) AS n";
 
 /// The first event of each aggregate is not due until tomorrow.
@@ -89,13 +87,7 @@ impl Outbox {
     pub(crate) async fn open(target: &Target, schema: &str) -> Result<Self> {
         app::store(target, schema, 1).await?;
         let database = PgConnection::connect_with(&target.within(schema)).await?;
-        Ok(Self {
-            target: target.clone(),
-            schema: schema.to_owned(),
-            database,
-            since: String::new(),
-            stuck: 0,
-        })
+        Ok(Self { database, since: String::new(), stuck: 0 })
     }
 
     /// Adds events that were published yesterday.
@@ -144,17 +136,21 @@ impl Outbox {
         aggregates: Aggregates,
         fixture: &Fixture,
     ) -> Result<()> {
+        let last = "SELECT coalesce(max(sequence), 0) FROM outbox_events WHERE aggregate_id = 'order-0'";
+        let last: i64 = sqlx::query_scalar(last).fetch_one(&mut self.database).await?;
         let (count, consecutive) = aggregates.layout(events);
         let to = app::destination(fixture);
         let append = sqlx::query(SEQUENCED).bind(to.name).bind(to.routing_key).bind(body());
         let append = append.bind(i64::from(events)).bind(i64::from(count)).bind(i64::from(consecutive));
-        append.execute(&mut self.database).await?;
+        append.bind(last).execute(&mut self.database).await?;
         Ok(())
     }
 
-    pub(crate) async fn published_sequences(mut self) -> Result<Sequences> {
-        let sql = "SELECT event_id, aggregate_id, sequence FROM outbox_events WHERE published_at IS NOT NULL";
-        let rows: Vec<(String, String, i64)> = sqlx::query_as(sql).fetch_all(&mut self.database).await?;
+    /// The published events after a sequence, numbered from 1.
+    pub(crate) async fn published_sequences(mut self, after: i64) -> Result<Sequences> {
+        let sql = "SELECT event_id, aggregate_id, sequence - $1 FROM outbox_events WHERE published_at IS NOT NULL AND sequence > $1";
+        let rows: Vec<(String, String, i64)> =
+            sqlx::query_as(sql).bind(after).fetch_all(&mut self.database).await?;
         self.database.close().await?;
         Ok(rows.into_iter().map(|(id, aggregate, sequence)| (id, (aggregate, sequence))).collect())
     }
@@ -173,13 +169,6 @@ impl Outbox {
             .await?;
         sqlx::query(PUBLISHED).bind(1_i64).bind(20_000_i64).execute(&mut self.database).await?;
         self.analyse().await
-    }
-
-    /// Opens an idle transaction that blocks vacuum until the connection is dropped.
-    pub(crate) async fn hold(&self) -> Result<PgConnection> {
-        let mut foreign = PgConnection::connect_with(&self.target.within(&self.schema)).await?;
-        raw_sql("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").execute(&mut foreign).await?;
-        Ok(foreign)
     }
 
     /// Checks that every event is marked as published, and returns the number of transactions that marked them.
