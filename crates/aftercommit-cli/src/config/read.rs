@@ -23,8 +23,8 @@ use crate::mapping::{Decoder, Id, Mapping};
 const MAX_LANES: i32 = 64;
 const MAX_BATCH: i32 = 1000;
 
-/// Larger batches need more memory, and are no faster with a nearby database.
-const DEFAULT_MIRROR_BATCH: usize = 250;
+/// A transaction's fixed cost equals that of about 100 events. Larger batches need more memory.
+const DEFAULT_MIRROR_BATCH: usize = 500;
 
 /// Each lane may hold a batch of decompressed bodies.
 const DEFAULT_MAX_DECOMPRESSED_SIZE: usize = 16 << 20;

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 /// The values of the primary key.
 pub(super) type Key = Vec<String>;
@@ -19,7 +20,7 @@ pub(super) struct Change {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Row {
     /// By column. Other columns keep their values.
-    pub(super) cells: BTreeMap<String, Cell>,
+    pub(super) cells: BTreeMap<SmolStr, Cell>,
     /// The record of the key change that has the values of the unchanged cells.
     pub(super) key_change: Option<String>,
 }
@@ -35,7 +36,7 @@ pub(super) enum Cell {
 
 impl Row {
     /// The columns whose values are unknown, without which the row cannot be inserted.
-    pub(super) fn unchanged(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn unchanged(&self) -> impl Iterator<Item = &SmolStr> {
         self.cells.iter().filter(|(_, cell)| **cell == Cell::Unchanged).map(|(name, _)| name)
     }
 

@@ -38,7 +38,7 @@ pub(crate) fn decode(
     // A scalar key has the type of the field that its column holds.
     let name = match field.name.as_str() {
         "" => mirror.rename.iter().find(|(_, to)| **to == column.name).map_or(&column.name, |(from, _)| from),
-        _ => &field.name,
+        name => name,
     };
     let context = Context { field, name, stated: mirror.types.get(name).copied(), column, database };
     let datum = context.value(&field.json, field.schema.as_deref(), 0)?;

@@ -10,6 +10,7 @@ use aftercommit::Message;
 use aftercommit::core::HeaderValue;
 use aftercommit::core::dead_letter::readable;
 use serde_json::Value;
+use smol_str::SmolStr;
 
 use crate::json::Document;
 use crate::json::object::{self, Object};
@@ -61,9 +62,9 @@ pub(crate) struct Event {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
-    pub(crate) name: String,
+    pub(crate) name: SmolStr,
     /// Valid JSON, as the producer wrote it.
-    pub(super) json: String,
+    pub(super) json: SmolStr,
     pub(super) schema: Option<Arc<Schema>>,
     /// Whether the connector is MySQL's or MariaDB's; `None` if the event does not name it.
     pub(super) is_from_mysql: Option<bool>,
@@ -206,7 +207,7 @@ impl Parser {
                 }
             },
         };
-        Ok((vec![Field { name: String::new(), json, schema, is_from_mysql: None }], None))
+        Ok((vec![Field { name: SmolStr::default(), json: json.into(), schema, is_from_mysql: None }], None))
     }
 
     fn other_key(&self, message: &Message, key: &[Field]) -> Option<Vec<Field>> {
@@ -334,8 +335,8 @@ fn operation(code: &str) -> Result<Operation, String> {
 fn fields(row: Object<'_>, schema: Option<&Schema>) -> Vec<Field> {
     let field = |(name, json): (Cow<'_, str>, &str)| Field {
         schema: schema.and_then(|schema| schema.fields.get(&*name)).cloned(),
-        name: name.into_owned(),
-        json: json.to_owned(),
+        name: SmolStr::new(name),
+        json: json.into(),
         is_from_mysql: None,
     };
     row.members.into_iter().map(field).collect()

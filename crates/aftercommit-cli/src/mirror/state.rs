@@ -6,6 +6,7 @@ use aftercommit::sql::sqlx;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use smol_str::SmolStr;
 
 use super::change::{Change, Key, Row};
 use super::event::Event;
@@ -91,7 +92,7 @@ pub(super) struct KeyChange {
     /// From the delete.
     pub(super) old_row: Option<Row>,
     /// From the insert: the columns that it lacks.
-    pub(super) needed: Option<Vec<String>>,
+    pub(super) needed: Option<Vec<SmolStr>>,
 }
 
 /// The records that one transaction has locked.

@@ -2,6 +2,7 @@
 
 use aftercommit::core::dead_letter::readable;
 use aftercommit_diagnostics::describe;
+use smol_str::SmolStr;
 
 use super::change::{Cell, Change, Row};
 use super::error::MirrorError;
@@ -63,7 +64,8 @@ async fn run<S: Target>(
         S::delete(db, table, &keys).await?;
     }
     for (example, rows) in group(table, changes)? {
-        let omitted = table.columns.iter().find(|it| it.is_required && !example.cells.contains_key(&it.name));
+        let omitted =
+            table.columns.iter().find(|it| it.is_required && !example.cells.contains_key(&*it.name));
         let if_missing = match (example.unchanged().next(), omitted) {
             (None, None) => {
                 S::upsert(db, table, &rows).await?;
@@ -102,7 +104,7 @@ fn group<'a>(table: &'a Table, changes: &[&'a Change]) -> Result<Vec<(&'a Row, R
             Cell::Unchanged => None,
         })
     };
-    let column = |(name, _): (&String, _)| {
+    let column = |(name, _): (&SmolStr, _)| {
         table.column(name).ok_or_else(|| {
             MirrorError::Mismatch(format!(
                 "the column {name} is gone; name it in the config file's `exclude` or `rename`"

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use aftercommit::core::dead_letter::readable;
+use smol_str::SmolStr;
 
 use super::Mirror;
 use super::change::{Cell, Change, Key, Row};
@@ -97,7 +98,7 @@ impl<'a> Translator<'a> {
             datum.map_or(Ok(Cell::Unchanged), |datum| encode(datum, column, database).map(Cell::Value))
         });
         cell.map_err(|cause| {
-            let name = if field.name.is_empty() { &column.name } else { &field.name };
+            let name = if field.name.is_empty() { &column.name } else { field.name.as_str() };
             MirrorError::Mismatch(format!(
                 "the field {name} does not fit {}.{} ({}): {cause}",
                 self.table.quoted, column.quoted, column.data_type
@@ -113,7 +114,7 @@ impl<'a> Translator<'a> {
                 None => unknown.push((name, field)),
                 Some(column) if column.is_generated => {}
                 Some(column) => {
-                    if cells.insert(column.name.clone(), self.cell(field, column)?).is_some() {
+                    if cells.insert(SmolStr::new(&column.name), self.cell(field, column)?).is_some() {
                         return Err(MirrorError::Mismatch(format!(
                             "two fields belong to {}.{}; in the config file, rename or exclude one of them",
                             self.table.quoted, column.quoted
@@ -133,14 +134,14 @@ impl<'a> Translator<'a> {
         };
         let key = key.ok_or_else(|| self.no_key("it may not be a change of this table"))?;
         let values = key.iter().map(|value| Cell::Value(Some(value.clone())));
-        cells.extend(self.table.key().map(|column| column.name.clone()).zip(values));
+        cells.extend(self.table.key().map(|column| SmolStr::new(&column.name)).zip(values));
         Ok((key, Row { cells, key_change: None }))
     }
 
     fn require_columns(
         self,
         unknown: &[(&str, &Field)],
-        cells: &BTreeMap<String, Cell>,
+        cells: &BTreeMap<SmolStr, Cell>,
     ) -> Result<(), MirrorError> {
         let Some((first, _)) = unknown.first() else { return Ok(()) };
         let Table { quoted: table, database, columns, .. } = self.table;
@@ -150,7 +151,7 @@ impl<'a> Translator<'a> {
         };
         // Adding a column that the original has renamed would leave its earlier values behind.
         let unused =
-            Vec::from_iter(columns.iter().filter(|it| !it.is_generated && !cells.contains_key(&it.name)));
+            Vec::from_iter(columns.iter().filter(|it| !it.is_generated && !cells.contains_key(&*it.name)));
         let rename = unused.first().map(|column| {
             let old = if unused.len() == 1 { &column.quoted } else { "…" };
             format!(

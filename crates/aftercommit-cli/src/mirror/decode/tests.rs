@@ -19,7 +19,7 @@ fn schema(name: &str) -> Value {
 
 fn field(schema_name: &str, json: &str) -> Field {
     let schema = Schemas::default().get(&schema(schema_name).to_string()).filter(|_| !schema_name.is_empty());
-    Field { name: "x".to_owned(), json: json.to_owned(), schema, is_from_mysql: None }
+    Field { name: "x".into(), json: json.into(), schema, is_from_mysql: None }
 }
 
 fn check_with(database: DatabaseKind, placeholder: &str, table: &str) {

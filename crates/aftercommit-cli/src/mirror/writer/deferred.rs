@@ -71,7 +71,7 @@ impl<S: MirrorStore> Writer<'_, S> {
         let current = |name: &str| {
             let name =
                 if self.table.column(name).is_some() { name } else { self.mirror.column_name(name)? };
-            Some(self.table.column(name).map_or(name, |column| &column.name).to_owned())
+            Some(self.table.column(name).map_or(name, |column| &column.name).into())
         };
         let cells = row.cells.into_iter().filter_map(|(name, cell)| Some((current(&name)?, cell)));
         Row { cells: cells.collect(), ..row }

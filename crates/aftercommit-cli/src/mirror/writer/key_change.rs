@@ -57,7 +57,7 @@ impl<S: MirrorStore> Writer<'_, S> {
         let row = S::read(self.db, &self.table, &change.key).await?.map(|values| {
             let columns = self.table.columns.iter().zip(values).filter(|(column, _)| !column.is_generated);
             Row {
-                cells: columns.map(|(it, value)| (it.name.clone(), Cell::Value(value))).collect(),
+                cells: columns.map(|(it, value)| (it.name.as_str().into(), Cell::Value(value))).collect(),
                 key_change: None,
             }
         });
