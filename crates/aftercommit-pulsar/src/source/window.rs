@@ -10,10 +10,10 @@ const MIN_BYTES: usize = 16 << 20;
 const GROW_AFTER: usize = 1000;
 
 /// The permits of a partition with small messages. At least this many arrive during a flush even if the buffer is full, so the
-/// number is small, but large enough to cover a round trip.
+/// number is small, but large enough to cover a round trip. A prefetch above 200 may be for batches, which half of it leaves partly empty.
 pub(super) fn max_permits(prefetch: usize, partitions: u32) -> u32 {
     let share = u32::try_from(prefetch).unwrap_or(u32::MAX) / partitions.max(1);
-    share.min(100).max(share / 2).max(1)
+    share.saturating_sub(100).clamp(100, 500).min(share).max(share / 2).max(1)
 }
 
 /// Follows the message sizes of one session.
@@ -78,6 +78,12 @@ mod tests {
             window.record(size);
             Some((count, window.resize()?))
         })
+    }
+
+    #[test]
+    fn permits_follow_a_partitions_share_of_the_prefetch() {
+        let permits = [1, 50, 200, 400, 600, 2000].map(|share| max_permits(share * 3, 3));
+        assert_eq!(permits, [1, 50, 100, 300, 500, 1000]);
     }
 
     #[test]
