@@ -39,8 +39,8 @@ pub(super) struct SqlHandler<S: Dialect> {
     pub(super) mapping: Arc<Mapping>,
     /// Each statement of each route. It is replaced when its tables change.
     prepared: Vec<Vec<RwLock<Arc<Prepared>>>>,
-    setup: S::Setup,
-    store: S,
+    pub(super) setup: S::Setup,
+    pub(super) store: S,
 }
 
 /// Chooses how a database runs the handler: by default, one message at a time.

@@ -1,32 +1,33 @@
 //! Runs statements on MySQL and MariaDB, whose connections are in strict mode.
 
+mod argument;
+mod batch;
 mod decimal;
 mod placeholders;
 mod reset;
+mod script;
 mod targets;
 mod times;
 mod upsert;
-
-use std::sync::Arc;
 
 use aftercommit::core::StoreError;
 use aftercommit::inbox::InboxStore as _;
 use aftercommit::sql::MySqlInbox;
 use aftercommit::sql::sqlx::mysql::{
-    MySqlConnection, MySqlDatabaseError, MySqlQueryResult, MySqlStatement, MySqlTypeInfo,
+    MySqlConnection, MySqlDatabaseError, MySqlQueryResult, MySqlRow, MySqlStatement,
 };
 use aftercommit::sql::sqlx::{
-    self, AssertSqlSafe, Connection as _, Either, Executor as _, Row as _, SqlSafeStr as _, SqlStr,
-    Statement as _,
+    self, AssertSqlSafe, Column as _, Connection as _, Either, Executor as _, Row as _, SqlSafeStr as _,
+    Statement as _, TypeInfo as _,
 };
 use async_trait::async_trait;
 use futures_util::TryStreamExt as _;
 
-use self::decimal::{Decimal, Decimals};
+use self::argument::{Argument, Types};
+use self::decimal::Decimals;
 use self::placeholders::Slot;
 use self::times::{Local, Zone};
 use super::dialect::{Cause, Dialect, Prepared};
-use super::handler::BuildConsumer;
 use super::insert::Insert;
 use crate::config::parameter::{Kind, Parameter};
 use crate::config::statement::Statement;
@@ -57,7 +58,7 @@ const REQUIRED: &str = "SELECT CAST(column_name AS char) FROM information_schema
 #[derive(Default)]
 pub(super) struct Plan {
     slots: Vec<Slot>,
-    decimal: Option<MySqlTypeInfo>,
+    types: Types,
     decimals: Decimals,
     /// Whether it may select rows by a message's text, which the server converts leniently.
     compares_text: bool,
@@ -67,13 +68,17 @@ pub(super) struct Plan {
     has_variables: bool,
     /// See [`Zone::needs_instants`].
     needs_instants: bool,
+    /// Whether it has one result and needs no earlier response, so that it can run in a [`script`].
+    fits_script: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Setup {
     zone: Zone,
     /// Runs before each message.
-    reset: Option<SqlStr>,
+    reset: Vec<String>,
+    /// The server's `max_allowed_packet`.
+    max_packet: usize,
 }
 
 #[derive(Default)]
@@ -83,8 +88,6 @@ pub(super) struct Context {
     /// What `ROW_COUNT()` returns.
     row_count: i64,
 }
-
-impl BuildConsumer for MySqlInbox {}
 
 #[async_trait]
 impl Dialect for MySqlInbox {
@@ -107,11 +110,11 @@ impl Dialect for MySqlInbox {
         }
         bodies.extend(statements.iter().map(sql_of));
         let mut db = self.pool().acquire().await?;
-        let time_zone: String =
-            sqlx::query_scalar("SELECT CAST(@@time_zone AS char)").fetch_one(&mut *db).await?;
-        let reset = reset::statements(&bodies, &time_zone)
-            .map(|sql| AssertSqlSafe(Arc::<str>::from(sql)).into_sql_str());
-        Ok(Setup { zone: Zone::read(&mut db).await?, reset })
+        let settings =
+            sqlx::query_as("SELECT CAST(@@time_zone AS char), CAST(@@max_allowed_packet AS unsigned)");
+        let (time_zone, max_packet): (String, u32) = settings.fetch_one(&mut *db).await?;
+        let reset = reset::statements(&bodies, &time_zone);
+        Ok(Setup { zone: Zone::read(&mut db).await?, reset, max_packet: max_packet as usize })
     }
 
     async fn prepare(
@@ -133,13 +136,19 @@ impl Dialect for MySqlInbox {
             Some(table) => upsert::repaired(&mut db, &sql, *table).await?,
             None => None,
         };
+        let has_variables = !reset::user_variables(&sql).is_empty();
+        let needs_response = slots.contains(&Slot::RowCount) || zone.needs_server(parameters);
         let mysql = Plan {
+            fits_script: !(statement.is_call()
+                || has_variables
+                || needs_response
+                || starts_with_large_column(&described)),
             decimals: placeholders::decimals(repaired.as_ref().unwrap_or(&sql), &slots),
             slots,
-            decimal: decimal::type_info(&mut db).await?,
+            types: Types::read(&mut db).await?,
             compares_text: statement.parameters.iter().any(is_text) && tokens.iter().any(is_condition),
             returns_rows: !described.columns().is_empty() && !selects_into,
-            has_variables: !reset::user_variables(&sql).is_empty(),
+            has_variables,
             needs_instants: zone.needs_instants(&mut db, statement, &tables).await?,
         };
         Ok(Prepared { mysql, ..Prepared::new(repaired.unwrap_or(sql), statement.parameters.clone()) })
@@ -151,8 +160,8 @@ impl Dialect for MySqlInbox {
         parameters: &[Parameter],
         values: &[Value],
     ) -> Result<Context, sqlx::Error> {
-        if let Some(reset) = &setup.reset {
-            db.execute(reset.clone()).await?;
+        if !setup.reset.is_empty() {
+            db.execute(AssertSqlSafe(setup.reset.join("; "))).await?;
         }
         Ok(Context { times: setup.zone.localize(db, parameters, values).await?, row_count: 0 })
     }
@@ -166,21 +175,8 @@ impl Dialect for MySqlInbox {
         let plan = &prepared.mysql;
         let sql = plan.decimals.render(&prepared.sql, &values);
         let mut query = sqlx::query(sql).persistent(!plan.has_variables);
-        let mut values = values.into_iter().zip(&prepared.parameters);
-        for slot in &plan.slots {
-            let Some((value, index)) = (*slot != Slot::RowCount).then(|| values.next()).flatten() else {
-                query = query.bind(context.row_count);
-                continue;
-            };
-            let decimal = plan.decimal.as_ref().filter(|_| *slot == Slot::Decimal);
-            query = match (value, context.times.get(*index).and_then(Option::as_ref), decimal) {
-                (_, Some(time), _) => query.bind(time.text(value, plan.needs_instants)?),
-                (Value::Text(Some(digits)), _, Some(decimal)) => query.bind(Decimal { digits, decimal }),
-                (Value::Text(text), ..) => query.bind(text),
-                (Value::Integer(integer), ..) => query.bind(integer),
-                (Value::Boolean(boolean), ..) => query.bind(boolean),
-                (Value::Bytes(bytes), ..) => query.bind(bytes),
-            };
+        for argument in Argument::all(prepared, &values, context)? {
+            query = query.bind(argument);
         }
         // A statement that returns rows reports none as affected.
         let count = |(rows, _), step: Either<MySqlQueryResult, _>| {
@@ -255,13 +251,22 @@ async fn render(
 /// The driver does not report whether there are warnings, so this costs a round trip.
 async fn refuse_truncation(db: &mut MySqlConnection) -> Result<(), sqlx::Error> {
     for row in db.fetch_all("SHOW WARNINGS").await? {
-        if row.try_get_unchecked::<&str, _>(0)? == "Warning"
-            && row.try_get_unchecked::<u32, _>(1)? == TRUNCATED
-        {
+        if is_truncation(&row)? {
             return Err(sqlx::Error::InvalidArgument(String::from_utf8_lossy(row.try_get(2)?).into_owned()));
         }
     }
     Ok(())
+}
+
+fn is_truncation(warning: &MySqlRow) -> Result<bool, sqlx::Error> {
+    Ok(warning.try_get_unchecked::<&str, _>(0)? == "Warning"
+        && warning.try_get_unchecked::<u32, _>(1)? == TRUNCATED)
+}
+
+/// In the text protocol, sqlx takes a row whose first value has 16 MiB for the end of the result.
+fn starts_with_large_column(statement: &MySqlStatement) -> bool {
+    let name = statement.columns().first().map_or("", |column| column.type_info().name());
+    ["TEXT", "BLOB", "JSON", "GEOMETRY"].iter().any(|large| name.ends_with(large))
 }
 
 /// Prepares a statement on the server, whatever the driver has cached.

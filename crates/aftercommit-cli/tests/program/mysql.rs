@@ -1,5 +1,6 @@
 //! The commands on MySQL and MariaDB, with the bodies of the other databases' tests where those apply.
 
+mod batches;
 mod client;
 mod differential;
 mod guards;

@@ -1,45 +1,12 @@
-//! Sends a decimal as the protocol's DECIMAL. The server would compute with text as a float.
+//! Writes the placeholders of decimals so that they keep their digits.
 
-use aftercommit::sql::sqlx::encode::IsNull;
-use aftercommit::sql::sqlx::error::BoxDynError;
-use aftercommit::sql::sqlx::mysql::{MySql, MySqlConnection, MySqlTypeInfo};
-use aftercommit::sql::sqlx::{
-    self, AssertSqlSafe, Column as _, Encode, Executor as _, SqlSafeStr as _, SqlStr, Statement as _, Type,
-};
+use aftercommit::sql::sqlx::{AssertSqlSafe, SqlSafeStr as _, SqlStr};
 
 use crate::mapping::Value;
 
 /// The limits of DECIMAL.
 const MAX_DIGITS: i64 = 65;
 const MAX_SCALE: i64 = 30;
-
-/// sqlx constructs this type only for the decimal crates, so it is taken from a result column.
-pub(super) async fn type_info(db: &mut MySqlConnection) -> Result<Option<MySqlTypeInfo>, sqlx::Error> {
-    let described = db.prepare(SqlStr::from_static("SELECT 0.5")).await?;
-    Ok(described.columns().first().map(|column| column.type_info().clone()))
-}
-
-pub(super) struct Decimal<'a> {
-    pub(super) digits: &'a str,
-    pub(super) decimal: &'a MySqlTypeInfo,
-}
-
-impl Type<MySql> for Decimal<'_> {
-    fn type_info() -> MySqlTypeInfo {
-        <str as Type<MySql>>::type_info()
-    }
-}
-
-impl Encode<'_, MySql> for Decimal<'_> {
-    fn encode_by_ref(&self, buffer: &mut Vec<u8>) -> Result<IsNull, BoxDynError> {
-        <&str as Encode<MySql>>::encode(self.digits, buffer)
-    }
-
-    /// The server would silently clamp a longer number. As text, it fits its column or is refused.
-    fn produces(&self) -> Option<MySqlTypeInfo> {
-        fits(self.digits).then(|| self.decimal.clone())
-    }
-}
 
 /// The placeholders of a statement that need an expression to act like a literal on MySQL.
 #[derive(Default)]
@@ -77,7 +44,7 @@ impl Decimals {
     }
 }
 
-fn fits(number: &str) -> bool {
+pub(super) fn fits(number: &str) -> bool {
     scale(number).is_some()
 }
 

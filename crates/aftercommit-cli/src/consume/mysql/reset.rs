@@ -24,7 +24,7 @@ const SETTINGS: [&str; 8] = [
 const MAX_NAME: usize = 64;
 
 /// The statements that clear the state which this SQL uses. `time_zone` is the session's.
-pub(super) fn statements(code: &[String], time_zone: &str) -> Option<String> {
+pub(super) fn statements(code: &[String], time_zone: &str) -> Vec<String> {
     let uses = |name: &str| code.iter().any(|sql| mentions(sql, name));
     let variables = BTreeSet::from_iter(code.iter().flat_map(|sql| user_variables(sql)));
     let mut assignments = Vec::from_iter(variables.iter().map(|name| format!("@`{name}` = NULL")));
@@ -36,7 +36,7 @@ pub(super) fn statements(code: &[String], time_zone: &str) -> Option<String> {
     statements.extend(uses("LAST_INSERT_ID").then(|| "DO LAST_INSERT_ID(0)".to_owned()));
     let tables = BTreeSet::from_iter(code.iter().flat_map(|sql| temporary_tables(sql)));
     statements.extend(tables.iter().map(|table| format!("DROP TEMPORARY TABLE IF EXISTS {table}")));
-    (!statements.is_empty()).then(|| statements.join("; "))
+    statements
 }
 
 /// The names in lower case, without those of the store. Like [`mentions`], it searches strings too.
@@ -96,7 +96,11 @@ mod tests {
                 ),
             ),
         ] {
-            assert_eq!(statements(&[sql.to_owned()], "+00:00").as_deref(), expected, "{sql}");
+            assert_eq!(
+                statements(&[sql.to_owned()], "+00:00").join("; "),
+                expected.unwrap_or_default(),
+                "{sql}"
+            );
         }
     }
 }

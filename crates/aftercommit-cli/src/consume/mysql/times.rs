@@ -59,6 +59,12 @@ impl Zone {
         matches!(self, Self::Fixed(offset) if offset.is_utc())
     }
 
+    /// Whether [`Self::localize`] asks the server.
+    pub(super) fn needs_server(self, parameters: &[Parameter]) -> bool {
+        matches!(self, Self::Named { .. })
+            && parameters.iter().any(|it| is_time(it) && it.is_utc != Some(true))
+    }
+
     /// Returns an entry for each parameter; `None` if its value is bound as it is.
     pub(super) async fn localize(
         self,

@@ -146,10 +146,9 @@ impl Trial {
         fs::write(job.home.path("c.toml"), format!("{common}\n{config}")).unwrap();
     }
 
-    /// Sends a few messages to a route for each template.
+    /// Sends a few messages to a route for each template, one at a time and then in batches.
     fn compare_templates(&mut self, job: &Job, templates: &[String], columns: &[String]) {
-        let (mut config, mut cases) =
-            (format!("type = '/type'\nmax_batch = {}\n", self.random.of(&[1, 100])), Vec::new());
+        let (mut config, mut cases) = ("type = '/type'\n".to_owned(), Vec::new());
         for (route, template) in templates.iter().enumerate() {
             let kinds = Vec::from_iter(
                 random::KINDS.into_iter().filter(|it| template.contains(&format!("{{{it}}}"))),
@@ -178,8 +177,18 @@ impl Trial {
                 cases.push(Case { body, literal, may_fail });
             }
         }
-        self.configure(job, &config);
-        self.compare(job, &cases, columns, consume_all);
+        let [single, batched] = [1, 100].map(|size| {
+            job.rows("DELETE FROM bound; DELETE FROM literal; DELETE FROM inbox_messages; DELETE FROM inbox_failures");
+            self.configure(job, &format!("max_batch = {size}\n{config}"));
+            self.compare(job, &cases, columns, consume_all);
+            causes(job)
+        });
+        // The rows of both equal the client's, so only the failures could differ.
+        for (id, case) in cases.iter().enumerate() {
+            let [batched, single] =
+                [&batched, &single].map(|it| it.get(&id).map(|it| without_collations(it)));
+            assert_eq!(batched, single, "seed {}: {}", random::seed(), case.literal);
+        }
     }
 
     /// A case's id is its index.
@@ -237,6 +246,15 @@ fn by_id(rows: &[String]) -> BTreeMap<usize, String> {
 /// Returns the cause of each dead letter.
 fn consume_all(job: &Job, lines: Vec<String>) -> BTreeMap<usize, String> {
     consume(job, lines);
+    causes(job)
+}
+
+/// The collation that MariaDB names for a literal depends on whether the connection has run the statement before.
+fn without_collations(cause: &str) -> String {
+    Vec::from_iter(cause.split(' ').filter(|word| !word.contains(",COERCIBLE)"))).join(" ")
+}
+
+fn causes(job: &Job) -> BTreeMap<usize, String> {
     by_id(&job.rows("SELECT concat(message_id, '|', last_error) FROM inbox_failures"))
 }
 
