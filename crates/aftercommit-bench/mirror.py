@@ -29,8 +29,12 @@ from confluent_kafka.cimpl import NewTopic
 Database: TypeAlias = psycopg.Connection[tuple[Any, ...]]
 
 EXAMPLE = Path(__file__).parents[2] / "examples/mirror"
-MIN_RATE_RATIO = 1.0
-MAX_MEMORY_RATIO = 0.1
+# For each figure of a run: its cell and unit in the data file, and the threshold and goal of its ratio.
+CELLS = {
+    "rate": ("mirror", "1/s", 2, 5),
+    "cpu": ("mirror-cpu", "s", 0.25, 0.1),
+    "memory": ("mirror-memory", "MiB", 0.1, 0.05),
+}
 TIMEOUT_SECONDS = 900
 # The last events insert this many rows with negative ids, so that every partition ends with one.
 LAST_ROWS = 100
@@ -240,21 +244,36 @@ def summary(runs: list[Run], figure: str) -> str:
     return f"{median(values):.{digits}f} ({min(values):.{digits}f}-{max(values):.{digits}f})"
 
 
+def faster_sink(runs: dict[str, list[Run]]) -> str:
+    return max((name for name in runs if name != "mirror"), key=lambda name: median(run.rate for run in runs[name]))
+
+
+def write(runs: dict[str, list[Run]], events: int, recorder: Path, page: str) -> None:
+    sink = faster_sink(runs)
+    rows = []
+    for figure, (cell, unit, required, goal) in CELLS.items():
+        title = f"{figure} of a mirror ÷ {sink}, {events} events"
+        pairs = [[getattr(run, figure) for run in pair] for pair in zip(runs["mirror"], runs[sink], strict=True)]
+        rows.append({"cell": cell, "title": title, "unit": unit, "pairs": pairs, "required": required, "goal": goal})
+    subprocess.run([str(recorder), "record-mirror", page], input=json.dumps(rows), text=True, check=True)
+
+
 def report(runs: dict[str, list[Run]]) -> bool:
     """Print the medians and ranges, and return whether the thresholds are met."""
-    sinks = [side for name, side in runs.items() if name != "mirror"]
-    faster = max(sinks, key=lambda side: median(run.rate for run in side))
     ratios = [
         Run(**{figure: getattr(mirror, figure) / getattr(sink, figure) for figure in UNITS})
-        for mirror, sink in zip(runs["mirror"], faster, strict=True)
+        for mirror, sink in zip(runs["mirror"], runs[faster_sink(runs)], strict=True)
     ]
     print(f"\n{'median (range)':24}", *(f"{unit:>22}" for unit in UNITS.values()))
     for name, side in (runs | {"mirror / faster sink": ratios}).items():
         print(f"{name:24}", *(f"{summary(side, figure):>22}" for figure in UNITS))
-    rate, memory = median(run.rate for run in ratios), median(run.memory for run in ratios)
-    passed = rate >= MIN_RATE_RATIO and memory <= MAX_MEMORY_RATIO
     print("Every copy equalled the original.")
-    print(f"{'PASS' if passed else 'FAIL'}: the thresholds are rate >= {MIN_RATE_RATIO}, memory <= {MAX_MEMORY_RATIO}")
+    passed = True
+    for figure, (_, _, required, goal) in CELLS.items():
+        ratio = median(getattr(run, figure) for run in ratios)
+        sign, is_met = (">=", ratio >= required) if figure == "rate" else ("<=", ratio <= required)
+        print(f"{'PASS' if is_met else 'FAIL'}: {figure} {ratio:.3f}, required {sign} {required}, goal {sign} {goal}")
+        passed &= is_met
     return passed
 
 
@@ -264,9 +283,13 @@ def main() -> None:
     parser.add_argument("--partitions", type=int, default=4, help="default: %(default)s")
     parser.add_argument("--rounds", type=int, default=5, help="default: %(default)s")
     parser.add_argument("--program", metavar="FILE", help="the aftercommit program; default: a new release build")
+    parser.add_argument("--write", metavar="FILE", help="merge the results into this Markdown file and its data file")
     options = parser.parse_args()
     if options.events < 5000 or options.partitions < 1 or options.rounds < 1:
         parser.error("a measurement needs at least 5000 events, one partition and one round")
+    recorder = Path(options.program).with_name("aftercommit-bench")
+    if options.write and not recorder.exists():
+        parser.error(f"--write needs {recorder}; omit --program to build it")
 
     with captured_topic(options.events, options.partitions) as topic:
         print(f"warm-up of the JDBC sink: {run_sink(topic, 1).rate:.0f} events/s", flush=True)
@@ -278,7 +301,10 @@ def main() -> None:
             for name in sides if number % 2 else reversed(sides):
                 runs[name].append(sides[name]())
                 print(f"round {number}: {name}: {runs[name][-1].rate:.0f} events/s", flush=True)
-    sys.exit(0 if report(runs) else 1)
+    passed = report(runs)
+    if options.write:
+        write(runs, options.events, recorder, options.write)
+    sys.exit(0 if passed else 1)
 
 
 if __name__ == "__main__":

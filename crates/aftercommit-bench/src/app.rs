@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aftercommit::{Service, ServiceError};
 use aftercommit_core::{Broker, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, InboxStore, Running, batch_fn, handler_fn, typed};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
@@ -10,8 +11,10 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use sqlx::mysql::MySqlConnection;
 use sqlx::postgres::{PgConnection, PgPoolOptions};
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::meter::Meter;
 use crate::metered::{Metered, Mode};
@@ -23,8 +26,13 @@ pub(crate) const DEFAULT_POOL_LANES: usize = 8;
 
 /// A running consumer and the name of its dead-letter queue.
 pub(crate) struct RunningConsumer {
-    running: Running,
+    running: Runner,
     dead_letters: String,
+}
+
+enum Runner {
+    Consumer(Running),
+    Service(DropGuard, JoinHandle<Result<(), ServiceError>>),
 }
 
 /// The handler of a consumer, and how the consumer is sized.
@@ -36,6 +44,8 @@ pub(crate) enum Workload {
     Defaults,
     /// A batch handler with one insert per batch.
     InsertBatch,
+    /// One insert per message, in a [`Service`] with its defaults.
+    Service,
 }
 
 /// On MySQL, the workload is always [`Workload::Insert`].
@@ -55,12 +65,34 @@ pub(crate) async fn start(
     let sized = |consumer: Consumer<PgInbox>| consumer.lanes(shape.connections).max_batch(shape.batch);
     let consumer = match workload {
         Workload::Insert => sized(inserting(store)),
+        Workload::Service => return start_service(fixture, store, shape, meter).await,
         Workload::Defaults => inserting(store),
         Workload::InsertBatch => {
             sized(Consumer::batch(store, batch_fn(|db, messages| Box::pin(apply_all(db, messages)))))
         }
     };
     start_metered(fixture, consumer, shape.prefetch, meter).await
+}
+
+async fn start_service(
+    fixture: &Fixture,
+    store: PgInbox,
+    shape: Shape,
+    meter: &Arc<Meter>,
+) -> Result<RunningConsumer> {
+    let subscription = subscription(&fixture.name)?.with_prefetch(shape.prefetch)?;
+    let (inner, stop) = (broker(&fixture.target, &fixture.name).await?, CancellationToken::new());
+    let dead_letters = dead_letters(&fixture.target, &*inner, &subscription);
+    let broker = Arc::new(Metered { inner, meter: Arc::clone(meter), mode: Mode::Consume });
+    let service = Service::with_broker(store, broker)
+        .consumer_with(subscription, |store| inserting(store).lanes(shape.connections))
+        .shutdown_on(stop.clone().cancelled_owned());
+    let (handle, task) = (service.handle(), tokio::spawn(service.run()));
+    if !handle.started().await {
+        task.await??;
+        return Err(Error::new("the service stopped before it had started"));
+    }
+    Ok(RunningConsumer { running: Runner::Service(stop.drop_guard(), task), dead_letters })
 }
 
 /// A consumer with default settings that inserts one row per message.
@@ -117,7 +149,10 @@ pub(crate) async fn subscribe(
     let inner = broker(&fixture.target, &fixture.name).await?;
     let dead_letters = dead_letters(&fixture.target, &*inner, &subscription);
     let broker = Arc::new(Metered { inner, meter: Arc::clone(meter), mode: Mode::Consume });
-    Ok(RunningConsumer { running: consumer.start(broker, subscription).await?, dead_letters })
+    Ok(RunningConsumer {
+        running: Runner::Consumer(consumer.start(broker, subscription).await?),
+        dead_letters,
+    })
 }
 
 /// Starts a consumer with the default prefetch and its own broker connection.
@@ -128,7 +163,10 @@ pub(crate) async fn start_unmetered(
     let (broker, subscription) =
         (broker(&fixture.target, &fixture.name).await?, subscription(&fixture.name)?);
     let dead_letters = dead_letters(&fixture.target, &*broker, &subscription);
-    Ok(RunningConsumer { running: consumer.start(broker, subscription).await?, dead_letters })
+    Ok(RunningConsumer {
+        running: Runner::Consumer(consumer.start(broker, subscription).await?),
+        dead_letters,
+    })
 }
 
 /// Where to publish for the run's queue.
@@ -183,8 +221,13 @@ pub(crate) async fn broker(target: &Target, queue: &str) -> Result<Arc<dyn Broke
 
 impl RunningConsumer {
     pub(crate) async fn stop(self) -> Result<Option<String>> {
-        self.running.shut_down();
-        self.running.ended().await?;
+        match self.running {
+            Runner::Consumer(running) => running.until(async {}).await?,
+            Runner::Service(stop, task) => {
+                drop(stop);
+                task.await??;
+            }
+        }
         Ok(Some(self.dead_letters))
     }
 }

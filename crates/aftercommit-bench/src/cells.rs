@@ -5,11 +5,14 @@ mod config;
 mod console;
 mod contended;
 mod fifo;
+mod held;
+mod held_retries;
 mod instances;
 mod large;
 mod latency;
 mod lease;
 mod memory;
+mod mirror;
 mod publish;
 mod recovery;
 mod relay;
@@ -18,13 +21,16 @@ mod slow_key;
 mod stored;
 mod throughput;
 
+use std::time::Instant;
+
 use crate::error::Result;
 use crate::options::{Cell, Options};
 use crate::relay::Aggregates;
 use crate::report::{Report, Row};
-use crate::target::{DELAY, Target};
+use crate::target::{Product, Target};
 
-/// Measures the selected cells on one broker, printing progress to standard error.
+/// Measures the selected cells on one broker, printing progress to standard error. With `--write`, each cell is saved as
+/// it ends, so that a later failure does not lose it.
 ///
 /// # Errors
 /// If a server is unreachable, the database's commits are not durable, or a run loses or duplicates a message.
@@ -32,21 +38,17 @@ use crate::target::{DELAY, Target};
 /// # Cancel safety
 /// Dropping the future leaves behind schemas, queues and topics named `bench_…`.
 pub(crate) async fn run(target: &Target, options: &Options) -> Result<Report> {
-    let settings = target.settings().await?;
+    let mut report = Report::begin(options.subject, target, options.rounds).await?;
     eprintln!("measuring on {}", target.product.name());
-    let mut rows = Vec::new();
     for cell in &options.cells {
-        rows.extend(measure(*cell, target, options).await?.into_iter().map(|row| row.in_cell(*cell)));
+        let began = Instant::now();
+        report.rows.extend(measure(*cell, target, options).await?.into_iter().map(|row| row.in_cell(*cell)));
+        eprintln!("{} took {:.0?}", cell.name(), began.elapsed());
+        if let Some(file) = &options.write {
+            report.write(file)?;
+        }
     }
-    let date = time::OffsetDateTime::now_utc().date().to_string();
-    Ok(Report {
-        subject: options.subject,
-        product: target.product,
-        date,
-        rounds: options.rounds,
-        settings,
-        rows,
-    })
+    Ok(report)
 }
 
 /// Runs a cell with MySQL in place of PostgreSQL.
@@ -63,17 +65,14 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Batch => vec![throughput::batch(target, options).await?],
         Cell::OneMysql => vec![on_mysql(target, async |mysql| throughput::one(mysql, options).await).await?],
         Cell::Remote => vec![throughput::remote(target, options).await?],
+        Cell::Service => vec![throughput::service(target, options).await?],
         Cell::BatchLoop => vec![throughput::batch_loop(target, options).await?],
-        Cell::Instances => instances::scaling(target, options, DELAY).await?,
-        Cell::InstancesFar => instances::scaling(target, options, instances::LONG_DELAY).await?,
+        Cell::InstancesFar => vec![instances::scaling(target, options).await?],
         Cell::SlowKey => Vec::from_iter(slow_key::other_partitions(target, options).await?),
         Cell::Fifo => Vec::from_iter(fifo::against_normal(target, options).await?),
         Cell::Set => vec![throughput::set(target, options).await?],
         Cell::Contended => vec![contended::shared_rows(target, options).await?],
         Cell::Recovery => vec![recovery::after_kill(target, options).await?],
-        Cell::Ceiling => vec![throughput::ceiling(target, options).await?],
-        Cell::Duplicates => vec![throughput::duplicates(target, options).await?],
-        Cell::Growth => throughput::growth(target, options).await?,
         Cell::Latency => vec![latency::slow_stream(target, options).await?],
         Cell::Bare => vec![relay::bare(target, options).await?],
         Cell::Alone => vec![relay::alone(target, options).await?],
@@ -81,7 +80,9 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::Two => vec![relay::two(target, options).await?],
         Cell::Published => vec![relay::published(target, options).await?],
         Cell::Scheduled => vec![relay::scheduled(target, options).await?],
-        Cell::Held => vec![relay::held(target, options).await?],
+        Cell::Held => held::beside_snapshot(target, options).await?,
+        Cell::HeldRetries => vec![held_retries::beside_snapshot(target, options, 0).await?],
+        Cell::HeldKeys => vec![held_retries::beside_snapshot(target, options, 1_000).await?],
         Cell::Stuck => vec![relay::stuck(target, options).await?],
         Cell::Stale => vec![relay::stale(target, options).await?],
         Cell::Backlog => vec![backlog(Aggregates::Interleaved(100)).await?],
@@ -96,6 +97,13 @@ async fn measure(cell: Cell, target: &Target, options: &Options) -> Result<Vec<R
         Cell::BacklogMany => vec![backlog(Aggregates::Interleaved(5_000)).await?],
         Cell::BacklogSerial => vec![backlog(Aggregates::Serial(100)).await?],
         Cell::Ordered => vec![config::ordered(target, options).await?],
+        Cell::OrderedMysql => {
+            vec![on_mysql(target, async |mysql| config::ordered(mysql, options).await).await?]
+        }
+        Cell::MirrorMysql if matches!(target.product, Product::Pulsar | Product::RocketMq) => Vec::new(),
+        Cell::MirrorMysql => {
+            vec![on_mysql(target, async |mysql| mirror::against_plain(mysql, options).await).await?]
+        }
         Cell::Config => vec![config::against_rust(target, options).await?],
         Cell::Publish => publish::long_file(target, options).await?,
         Cell::Handlers => vec![lease::slow_handlers(target, options).await?],

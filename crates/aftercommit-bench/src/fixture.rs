@@ -1,6 +1,6 @@
 //! The queue and schema of one run. Separate clients fill them beforehand and verify them afterwards.
 //!
-//! Each run has a new durable quorum queue (RabbitMQ), single-partition topic (Kafka), non-partitioned topic with a shared
+//! Each run has a new quorum queue (RabbitMQ; see `--queue-type`), single-partition topic (Kafka), non-partitioned topic with a shared
 //! subscription (Pulsar), or NORMAL topic with four queues and asynchronous flush (RocketMQ). Messages are persistent and
 //! confirmed.
 //!

@@ -22,6 +22,7 @@ mod queue;
 mod relay;
 mod report;
 mod rounds;
+mod snapshot;
 mod target;
 
 use std::process::ExitCode;
@@ -53,19 +54,20 @@ async fn call() -> Result<ExitCode> {
             report::regenerate(&page)?;
             return Ok(ExitCode::SUCCESS);
         }
+        Invocation::RecordMirror(page) => {
+            report::of_mirror(&std::io::read_to_string(std::io::stdin())?).await?.write(&page)?;
+            return Ok(ExitCode::SUCCESS);
+        }
         Invocation::Help(text) => {
             println!("{text}");
             return Ok(ExitCode::SUCCESS);
         }
     };
+    payload::set_size(options.bytes);
     let mut reports = Vec::with_capacity(options.products.len());
     for product in &options.products {
-        let target = Target::from_env(*product, options.keys)?;
-        let report = cells::run(&target, &options).await?;
-        if let Some(file) = &options.write {
-            report.write(file)?;
-        }
-        reports.push(report);
+        let target = Target::from_env(*product, options.keys)?.with_queue_type(&options.queue_type);
+        reports.push(cells::run(&target, &options).await?);
     }
     let passed = reports.iter().all(Report::passed);
     if options.json {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use aftercommit_core::source::LossRecorder;
 use aftercommit_core::{
-    Acker, Batch, Broker, BrokerError, Capabilities, Destination, Finding, Message, Outgoing, PublishError,
-    Publisher, Receipt, Redelivery, SettleError, Settled, Signal, Source, SourceError, Subscription,
+    Acker, Batch, Broker, BrokerError, Capabilities, Destination, Finding, Message, Outgoing, Progress,
+    PublishError, Publisher, Receipt, Redelivery, SettleError, Settled, Signal, Source, SourceError,
+    Subscription,
 };
 use async_trait::async_trait;
 
@@ -96,6 +97,18 @@ impl Broker for Metered {
 
     fn again(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
         self.inner.again(subscription, message, after)
+    }
+
+    fn retry_copy(&self, subscription: &Subscription, message: Message, after: Duration) -> Option<Outgoing> {
+        self.inner.retry_copy(subscription, message, after)
+    }
+
+    async fn lag(&self, subscription: &Subscription) -> Result<Option<u64>, BrokerError> {
+        self.inner.lag(subscription).await
+    }
+
+    async fn progress(&self, subscription: &Subscription) -> Result<Progress, BrokerError> {
+        self.inner.progress(subscription).await
     }
 
     fn dead_letter(&self, subscription: &Subscription) -> Destination {

@@ -5,6 +5,7 @@
 //! the server offers it. Commits and redo log bytes come from the server's status counters, so they include those of any
 //! other client.
 
+use std::net::SocketAddr;
 use std::str::FromStr as _;
 
 use aftercommit_sql::MySqlInbox;
@@ -15,21 +16,33 @@ use sqlx::{AssertSqlSafe, Connection as _, Row as _, raw_sql};
 use crate::error::{Error, Result};
 use crate::target::variable;
 
-const URL: &str = "AFTERCOMMIT_MYSQL_URL";
+pub(crate) const URL: &str = "AFTERCOMMIT_MYSQL_URL";
 
 /// Where the server is.
 #[derive(Clone)]
-pub(crate) struct Server(MySqlConnectOptions);
+pub(crate) struct Server {
+    pub(crate) direct: MySqlConnectOptions,
+    /// Through the proxy, if there is one.
+    pub(crate) measured: MySqlConnectOptions,
+}
 
 impl Server {
     pub(crate) fn from_env() -> Result<Self> {
         let options = MySqlConnectOptions::from_str(&variable(URL)?);
-        options.map(Self).map_err(|_| Error::new(format!("{URL} is not a MySQL URL")))
+        let direct = options.map_err(|_| Error::new(format!("{URL} is not a MySQL URL")))?;
+        Ok(Self { measured: direct.clone(), direct })
+    }
+
+    pub(crate) fn behind(&self, proxy: SocketAddr) -> Self {
+        Self {
+            measured: self.direct.clone().host(&proxy.ip().to_string()).port(proxy.port()),
+            ..self.clone()
+        }
     }
 
     pub(crate) async fn connect(&self) -> Result<MySqlConnection> {
-        MySqlConnection::connect_with(&self.0).await.map_err(|error| {
-            let (host, port) = (self.0.get_host(), self.0.get_port());
+        MySqlConnection::connect_with(&self.direct).await.map_err(|error| {
+            let (host, port) = (self.direct.get_host(), self.direct.get_port());
             Error::new(format!(
                 "MySQL at {host}:{port}: {error}; start it with `cargo xtask services up mysql`"
             ))
@@ -40,7 +53,7 @@ impl Server {
     pub(crate) async fn pool(&self, database: &str, lanes: usize) -> Result<MySqlPool> {
         let lanes = u32::try_from(lanes)?;
         let options = MySqlPoolOptions::new().max_connections(lanes + 2);
-        let pool = options.connect_with(self.0.clone().database(database)).await?;
+        let pool = options.connect_with(self.measured.clone().database(database)).await?;
         drop(try_join_all((0..lanes).map(|_| pool.acquire())).await?);
         Ok(pool)
     }

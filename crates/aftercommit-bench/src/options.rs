@@ -19,9 +19,11 @@ The servers are read from AFTERCOMMIT_POSTGRES_URL, AFTERCOMMIT_MYSQL_URL, AFTER
 AFTERCOMMIT_PULSAR_URL and AFTERCOMMIT_ROCKETMQ_URL. `cargo xtask bench` starts them and sets these variables.";
 
 /// The options that only some benchmarks accept, by field name.
-const SPECIFIC: [(&str, &[Subject]); 8] = [
+const SPECIFIC: [(&str, &[Subject]); 10] = [
     ("messages", &[Subject::Inbox, Subject::Lease, Subject::Retention, Subject::Cli, Subject::Failures]),
     ("keys", &[Subject::Inbox]),
+    ("bytes", &[Subject::Inbox]),
+    ("queue_type", &[Subject::Inbox]),
     ("prefetch", &[Subject::Inbox]),
     ("events", &[Subject::Relay]),
     ("rows", &[Subject::Relay, Subject::Retention]),
@@ -55,6 +57,8 @@ enum Cli {
         #[arg(default_value = "docs/benchmarks.md")]
         file: PathBuf,
     },
+    #[command(hide = true)]
+    RecordMirror { file: PathBuf },
     #[command(name = child::COMMAND, hide = true)]
     Consume { broker: Product, queue: String, work: Work },
 }
@@ -75,6 +79,8 @@ pub(crate) enum Invocation {
     },
     /// Regenerate this page's table and chart.
     Report(PathBuf),
+    /// Write the results of `mirror.py`, from standard input, to this page.
+    RecordMirror(PathBuf),
     /// Print this help text.
     Help(String),
 }
@@ -101,7 +107,14 @@ pub(crate) struct Options {
     /// Distinct message keys on Kafka; 0 for no keys
     #[arg(long, default_value_t = 1_000)]
     pub(crate) keys: u32,
-    /// Maximum of unsettled messages, except in the recovery, instances, slow-key and fifo cells (default: 3 × lanes × max_batch, at least 400)
+    /// Size of a message's body
+    #[arg(long, default_value_t = crate::payload::DEFAULT_SIZE, value_parser = at_least::<usize>(8))]
+    #[arg(conflicts_with = "write")]
+    pub(crate) bytes: usize,
+    /// Type of RabbitMQ's queues
+    #[arg(long, default_value = "quorum", value_parser = ["quorum", "classic"], conflicts_with = "write")]
+    pub(crate) queue_type: String,
+    /// Maximum of unsettled messages, except in the recovery, instances-far, slow-key and fifo cells (default: 3 × lanes × max_batch, at least 400)
     #[arg(long, value_parser = at_least::<u16>(1))]
     pub(crate) prefetch: Option<u16>,
     /// Pending events at the start of a run (backlog cells: 1.5 times and a tenth as many)
@@ -160,6 +173,7 @@ impl Options {
             Cli::Memory(options) => Self { subject: Subject::Memory, keys: 0, ..options },
             Cli::Program(options) => Self { subject: Subject::Cli, keys: 0, ..options },
             Cli::Report { file } => return Ok(Invocation::Report(file)),
+            Cli::RecordMirror { file } => return Ok(Invocation::RecordMirror(file)),
             Cli::Consume { broker, queue, work } => return Ok(Invocation::Consume { broker, queue, work }),
         };
         let name = options.subject.name();
@@ -214,8 +228,8 @@ mod tests {
 
     #[test]
     fn valid_arguments_are_parsed() {
-        let inbox = options("inbox --cells one,growth --rounds 7 --no-bar");
-        assert_eq!(inbox.cells, [Cell::One, Cell::Growth]);
+        let inbox = options("inbox --cells one,set --rounds 7 --no-bar");
+        assert_eq!(inbox.cells, [Cell::One, Cell::Set]);
         assert_eq!((inbox.rounds, inbox.no_bar), (7, true));
         assert_eq!(inbox.products, Product::ALL);
         let inbox = options("inbox --broker kafka --keys 0");
@@ -226,9 +240,9 @@ mod tests {
 
     #[test]
     fn opt_in_cells_run_only_when_named() {
-        let cells = options("relay").cells;
-        assert!(cells.contains(&Cell::Backlog) && !cells.contains(&Cell::BacklogOne));
-        assert_eq!(options("relay --cells backlog-one").cells, [Cell::BacklogOne]);
+        let cells = options("cli").cells;
+        assert!(cells.contains(&Cell::Config) && !cells.contains(&Cell::Publish));
+        assert_eq!(options("cli --cells publish").cells, [Cell::Publish]);
     }
 
     #[test]
@@ -253,6 +267,7 @@ mod tests {
             ("inbox --broker kafka,nats", "nats"),
             ("inbox --rounds 0", "--rounds"),
             ("inbox --prefetch 65536", "65536"),
+            ("inbox --bytes 512 --write page.md", "--bytes"),
             ("inbox --fast", "--fast"),
             ("inbox --rounds", "--rounds"),
         ] {

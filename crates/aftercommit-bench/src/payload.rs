@@ -1,9 +1,18 @@
 //! The ids, keys and bodies of messages.
 
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
-const BODY: usize = 200;
+/// The default size of a body, in bytes.
+pub(crate) const DEFAULT_SIZE: usize = 200;
+
+static SIZE: AtomicUsize = AtomicUsize::new(DEFAULT_SIZE);
+
+/// Sets the size of every later [`body`]. It must leave room for the 8-byte timestamp.
+pub(crate) fn set_size(bytes: usize) {
+    SIZE.store(bytes, Ordering::Relaxed);
+}
 
 /// Ids are not sequential, as in practice, so that the index does not benefit from their order.
 pub(crate) fn id(number: u32) -> String {
@@ -31,7 +40,7 @@ static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 /// A body that starts with the current time.
 pub(crate) fn body() -> Vec<u8> {
     let now = u64::try_from(START.elapsed().as_nanos()).unwrap_or(u64::MAX);
-    let mut body = vec![b'x'; BODY];
+    let mut body = vec![b'x'; SIZE.load(Ordering::Relaxed)];
     body[..8].copy_from_slice(&now.to_le_bytes());
     body
 }

@@ -61,7 +61,7 @@ impl AckStats {
 /// Connects to the broker.
 pub(crate) async fn open(target: &Target, name: &str) -> Result<Box<dyn Queue>> {
     Ok(match target.product {
-        Product::RabbitMq => Box::new(rabbitmq::Quorum::open(target, name).await?),
+        Product::RabbitMq => Box::new(rabbitmq::Durable::open(target, name).await?),
         Product::Kafka => Box::new(kafka::Topic::open(target, name)?),
         Product::Pulsar => Box::new(pulsar::Topic::open(target, name).await?),
         Product::RocketMq => Box::new(rocketmq::Topic::open(target, name)?),

@@ -1,7 +1,9 @@
 //! The results, as text and JSON, and as a data file with its table and chart.
 
 mod chart;
+mod commit;
 mod data;
+mod mirror;
 mod page;
 mod show;
 mod table;
@@ -9,8 +11,10 @@ mod threshold;
 
 use serde::{Deserialize, Serialize};
 
+use crate::error::Result;
 use crate::options::{Cell, Subject};
 use crate::target::{Product, Settings, Target};
+pub(crate) use mirror::of_mirror;
 pub(crate) use page::regenerate;
 use threshold::Threshold;
 
@@ -96,6 +100,8 @@ pub(crate) struct Report {
     pub(crate) product: Product,
     /// The day, UTC.
     pub(crate) date: String,
+    /// The last commit that changed the code; `None` outside a repository.
+    pub(crate) commit: Option<String>,
     /// Rounds of each comparison.
     pub(crate) rounds: usize,
     /// The database's settings.
@@ -208,6 +214,20 @@ impl Row {
 }
 
 impl Report {
+    /// A report without rows. Fails unless the database's commits are durable.
+    pub(crate) async fn begin(subject: Subject, target: &Target, rounds: usize) -> Result<Self> {
+        let (date, settings) = (time::OffsetDateTime::now_utc().date().to_string(), target.settings().await?);
+        Ok(Self {
+            subject,
+            product: target.product,
+            date,
+            commit: commit::current(),
+            rounds,
+            settings,
+            rows: Vec::new(),
+        })
+    }
+
     /// Whether no row misses its threshold.
     #[must_use]
     pub(crate) fn passed(&self) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{Connection, Row};
+use sqlx::{Connection, MySqlConnection, Row};
 
 use crate::error::{Error, Result};
 use crate::mysql;
@@ -13,10 +13,10 @@ use crate::proxy::Proxy;
 use crate::report::Figure;
 
 /// The variable with PostgreSQL's URL.
-pub(crate) const POSTGRES_URL: &str = "AFTERCOMMIT_POSTGRES_URL";
+const POSTGRES_URL: &str = "AFTERCOMMIT_POSTGRES_URL";
 
 /// What a remote database adds to each round trip.
-pub(crate) const DELAY: Duration = Duration::from_millis(2);
+const DELAY: Duration = Duration::from_millis(2);
 
 /// A broker that can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
@@ -78,6 +78,8 @@ pub(crate) struct Target {
     pub(crate) url: String,
     /// The number of distinct Kafka keys; 0 for none.
     pub(crate) keys: u32,
+    /// The type of RabbitMQ's queues.
+    pub(crate) queue_type: String,
     /// Settings of aftercommit's broker client, as a URL query.
     query: String,
     /// Delays the database connections of the measured sides.
@@ -131,6 +133,7 @@ impl Target {
             product,
             url,
             keys,
+            queue_type: "quorum".to_owned(),
             query: String::new(),
             proxy: None,
             round_trip_ms: None,
@@ -142,6 +145,12 @@ impl Target {
     pub(crate) fn with_query(&self, product: Product, query: &str) -> Self {
         let query = if self.product == product { query } else { &self.query };
         Self { query: query.to_owned(), ..self.clone() }
+    }
+
+    /// Sets the type of RabbitMQ's queues, for both sides.
+    pub(crate) fn with_queue_type(&self, queue_type: &str) -> Self {
+        let target = self.with_query(Product::RabbitMq, &format!("queue_type={queue_type}"));
+        Self { queue_type: queue_type.to_owned(), ..target }
     }
 
     /// The URL for aftercommit's client.
@@ -166,20 +175,20 @@ impl Target {
 
     /// The same with another delay.
     pub(crate) async fn delayed(&self, delay: Duration) -> Result<Self> {
-        let (host, port) = (self.postgres.get_host(), self.postgres.get_port());
+        let (host, port) = match &self.mysql {
+            Some(server) => (server.direct.get_host(), server.direct.get_port()),
+            None => (self.postgres.get_host(), self.postgres.get_port()),
+        };
         let proxy = Proxy::start((host, port), delay).map_err(|error| {
-            Error::new(format!("failed to start a TCP proxy for PostgreSQL at {host}:{port}: {error}"))
+            Error::new(format!("failed to start a TCP proxy for the database at {host}:{port}: {error}"))
         })?;
-        let remote = Self { proxy: Some(Arc::new(proxy)), ..self.clone() };
-        let mut connection = PgConnection::connect_with(&remote.measured_within("public")).await?;
-        let mut samples = Vec::new();
-        for _ in 0..101 {
-            let began = Instant::now();
-            sqlx::raw_sql("SELECT 1").execute(&mut connection).await?;
-            samples.push(began.elapsed().as_secs_f64() * 1e3);
-        }
-        connection.close().await?;
-        Ok(Self { round_trip_ms: Some(Figure::of(samples).median), ..remote })
+        let mysql = self.mysql.as_ref().map(|server| server.behind(proxy.address()));
+        let remote = Self { mysql, proxy: Some(Arc::new(proxy)), ..self.clone() };
+        let millis = match &remote.mysql {
+            Some(server) => round_trip(MySqlConnection::connect_with(&server.measured).await?).await?,
+            None => round_trip(PgConnection::connect_with(&remote.measured_within("public")).await?).await?,
+        };
+        Ok(Self { round_trip_ms: Some(millis), ..remote })
     }
 
     /// Like [`Self::within`] for a measured side: through the proxy, if there is one.
@@ -190,14 +199,15 @@ impl Target {
         }
     }
 
-    /// PostgreSQL's URL for a measured process: through the proxy, if there is one.
+    /// The database's URL for a measured process: through the proxy, if there is one.
     pub(crate) fn measured_url(&self) -> Result<String> {
-        let direct = variable(POSTGRES_URL)?;
+        let name = if self.mysql.is_some() { mysql::URL } else { POSTGRES_URL };
+        let direct = variable(name)?;
         let Some(address) = self.proxy.as_deref().map(Proxy::address) else { return Ok(direct) };
         let mut url = url::Url::parse(&direct)?;
         url.set_ip_host(address.ip())
             .and_then(|()| url.set_port(Some(address.port())))
-            .map_err(|()| Error::new(format!("{POSTGRES_URL} has no host")))?;
+            .map_err(|()| Error::new(format!("{name} has no host")))?;
         Ok(url.into())
     }
 
@@ -251,6 +261,21 @@ impl Target {
         }
         Ok(settings)
     }
+}
+
+/// The median, in milliseconds.
+async fn round_trip<C: Connection>(mut connection: C) -> Result<f64>
+where
+    for<'c> &'c mut C: sqlx::Executor<'c, Database = C::Database>,
+{
+    let mut samples = Vec::new();
+    for _ in 0..101 {
+        let began = Instant::now();
+        sqlx::raw_sql("SELECT 1").execute(&mut connection).await?;
+        samples.push(began.elapsed().as_secs_f64() * 1e3);
+    }
+    connection.close().await?;
+    Ok(Figure::of(samples).median)
 }
 
 const KAFKA: &str = "kafka://";

@@ -58,7 +58,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "cargo xtask bench inbox --broker kafka",
     ),
     (
-        "bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE]",
+        "bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE] [--write FILE]",
         "compares a mirror with Debezium's JDBC sink; the first run downloads Kafka Connect",
         "cargo xtask bench mirror --rounds 7",
     ),

@@ -19,7 +19,7 @@ const JAVA: &[&str] = &[
     "-XX:MaxInlineLevel=15",
 ];
 
-/// `cargo xtask bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE]`
+/// `cargo xtask bench mirror [--events N] [--partitions N] [--rounds N] [--program FILE] [--write FILE]`
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     let mut script = python::with_packages(PACKAGES)?;
     script.arg(root().join(SCRIPT)).args(args);

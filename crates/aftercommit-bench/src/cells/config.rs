@@ -5,31 +5,26 @@
 //! - `ordered`: `consume` has `max_batch = 500` and no key, so it handles 18,000 orders on one connection, 2 ms away. The
 //!   baseline is that of `remote`. Each order must have one row, in publishing order. Pulsar uses a failover subscription.
 //!   A NORMAL topic on RocketMQ has no order, so there `consume` is limited to one lane and only the rows are verified.
+//! - `ordered-mysql`: the same with both sides on MySQL, where the id is the primary key.
 
+mod orders;
 mod program;
 
-use std::time::{Duration, Instant};
-
 use aftercommit_core::{Message, Outgoing};
-use sqlx::{Connection as _, PgConnection};
 
 use super::throughput::remote_plain;
 use crate::child::{ChildConsumer, Work};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::fixture::Fixture;
 use crate::options::Options;
 use crate::process::wait_until_idle;
 use crate::progress::check_order;
 use crate::report::Row;
-use crate::rounds::{STALLED, compare_rates};
+use crate::rounds::compare_rates;
 use crate::target::{Product, Target};
 use crate::{app, payload};
-use program::Program;
-
-const TABLE: &str = "CREATE TABLE orders (id text NOT NULL, sku text NOT NULL, qty bigint NOT NULL, \
-    at timestamptz NOT NULL DEFAULT clock_timestamp())";
-const RESULT: &str =
-    "SELECT count(*), count(DISTINCT id), extract(epoch FROM max(at) - min(at))::float8 FROM orders";
+pub(super) use orders::Orders;
+pub(super) use program::Program;
 
 #[derive(Clone, Copy)]
 enum Side {
@@ -66,38 +61,37 @@ pub(super) async fn ordered(target: &Target, options: &Options) -> Result<Row> {
         None => Ok(plain.run(&target).await?.rate),
     };
     let rates = compare_rates(options.rounds, title, [Some(consume), None], side).await?;
-    Ok(Row::of_rates(title, &rates, Some(3.0), Some(10.0)).measured_on(&target))
+    Ok(Row::of_rates(title, &rates, Some(3.0), Some(20.0)).measured_on(&target))
 }
 
 async fn rate(target: &Target, side: Side, messages: u32) -> Result<f64> {
     let mut fixture = Fixture::open(target).await?;
-    let mut database = PgConnection::connect_with(&fixture.postgres()).await?;
-    sqlx::raw_sql(TABLE).execute(&mut database).await?;
+    let mut orders = Orders::create(&fixture).await?;
     let dead_letters = app::declare(&fixture).await?;
     fill(&fixture, messages).await?;
     fixture.settle_database().await?;
     wait_until_idle().await?;
     match side {
         Side::Config { settings, .. } => {
-            let mut program = Program::spawn(&fixture, settings)?;
-            until_written(&mut database, messages, || program.check_running()).await?;
+            let config = format!(
+                r#"{settings}
+                [on."*"]
+                sql = "INSERT INTO {}.orders (id, sku, qty) VALUES (:id, :sku, :qty)"
+                params = {{ id.text = "/id", sku.text = "/sku", qty.integer = "/qty" }}"#,
+                fixture.name
+            );
+            let mut program = Program::spawn(&fixture, &config)?;
+            orders.until_written(messages, || program.check_running()).await?;
             program.shut_down()?;
         }
         Side::Rust => {
             let mut child = ChildConsumer::spawn(&fixture, Work::Order)?;
-            until_written(&mut database, messages, || child.check_running()).await?;
+            orders.until_written(messages, || child.check_running()).await?;
             child.shut_down()?;
         }
     }
-    let (rows, ids, seconds): (i64, i64, f64) = sqlx::query_as(RESULT).fetch_one(&mut database).await?;
-    if rows != i64::from(messages) || ids != rows {
-        return Err(Error::new(format!(
-            "expected {messages} orders, found {rows} rows with {ids} distinct ids"
-        )));
-    }
+    let (ids, seconds) = orders.finish(messages).await?;
     if matches!(side, Side::Config { checks_order: true, .. }) {
-        let sql = "SELECT id FROM orders ORDER BY at, ctid";
-        let ids: Vec<String> = sqlx::query_scalar(sql).fetch_all(&mut database).await?;
         check_order(ids.iter().map(|id| (&fixture.name, payload::number(id).map_or(-1, i64::from))))?;
     }
     fixture.close(Some(dead_letters)).await?;
@@ -111,23 +105,4 @@ async fn fill(fixture: &Fixture, messages: u32) -> Result<()> {
         Outgoing::new(app::destination(fixture), Message::new(body.to_string()).with_id(id))
     };
     app::publish_all(fixture, (0..messages).map(order)).await
-}
-
-async fn until_written(
-    database: &mut PgConnection,
-    messages: u32,
-    mut check_running: impl FnMut() -> Result<()>,
-) -> Result<()> {
-    let started = Instant::now();
-    loop {
-        tokio::time::sleep(Duration::from_millis(500)).await;
-        let rows: i64 = sqlx::query_scalar("SELECT count(*) FROM orders").fetch_one(&mut *database).await?;
-        if rows >= i64::from(messages) {
-            return Ok(());
-        }
-        check_running()?;
-        if started.elapsed() > STALLED {
-            return Err(Error::new(format!("stalled with {rows} orders written")));
-        }
-    }
 }

@@ -1,8 +1,9 @@
 //! The console on a large database: its pages against those of a small one, and a consumer with it open against without.
 //!
-//! Eleven pages are requested over HTTP with 10 million inbox records and a million dead letters, against 10,000 of each.
-//! Each round starts a new console, and times its first response, the first that has all its counts, and later ones. The
-//! page with the highest ratio is reported.
+//! Eleven pages are requested over HTTP with 10 million inbox records and a million dead letters. Each round starts a new
+//! console, and times its first response, the first that has all its counts, and later ones. Counts read every match, so the
+//! first two are compared with a tenth of that size, and later responses with 10,000 of each. The page with the highest ratio
+//! is reported, and as `longest` the one that takes the most time.
 //!
 //! Then a consumer handles ten times `--messages` on the large inbox, with and without a request for the overview every
 //! second, as from five tabs. Single rounds of that range from 0.75 to 1.24, so it needs 15.
@@ -27,8 +28,14 @@ use crate::rounds::{Run, repeat, run_consumer, run_pair};
 use crate::target::Target;
 
 /// Inbox records and dead letters.
-const SIZES: [(u32, i32); 2] = [(10_000_000, 1_000_000), (10_000, 10_000)];
-const MAX_RATIO: Option<f64> = Some(3.0);
+const SIZES: [(u32, i32); 3] = [(10_000_000, 1_000_000), (1_000_000, 100_000), (10_000, 10_000)];
+
+/// Each time's name and title, the index of its baseline's size, and its limit.
+const KINDS: [(&str, &str, usize, f64); 3] = [
+    ("first", "first response", 1, search::LINEAR),
+    ("counts", "first response with all counts", 1, search::LINEAR),
+    ("reload", "later responses", 2, 3.0),
+];
 
 /// A page is requested for this long in each round.
 const SAMPLE: Duration = Duration::from_millis(300);
@@ -115,8 +122,12 @@ pub(super) async fn large_database(target: &Target, options: &Options) -> Result
     if options.products.first() != Some(&target.product) {
         return Ok(Vec::new());
     }
-    let [large, small] = SIZES.map(|(_, rows)| format!("bench_console_{}_{rows}", std::process::id()));
-    let stores = [app::store(target, &large, 2).await?, app::store(target, &small, 2).await?];
+    let [large, tenth, small] = SIZES.map(|(_, rows)| format!("bench_console_{}_{rows}", std::process::id()));
+    let stores = [
+        app::store(target, &large, 2).await?,
+        app::store(target, &tenth, 2).await?,
+        app::store(target, &small, 2).await?,
+    ];
     let rows = async {
         for (store, (records, dead_letters)) in stores.iter().zip(SIZES) {
             large::fill(store, records).await?;
@@ -127,49 +138,47 @@ pub(super) async fn large_database(target: &Target, options: &Options) -> Result
         Ok(rows)
     }
     .await;
-    sqlx::raw_sql(AssertSqlSafe(format!("DROP SCHEMA {large}, {small} CASCADE")))
+    sqlx::raw_sql(AssertSqlSafe(format!("DROP SCHEMA {large}, {tenth}, {small} CASCADE")))
         .execute(stores[0].pool())
         .await?;
     rows
 }
 
-/// For each of the three times, the page with the highest ratio. The note has all pages.
-async fn pages(stores: &[PgInbox; 2], rounds: usize) -> Result<Vec<Row>> {
-    let kinds = [
-        ("first", "first response"),
-        ("counts", "first response with all counts"),
-        ("reload", "later responses"),
-    ];
-    let mut measured = kinds.map(|_| Vec::new());
+/// For each of the three times, the page with the highest ratio and the one that takes longest.
+async fn pages(stores: &[PgInbox; 3], rounds: usize) -> Result<Vec<Row>> {
+    let mut measured = KINDS.map(|_| Vec::new());
     for (name, page, expected) in PAGES {
-        let mut runs = Vec::new();
-        for round in 1..=rounds {
-            let times = async |store| {
-                let client = Client::start(store).await?;
+        let mut runs = vec![[[0.0; KINDS.len()]; SIZES.len()]; rounds];
+        for (round, times) in runs.iter_mut().enumerate() {
+            // The order rotates, so that a drift of the machine affects all three.
+            for size in (0..3).map(|step| (round + step) % 3) {
+                let client = Client::start(&stores[size]).await?;
                 let [first, complete] = client.load(page, expected).await?;
-                Ok([first, complete, client.reload(page).await?])
-            };
-            runs.push(run_pair(round, stores.each_ref(), times).await?);
+                times[size] = [first, complete, client.reload(page).await?];
+            }
         }
-        for (index, (kind, title)) in kinds.into_iter().enumerate() {
-            let pairs = Vec::from_iter(runs.iter().map(|pair| pair.map(|times| times[index])));
-            let title = format!("slowest page's {title}, {} dead letters ÷ {}", SIZES[0].1, SIZES[1].1);
-            let row = Row::new(&title, Unit::Milliseconds, &pairs, MAX_RATIO, None).part(kind);
+        for (index, (kind, title, baseline, limit)) in KINDS.into_iter().enumerate() {
+            let pairs = Vec::from_iter(runs.iter().map(|times| [times[0][index], times[baseline][index]]));
+            let title = format!("{name} page's {title}, {} dead letters ÷ {}", SIZES[0].1, SIZES[baseline].1);
+            let row = Row::new(&title, Unit::Milliseconds, &pairs, Some(limit), None).part(kind);
             eprintln!(
                 "{name}, {kind}: {:.1} ms ÷ {:.1} ms = {:.2}",
                 row.aftercommit, row.baseline, row.ratio.median
             );
-            measured[index].push((name, row));
+            measured[index].push(row);
         }
     }
-    let slowest = |pages: Vec<(&str, Row)>| {
-        let note = Vec::from_iter(pages.iter().map(|(name, row)| format!("{name} {:.1}", row.ratio.median)))
-            .join("; ");
-        let row =
-            pages.into_iter().map(|(_, row)| row).max_by(|a, b| a.ratio.median.total_cmp(&b.ratio.median))?;
-        Some(Row { note, ..row })
+    let worst = |pages: &Vec<Row>| {
+        let highest =
+            |figure: fn(&Row) -> f64| pages.iter().max_by(|a, b| figure(a).total_cmp(&figure(b))).cloned();
+        let longest = highest(|row| row.aftercommit).map(|row| Row {
+            name: format!("{}-longest", row.name),
+            required: None,
+            ..row
+        });
+        [highest(|row| row.ratio.median), longest]
     };
-    Ok(measured.into_iter().filter_map(slowest).collect())
+    Ok(measured.iter().flat_map(worst).flatten().collect())
 }
 
 async fn beside_consumer(target: &Target, options: &Options, schema: &str, store: &PgInbox) -> Result<Row> {

@@ -1,8 +1,7 @@
-//! One, two and four consumers with default settings that share a queue and a remote database.
+//! Four consumers with default settings that share a queue and a remote database, against one.
 //!
 //! The instances share a process, each with its own pool and broker connection, and handle 750 messages each. Kafka has 12
-//! partitions, and the queue is filled once the members have equal shares. Handlers wait until it is full. With the
-//! database 2 ms away, four instances can saturate two cores; `instances-far` avoids that with 10 ms.
+//! partitions, and the queue is filled once the members have equal shares. Handlers wait until it is full.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,42 +19,28 @@ use crate::plain::group;
 use crate::process::wait_until_idle;
 use crate::progress::Progress;
 use crate::report::Row;
+use crate::rounds::compare_rates;
 use crate::target::{Product, Target};
 
-const COUNTS: [u32; 3] = [1, 2, 4];
-/// Divisible by every count.
+const TITLE: &str = "4 instances ÷ one, default settings, 10 ms away";
+/// Divisible by the number of instances.
 const PARTITIONS: usize = 12;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// At this distance, four instances leave the CPUs of a small machine partly idle.
-pub(super) const LONG_DELAY: Duration = Duration::from_millis(10);
+/// At this distance, four instances leave the CPUs of a small machine partly idle. At 2 ms, they saturate two.
+const DELAY: Duration = Duration::from_millis(10);
 
-pub(super) async fn scaling(target: &Target, options: &Options, delay: Duration) -> Result<Vec<Row>> {
+pub(super) async fn scaling(target: &Target, options: &Options) -> Result<Row> {
     // Frequent heartbeats only shorten the wait for the group.
     let query = format!("partitions={PARTITIONS}&heartbeat.interval.ms=200");
-    let target = target.with_query(Product::Kafka, &query).delayed(delay).await?;
+    let target = target.with_query(Product::Kafka, &query).delayed(DELAY).await?;
     let operator = (target.product == Product::Kafka)
         .then(|| block_in_place(|| Operator::at(target.bootstrap(), TIMEOUT)))
         .transpose()?;
-    let mut rounds = Vec::with_capacity(options.rounds);
-    for round in 1..=options.rounds {
-        let mut rates = [0.0; 3];
-        // The order rotates, so that a drift of the machine affects all three.
-        for index in (0..3).map(|step| (round + step) % 3) {
-            let instances = COUNTS[index];
-            rates[index] =
-                run(&target, operator.as_ref(), instances, options.messages / 8 * instances).await?;
-        }
-        eprintln!("{COUNTS:?} instances: round {round} of {}: {rates:.0?}/s", options.rounds);
-        rounds.push(rates);
-    }
-    let row = |index: usize, required, goal| {
-        let title =
-            format!("{} instances ÷ one, default settings, {} ms away", COUNTS[index], delay.as_millis());
-        let rates: Vec<_> = rounds.iter().map(|rates| [rates[index], rates[0]]).collect();
-        Row::of_rates(&title, &rates, required, goal).part(COUNTS[index]).measured_on(&target)
-    };
-    Ok(vec![row(1, None, None), row(2, Some(3.0), Some(3.8))])
+    let side =
+        async |instances| run(&target, operator.as_ref(), instances, options.messages / 8 * instances).await;
+    let rates = compare_rates(options.rounds, TITLE, [4, 1], side).await?;
+    Ok(Row::of_rates(TITLE, &rates, Some(3.0), Some(3.8)).part(4).measured_on(&target))
 }
 
 async fn run(target: &Target, operator: Option<&Operator>, instances: u32, messages: u32) -> Result<f64> {

@@ -46,5 +46,5 @@ pub(super) async fn slow_handlers(target: &Target, options: &Options) -> Result<
     let rates: Vec<_> = runs.iter().map(|run| [run.rate, ideal]).collect();
     let cpu = Figure::of(runs.iter().map(|run| run.cpu)).median;
     let note = format!("each completion inserts one row; {cpu:.0} µs of client CPU per message");
-    Ok(Row { note, ..Row::of_rates(TITLE, &rates, Some(0.7), None) })
+    Ok(Row { note, ..Row::of_rates(TITLE, &rates, Some(0.7), Some(0.9)) })
 }

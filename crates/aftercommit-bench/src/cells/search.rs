@@ -1,6 +1,7 @@
-//! Queries among a million dead letters, against the same among a thousand.
+//! Queries among a million dead letters, against the same among a thousand. The search for a value reads every dead
+//! letter of its cause, so it is compared with 100,000 and must grow about linearly.
 //!
-//! They are library calls on an open connection, after `VACUUM ANALYZE`. Both tables return the same number of dead
+//! They are library calls on an open connection, after `VACUUM ANALYZE`. All tables return the same number of dead
 //! letters; rare values occur only in the newest ten. The cell uses no broker, and is recorded under the first one.
 
 use std::time::{Duration, Instant};
@@ -18,7 +19,9 @@ use crate::report::{Figure, Row, Unit};
 use crate::rounds::run_pair;
 use crate::target::Target;
 
-const SIZES: [i32; 2] = [1_000_000, 1_000];
+const SIZES: [i32; 3] = [1_000_000, 100_000, 1_000];
+/// The limit for work that reads every match, with ten times the dead letters.
+pub(super) const LINEAR: f64 = 12.0;
 const ROWS_PER_INSERT: i32 = 100_000;
 /// A query is repeated for this long in each round.
 const SAMPLE: Duration = Duration::from_millis(200);
@@ -56,29 +59,37 @@ pub(super) async fn many_dead_letters(target: &Target, options: &Options) -> Res
     if options.products.first() != Some(&target.product) {
         return Ok(Vec::new());
     }
-    let [large, small] = SIZES.map(|rows| format!("bench_search_{}_{rows}", std::process::id()));
-    let stores = [app::store(target, &large, 1).await?, app::store(target, &small, 1).await?];
+    let [large, tenth, small] = SIZES.map(|rows| format!("bench_search_{}_{rows}", std::process::id()));
+    let stores = [
+        app::store(target, &large, 1).await?,
+        app::store(target, &tenth, 1).await?,
+        app::store(target, &small, 1).await?,
+    ];
     let rows = measure(&stores, options.rounds).await;
-    sqlx::raw_sql(AssertSqlSafe(format!("DROP SCHEMA {large}, {small} CASCADE")))
+    sqlx::raw_sql(AssertSqlSafe(format!("DROP SCHEMA {large}, {tenth}, {small} CASCADE")))
         .execute(stores[0].pool())
         .await?;
     rows
 }
 
-async fn measure(stores: &[PgInbox; 2], rounds: usize) -> Result<Vec<Row>> {
+async fn measure(stores: &[PgInbox; 3], rounds: usize) -> Result<Vec<Row>> {
     for (store, rows) in stores.iter().zip(SIZES) {
         fill(store, rows).await?;
     }
     let mut rows = Vec::new();
     for (name, title, filter, expected) in queries() {
         let (query, mut runs) = (Query::new(filter), Vec::new());
+        let (baseline, limit) = if name == "value" { (1, LINEAR) } else { (2, 2.0) };
         for round in 1..=rounds {
             runs.push(
-                run_pair(round, stores.each_ref(), async |store| time(store, &query, expected).await).await?,
+                run_pair(round, [&stores[0], &stores[baseline]], async |store| {
+                    time(store, &query, expected).await
+                })
+                .await?,
             );
         }
-        let title = format!("{title}, {} dead letters ÷ {}", SIZES[0], SIZES[1]);
-        rows.push(Row::new(&title, Unit::Milliseconds, &runs, Some(2.0), None).part(name));
+        let title = format!("{title}, {} dead letters ÷ {}", SIZES[0], SIZES[baseline]);
+        rows.push(Row::new(&title, Unit::Milliseconds, &runs, Some(limit), None).part(name));
     }
     Ok(rows)
 }

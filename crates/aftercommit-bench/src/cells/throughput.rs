@@ -7,16 +7,14 @@
 //! - `one`, `one-mysql`: 16 lanes against 16 plain connections, with 6,000 messages. `remote` has 4,000, with the database
 //!   2 ms away.
 //! - `batch`: 4 lanes with batches of 50 and a per-message handler (18,000 messages), against 16 plain connections (6,000).
-//!   Batching removes neither the handler's round trip nor the broker's work; `ceiling` shows the same limit for
-//!   hand-written batches.
+//!   Batching removes neither the handler's round trip nor the broker's work.
 //! - `batch-loop`: the same against 4 connections with hand-written batches of 50 and one write per message. A run takes
 //!   about two seconds, so it needs 15 rounds: medians of fewer fall on either side of the threshold.
 //! - `set`: 4 lanes with batches of 100 and set-based statements on both sides, with 30,000 messages (120,000 on Kafka).
-//! - `duplicates`, `growth`: batches of 100, with 18,000 and 12,000 messages.
+//! - `service`: 16 lanes on both sides, with 12,000 messages. The service has no relay and no endpoints, as by default.
 
 use crate::app::Workload;
 use crate::error::{Error, Result};
-use crate::fixture::Fixture;
 use crate::options::Options;
 use crate::plain::Shape;
 use crate::report::{Figure, Row};
@@ -25,7 +23,7 @@ use crate::target::{Product, Target};
 
 const AFTERCOMMIT: Variant = Variant::Aftercommit(Workload::Insert);
 
-/// The prefetch is the consumer's default, computed here so that the baseline gets the same.
+/// The prefetch is the consumer's default for 16 lanes or for batches, computed here so that the baseline gets the same.
 pub(super) fn shape(options: &Options, connections: usize, batch: usize) -> Result<Shape> {
     let prefetch = options.prefetch.map_or_else(|| u16::try_from((3 * connections * batch).max(400)), Ok);
     let prefetch = prefetch.map_err(|_| Error::new("prefetch is too large"))?;
@@ -59,30 +57,24 @@ pub(super) fn remote_plain(options: &Options) -> Result<Side> {
 /// Shared transactions on both sides, with one write per message.
 pub(super) async fn batch_loop(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)` ÷ hand-written batches of 50";
-    let [aftercommit, _] = batched_and_plain(options, AFTERCOMMIT)?;
+    let [aftercommit, _] = batched_and_plain(options)?;
     let runs =
         compare(target, options, title, [aftercommit, Side { variant: Variant::PlainShared, ..aftercommit }])
             .await?;
-    Ok(row(title, &runs, Some(0.85), Some(1.0)))
+    Ok(row(title, &runs, Some(0.85), Some(1.1)))
 }
 
 /// Shared transactions, against one message per transaction on four times the connections. No threshold,
 /// because the gain depends on the machine.
 pub(super) async fn batch(target: &Target, options: &Options) -> Result<Row> {
     let title = "`max_batch(50)`, 4 connections ÷ plain at 16";
-    let runs = compare(target, options, title, batched_and_plain(options, AFTERCOMMIT)?).await?;
+    let runs = compare(target, options, title, batched_and_plain(options)?).await?;
     Ok(row(title, &runs, None, None))
 }
 
-/// The `batch` cell with a hand-written loop in place of aftercommit: what sharing a transaction can gain on this machine.
-pub(super) async fn ceiling(target: &Target, options: &Options) -> Result<Row> {
-    let title = "hand-written batches of 50, 4 connections ÷ plain at 16";
-    let runs = compare(target, options, title, batched_and_plain(options, Variant::PlainShared)?).await?;
-    Ok(row(title, &runs, None, None))
-}
-
-fn batched_and_plain(options: &Options, variant: Variant) -> Result<[Side; 2]> {
-    let batched = Side { variant, shape: shape(options, 4, 50)?, messages: options.messages * 3 };
+fn batched_and_plain(options: &Options) -> Result<[Side; 2]> {
+    let batched =
+        Side { variant: AFTERCOMMIT, shape: shape(options, 4, 50)?, messages: options.messages * 3 };
     let shape = Shape { connections: 16, batch: 1, ..batched.shape };
     Ok([batched, Side { variant: Variant::Plain, shape, messages: options.messages }])
 }
@@ -98,33 +90,12 @@ pub(super) async fn set(target: &Target, options: &Options) -> Result<Row> {
     Ok(row(title, &runs, Some(0.85), Some(1.1)))
 }
 
-/// The same messages again, against the first time.
-pub(super) async fn duplicates(target: &Target, options: &Options) -> Result<Row> {
-    let title = "`max_batch(100)`: duplicates ÷ new messages";
-    let side = Side { variant: AFTERCOMMIT, shape: shape(options, 4, 100)?, messages: options.messages * 3 };
-    let round = async |_| {
-        let mut fixture = Fixture::open(target).await?;
-        side.declare(&fixture).await?;
-        let (fresh, _) = side.fill_and_drain(&mut fixture).await?;
-        let (again, dead_letters) = side.fill_and_drain(&mut fixture).await?;
-        fixture.close(dead_letters).await?;
-        Ok([again, fresh])
-    };
-    Ok(row(title, &repeat(options.rounds, title, round).await?, None, Some(1.0)))
-}
-
-/// Twice the connections, against half of them.
-pub(super) async fn growth(target: &Target, options: &Options) -> Result<Vec<Row>> {
-    let mut rows = Vec::new();
-    for connections in [1, 2, 4] {
-        let title = format!("`max_batch(100)`: {} connections ÷ {connections}", connections * 2);
-        let shape = shape(options, connections * 2, 100)?;
-        let more = Side { variant: AFTERCOMMIT, shape, messages: options.messages * 2 };
-        let fewer = Side { shape: Shape { connections, ..shape }, ..more };
-        let runs = compare(target, options, &title, [more, fewer]).await?;
-        rows.push(row(&title, &runs, None, Some(1.0)).part(connections * 2));
-    }
-    Ok(rows)
+/// What the settings for production cost.
+pub(super) async fn service(target: &Target, options: &Options) -> Result<Row> {
+    let title = "`Service` with its defaults ÷ a bare `Consumer`, 16 lanes";
+    let bare = Side { variant: AFTERCOMMIT, shape: shape(options, 16, 1)?, messages: options.messages * 2 };
+    let service = Side { variant: Variant::Aftercommit(Workload::Service), ..bare };
+    Ok(row(title, &compare(target, options, title, [service, bare]).await?, Some(0.95), Some(1.0)))
 }
 
 async fn compare(target: &Target, options: &Options, title: &str, sides: [Side; 2]) -> Result<Vec<[Run; 2]>> {

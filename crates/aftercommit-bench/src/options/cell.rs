@@ -27,13 +27,13 @@ pub(crate) enum Cell {
     OneMysql,
     /// The one cell with the database 2 ms away
     Remote,
+    /// `Service` with its defaults ÷ a bare `Consumer`, 16 lanes each
+    Service,
     /// `max_batch(50)`, 4 connections ÷ plain at 16
     Batch,
     /// `max_batch(50)` ÷ hand-written batches of 50
     BatchLoop,
-    /// Two and four instances with default settings ÷ one, with the database 2 ms away
-    Instances,
-    /// The same with the database 10 ms away, which needs less CPU time
+    /// Four instances with default settings ÷ one, with the database 10 ms away
     InstancesFar,
     /// Other partitions beside one slow key ÷ without it, on Kafka
     SlowKey,
@@ -47,12 +47,6 @@ pub(crate) enum Cell {
     Recovery,
     /// p99 at 100 messages a second ÷ plain
     Latency,
-    /// The batch cell with a hand-written loop in place of aftercommit (opt-in)
-    Ceiling,
-    /// Duplicates ÷ new messages (opt-in)
-    Duplicates,
-    /// 2, 4 and 8 connections ÷ half as many (opt-in)
-    Growth,
     /// One relay ÷ confirmed publishes without a database
     Bare,
     /// One relay ÷ one without a broker, which is the database's limit
@@ -65,7 +59,7 @@ pub(crate) enum Cell {
     Published,
     /// With 1000000 events scheduled for tomorrow ÷ without
     Scheduled,
-    /// With a long-running transaction ÷ without
+    /// Plain and sequenced events after 1000000 beside an open snapshot ÷ without one
     Held,
     /// With 100000 events of 20000 blocked aggregates ÷ without
     Stuck,
@@ -85,6 +79,10 @@ pub(crate) enum Cell {
     Config,
     /// `aftercommit consume` in order with `max_batch` ÷ plain at 16, with the database 2 ms away
     Ordered,
+    /// The same on MySQL
+    OrderedMysql,
+    /// A mirror on MySQL ÷ plain at 16, with the database 2 ms away, on RabbitMQ and Kafka
+    MirrorMysql,
     /// Slow handlers in lease mode ÷ the ideal rate
     Handlers,
     /// With --rows inbox records ÷ without, also during pruning
@@ -99,7 +97,11 @@ pub(crate) enum Cell {
     Waiting,
     /// Replaying and handling dead letters ÷ consuming
     Replay,
-    /// Queries among 1000000 dead letters ÷ 1000, with the first broker only
+    /// Stored messages without keys, after 1000000 beside an open snapshot ÷ without one
+    HeldRetries,
+    /// The same with 1000 keys
+    HeldKeys,
+    /// Queries among 1000000 dead letters ÷ 1000 (substrings: ÷ 100000), with the first broker only
     Search,
     /// The web console with 10000000 inbox records and 1000000 dead letters, with the first broker only (opt-in)
     Console,
@@ -139,9 +141,9 @@ impl Subject {
                 Cell::One,
                 Cell::OneMysql,
                 Cell::Remote,
+                Cell::Service,
                 Cell::Batch,
                 Cell::BatchLoop,
-                Cell::Instances,
                 Cell::InstancesFar,
                 Cell::SlowKey,
                 Cell::Fifo,
@@ -149,9 +151,6 @@ impl Subject {
                 Cell::Contended,
                 Cell::Recovery,
                 Cell::Latency,
-                Cell::Ceiling,
-                Cell::Duplicates,
-                Cell::Growth,
             ],
             Self::Relay => &[
                 Cell::Bare,
@@ -169,8 +168,16 @@ impl Subject {
                 Cell::BacklogMany,
                 Cell::BacklogSerial,
             ],
-            Self::Cli => &[Cell::Config, Cell::Ordered, Cell::Publish],
-            Self::Failures => &[Cell::Healthy, Cell::Waiting, Cell::Replay, Cell::Search, Cell::Console],
+            Self::Cli => &[Cell::Config, Cell::Ordered, Cell::OrderedMysql, Cell::MirrorMysql, Cell::Publish],
+            Self::Failures => &[
+                Cell::Healthy,
+                Cell::Waiting,
+                Cell::Replay,
+                Cell::HeldRetries,
+                Cell::HeldKeys,
+                Cell::Search,
+                Cell::Console,
+            ],
             Self::Lease => &[Cell::Handlers],
             Self::Retention => &[Cell::Large],
             Self::Memory => &[Cell::Bodies, Cell::Partitions],
@@ -178,17 +185,7 @@ impl Subject {
     }
 
     pub(super) fn default_cells(self) -> Vec<Cell> {
-        let opt_in = [
-            Cell::Ceiling,
-            Cell::Duplicates,
-            Cell::Growth,
-            Cell::Publish,
-            Cell::Console,
-            Cell::InstancesFar,
-            Cell::BacklogOne,
-            Cell::BacklogMany,
-            Cell::BacklogSerial,
-        ];
+        let opt_in = [Cell::Publish, Cell::Console, Cell::BacklogOne, Cell::BacklogMany, Cell::BacklogSerial];
         self.cells().iter().copied().filter(|cell| !opt_in.contains(cell)).collect()
     }
 }

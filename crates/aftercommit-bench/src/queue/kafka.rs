@@ -49,6 +49,8 @@ impl Topic {
             .set("group.id", &group)
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "true")
+            // The end of a partition is reported only after an empty fetch, which waits 500 ms by default.
+            .set("fetch.wait.max.ms", "10")
             .create()?;
         let admin = config.create()?;
         Ok(Self {

@@ -15,19 +15,20 @@ use crate::error::{Error, Result};
 use crate::payload::{body, id};
 use crate::target::Target;
 
-/// A durable quorum queue.
-pub(super) struct Quorum {
+/// A durable quorum or classic queue.
+pub(super) struct Durable {
     name: String,
+    queue_type: String,
     connection: Connection,
     channel: Channel,
 }
 
-impl Quorum {
+impl Durable {
     pub(super) async fn open(target: &Target, name: &str) -> Result<Self> {
         let connection = Connection::connect(&target.url, ConnectionProperties::default()).await?;
         let channel = connection.create_channel().await?;
         channel.confirm_select(ConfirmSelectOptions::default()).await?;
-        Ok(Self { name: name.to_owned(), connection, channel })
+        Ok(Self { name: name.to_owned(), queue_type: target.queue_type.clone(), connection, channel })
     }
 
     async fn consumers(&self) -> Result<u32> {
@@ -38,10 +39,10 @@ impl Quorum {
 }
 
 #[async_trait]
-impl Queue for Quorum {
+impl Queue for Durable {
     async fn declare(&self) -> Result<()> {
         let mut arguments = FieldTable::default();
-        arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
+        arguments.insert("x-queue-type".into(), AMQPValue::LongString(self.queue_type.as_str().into()));
         let options = QueueDeclareOptions { durable: true, ..QueueDeclareOptions::default() };
         self.channel.queue_declare(self.name.as_str().into(), options, arguments).await?;
         Ok(())

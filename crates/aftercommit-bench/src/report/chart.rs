@@ -1,7 +1,6 @@
 //! The SVG chart of messages per second with a remote database: one panel for each broker, on a common scale.
 //!
-//! It takes plain and 16 lanes from the cell `remote`, the defaults and the instances from `instances`, and `consume` from
-//! `ordered`.
+//! It takes plain and 16 lanes from the cell `remote`, and `consume` from `ordered`.
 
 use std::fmt::Write as _;
 
@@ -21,18 +20,15 @@ struct Bar {
 const GREY: &str = "#8c959f";
 const BLUE: &str = "#0969da";
 
-const BARS: [Bar; 6] = [
+const BARS: [Bar; 3] = [
     Bar { label: "plain, 16 connections", colour: GREY, cell: "remote", is_baseline: true },
-    Bar { label: "defaults", colour: BLUE, cell: "instances-4", is_baseline: true },
     Bar { label: "16 lanes", colour: BLUE, cell: "remote", is_baseline: false },
-    Bar { label: "2 instances", colour: BLUE, cell: "instances-2", is_baseline: false },
-    Bar { label: "4 instances", colour: BLUE, cell: "instances-4", is_baseline: false },
     Bar { label: "consume with max_batch", colour: BLUE, cell: "ordered", is_baseline: false },
 ];
 
 const HEADER: u32 = 44;
 const PANEL_WIDTH: u32 = 430;
-const PANEL_HEIGHT: u32 = 170;
+const PANEL_HEIGHT: u32 = 104;
 const LINE_HEIGHT: u32 = 22;
 /// The left edge of the bars within a panel.
 const AXIS: u32 = 180;

@@ -9,28 +9,24 @@ use tempfile::NamedTempFile;
 use crate::error::{Error, Result};
 use crate::fixture::Fixture;
 use crate::plain::{CONSUMER, group};
-use crate::target::{POSTGRES_URL, Product};
+use crate::target::Product;
 
 /// A running `aftercommit consume`. Dropping it kills the process.
-pub(super) struct Program {
+pub(crate) struct Program {
     child: Child,
     _config: NamedTempFile,
 }
 
 impl Program {
     /// `settings` are further lines of its config file.
-    pub(super) fn spawn(Fixture { target, name, .. }: &Fixture, settings: &str) -> Result<Self> {
+    pub(crate) fn spawn(Fixture { target, name, .. }: &Fixture, settings: &str) -> Result<Self> {
         let mut config = NamedTempFile::new()?;
         write!(
             config,
             r#"consumer = "{CONSUMER}"
             source = "{name}"
-            database = "${{{POSTGRES_URL}}}"
-            {settings}
             retry = ["1s", "1s", "1s"]
-            [on."*"]
-            sql = "INSERT INTO {name}.orders (id, sku, qty) VALUES (:id, :sku, :qty)"
-            params = {{ id.text = "/id", sku.text = "/sku", qty.integer = "/qty" }}"#
+            {settings}"#
         )?;
         let broker = match target.product {
             Product::Kafka => format!("{}&group={}", target.broker_url(), group(name)),
@@ -41,18 +37,18 @@ impl Program {
         command
             .args(["consume", "--schema", name, "--config"])
             .arg(config.path())
-            .env(POSTGRES_URL, target.measured_url()?)
+            .env("AFTERCOMMIT_DATABASE_URL", target.measured_url()?)
             .env("AFTERCOMMIT_BROKER_URL", broker);
         Ok(Self { child: command.stdin(Stdio::null()).spawn()?, _config: config })
     }
 
-    pub(super) fn check_running(&mut self) -> Result<()> {
+    pub(crate) fn check_running(&mut self) -> Result<()> {
         let ended = self.child.try_wait()?;
         ended
             .map_or(Ok(()), |status| Err(Error::new(format!("`aftercommit consume` ended early ({status})"))))
     }
 
-    pub(super) fn shut_down(mut self) -> Result<()> {
+    pub(crate) fn shut_down(mut self) -> Result<()> {
         kill_process(Pid::from_child(&self.child), Signal::TERM)?;
         let status = tokio::task::block_in_place(|| self.child.wait())?;
         if status.success() {
