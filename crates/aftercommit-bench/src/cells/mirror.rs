@@ -20,7 +20,7 @@ use crate::{app, payload};
 
 const TITLE: &str = "a mirror ÷ plain at 16, 2 ms away";
 /// The mirror's default.
-const BATCH: u32 = 250;
+const BATCH: u32 = 500;
 
 pub(super) async fn against_plain(target: &Target, options: &Options) -> Result<Row> {
     let (target, plain) = (target.remote().await?, remote_plain(options)?);
@@ -47,7 +47,7 @@ async fn rate(target: &Target, events: u32) -> Result<f64> {
     let inserts = (0..events).filter(|number| updated_by(*number).is_none()).count();
     let (_, seconds) = orders.finish(u32::try_from(inserts)?).await?;
     fixture.close(None).await?;
-    Ok(f64::from(events - BATCH) / seconds)
+    Ok(f64::from(events.saturating_sub(BATCH)) / seconds)
 }
 
 /// The row that an event updates; `None` if it inserts one.
