@@ -102,3 +102,30 @@ async fn newer_events_fill_the_claim_that_ends_the_backlog() {
     assert_eq!([backlog.publish().await, backlog.publish().await], [["108", "109"], ["110", "111"]]);
     backlog.database.remove().await;
 }
+
+#[tokio::test]
+async fn events_of_a_late_commit_keep_their_order() {
+    // The second event is a head, or follows one.
+    for second in ["108", "109"] {
+        let database = Database::postgres().await;
+        let backlog = Backlog { outbox: database.store.outbox(), database };
+        let store = &backlog.database.store;
+        backlog.append(100..LONG).await;
+        store.execute(&format!("DELETE FROM {{s}}.outbox_events WHERE sequence = {second}")).await;
+        let insert = format!(
+            "INSERT INTO {}.outbox_events (event_id, destination, aggregate_id, sequence) \
+             VALUES (7, 'orders', 'a', 7), ({second}, 'orders', 'a', {second})",
+            store.schema().await.unwrap()
+        );
+        let mut late = store.pool().begin().await.unwrap();
+        sqlx::raw_sql(sqlx::AssertSqlSafe(insert)).execute(&mut *late).await.unwrap();
+        for _ in 0..4 {
+            assert_eq!(backlog.publish().await.len(), 2);
+        }
+        late.commit().await.unwrap();
+        let mut published = [backlog.publish().await, backlog.publish().await].concat();
+        published.retain(|id| id == "7" || id == second);
+        assert_eq!(published, ["7", second]);
+        backlog.database.remove().await;
+    }
+}

@@ -113,6 +113,7 @@ async fn backlog_beside_an_open_snapshot_does_not_reread_the_published_events() 
              UPDATE {{s}}.outbox_events SET status = 'published', published_at = now() WHERE position <= {PUBLISHED}"
         );
         stage.execute(&events).await.unwrap();
+        within(Duration::from_secs(60), "the writers of other tests", older_writers_ended(&stage)).await;
         for number in 1..=20 {
             assert_eq!(publish_ids(&outbox, 1).await, [(PUBLISHED + number).to_string()]);
         }
@@ -125,5 +126,16 @@ async fn backlog_beside_an_open_snapshot_does_not_reread_the_published_events() 
             "{read} entries were read with sequence {sequence}"
         );
         stage.strike().await.unwrap();
+    }
+}
+
+/// A claim resumes only among events that are older than every open write transaction of the server.
+async fn older_writers_ended(stage: &Stage) {
+    const HAVE_ENDED: &str = "SELECT pg_snapshot_xmin(pg_current_snapshot()) > $1::text::xid8";
+    let (mut db, mut pacer) = (stage.server().connect().await.unwrap(), Pacer::start());
+    let id: String =
+        sqlx::query_scalar("SELECT pg_current_xact_id()::text").fetch_one(&mut db).await.unwrap();
+    while !sqlx::query_scalar::<_, bool>(HAVE_ENDED).bind(&id).fetch_one(&mut db).await.unwrap() {
+        pacer.pause().await;
     }
 }

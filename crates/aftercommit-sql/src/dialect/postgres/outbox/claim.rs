@@ -30,7 +30,8 @@ impl WindowStore for PgOutbox {
         let ones = || wanted.destinations.ones();
         let installed = self.inbox.installation().await?;
         let started = Instant::now();
-        let (aggregates, destinations, kinds, anchors, heads, verified) = self.heads.columns(started);
+        let (aggregates, destinations, kinds, anchors, heads, verified, horizons) =
+            self.heads.columns(started);
         let may_search = self.heads.may_search(started);
         let query = sqlx::query(installed.outbox.claim.clone())
             .bind(token.as_str())
@@ -57,6 +58,7 @@ impl WindowStore for PgOutbox {
             .bind(heads)
             .bind(verified)
             .bind(may_search)
+            .bind(horizons)
             .persistent(self.inbox.options().named_statements);
         let rows = self.run_durably(CALL, query).await?;
         let row::Claim { found, heads } =

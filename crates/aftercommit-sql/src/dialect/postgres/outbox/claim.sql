@@ -19,9 +19,9 @@ queues AS (
     SELECT min(rank) AS rank, aggregate_id, destination, by_sequence, min(coalesce(sequence, position)) AS lowest
     FROM front WHERE by_sequence IS NOT NULL GROUP BY aggregate_id, destination, by_sequence),
 few_queues AS (SELECT FROM window_end WHERE (SELECT count(*) FROM queues) BETWEEN 1 AND $16 - 1),
-remembered (aggregate_id, destination, by_sequence, anchor, head, verified_at, number) AS (
-    SELECT * FROM unnest($18::text[] COLLATE "C", $19::text[] COLLATE "C", $20::bool[], $21::bigint[], $22::bigint[], $23::timestamptz[])
-    WITH ORDINALITY),
+remembered (aggregate_id, destination, by_sequence, anchor, head, verified_at, horizon, number) AS (
+    SELECT * FROM unnest($18::text[] COLLATE "C", $19::text[] COLLATE "C", $20::bool[], $21::bigint[], $22::bigint[], $23::timestamptz[],
+    $25::bigint[]) WITH ORDINALITY),
 other_queues AS (
     (SELECT aggregate_id AS start, aggregate_id, destination, by_sequence FROM queues
     WHERE $24 AND EXISTS (SELECT FROM few_queues) ORDER BY rank DESC LIMIT 1)
@@ -35,30 +35,31 @@ other_queues AS (
         END AS aggregate_id, destination, by_sequence FROM other_queues AS q OFFSET 0) AS following
     WHERE aggregate_id <> start),
 candidates AS (
-    SELECT rank, place, aggregate_id, destination, by_sequence, NULL AS anchor, NULL AS head, NULL AS verified_at FROM front
-    WHERE by_sequence IS NULL AND place NOT IN (SELECT place FROM leading_events)
+    SELECT rank, place, aggregate_id, destination, by_sequence, NULL AS anchor, NULL AS head, NULL AS verified_at, NULL AS horizon
+    FROM front WHERE by_sequence IS NULL AND place NOT IN (SELECT place FROM leading_events)
     UNION ALL
     SELECT min(rank), NULL, aggregate_id, destination, by_sequence,
-        CASE WHEN min(lowest) < min(anchor) THEN NULL ELSE min(anchor) END, min(head), min(verified_at) FROM (
+        CASE WHEN min(lowest) < min(anchor) THEN NULL ELSE min(anchor) END, min(head), min(verified_at), min(horizon) FROM (
         SELECT CASE WHEN NOT $24 AND number <= $16 AND EXISTS (SELECT FROM few_queues) THEN $15 END AS rank,
-            aggregate_id, destination, by_sequence, NULL AS lowest, anchor, head, verified_at FROM remembered
-        UNION ALL SELECT *, NULL, NULL, NULL FROM queues
-        UNION ALL (SELECT $15, aggregate_id, destination, by_sequence, NULL, NULL, NULL, NULL FROM other_queues LIMIT $16)) AS found
+            aggregate_id, destination, by_sequence, NULL AS lowest, anchor, head, verified_at, horizon FROM remembered
+        UNION ALL SELECT *, NULL, NULL, NULL, NULL FROM queues
+        UNION ALL (SELECT $15, aggregate_id, destination, by_sequence, NULL, NULL, NULL, NULL, NULL FROM other_queues LIMIT $16)) AS found
     GROUP BY aggregate_id, destination, by_sequence HAVING min(rank) IS NOT NULL
     ORDER BY rank),
 -- Evaluated only as far as the limit, so it locks no other row. An event that cannot be locked ends its queue's share.
+-- The horizon is NULL once this statement has made the queue's full lookup.
 locked AS (
     SELECT place, NULL::text COLLATE "C" AS aggregate_id, NULL::text COLLATE "C" AS destination, NULL::bool AS by_sequence,
-        NULL::bigint AS key, size, now() AS verified_at, NULL::tid[] AS following, place AS head_place, false AS is_remembered
-    FROM leading_events
+        NULL::bigint AS key, size, NULL::bigint AS horizon, now() AS verified_at, NULL::tid[] AS following, place AS head_place,
+        false AS is_remembered FROM leading_events
     UNION ALL
-    SELECT e.*, next.verified_at, NULL, e.place, q.by_sequence IS NOT NULL AND (e.key >= {min_key} OR q.head IS NOT NULL)
+    SELECT e.*, next.horizon, next.verified_at, NULL, e.place, q.by_sequence IS NOT NULL AND (e.key >= {min_key} OR q.head IS NOT NULL)
     FROM candidates AS q,
     LATERAL (SELECT CASE WHEN can_resume THEN place ELSE coalesce(q.place, ({head})[1]) END AS place,
-        CASE WHEN can_resume THEN q.verified_at ELSE now() END AS verified_at FROM (
+        CASE WHEN can_resume THEN q.horizon END AS horizon, CASE WHEN can_resume THEN q.verified_at ELSE now() END AS verified_at FROM (
         -- If nothing is due at the anchor, nothing is claimed, so that needs no full lookup either.
         SELECT place, q.anchor IS NOT NULL AND (
-            SELECT claims = 0 AND coalesce(sequence, position) > q.head AND next_attempt_at <= q.verified_at
+            SELECT claims = 0 AND coalesce(sequence, position) > q.head AND {was_due}
                 AND now() < q.verified_at + interval '{max_age} s'
             FROM {events} WHERE ctid = place AND ({due}) IS TRUE) IS NOT FALSE AS can_resume
         FROM (SELECT CASE WHEN q.anchor IS NOT NULL THEN ({head from anchor})[1] END AS place OFFSET 0) AS at_anchor
@@ -67,11 +68,11 @@ locked AS (
         AND (ctid = next.place AND {due} AND {filters} AND next_attempt_at >= {since}) IS TRUE FOR UPDATE SKIP LOCKED) AS e
     UNION ALL
     -- Entering the index costs more than reading on in it, so one lookup serves several turns.
-    SELECT e.*, nullif(next.places[2:], '{}'), q.head_place, false FROM locked AS q,
+    SELECT e.*, q.verified_at, nullif(next.places[2:], '{}'), q.head_place, false FROM locked AS q,
     LATERAL (SELECT coalesce(q.following, {next 10}) AS places OFFSET 0) AS next, LATERAL (
-        SELECT {locked}, CASE WHEN next_attempt_at <= q.verified_at THEN q.verified_at ELSE now() END
+        SELECT {locked}, CASE WHEN q.horizon IS NOT NULL AND {was_due} THEN q.horizon END
         FROM {events} WHERE ctid = next.places[1]
-        AND (ctid = next.places[1] AND {due} AND (next_attempt_at <= q.verified_at OR q.head_place = ({head})[1])) IS TRUE
+        AND (ctid = next.places[1] AND {due} AND (q.horizon IS NULL OR {was_due} OR q.head_place = ({head})[1])) IS TRUE
         FOR UPDATE SKIP LOCKED) AS e
     WHERE q.by_sequence IS NOT NULL),
 limited AS MATERIALIZED (SELECT * FROM locked LIMIT $3),
@@ -84,8 +85,8 @@ claimed AS (
     schema_version, aggregate_id, trace_id, correlation_id, partition_key, headers::text, native::text, payload, occurred_at)
 SELECT * FROM claimed
 UNION ALL
-SELECT verified_at, key, NULL, CASE WHEN by_sequence THEN key END, NULL, NULL, destination, NULL, NULL, NULL, aggregate_id,
-    NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM limited WHERE is_remembered
+SELECT verified_at, key, NULL, coalesce(horizon, (SELECT pg_snapshot_xmin(pg_current_snapshot())::text::bigint)), by_sequence::int, NULL,
+    destination, NULL, NULL, NULL, aggregate_id, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM limited WHERE is_remembered
 UNION ALL
 SELECT *, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL FROM window_end
 WHERE (SELECT count(*) < $3 OR count(by_sequence) > 0 FROM limited)

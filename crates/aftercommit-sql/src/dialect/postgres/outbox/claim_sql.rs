@@ -14,7 +14,12 @@ const NEXT: &str = "CASE WHEN q.by_sequence THEN ARRAY(SELECT ctid FROM {events}
 /// Rows are reached by `ctid`, so no plan scans the whole table, however wrong its estimates. `IS TRUE` hides the rechecks from the
 /// planner: with the statistics of a drained outbox, it would take the index of due events for empty and read all of it.
 /// Likewise, ordering by a range of one destination rules out the unique index of sequences, which also holds published events.
-const PARTS: [(&str, &str); 10] = [
+const PARTS: [(&str, &str); 11] = [
+    // Whether the last full lookup of `q` saw the event as due. Transaction ids in rows wrap around at 2^32.
+    (
+        "{was_due}",
+        "((xmin::text::bigint - q.horizon) & 2147483648 <> 0 AND next_attempt_at <= q.verified_at)",
+    ),
     (
         "{due_events}",
         "FROM {events} WHERE {due} AND {filters} AND (next_attempt_at, position) \

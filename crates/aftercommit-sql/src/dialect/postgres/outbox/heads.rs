@@ -1,7 +1,7 @@
 //! Remembers the heads of the queues that have a backlog.
 //!
 //! While an old snapshot stops vacuum, a *full lookup* of a head reads past every event that its queue has published since. So a
-//! claim resumes at an earlier head, the *anchor*, and takes only events that were due at the last full lookup and were never
+//! claim resumes at an earlier head, the *anchor*, and takes only events that were committed and due at the last full lookup and were never
 //! claimed. That lookup's claim could have taken them too, had its limit been higher, so no new order becomes possible.
 //!
 //! A newer event needs a full lookup, and so does a head that has an expired lease, or was put back or republished. The anchor is
@@ -38,10 +38,13 @@ pub(super) struct Head {
     pub(super) key: i64,
     /// The database's time of the queue's last full lookup.
     pub(super) verified_at: OffsetDateTime,
+    /// Every transaction with a lower id had ended then. A later commit may also have added an event before the anchor.
+    pub(super) horizon: i64,
 }
 
 /// The columns of `remembered` in `claim.sql`.
-pub(super) type Columns = (Vec<String>, Vec<String>, Vec<bool>, Vec<i64>, Vec<i64>, Vec<OffsetDateTime>);
+pub(super) type Columns =
+    (Vec<String>, Vec<String>, Vec<bool>, Vec<i64>, Vec<i64>, Vec<OffsetDateTime>, Vec<i64>);
 
 #[derive(Default)]
 pub(super) struct Heads(Mutex<State>);
@@ -69,7 +72,15 @@ impl Heads {
         anchored.sort_unstable_by_key(|(.., entry)| Reverse(entry.claimed_at));
         let rows = anchored.into_iter().map(
             |((aggregate, destination, by_sequence), anchor, Entry { head, .. })| {
-                (aggregate.clone(), destination.clone(), *by_sequence, anchor, head.key, head.verified_at)
+                (
+                    aggregate.clone(),
+                    destination.clone(),
+                    *by_sequence,
+                    anchor,
+                    head.key,
+                    head.verified_at,
+                    head.horizon,
+                )
             },
         );
         rows.collect()
@@ -108,7 +119,7 @@ mod tests {
     use super::*;
 
     fn head(key: i64) -> Vec<(Queue, Head)> {
-        vec![(Queue::default(), Head { key, verified_at: OffsetDateTime::UNIX_EPOCH })]
+        vec![(Queue::default(), Head { key, verified_at: OffsetDateTime::UNIX_EPOCH, horizon: 0 })]
     }
 
     #[test]

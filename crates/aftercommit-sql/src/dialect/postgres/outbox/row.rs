@@ -17,7 +17,7 @@ pub(super) struct Claim {
     pub(super) heads: Vec<(Queue, Head)>,
 }
 
-/// The events come first. Of the other rows, the heads have an aggregate, and the window's end has none.
+/// The events come first. The other rows reuse their columns: the heads have an aggregate, and the window's end has none.
 pub(super) fn claim(rows: &[PgRow]) -> Result<Claim, sqlx::Error> {
     let is_event = |row: &PgRow| !matches!(row.try_get::<Option<&str>, _>("event_id"), Ok(None));
     let (events, others) = rows.split_at(rows.partition_point(is_event));
@@ -25,10 +25,10 @@ pub(super) fn claim(rows: &[PgRow]) -> Result<Claim, sqlx::Error> {
     for row in others {
         let (time, key) = (row.try_get("next_attempt_at")?, row.try_get("position")?);
         if let Some(aggregate) = row.try_get("aggregate_id")? {
-            let by_sequence = row.try_get::<Option<i64>, _>("sequence")?.is_some();
+            let by_sequence = row.try_get::<i32, _>("attempts")? != 0;
             heads.push((
                 (aggregate, row.try_get("destination")?, by_sequence),
-                Head { key, verified_at: time },
+                Head { key, verified_at: time, horizon: row.try_get("sequence")? },
             ));
         } else {
             end = Some((time, key));
