@@ -68,8 +68,8 @@ pub(super) async fn beside_snapshot(target: &Target, options: &Options) -> Resul
     verify_after(&shared, SCHEMA, earlier / AGGREGATES).await?;
     shared.close(None).await?;
     snapshot.close().await?;
-    let rows = [(plain, plain_rates), (sequenced, sequenced_rates)];
-    Ok(rows.map(|(title, rates)| Row::of_rates(&title, &rates, Some(0.5), Some(0.9))).into())
+    let rows = [("plain", plain, plain_rates), ("sequenced", sequenced, sequenced_rates)];
+    Ok(rows.map(|(part, title, rates)| Row::of_rates(&title, &rates, Some(0.5), Some(0.9)).part(part)).into())
 }
 
 /// Appends and publishes sequenced events, and returns their rate.
