@@ -88,7 +88,7 @@ mod tests {
             .subscriptions
             .iter()
             .map(|it| (it.requires_order, it.retry.dead_letters_block(), it.prefetch));
-        assert_eq!(Vec::from_iter(sources), [(true, true, Some(3000)), (false, false, Some(100))]);
+        assert_eq!(Vec::from_iter(sources), [(true, true, Some(6000)), (false, false, Some(100))]);
         assert!(
             !parse("source = 'a'\nmirror = 't'\nid = 'position'").unwrap().first().has_failures_at_broker()
         );
