@@ -47,6 +47,11 @@ impl fmt::Display for Pointer {
 /// The JSON text of a field, or `None` if it is missing or null. The error is that of a string of invalid JSON.
 type Lookup<'a> = Result<Option<Cow<'a, str>>, serde_json::Error>;
 
+/// Returns valid JSON text without the whitespace around it.
+pub(crate) fn validate(text: &[u8]) -> Result<&str, serde_json::Error> {
+    serde_json::from_slice(text).map(RawValue::get)
+}
+
 /// Valid JSON text.
 pub(crate) struct Document<'a> {
     root: &'a str,
@@ -65,7 +70,7 @@ impl<'a> Document<'a> {
     ) -> Result<Self, serde_json::Error> {
         let root = str::from_utf8(text).unwrap_or_default().trim_matches(WHITESPACE);
         Ok(match root.starts_with('{').then(|| object(root).ok()).flatten() {
-            None => Self { root: serde_json::from_slice::<&RawValue>(text)?.get(), object: None },
+            None => Self { root: validate(text)?, object: None },
             object => Self { root, object },
         })
     }

@@ -6,7 +6,7 @@ use aftercommit::core::body::json_text;
 use serde_json::Value;
 
 use crate::error::CliError;
-use crate::json::Document;
+use crate::json;
 
 pub(crate) struct Sample {
     pub(crate) line: usize,
@@ -23,7 +23,7 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Sample>, CliError> {
     let text = json_text(&bytes);
     let whole = match sample(1, &text) {
         Ok(only) if only.key.is_none() => return Ok(vec![only]),
-        _ => Document::parse(&text).err(),
+        _ => json::validate(&text).err(),
     };
     let lines =
         (1..).zip(text.split(|byte| *byte == b'\n')).filter(|(_, line)| !line.trim_ascii().is_empty());
@@ -47,11 +47,11 @@ pub(crate) fn read(file: &Path) -> Result<Vec<Sample>, CliError> {
 pub(crate) fn sample(line: usize, text: &[u8]) -> Result<Sample, serde_json::Error> {
     let unless_null = |text: &[u8]| (text != b"null").then(|| text.to_vec());
     let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text).trim_ascii();
-    let Err(error) = Document::parse(text) else {
+    let Err(error) = json::validate(text) else {
         return Ok(Sample { line, key: None, body: unless_null(text) });
     };
     let tab =
-        text.iter().position(|byte| *byte == b'\t').filter(|tab| Document::parse(&text[tab + 1..]).is_ok());
+        text.iter().position(|byte| *byte == b'\t').filter(|tab| json::validate(&text[tab + 1..]).is_ok());
     let (key, body) = text.split_at(tab.filter(|_| !text.contains(&b'\n')).ok_or(error)?);
     Ok(Sample { line, key: unless_null(key), body: unless_null(body.trim_ascii()) })
 }

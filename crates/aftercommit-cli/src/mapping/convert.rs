@@ -8,7 +8,7 @@ use super::value::{MAX_QUOTED, Value};
 use super::{encoding, guess};
 use crate::config::parameter::{Encoding, Kind, Parameter};
 use crate::config::source::Part;
-use crate::json::Document;
+use crate::json;
 
 /// The error is a dead letter's reason.
 pub(super) fn read(reader: &Reader<'_>, parameter: &Parameter) -> Result<Value, String> {
@@ -133,7 +133,7 @@ fn convert(found: &Found<'_>, kind: Kind) -> Option<Value> {
         Kind::Decimal => {
             text.parse::<f64>().is_ok() && text.bytes().all(|byte| b"0123456789+-.eE".contains(&byte))
         }
-        Kind::Json => Document::parse(text.as_bytes()).is_ok(),
+        Kind::Json => json::validate(text.as_bytes()).is_ok(),
     };
     is_valid.then_some(Value::Text(Some(text)))
 }

@@ -12,7 +12,7 @@ use aftercommit::core::dead_letter::readable;
 use serde_json::Value;
 use smol_str::SmolStr;
 
-use crate::json::Document;
+use crate::json;
 use crate::json::object::{self, Object};
 use crate::mapping::schema::Schema;
 use crate::mapping::{Decoder, MAX_QUOTED, advice};
@@ -92,7 +92,7 @@ impl<'a> Payload<'a> {
         match json.trim_ascii() {
             "null" => Ok(Self::Null),
             json if json.starts_with('{') => object(json).map(Self::Object),
-            json => Ok(Self::Other(Document::parse(json.as_bytes())?.root())),
+            json => Ok(Self::Other(json::validate(json.as_bytes())?)),
         }
     }
 }

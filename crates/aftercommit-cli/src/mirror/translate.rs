@@ -74,8 +74,7 @@ impl<'a> Translator<'a> {
             Operation::Upsert => {
                 let (key, row) = self.row(&event.after, message_key)?;
                 // Debezium splits a key change in two, unless the original has no primary key and so the message no key.
-                let before = if message_key.is_empty() { self.key(&event.before)? } else { None };
-                let before = before.filter(|before| *before != key);
+                let before = self.key(&event.before)?.filter(|before| *before != key);
                 let mut changes = Vec::from_iter(before.clone().map(Change::delete));
                 changes.push(Change { key: key.clone(), deletes: false, row: Some(row) });
                 (changes, before.or_else(|| self.key(&event.other_key).ok().flatten()), Some(key))
