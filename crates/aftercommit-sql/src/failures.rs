@@ -25,7 +25,7 @@ use aftercommit_inbox::failures::{
 use async_trait::async_trait;
 
 use self::keys::{LAST_APPLIED, due_from, has_key, in_scope, key_ids};
-use self::leasing::DueHint;
+use self::leasing::LeaseHint;
 use crate::executor::{Database, Dialect, Durability, Row};
 use crate::sharing::queries;
 
@@ -33,7 +33,7 @@ use crate::sharing::queries;
 pub(crate) struct FailureTables {
     db: Box<dyn Database>,
     /// By consumer and source.
-    hints: Mutex<HashMap<(ConsumerName, String), Arc<DueHint>>>,
+    hints: Mutex<HashMap<(ConsumerName, String), Arc<LeaseHint>>>,
 }
 
 impl FailureTables {
@@ -41,7 +41,7 @@ impl FailureTables {
         Self { db, hints: Mutex::default() }
     }
 
-    fn hint(&self, scope: &Scope) -> Arc<DueHint> {
+    fn hint(&self, scope: &Scope) -> Arc<LeaseHint> {
         let mut hints = self.hints.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(hints.entry((scope.consumer.clone(), scope.source.clone())).or_default())
     }
@@ -70,13 +70,13 @@ impl FailureStore for FailureTables {
             )
         };
         let hint = self.hint(scope);
-        if let Some(from) = hint.cursor() {
+        if let Some(from) = hint.due.cursor() {
             let pending = pending(&self.db.select(CALL, &sql(Some(from)), &[]).await?);
             // No earlier key could change this answer.
             if pending.next_due == Some(Duration::ZERO) {
                 return Ok(pending);
             }
-            hint.reset();
+            hint.due.reset();
         }
         let has_no_keys = |rows: &[Row]| rows.iter().all(|row| row.int(0).is_none());
         Ok(pending(&queries::poll(&*self.db, CALL, sql(None), has_no_keys).await?))

@@ -80,8 +80,8 @@ pub(super) fn reschedule(
     let order = if scope.blocks_keys && key.aggregate.is_none() { Order::Sequence } else { Order::DueTime };
     let rows = waiting(db, id, order);
     let Some(next) = rows.first() else { return db.keys.delete(&id) };
-    (key.owner, key.first_id) = (None, next.id);
-    key.next_sequence = rows.iter().map(|row| row.sequence).min();
+    (key.owner, key.first_id) = (None, if is_serial { next.id } else { key.first_id });
+    key.next_sequence = rows.iter().map(|row| row.sequence).min().filter(|_| key.aggregate.is_some());
     key.due_at = if closed_gap(db, &key).is_some() {
         db.now()
     } else if blocking_dead_letter(db, scope, id).is_some_and(|dead| dead < next.id) {

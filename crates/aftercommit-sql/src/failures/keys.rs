@@ -40,10 +40,7 @@ pub(super) fn delete_empty_keys<'a>(
 ) -> String {
     let delete =
         dialect.delete("{failure_keys}", "PRIMARY", "key_id", keys.into_iter().map(|key| format!("'{key}'")));
-    format!(
-        "{delete} AND {condition} AND ({}) IS NULL",
-        first_waiting(dialect, "id", "{failure_keys}.key_id", IN_ORDER, 1)
-    )
+    format!("{delete} AND {condition} AND NOT {}", has_waiting(dialect, "{failure_keys}.key_id"))
 }
 
 /// An order of a key's waiting rows, and the index that MySQL has for it.
@@ -74,6 +71,21 @@ pub(super) fn first_waiting(
     format!("SELECT {columns} FROM {{failures}} {index} WHERE {rows} {order} LIMIT {limit}")
 }
 
+/// A query for the last waiting row of a key. While an open snapshot keeps the handled rows, [`first_waiting`] reads past them all.
+/// `None` on MySQL, whose statements all read and lock a key's rows in ascending order.
+fn last_waiting(dialect: &Dialect, column: &str, key: &str, order: Order) -> Option<String> {
+    let order = order.columns.replace(',', " DESC,");
+    (!dialect.is_mysql).then(|| {
+        format!("SELECT {column} FROM {{failures}} WHERE key_id = {key} AND state <> 'dead' ORDER BY {order} DESC LIMIT 1")
+    })
+}
+
+/// A scalar subquery is one index lookup per key. A join could read all rows of a blocked key.
+pub(super) fn has_waiting(dialect: &Dialect, key: &str) -> String {
+    let row = last_waiting(dialect, "id", key, IN_ORDER);
+    format!("(({}) IS NOT NULL)", row.unwrap_or_else(|| first_waiting(dialect, "id", key, IN_ORDER, 1)))
+}
+
 /// The id of a key's oldest dead letter. With an equality and an order by id alone, a planner could scan the primary key.
 pub(super) fn first_dead(dialect: &Dialect, key: &str) -> String {
     let rows = if dialect.is_mysql {
@@ -95,6 +107,7 @@ pub(super) fn blocking_dead_letter(dialect: &Dialect, scope: &Scope) -> String {
 }
 
 /// Releases the locked keys that match the condition: deletes those without rows, and makes the others due when their next row is.
+/// It reads a key's first row only where that decides something; see [`last_waiting`].
 pub(super) fn reschedule(
     dialect: &Dialect,
     scope: &Scope,
@@ -112,14 +125,21 @@ pub(super) fn reschedule(
             scope.blocks_keys
         )
     });
-    // A key whose next row is overdue waits behind the other due keys, unless rows keep their order across keys.
-    let due_at = if is_serial { due_at } else { format!("CASE WHEN {due_at} > {now} THEN {due_at} END") };
+    let (due_at, first_id) = if is_serial {
+        (due_at, format!("coalesce({id}, 0)"))
+    } else {
+        // A key whose next row is overdue waits behind the other due keys.
+        let all_are_due = last_waiting(dialect, "due_at", "k.key_id", BY_DUE)
+            .map_or_else(String::new, |latest| format!("WHEN ({latest}) <= {now} THEN NULL"));
+        (format!("CASE {all_are_due} WHEN {due_at} > {now} THEN {due_at} END"), "first_id".to_owned())
+    };
     let sequence = first("sequence", IN_ORDER);
     let (delete, by_key, keys) =
         (delete_empty_keys(dialect, keys, condition), dialect.using("PRIMARY"), has_key(keys));
     format!(
-        "{delete}; UPDATE {{failure_keys}} AS k {by_key} SET owner = NULL, first_id = coalesce({id}, 0), next_sequence = nullif(({sequence}), 0), \
+        "{delete}; UPDATE {{failure_keys}} AS k {by_key} SET owner = NULL, first_id = {first_id}, \
+         next_sequence = CASE WHEN k.aggregate_id IS NOT NULL THEN nullif(({sequence}), 0) END, \
          due_at = CASE WHEN k.aggregate_id IS NOT NULL AND ({sequence}) - 1 <= {LAST_APPLIED} THEN {now} \
-         WHEN {dead} < {id} THEN {recheck} ELSE coalesce({due_at}, {now}) END WHERE {keys} AND {condition}"
+         WHEN {dead} IS NOT NULL AND {dead} < {id} THEN {recheck} ELSE coalesce({due_at}, {now}) END WHERE {keys} AND {condition}"
     )
 }

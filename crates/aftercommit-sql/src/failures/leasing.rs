@@ -1,6 +1,7 @@
 //! The SQL of `FailureStore::lease`.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use aftercommit_core::{MessageId, StoreError};
@@ -21,14 +22,20 @@ const CALL: &str = "leasing stored messages";
 /// Partitions take turns among at least this many of the longest-due keys.
 const MIN_DUE_KEYS: usize = 64;
 
-/// The due time of the first key that the last lease found, while there is a backlog.
-pub(super) type DueHint = ScanHint<OffsetDateTime>;
+/// What the last lease found. It affects only performance.
+#[derive(Default)]
+pub(super) struct LeaseHint {
+    /// The due time of its first key, while there is a backlog.
+    pub(super) due: ScanHint<OffsetDateTime>,
+    /// How many rows of a key could run, on average.
+    rows_per_key: AtomicUsize,
+}
 
 pub(super) async fn lease(
     db: &mut dyn Executor,
     scope: &Scope,
     request: &LeaseRequest,
-    hint: &DueHint,
+    hint: &LeaseHint,
 ) -> Result<Leased, StoreError> {
     changed_keys::before_lease(db, scope, request).await?;
     let mut leased = Leased::default();
@@ -95,14 +102,13 @@ async fn candidates(
     db: &mut dyn Executor,
     scope: &Scope,
     request: &LeaseRequest,
-    hint: &DueHint,
+    hint: &LeaseHint,
 ) -> Result<Vec<Candidate>, StoreError> {
     if request.limits.keys == 0 {
         return Ok(Vec::new());
     }
-    let dialect = db.dialect();
     let mut keys = Vec::from_iter(
-        lock_due_keys(db, scope, request, hint).await?.iter().filter_map(|row| due_key(scope, row)),
+        lock_due_keys(db, scope, request, &hint.due).await?.iter().filter_map(|row| due_key(scope, row)),
     );
     if keys.is_empty() {
         return Ok(Vec::new());
@@ -112,14 +118,31 @@ async fn candidates(
     }
     keys.truncate(request.limits.keys);
     let per_key = selection::rows_per_key(keys.len(), request.limits);
-    let mut heads = HashMap::<_, Vec<_>>::new();
-    for (key, head) in db.write(CALL, &heads_of(dialect, &keys, per_key), &[]).await?.iter().filter_map(head)
-    {
+    // A few keys with a backlog fill a lease, and the rows of the others would be read in vain.
+    let expected = hint.rows_per_key.load(Ordering::Relaxed).clamp(1, per_key);
+    let needed = if request.limits.is_serial { keys.len() } else { request.limits.rows.div_ceil(expected) };
+    let (first, others) = keys.split_at(needed.clamp(1, keys.len()));
+    let rows = |candidates: &[Candidate]| candidates.iter().map(|it| it.heads.len()).sum::<usize>();
+    let mut candidates = with_heads(db, first, per_key).await?;
+    if rows(&candidates) < request.limits.rows && !others.is_empty() {
+        candidates.extend(with_heads(db, others, per_key).await?);
+    }
+    hint.rows_per_key.store(rows(&candidates) / candidates.len(), Ordering::Relaxed);
+    Ok(candidates)
+}
+
+async fn with_heads(
+    db: &mut dyn Executor,
+    keys: &[(LeasedKey, Rule)],
+    per_key: usize,
+) -> Result<Vec<Candidate>, StoreError> {
+    let (sql, mut heads) = (heads_of(db.dialect(), keys, per_key), HashMap::<_, Vec<_>>::new());
+    for (key, head) in db.write(CALL, &sql, &[]).await?.iter().filter_map(head) {
         heads.entry(key).or_default().push(head);
     }
     Ok(keys
-        .into_iter()
-        .map(|(key, rule)| Candidate::new(key, rule, heads.remove(&key.id).unwrap_or_default(), per_key))
+        .iter()
+        .map(|&(key, rule)| Candidate::new(key, rule, heads.remove(&key.id).unwrap_or_default(), per_key))
         .collect())
 }
 
@@ -128,7 +151,7 @@ async fn lock_due_keys(
     db: &mut dyn Executor,
     scope: &Scope,
     request: &LeaseRequest,
-    hint: &DueHint,
+    hint: &ScanHint<OffsetDateTime>,
 ) -> Result<Vec<Row>, StoreError> {
     let (dialect, limit) = (db.dialect(), request.limits.keys.max(MIN_DUE_KEYS));
     let not_kept =

@@ -10,7 +10,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::blocking_rows::{listed, listing};
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::keys::{IN_ORDER, first_dead, first_waiting, key_ids, reschedule};
+use super::keys::{first_dead, has_waiting, key_ids, reschedule};
 use super::{envelope, successors};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
@@ -194,9 +194,8 @@ fn lock_key(
     )
 }
 
-/// A scalar subquery is one index lookup per key. A join could read all rows of a blocked key.
 fn is_blocked(dialect: &Dialect, scope: &Scope, key: &str) -> String {
-    let has_waiting = format!("({}) IS NOT NULL", first_waiting(dialect, "id", key, IN_ORDER, 1));
+    let has_waiting = has_waiting(dialect, key);
     if scope.dead_letters_block {
         format!("{has_waiting} OR {} IS NOT NULL", first_dead(dialect, key))
     } else {

@@ -4,6 +4,7 @@ mod application;
 mod claim_ahead;
 mod conflicts;
 mod consumer;
+mod failure_plans;
 mod hosted;
 mod idle;
 mod outbox_backlog;

@@ -40,6 +40,7 @@ on_each_database!(
     ],
     missing_table_or_contradictory_policy_prevents_startup,
     key_that_becomes_due_before_a_backlog_is_leased,
+    lease_is_filled_when_keys_have_fewer_rows_than_those_before,
 );
 
 pub(crate) fn orders(retry: RetryPolicy) -> Subscription {
@@ -66,7 +67,7 @@ pub(crate) async fn enqueue<S: Store>(
     scope
 }
 
-fn request(owner: &str) -> LeaseRequest {
+pub(crate) fn request(owner: &str) -> LeaseRequest {
     let mut request = LeaseRequest::default();
     (request.owner, request.duration) = (owner.to_owned(), HOUR);
     (request.limits.rows, request.limits.rows_per_key, request.limits.bytes) = (10, 10, usize::MAX);
@@ -452,5 +453,16 @@ async fn key_that_becomes_due_before_a_backlog_is_leased<S: SqlStore>(database: 
         }
         assert_eq!(leased.len(), 90);
         assert!(if is_serial { leased[0] == late } else { leased.contains(&late) });
+    }
+}
+
+async fn lease_is_filled_when_keys_have_fewer_rows_than_those_before<S: SqlStore>(database: &Database<S>) {
+    let harness = Harness::new(database, orders(hourly().blocking_keys())).await;
+    let table = database.store.failure_store().unwrap();
+    for (keys, rows) in [(1, 10), (10, 1)] {
+        let of_key = |key| (0..rows).map(move |n| message(&format!("k{keys}.{key}"), n));
+        let scope = enqueue(&harness, (0..keys).flat_map(of_key)).await;
+        let leased = table.lease(&scope, &request("first")).await.unwrap();
+        assert_eq!((leased.keys.len(), leased.rows.len()), (keys, 10));
     }
 }
