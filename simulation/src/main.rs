@@ -1,4 +1,4 @@
-//! Deterministic simulation of the consumer; see docs/simulation.md.
+//! Deterministic simulation of the consumer; see docs/internals/simulation.md.
 //!
 //! A seed chooses a [`scenario`], [`run`] turns that into a [`history`], and the [`checks`] read only the two.
 

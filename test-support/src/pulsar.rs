@@ -180,7 +180,7 @@ impl Stage for PulsarStage {
         self.deadline
     }
 
-    /// The messages buffered while nothing is settled (see `docs/pulsar.md`). The library holds `full` messages per
+    /// The messages buffered while nothing is settled (see `docs/reference/pulsar.md`). The library holds `full` messages per
     /// partition, and each probe drains them into the buffer. Probes run every half second up to the prefetch plus
     /// twice the permits, then ever less often: one round exceeds that bound, and others follow within seconds.
     fn ahead(&self, prefetch: u64) -> u64 {

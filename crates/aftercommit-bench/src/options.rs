@@ -54,7 +54,7 @@ enum Cli {
     /// Regenerate the table and the chart from the data file, without measuring
     Report {
         /// The Markdown file. The data file (.csv) and the chart (.svg) have the same name
-        #[arg(default_value = "docs/benchmarks.md")]
+        #[arg(default_value = "docs/reference/benchmarks.md")]
         file: PathBuf,
     },
     #[command(hide = true)]

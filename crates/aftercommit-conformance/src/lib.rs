@@ -1,6 +1,6 @@
 //! Conformance test suites and fault injection for aftercommit brokers and stores.
 //!
-//! Run a suite from a test target with `harness = false`. `docs/adding-a-broker.md` lists the steps for a new broker.
+//! Run a suite from a test target with `harness = false`. `docs/internals/adding-a-broker.md` lists the steps for a new broker.
 //!
 //! ```no_run
 //! # #[cfg(feature = "suites")] {

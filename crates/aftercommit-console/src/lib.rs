@@ -1,4 +1,4 @@
-//! The web console of aftercommit, as an axum router: find why a message failed, and replay it. `docs/console.md` describes the pages.
+//! The web console of aftercommit, as an axum router: find why a message failed, and replay it. `docs/guides/console.md` describes the pages.
 //!
 //! A service mounts it under its own path and authentication:
 //!

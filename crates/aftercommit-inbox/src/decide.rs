@@ -15,7 +15,7 @@ const BUSY_DELAY: Duration = Duration::from_secs(1);
 /// The longest retry tier in which a message waits for the end of an outage. Without one, it returns to the end of the queue.
 const MAX_PROBE_TIER: Duration = Duration::from_secs(30);
 
-/// Where a message is while no lane has it. docs/architecture.md has the diagram.
+/// Where a message is while no lane has it. docs/internals/architecture.md has the diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// In the scheduler, until a lane is free.

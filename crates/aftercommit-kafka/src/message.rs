@@ -1,4 +1,4 @@
-//! Converts between messages and Kafka records. See `docs/kafka.md` for the mapping.
+//! Converts between messages and Kafka records. See `docs/reference/kafka.md` for the mapping.
 
 mod envelope;
 mod incoming;

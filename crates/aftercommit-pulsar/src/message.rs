@@ -1,4 +1,4 @@
-//! Converts to and from Pulsar messages. `docs/pulsar.md` lists the mapping.
+//! Converts to and from Pulsar messages. `docs/reference/pulsar.md` lists the mapping.
 
 pub(crate) mod clock;
 mod envelope;

@@ -1,4 +1,4 @@
-//! Converts between messages and AMQP properties and headers. `docs/rabbitmq.md` lists the mapping.
+//! Converts between messages and AMQP properties and headers. `docs/reference/rabbitmq.md` lists the mapping.
 
 mod envelope;
 mod incoming;

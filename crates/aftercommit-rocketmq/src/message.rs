@@ -1,4 +1,4 @@
-//! Converts to and from RocketMQ messages. `docs/rocketmq.md` lists the mapping.
+//! Converts to and from RocketMQ messages. `docs/reference/rocketmq.md` lists the mapping.
 
 mod compression;
 mod identity;

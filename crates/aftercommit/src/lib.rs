@@ -43,7 +43,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! In the repository, `docs/getting-started.md` is a tutorial, and `docs/guarantees.md` states the guarantees and their limits.
+//! In the repository, `docs/tutorial/getting-started.md` is a tutorial, and `docs/concepts/guarantees.md` states the guarantees and their limits.
 //!
 //! # For application developers
 //!

@@ -22,13 +22,13 @@ fn readme_quotes_the_consumer_byte_for_byte_in_25_lines() {
 #[test]
 fn getting_started_page_quotes_the_tested_program() {
     let code = std::fs::read_to_string(root().join("examples/getting-started/main.rs")).unwrap();
-    assert_eq!(Page::read("docs/getting-started.md").blocks("rust").join("\n"), code);
+    assert_eq!(Page::read("docs/tutorial/getting-started.md").blocks("rust").join("\n"), code);
 }
 
 #[test]
 fn webhook_page_quotes_the_tested_program() {
     let code = std::fs::read_to_string(root().join("examples/examples/webhook.rs")).unwrap();
-    assert_eq!(Page::read("docs/webhooks.md").blocks("rust"), [code.as_str()]);
+    assert_eq!(Page::read("docs/guides/webhooks.md").blocks("rust"), [code.as_str()]);
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn cited_conformance_tests_exist() {
 
 #[test]
 fn documented_metrics_match_the_code() {
-    let (code, manual) = names::metrics(&Page::read("docs/monitoring.md"));
+    let (code, manual) = names::metrics(&Page::read("docs/guides/monitoring.md"));
     assert!(code.len() > 10, "{code:?}");
     assert_eq!(code, manual);
 }
@@ -104,7 +104,7 @@ fn installation_uses_only_the_clone() {
     let is_installation = |line: &&str| {
         line.starts_with("aftercommit = ") || line.contains("cargo install") || line.contains("cargo add")
     };
-    for page in ["README.md", "docs/cli.md", "docs/getting-started.md"].map(Page::read) {
+    for page in ["README.md", "docs/reference/cli.md", "docs/tutorial/getting-started.md"].map(Page::read) {
         let lines: Vec<_> = page.text.lines().filter(is_installation).collect();
         let is_local = |line: &&str| line.contains("{ path = ") || line.contains(" --path ");
         assert!(!lines.is_empty() && lines.iter().all(is_local), "{}: {lines:?}", page.path);
@@ -114,7 +114,7 @@ fn installation_uses_only_the_clone() {
 #[test]
 fn state_diagram_matches_the_enum() {
     let (page, code) =
-        (Page::read("docs/architecture.md"), Page::read("crates/aftercommit-inbox/src/decide.rs"));
+        (Page::read("docs/internals/architecture.md"), Page::read("crates/aftercommit-inbox/src/decide.rs"));
     let names = |text: &str| {
         let first_words =
             text.lines().filter_map(|line| line.trim().split(|c: char| !c.is_alphabetic()).next());

@@ -162,7 +162,7 @@ pub(crate) fn send_webhooks(program: &mut Command, folder: &Path) {
     }
 }
 
-/// The steps of docs/getting-started.md.
+/// The steps of docs/tutorial/getting-started.md.
 pub(crate) fn getting_started(project: &Project) {
     for id in ["1001", "1002"] {
         assert_eq!(project.run("getting-started", &[id]).unwrap(), format!("order {id} is placed\n"));

@@ -64,13 +64,14 @@ impl StandaloneProject {
 
 #[test]
 fn webhook_page_records_each_payment_once() {
-    let project = StandaloneProject::new("webhooks.md", "payments-webhook");
+    let project = StandaloneProject::new("guides/webhooks.md", "payments-webhook");
     send_webhooks(&mut project.build(), project.folder.path());
 }
 
 #[test]
 fn sea_orm_page_ships_each_order_once() {
-    let (project, database) = (StandaloneProject::new("sea-orm.md", "shipping-sea-orm"), Database::new());
+    let (project, database) =
+        (StandaloneProject::new("guides/sea-orm.md", "shipping-sea-orm"), Database::new());
     let mut program = project.build();
     let process = Process::start(program.env("DATABASE_URL", database.url()).args(["7", "8"]));
     process.wait_for("each message of");
@@ -81,7 +82,7 @@ fn sea_orm_page_ships_each_order_once() {
 
 #[test]
 fn console_page_mounts_the_console_behind_authentication() {
-    let (project, database) = (StandaloneProject::new("console.md", "shop-console"), Database::new());
+    let (project, database) = (StandaloneProject::new("guides/console.md", "shop-console"), Database::new());
     let process =
         Process::start(project.build().env("DATABASE_URL", database.url()).env("LISTEN", "127.0.0.1:0"));
     let link = process.line();
@@ -95,7 +96,8 @@ fn console_page_mounts_the_console_behind_authentication() {
 #[test]
 fn driver_pages_append_and_schedule_in_their_transaction() {
     for package in ["orders-tokio-postgres", "orders-diesel"] {
-        let (project, database) = (StandaloneProject::new("other-drivers.md", package), Database::new());
+        let (project, database) =
+            (StandaloneProject::new("guides/other-drivers.md", package), Database::new());
         let mut program = project.build();
         block_on(async {
             let outbox = PgOutbox::connect(&database.url()).await.unwrap();
@@ -115,7 +117,8 @@ fn driver_pages_append_and_schedule_in_their_transaction() {
 
 #[test]
 fn query_macros_use_chrono_and_with_the_released_feature_time() {
-    let (mut project, database) = (StandaloneProject::new("features.md", "orders-chrono"), Database::new());
+    let (mut project, database) =
+        (StandaloneProject::new("reference/features.md", "orders-chrono"), Database::new());
     std::fs::write(project.folder.path().join(".env"), format!("DATABASE_URL={}", database.url())).unwrap();
     assert!(project.build().env("DATABASE_URL", database.url()).status().unwrap().success());
 
@@ -130,7 +133,7 @@ fn query_macros_use_chrono_and_with_the_released_feature_time() {
 /// The tutorial is the project for the two mistakes below.
 #[test]
 fn tutorial_builds_and_explains_a_wrong_signature_and_an_old_sqlite() {
-    let mut project = StandaloneProject::new("getting-started.md", "shipping");
+    let mut project = StandaloneProject::new("tutorial/getting-started.md", "shipping");
     let logs = String::from_utf8(project.build().arg("1001").output().unwrap().stderr).unwrap();
     assert!(logs.lines().all(|line| line.contains("INFO")), "{logs}");
 

@@ -44,7 +44,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
     ),
     (
         "matrix",
-        "writes docs/matrix.md: which tests of the guarantees run on each broker and database",
+        "writes docs/internals/matrix.md: which tests of the guarantees run on each broker and database",
         "cargo xtask matrix",
     ),
     (

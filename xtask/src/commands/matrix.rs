@@ -1,4 +1,4 @@
-//! `cargo xtask matrix`: where the tests of docs/guarantees.md run, according to the test binaries and the tiers.
+//! `cargo xtask matrix`: where the tests of docs/concepts/guarantees.md run, according to the test binaries and the tiers.
 
 mod coverage;
 mod guarantees;
@@ -18,10 +18,10 @@ const BROKERS: &[&str] =
     &["memory", "sqlqueue", "rabbitmq", "rabbitmq_classic", "kafka", "pulsar", "rocketmq"];
 const DATABASES: &[&str] = &["postgres", "mysql", "mariadb", "sqlite"];
 
-const GUARANTEES: &str = "docs/guarantees.md";
-const MATRIX: &str = "docs/matrix.md";
+const GUARANTEES: &str = "docs/concepts/guarantees.md";
+const MATRIX: &str = "docs/internals/matrix.md";
 
-/// `cargo xtask matrix`: writes docs/matrix.md.
+/// `cargo xtask matrix`: writes docs/internals/matrix.md.
 pub(crate) fn run(args: &[String]) -> Result<bool> {
     if !args.is_empty() {
         return Err(Error::new(
@@ -35,7 +35,7 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     Ok(true)
 }
 
-/// Fails if the tiers leave a guarantee untested on a broker or database, or if docs/matrix.md is out of date.
+/// Fails if the tiers leave a guarantee untested on a broker or database, or if docs/internals/matrix.md is out of date.
 pub(crate) fn check(binaries: &[Binary]) -> Result<()> {
     if render(binaries)?.lines().eq(read(MATRIX)?.lines()) {
         return Ok(());

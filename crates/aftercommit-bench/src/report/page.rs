@@ -1,6 +1,6 @@
 //! Updates a Markdown page, and the data file and chart that share its name.
 //!
-//! To regenerate them without measuring, run `cargo run -p aftercommit-bench -- report docs/benchmarks.md`.
+//! To regenerate them without measuring, run `cargo run -p aftercommit-bench -- report docs/reference/benchmarks.md`.
 
 use std::fs;
 use std::path::Path;
@@ -64,8 +64,8 @@ mod tests {
 
     #[test]
     fn committed_table_and_chart_match_the_data_file() {
-        const FIX: &str = "run `cargo run -p aftercommit-bench -- report docs/benchmarks.md`";
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/benchmarks.md");
+        const FIX: &str = "run `cargo run -p aftercommit-bench -- report docs/reference/benchmarks.md`";
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/benchmarks.md");
         let (page, data) = (read(&file).unwrap(), load(&file.with_extension("csv")).unwrap());
         assert!(with_table(&page, &data) == Some(page), "the table is out of date: {FIX}");
         let chart = read(&file.with_extension("svg")).unwrap();

@@ -1,4 +1,4 @@
-//! The circuit breaker of one subscription. docs/outages.md states its rule.
+//! The circuit breaker of one subscription. docs/guides/outages.md states its rule.
 //!
 //! A bad message and an outage differ only in what happens to other messages. So a failure spends an attempt only if a message has
 //! succeeded since the failing one first failed, or last spent one. Other failures are *uncounted*, and a run of them opens the breaker.

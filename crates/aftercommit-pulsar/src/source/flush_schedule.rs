@@ -98,7 +98,7 @@ mod tests {
         assert_eq!(schedule.due(&load(0, 1, began)), began, "the last flush had one settlement");
     }
 
-    /// The figures in `docs/pulsar.md`.
+    /// The figures in `docs/reference/pulsar.md`.
     #[tokio::test(start_paused = true)]
     async fn excess_over_the_prefetch_grows_logarithmically() {
         let (prefetch, permits, began) = (200, 100, Instant::now());

@@ -54,7 +54,7 @@ async fn opening_creates_no_missing_topic_or_subscription() {
 }
 
 /// Deletes under a running source. The source cannot reach the REST API meanwhile, because a deletion that ends between
-/// its check and its subscription is undone (docs/pulsar.md, Limits). The library can still reconnect.
+/// its check and its subscription is undone (docs/reference/pulsar.md, Limits). The library can still reconnect.
 async fn delete_in_use(topic: &Topic, route: &ProxiedRoute, health: &Signal, deletion: Deletion) {
     let rest_api = &route.proxies()[1];
     rest_api.refuse();

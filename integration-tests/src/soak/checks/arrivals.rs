@@ -1,6 +1,6 @@
 //! The order of the broker's deliveries, read from the members' logs.
 //!
-//! The broker may send a message before an earlier unsettled one of its key (see `docs/pulsar.md`). A member cannot
+//! The broker may send a message before an earlier unsettled one of its key (see `docs/reference/pulsar.md`). A member cannot
 //! detect that, so the resulting order of effects is not aftercommit's fault.
 
 use std::collections::BTreeMap;

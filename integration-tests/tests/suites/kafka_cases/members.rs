@@ -46,7 +46,7 @@ async fn rebalance_under_load(assignor: Assignor) -> TestResult {
     let (session, drain) = (Duration::from_secs(20), Duration::from_secs(60));
     let config = || {
         let config = setup.shared().with_assignor(assignor).with_session_timeout(session);
-        // A metadata refresh during a rebalance can cost a member its partitions: see docs/kafka.md.
+        // A metadata refresh during a rebalance can cost a member its partitions: see docs/reference/kafka.md.
         let config = config.and_then(|config| config.with_metadata_refresh(Duration::from_secs(600)));
         config.and_then(|config| config.with_drain(drain)).expect("valid timeouts")
     };

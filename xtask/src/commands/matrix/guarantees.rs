@@ -1,4 +1,4 @@
-//! Reads the groups of guarantees and the tests they cite from docs/guarantees.md.
+//! Reads the groups of guarantees and the tests they cite from docs/concepts/guarantees.md.
 
 /// A section of the page, with the conformance tests that check it.
 #[derive(Clone, Debug, PartialEq, Eq)]

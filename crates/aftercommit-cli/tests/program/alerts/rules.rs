@@ -64,8 +64,10 @@ pub(super) fn shipped() -> BTreeSet<String> {
 
 /// The commands in an alert's row of production.md, without the program's name.
 pub(super) fn runbook(alert: &str) -> Vec<String> {
-    let (page, name) =
-        (fs::read_to_string(format!("{ROOT}/docs/production.md")).unwrap(), format!("Aftercommit{alert}"));
+    let (page, name) = (
+        fs::read_to_string(format!("{ROOT}/docs/guides/production.md")).unwrap(),
+        format!("Aftercommit{alert}"),
+    );
     let row = page.lines().find(|line| line.starts_with('|') && line.split('`').nth(1) == Some(&name));
     let code = row.unwrap_or_else(|| panic!("production.md has no row for {name}")).split('`');
     code.filter_map(|it| it.strip_prefix("aftercommit ")).map(str::to_owned).collect()

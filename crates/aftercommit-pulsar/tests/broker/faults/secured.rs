@@ -115,7 +115,7 @@ async fn assert_only_policies_are_hidden(broker: &dyn Broker, subscription: &Sub
     );
 }
 
-/// A consumer needs exactly the permissions that docs/pulsar.md lists.
+/// A consumer needs exactly the permissions that docs/reference/pulsar.md lists.
 async fn check_consumer_permissions(node: &Node, url: &str) {
     let subscription = Subscription::new("tester", unique("roles")).unwrap();
     let admin = as_subject(node, url, "operator").await;
