@@ -92,6 +92,11 @@ pub(crate) trait Database: Send + Sync {
     /// As [`Executor::read`], on any connection.
     async fn select(&self, call: &'static str, sql: &str, values: &[Value]) -> Result<Vec<Row>, StoreError>;
 
+    /// As [`select`](Self::select), for one of the many small queries that read a table in batches.
+    async fn select_batch(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.select(call, sql, &[]).await
+    }
+
     /// Runs a cheap query without the server-side timeouts and planner settings, where those need further statements. After an error,
     /// use [`select`](Self::select) until it succeeds: the server may still be running this one.
     async fn select_unguarded(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {

@@ -180,7 +180,7 @@ impl Admin {
             conditions::filters(&*self.0, query),
             bounded(limit),
         );
-        self.read(&sql).await
+        self.read_batch(&sql).await
     }
 }
 

@@ -180,6 +180,12 @@ impl Database for PgInbox {
         }
     }
 
+    async fn select_batch(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
+        // The planner underestimates the matches of several filters. Starting its workers takes far longer than a batch.
+        let serial = set_local(&[("max_parallel_workers_per_gather", 0)]);
+        self.select(call, &format!("{serial}; {sql}"), &[]).await
+    }
+
     async fn select_unguarded(&self, call: &'static str, sql: &str) -> Result<Vec<Row>, StoreError> {
         let mut session = self.open_unchecked().await?;
         let (sql, limit) = (session.installed.tables.fill(sql), self.options().lock_timeout + ROUND_TRIP);

@@ -10,4 +10,8 @@ impl Admin {
     pub(super) async fn read(&self, sql: &str) -> Result<Vec<Row>, StoreError> {
         self.0.select("reading stored messages", sql, &[]).await
     }
+
+    pub(super) async fn read_batch(&self, sql: &str) -> Result<Vec<Row>, StoreError> {
+        self.0.select_batch("reading stored messages", sql).await
+    }
 }

@@ -30,7 +30,7 @@ pub(super) async fn next_batch(
         "SELECT id, size FROM {{failures}} WHERE id > {after} AND {is_unmoved} ORDER BY id LIMIT {BATCH_ROWS}"
     );
     loop {
-        let (mut batch, mut bytes) = (admin.read(&next).await?, 0);
+        let (mut batch, mut bytes) = (admin.read_batch(&next).await?, 0);
         if batch.is_empty() {
             return Ok(Vec::new());
         }

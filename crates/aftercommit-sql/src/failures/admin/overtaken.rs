@@ -90,7 +90,7 @@ async fn dead_letters(admin: &Admin, keys: &BTreeSet<KeyId>, span: Span) -> Resu
     let keys = list(keys.iter().map(|key| format!("'{key}'")));
     // The sum keeps the planner from scanning the primary key.
     let sql = format!("SELECT id FROM {{failures}} WHERE {column} IN ({keys}) AND id + 0 >= {}", span.first);
-    Ok(rows::ids(&admin.read(&sql).await?))
+    Ok(rows::ids(&admin.read_batch(&sql).await?))
 }
 
 /// Looks up the successors of these dead letters.
@@ -98,7 +98,7 @@ async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>)
     let sql =
         format!("SELECT id, key_id, consumer_name, history FROM {{failures}} WHERE id IN ({})", list(ids));
     let mut consumers = BTreeMap::<_, Vec<_>>::new();
-    for row in admin.read(&sql).await? {
+    for row in admin.read_batch(&sql).await? {
         let history = History::of(row.text(3).unwrap_or_default());
         consumers.entry(row.string(2)).or_default().extend(id_and_key(&row).map(|row| (row, history)));
     }
@@ -142,7 +142,7 @@ impl Successors {
             successors::has_none(),
             dialect.record()
         );
-        for row in admin.read(&sql).await? {
+        for row in admin.read_batch(&sql).await? {
             match row.text(1).and_then(KeyId::parse) {
                 Some(key) => found.stored.insert((row.string(0), key)),
                 None => found.applied.insert(row.string(0)),
