@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use aftercommit_core::ConsumerName;
-use aftercommit_inbox::admin::{Entry, Filter, State, Summary};
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State, Summary};
 use aftercommit_inbox::{InboxAdmin, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
@@ -30,8 +30,8 @@ fn states(db: &Engine) -> Vec<Listed<'_>> {
     all
 }
 
-fn entry(db: &Engine, (key, state, at): Listed<'_>) -> Entry {
-    let mut entry = Entry::default();
+fn entry(db: &Engine, (key, state, at): Listed<'_>) -> InboxEntry {
+    let mut entry = InboxEntry::default();
     (entry.consumer, entry.id, entry.state, entry.at) =
         (key.0.as_str().to_owned(), key.1.to_string(), state, at);
     if state == State::Archived {
@@ -50,14 +50,14 @@ fn entry(db: &Engine, (key, state, at): Listed<'_>) -> Entry {
     entry
 }
 
-pub(crate) fn attempt_counters(db: &Engine) -> Vec<Entry> {
+pub(crate) fn attempt_counters(db: &Engine) -> Vec<InboxEntry> {
     let counted = states(db)
         .into_iter()
         .filter(|(key, state, _)| *state != State::Archived && db.attempts.contains(key));
     counted.map(|listed| entry(db, listed)).collect()
 }
 
-fn list(db: &Engine, filter: &Filter, limit: usize) -> Vec<Entry> {
+fn list(db: &Engine, filter: &InboxFilter, limit: usize) -> Vec<InboxEntry> {
     let mut found = states(db);
     found.retain(|((consumer, id), state, at)| {
         filter.consumer.as_ref().is_none_or(|wanted| wanted == consumer.as_str())
@@ -104,7 +104,7 @@ fn consumers(db: &Engine) -> Vec<String> {
 
 #[async_trait]
 impl InboxAdmin for ModelStore {
-    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    async fn list(&self, filter: &InboxFilter, limit: usize) -> Result<Vec<InboxEntry>, StoreError> {
         self.read("listing the inbox", |db| list(db, filter, limit)).await
     }
 

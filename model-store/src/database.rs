@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
-use aftercommit_inbox::admin::Entry;
+use aftercommit_inbox::admin::InboxEntry;
 use aftercommit_inbox::failures::State;
 use time::OffsetDateTime;
 use tokio::time::Instant;
@@ -131,7 +131,7 @@ impl Database {
 
     /// Returns the entries of the messages that have a row of attempt counters.
     #[must_use]
-    pub fn attempt_counters(&self) -> Vec<Entry> {
+    pub fn attempt_counters(&self) -> Vec<InboxEntry> {
         admin::attempt_counters(self.server().committed())
     }
 

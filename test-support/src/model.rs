@@ -8,7 +8,7 @@ use aftercommit_conformance::inbox::{Books, Effect, Ledger};
 use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreStage};
 use aftercommit_core::environment::{self, Environment};
 use aftercommit_core::{BoxError, ConsumerName, Diagnostics, Failure, Message, MessageId};
-use aftercommit_inbox::admin::{Entry, Filter, State};
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State};
 use aftercommit_inbox::failures::Query;
 use aftercommit_inbox::failures::admin::Detail;
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _};
@@ -122,8 +122,8 @@ impl Default for Stage {
 }
 
 impl Stage {
-    async fn entries(&self) -> Result<Vec<Entry>, BoxError> {
-        let mut entries = self.database.connect(1).list(&Filter::default(), usize::MAX).await?;
+    async fn entries(&self) -> Result<Vec<InboxEntry>, BoxError> {
+        let mut entries = self.database.connect(1).list(&InboxFilter::default(), usize::MAX).await?;
         entries.sort_by(|a, b| (&a.consumer, &a.id).cmp(&(&b.consumer, &b.id)));
         Ok(entries)
     }
@@ -176,7 +176,7 @@ impl StoreStage<ModelStore> for Stage {
 
     async fn attempts(&self) -> Result<Vec<Attempts>, BoxError> {
         let counters = self.database.attempt_counters().into_iter();
-        let convert = |Entry { consumer, id, failures, starts, last_error, .. }| Attempts {
+        let convert = |InboxEntry { consumer, id, failures, starts, last_error, .. }| Attempts {
             consumer,
             id,
             failures,

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use aftercommit_core::{Fault, StoreError};
 use aftercommit_inbox::audit::Discarded;
 use aftercommit_inbox::failures::admin::retry_conflicts;
-use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
+use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -47,7 +47,7 @@ pub struct EventSelection {
 }
 
 impl EventSelection {
-    fn add(&mut self, entry: &Entry) {
+    fn add(&mut self, entry: &OutboxEntry) {
         let hash = Sha256::new().chain_update(self.digest.to_be_bytes()).chain_update(&entry.id).finalize();
         let digest = u64::from_be_bytes(std::array::from_fn(|index| hash[index]));
         *self = Self { count: self.count + 1, last: entry.position, digest };
@@ -67,7 +67,7 @@ impl Admin {
         action: EventAction,
         mut batch: Batch,
         recording: &Recording,
-        mut changed: impl FnMut(&Entry),
+        mut changed: impl FnMut(&OutboxEntry),
     ) -> Result<bool, StoreError> {
         let mut left = batch.most;
         while left > 0 {
@@ -90,7 +90,7 @@ impl Admin {
         action: EventAction,
         batch: &Batch,
         recording: &Recording,
-    ) -> Result<(Vec<Entry>, Option<i64>), StoreError> {
+    ) -> Result<(Vec<OutboxEntry>, Option<i64>), StoreError> {
         let is_recorded = action != EventAction::Retry && !batch.dry_run && recording.id().is_some();
         let mut batch = Batch { dry_run: batch.dry_run || is_recorded, ..batch.clone() };
         let found = self.change_batch(action, &batch).await?;
@@ -111,7 +111,7 @@ impl Admin {
         Ok((deleted, next))
     }
 
-    async fn change_batch(&self, action: EventAction, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+    async fn change_batch(&self, action: EventAction, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
         match action {
             EventAction::Retry => self.outbox.retry(batch).await,
             EventAction::Discard => self.outbox.discard(batch).await,
@@ -129,13 +129,13 @@ impl Admin {
     /// Cancel safe: it only reads.
     pub async fn failed_events(
         &self,
-        filter: &Filter,
+        filter: &OutboxFilter,
         after: i64,
         limit: usize,
-        is_wanted: impl Fn(&Entry) -> bool,
-    ) -> Result<Vec<Entry>, StoreError> {
+        is_wanted: impl Fn(&OutboxEntry) -> bool,
+    ) -> Result<Vec<OutboxEntry>, StoreError> {
         let mut found = Vec::new();
-        let collect = |entry: Entry| {
+        let collect = |entry: OutboxEntry| {
             found.extend(Some(entry).filter(&is_wanted));
             if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
@@ -148,15 +148,15 @@ impl Admin {
     /// Passes the failed events after a position to `visit`, in insertion order. Only a dry run can continue from a position.
     async fn scan_failed(
         &self,
-        filter: &Filter,
+        filter: &OutboxFilter,
         after: i64,
         first_batch: usize,
-        mut visit: impl FnMut(Entry) -> ControlFlow<()>,
+        mut visit: impl FnMut(OutboxEntry) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         let mut batch = Batch { filter: filter.clone(), after, most: first_batch, dry_run: true };
         batch.filter.status = Some(Status::Failed);
         // A custom store may ignore these fields.
-        let is_named = |entry: &Entry| {
+        let is_named = |entry: &OutboxEntry| {
             filter.ids.as_ref().is_none_or(|ids| ids.contains(&entry.id))
                 && filter.positions.as_ref().is_none_or(|positions| positions.contains(&entry.position))
         };
@@ -179,9 +179,9 @@ impl Admin {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
-    pub async fn select_events(&self, filter: &Filter) -> Result<EventSelection, StoreError> {
+    pub async fn select_events(&self, filter: &OutboxFilter) -> Result<EventSelection, StoreError> {
         let mut selection = EventSelection::default();
-        let count = |entry: Entry| {
+        let count = |entry: OutboxEntry| {
             selection.add(&entry);
             ControlFlow::Continue(())
         };
@@ -199,12 +199,12 @@ impl Admin {
     pub async fn change_selected_events(
         &self,
         action: EventAction,
-        filter: &Filter,
+        filter: &OutboxFilter,
         selection: EventSelection,
         recording: &Recording,
     ) -> Result<(), StoreError> {
         let (mut current, mut ids) = (EventSelection::default(), Vec::new());
-        let collect = |entry: Entry| {
+        let collect = |entry: OutboxEntry| {
             if entry.position > selection.last {
                 return ControlFlow::Break(());
             }
@@ -236,7 +236,7 @@ impl Admin {
             if result.is_err() || recording.stop().is_cancelled() {
                 break;
             }
-            let mut batch = Batch::new(Filter::default(), 1);
+            let mut batch = Batch::new(OutboxFilter::default(), 1);
             (batch.filter.id, batch.filter.status) = (Some(id.clone()), Some(Status::Failed));
             let changed = retry_conflicts(|| self.change_batch(action, &batch)).await;
             // After an error, the event may be gone.
@@ -249,6 +249,6 @@ impl Admin {
 }
 
 /// Where the next batch begins, unless this one was the last.
-fn next_position(entries: &[Entry], batch: &Batch) -> Option<i64> {
+fn next_position(entries: &[OutboxEntry], batch: &Batch) -> Option<i64> {
     entries.last().filter(|_| entries.len() == batch.most).map(|last| last.position)
 }

@@ -7,7 +7,7 @@ use aftercommit_inbox::audit::Change;
 use aftercommit_inbox::control::facts::RecordedLoss;
 use aftercommit_inbox::failures::{Query, State};
 use aftercommit_inbox::letters::IfHandled;
-use aftercommit_outbox::admin::{Filter, Status};
+use aftercommit_outbox::admin::{OutboxFilter, Status};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -46,7 +46,7 @@ pub enum Operation<'a> {
     /// Moves dead letters from the broker to the database.
     Import(&'a Query),
     /// Retries, discards or cancels outbox events.
-    Events(EventAction, &'a Filter),
+    Events(EventAction, &'a OutboxFilter),
     /// Deletes or archives a consumer's inbox records that are older than a time.
     Prune(&'a str, OffsetDateTime),
     /// Forgets a consumer's source.
@@ -147,7 +147,7 @@ fn messages(query: &Query, storage: FailureStorage) -> String {
     format!("{noun} of {consumer}{place}{}", conditions.concat())
 }
 
-fn events(action: EventAction, filter: &Filter) -> String {
+fn events(action: EventAction, filter: &OutboxFilter) -> String {
     let status = if filter.id.is_some() { filter.status } else { filter.status.or(Some(Status::Failed)) };
     let status = if action == EventAction::Cancel { Some("scheduled") } else { status.map(Status::as_str) };
     let status = status.map(|status| format!("{status} ")).unwrap_or_default();

@@ -15,15 +15,15 @@ const MAX_CHANGES: usize = 100;
 #[non_exhaustive]
 pub struct Trace {
     /// The event, if it is scheduled.
-    pub scheduled: Result<Vec<outbox::Entry>, StoreError>,
+    pub scheduled: Result<Vec<outbox::OutboxEntry>, StoreError>,
     /// The event, if it is in the outbox.
-    pub outbox: Result<Vec<outbox::Entry>, StoreError>,
+    pub outbox: Result<Vec<outbox::OutboxEntry>, StoreError>,
     /// Its rows in the failure table.
     pub stored: Result<Vec<Detail>, StoreError>,
     /// Its attempts, leases and inbox records.
-    pub inbox: Result<Vec<inbox::Entry>, StoreError>,
+    pub inbox: Result<Vec<inbox::InboxEntry>, StoreError>,
     /// The operators' changes that named or discarded it.
-    pub changes: Result<Vec<audit::Entry>, StoreError>,
+    pub changes: Result<Vec<audit::AuditEntry>, StoreError>,
 }
 
 impl Admin {
@@ -33,7 +33,7 @@ impl Admin {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn trace(&self, id: &str) -> Trace {
-        let (mut event, mut changes) = (outbox::Filter::default(), audit::Filter::default());
+        let (mut event, mut changes) = (outbox::OutboxFilter::default(), audit::AuditFilter::default());
         (event.id, changes.message_id) = (Some(id.to_owned()), Some(id.to_owned()));
         let ((scheduled, outbox), (stored, inbox), changes) = tokio::join!(
             async { (self.outbox.list_scheduled(&event, 1).await, self.outbox.list(&event, 1).await) },
@@ -67,8 +67,8 @@ impl Admin {
         &self,
         consumer: Option<&str>,
         id: &str,
-    ) -> Result<Vec<inbox::Entry>, StoreError> {
-        let mut filter = inbox::Filter::default();
+    ) -> Result<Vec<inbox::InboxEntry>, StoreError> {
+        let mut filter = inbox::InboxFilter::default();
         (filter.consumer, filter.id) = (consumer.map(str::to_owned), Some(id.to_owned()));
         self.inbox.list(&filter, usize::MAX).await
     }

@@ -4,7 +4,7 @@ mod discarded;
 
 use aftercommit::admin::{Admin, Operation, Operator, Recording};
 use aftercommit::core::Fault;
-use aftercommit::inbox::audit::{AuditLog, Entry, Filter};
+use aftercommit::inbox::audit::{AuditEntry, AuditFilter, AuditLog};
 use aftercommit_diagnostics::describe;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -70,7 +70,7 @@ pub(crate) async fn run(args: &AuditArgs) -> Result<u8, CliError> {
 }
 
 async fn list(log: &dyn AuditLog, args: &AuditArgs) -> Result<u8, CliError> {
-    let mut filter = Filter::default();
+    let mut filter = AuditFilter::default();
     filter.message_id.clone_from(&args.id);
     print(&log.list(&filter, args.limit).await.map_err(failed)?, args.json);
     // Otherwise an empty result would suggest that nobody discarded the message.
@@ -82,8 +82,8 @@ async fn list(log: &dyn AuditLog, args: &AuditArgs) -> Result<u8, CliError> {
     Ok(exit::OK)
 }
 
-fn print(entries: &[Entry], as_json: bool) {
-    let row = |Entry { id, change, progress, started_at, .. }: &Entry| {
+fn print(entries: &[AuditEntry], as_json: bool) {
+    let row = |AuditEntry { id, change, progress, started_at, .. }: &AuditEntry| {
         let note = if progress.note.is_empty() { String::new() } else { format!(" ({})", progress.note) };
         [
             id.to_string(),

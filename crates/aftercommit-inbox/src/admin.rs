@@ -20,7 +20,7 @@ pub trait InboxAdmin: RetentionStore {
     ///
     /// # Errors
     /// [`StoreError`] if the query fails.
-    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError>;
+    async fn list(&self, filter: &InboxFilter, limit: usize) -> Result<Vec<InboxEntry>, StoreError>;
 
     /// Returns the counts of one consumer or of all, sorted by name.
     ///
@@ -94,23 +94,26 @@ impl State {
 /// Which entries to list. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Filter {
+pub struct InboxFilter {
     /// Selects this consumer.
     pub consumer: Option<String>,
     /// Selects this message id.
     pub id: Option<String>,
     /// Selects this state.
     pub state: Option<State>,
-    /// Selects entries whose [`Entry::at`] is older than this.
+    /// Selects entries whose [`InboxEntry::at`] is older than this.
     pub older_than: Option<Duration>,
-    /// Selects entries whose [`Entry::at`] is newer than this.
+    /// Selects entries whose [`InboxEntry::at`] is newer than this.
     pub newer_than: Option<Duration>,
 }
+
+/// The earlier name of [`InboxFilter`].
+pub use self::InboxFilter as Filter;
 
 /// The stored state of one message for one consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Entry {
+pub struct InboxEntry {
     /// The consumer.
     pub consumer: String,
     /// The message id.
@@ -139,7 +142,10 @@ pub struct Entry {
     pub last_error: Option<String>,
 }
 
-impl Entry {
+/// The earlier name of [`InboxEntry`].
+pub use self::InboxEntry as Entry;
+
+impl InboxEntry {
     /// Whether its last failure made it a dead letter, which resets the counters and keeps the error.
     #[must_use]
     pub fn is_dead_lettered(&self) -> bool {

@@ -36,7 +36,7 @@ pub trait AuditLog: Send + Sync {
     async fn request_stop(&self, id: i64, operator: &str) -> Result<(), StoreError>;
 
     /// Returns at most `limit` entries, the newest first.
-    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError>;
+    async fn list(&self, filter: &AuditFilter, limit: usize) -> Result<Vec<AuditEntry>, StoreError>;
 
     /// Durably adds messages that the change with this id is about to discard; see [`DiscardLog`]. Fails with [`Fault::Schema`]
     /// without their table or the privileges on it, and by default.
@@ -66,13 +66,16 @@ fn unsupported(method: &str) -> StoreError {
 /// Selects entries. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Filter {
+pub struct AuditFilter {
     /// Selects the entries up to this id.
     pub through: Option<i64>,
     /// Selects the changes that named this message or event and, if the role can read them, those that
     /// [discarded](AuditLog::discarded) it.
     pub message_id: Option<String>,
 }
+
+/// The earlier name of [`AuditFilter`].
+pub use self::AuditFilter as Filter;
 
 /// Who changes what.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -111,7 +114,7 @@ pub struct Progress {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct Entry {
+pub struct AuditEntry {
     /// Its id. Later entries have higher ones.
     pub id: i64,
     /// The change.
@@ -129,6 +132,9 @@ pub struct Entry {
     #[serde(serialize_with = "serialize_time")]
     pub updated_at: Option<OffsetDateTime>,
 }
+
+/// The earlier name of [`AuditEntry`].
+pub use self::AuditEntry as Entry;
 
 /// The status of a change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]

@@ -22,7 +22,7 @@ use aftercommit_core::{Broker, Subscription};
 pub use browsing::{Browsing, Seen};
 pub use bulk::{Bulk, IfHandled};
 pub use error::LettersError;
-pub use filter::Filter;
+pub use filter::{DeadLetterFilter, Filter};
 pub use letter::Letter;
 pub use objection::Objection;
 pub use reader::End;
@@ -54,10 +54,10 @@ const MEMORY_BUDGET: usize = 1 << 30;
 /// #     store: impl aftercommit_inbox::InboxStore,
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
 /// use aftercommit_core::FailureClass;
-/// use aftercommit_inbox::letters::{DeadLetters, Filter};
+/// use aftercommit_inbox::letters::{DeadLetters, DeadLetterFilter};
 ///
 /// let letters = DeadLetters::new(broker, subscription).inbox(store);
-/// let mut taking = letters.take(&Filter::new().class(FailureClass::Invariant)).await?;
+/// let mut taking = letters.take(&DeadLetterFilter::new().class(FailureClass::Invariant)).await?;
 /// while let Some(letter) = taking.next().await? {
 ///     letter.replay().await?;
 /// }
@@ -147,11 +147,11 @@ impl DeadLetters {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn browse(&self, filter: &Filter) -> Result<Browsing, LettersError> {
+    pub async fn browse(&self, filter: &DeadLetterFilter) -> Result<Browsing, LettersError> {
         Ok(Browsing { reader: self.open(filter, filter.browsing_window()).await? })
     }
 
-    async fn open(&self, filter: &Filter, window: usize) -> Result<Reader, LettersError> {
+    async fn open(&self, filter: &DeadLetterFilter, window: usize) -> Result<Reader, LettersError> {
         let mut subscription = self.subscription.clone();
         // The same for every scan: a quorum queue puts what one reader releases behind what an earlier one released.
         subscription.prefetch = Some(self.max_skipped.max(1));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use aftercommit::inbox::admin::{Entry, Filter};
+use aftercommit::inbox::admin::{InboxEntry, InboxFilter};
 
 use crate::card::ExitCodes;
 use crate::experiment::{Findings, number, take_snapshot};
@@ -96,8 +96,8 @@ async fn steps(harness: &Harness<'_>, holder: Role) -> Result<Findings, LabError
 const COPIES: usize = 2;
 
 /// The inbox's entry for the order.
-async fn entry(harness: &Harness<'_>) -> Result<Entry, LabError> {
-    let entries = harness.db()?.inbox().list(&Filter::default(), 1).await;
+async fn entry(harness: &Harness<'_>) -> Result<InboxEntry, LabError> {
+    let entries = harness.db()?.inbox().list(&InboxFilter::default(), 1).await;
     entries
         .map_err(LabError::doing("reading the lease"))?
         .pop()

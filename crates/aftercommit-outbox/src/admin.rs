@@ -22,16 +22,16 @@ use time::OffsetDateTime;
 pub trait OutboxAdmin: Send + Sync {
     /// Lists up to `most` events without their messages: failed ones in insertion order, then the rest by due time.
     /// Published events, if requested, come newest first.
-    async fn list(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError>;
+    async fn list(&self, filter: &OutboxFilter, most: usize) -> Result<Vec<OutboxEntry>, StoreError>;
 
     /// Like [`list`](Self::list), with the newest events of each status first: failed ones by position, and pending ones by due
     /// time. It omits the events from position `before` on, which continues a list of failed ones. The default reads all matches.
     async fn list_newest(
         &self,
-        filter: &Filter,
+        filter: &OutboxFilter,
         before: Option<i64>,
         most: usize,
-    ) -> Result<Vec<Entry>, StoreError> {
+    ) -> Result<Vec<OutboxEntry>, StoreError> {
         let mut entries = self.list(filter, usize::MAX).await?;
         if filter.status != Some(Status::Published) {
             entries.reverse();
@@ -40,8 +40,12 @@ pub trait OutboxAdmin: Send + Sync {
     }
 
     /// Lists up to `most` [scheduled](crate::OutboxStore::schedule) events, soonest first. They are pending, with their time as
-    /// [`next_attempt_at`](Entry::next_attempt_at). The other methods see them only once they are due. Default: none.
-    async fn list_scheduled(&self, filter: &Filter, most: usize) -> Result<Vec<Entry>, StoreError> {
+    /// [`next_attempt_at`](OutboxEntry::next_attempt_at). The other methods see them only once they are due. Default: none.
+    async fn list_scheduled(
+        &self,
+        filter: &OutboxFilter,
+        most: usize,
+    ) -> Result<Vec<OutboxEntry>, StoreError> {
         let _ = (filter, most);
         Ok(Vec::new())
     }
@@ -61,49 +65,49 @@ pub trait OutboxAdmin: Send + Sync {
 
     /// Deletes scheduled events, so that they are never published, and returns them in insertion order. An event that a relay has
     /// moved to the outbox is neither deleted nor returned. The default refuses.
-    async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+    async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
         let _ = batch;
         let what = "this store cannot cancel scheduled events for an operator; implement cancel_scheduled";
         Err(StoreError::new(Fault::Refused, what))
     }
 
     /// Counts scheduled events by destination. They are pending. Default: none.
-    async fn scheduled_stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+    async fn scheduled_stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
         let _ = filter;
         Ok(Vec::new())
     }
 
     /// Returns an event of any status with its message, or `None` if the id is unknown.
-    async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError>;
+    async fn show(&self, id: &str) -> Result<Option<(OutboxEntry, Message)>, StoreError>;
 
     /// Makes failed events due now and resets their attempts, and likewise pending events if the filter names that
     /// status or an id. Returns the updated events in insertion order.
-    async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError>;
+    async fn retry(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError>;
 
     /// Deletes failed events, or a pending event named by id, which unblocks later events of their aggregates. Returns
     /// the deleted events in insertion order.
-    async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError>;
+    async fn discard(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError>;
 
     /// Like [`discard`](Self::discard), but deletes the pending events that match instead of the failed ones. The default refuses.
-    async fn discard_pending(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+    async fn discard_pending(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
         let _ = batch;
         let what = "this store cannot discard pending events by a filter; discard them by id";
         Err(StoreError::new(Fault::Refused, what))
     }
 
     /// Counts events by destination and status.
-    async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError>;
+    async fn stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError>;
 }
 
 /// Selects events. The default selects all unpublished events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Filter {
+pub struct OutboxFilter {
     /// The event with this id, in any status.
     pub id: Option<String>,
     /// Events with one of these ids. Unlike [`id`](Self::id), it only narrows what the other fields select.
     pub ids: Option<Vec<String>>,
-    /// Likewise for [positions](Entry::position). SQLite can give a deleted event's position to a new one.
+    /// Likewise for [positions](OutboxEntry::position). SQLite can give a deleted event's position to a new one.
     pub positions: Option<Vec<i64>>,
     /// Events with this status. [`Status::Published`] may match very many.
     pub status: Option<Status>,
@@ -123,12 +127,15 @@ pub struct Filter {
     pub newer_than: Option<Duration>,
 }
 
+/// The earlier name of [`OutboxFilter`].
+pub use self::OutboxFilter as Filter;
+
 /// The events that one call changes. Keep batches small so that locks are short, and start each after the last
-/// [`position`](Entry::position) of the one before, so that an event that fails again is not revisited.
+/// [`position`](OutboxEntry::position) of the one before, so that an event that fails again is not revisited.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The events to select.
-    pub filter: Filter,
+    pub filter: OutboxFilter,
     /// Selects only events after this position; 0 for the first batch.
     pub after: i64,
     /// The maximum number of events.
@@ -140,7 +147,7 @@ pub struct Batch {
 impl Batch {
     /// Creates a first batch of up to `most` events.
     #[must_use]
-    pub const fn new(filter: Filter, most: usize) -> Self {
+    pub const fn new(filter: OutboxFilter, most: usize) -> Self {
         Self { filter, after: 0, most, dry_run: false }
     }
 }
@@ -182,7 +189,7 @@ impl Status {
 /// An event's metadata, without its message.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Entry {
+pub struct OutboxEntry {
     /// The event id.
     pub id: String,
     /// The status.
@@ -221,7 +228,10 @@ pub struct Entry {
     pub position: i64,
 }
 
-impl Entry {
+/// The earlier name of [`OutboxEntry`].
+pub use self::OutboxEntry as Entry;
+
+impl OutboxEntry {
     /// Creates an entry with all other fields empty or zero.
     #[must_use]
     pub fn new(id: impl Into<String>, status: Status, destination: Destination) -> Self {

@@ -2,7 +2,7 @@
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::audit::{AuditLog, Change, Discarded, Entry, Filter, Progress, Status};
+use aftercommit_inbox::audit::{AuditEntry, AuditFilter, AuditLog, Change, Discarded, Progress, Status};
 use async_trait::async_trait;
 
 use crate::executor::{Database, Durability, Row, UPSERT, list, or_null};
@@ -20,10 +20,10 @@ impl AuditTable {
 
     async fn entries(
         &self,
-        filter: &Filter,
+        filter: &AuditFilter,
         condition: &str,
         limit: usize,
-    ) -> Result<Vec<Entry>, StoreError> {
+    ) -> Result<Vec<AuditEntry>, StoreError> {
         let clock = &self.0.dialect().clock;
         let sql = format!(
             "SELECT id, operator, origin, action, target, message_id, selected, \
@@ -82,7 +82,7 @@ impl AuditLog for AuditTable {
         self.0.change("requesting a stop", &sql, Durability::Full).await.map(drop)
     }
 
-    async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    async fn list(&self, filter: &AuditFilter, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
         let Some(id) = &filter.message_id else { return self.entries(filter, "true", limit).await };
         let named = format!("message_id = {}", self.text(id, MAX_FIELD));
         // Without the derived table, MySQL runs the union for each entry.
@@ -140,9 +140,9 @@ impl AuditLog for AuditTable {
     }
 }
 
-fn decode(row: &Row) -> Entry {
-    let mut entry = Entry::default();
-    let Entry { change, progress, .. } = &mut entry;
+fn decode(row: &Row) -> AuditEntry {
+    let mut entry = AuditEntry::default();
+    let AuditEntry { change, progress, .. } = &mut entry;
     [change.operator, change.origin, change.action, change.target, progress.note] =
         [1, 2, 3, 4, 10].map(|column| row.string(column));
     (change.message_id, change.selected) =

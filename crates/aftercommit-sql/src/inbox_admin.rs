@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_inbox::admin::{Entry, Filter, State, Summary};
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State, Summary};
 
 use crate::executor::{self, Database, Dialect, Row};
 use crate::progress;
@@ -39,7 +39,7 @@ fn equals(dialect: &Dialect, column: &str, value: Option<&str>) -> String {
     value.map_or_else(|| "true".to_owned(), |value| format!("{column} = {}", dialect.search_text(value)))
 }
 
-fn list_sql(dialect: &Dialect, of_consumers: String, filter: &Filter, limit: usize) -> String {
+fn list_sql(dialect: &Dialect, of_consumers: String, filter: &InboxFilter, limit: usize) -> String {
     let clock = &dialect.clock;
     let conditions = [
         Some(of_consumers),
@@ -66,7 +66,11 @@ fn list_sql(dialect: &Dialect, of_consumers: String, filter: &Filter, limit: usi
     )
 }
 
-pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+pub(crate) async fn list(
+    db: &dyn Database,
+    filter: &InboxFilter,
+    limit: usize,
+) -> Result<Vec<InboxEntry>, StoreError> {
     db.check_admin_tables().await?;
     let dialect = db.dialect();
     // The tables' keys begin with the consumer.
@@ -82,8 +86,8 @@ pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Re
     Ok(rows.iter().map(entry).collect())
 }
 
-fn entry(row: &Row) -> Entry {
-    let (mut entry, text) = (Entry::default(), |column| row.text(column).map(str::to_owned));
+fn entry(row: &Row) -> InboxEntry {
+    let (mut entry, text) = (InboxEntry::default(), |column| row.text(column).map(str::to_owned));
     (entry.consumer, entry.id, entry.at) = (row.string(0), row.string(1), row.time(3));
     entry.state =
         State::ALL.iter().copied().find(|state| row.text(2) == Some(state.as_str())).unwrap_or_default();

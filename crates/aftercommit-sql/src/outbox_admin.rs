@@ -5,7 +5,7 @@ pub(crate) mod scheduled;
 use std::time::Duration;
 
 use aftercommit_core::{Fault, Message, StoreError};
-use aftercommit_outbox::admin::{Batch, Entry, Filter, Group, Status};
+use aftercommit_outbox::admin::{Batch, Group, OutboxEntry, OutboxFilter, Status};
 use async_trait::async_trait;
 
 use crate::executor::{self, Database, Dialect, Durability, Row, Value};
@@ -101,7 +101,7 @@ fn age(dialect: &Dialect) -> String {
 }
 
 /// A filter's condition. It has no parameters, which would take further round trips.
-fn matching(dialect: &Dialect, filter: &Filter) -> String {
+fn matching(dialect: &Dialect, filter: &OutboxFilter) -> String {
     let text = |column, text: Option<&str>| Some(format!("{column} = {}", dialect.search_text(text?)));
     let age = |comparison, limit: Option<Duration>| {
         let micros = limit?.as_micros().try_into().unwrap_or(i64::MAX);
@@ -147,16 +147,20 @@ fn decode<T>(
     })
 }
 
-pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+pub(crate) async fn list(
+    db: &dyn Database,
+    filter: &OutboxFilter,
+    limit: usize,
+) -> Result<Vec<OutboxEntry>, StoreError> {
     list_by(db, filter, |subset| format!("ORDER BY {}", subset.order), limit).await
 }
 
 pub(crate) async fn list_newest(
     db: &dyn Database,
-    filter: &Filter,
+    filter: &OutboxFilter,
     before: Option<i64>,
     limit: usize,
-) -> Result<Vec<Entry>, StoreError> {
+) -> Result<Vec<OutboxEntry>, StoreError> {
     let order = |Subset { newest_first, position, .. }: &Subset| {
         let before = before.map(|before| format!("AND {position} < {before}")).unwrap_or_default();
         format!("{before} ORDER BY {newest_first}")
@@ -167,10 +171,10 @@ pub(crate) async fn list_newest(
 /// `order` returns what follows a subset's conditions.
 async fn list_by(
     db: &dyn Database,
-    filter: &Filter,
+    filter: &OutboxFilter,
     order: impl Fn(&Subset) -> String,
     limit: usize,
-) -> Result<Vec<Entry>, StoreError> {
+) -> Result<Vec<OutboxEntry>, StoreError> {
     const CALL: &str = "listing events";
     let (matches, columns, limit) =
         (matching(db.dialect(), filter), columns(db.dialect(), ENTRY), row_limit(limit));
@@ -183,7 +187,7 @@ async fn list_by(
     decode(CALL, &db.scan(CALL, &format!("{all} LIMIT {limit}")).await?, ENTRY, entry)
 }
 
-pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
+pub(crate) async fn show(db: &dyn Database, id: &str) -> Result<Option<(OutboxEntry, Message)>, StoreError> {
     const CALL: &str = "reading an event";
     let names = format!("{ENTRY}, {MESSAGE}");
     let (columns, id) = (columns(db.dialect(), &names), db.dialect().search_text(id));
@@ -196,7 +200,7 @@ pub(crate) async fn change(
     outbox: &dyn AdminOutbox,
     action: Action,
     batch: &Batch,
-) -> Result<Vec<Entry>, StoreError> {
+) -> Result<Vec<OutboxEntry>, StoreError> {
     let call = if action == Action::Retry { "retrying events" } else { "discarding events" };
     let (db, dialect) = (outbox.database(), outbox.database().dialect());
     let (ids, columns) = (batch_ids(dialect, action, batch), columns(dialect, ENTRY));
@@ -258,7 +262,7 @@ fn batch_ids(dialect: &Dialect, action: Action, batch: &Batch) -> String {
     )
 }
 
-pub(crate) async fn stats(db: &dyn Database, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+pub(crate) async fn stats(db: &dyn Database, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
     let (matches, age, next) = (matching(db.dialect(), filter), age(db.dialect()), unpublished(">"));
     let all = union(filter, |Subset { condition, .. }| {
         format!(
@@ -290,7 +294,7 @@ async fn groups(db: &dyn Database, all: &str) -> Result<Vec<Group>, StoreError> 
 }
 
 /// Combines a query for each subset that can contain a filter's events.
-fn union(filter: &Filter, query: impl Fn(&Subset) -> String) -> String {
+fn union(filter: &OutboxFilter, query: impl Fn(&Subset) -> String) -> String {
     match filter.status {
         _ if filter.id.is_some() => query(&BY_ID),
         None => format!("{} UNION ALL {}", query(&FAILED), query(&WAITING)),

@@ -2,7 +2,7 @@
 
 use aftercommit_core::{Destination, Message};
 use aftercommit_outbox::Claimed;
-use aftercommit_outbox::admin::{Entry, Status};
+use aftercommit_outbox::admin::{OutboxEntry, Status};
 use bytes::Bytes;
 use time::OffsetDateTime;
 
@@ -76,13 +76,13 @@ pub(crate) fn claimed(row: &impl EventRow) -> Result<(i64, Claimed), sqlx::Error
     Ok((row.int("position")?.unwrap_or_default(), event))
 }
 
-pub(crate) fn entry(row: &NamedRow<'_>) -> Result<Entry, sqlx::Error> {
+pub(crate) fn entry(row: &NamedRow<'_>) -> Result<OutboxEntry, sqlx::Error> {
     let status = row.text("status")?.as_deref().and_then(Status::of).ok_or(sqlx::Error::RowNotFound)?;
     let destination = Destination {
         name: row.text("destination")?.unwrap_or_default(),
         routing_key: row.text("routing_key")?.unwrap_or_default(),
     };
-    let mut entry = Entry::new(row.text("event_id")?.unwrap_or_default(), status, destination);
+    let mut entry = OutboxEntry::new(row.text("event_id")?.unwrap_or_default(), status, destination);
     entry.event_type = row.text("event_type")?;
     entry.aggregate_id = row.text("aggregate_id")?;
     entry.sequence = row.int("sequence")?;

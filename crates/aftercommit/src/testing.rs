@@ -30,7 +30,7 @@ use aftercommit_inbox::letters::Bulk;
 #[doc(inline)]
 pub use aftercommit_inbox::test_mode::Outcome;
 use aftercommit_inbox::{InboxStore, RetentionStore, json, test_mode};
-use aftercommit_outbox::admin::{Entry, Filter, Status};
+use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter, Status};
 use aftercommit_outbox::{HasOutbox, OutboxAdmin, OutboxStore as _};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, watch};
@@ -169,7 +169,8 @@ impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> Te
         &self,
     ) -> Result<Vec<(E, SystemTime)>, TestError> {
         let (outbox, mut events) = (self.store.outbox(), Vec::new());
-        for Entry { id, next_attempt_at, .. } in outbox.list_scheduled(&filter::<E>(None), usize::MAX).await?
+        for OutboxEntry { id, next_attempt_at, .. } in
+            outbox.list_scheduled(&filter::<E>(None), usize::MAX).await?
         {
             events.extend(
                 decode::<E>(outbox.show_scheduled(&id).await?)?.zip(next_attempt_at.map(SystemTime::from)),
@@ -191,7 +192,8 @@ impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> Te
     pub async fn make_scheduled_due(&self, within: Duration) -> Result<(), TestError> {
         self.idle().await?;
         let (outbox, now) = (self.store.outbox(), SystemTime::now());
-        for Entry { id, next_attempt_at, .. } in outbox.list_scheduled(&Filter::default(), usize::MAX).await?
+        for OutboxEntry { id, next_attempt_at, .. } in
+            outbox.list_scheduled(&OutboxFilter::default(), usize::MAX).await?
         {
             if next_attempt_at
                 .is_some_and(|at| SystemTime::from(at).duration_since(now).unwrap_or_default() <= within)
@@ -236,8 +238,8 @@ impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> Te
         }
         if self.has_relay {
             let has_due = outbox.backlog().await?.pending > 0;
-            let event = outbox.list(&Filter::default(), 1).await?.pop().map(
-                |Entry { id, status, last_error, .. }| {
+            let event = outbox.list(&OutboxFilter::default(), 1).await?.pop().map(
+                |OutboxEntry { id, status, last_error, .. }| {
                     format!("the outbox event {id} ({})", last_error.as_deref().unwrap_or(status.as_str()))
                 },
             );
@@ -292,8 +294,8 @@ impl<S: InboxStore + RetentionStore + HasOutbox<Outbox: OutboxAdmin> + Clone> Te
     }
 }
 
-fn filter<E: EventType>(status: Option<Status>) -> Filter {
-    let mut filter = Filter::default();
+fn filter<E: EventType>(status: Option<Status>) -> OutboxFilter {
+    let mut filter = OutboxFilter::default();
     (filter.destination, filter.event_type, filter.status) =
         (Some(E::TOPIC.into()), Some(E::TYPE.into()), status);
     filter

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use aftercommit::outbox::OutboxAdmin as _;
-use aftercommit::outbox::admin::Filter;
+use aftercommit::outbox::admin::OutboxFilter;
 use aftercommit::sql::PgOutbox;
 
 use crate::process::{Process, until};
@@ -109,7 +109,7 @@ fn driver_pages_append_and_schedule_in_their_transaction() {
             }
             let (_, message) = outbox.show("order-7-created").await.unwrap().unwrap();
             assert_eq!(message.body.unwrap(), r#"{"id":7}"#);
-            assert_eq!(outbox.list_scheduled(&Filter::default(), 10).await.unwrap().len(), 1);
+            assert_eq!(outbox.list_scheduled(&OutboxFilter::default(), 10).await.unwrap().len(), 1);
         });
         assert_eq!(database.count("orders"), 1, "{package}");
     }

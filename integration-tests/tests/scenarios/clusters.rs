@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_core::{Destination, Failure, Message, Outgoing, Publisher, RetryPolicy, Subscription};
-use aftercommit_inbox::letters::{DeadLetters, Filter};
+use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
 use aftercommit_inbox::{Consumer, Handled, Handler, handler_fn};
 use aftercommit_integration_tests::database::{Database, effect};
 use aftercommit_integration_tests::products;
@@ -158,7 +158,7 @@ async fn loses_nothing(cluster: &impl Cluster) {
 
     // A dead letter is stored twice if the broker fails between its publish and the acknowledgement of its original.
     is_fixed.store(true, Ordering::Relaxed);
-    let mut taking = DeadLetters::new(broker, subscription).take(&Filter::new()).await.unwrap();
+    let mut taking = DeadLetters::new(broker, subscription).take(&DeadLetterFilter::new()).await.unwrap();
     let mut dead = Vec::new();
     while let Some(taken) = taking.next().await.unwrap() {
         dead.push(taken.letter.message_id.as_ref().unwrap().to_string());

@@ -11,7 +11,7 @@ use aftercommit_core::{
     BoxError, Broker, BrokerError, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription,
 };
 use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, Filter};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 use aftercommit_inbox::{Consumer, Handled, Handler};
 use aftercommit_integration_tests::books::PostgresBooks;
 use aftercommit_integration_tests::node;
@@ -122,7 +122,7 @@ async fn kafka() -> Result<(), BoxError> {
     assert_eq!(orders.ledger.dead_letters().await?.len(), 1);
     orders.is_fixed.store(true, Ordering::SeqCst);
     let failures = StoredFailures::new(&orders.ledger.store().await?)?;
-    let (all, bulk) = (Query::new(Filter::new()).consumer("billing"), Bulk::replay());
+    let (all, bulk) = (Query::new(DeadLetterFilter::new()).consumer("billing"), Bulk::replay());
     let replay = || failures.run(&all, &bulk, |_, _, _| {});
     tokio::try_join!(replay(), replay())?;
     orders.until_applied(&["flaky", "healthy", "broken"]).await;

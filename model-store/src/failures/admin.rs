@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aftercommit_core::{ConsumerName, Diagnostics, FailureClass, MessageId, StoreError};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::failures::admin::{
-    Backlog, Cursor, Detail, Entry, FailureAdmin, Matches, Query, Span, Stats, StatsBuilder,
+    Backlog, Cursor, Detail, FailureAdmin, FailureEntry, Matches, Query, Span, Stats, StatsBuilder,
 };
 use aftercommit_inbox::failures::{Record, Scope, State, cause};
 use aftercommit_inbox::letters::Letter;
@@ -62,7 +62,7 @@ fn detail(row: &FailureRow) -> Detail {
     (letter.class, letter.error, letter.attempts) =
         (row.class, row.last_error.clone(), Some(row.attempts.into()));
     (letter.first_failed_at, letter.last_failed_at) = (row.first_failed_at, row.last_failed_at);
-    let mut entry = Entry::new(letter, &row.source);
+    let mut entry = FailureEntry::new(letter, &row.source);
     (entry.row, entry.state) = (row.id, row.state);
     (entry.stored_at, entry.due_at) = (Some(row.stored_at), row.is_waiting().then_some(row.due_at));
     Detail::new(entry, Arc::new(message), row.history.clone())
@@ -126,7 +126,7 @@ impl FailureAdmin for Tables {
         self.0.read(READING, search).await
     }
 
-    async fn entries(&self, rows: &[i64]) -> Result<Vec<Entry>, StoreError> {
+    async fn entries(&self, rows: &[i64]) -> Result<Vec<FailureEntry>, StoreError> {
         let entries =
             |db: &Engine| rows.iter().filter_map(|id| Some(detail(db.failures.get(id)?).entry)).collect();
         self.0.read(READING, entries).await
@@ -141,7 +141,7 @@ impl FailureAdmin for Tables {
         self.0.read(READING, |db| count(&matching(db, query))).await
     }
 
-    async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<FailureEntry>, StoreError> {
         let scan = |db: &Engine| {
             let mut rows = matching(db, query);
             rows.retain(|row| {

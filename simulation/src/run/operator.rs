@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::BoxError;
 use aftercommit_inbox::DeadLetters;
 use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, Filter, IfHandled, Letter, Objection, Outcome, Summary};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, IfHandled, Letter, Objection, Outcome, Summary};
 use tokio::time::sleep;
 
 use super::World;
@@ -32,21 +32,28 @@ pub(super) async fn drain(world: &World) -> Result<(), BoxError> {
 pub(super) async fn replay(world: &World) -> Result<(), BoxError> {
     for storage in [Storage::Broker, Storage::Database] {
         for number in
-            run(world, storage, Filter::new(), &Bulk::replay().if_handled(IfHandled::Discard)).await?
+            run(world, storage, DeadLetterFilter::new(), &Bulk::replay().if_handled(IfHandled::Discard))
+                .await?
         {
             let bulk = if world.recorder.is_applied(number) {
                 Bulk::discard()
             } else {
                 Bulk::replay().if_handled(IfHandled::Replay)
             };
-            run(world, storage, Filter::new().message_id(number.to_string()).limit(1), &bulk).await?;
+            run(world, storage, DeadLetterFilter::new().message_id(number.to_string()).limit(1), &bulk)
+                .await?;
         }
     }
     Ok(())
 }
 
 /// Returns the messages that were kept because of a pruned record.
-async fn run(world: &World, storage: Storage, filter: Filter, bulk: &Bulk) -> Result<Vec<usize>, BoxError> {
+async fn run(
+    world: &World,
+    storage: Storage,
+    filter: DeadLetterFilter,
+    bulk: &Bulk,
+) -> Result<Vec<usize>, BoxError> {
     let (store, mut kept) = (world.servers.connect_database(None), Vec::new());
     let progress = |letter: &Letter, outcome: Outcome, _: &Summary| {
         if let (Outcome::Kept(Objection::Forgotten | Objection::Blocked), Some(id)) =

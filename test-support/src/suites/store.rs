@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, Finding};
-use aftercommit_inbox::admin::{Entry, Filter, Summary};
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Summary};
 use aftercommit_inbox::audit::AuditLog;
 use aftercommit_inbox::control::ConsumerControl;
 use aftercommit_inbox::failures::{FailureAdmin, FailureStore};
@@ -132,7 +132,7 @@ erase! {
 erase! {
     InboxAdmin for Adapter {} and AnyStore to |this| this.features(), {}
     fn audit_log() -> Option<Arc<dyn AuditLog>>;
-    async fn list(filter: &Filter, limit: usize) -> Result<Vec<Entry>>;
+    async fn list(filter: &InboxFilter, limit: usize) -> Result<Vec<InboxEntry>>;
     async fn stats(consumer: Option<&str>) -> Result<Vec<Summary>>;
     async fn retention_states(consumer: Option<&str>) -> Result<Vec<Summary>>;
     async fn consumers() -> Result<Vec<String>>;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit_core::FailureClass;
 use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::Filter;
+use aftercommit_inbox::letters::DeadLetterFilter;
 use aftercommit_sql::PgInbox;
 use sqlx::AssertSqlSafe;
 
@@ -38,19 +38,19 @@ const FILL: &str = "\
         CASE WHEN age < 10 THEN 'quota # exceeded' WHEN age % 2 = 0 THEN 'order # not found' ELSE 'timed out after # ms' END AS cause) AS b";
 
 /// Each query's name and title, its filter, and the number of dead letters that it returns.
-fn queries() -> [(&'static str, &'static str, Filter, usize); 6] {
+fn queries() -> [(&'static str, &'static str, DeadLetterFilter, usize); 6] {
     [
-        ("id", "`show` by id", Filter::new().message_id("evt-3"), 1),
+        ("id", "`show` by id", DeadLetterFilter::new().message_id("evt-3"), 1),
         (
             "type",
             "page by type and age",
-            Filter::new().event_type("type-1").newer_than(Duration::from_hours(7 * 24)),
+            DeadLetterFilter::new().event_type("type-1").newer_than(Duration::from_hours(7 * 24)),
             100,
         ),
-        ("class", "page by rare class", Filter::new().class(FailureClass::Invariant), 10),
-        ("key", "page by key", Filter::new().key("rare"), 10),
-        ("error", "page by error text", Filter::new().error("quota"), 10),
-        ("value", "page by one value in a frequent error", Filter::new().error("order 500 not"), 1),
+        ("class", "page by rare class", DeadLetterFilter::new().class(FailureClass::Invariant), 10),
+        ("key", "page by key", DeadLetterFilter::new().key("rare"), 10),
+        ("error", "page by error text", DeadLetterFilter::new().error("quota"), 10),
+        ("value", "page by one value in a frequent error", DeadLetterFilter::new().error("order 500 not"), 1),
     ]
 }
 

@@ -7,7 +7,7 @@ use aftercommit::FailureClass;
 use aftercommit::core::FailureStorage;
 use aftercommit::inbox::failures::State;
 use aftercommit::inbox::failures::admin::Cursor;
-use aftercommit::inbox::letters::Filter;
+use aftercommit::inbox::letters::DeadLetterFilter;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Subcommand, ValueEnum};
 
@@ -229,8 +229,8 @@ impl LettersArgs {
         self.id.is_some() || self.position.is_some()
     }
 
-    pub(crate) fn filter(&self) -> Filter {
-        let mut filter = Filter::new();
+    pub(crate) fn filter(&self) -> DeadLetterFilter {
+        let mut filter = DeadLetterFilter::new();
         if let Some(class) = self.class {
             filter = filter.class(class.into());
         }
@@ -304,7 +304,7 @@ pub(crate) struct ActionArgs {
 
 impl ActionArgs {
     /// The filter. Selecting everything requires `--all`.
-    pub(crate) fn filter(&self) -> Result<Filter, CliError> {
+    pub(crate) fn filter(&self) -> Result<DeadLetterFilter, CliError> {
         let filter = self.letters.filter();
         if filter.is_all() && !self.all {
             let which = "no dead letters selected; pass --id, --key, --error, --class, --type, --position, --older-than, --newer-than or --all";
@@ -386,8 +386,8 @@ pub(crate) struct TransferArgs {
 }
 
 impl TransferArgs {
-    pub(crate) fn filter(&self) -> Filter {
-        self.limit.into_iter().fold(self.letters.filter(), Filter::limit)
+    pub(crate) fn filter(&self) -> DeadLetterFilter {
+        self.limit.into_iter().fold(self.letters.filter(), DeadLetterFilter::limit)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit::outbox::admin::{Filter, Status};
+use aftercommit::outbox::admin::{OutboxFilter, Status};
 use clap::{Subcommand, ValueEnum};
 
 use super::DatabaseArgs;
@@ -84,12 +84,12 @@ impl OutboxCommand {
     }
 
     /// The filter. Fails if a change has neither a filter nor `--all`.
-    pub(crate) fn filter(&self) -> Result<Filter, CliError> {
+    pub(crate) fn filter(&self) -> Result<OutboxFilter, CliError> {
         match self {
             Self::List(args) => Ok(args.filter.filter(args.status.map(Into::into))),
             Self::Stats(args) => Ok(args.filter.filter(args.status.map(Into::into))),
             Self::Cancel(args) => args.filter(None),
-            Self::Show(_) => Ok(Filter::default()),
+            Self::Show(_) => Ok(OutboxFilter::default()),
             Self::Retry(args) => args.action.filter(args.pending.then_some(Status::Pending)),
             Self::Discard(args) => args.action.filter(args.pending.then_some(Status::Pending)),
         }
@@ -119,8 +119,8 @@ pub(crate) struct FilterArgs {
 }
 
 impl FilterArgs {
-    fn filter(&self, status: Option<Status>) -> Filter {
-        let mut filter = Filter::default();
+    fn filter(&self, status: Option<Status>) -> OutboxFilter {
+        let mut filter = OutboxFilter::default();
         filter.id.clone_from(&self.id);
         filter.status = status;
         filter.destination.clone_from(&self.destination);
@@ -214,9 +214,9 @@ pub(crate) struct ActionArgs {
 }
 
 impl ActionArgs {
-    fn filter(&self, status: Option<Status>) -> Result<Filter, CliError> {
+    fn filter(&self, status: Option<Status>) -> Result<OutboxFilter, CliError> {
         let filter = self.filter.filter(status);
-        if self.filter.filter(None) == Filter::default() && !self.all {
+        if self.filter.filter(None) == OutboxFilter::default() && !self.all {
             let which = "no events selected; pass --id, --destination, --type, --aggregate, --older-than, --newer-than or --all";
             return Err(CliError::Usage(which.to_owned()));
         }

@@ -1,6 +1,6 @@
 //! `audit --change`.
 
-use aftercommit::inbox::audit::{AuditLog, Discarded, Entry, Filter, Status};
+use aftercommit::inbox::audit::{AuditEntry, AuditFilter, AuditLog, Discarded, Status};
 use serde_json::json;
 
 use crate::args::AuditArgs;
@@ -10,7 +10,7 @@ use crate::table::{aligned, or_dash, printable};
 use crate::{exit, output};
 
 pub(super) async fn list(log: &dyn AuditLog, change: i64, args: &AuditArgs) -> Result<u8, CliError> {
-    let mut filter = Filter::default();
+    let mut filter = AuditFilter::default();
     filter.through = Some(change);
     let Some(entry) = log.list(&filter, 1).await.map_err(failed)?.pop().filter(|it| it.id == change) else {
         let (missing, advice) =
@@ -35,7 +35,7 @@ pub(super) async fn list(log: &dyn AuditLog, change: i64, args: &AuditArgs) -> R
     Ok(exit::OK)
 }
 
-fn print(Entry { id, change, progress, .. }: &Entry, messages: &[Discarded], next: Option<u64>) {
+fn print(AuditEntry { id, change, progress, .. }: &AuditEntry, messages: &[Discarded], next: Option<u64>) {
     let (status, changed) = (progress.status.as_str(), progress.changed);
     output::err(printable(&format!(
         "change {id} by {}, {status}, changed {changed}: {} {}",

@@ -5,7 +5,9 @@ use std::time::Duration;
 use aftercommit::admin::{Admin, Operation, Recording, UnreadSource};
 use aftercommit::core::FailureStorage;
 use aftercommit::inbox::failures::{Query, StoredFailures};
-use aftercommit::inbox::letters::{Bulk, End, Filter, IfHandled, Incomplete, Letter, Outcome, Summary};
+use aftercommit::inbox::letters::{
+    Bulk, DeadLetterFilter, End, IfHandled, Incomplete, Letter, Outcome, Summary,
+};
 
 use super::report::{Action, Report};
 use super::target::Target;
@@ -84,7 +86,7 @@ impl Job<'_> {
     async fn run_in_database(
         &self,
         admin: &Admin,
-        filter: Filter,
+        filter: DeadLetterFilter,
         mut bulk: Bulk,
         report: &mut Report<'_>,
     ) -> Result<Result<Summary, Incomplete>, CliError> {
@@ -138,7 +140,7 @@ impl Job<'_> {
 
     async fn run_at_broker(
         &self,
-        filter: &Filter,
+        filter: &DeadLetterFilter,
         bulk: Bulk,
         progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<Result<Summary, Incomplete>, CliError> {
@@ -195,7 +197,7 @@ impl Job<'_> {
 pub(super) async fn select(
     failures: &StoredFailures,
     target: &Target<'_>,
-    filter: Filter,
+    filter: DeadLetterFilter,
     if_several: Option<&str>,
 ) -> Result<Option<Query>, CliError> {
     let mut query = target.query(filter);

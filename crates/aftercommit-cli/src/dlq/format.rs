@@ -1,7 +1,7 @@
 //! Formats dead letters as a table or a list of fields.
 
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
-use aftercommit::inbox::failures::admin::{Detail, Entry, HistoryItem};
+use aftercommit::inbox::failures::admin::{Detail, FailureEntry, HistoryItem};
 use aftercommit::inbox::letters::Letter;
 
 use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
@@ -13,8 +13,8 @@ pub(super) fn id(letter: &Letter) -> String {
 }
 
 /// With `names_consumers`, the first column is the consumer.
-pub(super) fn table(entries: &[Entry], names_consumers: bool) -> Vec<String> {
-    let row = |Entry { letter, .. }: &Entry| {
+pub(super) fn table(entries: &[FailureEntry], names_consumers: bool) -> Vec<String> {
+    let row = |FailureEntry { letter, .. }: &FailureEntry| {
         [
             id(letter),
             or_dash(letter.event_type.clone()),

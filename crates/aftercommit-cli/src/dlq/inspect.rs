@@ -5,7 +5,7 @@ use aftercommit::core::StoreError;
 use aftercommit::core::dead_letter::HEADER_PREFIX;
 use aftercommit::inbox::failures::StoredFailures;
 use aftercommit::inbox::failures::admin::Detail;
-use aftercommit::inbox::letters::Filter;
+use aftercommit::inbox::letters::DeadLetterFilter;
 use serde_json::json;
 
 use super::end::{self, Scan};
@@ -85,7 +85,7 @@ pub(super) async fn query<T>(
 /// Calls `visit` for each matching dead letter at the broker.
 pub(super) async fn browse(
     target: &Target<'_>,
-    filter: &Filter,
+    filter: &DeadLetterFilter,
     mut visit: impl FnMut(Detail),
 ) -> Result<Scan, CliError> {
     let letters = target.open_broker().await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use aftercommit::admin::Admin;
 use aftercommit::core::FailureStorage;
 use aftercommit::inbox::failures::{Query, State};
-use aftercommit::inbox::letters::{DeadLetters, Filter};
+use aftercommit::inbox::letters::{DeadLetterFilter, DeadLetters};
 use aftercommit::{RetryPolicy, Subscription};
 use tokio_util::sync::CancellationToken;
 
@@ -63,7 +63,7 @@ impl<'a> Target<'a> {
         if self.is_database { "database" } else { "broker" }
     }
 
-    pub(super) fn query(&self, filter: Filter) -> Query {
+    pub(super) fn query(&self, filter: DeadLetterFilter) -> Query {
         let mut query = Query::new(filter).state(self.args.state);
         [query.consumer, query.source] = [self.consumer(), self.source()].map(|name| name.map(str::to_owned));
         query

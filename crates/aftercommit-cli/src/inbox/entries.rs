@@ -2,7 +2,7 @@
 
 use aftercommit::core::dead_letter::readable;
 use aftercommit::inbox::InboxAdmin;
-use aftercommit::inbox::admin::{Entry, Filter};
+use aftercommit::inbox::admin::{InboxEntry, InboxFilter};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -17,7 +17,7 @@ pub(super) async fn list(
     inbox: &dyn InboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
-    let mut filter = Filter::default();
+    let mut filter = InboxFilter::default();
     filter.consumer = args.records.consumer().map(str::to_owned);
     (filter.state, filter.older_than, filter.newer_than) =
         (args.state.map(Into::into), args.older_than, args.newer_than);
@@ -31,7 +31,7 @@ pub(super) async fn list(
         );
         return Ok(exit::OK);
     }
-    let row = |entry: &Entry| {
+    let row = |entry: &InboxEntry| {
         [
             printable(&entry.consumer),
             printable(&entry.id),
@@ -51,7 +51,7 @@ pub(super) async fn list(
     Ok(exit::OK)
 }
 
-pub(super) fn object(entry: &Entry) -> Value {
+pub(super) fn object(entry: &InboxEntry) -> Value {
     json!({
         "consumer": entry.consumer,
         "messageId": entry.id,

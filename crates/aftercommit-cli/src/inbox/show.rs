@@ -2,7 +2,7 @@
 
 use aftercommit::admin::Admin;
 use aftercommit::core::Fault;
-use aftercommit::inbox::admin::{Entry, State};
+use aftercommit::inbox::admin::{InboxEntry, State};
 use aftercommit::inbox::failures;
 use aftercommit::inbox::failures::admin::Detail;
 use serde_json::{Value, json};
@@ -63,7 +63,7 @@ pub(super) async fn run(args: &ShowArgs, admin: &Admin, stop: &CancellationToken
 }
 
 /// Assigns each row to its consumer's entry. A message that was imported, or has not run yet, has no entry of its own.
-fn combine(entries: Vec<Entry>, rows: Vec<Detail>, id: &str) -> Vec<(Entry, Vec<Detail>)> {
+fn combine(entries: Vec<InboxEntry>, rows: Vec<Detail>, id: &str) -> Vec<(InboxEntry, Vec<Detail>)> {
     let mut messages = Vec::from_iter(entries.into_iter().map(|entry| (entry, Vec::new())));
     for row in rows {
         let letter = &row.entry.letter;
@@ -75,7 +75,7 @@ fn combine(entries: Vec<Entry>, rows: Vec<Detail>, id: &str) -> Vec<(Entry, Vec<
             rows.push(row);
             continue;
         }
-        let mut entry = Entry::default();
+        let mut entry = InboxEntry::default();
         (entry.consumer, entry.id, entry.state) = (consumer, id.to_owned(), State::Unfinished);
         (entry.at, entry.last_error) = (letter.last_failed_at, letter.error.clone());
         (entry.first_failed_at, entry.last_failed_at) = (letter.first_failed_at, letter.last_failed_at);
@@ -84,7 +84,7 @@ fn combine(entries: Vec<Entry>, rows: Vec<Detail>, id: &str) -> Vec<(Entry, Vec<
     messages
 }
 
-fn details((entry, rows): &(Entry, Vec<Detail>)) -> String {
+fn details((entry, rows): &(InboxEntry, Vec<Detail>)) -> String {
     let (meaning, since) = match entry.state {
         State::Done => ("handled; a redelivery is skipped", "handled at"),
         State::Processing => ("a handler is running under a live lease", "leased at"),
@@ -135,7 +135,7 @@ fn row_fields(Detail { entry, history, .. }: &Detail) -> impl Iterator<Item = (&
     fields.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(history_fields(history))
 }
 
-fn object((entry, rows): &(Entry, Vec<Detail>)) -> Value {
+fn object((entry, rows): &(InboxEntry, Vec<Detail>)) -> Value {
     let row = |row: &Detail| {
         let mut object = json!(row.entry);
         object["history"] = json!(row.history);

@@ -1,7 +1,7 @@
 //! `outbox retry`, `discard` and `cancel`.
 
 use aftercommit::admin::{Admin, EventAction, Operation};
-use aftercommit::outbox::admin::{Batch, Filter, Status};
+use aftercommit::outbox::admin::{Batch, OutboxFilter, Status};
 use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +16,7 @@ use crate::{audit, shell};
 pub(super) async fn run(
     action: EventAction,
     args: &ActionArgs,
-    filter: Filter,
+    filter: OutboxFilter,
     admin: &Admin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {

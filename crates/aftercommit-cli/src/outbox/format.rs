@@ -1,7 +1,7 @@
 //! Formats outbox events as a table, a list of fields or JSON.
 
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
-use aftercommit::outbox::admin::{Entry, Status};
+use aftercommit::outbox::admin::{OutboxEntry, Status};
 use serde_json::{Value, json};
 
 use crate::table::{MAX_CELL, aligned, at, or_dash, to_the_second};
@@ -16,7 +16,7 @@ fn optional(text: Option<&String>) -> Option<String> {
     text.map(|text| field(text))
 }
 
-pub(super) fn label(entry: &Entry) -> String {
+pub(super) fn label(entry: &OutboxEntry) -> String {
     format!("{} ({})", field(&entry.id), or_dash(optional(entry.event_type.as_ref())))
 }
 
@@ -25,8 +25,8 @@ pub(super) fn status(status: Status, is_scheduled: bool) -> String {
     if is_scheduled { "scheduled" } else { status.as_str() }.to_owned()
 }
 
-pub(super) fn table(entries: &[Entry], scheduled: &[Entry]) -> Vec<String> {
-    let row = |entry: &Entry, is_scheduled| {
+pub(super) fn table(entries: &[OutboxEntry], scheduled: &[OutboxEntry]) -> Vec<String> {
+    let row = |entry: &OutboxEntry, is_scheduled| {
         [
             field(&entry.id),
             or_dash(entry.event_type.as_deref().map(short)),
@@ -46,7 +46,7 @@ fn short(text: &str) -> String {
 }
 
 /// Exchange and routing key, or a topic.
-fn destination(entry: &Entry) -> String {
+fn destination(entry: &OutboxEntry) -> String {
     match (destination_name(&entry.destination.name), &*entry.destination.routing_key) {
         (name, "") => name,
         (name, key) => format!("{name} {}", short(key)),
@@ -59,7 +59,7 @@ pub(super) fn destination_name(name: &str) -> String {
 }
 
 /// Explains the event's status.
-fn detail(entry: &Entry) -> String {
+fn detail(entry: &OutboxEntry) -> String {
     let error = entry.last_error.as_deref().map(|error| readable(error, MAX_CELL));
     let time = |time| or_dash(to_the_second(time));
     let state = match (entry.status, &entry.waits_for) {
@@ -77,7 +77,7 @@ fn detail(entry: &Entry) -> String {
 }
 
 /// The labelled fields that have a value.
-pub(super) fn fields(entry: &Entry, is_scheduled: bool) -> Vec<(&'static str, String)> {
+pub(super) fn fields(entry: &OutboxEntry, is_scheduled: bool) -> Vec<(&'static str, String)> {
     let found = [
         ("event id", Some(field(&entry.id))),
         ("event type", optional(entry.event_type.as_ref())),
@@ -100,7 +100,7 @@ pub(super) fn fields(entry: &Entry, is_scheduled: bool) -> Vec<(&'static str, St
     found.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }
 
-pub(super) fn object(entry: &Entry) -> Value {
+pub(super) fn object(entry: &OutboxEntry) -> Value {
     json!({
         "eventId": entry.id,
         "eventType": entry.event_type,

@@ -1,7 +1,7 @@
 //! `outbox list`, `outbox show` and `outbox stats`.
 
 use aftercommit::outbox::OutboxAdmin;
-use aftercommit::outbox::admin::{Entry, Filter, Group, Status};
+use aftercommit::outbox::admin::{Group, OutboxEntry, OutboxFilter, Status};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +15,7 @@ use crate::{exit, message, output, shell};
 
 pub(super) async fn list(
     args: &ListArgs,
-    filter: &Filter,
+    filter: &OutboxFilter,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {
@@ -33,7 +33,7 @@ pub(super) async fn list(
     let scheduled_end = scheduled.as_mut().and_then(|scheduled| truncate(scheduled, room));
     if args.events.json {
         // Separate keys, because a script may discard the `events`, or wait until there are none.
-        let objects = |entries: &[Entry]| Value::from_iter(entries.iter().map(format::object));
+        let objects = |entries: &[OutboxEntry]| Value::from_iter(entries.iter().map(format::object));
         output::out(json!({
             "events": objects(&entries),
             "end": end,
@@ -60,16 +60,16 @@ pub(super) async fn list(
 }
 
 /// Returns why the list ends, if there were more.
-fn truncate(entries: &mut Vec<Entry>, limit: usize) -> Option<&'static str> {
+fn truncate(entries: &mut Vec<OutboxEntry>, limit: usize) -> Option<&'static str> {
     let end = (entries.len() > limit).then_some("limit");
     entries.truncate(limit);
     end
 }
 
-fn summary(events: usize, is_partial: bool, filter: &Filter) -> String {
+fn summary(events: usize, is_partial: bool, filter: &OutboxFilter) -> String {
     match events {
         0 if is_partial => "0 events".to_owned(),
-        0 if *filter == Filter::default() => "no unpublished events".to_owned(),
+        0 if *filter == OutboxFilter::default() => "no unpublished events".to_owned(),
         0 => "no matching events".to_owned(),
         1 => "1 event".to_owned(),
         more => format!("{more} events"),
@@ -106,7 +106,7 @@ pub(super) async fn show(
 
 pub(super) async fn stats(
     args: &StatsArgs,
-    filter: &Filter,
+    filter: &OutboxFilter,
     outbox: &dyn OutboxAdmin,
     stop: &CancellationToken,
 ) -> Result<u8, CliError> {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use aftercommit::admin::EventAction;
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
-use aftercommit::outbox::admin::Entry;
+use aftercommit::outbox::admin::OutboxEntry;
 use serde_json::{Value, json};
 
 use crate::args::outbox::ActionArgs;
@@ -56,7 +56,7 @@ impl<'a> Report<'a> {
         self.args.limit.map_or(usize::MAX, |limit| limit.saturating_sub(self.done))
     }
 
-    pub(super) fn done(&mut self, entry: &Entry) {
+    pub(super) fn done(&mut self, entry: &OutboxEntry) {
         self.done += 1;
         self.waits_for.clone_from(&entry.waits_for);
         // Events arrive in insertion order, so an earlier event of the aggregate was already processed.
@@ -73,7 +73,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    fn record(&mut self, entry: &Entry) {
+    fn record(&mut self, entry: &OutboxEntry) {
         if self.args.events.json {
             self.events.push(format::object(entry));
         } else {

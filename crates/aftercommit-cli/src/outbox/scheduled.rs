@@ -2,7 +2,7 @@
 
 use aftercommit::core::{Message, StoreError};
 use aftercommit::outbox::OutboxAdmin;
-use aftercommit::outbox::admin::{Entry, Filter};
+use aftercommit::outbox::admin::{OutboxEntry, OutboxFilter};
 use aftercommit_diagnostics::describe;
 
 use crate::output;
@@ -17,7 +17,7 @@ pub(super) async fn optional<T>(query: impl Future<Output = Result<T, StoreError
 
 /// An event in either table.
 pub(super) struct Found {
-    pub(super) entry: Entry,
+    pub(super) entry: OutboxEntry,
     pub(super) message: Message,
     pub(super) is_scheduled: bool,
 }
@@ -27,7 +27,7 @@ pub(super) async fn find(outbox: &dyn OutboxAdmin, id: &str) -> Result<Option<Fo
     if let event @ Some(_) = outbox.show(id).await? {
         return Ok(event.map(found(false)));
     }
-    let mut filter = Filter::default();
+    let mut filter = OutboxFilter::default();
     filter.id = Some(id.to_owned());
     let scheduled =
         async { Ok(outbox.list_scheduled(&filter, 1).await?.pop().zip(outbox.show_scheduled(id).await?)) };

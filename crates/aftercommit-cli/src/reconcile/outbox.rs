@@ -2,7 +2,7 @@
 
 use aftercommit::core::{Fault, StoreError};
 use aftercommit::outbox::OutboxAdmin;
-use aftercommit::outbox::admin::{Entry, Filter, Status};
+use aftercommit::outbox::admin::{OutboxEntry, OutboxFilter, Status};
 
 use super::compare::Findings;
 use crate::args::StoreArgs;
@@ -16,7 +16,7 @@ const LABEL: DatabaseLabel = DatabaseLabel { name: "the first database's outbox"
 #[derive(Default)]
 pub(super) struct Reasons {
     /// The event for each listed key that only the first side has, in the same order.
-    pub(super) events: Vec<Option<Entry>>,
+    pub(super) events: Vec<Option<OutboxEntry>>,
     /// The total number of unpublished events, and how many of them have failed.
     pub(super) unsent: Option<(u64, u64)>,
 }
@@ -45,7 +45,7 @@ pub(super) async fn inspect(url: &str, store: &StoreArgs, findings: &Findings) -
 }
 
 async fn query_outbox(outbox: &dyn OutboxAdmin, findings: &Findings) -> Result<Reasons, StoreError> {
-    let groups = outbox.stats(&Filter::default()).await?;
+    let groups = outbox.stats(&OutboxFilter::default()).await?;
     let count = |matches: fn(Status) -> bool| {
         groups.iter().filter(|group| matches(group.status)).map(|group| group.events).sum()
     };
@@ -58,13 +58,13 @@ async fn query_outbox(outbox: &dyn OutboxAdmin, findings: &Findings) -> Result<R
 }
 
 /// Finds an event by aggregate id, or else by event id.
-async fn event_of(outbox: &dyn OutboxAdmin, key: &str) -> Result<Option<Entry>, StoreError> {
-    let mut filter = Filter::default();
+async fn event_of(outbox: &dyn OutboxAdmin, key: &str) -> Result<Option<OutboxEntry>, StoreError> {
+    let mut filter = OutboxFilter::default();
     filter.aggregate_id = Some(key.to_owned());
     if let Some(found) = outbox.list(&filter, 1).await?.pop() {
         return Ok(Some(found));
     }
-    let mut filter = Filter::default();
+    let mut filter = OutboxFilter::default();
     filter.id = Some(key.to_owned());
     Ok(outbox.list(&filter, 1).await?.pop())
 }

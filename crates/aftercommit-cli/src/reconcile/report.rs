@@ -1,7 +1,7 @@
 //! Prints the findings as text or JSON.
 
 use aftercommit::core::dead_letter::{MAX_FIELD, readable};
-use aftercommit::outbox::admin::{Entry, Status};
+use aftercommit::outbox::admin::{OutboxEntry, Status};
 use serde_json::{Value, json};
 
 use super::compare::{Anomalies, Findings, SideFindings};
@@ -65,7 +65,7 @@ fn print_anomalies(title: &str, anomalies: &Anomalies, more: impl Fn(usize, u64)
 }
 
 /// Describes the outbox event of a missing key.
-fn reason(event: &Entry) -> String {
+fn reason(event: &OutboxEntry) -> String {
     let id = readable(&event.id, MAX_FIELD);
     match (event.status, &event.last_error) {
         (Status::Published, _) => format!("event {id} was published"),
@@ -91,7 +91,7 @@ fn advice(findings: &Findings, reasons: &Reasons, store: &StoreArgs) -> Vec<Stri
     lines
 }
 
-fn object(found: &SideFindings, events: &[Option<Entry>]) -> Value {
+fn object(found: &SideFindings, events: &[Option<OutboxEntry>]) -> Value {
     let unmatched = found.unmatched.first.iter().enumerate().map(|(index, (key, _))| {
         let event = events.get(index).and_then(Option::as_ref);
         json!({

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use aftercommit_core::{BoxError, ConsumerName, Failure, Message, MessageId};
-use aftercommit_inbox::admin::{Entry, Filter};
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey};
 use aftercommit_inbox::{Consumer, Handled, InboxAdmin, InboxStore, Lease, LeaseHandler, LeaseStore};
 use async_trait::async_trait;
@@ -136,8 +136,8 @@ pub(crate) async fn expire<S: FullStore>(store: &S, key: &LeaseKey) -> Result<bo
 }
 
 /// The message's inbox entry.
-pub(crate) async fn entry<S: FullStore>(store: &S, id: &str) -> Result<Entry, BoxError> {
-    let mut filter = Filter::default();
+pub(crate) async fn entry<S: FullStore>(store: &S, id: &str) -> Result<InboxEntry, BoxError> {
+    let mut filter = InboxFilter::default();
     filter.id = Some(id.to_owned());
     Ok(store.list(&filter, 1).await?.pop().ok_or_else(|| format!("the inbox has no entry for {id}"))?)
 }

@@ -7,7 +7,7 @@ use aftercommit_core::dead_letter::header;
 use aftercommit_core::{BoxError, Message, Subscription};
 use aftercommit_inbox::InboxStore;
 use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, DeadLetters, Filter};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter, DeadLetters};
 use tokio::time::Instant;
 
 use super::context::{TestContext, TestResult, ensure};
@@ -66,7 +66,8 @@ impl<S: InboxStore> TestContext<S> {
         let mut ids = Vec::new();
         if subscription.has_failures_at_broker() {
             let dead_letters = DeadLetters::new(Arc::clone(&self.broker), subscription.clone());
-            let mut scan = dead_letters.idle_timeout(self.stage.patience()).take(&Filter::new()).await?;
+            let mut scan =
+                dead_letters.idle_timeout(self.stage.patience()).take(&DeadLetterFilter::new()).await?;
             for _ in 0..count {
                 let taken = scan.next().await?.ok_or("a dead letter is missing")?;
                 ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));
@@ -78,7 +79,7 @@ impl<S: InboxStore> TestContext<S> {
                 dead_letter.headers.get(header::MESSAGE_ID)?.as_str().map(str::to_owned)
             };
             ids.extend(self.dead_letters_of(subscription, count).await?.iter().filter_map(id));
-            let all = Query::new(Filter::new()).consumer(subscription.consumer.as_str());
+            let all = Query::new(DeadLetterFilter::new()).consumer(subscription.consumer.as_str());
             StoredFailures::new(&self.ledger.store().await?)?
                 .run(&all, &Bulk::replay(), |_, _, _| {})
                 .await?;

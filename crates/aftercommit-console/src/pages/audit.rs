@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_admin::Recording;
-use aftercommit_inbox::audit::{Discarded, Entry, Filter, Status};
+use aftercommit_inbox::audit::{AuditEntry, AuditFilter, Discarded, Status};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use serde::Deserialize;
@@ -33,7 +33,7 @@ pub(super) struct DiscardedPosition {
 #[template(path = "audit.html")]
 struct Log {
     layout: Layout,
-    entries: Vec<Entry>,
+    entries: Vec<AuditEntry>,
     is_first: bool,
     next: Option<i64>,
 }
@@ -42,15 +42,19 @@ struct Log {
 #[template(path = "change.html")]
 struct Change {
     layout: Layout,
-    entry: Entry,
+    entry: AuditEntry,
     is_running: bool,
     /// One more than is shown, if there are more.
     discarded: Result<Vec<Discarded>, Problem>,
     is_first: bool,
 }
 
-async fn entries(session: &Session, through: Option<i64>, limit: usize) -> Result<Vec<Entry>, PageError> {
-    let mut filter = Filter::default();
+async fn entries(
+    session: &Session,
+    through: Option<i64>,
+    limit: usize,
+) -> Result<Vec<AuditEntry>, PageError> {
+    let mut filter = AuditFilter::default();
     filter.through = through;
     Ok(session.admin().audit_log().list(&filter, limit).await?)
 }
@@ -124,11 +128,11 @@ pub(super) fn follow<E: std::error::Error + Send + 'static>(
 }
 
 /// Whether a change removed every message that it recorded. It records a batch before it removes it.
-pub(super) const fn has_exact_ids(entry: &Entry) -> bool {
+pub(super) const fn has_exact_ids(entry: &AuditEntry) -> bool {
     matches!(entry.progress.status, Status::Done | Status::Stopped)
 }
 
-pub(super) const fn status(entry: &Entry) -> Badge {
+pub(super) const fn status(entry: &AuditEntry) -> Badge {
     match entry.progress.status {
         Status::Running if entry.stopped_by.is_some() => Tone::Warning.badge("Stopping"),
         Status::Running => Tone::Neutral.badge("Running"),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use aftercommit_admin::{Admin, EventAction, Operation, Recording};
 use aftercommit_core::{Fault, StoreError};
-use aftercommit_outbox::admin::{Batch, Entry, Filter};
+use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter};
 use askama::Template;
 use serde::Deserialize;
 
@@ -29,13 +29,13 @@ struct Confirmation {
     layout: Layout,
     /// Such as `Cancel 2 scheduled events`.
     command: String,
-    entries: Vec<Entry>,
+    entries: Vec<OutboxEntry>,
     /// The selected ids that are not scheduled.
     missing: BTreeSet<String>,
 }
 
-fn select(Checked(ids): Checked<String>) -> Result<(Filter, BTreeSet<String>), PageError> {
-    let (mut filter, ids) = (Filter::default(), ids.ok_or_else(PageError::nothing_selected)?);
+fn select(Checked(ids): Checked<String>) -> Result<(OutboxFilter, BTreeSet<String>), PageError> {
+    let (mut filter, ids) = (OutboxFilter::default(), ids.ok_or_else(PageError::nothing_selected)?);
     // With an id, the timeline shows the change even if it came too late.
     match &ids[..] {
         [id] => filter.id = Some(id.clone()),
@@ -75,7 +75,7 @@ async fn cancel(
     mut left: BTreeSet<String>,
     recording: &Recording,
 ) -> Result<(), StoreError> {
-    let cancelled = |entry: &Entry| {
+    let cancelled = |entry: &OutboxEntry| {
         left.remove(&entry.id);
     };
     if !admin.change_events(EventAction::Cancel, batch, recording, cancelled).await? || left.is_empty() {
@@ -83,7 +83,7 @@ async fn cancel(
     }
     let mut reasons = Vec::new();
     for id in left {
-        let mut filter = Filter::default();
+        let mut filter = OutboxFilter::default();
         filter.id = Some(id.clone());
         let reason = if !admin.outbox().list_scheduled(&filter, 1).await?.is_empty() {
             "it was scheduled again after the confirmation"

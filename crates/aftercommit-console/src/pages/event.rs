@@ -1,7 +1,7 @@
 //! One outbox event.
 
 use aftercommit_core::Message;
-use aftercommit_outbox::admin::{Entry, Filter, Status};
+use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter, Status};
 use askama::Template;
 use serde::Deserialize;
 use time::OffsetDateTime;
@@ -24,7 +24,7 @@ pub(super) struct Target {
 struct Event {
     layout: Layout,
     status: Badge,
-    entry: Entry,
+    entry: OutboxEntry,
     fields: Vec<(&'static str, String)>,
     is_scheduled: bool,
     /// `None` if the store cannot read a scheduled event's message.
@@ -38,8 +38,8 @@ fn not_found() -> PageError {
 }
 
 /// Returns the event, its message and whether it is scheduled.
-async fn find(session: &Session, id: &str) -> Result<(Entry, Option<Message>, bool), PageError> {
-    let (outbox, mut filter) = (session.admin().outbox(), Filter::default());
+async fn find(session: &Session, id: &str) -> Result<(OutboxEntry, Option<Message>, bool), PageError> {
+    let (outbox, mut filter) = (session.admin().outbox(), OutboxFilter::default());
     filter.id = Some(id.to_owned());
     // Before the outbox, so that an event that a relay moves meanwhile is found.
     let (scheduled, message) = tokio::join!(outbox.list_scheduled(&filter, 1), outbox.show_scheduled(id));
@@ -87,7 +87,7 @@ pub(super) const fn status(status: &Status) -> Badge {
     }
 }
 
-pub(super) fn destination(entry: &Entry) -> String {
+pub(super) fn destination(entry: &OutboxEntry) -> String {
     let parts = [&entry.destination.name, &entry.destination.routing_key];
     Vec::from_iter(parts.into_iter().filter_map(|part| super::given(part))).join(" / ")
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aftercommit_admin::{EventAction, EventSelection, Operation};
-use aftercommit_outbox::admin::Entry;
+use aftercommit_outbox::admin::OutboxEntry;
 use askama::Template;
 use serde::Deserialize;
 
@@ -38,7 +38,7 @@ impl Request {
 struct Preview {
     selection: EventSelection,
     /// The rows that were checked in a list.
-    checked: Vec<Entry>,
+    checked: Vec<OutboxEntry>,
 }
 
 #[derive(Template)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use aftercommit_admin::{Admin, Operation, UnreadSource};
 use aftercommit_core::{FailureStorage, StoreError};
-use aftercommit_inbox::failures::admin::{Entry, Matches, Span};
+use aftercommit_inbox::failures::admin::{FailureEntry, Matches, Span};
 use aftercommit_inbox::failures::{Query, State};
 use aftercommit_inbox::letters::{Bulk, IfHandled, Objection};
 use askama::Template;
@@ -50,7 +50,7 @@ struct Form {
 struct Preview {
     matches: Matches,
     /// The rows that were checked in a list.
-    checked: Vec<Entry>,
+    checked: Vec<FailureEntry>,
     /// An error of the selected cause.
     example: Option<String>,
     overtaken: u64,

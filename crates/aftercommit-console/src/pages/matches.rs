@@ -8,7 +8,7 @@ use std::time::Duration;
 use aftercommit_admin::Admin;
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::{Query, admin as stored};
-use aftercommit_outbox::admin::{self as outbox, Filter, Status};
+use aftercommit_outbox::admin::{self as outbox, OutboxFilter, Status};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use serde::{Deserialize, Serialize};
@@ -87,7 +87,7 @@ struct Match {
 }
 
 impl Match {
-    fn of_stored(stored::Entry { row, letter, state, stored_at, .. }: stored::Entry) -> Self {
+    fn of_stored(stored::FailureEntry { row, letter, state, stored_at, .. }: stored::FailureEntry) -> Self {
         Self {
             id: letter.message_id.map_or_else(|| "No id".to_owned(), |id| id.to_string()),
             link: format!("failure?row={row}"),
@@ -98,7 +98,7 @@ impl Match {
         }
     }
 
-    fn of_event(entry: outbox::Entry) -> Self {
+    fn of_event(entry: outbox::OutboxEntry) -> Self {
         Self {
             link: link("event", &[("id", &entry.id)]),
             state: status(&entry.status),
@@ -109,7 +109,7 @@ impl Match {
         }
     }
 
-    fn of_scheduled(entry: outbox::Entry) -> Self {
+    fn of_scheduled(entry: outbox::OutboxEntry) -> Self {
         Self { state: SCHEDULED, at: entry.next_attempt_at, ..Self::of_event(entry) }
     }
 }
@@ -123,7 +123,7 @@ impl Search {
 
     /// Reads the tables in the order in which a message moves through them, so that one that moves meanwhile is found.
     async fn run(self, admin: Admin) -> Result<Vec<Place>, StoreError> {
-        let (mut query, mut filter, limit) = (Query::default(), Filter::default(), PAGE_SIZE + 1);
+        let (mut query, mut filter, limit) = (Query::default(), OutboxFilter::default(), PAGE_SIZE + 1);
         let text = Some(self.text);
         match self.by {
             Field::Id => (query.message_id, filter.id) = (text.clone(), text),

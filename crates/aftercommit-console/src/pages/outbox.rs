@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_admin::Admin;
 use aftercommit_core::StoreError;
-use aftercommit_outbox::admin::{Entry, Filter, Group, Status};
+use aftercommit_outbox::admin::{Group, OutboxEntry, OutboxFilter, Status};
 use askama::Template;
 use serde::{Deserialize, Serialize};
 
@@ -58,14 +58,14 @@ struct Outbox {
     tabs: Vec<Tab>,
     counts_age: Option<Duration>,
     /// One more than is shown, if there are more. `None` while they are being searched for.
-    entries: Option<Arc<Vec<Entry>>>,
+    entries: Option<Arc<Vec<OutboxEntry>>>,
     is_first: bool,
     stats: Reading<Vec<Group>>,
 }
 
 impl Events {
-    pub(super) fn filter(&self) -> Filter {
-        let mut filter = Filter::default();
+    pub(super) fn filter(&self) -> OutboxFilter {
+        let mut filter = OutboxFilter::default();
         [filter.destination, filter.event_type, filter.aggregate_id] =
             [&self.destination, &self.event_type, &self.aggregate].map(|it| given(it));
         filter.id.clone_from(&self.id);
@@ -132,7 +132,12 @@ impl View {
         }
     }
 
-    async fn read(self, admin: Admin, mut filter: Filter, after: i64) -> Result<Vec<Entry>, StoreError> {
+    async fn read(
+        self,
+        admin: Admin,
+        mut filter: OutboxFilter,
+        after: i64,
+    ) -> Result<Vec<OutboxEntry>, StoreError> {
         let (outbox, limit, mut before) = (admin.outbox(), PAGE_SIZE + 1, (after != 0).then_some(after));
         filter.status = Some(if self.has_failed_events() { Status::Failed } else { Status::Pending });
         match self {

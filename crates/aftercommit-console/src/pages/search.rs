@@ -77,7 +77,7 @@ impl Timeline {
         let stored = self.rows(session, "the stored messages", trace.stored)?;
         let entries = self.rows(session, "the inbox", trace.inbox)?;
         let changes = self.rows(session, "the audit log", trace.changes)?;
-        let is_stored = |entry: &inbox::Entry| {
+        let is_stored = |entry: &inbox::InboxEntry| {
             stored.iter().any(|it| it.entry.letter.consumer.as_ref() == Some(&entry.consumer))
         };
         let consumed = Vec::from_iter(
@@ -113,7 +113,7 @@ impl Timeline {
     }
 }
 
-fn event_steps(event: &outbox::Entry, is_scheduled: bool) -> [Step; 2] {
+fn event_steps(event: &outbox::OutboxEntry, is_scheduled: bool) -> [Step; 2] {
     let step = |at, tone, text: &str| Step::new(at, "Outbox", tone, text);
     let attempts = u64::from(event.attempts).of("attempt");
     let state = match event.status {
@@ -160,7 +160,7 @@ fn stored_steps(Detail { entry, history, .. }: &Detail) -> impl Iterator<Item = 
 }
 
 /// A stored message's history has its failures in more detail.
-fn inbox_steps(entry: &inbox::Entry, is_stored: bool) -> Vec<Step> {
+fn inbox_steps(entry: &inbox::InboxEntry, is_stored: bool) -> Vec<Step> {
     let step = |at, tone, text: &str| Step::new(at, &entry.consumer, tone, text);
     let mut steps = Vec::new();
     if !is_stored && entry.last_failed_at.is_some() {
@@ -186,7 +186,7 @@ fn inbox_steps(entry: &inbox::Entry, is_stored: bool) -> Vec<Step> {
     steps
 }
 
-fn change_step(entry: &audit::Entry) -> Step {
+fn change_step(entry: &audit::AuditEntry) -> Step {
     let audit::Change { operator, action, .. } = &entry.change;
     let (status, changed) = (entry.progress.status.as_str(), entry.progress.changed.grouped());
     // A change that names no message is found by those that it removed.

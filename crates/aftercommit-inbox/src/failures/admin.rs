@@ -15,7 +15,7 @@ use futures_util::{Stream, TryStreamExt as _, stream};
 
 pub use bulk::retry_conflicts;
 pub(crate) use entry::serialize_time;
-pub use entry::{Detail, Entry, HistoryItem, Page};
+pub use entry::{Detail, Entry, FailureEntry, HistoryItem, Page};
 pub use import::Imported;
 pub use query::{Cursor, Query, Span};
 pub use stats::{Backlog, Cause, Stats, StatsBuilder};
@@ -31,10 +31,10 @@ const DEFAULT_LIMIT: usize = 100;
 /// ```no_run
 /// # async fn example(store: impl aftercommit_inbox::InboxStore) -> Result<(), Box<dyn std::error::Error>> {
 /// use aftercommit_inbox::failures::{Query, StoredFailures};
-/// use aftercommit_inbox::letters::{Bulk, Filter};
+/// use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 ///
 /// let failures = StoredFailures::new(&store)?;
-/// let timeouts = Query::new(Filter::new().error("timed out")).consumer("billing");
+/// let timeouts = Query::new(DeadLetterFilter::new().error("timed out")).consumer("billing");
 /// println!("{}", serde_json::to_string(&failures.list(&timeouts, None).await?)?);
 /// let summary = failures.run(&timeouts, &Bulk::replay(), |_, _, _| {}).await?;
 /// # Ok(()) }
@@ -134,7 +134,7 @@ impl StoredFailures {
     ///
     /// # Errors
     /// [`StoreError`] if a query fails.
-    pub async fn list_in_any_state(&self, query: &Query) -> Result<Vec<Entry>, StoreError> {
+    pub async fn list_in_any_state(&self, query: &Query) -> Result<Vec<FailureEntry>, StoreError> {
         let limit = query.limit.unwrap_or(DEFAULT_LIMIT);
         let mut entries = self.store.entries_in_any_state(query, limit).await?;
         entries.sort_by_key(|it| Reverse((it.letter.last_failed_at.or(it.stored_at), it.row)));

@@ -9,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::taking::fingerprint;
 use super::{
-    DeadLetters, Filter, Incomplete, Letter, LettersError, MAX_BATCH, Objection, Outcome, Seen, Summary,
-    Taking, pipeline,
+    DeadLetterFilter, DeadLetters, Incomplete, Letter, LettersError, MAX_BATCH, Objection, Outcome, Seen,
+    Summary, Taking, pipeline,
 };
 use crate::audit::{DiscardLog, Discarded};
 use crate::evidence::EvidenceKind;
@@ -150,7 +150,7 @@ impl DeadLetters {
     /// If cancelled, replayed dead letters may remain queued. [`Bulk::stop_on`] avoids that.
     pub async fn run(
         &self,
-        filter: &Filter,
+        filter: &DeadLetterFilter,
         bulk: &Bulk,
         progress: impl FnMut(&Letter, Outcome, &Summary),
     ) -> Result<Summary, Incomplete> {

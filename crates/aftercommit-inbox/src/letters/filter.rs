@@ -8,7 +8,7 @@ use crate::failures::cause;
 
 /// Selects dead letters. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filter {
+pub struct DeadLetterFilter {
     pub(crate) class: Option<FailureClass>,
     pub(crate) event_type: Option<String>,
     pub(crate) message_id: Option<String>,
@@ -20,7 +20,10 @@ pub struct Filter {
     pub(crate) limit: Option<usize>,
 }
 
-impl Filter {
+/// The earlier name of [`DeadLetterFilter`].
+pub use self::DeadLetterFilter as Filter;
+
+impl DeadLetterFilter {
     /// Creates a filter that selects all dead letters.
     #[must_use]
     pub fn new() -> Self {
@@ -157,7 +160,7 @@ mod tests {
     fn each_condition_narrows_the_filter() {
         let now = OffsetDateTime::now_utc();
         let dead_letter = dead_letter(now);
-        let all = Filter::new;
+        let all = DeadLetterFilter::new;
         for (filter, matches) in [
             (all(), true),
             (all().class(FailureClass::Poison).event_type("order.created").message_id("evt-1"), true),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::LettersError;
-use super::filter::Filter;
+use super::filter::DeadLetterFilter;
 use super::letter::Letter;
 use super::order;
 use crate::environment;
@@ -36,7 +36,7 @@ pub enum End {
     /// The [idle timeout](super::DeadLetters::idle_timeout) expired, and the broker reports no more. Every dead letter was
     /// read, as far as the broker can tell.
     Silence,
-    /// The limit of the [`Filter`] was reached. More may remain.
+    /// The limit of the [`DeadLetterFilter`] was reached. More may remain.
     Limit,
     /// The [maximum number of skipped dead letters](super::DeadLetters::max_skipped) was reached. More may remain.
     #[serde(rename = "lookAt")]
@@ -55,7 +55,7 @@ pub(super) struct Entry {
 
 pub(super) struct Reader {
     source: Box<dyn Source>,
-    filter: Filter,
+    filter: DeadLetterFilter,
     idle_timeout: Duration,
     /// How many dead letters are read ahead and sorted. 0 if they arrive in order.
     window: usize,
@@ -79,7 +79,7 @@ pub(super) struct Reader {
 impl Reader {
     pub(super) fn new(
         source: Box<dyn Source>,
-        filter: Filter,
+        filter: DeadLetterFilter,
         idle_timeout: Duration,
         window: usize,
     ) -> Self {
@@ -140,7 +140,7 @@ impl Reader {
     /// Continues a scan that has stopped early, without its filter.
     pub(super) fn resume(&mut self) {
         self.end.take_if(|end| *end != End::Silence);
-        (self.filter, self.idle_timeout) = (Filter::new(), self.idle_timeout.min(READ_AHEAD_IDLE));
+        (self.filter, self.idle_timeout) = (DeadLetterFilter::new(), self.idle_timeout.min(READ_AHEAD_IDLE));
     }
 
     /// Records a republished copy. It and whatever follows it are left for a later scan, so that this one ends.

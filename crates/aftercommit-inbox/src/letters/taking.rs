@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 
 use super::reader::{End, Entry, Reader};
 use super::skipped::Skipped;
-use super::{BATCH_BYTES, DeadLetters, Filter, Letter, LettersError, MAX_BATCH, Objection, Seen};
+use super::{BATCH_BYTES, DeadLetterFilter, DeadLetters, Letter, LettersError, MAX_BATCH, Objection, Seen};
 use crate::evidence::{Evidence, EvidenceKind, settle};
 
 /// A scan in which each dead letter can be replayed or discarded. Skipped dead letters remain queued.
@@ -299,7 +299,7 @@ impl DeadLetters {
     ///
     /// # Cancel safety
     /// Cancel safe.
-    pub async fn take(&self, filter: &Filter) -> Result<Taking, LettersError> {
+    pub async fn take(&self, filter: &DeadLetterFilter) -> Result<Taking, LettersError> {
         if let Some(inbox) = &self.inbox {
             inbox.check().await?;
         }

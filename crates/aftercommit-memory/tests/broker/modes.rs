@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_core::{
     Broker, Diagnostics, FailureClass, PublishError, Redelivered, Redelivery, SettleError,
 };
-use aftercommit_inbox::letters::{DeadLetters, Filter};
+use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
 use aftercommit_memory::{Activity, Change, Distribution, Loss, QueueKind};
 
 use crate::support::{MODES, ack, broker, id, join, message, order, publish, receive, subscription};
@@ -90,7 +90,7 @@ async fn replay_delivers_the_selected_dead_letters_and_keeps_the_others() {
         };
         publish(&broker, ["z1", "a1", "z2", "a2"].map(dead_letter)).await;
         let dead_letters = DeadLetters::new(Arc::new(broker.connect()), subscription());
-        let mut taking = dead_letters.take(&Filter::new().key("a")).await.unwrap();
+        let mut taking = dead_letters.take(&DeadLetterFilter::new().key("a")).await.unwrap();
         while let Some(taken) = taking.next().await.unwrap() {
             taken.replay().await.unwrap();
         }

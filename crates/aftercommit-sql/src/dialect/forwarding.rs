@@ -65,12 +65,16 @@ macro_rules! impl_inbox_admin {
     ($inbox:ty, $diagnose:path) => {
         const _: () = {
             use aftercommit_core::{Finding, StoreError};
-            use aftercommit_inbox::admin::{Entry, Filter, Summary};
+            use aftercommit_inbox::admin::{InboxEntry, InboxFilter, Summary};
             use $crate::inbox_admin;
 
             #[async_trait::async_trait]
             impl aftercommit_inbox::InboxAdmin for $inbox {
-                async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+                async fn list(
+                    &self,
+                    filter: &InboxFilter,
+                    limit: usize,
+                ) -> Result<Vec<InboxEntry>, StoreError> {
                     inbox_admin::list(self, filter, limit).await
                 }
 
@@ -103,29 +107,33 @@ macro_rules! impl_outbox_admin {
     ($outbox:ty) => {
         const _: () = {
             use aftercommit_core::Message;
-            use aftercommit_outbox::admin::{Batch, Entry, Filter, Group};
+            use aftercommit_outbox::admin::{Batch, Group, OutboxEntry, OutboxFilter};
             use $crate::outbox_admin::{self, Action, scheduled};
 
             #[async_trait::async_trait]
             impl aftercommit_outbox::OutboxAdmin for $outbox {
-                async fn list(&self, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+                async fn list(
+                    &self,
+                    filter: &OutboxFilter,
+                    limit: usize,
+                ) -> Result<Vec<OutboxEntry>, StoreError> {
                     outbox_admin::list(self.database(), filter, limit).await
                 }
 
                 async fn list_newest(
                     &self,
-                    filter: &Filter,
+                    filter: &OutboxFilter,
                     before: Option<i64>,
                     limit: usize,
-                ) -> Result<Vec<Entry>, StoreError> {
+                ) -> Result<Vec<OutboxEntry>, StoreError> {
                     outbox_admin::list_newest(self.database(), filter, before, limit).await
                 }
 
                 async fn list_scheduled(
                     &self,
-                    filter: &Filter,
+                    filter: &OutboxFilter,
                     limit: usize,
-                ) -> Result<Vec<Entry>, StoreError> {
+                ) -> Result<Vec<OutboxEntry>, StoreError> {
                     scheduled::list(self.database(), filter, limit).await
                 }
 
@@ -137,31 +145,31 @@ macro_rules! impl_outbox_admin {
                     scheduled::make_due(self, id).await
                 }
 
-                async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+                async fn cancel_scheduled(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
                     scheduled::cancel(self, batch).await
                 }
 
-                async fn scheduled_stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+                async fn scheduled_stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
                     scheduled::stats(self.database(), filter).await
                 }
 
-                async fn show(&self, id: &str) -> Result<Option<(Entry, Message)>, StoreError> {
+                async fn show(&self, id: &str) -> Result<Option<(OutboxEntry, Message)>, StoreError> {
                     outbox_admin::show(self.database(), id).await
                 }
 
-                async fn retry(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+                async fn retry(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
                     outbox_admin::change(self, Action::Retry, batch).await
                 }
 
-                async fn discard(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+                async fn discard(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
                     outbox_admin::change(self, Action::Discard, batch).await
                 }
 
-                async fn discard_pending(&self, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+                async fn discard_pending(&self, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
                     outbox_admin::change(self, Action::DiscardPending, batch).await
                 }
 
-                async fn stats(&self, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+                async fn stats(&self, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
                     outbox_admin::stats(self.database(), filter).await
                 }
             }

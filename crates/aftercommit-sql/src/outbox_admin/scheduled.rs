@@ -1,7 +1,7 @@
 //! The operator's calls for scheduled events.
 
 use aftercommit_core::{Message, StoreError};
-use aftercommit_outbox::admin::{Batch, Entry, Filter, Group, Status};
+use aftercommit_outbox::admin::{Batch, Group, OutboxEntry, OutboxFilter, Status};
 
 use super::{AdminOutbox, MESSAGE, age, columns, decode, groups};
 use crate::executor::{self, Database, Dialect, Durability, Row, Value};
@@ -15,7 +15,7 @@ const COLUMNS: &str = "position, event_id, 'pending', destination, routing_key, 
 const CANCELLING: &str = "cancelling scheduled events";
 
 /// The table has no status: all of its events are pending.
-fn matching(dialect: &Dialect, filter: &Filter) -> String {
+fn matching(dialect: &Dialect, filter: &OutboxFilter) -> String {
     let mut filter = filter.clone();
     match filter.status.take() {
         None | Some(Status::Pending) => super::matching(dialect, &filter),
@@ -23,7 +23,11 @@ fn matching(dialect: &Dialect, filter: &Filter) -> String {
     }
 }
 
-pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Result<Vec<Entry>, StoreError> {
+pub(crate) async fn list(
+    db: &dyn Database,
+    filter: &OutboxFilter,
+    limit: usize,
+) -> Result<Vec<OutboxEntry>, StoreError> {
     const CALL: &str = "listing scheduled events";
     let (matches, limit) = (matching(db.dialect(), filter), row_limit(limit));
     let sql = format!(
@@ -32,7 +36,7 @@ pub(crate) async fn list(db: &dyn Database, filter: &Filter, limit: usize) -> Re
     decode(CALL, &db.scan(CALL, &sql).await?, NAMES, entry)
 }
 
-pub(crate) async fn stats(db: &dyn Database, filter: &Filter) -> Result<Vec<Group>, StoreError> {
+pub(crate) async fn stats(db: &dyn Database, filter: &OutboxFilter) -> Result<Vec<Group>, StoreError> {
     let (matches, age) = (matching(db.dialect(), filter), age(db.dialect()));
     let all = format!(
         "SELECT destination, 'pending' AS status, 0 AS attempts, {age} AS age, NULL AS waiting FROM {{scheduled}} WHERE {matches}"
@@ -56,7 +60,7 @@ pub(crate) async fn make_due(outbox: &dyn AdminOutbox, id: &str) -> Result<(), S
 }
 
 /// Waits for a locked event instead of skipping it, because a relay may lock more events than it moves.
-pub(crate) async fn cancel(outbox: &dyn AdminOutbox, batch: &Batch) -> Result<Vec<Entry>, StoreError> {
+pub(crate) async fn cancel(outbox: &dyn AdminOutbox, batch: &Batch) -> Result<Vec<OutboxEntry>, StoreError> {
     let (db, dialect) = (outbox.database(), outbox.database().dialect());
     let rows = if batch.dry_run {
         db.scan(CANCELLING, &select(dialect, COLUMNS, batch)).await?

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_conformance::store::{Act, StoreStage};
 use aftercommit_core::{ConsumerName, MessageId};
-use aftercommit_inbox::admin::{Entry, Filter};
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
 use aftercommit_inbox::store::ClaimHeld;
 use aftercommit_inbox::{Fault, InboxAdmin, LeaseStore, Session, StoreError};
@@ -237,8 +237,8 @@ impl<S: Store> Database<S> {
         prepared
     }
 
-    pub(crate) async fn entries(&self, change: impl FnOnce(&mut Filter)) -> Vec<Entry> {
-        let mut filter = Filter::default();
+    pub(crate) async fn entries(&self, change: impl FnOnce(&mut InboxFilter)) -> Vec<InboxEntry> {
+        let mut filter = InboxFilter::default();
         change(&mut filter);
         self.store.list(&filter, usize::MAX).await.unwrap()
     }

@@ -1,7 +1,7 @@
 //! The activity that consumers record for operators, and the audit log.
 
 use aftercommit_core::{Failure, FailureStorage, RetryPolicy, Subscription};
-use aftercommit_inbox::audit::{Change, Filter, Progress, Status};
+use aftercommit_inbox::audit::{AuditFilter, Change, Progress, Status};
 use aftercommit_inbox::control::Activity;
 use aftercommit_inbox::failures::State;
 use aftercommit_model_store::Edit;
@@ -87,13 +87,13 @@ async fn audit_log_stores_arbitrary_text_and_stop_requests<S: SqlStore>(database
         .execute(&format!("UPDATE {{s}}.inbox_audit SET updated_at = {}", S::shifted("updated_at", -31)))
         .await;
 
-    let all = log.list(&Filter::default(), 10).await.unwrap();
+    let all = log.list(&AuditFilter::default(), 10).await.unwrap();
     assert_eq!(
         (&all[0].change, &all[0].progress, all[0].stopped_by.as_deref()),
         (&change, &progress, Some("alice"))
     );
     assert_eq!((all.len(), all[1].id, all[1].progress.status), (2, first, Status::Interrupted));
-    let [mut older, mut named] = [(); 2].map(|()| Filter::default());
+    let [mut older, mut named] = [(); 2].map(|()| AuditFilter::default());
     (older.through, named.message_id) = (Some(first), change.message_id);
     assert_eq!(
         [log.list(&older, 10).await.unwrap(), log.list(&named, 10).await.unwrap()],

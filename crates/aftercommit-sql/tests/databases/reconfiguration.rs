@@ -7,7 +7,7 @@ use aftercommit_core::{Failure, Message, Subscription};
 use aftercommit_inbox::Consumer;
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, Filter};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 
 use crate::database::{Database, Store};
 use crate::harness::{Harness, Mode, message, stop};
@@ -37,7 +37,7 @@ async fn by_prefix<S: Store>(harness: &Harness<'_, S>, length: usize) -> Consume
 
 async fn replay<S: Store>(database: &Database<S>) {
     let failures = StoredFailures::new(&database.store).unwrap();
-    failures.run(&Query::new(Filter::new()), &Bulk::replay(), |_, _, _| {}).await.unwrap();
+    failures.run(&Query::new(DeadLetterFilter::new()), &Bulk::replay(), |_, _, _| {}).await.unwrap();
 }
 
 fn at_broker() -> Subscription {

@@ -6,7 +6,7 @@ use aftercommit_core::{Failure, FailureClass, Fault, Message, RetryPolicy, Subsc
 use aftercommit_inbox::Session as _;
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::{Attempt, LeaseRequest, Query, Record, Scope, StoredFailures, Transition};
-use aftercommit_inbox::letters::{Bulk, Filter};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 use aftercommit_inbox::store::Failures;
 use time::OffsetDateTime;
 
@@ -26,7 +26,7 @@ fn subscription(source: &str) -> Subscription {
 }
 
 /// Each id with its objection, sorted.
-async fn overtaken<S: Store>(database: &Database<S>, filter: Filter) -> Vec<String> {
+async fn overtaken<S: Store>(database: &Database<S>, filter: DeadLetterFilter) -> Vec<String> {
     let admin = database.store.failure_admin().unwrap();
     let rows = admin.overtaken(&Query::new(filter), usize::MAX).await.unwrap();
     let entries = admin.entries(&Vec::from_iter(rows.keys().copied())).await.unwrap().into_iter();
@@ -87,13 +87,15 @@ async fn only_an_applied_newer_message_overtakes_a_dead_letter<S: Store>(databas
         harness.expect(4, &[(Dead, 8)]).await;
         stop(second).await;
         let expected = ["a-0 overtaken", "a-1 overtaken", "d-0 overtaken", "e-0 overtaken"];
-        assert_eq!(overtaken(database, Filter::new()).await, expected, "{mode:?}");
-        assert_eq!(overtaken(database, Filter::new().message_id("a-0")).await, expected[..1]);
+        assert_eq!(overtaken(database, DeadLetterFilter::new()).await, expected, "{mode:?}");
+        assert_eq!(overtaken(database, DeadLetterFilter::new().message_id("a-0")).await, expected[..1]);
 
-        let (failures, successor) =
-            (StoredFailures::new(&database.store).unwrap(), Query::new(Filter::new().message_id("b-1")));
+        let (failures, successor) = (
+            StoredFailures::new(&database.store).unwrap(),
+            Query::new(DeadLetterFilter::new().message_id("b-1")),
+        );
         failures.run(&successor, &Bulk::discard(), |_, _, _| {}).await.unwrap();
-        assert_eq!(overtaken(database, Filter::new().key("b")).await, ["b-0 maybeOvertaken"]);
+        assert_eq!(overtaken(database, DeadLetterFilter::new().key("b")).await, ["b-0 maybeOvertaken"]);
     }
 }
 
@@ -103,7 +105,7 @@ async fn overtaking_is_unknown_without_blocking_keys<S: Store>(database: &Databa
     harness.send([message("a", 0), Message::new("a-0").with_id("keyless")]).await;
     let running = harness.start(harness.consumer(Mode::Single).await).await;
     harness.expect(0, &[(Dead, 2)]).await;
-    assert_eq!(overtaken(database, Filter::new()).await, ["a-0 maybeOvertaken"]);
+    assert_eq!(overtaken(database, DeadLetterFilter::new()).await, ["a-0 maybeOvertaken"]);
     stop(running).await;
 }
 
@@ -114,7 +116,7 @@ async fn leased_retry_stays_a_dead_letter_and_unblocks_its_key<S: Store>(databas
     let row = lease(database, &scope).await;
     retry(database, &scope, row).await;
     assert_eq!(admin.dead_letter(&[row, row + 1]).await.unwrap(), [row]);
-    assert!(overtaken(database, Filter::new()).await.is_empty());
+    assert!(overtaken(database, DeadLetterFilter::new()).await.is_empty());
 
     // The instance can record neither a failure nor a success.
     retry(database, &scope, row).await;
@@ -127,7 +129,7 @@ async fn leased_retry_stays_a_dead_letter_and_unblocks_its_key<S: Store>(databas
     harness.make_due().await;
     let running = harness.start(harness.consumer(Mode::Single).await).await;
     harness.expect(2, &[(Dead, 1)]).await;
-    assert_eq!(overtaken(database, Filter::new()).await, ["a-0 overtaken"]);
+    assert_eq!(overtaken(database, DeadLetterFilter::new()).await, ["a-0 overtaken"]);
     assert_eq!(admin.entries(&[row]).await.unwrap()[0].letter.error.as_deref(), Some("timed out"));
     stop(running).await;
 }

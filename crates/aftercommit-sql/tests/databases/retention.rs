@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{MessageId, Subscription};
-use aftercommit_inbox::admin::{Entry, Filter, State};
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State};
 use aftercommit_inbox::failures::{Record, Scope};
 use aftercommit_inbox::retention::{Prune, Pruned, Report};
 use aftercommit_inbox::{InboxAdmin as _, Session};
@@ -202,7 +202,7 @@ async fn every_state_is_listed_and_counted<S: Store>(db: &Database<S>) {
     );
     assert_eq!((all[1].failures, all[1].last_error.as_deref(), all[1].leases), (1, Some("503"), None));
 
-    let filters: [(fn(&mut Filter), &[Entry]); 5] = [
+    let filters: [(fn(&mut InboxFilter), &[InboxEntry]); 5] = [
         (|filter| filter.consumer = Some("shipping".to_owned()), &all[3..]),
         (|filter| filter.state = Some(State::Unfinished), &all[1..3]),
         (|filter| filter.older_than = Some(2 * HOUR), &all[2..]),
@@ -212,7 +212,7 @@ async fn every_state_is_listed_and_counted<S: Store>(db: &Database<S>) {
     for (filter, expected) in filters {
         assert_eq!(db.entries(filter).await, expected);
     }
-    assert_eq!(db.store.list(&Filter::default(), 2).await.unwrap(), all[..2]);
+    assert_eq!(db.store.list(&InboxFilter::default(), 2).await.unwrap(), all[..2]);
     let stats = db.store.stats(None).await.unwrap();
     let counts: Vec<_> =
         stats.iter().map(|it| (&*it.consumer, it.done, it.processing, it.unfinished)).collect();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Destination, Message, Subscription};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
-use aftercommit_outbox::admin::{Batch, Filter, Status};
+use aftercommit_outbox::admin::{Batch, OutboxFilter, Status};
 use aftercommit_outbox::{
     ClaimRequest, Event, Orders, OutboxAdmin as _, OutboxStore as _, Relay, Running, Token,
 };
@@ -87,7 +87,7 @@ impl<'a, S: ProducerStore> Shop<'a, S> {
     }
 
     async fn count(&self, status: Status) -> u64 {
-        let mut filter = Filter::default();
+        let mut filter = OutboxFilter::default();
         filter.status = Some(status);
         self.store.new_outbox().stats(&filter).await.unwrap().iter().map(|group| group.events).sum()
     }
@@ -235,13 +235,14 @@ async fn pending_events_are_discarded_only_on_request<S: ProducerStore>(database
         .await;
     assert_eq!(claim(&outbox, 1).await, ["0"]);
     shop.store.execute("UPDATE {s}.outbox_events SET status = 'failed' WHERE event_id = '1'").await;
-    let mut batch = Batch::new(Filter::default(), 10);
+    let mut batch = Batch::new(OutboxFilter::default(), 10);
     batch.filter.event_type = Some("noted".to_owned());
-    let ids =
-        |entries: Vec<aftercommit_outbox::admin::Entry>| Vec::from_iter(entries.into_iter().map(|it| it.id));
+    let ids = |entries: Vec<aftercommit_outbox::admin::OutboxEntry>| {
+        Vec::from_iter(entries.into_iter().map(|it| it.id))
+    };
     assert_eq!(ids(outbox.discard_pending(&Batch { dry_run: true, ..batch.clone() }).await.unwrap()), ["2"]);
     assert_eq!(ids(outbox.discard_pending(&batch).await.unwrap()), ["2"]);
-    assert_eq!(ids(outbox.list(&Filter::default(), 10).await.unwrap()), ["1", "0", "3"]);
+    assert_eq!(ids(outbox.list(&OutboxFilter::default(), 10).await.unwrap()), ["1", "0", "3"]);
 }
 
 #[tokio::test]
@@ -263,7 +264,7 @@ async fn only_declared_events_may_be_unroutable() {
     shop.until_published().await;
     stop(relay).await;
     shop.expect(AGGREGATES..AGGREGATES + 1).await;
-    let failed = database.store.outbox().list(&Filter::default(), 10).await.unwrap();
+    let failed = database.store.outbox().list(&OutboxFilter::default(), 10).await.unwrap();
     let names_option = |error: &String| error.contains("--allow-unroutable");
     let failed =
         Vec::from_iter(failed.iter().map(|it| (&*it.id, it.last_error.as_ref().is_some_and(names_option))));

@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use aftercommit_core::Fault;
-use aftercommit_outbox::admin::{Batch, Filter, Status};
+use aftercommit_outbox::admin::{Batch, OutboxFilter, Status};
 use aftercommit_outbox::{Backlog, Cancellation, ClaimRequest, Orders, OutboxAdmin as _, OutboxStore, Token};
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use futures_util::future::join_all;
@@ -48,7 +48,7 @@ async fn event_is_not_in_the_backlog_and_blocks_nothing_until_due<S: ProducerSto
     schedule(store, &["second", "third"], now + HOUR).await;
     let outbox = store.new_outbox();
     assert_eq!(outbox.backlog().await.unwrap(), Backlog::default());
-    let listed = outbox.list_scheduled(&Filter::default(), 2).await.unwrap();
+    let listed = outbox.list_scheduled(&OutboxFilter::default(), 2).await.unwrap();
     assert_eq!(Vec::from_iter(listed.iter().map(|entry| entry.id.as_str())), ["second", "third"]);
     assert!(listed[0].next_attempt_at.unwrap() >= now + HOUR);
     store.append(&[event("at once")]).await;
@@ -59,7 +59,7 @@ async fn event_is_not_in_the_backlog_and_blocks_nothing_until_due<S: ProducerSto
     let backlog = outbox.backlog().await.unwrap();
     assert!(backlog.pending == 4 && backlog.oldest > HOUR, "overdue events are a backlog: {backlog:?}");
     assert_eq!(publish_ids(&store.new_outbox(), 10).await, ["first", "second", "third", "last"]);
-    assert!(outbox.list_scheduled(&Filter::default(), 2).await.unwrap().is_empty());
+    assert!(outbox.list_scheduled(&OutboxFilter::default(), 2).await.unwrap().is_empty());
 }
 
 async fn event_is_published_at_its_time_and_not_before<S: ProducerStore>(database: &Database<S>) {
@@ -173,13 +173,13 @@ async fn event_whose_id_was_reused_fails_without_blocking_others<S: ProducerStor
     schedule(store, &["taken", "other"], SystemTime::UNIX_EPOCH).await;
     store.append(&[event("taken")]).await;
     assert_eq!(publish_ids(&outbox, 10).await, ["taken", "other"]);
-    let failed = outbox.list(&Filter::default(), 10).await.unwrap();
+    let failed = outbox.list(&OutboxFilter::default(), 10).await.unwrap();
     let [entry] = &failed[..] else { panic!("{failed:?}") };
     assert!(
         entry.status == Status::Failed && entry.last_error.as_ref().unwrap().contains("the id taken,"),
         "{entry:?}"
     );
-    outbox.retry(&Batch::new(Filter::default(), 10)).await.unwrap();
+    outbox.retry(&Batch::new(OutboxFilter::default(), 10)).await.unwrap();
     let retried = publish(&outbox, 10).await;
     assert_eq!((&retried[0].id, retried[0].message.body.as_deref()), (&entry.id, Some(&b"{}"[..])));
 }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use aftercommit_core::{Message, Subscription};
-use aftercommit_inbox::failures::admin::Entry;
+use aftercommit_inbox::failures::admin::FailureEntry;
 use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures};
 use aftercommit_inbox::letters::Letter;
-use aftercommit_outbox::admin::{self as outbox, Batch, Filter, Status};
+use aftercommit_outbox::admin::{self as outbox, Batch, OutboxFilter, Status};
 use aftercommit_outbox::{HasOutbox, OutboxAdmin};
 
 use crate::database::{Database, SqlStore};
@@ -20,7 +20,7 @@ on_each_database!(
 const VALUES: [&str; 5] =
     ["order-1", "Order-1", "order-10", "é\"\\\0'{failures}$1%", r#""aggregate_id":"order-1""#];
 
-fn numbers(entries: &[Entry]) -> Vec<usize> {
+fn numbers(entries: &[FailureEntry]) -> Vec<usize> {
     entries.iter().map(|it| it.letter.message_id.as_ref().unwrap().as_str().parse().unwrap()).collect()
 }
 
@@ -62,7 +62,7 @@ async fn stored_messages_are_found_by_exact_fields_and_listed_newest_first<S: Sq
     assert_eq!(failures.count(&query).await.unwrap(), []);
 }
 
-fn ids(entries: Result<Vec<outbox::Entry>, aftercommit_core::StoreError>) -> Vec<String> {
+fn ids(entries: Result<Vec<outbox::OutboxEntry>, aftercommit_core::StoreError>) -> Vec<String> {
     entries.unwrap().into_iter().map(|entry| entry.id).collect()
 }
 
@@ -82,7 +82,7 @@ async fn events_are_found_by_their_key_and_cancelled_in_batches<
             &sql.replace("{time}", &S::time("2100-01-01")).replace("{key}", key).replace("{other}", other),
         )
         .await;
-    let (outbox, mut filter) = (database.store.outbox(), Filter::default());
+    let (outbox, mut filter) = (database.store.outbox(), OutboxFilter::default());
     filter.key = Some(b"k".to_vec());
     let groups = outbox.scheduled_stats(&filter).await.unwrap();
     assert_eq!(
@@ -99,7 +99,7 @@ async fn events_are_found_by_their_key_and_cancelled_in_batches<
     (batch.after, batch.most) = (0, usize::MAX);
     let (one, other) = tokio::join!(outbox.cancel_scheduled(&batch), outbox.cancel_scheduled(&batch));
     assert_eq!([ids(one), ids(other)].concat(), ["z", "w"]);
-    assert_eq!(ids(outbox.list_scheduled(&Filter::default(), 9).await), ["y"]);
+    assert_eq!(ids(outbox.list_scheduled(&OutboxFilter::default(), 9).await), ["y"]);
 }
 
 async fn id_is_found_among_many_consumers<S: SqlStore>(database: &Database<S>) {
@@ -111,7 +111,7 @@ async fn id_is_found_among_many_consumers<S: SqlStore>(database: &Database<S>) {
         .execute(&format!("INSERT INTO {{s}}.inbox_messages (consumer_name, message_id) VALUES {rows}"))
         .await;
     assert_eq!(database.store.consumers().await.unwrap(), names);
-    let mut filter = aftercommit_inbox::admin::Filter::default();
+    let mut filter = aftercommit_inbox::admin::InboxFilter::default();
     filter.id = Some("m".to_owned());
     assert_eq!(database.store.list(&filter, usize::MAX).await.unwrap().len(), names.len());
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use aftercommit_conformance::store::{Act, StoreStage};
 use aftercommit_core::MessageId;
 use aftercommit_inbox::{Deduplicator, Fault, InboxStore, Session};
-use aftercommit_outbox::admin::{Filter, Status};
+use aftercommit_outbox::admin::{OutboxFilter, Status};
 use aftercommit_outbox::{ClaimRequest, Claimed, Orders, OutboxAdmin as _, OutboxStore as _, Token};
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions, SqliteSession};
 use sqlx::ConnectOptions as _;
@@ -264,12 +264,12 @@ async fn event_with_a_non_utf8_key_fails_without_blocking_other_aggregates() {
         INSERT INTO outbox_events (event_id, destination) VALUES ('odd', CAST(x'ff' AS TEXT))";
     let events = claimed(&store, rows).await;
     assert_eq!(events.iter().map(|event| &*event.id).collect::<Vec<_>>(), ["b1"]);
-    let mut filter = Filter::default();
+    let mut filter = OutboxFilter::default();
     filter.status = Some(Status::Failed);
     let failed = store.outbox().list(&filter, 10).await.unwrap();
     assert_eq!(failed.len(), 2);
     assert!(failed.iter().all(|event| event.last_error.as_ref().unwrap().contains("UTF-8")), "{failed:?}");
-    assert_eq!(store.outbox().stats(&Filter::default()).await.unwrap().len(), 4);
+    assert_eq!(store.outbox().stats(&OutboxFilter::default()).await.unwrap().len(), 4);
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use aftercommit_core::{
 };
 use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::{Attempt, LeaseRequest, Query, Record, Scope, StoredFailures, Transition};
-use aftercommit_inbox::letters::Filter;
+use aftercommit_inbox::letters::DeadLetterFilter;
 use aftercommit_inbox::store::Failures;
 use aftercommit_inbox::{
     Consumer, Fault, Handled, InboxStore as _, Outcome, Session as _, handler_fn, lease_fn,
@@ -233,7 +233,7 @@ async fn failure_without_an_attempt_records_its_error<S: Store>(database: &Datab
     let counted = Transition::failed(attempt, Some(HOUR));
     let mut uncounted = counted.clone();
     (uncounted.attempt, uncounted.error) = (None, Some("timed out".to_owned()));
-    let mut query = Query::new(Filter::new());
+    let mut query = Query::new(DeadLetterFilter::new());
     query.state = Retrying;
     let store = async |transition| {
         let mut session = database.store.open().await.unwrap();

@@ -12,7 +12,7 @@ use aftercommit_inbox::failures::State::{Dead, Retrying, Waiting};
 use aftercommit_inbox::failures::admin::{Cursor, Detail};
 use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures, cause};
 use aftercommit_inbox::letters::{
-    Bulk, DeadLetters, End, Filter, IfHandled, Letter, Objection, Outcome, Summary,
+    Bulk, DeadLetterFilter, DeadLetters, End, IfHandled, Letter, Objection, Outcome, Summary,
 };
 use aftercommit_inbox::retention::Prune;
 use aftercommit_model_store::Edit;
@@ -58,7 +58,7 @@ async fn run<S: Store>(database: &Database<S>, query: &Query, bulk: Bulk) -> Sum
 }
 
 fn with_id(id: &str) -> Query {
-    Query::new(Filter::new().message_id(id))
+    Query::new(DeadLetterFilter::new().message_id(id))
 }
 
 fn id_of(dead_letter: &Letter) -> String {
@@ -117,7 +117,7 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
     }
     all.sort_by_key(|(.., dead_letter)| dead_letter.last_failed_at);
     for _ in 0..80 {
-        let mut query = Query::new(Filter::new().limit([3, 20, usize::MAX][below(3)]));
+        let mut query = Query::new(DeadLetterFilter::new().limit([3, 20, usize::MAX][below(3)]));
         query.consumer = SCOPES.get(below(8)).map(|scope| scope.0.to_owned());
         query.source = SCOPES.get(below(12)).map(|scope| scope.1.to_owned());
         query.class = CLASSES.get(below(6)).copied();
@@ -159,7 +159,7 @@ async fn pages_have_exactly_the_matches_of_any_filter<S: Store>(database: &Datab
         assert_eq!(failures(database).stats(&query).await.unwrap().total, expected.len() as u64, "{query:?}");
     }
     let by_cause =
-        Query::new(Filter::new().error("Order # is missing").class(CLASSES[0])).consumer("billing");
+        Query::new(DeadLetterFilter::new().error("Order # is missing").class(CLASSES[0])).consumer("billing");
     let [cause] = &failures(database).stats(&by_cause).await.unwrap().causes[..] else {
         panic!("not one cause")
     };
@@ -173,10 +173,13 @@ async fn search_is_complete_when_every_error_differs<S: Store>(database: &Databa
         message
     };
     fill(database, (0..5010).map(with_error)).await;
-    let query = Query::new(Filter::new().error(with_error(5009).trace_id.unwrap()));
+    let query = Query::new(DeadLetterFilter::new().error(with_error(5009).trace_id.unwrap()));
     assert_eq!(id_of(&failures(database).show(&query).await.unwrap().unwrap().entry.letter), "a-5009");
-    let first: Vec<Detail> =
-        failures(database).export(&Query::new(Filter::new().limit(1100))).try_collect().await.unwrap();
+    let first: Vec<Detail> = failures(database)
+        .export(&Query::new(DeadLetterFilter::new().limit(1100)))
+        .try_collect()
+        .await
+        .unwrap();
     assert!(first.iter().map(|detail| id_of(&detail.entry.letter)).eq((0..1100).map(|n| format!("a-{n}"))));
 }
 
@@ -261,7 +264,7 @@ async fn bulk_run_obeys_its_limit_rate_and_stop_request<S: Store>(database: &Dat
     let (all, slow) = (Query::default(), Bulk::replay().rate(NonZeroU32::new(10).unwrap()));
     assert_eq!(run(database, &all, Bulk::discard().dry_run(true)).await.discarded, 9);
     let began = Instant::now();
-    let limited = run(database, &Query::new(Filter::new().limit(3)), slow.clone()).await;
+    let limited = run(database, &Query::new(DeadLetterFilter::new().limit(3)), slow.clone()).await;
     assert!(began.elapsed() >= Duration::from_millis(200));
     assert_eq!((limited.replayed, limited.end, limited.complete), (3, Some(End::Limit), false));
     let token = CancellationToken::new();
@@ -328,7 +331,7 @@ async fn import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &D
     });
     let import = async || {
         failures(database)
-            .import(&at_broker(&harness), &Filter::new(), &CancellationToken::new(), |_| {})
+            .import(&at_broker(&harness), &DeadLetterFilter::new(), &CancellationToken::new(), |_| {})
             .await
     };
     // The second time, it is as if the acknowledgements had been lost.
@@ -353,7 +356,7 @@ async fn import_is_idempotent_lossless_and_replayed_first<S: Store>(database: &D
         Vec::from_iter(exported[0].message.headers.iter().map(|(name, _)| name)),
         [position::HEADER, aftercommit_core::origin::header::DESTINATION]
     );
-    run(database, &Query::new(Filter::new().key("a")), Bulk::replay()).await;
+    run(database, &Query::new(DeadLetterFilter::new().key("a")), Bulk::replay()).await;
     harness.expect(3, &[(Dead, 2)]).await;
     assert_eq!(harness.recorder.order_of("a"), [0, 1, 2]);
     stop(running).await;
@@ -371,7 +374,7 @@ async fn inbox_keeps_the_error_of_a_broker_dead_letter_until_its_discard<S: Stor
         eventually(entry, Some((true, Some("planned".to_owned())))).await;
         stop(running).await;
         let dead_letters = at_broker(&harness).inbox(harness.store().await);
-        dead_letters.run(&Filter::new(), &Bulk::discard(), |_, _, _| {}).await.unwrap();
+        dead_letters.run(&DeadLetterFilter::new(), &Bulk::discard(), |_, _, _| {}).await.unwrap();
         assert_eq!(entry().await, None, "{mode:?}");
     }
 }

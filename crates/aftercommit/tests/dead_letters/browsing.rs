@@ -1,6 +1,6 @@
 //! Reading dead letters without changing them.
 
-use aftercommit::inbox::letters::{Browsing, End, Filter};
+use aftercommit::inbox::letters::{Browsing, DeadLetterFilter, End};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, FailureClass};
 
@@ -25,11 +25,11 @@ async fn reading_changes_nothing() {
     let broker = with_three_dead_letters().await;
     let before = content(&broker, DEAD).await;
     for (filter, expected, end) in [
-        (Filter::new(), &["a", "keep", "b"][..], End::Silence),
-        (Filter::new().class(FailureClass::Poison), &["a", "b"], End::Silence),
-        (Filter::new().limit(2), &["a", "keep"], End::Limit),
-        (Filter::new().message_id("b"), &["b"], End::Silence),
-        (Filter::new().message_id("c"), &[], End::Silence),
+        (DeadLetterFilter::new(), &["a", "keep", "b"][..], End::Silence),
+        (DeadLetterFilter::new().class(FailureClass::Poison), &["a", "b"], End::Silence),
+        (DeadLetterFilter::new().limit(2), &["a", "keep"], End::Limit),
+        (DeadLetterFilter::new().message_id("b"), &["b"], End::Silence),
+        (DeadLetterFilter::new().message_id("c"), &[], End::Silence),
     ] {
         let mut browsing = dead_letters(&broker).browse(&filter).await.unwrap();
         assert_eq!(
@@ -53,24 +53,24 @@ async fn reading_changes_nothing() {
 async fn reaching_max_skipped_reports_an_incomplete_scan() {
     let broker = with_three_dead_letters().await;
     let dead_letters = dead_letters(&broker).max_skipped(2);
-    let mut browsing = dead_letters.browse(&Filter::new().message_id("b")).await.unwrap();
+    let mut browsing = dead_letters.browse(&DeadLetterFilter::new().message_id("b")).await.unwrap();
     assert_eq!((seen(&mut browsing).await, browsing.end()), (vec![], Some(End::Full)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn missing_queue_is_a_permanent_error_and_an_outage_is_retryable() {
     let broker = MemoryBroker::new();
-    let error = dead_letters(&broker).browse(&Filter::new()).await.unwrap_err();
+    let error = dead_letters(&broker).browse(&DeadLetterFilter::new()).await.unwrap_err();
     assert!(!error.is_retryable(), "{error:?}");
     broker.take_down();
-    assert!(dead_letters(&broker).browse(&Filter::new()).await.unwrap_err().is_retryable());
+    assert!(dead_letters(&broker).browse(&DeadLetterFilter::new()).await.unwrap_err().is_retryable());
 }
 
 /// An outage must not be mistaken for the end of the dead letters.
 #[tokio::test(start_paused = true)]
 async fn outage_returns_a_retryable_error_and_browsing_resumes() {
     let broker = with_three_dead_letters().await;
-    let mut browsing = dead_letters(&broker).browse(&Filter::new()).await.unwrap();
+    let mut browsing = dead_letters(&broker).browse(&DeadLetterFilter::new()).await.unwrap();
     broker.take_down();
     let error = browsing.next().await.unwrap_err();
     assert!(error.is_retryable(), "{error:?}");

@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit::inbox::letters::{Bulk, End, Filter, LettersError, Seen, Summary};
+use aftercommit::inbox::letters::{Bulk, DeadLetterFilter, End, LettersError, Seen, Summary};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, DeadLetters, FailureClass};
 use aftercommit_conformance::faults::{Fault, FaultyBroker, Script};
@@ -33,7 +33,7 @@ fn connect(process: MemoryBroker, has_offsets: bool) -> Arc<dyn Broker> {
     if has_offsets { Arc::new(OffsetBroker(Arc::new(process))) } else { Arc::new(process) }
 }
 
-async fn replay(broker: Arc<dyn Broker>, filter: &Filter) -> Option<Summary> {
+async fn replay(broker: Arc<dyn Broker>, filter: &DeadLetterFilter) -> Option<Summary> {
     DeadLetters::new(broker, subscription()).run(filter, &Bulk::replay(), |_, _, _| {}).await.ok()
 }
 
@@ -55,7 +55,11 @@ async fn assert_replayed_in_order(server: &MemoryBroker, case: &str) {
 async fn fault_at_any_step_keeps_the_order_of_each_key() {
     for (has_offsets, has_derived_keys) in [(false, false), (true, false), (false, true), (true, true)] {
         let server = async || server_with(has_derived_keys).await;
-        for filter in [Filter::new(), Filter::new().message_id("b1"), Filter::new().key("c").limit(1)] {
+        for filter in [
+            DeadLetterFilter::new(),
+            DeadLetterFilter::new().message_id("b1"),
+            DeadLetterFilter::new().key("c").limit(1),
+        ] {
             let faulty = |process, script: &Script| {
                 Arc::new(FaultyBroker::new(connect(process, has_offsets), script.clone()))
             };
@@ -71,7 +75,7 @@ async fn fault_at_any_step_keeps_the_order_of_each_key() {
                     }
                     assert!(script.has_struck());
                     process.abandon();
-                    replay(connect(server.connect(), has_offsets), &Filter::new()).await.unwrap();
+                    replay(connect(server.connect(), has_offsets), &DeadLetterFilter::new()).await.unwrap();
                     assert_replayed_in_order(
                         &server,
                         &format!("{has_offsets} {has_derived_keys} {filter:?} {point:?} {fault:?}"),
@@ -86,7 +90,9 @@ async fn fault_at_any_step_keeps_the_order_of_each_key() {
 #[tokio::test(start_paused = true)]
 async fn removing_one_from_a_log_leaves_the_others_in_order() {
     let server = server().await;
-    replay(connect(server.connect(), true), &Filter::new().message_id("b1").limit(1)).await.unwrap();
+    replay(connect(server.connect(), true), &DeadLetterFilter::new().message_id("b1").limit(1))
+        .await
+        .unwrap();
     assert_eq!(distinct(&server, DEAD).await, ["a1", "c1", "a2", "a3", "c2", "a4"]);
     assert_eq!(server.depth(DEAD).unwrap().total(), 6);
 }
@@ -94,13 +100,14 @@ async fn removing_one_from_a_log_leaves_the_others_in_order() {
 #[tokio::test(start_paused = true)]
 async fn replay_does_not_overtake_dead_letters_that_another_reader_holds() {
     let server = server().await;
-    let mut other = dead_letters(&server).max_skipped(1).browse(&Filter::new()).await.unwrap();
+    let mut other = dead_letters(&server).max_skipped(1).browse(&DeadLetterFilter::new()).await.unwrap();
     other.next().await.unwrap();
-    let failed = dead_letters(&server).run(&Filter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
+    let failed =
+        dead_letters(&server).run(&DeadLetterFilter::new(), &Bulk::replay(), |_, _, _| {}).await.unwrap_err();
     assert!(matches!(failed.error, LettersError::Stalled { .. }), "{failed:?}");
     assert_eq!((failed.summary.replayed, failed.summary.complete), (0, false));
     other.close().await.unwrap();
-    assert!(replay(Arc::new(server.connect()), &Filter::new()).await.unwrap().complete);
+    assert!(replay(Arc::new(server.connect()), &DeadLetterFilter::new()).await.unwrap().complete);
     assert_replayed_in_order(&server, "").await;
 }
 
@@ -109,7 +116,8 @@ async fn rate_spaces_the_replays_and_a_limited_run_is_incomplete() {
     let (server, began, mut times) = (server().await, Instant::now(), Vec::new());
     let bulk = Bulk::replay().rate(NonZeroU32::new(2).unwrap());
     let progress = |_: &_, _, summary: &Summary| times.push((summary.replayed, began.elapsed()));
-    let summary = dead_letters(&server).run(&Filter::new().limit(3), &bulk, progress).await.unwrap();
+    let summary =
+        dead_letters(&server).run(&DeadLetterFilter::new().limit(3), &bulk, progress).await.unwrap();
     assert_eq!(times, [(1, 0), (2, 500), (3, 1000)].map(|(count, at)| (count, Duration::from_millis(at))));
     assert_eq!((summary.end, summary.complete), (Some(End::Limit), false));
 }
@@ -117,7 +125,7 @@ async fn rate_spaces_the_replays_and_a_limited_run_is_incomplete() {
 #[tokio::test(start_paused = true)]
 async fn transfer_removes_only_the_batches_that_were_stored() {
     let (server, mut stored) = (server().await, Vec::new());
-    let mut taking = dead_letters(&server).max_skipped(3).take(&Filter::new()).await.unwrap();
+    let mut taking = dead_letters(&server).max_skipped(3).take(&DeadLetterFilter::new()).await.unwrap();
     let store = |batch: Vec<Seen>| {
         std::future::ready(if stored.is_empty() {
             stored.extend(batch.into_iter().map(|seen| seen.letter.message_id.unwrap().to_string()));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use aftercommit::inbox::letters::{Filter, LettersError};
+use aftercommit::inbox::letters::{DeadLetterFilter, LettersError};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, DeadLetters, FailureClass};
 use aftercommit_conformance::faults::{Fault, FaultyBroker, Point, Script};
@@ -26,7 +26,7 @@ async fn server() -> MemoryBroker {
 
 async fn replay(broker: Arc<dyn Broker>) -> Result<(), LettersError> {
     let dead_letters = DeadLetters::new(broker, subscription());
-    let mut taking = dead_letters.take(&Filter::new().class(FailureClass::Poison)).await?;
+    let mut taking = dead_letters.take(&DeadLetterFilter::new().class(FailureClass::Poison)).await?;
     while let Some(taken) = taking.next().await? {
         taken.replay().await?;
     }
@@ -80,7 +80,7 @@ async fn replay_interrupted_at_any_step_completes_on_the_next_run() {
 async fn replay_with_offsets_terminates_despite_new_dead_letters() {
     let server = server().await;
     let dead_letters = DeadLetters::new(Arc::new(OffsetBroker(Arc::new(server.connect()))), subscription());
-    let mut taking = dead_letters.take(&Filter::new().class(FailureClass::Poison)).await.unwrap();
+    let mut taking = dead_letters.take(&DeadLetterFilter::new().class(FailureClass::Poison)).await.unwrap();
     let mut sent = 0;
     while let Some(taken) = taking.next().await.unwrap() {
         taken.replay().await.unwrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit::inbox::letters::{Bulk, Filter, Objection, Outcome, Replayed};
+use aftercommit::inbox::letters::{Bulk, DeadLetterFilter, Objection, Outcome, Replayed};
 use aftercommit::inbox::{InboxStore, Session};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::sql::sqlx;
@@ -84,7 +84,7 @@ async fn dead_letter_is_applied_once_however_often_it_is_replayed() {
     let depth = async |queue| shop.broker.depth(queue).unwrap().total();
     shop.until("dead-lettered", async || depth(DEAD).await == 1 && depth(QUEUE).await == 0).await;
     fixed.store(true, Ordering::SeqCst);
-    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
+    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
     let taken = taking.next().await.unwrap().unwrap();
     let copy = (*taken.message).clone();
     assert!(matches!(taken.replay().await.unwrap(), Replayed::Sent(_)));
@@ -96,12 +96,12 @@ async fn dead_letter_is_applied_once_however_often_it_is_replayed() {
         .publish(aftercommit::Outgoing::new(shop.broker.dead_letter(&subscription()), copy))
         .await
         .unwrap();
-    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
+    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
     let taken = taking.next().await.unwrap().unwrap();
     assert_eq!(taken.replay().await.unwrap(), Replayed::Kept(Objection::Applied));
     taking.close().await.unwrap();
     assert_eq!(depth(DEAD).await, 1);
-    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
+    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
     assert!(matches!(
         taking.next().await.unwrap().unwrap().replay_anyway().await.unwrap(),
         Replayed::Sent(_)
@@ -123,11 +123,11 @@ async fn dead_letter_older_than_the_retention_is_kept() {
         .await
         .unwrap();
     let mut taking =
-        shop.dead_letters().retention(Duration::from_secs(600)).take(&Filter::new()).await.unwrap();
+        shop.dead_letters().retention(Duration::from_secs(600)).take(&DeadLetterFilter::new()).await.unwrap();
     let taken = taking.next().await.unwrap().unwrap();
     assert_eq!(taken.replay().await.unwrap(), Replayed::Kept(Objection::Forgotten));
     taking.close().await.unwrap();
-    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
+    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
     assert!(matches!(taking.next().await.unwrap().unwrap().replay().await.unwrap(), Replayed::Sent(_)));
     taking.close().await.unwrap();
 }
@@ -142,7 +142,7 @@ async fn replay_resets_the_attempt_count() {
     for count in 1..=3 {
         assert_eq!(session.record_failure(&consumer, &id, "unavailable").await.unwrap().count, count);
     }
-    let mut taking = shop.dead_letters().take(&Filter::new()).await.unwrap();
+    let mut taking = shop.dead_letters().take(&DeadLetterFilter::new()).await.unwrap();
     let mut taken = taking.next().await.unwrap().unwrap();
     assert_eq!(taken.objection().await.unwrap(), None);
     taken.replay().await.unwrap();
@@ -167,7 +167,10 @@ async fn kept_dead_letter_blocks_its_key(is_derived: bool) {
             .unwrap();
     }
     let (dead_letters, mut outcomes) = (shop.dead_letters().retention(Duration::from_secs(600)), Vec::new());
-    dead_letters.run(&Filter::new(), &Bulk::replay(), |_, outcome, _| outcomes.push(outcome)).await.unwrap();
+    dead_letters
+        .run(&DeadLetterFilter::new(), &Bulk::replay(), |_, outcome, _| outcomes.push(outcome))
+        .await
+        .unwrap();
     let is_expected = matches!(
         outcomes[..],
         [Outcome::Kept(Objection::Forgotten), Outcome::Kept(Objection::Blocked), Outcome::Replayed]

@@ -1,7 +1,7 @@
 //! Replaying and discarding single dead letters.
 
 use aftercommit::core::{HeaderValue, Headers};
-use aftercommit::inbox::letters::{End, Filter, Objection, Replayed};
+use aftercommit::inbox::letters::{DeadLetterFilter, End, Objection, Replayed};
 use aftercommit::memory::Time;
 use aftercommit::{Broker, FailureClass, Message, Subscription};
 
@@ -24,7 +24,7 @@ async fn replay_delivers_the_unchanged_message_only_to_its_consumer() {
     for message in [&tombstone, &full, &empty] {
         dead_letter(&broker, message, FailureClass::Poison).await;
     }
-    let mut taking = dead_letters(&broker).take(&Filter::new()).await.unwrap();
+    let mut taking = dead_letters(&broker).take(&DeadLetterFilter::new()).await.unwrap();
     while let Some(taken) = taking.next().await.unwrap() {
         assert!(matches!(taken.replay().await.unwrap(), Replayed::Sent(_)));
     }
@@ -44,7 +44,7 @@ async fn replay_delivers_the_unchanged_message_only_to_its_consumer() {
 async fn discard_and_replay_affect_only_the_selected_dead_letters() {
     let broker = broker(Time::Virtual).await;
     dead_letter_all(&broker, &["a", "keep", "b", "c"]).await;
-    let poison = Filter::new().class(FailureClass::Poison);
+    let poison = DeadLetterFilter::new().class(FailureClass::Poison);
     let mut taking = dead_letters(&broker).take(&poison.clone().limit(1)).await.unwrap();
     taking.next().await.unwrap().unwrap().discard().await.unwrap();
     assert_eq!((remaining_ids(&mut taking).await.len(), taking.end()), (0, Some(End::Limit)));
@@ -69,7 +69,7 @@ async fn message_that_fails_again_is_replayed_only_once_per_run() {
     let without_id = Message::new("no id");
     dead_letter_all(&broker, &["a"]).await;
     dead_letter(&broker, &without_id, FailureClass::Poison).await;
-    let mut taking = dead_letters(&broker).take(&Filter::new()).await.unwrap();
+    let mut taking = dead_letters(&broker).take(&DeadLetterFilter::new()).await.unwrap();
     for sent in [true, true, false, false] {
         let mut taken = taking.next().await.unwrap().unwrap();
         assert_eq!(taken.objection().await.unwrap(), (!sent).then_some(Objection::Again));
@@ -91,7 +91,7 @@ async fn unconfirmed_replay_keeps_the_dead_letter() {
     let broker = broker(Time::Virtual).await;
     dead_letter_all(&broker, &["a"]).await;
     broker.delete_queue(QUEUE);
-    let mut taking = dead_letters(&broker).take(&Filter::new()).await.unwrap();
+    let mut taking = dead_letters(&broker).take(&DeadLetterFilter::new()).await.unwrap();
     let error = taking.next().await.unwrap().unwrap().replay().await.unwrap_err();
     assert!(error.is_retryable() && !error.is_of_one_letter(), "{error:?}");
     taking.close().await.unwrap();
@@ -105,7 +105,7 @@ async fn concurrent_operators_replay_each_message_once() {
     let names: Vec<_> = (0..40).map(|number| format!("{number:02}")).collect();
     dead_letter_all(&broker, &names.iter().map(String::as_str).collect::<Vec<_>>()).await;
     let operator = async || {
-        let mut taking = dead_letters(&broker).max_skipped(3).take(&Filter::new()).await.unwrap();
+        let mut taking = dead_letters(&broker).max_skipped(3).take(&DeadLetterFilter::new()).await.unwrap();
         while let Some(taken) = taking.next().await.unwrap() {
             taken.replay().await.unwrap();
             tokio::task::yield_now().await;

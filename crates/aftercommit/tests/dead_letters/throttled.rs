@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit::core::{Backlog, Batch, BrokerError, Capabilities, Finding, Signal, Source, SourceError};
-use aftercommit::inbox::letters::{End, Filter, LettersError, Taking};
+use aftercommit::inbox::letters::{DeadLetterFilter, End, LettersError, Taking};
 use aftercommit::memory::{MemoryBroker, Time};
 use aftercommit::{Broker, DeadLetters, Destination, Message, Outgoing, Publisher, Subscription};
 use async_trait::async_trait;
@@ -18,7 +18,7 @@ async fn taking(interval: Duration) -> Taking {
     let broker = broker(Time::Virtual).await;
     dead_letter_all(&broker, &IDS).await;
     let dead_letters = DeadLetters::new(Arc::new(ThrottledBroker { broker, interval }), subscription());
-    dead_letters.take(&Filter::new()).await.unwrap()
+    dead_letters.take(&DeadLetterFilter::new()).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::{Broker, Subscription};
-use aftercommit_inbox::letters::{DeadLetters, Filter};
+use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters};
 use tokio::time::timeout;
 use xtask::services::{kafka, pulsar};
 
@@ -109,8 +109,10 @@ impl Servers {
     pub(crate) async fn dead_letters(&self, subscription: &Subscription) -> BTreeSet<String> {
         if matches!(self.broker.node, Node::RocketMq(_)) {
             let dead_letters = DeadLetters::new(Arc::clone(&self.client), subscription.clone());
-            let (mut taking, mut ids) =
-                (dead_letters.take(&Filter::new()).await.expect("the dead letters"), BTreeSet::new());
+            let (mut taking, mut ids) = (
+                dead_letters.take(&DeadLetterFilter::new()).await.expect("the dead letters"),
+                BTreeSet::new(),
+            );
             while let Some(taken) = taking.next().await.expect("a dead letter") {
                 ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));
                 taken.discard().await.expect("a confirmed acknowledgement");

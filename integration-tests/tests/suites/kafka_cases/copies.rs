@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::{HEADER_PREFIX, MAX_ERROR, MAX_FIELD, header};
 use aftercommit_core::{HeaderValue, Message};
-use aftercommit_inbox::letters::{DeadLetters, Filter, Letter, Replayed};
+use aftercommit_inbox::letters::{DeadLetterFilter, DeadLetters, Letter, Replayed};
 use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::test_consumer::{Step, TestHandler, database, id, outcomes, shut_down};
 use aftercommit_integration_tests::until::{TIMEOUT, until_true};
@@ -35,7 +35,7 @@ async fn read_dead_letters(
 ) -> Result<Vec<(Letter, Arc<Message>)>, aftercommit_core::BoxError> {
     let dead_letters = DeadLetters::new(broker(config).await?, setup.subscription()).idle_timeout(TIMEOUT);
     // The limit avoids waiting for the idle timeout, which must be long on a busy machine.
-    let filter = Filter::new().limit(count);
+    let filter = DeadLetterFilter::new().limit(count);
     let mut found = Vec::new();
     if let Some(database) = replays {
         let mut taking = dead_letters.inbox(database.inbox()).take(&filter).await?;

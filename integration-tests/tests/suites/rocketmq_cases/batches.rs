@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{BoxError, Broker, Failure, IdPolicy, RetryPolicy, Subscription};
 use aftercommit_inbox::failures::{Query, StoredFailures};
-use aftercommit_inbox::letters::{Bulk, Filter};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 use aftercommit_inbox::{Consumer, DeadLetters, Handled, Running, handler_fn, lease_fn, metric};
 use aftercommit_integration_tests::database::Database;
 use aftercommit_integration_tests::metrics::Metrics;
@@ -134,7 +134,7 @@ impl Batches {
         assert_eq!((applied + dead, skipped), (members, 0));
         assert!(dead > 0, "no member was ambiguous");
 
-        let (filter, bulk) = (Filter::new().error("identical member"), Bulk::replay());
+        let (filter, bulk) = (DeadLetterFilter::new().error("identical member"), Bulk::replay());
         let summary = if self.subscription.has_failures_at_broker() {
             let letters = DeadLetters::new(Arc::clone(&self.broker), self.subscription.clone());
             letters.inbox(self.database.inbox()).run(&filter, &bulk, |_, _, _| {}).await?

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::{BoxError, RetryPolicy};
 use aftercommit_inbox::admin::{State, Summary};
-use aftercommit_inbox::letters::{Filter, Objection, Replayed};
+use aftercommit_inbox::letters::{DeadLetterFilter, Objection, Replayed};
 use aftercommit_inbox::retention::{ProgressReport, Prune};
 use aftercommit_inbox::{ConsumerError, DeadLetters, Outcome, Retention, metric};
 use tokio::sync::Semaphore;
@@ -151,8 +151,11 @@ async fn replay_of_a_pruned_message_is_refused<S: FullStore>(ctx: TestContext<S>
         ensure!(kept.id.as_deref() == Some(b"pruned"), "kept {:?}", kept.id);
     } else {
         let dead_letters = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone());
-        let mut scan =
-            dead_letters.inbox(store).idle_timeout(ctx.stage.patience()).take(&Filter::new()).await?;
+        let mut scan = dead_letters
+            .inbox(store)
+            .idle_timeout(ctx.stage.patience())
+            .take(&DeadLetterFilter::new())
+            .await?;
         for _ in 0..2 {
             let dead_letter = scan.next().await?.ok_or("a dead letter is missing")?;
             let was_pruned = dead_letter.message.id.as_deref() == Some(b"pruned");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use aftercommit_outbox::admin::{Batch, Entry, Filter, Status};
+use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
 use aftercommit_outbox::{OutboxStore, Verdict};
 
 use crate::case::cases;
@@ -15,21 +15,21 @@ cases! { <S: OutboxStore> "admin":
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn filter_with(change: impl FnOnce(&mut Filter)) -> Filter {
-    let mut filter = Filter::default();
+fn filter_with(change: impl FnOnce(&mut OutboxFilter)) -> OutboxFilter {
+    let mut filter = OutboxFilter::default();
     change(&mut filter);
     filter
 }
 
-fn named(id: &str) -> Filter {
+fn named(id: &str) -> OutboxFilter {
     filter_with(|filter| filter.id = Some(id.to_owned()))
 }
 
-fn batch(filter: Filter) -> Batch {
+fn batch(filter: OutboxFilter) -> Batch {
     Batch { filter, after: 0, most: 10, dry_run: false }
 }
 
-fn expect(found: &[Entry], ids: &[&str]) -> TestResult {
+fn expect(found: &[OutboxEntry], ids: &[&str]) -> TestResult {
     let found: Vec<_> = found.iter().map(|entry| &*entry.id).collect();
     ensure!(found == ids, "expected {ids:?}, got {found:?}");
     Ok(())
@@ -50,7 +50,7 @@ async fn list_stats_and_show_report_failed_and_blocked_events<S: OutboxStore>(
 ) -> TestResult {
     let _held = seed_events(&ctx).await?;
     let admin = ctx.stage.admin(&ctx.store);
-    let all = admin.list(&Filter::default(), 10).await?;
+    let all = admin.list(&OutboxFilter::default(), 10).await?;
     expect(&all, &["K1", "K2", "K3", "held", "free"])?;
     let (failed, waiting) = (&all[0], &all[2]);
     ensure!(
@@ -75,9 +75,9 @@ async fn list_stats_and_show_report_failed_and_blocked_events<S: OutboxStore>(
     ] {
         expect(&admin.list(&filter, 10).await?, ids).map_err(|error| format!("{filter:?}: {error}"))?;
     }
-    expect(&admin.list(&Filter::default(), 2).await?, &["K1", "K2"])?;
+    expect(&admin.list(&OutboxFilter::default(), 2).await?, &["K1", "K2"])?;
 
-    let groups = admin.stats(&Filter::default()).await?;
+    let groups = admin.stats(&OutboxFilter::default()).await?;
     let counts: Vec<_> = groups.iter().map(|group| (group.status, group.events, group.holds_up)).collect();
     let expected = [(Status::Failed, 1, 1), (Status::Pending, 3, 0), (Status::Processing, 1, 0)];
     ensure!(counts == expected && groups[0].attempts == 1, "unexpected statistics {groups:?}");
@@ -100,9 +100,9 @@ async fn retry_and_discard_affect_only_failed_or_named_pending_events<S: OutboxS
     }
     ctx.complete(&held).await?;
 
-    expect(&admin.retry(&Batch { dry_run: true, ..batch(Filter::default()) }).await?, &["K1"])?;
+    expect(&admin.retry(&Batch { dry_run: true, ..batch(OutboxFilter::default()) }).await?, &["K1"])?;
     ctx.claim(10).await?.expect(&["free"])?;
-    let retried = admin.retry(&batch(Filter::default())).await?;
+    let retried = admin.retry(&batch(OutboxFilter::default())).await?;
     expect(&retried, &["K1"])?;
     ensure!((retried[0].status, retried[0].attempts) == (Status::Pending, 0), "unexpected {retried:?}");
 
@@ -110,14 +110,14 @@ async fn retry_and_discard_affect_only_failed_or_named_pending_events<S: OutboxS
     let reclaimed = ctx.claim(1).await?;
     reclaimed.expect(&["K1"])?;
     ctx.put_back(&reclaimed, Verdict::Refused { after: LEASE }).await?;
-    expect(&admin.retry(&batch(Filter::default())).await?, &[])?;
+    expect(&admin.retry(&batch(OutboxFilter::default())).await?, &[])?;
     expect(&admin.retry(&batch(named("K1"))).await?, &["K1"])?;
     let reclaimed = ctx.claim(1).await?;
     reclaimed.expect(&["K1"])?;
     ctx.put_back(&reclaimed, Verdict::Failed).await?;
 
     // A pending event is discarded only by id. The next event of its aggregate then proceeds.
-    let discarded = admin.discard(&batch(Filter::default())).await?;
+    let discarded = admin.discard(&batch(OutboxFilter::default())).await?;
     expect(&discarded, &["K1"])?;
     ensure!(discarded[0].holds_up.as_deref() == Some("K2"), "unexpected {discarded:?}");
     expect(&admin.discard(&batch(named("K2"))).await?, &["K2"])?;
@@ -125,7 +125,7 @@ async fn retry_and_discard_affect_only_failed_or_named_pending_events<S: OutboxS
     last.expect(&["K3"])?;
     ctx.put_back(&last, Verdict::Failed).await?;
     // The next batch continues after the previous one.
-    let next_batch = Batch { after: discarded[0].position, most: 1, ..batch(Filter::default()) };
+    let next_batch = Batch { after: discarded[0].position, most: 1, ..batch(OutboxFilter::default()) };
     let retried = admin.retry(&next_batch).await?;
     expect(&retried, &["K3"])?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;

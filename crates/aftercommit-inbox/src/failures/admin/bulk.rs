@@ -6,7 +6,7 @@ use std::time::Duration;
 use aftercommit_core::{ConsumerName, Fault, StoreError, backoff};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Entry, Query, Span, StoredFailures};
+use super::{FailureEntry, Query, Span, StoredFailures};
 use crate::audit::Discarded;
 use crate::failures::State;
 use crate::letters::{Bulk, End, Incomplete, Letter, Objection, Outcome, Summary, objection};
@@ -87,12 +87,12 @@ impl Run<'_> {
     /// Omits the rows that another process has changed meanwhile.
     async fn apply<'b>(
         &mut self,
-        batch: &'b [Entry],
+        batch: &'b [FailureEntry],
         span: Span,
-    ) -> Result<Vec<(&'b Entry, Outcome)>, StoreError> {
+    ) -> Result<Vec<(&'b FailureEntry, Outcome)>, StoreError> {
         let (mut planned, mut replay, mut discard) = (Vec::new(), Vec::new(), Vec::new());
         let mut discarded = Vec::new();
-        for (entry @ Entry { row, letter, source, .. }, objection) in
+        for (entry @ FailureEntry { row, letter, source, .. }, objection) in
             batch.iter().zip(self.objections(batch).await?)
         {
             // A custom store may ignore this field.
@@ -126,7 +126,7 @@ impl Run<'_> {
         Ok(planned)
     }
 
-    async fn objections(&self, batch: &[Entry]) -> Result<Vec<Option<Objection>>, StoreError> {
+    async fn objections(&self, batch: &[FailureEntry]) -> Result<Vec<Option<Objection>>, StoreError> {
         if !self.bulk.checks_inbox() || self.query.state != State::Dead {
             return Ok(vec![None; batch.len()]);
         }
@@ -140,7 +140,7 @@ impl Run<'_> {
                 *through = store.pruned_through(&consumer).await?;
             }
         }
-        let objections = batch.iter().map(|Entry { row, letter, .. }| {
+        let objections = batch.iter().map(|FailureEntry { row, letter, .. }| {
             objection::of_inbox(
                 letter,
                 handled.contains(row),

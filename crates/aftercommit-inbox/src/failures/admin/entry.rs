@@ -20,7 +20,7 @@ use crate::letters::{Letter, Seen};
 #[non_exhaustive]
 pub struct Page {
     /// The matches.
-    pub letters: Vec<Entry>,
+    pub letters: Vec<FailureEntry>,
     /// Where the next page begins, if there is one.
     pub next: Option<Cursor>,
 }
@@ -29,7 +29,7 @@ pub struct Page {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
-pub struct Entry {
+pub struct FailureEntry {
     /// The row's id, which is also its [`Letter::position`]. 0 for a dead letter at a broker.
     #[serde(skip)]
     pub row: i64,
@@ -48,7 +48,10 @@ pub struct Entry {
     pub due_at: Option<OffsetDateTime>,
 }
 
-impl Entry {
+/// The earlier name of [`FailureEntry`].
+pub use self::FailureEntry as Entry;
+
+impl FailureEntry {
     /// Creates the entry of a dead letter.
     #[must_use]
     pub fn new(letter: Letter, source: impl Into<String>) -> Self {
@@ -65,7 +68,7 @@ impl Entry {
 pub struct Detail {
     /// The entry.
     #[serde(flatten)]
-    pub entry: Entry,
+    pub entry: FailureEntry,
     /// The message.
     #[serde(flatten, serialize_with = "serialize_message")]
     pub message: Arc<Message>,
@@ -76,7 +79,7 @@ pub struct Detail {
 impl Detail {
     /// Creates a detail.
     #[must_use]
-    pub const fn new(entry: Entry, message: Arc<Message>, history: Vec<HistoryItem>) -> Self {
+    pub const fn new(entry: FailureEntry, message: Arc<Message>, history: Vec<HistoryItem>) -> Self {
         Self { entry, message, history }
     }
 
@@ -84,7 +87,7 @@ impl Detail {
     #[must_use]
     pub fn of(seen: Seen, source: impl Into<String>) -> Self {
         let history = Vec::from_iter(HistoryItem::last_failure(&seen.letter));
-        Self::new(Entry::new(seen.letter, source), seen.message, history)
+        Self::new(FailureEntry::new(seen.letter, source), seen.message, history)
     }
 }
 

@@ -15,7 +15,7 @@ use super::StoredFailures;
 use super::bulk::retry_conflicts;
 use crate::failures::{Record, Scope};
 use crate::lane::generated_id;
-use crate::letters::{DeadLetters, End, Filter, Letter, LettersError, Seen};
+use crate::letters::{DeadLetterFilter, DeadLetters, End, Letter, LettersError, Seen};
 
 /// The totals of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -43,7 +43,7 @@ impl StoredFailures {
     pub async fn import(
         &self,
         letters: &DeadLetters,
-        filter: &Filter,
+        filter: &DeadLetterFilter,
         stop: &CancellationToken,
         progress: impl Fn(&Imported),
     ) -> Result<Imported, LettersError> {

@@ -6,7 +6,7 @@ use aftercommit_core::FailureClass;
 use time::OffsetDateTime;
 
 use crate::failures::State;
-use crate::letters::Filter;
+use crate::letters::DeadLetterFilter;
 
 /// Selects stored messages. The default selects the dead letters of all consumers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,27 +18,27 @@ pub struct Query {
     pub source: Option<String>,
     /// Selects this state.
     pub state: State,
-    /// See [`Filter::class`].
+    /// See [`DeadLetterFilter::class`].
     pub class: Option<FailureClass>,
-    /// See [`Filter::event_type`].
+    /// See [`DeadLetterFilter::event_type`].
     pub event_type: Option<String>,
-    /// See [`Filter::message_id`].
+    /// See [`DeadLetterFilter::message_id`].
     pub message_id: Option<String>,
     /// Selects the row with this id.
     pub position: Option<String>,
     /// Selects the rows with these ids.
     pub rows: Option<Vec<i64>>,
-    /// See [`Filter::older_than`].
+    /// See [`DeadLetterFilter::older_than`].
     pub older_than: Option<Duration>,
-    /// See [`Filter::newer_than`].
+    /// See [`DeadLetterFilter::newer_than`].
     pub newer_than: Option<Duration>,
-    /// See [`Filter::error`].
+    /// See [`DeadLetterFilter::error`].
     pub error: Option<String>,
     /// Selects exactly this [cause](super::Cause::cause). An empty one selects the messages without an error.
     pub cause: Option<String>,
     /// Limits a run or an export to the rows that an earlier [count](super::StoredFailures::select) included. Other calls ignore it.
     pub span: Option<Span>,
-    /// See [`Filter::key`].
+    /// See [`DeadLetterFilter::key`].
     pub key: Option<Vec<u8>>,
     /// Selects this aggregate. No index has it.
     pub aggregate_id: Option<String>,
@@ -53,9 +53,18 @@ pub struct Query {
 impl Query {
     /// Selects the dead letters that match a filter.
     #[must_use]
-    pub fn new(filter: Filter) -> Self {
-        let Filter { class, event_type, message_id, position, older_than, newer_than, error, key, limit } =
-            filter;
+    pub fn new(filter: DeadLetterFilter) -> Self {
+        let DeadLetterFilter {
+            class,
+            event_type,
+            message_id,
+            position,
+            older_than,
+            newer_than,
+            error,
+            key,
+            limit,
+        } = filter;
         Self {
             consumer: None,
             source: None,
@@ -102,7 +111,7 @@ impl Query {
 
 impl Default for Query {
     fn default() -> Self {
-        Self::new(Filter::new())
+        Self::new(DeadLetterFilter::new())
     }
 }
 

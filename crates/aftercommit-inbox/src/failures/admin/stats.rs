@@ -31,7 +31,7 @@ pub struct Cause {
     pub consumer: String,
     /// The class.
     pub failure_class: Option<String>,
-    /// The cause. As a [filter](crate::letters::Filter::error), it matches all of these messages.
+    /// The cause. As a [filter](crate::letters::DeadLetterFilter::error), it matches all of these messages.
     pub cause: Option<String>,
     /// The number of messages.
     pub count: u64,

@@ -6,7 +6,7 @@ use aftercommit_core::{ConsumerName, Fault, MessageId, StoreError};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::{Backlog, Cursor, Detail, Entry, Query, Span, Stats};
+use super::{Backlog, Cursor, Detail, FailureEntry, Query, Span, Stats};
 use crate::failures::{Record, Scope, State};
 use crate::letters::{Letter, Objection};
 
@@ -39,13 +39,17 @@ pub trait FailureAdmin: Send + Sync {
     ) -> Result<Vec<Cursor>, StoreError>;
 
     /// Reads those of the rows that exist, in the given order.
-    async fn entries(&self, rows: &[i64]) -> Result<Vec<Entry>, StoreError>;
+    async fn entries(&self, rows: &[i64]) -> Result<Vec<FailureEntry>, StoreError>;
 
     /// Reads those of the rows that exist with their messages, in the order of their ids.
     async fn details(&self, rows: &[i64]) -> Result<Vec<Detail>, StoreError>;
 
     /// Reads at least the `limit` newest matches, in any order, regardless of [`Query::state`]. The default searches each state.
-    async fn entries_in_any_state(&self, query: &Query, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    async fn entries_in_any_state(
+        &self,
+        query: &Query,
+        limit: usize,
+    ) -> Result<Vec<FailureEntry>, StoreError> {
         let mut rows = Vec::new();
         for state in State::ALL {
             let query = Query { state: *state, newest_first: true, ..query.clone() };
@@ -64,7 +68,7 @@ pub trait FailureAdmin: Send + Sync {
     async fn matches(&self, query: &Query) -> Result<Matches, StoreError>;
 
     /// Returns the first matches within a span, in the order of their ids.
-    async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<Entry>, StoreError>;
+    async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<FailureEntry>, StoreError>;
 
     /// Groups the matches by cause, and leaves [`Stats::backlogs`] empty.
     async fn causes(&self, query: &Query, limit: usize) -> Result<Stats, StoreError>;

@@ -7,7 +7,7 @@ use aftercommit_conformance::store::StoreStage as _;
 use aftercommit_core::{
     Destination, Failure, Fault, Message, MessageId, Outgoing, RetryPolicy, Subscription, chain,
 };
-use aftercommit_inbox::admin::{Filter, State};
+use aftercommit_inbox::admin::{InboxFilter, State};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey};
 use aftercommit_inbox::{
     BatchHandler, Consumer, Handled, Handler, InboxAdmin as _, InboxStore as _, LeaseStore as _, Session as _,
@@ -100,7 +100,7 @@ async fn committed_claim_is_no_record_after_a_crash(stage: &Stage) {
     assert_eq!(session.record_start(&billing(), &id).await.unwrap(), 1);
     let acquired = store.acquire_lease(&mut session, &LeaseKey::new(billing(), id), HOUR).await.unwrap();
     assert!(matches!(acquired, Acquisition::Granted { .. }), "{acquired:?}");
-    assert_eq!(store.list(&Filter::default(), 10).await.unwrap()[0].state, State::Unfinished);
+    assert_eq!(store.list(&InboxFilter::default(), 10).await.unwrap()[0].state, State::Unfinished);
 
     stage.execute("DELETE FROM {s}.inbox_messages").await.unwrap();
     commit(&mut claimed(&store_of(stage, true), "1").await, "1").await.unwrap();

@@ -2,7 +2,7 @@
 
 use aftercommit_conformance::store::StoreStage as _;
 use aftercommit_core::{Destination, Message, MessageId};
-use aftercommit_inbox::admin::Filter;
+use aftercommit_inbox::admin::InboxFilter;
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
 use aftercommit_outbox::{Event, OutboxStore as _};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
@@ -65,7 +65,7 @@ async fn pool_settings_do_not_change_results(stage: &Stage) {
             "{setup}: {failed_at}"
         );
 
-        let mut filter = Filter::default();
+        let mut filter = InboxFilter::default();
         filter.id = Some(c.to_string());
         assert_eq!(store.list(&filter, 9).await.unwrap()[0].last_error.as_deref(), Some("🦀"), "{setup}");
         let published = publish(&outbox, 9).await.pop().unwrap();

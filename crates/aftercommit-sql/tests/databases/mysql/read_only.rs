@@ -2,7 +2,7 @@
 
 use aftercommit_conformance::store::StoreStage as _;
 use aftercommit_core::{Fault, MessageId};
-use aftercommit_inbox::admin::Filter;
+use aftercommit_inbox::admin::InboxFilter;
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
 use xtask::services::mysql::Flavor;
 
@@ -33,7 +33,10 @@ async fn server_that_turns_read_only_is_unavailable_for_every_write() {
                 );
             }
             expect_nothing_committed(&stage).await;
-            assert!(store.list(&Filter::default(), 1).await.unwrap().is_empty(), "operators can still read");
+            assert!(
+                store.list(&InboxFilter::default(), 1).await.unwrap().is_empty(),
+                "operators can still read"
+            );
             node.sql("SET GLOBAL read_only = OFF").unwrap();
         }
         if matches!(flavor, Flavor::MySql) {

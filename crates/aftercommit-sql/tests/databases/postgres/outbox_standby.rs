@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use aftercommit_core::{Broker as _, Fault, StoreError, Subscription};
 use aftercommit_memory::MemoryBroker;
-use aftercommit_outbox::admin::{Batch, Filter};
+use aftercommit_outbox::admin::{Batch, OutboxFilter};
 use aftercommit_outbox::{
     ClaimRequest, Orders, OutboxAdmin as _, OutboxStore as _, Relay, Token, Unsent, Verdict,
 };
@@ -69,7 +69,8 @@ async fn cancelled_wait_confirms_no_change() {
     for _ in 0..2 {
         expect_unconfirmed(while_repeating(conn, CANCEL, claim_one(&outbox, &token)).await);
     }
-    let discarded = while_repeating(conn, CANCEL, outbox.discard(&Batch::new(Filter::default(), 10))).await;
+    let discarded =
+        while_repeating(conn, CANCEL, outbox.discard(&Batch::new(OutboxFilter::default(), 10))).await;
     expect_unconfirmed(discarded.map(|entries| entries.len()));
     let left =
         format!("SELECT string_agg(status, ' ' ORDER BY position) FROM {}.outbox_events", stage.schema());
