@@ -115,6 +115,7 @@ mod tests {
         assert!(text.contains("postgres") && !text.contains("secret"), "{text}");
     }
 
+    #[cfg(feature = "kafka")]
     #[test]
     fn kafka_run_adds_its_own_settings() {
         for (url, sent) in [
@@ -122,6 +123,7 @@ mod tests {
             ("kafka://a/?drain=5", "kafka://a/?drain=5&session_timeout=6000&"),
             ("kafka://a?session_timeout=9", "kafka://a?session_timeout=9&"),
             ("kafka://a?session.timeout.ms=9", "kafka://a?session.timeout.ms=9&"),
+            ("kafka://a?topic.session.timeout.ms=9", "kafka://a?topic.session.timeout.ms=9&"),
         ] {
             let added = "partitions=3&group_instance_id=aftercommit-lab";
             assert_eq!(kafka_run_url(url, 3) + STATIC_MEMBER, format!("{sent}{added}"));
@@ -133,7 +135,15 @@ mod tests {
     #[cfg(feature = "kafka")]
     #[test]
     fn reserved_kafka_keys_are_rejected_by_name() {
-        for name in ["group", "group.id", "group_instance_id", "group.instance.id", "partitions", "start"] {
+        for name in [
+            "group",
+            "group.id",
+            "topic.group.id",
+            "group_instance_id",
+            "group.instance.id",
+            "partitions",
+            "start",
+        ] {
             let text = broker_of(&format!("kafka://u:secret@h?drain=5&{name}=1")).unwrap_err().to_string();
             assert!(text.contains(name) && !text.contains("secret"), "{text}");
         }

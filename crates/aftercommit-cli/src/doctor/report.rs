@@ -87,3 +87,18 @@ impl Report {
         code
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finding_of_two_areas_is_listed_once() {
+        let outdated = |place| Finding::risk(place, "it is outdated", "upgrade it");
+        let mut report = Report::default();
+        report.add(Area::Broker, [outdated("SQLite")]);
+        report.add(Area::Database, [outdated("SQLite"), outdated("the schema")]);
+        let places = Vec::from_iter(report.findings.iter().map(|(_, finding)| finding.place.as_str()));
+        assert_eq!(places, ["SQLite", "the schema"]);
+    }
+}

@@ -54,12 +54,13 @@ impl Lease {
         Self { feed, dead_letter, receipt, commands, slot, place, expires, may_be_stale: false }
     }
 
-    /// Runs until the message is settled, released or visible again, or its feed is removed.
+    /// Runs until the message is settled, released or visible again, or its feed is removed. `polled_at` is when
+    /// the poll that returned it was sent.
     ///
     /// The rare requests are boxed. Inline, they would make the task of every message many kilobytes large.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, polled_at: Instant) {
         let invisible_time = self.feed.shared.client.config.invisible_time;
-        let mut renewal = Instant::now() + invisible_time / 3;
+        let mut renewal = first_renewal(polled_at, Instant::now(), invisible_time);
         loop {
             let command = tokio::select! {
                 biased;
@@ -185,5 +186,24 @@ impl Drop for Lease {
     /// Runs before the handle sees its channel closed, so the later messages are lost no later than this one.
     fn drop(&mut self) {
         self.lose();
+    }
+}
+
+fn first_renewal(_polled_at: Instant, now: Instant, invisible_time: Duration) -> Instant {
+    now + invisible_time / 3
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_renewal_precedes_the_earliest_expiry_after_a_slow_poll() {
+        let polled_at = Instant::now();
+        for (response, expected) in [(0, 10), (5, 15), (15, 20), (25, 20)] {
+            let now = polled_at + Duration::from_secs(response);
+            let renewal = first_renewal(polled_at, now, Duration::from_secs(30));
+            assert_eq!(renewal - polled_at, Duration::from_secs(expected), "response after {response} s");
+        }
     }
 }

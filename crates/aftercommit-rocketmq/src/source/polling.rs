@@ -59,7 +59,7 @@ impl Feed {
                         buffer.set_drained(&self.place, true);
                     }
                     let places = if session.is_orderly { batches.places(&queues_of(&received), sent_at) } else { Vec::new() };
-                    self.admit_all(&mut positions, received, places);
+                    self.admit_all(&mut positions, received, places, sent_at);
                     buffer.admitted();
                 }
                 error = &mut ended => return Err(error),
@@ -73,17 +73,29 @@ impl Feed {
         }
     }
 
-    fn admit_all(self: &Arc<Self>, positions: &mut Positions, poll: Vec<proto::Message>, places: Vec<Place>) {
+    fn admit_all(
+        self: &Arc<Self>,
+        positions: &mut Positions,
+        poll: Vec<proto::Message>,
+        places: Vec<Place>,
+        sent_at: Instant,
+    ) {
         let id = self.shared.client.config.id;
         let poll = Vec::from_iter(poll.into_iter().map(|wire| incoming(&self.name, id, positions, wire)));
         let members = positions.members(&Vec::from_iter(poll.iter().map(|received| &received.sighting)));
         let mut places = places.into_iter();
         for (received, member) in poll.into_iter().zip(members) {
-            self.admit(received, member, places.next());
+            self.admit(received, member, places.next(), sent_at);
         }
     }
 
-    fn admit(self: &Arc<Self>, received: Incoming, member: Option<BatchMember>, place: Option<Place>) {
+    fn admit(
+        self: &Arc<Self>,
+        received: Incoming,
+        member: Option<BatchMember>,
+        place: Option<Place>,
+        sent_at: Instant,
+    ) {
         let shared = &self.shared;
         if received.is_corrupt {
             let position = received.message.origin.position;
@@ -112,7 +124,9 @@ impl Feed {
             Leased { message, redelivered, member, lease: LeaseHandle(commands.clone(), place.clone()) };
         let lease = |slot| Lease::new(Arc::clone(self), dead_letter, receipt, inbox, slot, place);
         let Some(copy) = copy else {
-            return drop(shared.leases.spawn(lease(shared.buffer.admit(commands, Some(leased))).run()));
+            return drop(
+                shared.leases.spawn(lease(shared.buffer.admit(commands, Some(leased))).run(sent_at)),
+            );
         };
         let lease = lease(shared.buffer.admit(commands, None));
         shared.spawn(&shared.leases, async move {
@@ -121,7 +135,7 @@ impl Feed {
             }
             // The message is abandoned, and copied at its next delivery.
             drop(leased);
-            lease.run().await;
+            lease.run(sent_at).await;
         });
     }
 
