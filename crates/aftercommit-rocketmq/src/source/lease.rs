@@ -36,6 +36,8 @@ pub(super) struct Lease {
     slot: Slot,
     /// In an orderly group, until the message is acknowledged or lost.
     place: Option<Place>,
+    /// Until the first renewal, it is timed from the poll's response. The poll's start would be too early, because a poll can
+    /// wait for longer than the invisible time.
     expires: Instant,
     /// A renewal got no response, so the broker may have replaced the handle.
     may_be_stale: bool,
@@ -189,8 +191,10 @@ impl Drop for Lease {
     }
 }
 
-fn first_renewal(_polled_at: Instant, now: Instant, invisible_time: Duration) -> Instant {
-    now + invisible_time / 3
+/// The invisible time began at an unknown moment between the poll and its response. The renewal is due while a third of it
+/// remains even if it began with the poll, because a slow response would otherwise let the broker redeliver the message.
+fn first_renewal(polled_at: Instant, now: Instant, invisible_time: Duration) -> Instant {
+    (now + invisible_time / 3).min(polled_at + invisible_time * 2 / 3)
 }
 
 #[cfg(test)]
