@@ -2,7 +2,7 @@
 
 pub(crate) mod oauth;
 mod options;
-mod properties;
+pub(crate) mod properties;
 mod security;
 mod url;
 

@@ -30,4 +30,5 @@ pub use config::{Assignor, Compression, Config, Sasl, Start};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::client::base as client_config;
+    pub use crate::config::properties::setting;
 }

@@ -2,6 +2,8 @@
 
 use aftercommit::PRODUCTS;
 use aftercommit::core::settings::query_pairs;
+#[cfg(feature = "kafka")]
+use aftercommit::kafka::internal::setting;
 use aftercommit_diagnostics::{DatabaseKind, check_broker_url, check_database_url, database_kind};
 
 use crate::LabError;
@@ -31,7 +33,7 @@ pub fn lasting_broker_of(url: &str) -> Result<&'static str, LabError> {
 /// The URL keys that a run sets itself, because it has its own topic and group or subscription.
 fn reserved_keys(product: &str) -> &'static [&'static str] {
     match product {
-        "kafka" => &["group", "group.id", "group_instance_id", "group.instance.id", "partitions", "start"],
+        "kafka" => &["group", "group_instance_id", "partitions", "start"],
         "pulsar" => &["subscription", "partitions"],
         "rocketmq" => &["group", "fifo", "queues", "tags"],
         _ => &[],
@@ -39,21 +41,28 @@ fn reserved_keys(product: &str) -> &'static [&'static str] {
 }
 
 fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), LabError> {
-    match keys.iter().find(|name| has_key(url, name)) {
+    match keys.iter().find_map(|name| find_key(url, name)) {
         Some(name) => Err(LabError::Usage(format!("each run sets {name} itself; remove it from the URL"))),
         None => Ok(()),
     }
 }
 
-fn has_key(url: &str, name: &str) -> bool {
+/// The query key that sets `name`, as the URL spells it.
+fn find_key(url: &str, name: &str) -> Option<String> {
     let query = url.split_once('?').map_or("", |(_, query)| query);
-    query_pairs(query).any(|(key, _)| key == name)
+    query_pairs(query).map(|(key, _)| String::from(key)).find(|key| setting(key) == name)
+}
+
+/// Only Kafka has several keys for one setting.
+#[cfg(not(feature = "kafka"))]
+const fn setting(key: &str) -> &str {
+    key
 }
 
 /// The default session timeout is the shortest that brokers accept, because a group cannot be deleted before it passes.
 pub(crate) fn kafka_run_url(url: &str, partitions: u32) -> String {
     let first = if url.contains('?') { '&' } else { '?' };
-    let is_set = has_key(url, "session_timeout") || has_key(url, "session.timeout.ms");
+    let is_set = find_key(url, "session_timeout").is_some();
     let session = if is_set { "" } else { "session_timeout=6000&" };
     format!("{url}{first}{session}partitions={partitions}")
 }
@@ -71,7 +80,7 @@ pub(crate) fn pulsar_run_url(url: &str, partitions: u32) -> String {
 /// invisible time is the shortest that RocketMQ accepts, because the run waits for it after each crash.
 pub(crate) fn rocketmq_run_url(url: &str, queues: u32) -> String {
     let first = if url.contains('?') { '&' } else { '?' };
-    let invisible = if has_key(url, "invisible_time") { "" } else { "invisible_time=10000&" };
+    let invisible = if find_key(url, "invisible_time").is_some() { "" } else { "invisible_time=10000&" };
     format!("{url}{first}{invisible}fifo=true&queues={queues}")
 }
 

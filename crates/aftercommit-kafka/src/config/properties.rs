@@ -153,7 +153,8 @@ impl Config {
 }
 
 /// One name for all query keys that set the same value.
-pub(super) fn setting(name: &str) -> &str {
+#[must_use]
+pub fn setting(name: &str) -> &str {
     let name = canonical(name);
     let mut keys = SETTINGS.iter().map(|&(property, key, _)| (property, key)).chain(OVERRIDES);
     keys.find(|(property, _)| *property == name).map_or(name, |(_, key)| key)
