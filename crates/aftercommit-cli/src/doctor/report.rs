@@ -32,8 +32,13 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Skips a finding that is already listed. A queue file and an SQLite database both report the library that they share.
     pub(super) fn add(&mut self, area: Area, findings: impl IntoIterator<Item = Finding>) {
-        self.findings.extend(findings.into_iter().map(|finding| (area, finding)));
+        for finding in findings {
+            if self.findings.iter().all(|(_, listed)| *listed != finding) {
+                self.findings.push((area, finding));
+            }
+        }
     }
 
     /// A server that fails becomes a finding, so that the other checks still run.
@@ -78,7 +83,8 @@ impl Report {
             return code;
         }
         for (_, finding) in &self.findings {
-            let [place, what, fix] = [&finding.place, &finding.what, &finding.mend].map(inert);
+            let [place, what, fix] =
+                [finding.place.as_str(), finding.what.as_str(), finding.fix()].map(inert);
             output::out(format!("{}: {place}\n  {what}\n  fix: {fix}\n", Level::of(finding).as_str()));
         }
         output::out(format!(
