@@ -6,6 +6,7 @@ use aftercommit_core::BrokerError;
 use ureq::http::Method;
 
 use crate::config::Config;
+pub use crate::topology::api_reason;
 use crate::topology::with_api;
 
 /// The REST API that a [`Config`] selects.

@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::topic::{NOT_A_TOPIC, Topic};
 
 pub(crate) use acknowledged::{Acknowledged, acknowledged};
+pub use admin::api_reason;
 pub(crate) use admin::with_api;
 pub(crate) use check::{check, replay_window, undrained};
 pub(crate) use declare::declare;

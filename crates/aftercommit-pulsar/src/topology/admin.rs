@@ -238,7 +238,8 @@ impl Api {
 }
 
 /// The `reason` field of an error response, if there is one.
-fn api_reason(text: &str) -> Option<String> {
+#[must_use]
+pub fn api_reason(text: &str) -> Option<String> {
     let json: Value = serde_json::from_str(text).ok()?;
     json["reason"].as_str().map(without_stack_trace).filter(|reason| !reason.is_empty())
 }

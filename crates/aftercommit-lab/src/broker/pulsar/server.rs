@@ -1,6 +1,5 @@
 use aftercommit::pulsar::Config;
-use aftercommit::pulsar::internal::Rest;
-use serde_json::Value;
+use aftercommit::pulsar::internal::{Rest, api_reason};
 use ureq::http::Method;
 
 use super::TIMEOUT;
@@ -79,10 +78,8 @@ impl Server {
         if (200..300).contains(&status) {
             return Ok(text);
         }
-        // The body may be JSON or an HTML page.
-        let json: Value = serde_json::from_str(&text).unwrap_or_default();
-        let reason = json["reason"].as_str().and_then(|reason| reason.lines().next());
-        Err(Error::Status { status, reason: reason.map(|reason| format!(": {reason}")).unwrap_or_default() })
+        let reason = api_reason(&text).map(|reason| format!(": {reason}")).unwrap_or_default();
+        Err(Error::Status { status, reason })
     }
 }
 
