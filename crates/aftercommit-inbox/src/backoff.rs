@@ -1,4 +1,4 @@
-//! The backoff during an outage.
+//! The backoffs during an outage and after a lock conflict.
 
 use std::time::Duration;
 
@@ -6,4 +6,8 @@ use aftercommit_core::backoff;
 
 pub(crate) fn outage_backoff(step: u32) -> Duration {
     backoff::delay(step, Duration::from_millis(100), Duration::from_secs(5))
+}
+
+pub(crate) fn conflict_backoff(step: u32) -> Duration {
+    backoff::delay(step, Duration::from_millis(2), Duration::from_millis(500))
 }

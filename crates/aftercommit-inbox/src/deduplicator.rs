@@ -8,7 +8,7 @@ mod pruning;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, Failure, Fault, MessageId, StoreError, backoff};
+use aftercommit_core::{ConsumerName, Failure, Fault, MessageId, StoreError};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::DropGuard;
@@ -16,14 +16,13 @@ use tokio_util::sync::DropGuard;
 pub use self::builder::DeduplicatorBuilder;
 pub use self::error::OnceError;
 use self::in_flight::InFlight;
+use crate::backoff::conflict_backoff;
 use crate::handler::call::lost_connection;
 use crate::lane::sessions::Sessions;
 use crate::lane::transaction::claim;
 use crate::metrics::Metrics;
 use crate::metrics::outcome::Outcome;
 use crate::store::{InboxStore, PartlyApplied, Session, is_caused_by};
-
-const CONFLICT_BACKOFF: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(500));
 
 /// Runs a closure once per id, in the transaction that records the id in the inbox. Cheap to clone.
 ///
@@ -170,7 +169,7 @@ impl<S: InboxStore> Shared<S> {
                     idle = Some(session);
                 }
                 conflicts += 1;
-                sleep(backoff::delay(conflicts, CONFLICT_BACKOFF.0, CONFLICT_BACKOFF.1)).await;
+                sleep(conflict_backoff(conflicts)).await;
                 continue;
             }
             session.discard();

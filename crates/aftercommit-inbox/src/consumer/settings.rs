@@ -12,6 +12,8 @@ use crate::rate_limit::RateLimit;
 use crate::retention::Retention;
 use crate::scheduler::breaker;
 
+pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
+
 /// Settings of a consumer. The defaults suit a service that writes a few rows per message.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -51,7 +53,7 @@ impl Default for Settings {
             lanes: None,
             max_batch: 1,
             max_wait: Duration::ZERO,
-            deadline: Some(Duration::from_secs(60)),
+            deadline: Some(DEFAULT_DEADLINE),
             shutdown: Duration::from_secs(30),
             check_every: Duration::from_secs(60),
             lag_every: Some(Duration::from_secs(30)),

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::in_flight::InFlight;
 use super::pruning::{self, BROKER};
 use super::{Deduplicator, Shared};
-use crate::consumer::settings::Settings;
+use crate::consumer::settings::{DEFAULT_DEADLINE, Settings};
 use crate::error::ConsumerError;
 use crate::lane::sessions::Sessions;
 use crate::metrics::Metrics;
@@ -38,7 +38,7 @@ impl<S: InboxStore> Deduplicator<S> {
             store: Arc::new(store),
             consumer: consumer.into(),
             lanes: None,
-            deadline: Duration::from_secs(60),
+            deadline: DEFAULT_DEADLINE,
             retention: None,
         }
     }

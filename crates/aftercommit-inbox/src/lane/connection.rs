@@ -1,9 +1,8 @@
 //! A lane's database connection: borrowing it, reconnecting, and the claim that is sent ahead.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use aftercommit_core::{ConsumerName, MessageId, backoff, chain, inert};
+use aftercommit_core::{ConsumerName, MessageId, chain, inert};
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -12,7 +11,7 @@ use super::context::Context;
 use super::job::Job;
 use super::sessions::Sessions;
 use super::transaction::{Transaction, TransactionEnd};
-use crate::backoff::outage_backoff;
+use crate::backoff::{conflict_backoff, outage_backoff};
 use crate::handler::call::AnyHandler;
 use crate::health::Busy;
 use crate::health::gate::Paused;
@@ -216,8 +215,7 @@ impl<S: InboxStore> Connection<S> {
         if error.fault() == Fault::Conflict {
             self.busy.touch();
             self.release().await;
-            let delay = backoff::delay(nth, Duration::from_millis(2), Duration::from_millis(500));
-            return stop.run_until_cancelled(sleep(delay)).await.is_some();
+            return stop.run_until_cancelled(sleep(conflict_backoff(nth))).await.is_some();
         }
         let (consumer, fault, reason) = (&self.context.consumer, error.fault().as_str(), chain(error));
         // One dead connection may just have expired, so it is not yet an outage.
