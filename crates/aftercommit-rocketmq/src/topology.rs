@@ -197,7 +197,7 @@ fn quoted(name: &str) -> String {
 /// Combines findings into the error of `declare` or of opening a source.
 pub(crate) fn topology_error(first: &Finding, others: &[Finding]) -> BrokerError {
     let others: String = others.iter().map(|finding| format!("; {finding}")).collect();
-    let reason = format!("{} ({}){others}", first.what, first.mend);
+    let reason = format!("{} ({}){others}", first.what, first.fix());
     BrokerError::Topology { place: first.place.clone(), reason, source: None }
 }
 

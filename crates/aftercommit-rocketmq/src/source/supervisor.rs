@@ -159,9 +159,8 @@ impl Supervisor {
 
     /// The first poll would otherwise create the group there with the broker's default settings and position.
     async fn prepare_added_brokers(&self, route: &Route) -> Result<(), ClientError> {
-        let is_added =
-            |broker: &BrokerRoute| broker.readable_queues > 0 && !self.feeds.contains_key(&broker.name);
-        if !self.shared.reads_dead_letters && route.brokers.iter().any(is_added) {
+        let is_added = |broker: &BrokerRoute| !self.feeds.contains_key(&broker.name);
+        if !self.shared.reads_dead_letters && readable_brokers(route).any(is_added) {
             topology::prepare(&self.shared.client, &self.shared.names, self.shared.recorder.as_deref())
                 .await?;
         }
@@ -170,7 +169,7 @@ impl Supervisor {
 
     fn follow(&mut self, route: &Route) {
         let (shared, Subscribed { name, topic, group, .. }) = (&self.shared, &self.subscribed);
-        let readable: Vec<_> = route.brokers.iter().filter(|broker| broker.readable_queues > 0).collect();
+        let readable: Vec<_> = readable_brokers(route).collect();
         self.queues.store(readable.iter().map(|broker| broker.readable_queues).sum(), Ordering::Relaxed);
         for broker in &readable {
             self.feeds.entry(broker.name.clone()).or_insert_with(|| {
@@ -267,4 +266,8 @@ impl Supervisor {
         (!self.feeds.is_empty() || self.shared.names.is_optional(&self.subscribed))
             && self.feeds.values().all(|entry| matches!(entry.state, State::Running))
     }
+}
+
+fn readable_brokers(route: &Route) -> impl Iterator<Item = &BrokerRoute> {
+    route.brokers.iter().filter(|broker| broker.readable_queues > 0)
 }
