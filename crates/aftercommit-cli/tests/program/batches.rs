@@ -57,6 +57,10 @@ fn results(job: &Job) -> [Vec<String>; 2] {
         .map(|sql| job.rows(sql))
 }
 
+fn query_count(job: &Job) -> usize {
+    job.rows("SELECT count(DISTINCT sent)::text FROM log")[0].parse().unwrap()
+}
+
 fn summary(log: &str) -> &str {
     log.lines().find(|line| line.contains("stopped: ")).unwrap()
 }
@@ -65,7 +69,7 @@ fn summary(log: &str) -> &str {
 fn batch_shares_round_trips_and_keeps_values_out_of_the_sql() {
     let database = Database::new();
     let (job, _) = consume(database.url(), CONFIG, &Vec::from_iter((0..300).map(message)));
-    let queries: usize = job.rows("SELECT count(DISTINCT sent)::text FROM log")[0].parse().unwrap();
+    let queries = query_count(&job);
     assert_eq!(results(&job)[0].len(), 150);
     assert!(queries <= 50, "150 rows took {queries} queries");
     assert_eq!(results(&job)[0][0], format!("1|{NOTE}|\\x00ff27|t"));
@@ -106,7 +110,7 @@ fn batch_shares_round_trips_behind_a_transaction_pooler() {
     assert_eq!(results(&pooled), results(&direct));
     assert_eq!(summary(&log), summary(&direct_log));
     assert!(summary(&log).contains("dead-lettered 1,"), "{log}");
-    let queries: usize = pooled.rows("SELECT count(DISTINCT sent)::text FROM log")[0].parse().unwrap();
+    let queries = query_count(&pooled);
     assert!(queries <= 75, "149 rows took {queries} queries");
 }
 

@@ -17,21 +17,22 @@ sql = [
 ]
 params = { account.integer = "/account", n.integer = "/n" }"#;
 
+/// Publishes pairs of account and number without the consumer's `key`, so that the messages have none.
+fn publish_keyless(job: &Job, entries: impl Iterator<Item = (u32, u32)>) {
+    job.publish([], &[]);
+    let lines = entries.map(|(account, n)| format!(r#"{{"account":{account},"n":{n}}}"#));
+    fs::write(job.home.path("in.jsonl"), Vec::from_iter(lines).join("\n")).unwrap();
+    job.home
+        .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", "s", "--random-ids"])
+        .expect(0);
+}
+
 /// Publishes 20 entries each for the missing account 0 and the account 1, alternately, and waits for a retry.
 fn with_a_failing_account(database: Option<String>, keys: &str) -> (Job, Service) {
     let retry = vec!["200ms"; 900];
     let job =
         Job::new(database, LOG, &format!("id = ['/account', '/n']\nretry = {retry:?}\n{keys}\n{APPEND}"));
-    // Without the consumer's `key`, so that the messages have none.
-    job.publish([], &[]);
-    fs::write(
-        job.home.path("in.jsonl"),
-        Vec::from_iter((0..40).map(|n| format!(r#"{{"account":{},"n":{}}}"#, n % 2, n / 2))).join("\n"),
-    )
-    .unwrap();
-    job.home
-        .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", "s", "--random-ids"])
-        .expect(0);
+    publish_keyless(&job, (0..40).map(|n| (n % 2, n / 2)));
     let mut consumer = job.start(&[]);
     consumer.until("a second attempt", |it| {
         it.log().matches("no row was affected, but require_row is set").count() > 1
@@ -103,12 +104,7 @@ fn single_active_consumer_keeps_the_order_across_three_instances() {
 /// Dead-letters two entries each for the missing accounts 2 and 3.
 fn with_dead_letters(keys: &str) -> Job {
     let job = Job::new(None, LOG, &format!("id = '/n'\nretry = []\n{keys}\n{APPEND}"));
-    job.publish([], &[]);
-    let lines = (0..4).map(|n| format!(r#"{{"account":{},"n":{n}}}"#, 2 + n % 2));
-    fs::write(job.home.path("in.jsonl"), Vec::from_iter(lines).join("\n")).unwrap();
-    job.home
-        .run(&["publish", "in.jsonl", "--broker", "sqlqueue:queue.db", "--to", "s", "--random-ids"])
-        .expect(0);
+    publish_keyless(&job, (0..4).map(|n| (2 + n % 2, n)));
     let mut consumer = job.start(&[]);
     consumer.until_logged("dead-lettered 4");
     consumer.stop();
