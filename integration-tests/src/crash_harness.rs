@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aftercommit_conformance::faults::{FaultyHandler, FaultyStore, Script, Seam};
-use aftercommit_conformance::inbox::{Effect, Ledger};
+use aftercommit_conformance::inbox::{Effect, InboxSandbox};
 use aftercommit_conformance::poll::Pacer;
 use aftercommit_core::{BoxError, Failure, Message, Subscription};
 use aftercommit_inbox::{Consumer, Handled, Handler, InboxStore};
@@ -48,12 +48,12 @@ pub trait Queues: Send + Sync {
 }
 
 /// The broker and the database, which survive a crash.
-#[expect(missing_debug_implementations, reason = "a ledger has none")]
+#[expect(missing_debug_implementations, reason = "a sandbox has none")]
 pub struct Harness<S: InboxStore, Q> {
     /// The broker, with [`SENT`] published.
     pub queues: Q,
     /// The database.
-    pub ledger: Arc<dyn Ledger<S>>,
+    pub database: Arc<dyn InboxSandbox<S>>,
     /// The subscription of [`CONSUMER`].
     pub subscription: Subscription,
     /// Whether the effects must be in the order of publishing.
@@ -71,9 +71,10 @@ impl<S: InboxStore, Q: Queues> Harness<S, Q> {
         batch: usize,
         fails_until_stored: bool,
     ) -> Result<Consumer<FaultyStore<S>>, BoxError> {
-        let store = FaultyStore::new(self.ledger.store().await?, script.clone());
+        let store = FaultyStore::new(self.database.store().await?, script.clone());
         let until_stored = fails_until_stored.then(|| script.clone());
-        let handler = TestHandler { ledger: Arc::clone(&self.ledger), seen: Mutex::default(), until_stored };
+        let handler =
+            TestHandler { database: Arc::clone(&self.database), seen: Mutex::default(), until_stored };
         let consumer = Consumer::new(store, FaultyHandler::new(handler, script.clone()));
         Ok(consumer.max_batch(batch).shutdown_timeout(Duration::from_secs(5)))
     }
@@ -83,9 +84,9 @@ impl<S: InboxStore, Q: Queues> Harness<S, Q> {
         if self.queues.depth(&self.subscription).await? > 0 {
             return Ok(false);
         }
-        // A crash cancels the caller. sqlx cannot reuse a MySQL connection after a cancelled PREPARE, and the ledger has only one.
-        let ledger = Arc::clone(&self.ledger);
-        Ok(tokio::spawn(async move { ledger.waiting().await }).await?? == 0)
+        // A crash cancels the caller. sqlx cannot reuse a MySQL connection after a cancelled PREPARE, and the sandbox has only one.
+        let database = Arc::clone(&self.database);
+        Ok(tokio::spawn(async move { database.waiting().await }).await?? == 0)
     }
 
     /// Waits until nothing is left, or the consumer exits, or it is inactive for `idle`. Inactivity before the fault only means
@@ -98,7 +99,7 @@ impl<S: InboxStore, Q: Queues> Harness<S, Q> {
     ) -> Result<RunEnd, BoxError> {
         let (mut points, mut since) = (0, Instant::now());
         let mut pacer = Pacer::start();
-        while since.elapsed() < idle || !script.has_struck() {
+        while since.elapsed() < idle || !script.has_fired() {
             let (has_exited, now) = (has_exited(), script.trace().len());
             // A message that moved between queues during the count may have been missed in both.
             if self.is_drained().await? && script.trace().len() == now {
@@ -117,7 +118,7 @@ impl<S: InboxStore, Q: Queues> Harness<S, Q> {
 
     /// Checks for one effect per id, no loss and empty queues.
     pub async fn check(&self) -> Result<(), BoxError> {
-        let effects = self.ledger.effects().await?.into_iter().map(|effect| String::from_utf8(effect.id));
+        let effects = self.database.effects().await?.into_iter().map(|effect| String::from_utf8(effect.id));
         let (mut effects, mut expected) = (effects.collect::<Result<Vec<_>, _>>()?, APPLIED);
         if !self.is_ordered {
             effects.sort_unstable();
@@ -127,7 +128,7 @@ impl<S: InboxStore, Q: Queues> Harness<S, Q> {
         let mut dead_letters = if is_at_broker {
             self.queues.dead_letters(&self.subscription).await?
         } else {
-            self.ledger.dead_letters().await?.iter().map(id).collect()
+            self.database.dead_letters().await?.iter().map(id).collect()
         };
         dead_letters.sort_unstable();
         // A duplicate dead letter is allowed at the broker; a missing one is a lost message.
@@ -143,7 +144,7 @@ impl<S: InboxStore, Q: Queues> Harness<S, Q> {
 }
 
 struct TestHandler<S: InboxStore> {
-    ledger: Arc<dyn Ledger<S>>,
+    database: Arc<dyn InboxSandbox<S>>,
     seen: Mutex<HashSet<String>>,
     until_stored: Option<Script>,
 }
@@ -160,7 +161,7 @@ impl<S: InboxStore> Handler<FaultyStore<S>> for TestHandler<S> {
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let id = id(message);
         let effect = Effect { consumer: CONSUMER.into(), id: id.clone().into(), note: String::new() };
-        self.ledger.record(db, &effect).await?;
+        self.database.record(db, &effect).await?;
         let is_first = self.seen.lock().unwrap().insert(id.clone());
         let is_not_stored =
             |script: &Script| script.trace_of(FLAKY).iter().all(|point| point.seam != Seam::StoreFailure);

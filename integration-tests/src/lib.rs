@@ -4,13 +4,13 @@
 //! leave its work partly done.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
-pub mod books;
 pub mod cpu;
 pub mod crash_harness;
 pub mod crash_process;
 pub mod database;
 pub mod events;
 pub mod foreign;
+pub mod inbox_fixtures;
 pub mod metrics;
 pub mod node;
 pub mod products;

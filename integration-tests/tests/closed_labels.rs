@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::Books as _;
+use aftercommit_conformance::inbox::InboxFixture as _;
 use aftercommit_core::{Broker as _, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, handler_fn, metric};
-use aftercommit_integration_tests::books::SqliteBooks;
+use aftercommit_integration_tests::inbox_fixtures::SqliteInboxFixture;
 use aftercommit_integration_tests::metrics::Metrics;
 use aftercommit_integration_tests::until::{TIMEOUT, until_true};
 use aftercommit_memory::{MemoryBroker, Settings, Time};
@@ -20,7 +20,7 @@ const ENDS: [&str; 3] = ["applied", "rejected", "parked"];
 #[tokio::test]
 async fn distinct_messages_add_no_metric_series() {
     Metrics::install();
-    let ledger = SqliteBooks.open("closed_labels").await.unwrap();
+    let database = SqliteInboxFixture.open("closed_labels").await.unwrap();
     let broker = MemoryBroker::with_settings(Settings { time: Time::Real, ..Settings::default() });
     let retry = RetryPolicy::new([Duration::from_millis(1)]).unwrap();
     let subscription =
@@ -39,7 +39,7 @@ async fn distinct_messages_add_no_metric_series() {
             }
         })
     });
-    let consumer = Consumer::new(ledger.store().await.unwrap(), handler);
+    let consumer = Consumer::new(database.store().await.unwrap(), handler);
     let running = consumer.start(Arc::new(broker.connect()), subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     let mut known = None;
@@ -62,5 +62,5 @@ async fn distinct_messages_add_no_metric_series() {
     }
     running.shut_down();
     running.ended().await.unwrap();
-    ledger.strike().await.unwrap();
+    database.tear_down().await.unwrap();
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage, as_text};
+use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox, Depth, Part, as_text};
 use aftercommit_core::{
     BoxError, Broker, Destination, HeaderValue, Headers, Hint, Message, Settlement, Subscription,
 };
@@ -48,7 +48,7 @@ impl BrokerFixture for Fixture {
         "kafka"
     }
 
-    async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn sandbox(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let server = NODES.shared().await?;
         let route = server.route()?;
@@ -60,8 +60,8 @@ impl BrokerFixture for Fixture {
             .with_publish_deadline(deadline)?
             .with_request_timeout(REQUEST_TIMEOUT)?
             .with_max_message_size(MAX_MESSAGE_SIZE)?;
-        let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        Ok(Arc::new(KafkaStage { server, route, config, name, deadline, session: self.session }))
+        let name = format!("suite{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        Ok(Arc::new(KafkaSandbox { server, route, config, name, deadline, session: self.session }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -73,7 +73,7 @@ impl BrokerFixture for Fixture {
     }
 }
 
-struct KafkaStage {
+struct KafkaSandbox {
     server: Arc<Server>,
     route: ProxiedRoute,
     config: Config,
@@ -82,14 +82,14 @@ struct KafkaStage {
     session: Duration,
 }
 
-impl KafkaStage {
+impl KafkaSandbox {
     fn topic(&self, topic: &str) -> String {
         format!("{}.{topic}", self.name)
     }
 }
 
 #[async_trait]
-impl Stage for KafkaStage {
+impl BrokerSandbox for KafkaSandbox {
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError> {
         Ok(aftercommit_kafka::connect(self.config.clone()).await?)
     }

@@ -1,11 +1,11 @@
-//! The conformance `Stage` for the in-memory broker: one broker per test, in virtual time.
+//! The conformance `BrokerSandbox` for the in-memory broker: one broker per test, in virtual time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 
-use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage};
+use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox, Depth, Part};
 use aftercommit_conformance::faults::{FaultyBroker, Script};
 use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Headers, Hint, Settlement, Subscription};
 use aftercommit_memory::{Broken, Distribution, Limit, MemoryBroker, Overflow, Settings, Time};
@@ -52,22 +52,22 @@ impl BrokerFixture for Fixture {
         }
     }
 
-    async fn stage(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn sandbox(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
         let broker = MemoryBroker::with_distribution(self.settings, self.distribution);
         let server = match self.broken {
             Some(defect) => broker.with_broken(defect),
             None => broker,
         };
-        Ok(Arc::new(MemoryStage { server, fixture: *self }))
+        Ok(Arc::new(MemorySandbox { server, fixture: *self }))
     }
 }
 
-struct MemoryStage {
+struct MemorySandbox {
     server: MemoryBroker,
     fixture: Fixture,
 }
 
-impl MemoryStage {
+impl MemorySandbox {
     const fn is_partitioned(&self) -> bool {
         matches!(self.fixture.distribution, Distribution::Partitioned(_))
     }
@@ -78,7 +78,7 @@ impl MemoryStage {
 }
 
 #[async_trait]
-impl Stage for MemoryStage {
+impl BrokerSandbox for MemorySandbox {
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError> {
         let broker = Arc::new(self.server.connect());
         if self.fixture.decorated {

@@ -4,8 +4,8 @@ use std::any::Any;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Books, Effect, Ledger};
-use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreStage};
+use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
+use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
 use aftercommit_core::environment::{self, Environment};
 use aftercommit_core::{BoxError, ConsumerName, Diagnostics, Failure, Message, MessageId};
 use aftercommit_inbox::admin::{InboxEntry, InboxFilter, State};
@@ -61,8 +61,8 @@ pub struct Fixture;
 
 #[async_trait]
 impl StoreFixture<ModelStore> for Fixture {
-    async fn stage(&self, _: &str) -> Result<Arc<dyn StoreStage<ModelStore>>, BoxError> {
-        Ok(Arc::new(Stage::default()))
+    async fn sandbox(&self, _: &str) -> Result<Arc<dyn StoreSandbox<ModelStore>>, BoxError> {
+        Ok(Arc::new(Sandbox::default()))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -79,21 +79,21 @@ impl StoreFixture<ModelStore> for Fixture {
 }
 
 #[async_trait]
-impl Books for Fixture {
+impl InboxFixture for Fixture {
     type Store = ModelStore;
 
     fn product(&self) -> &'static str {
         "model"
     }
 
-    async fn open(&self, _: &str) -> Result<Arc<dyn Ledger<ModelStore>>, BoxError> {
-        Ok(Arc::new(Stage::default()))
+    async fn open(&self, _: &str) -> Result<Arc<dyn InboxSandbox<ModelStore>>, BoxError> {
+        Ok(Arc::new(Sandbox::default()))
     }
 }
 
 /// The database of one test.
 #[derive(Debug)]
-pub struct Stage {
+pub struct Sandbox {
     database: Database,
     writes: Arc<Mutex<Vec<String>>>,
     /// The writes that were decoded so far, because tests poll thousands of them.
@@ -101,27 +101,27 @@ pub struct Stage {
     next_commit_loss: Arc<Mutex<Option<Loss>>>,
 }
 
-impl Default for Stage {
+impl Default for Sandbox {
     fn default() -> Self {
         let (writes, effects, next_commit_loss) = Default::default();
-        let stage =
+        let sandbox =
             Self { database: Database::new(environment::now_utc()), writes, effects, next_commit_loss };
-        let (writes, loss) = (Arc::clone(&stage.writes), Arc::clone(&stage.next_commit_loss));
-        stage.database.set_observer(move |_, change| {
+        let (writes, loss) = (Arc::clone(&sandbox.writes), Arc::clone(&sandbox.next_commit_loss));
+        sandbox.database.set_observer(move |_, change| {
             if let Change::Write { value } = change {
                 writes.lock().unwrap().push(value);
             }
         });
         // Latency makes transactions overlap. Writes have none, because even tokio's shortest would make a batch slow.
-        stage.database.set_interceptor(move |statement| Reply {
+        sandbox.database.set_interceptor(move |statement| Reply {
             latency: Duration::from_millis(if statement.name == "write" { 0 } else { 2 }),
             loss: loss.lock().unwrap().take_if(|_| statement.commits),
         });
-        stage
+        sandbox
     }
 }
 
-impl Stage {
+impl Sandbox {
     async fn entries(&self) -> Result<Vec<InboxEntry>, BoxError> {
         let mut entries = self.database.connect(1).list(&InboxFilter::default(), usize::MAX).await?;
         entries.sort_by(|a, b| (&a.consumer, &a.id).cmp(&(&b.consumer, &b.id)));
@@ -130,7 +130,7 @@ impl Stage {
 }
 
 #[async_trait]
-impl StoreStage<ModelStore> for Stage {
+impl StoreSandbox<ModelStore> for Sandbox {
     async fn store(&self, connections: u32) -> Result<ModelStore, BoxError> {
         Ok(self.database.connect(connections.try_into()?))
     }
@@ -212,7 +212,7 @@ impl StoreStage<ModelStore> for Stage {
 }
 
 #[async_trait]
-impl Ledger<ModelStore> for Stage {
+impl InboxSandbox<ModelStore> for Sandbox {
     async fn store(&self) -> Result<ModelStore, BoxError> {
         Ok(self.database.connect(6))
     }
@@ -221,7 +221,7 @@ impl Ledger<ModelStore> for Stage {
         Ok(db.write(serde_json::to_string(&(&effect.consumer, &effect.id, &effect.note)).unwrap()).await?)
     }
 
-    async fn stumble(&self, db: &mut Connection) -> Result<(), Failure> {
+    async fn abort_transaction(&self, db: &mut Connection) -> Result<(), Failure> {
         Ok(db.execute(Command::Invalid).await?)
     }
 
@@ -270,7 +270,7 @@ impl Ledger<ModelStore> for Stage {
         Ok(self.database.connect(1).apply_edit(Edit::EndDelays).await?)
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
+    async fn tear_down(&self) -> Result<(), BoxError> {
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage, as_text};
+use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox, Depth, Part, as_text};
 use aftercommit_conformance::poll::Pacer;
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{
@@ -45,7 +45,7 @@ impl BrokerFixture for Fixture {
         "pulsar"
     }
 
-    async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn sandbox(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let server = NODES.shared().await?;
         let route = server.route()?;
@@ -59,7 +59,7 @@ impl BrokerFixture for Fixture {
             // Longer, so that a publish times out before the source notices and reconnects.
             .with_request_timeout(deadline + Duration::from_secs(10))?
             .with_max_message_size(MAX_MESSAGE_SIZE)?;
-        let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = format!("suite{}", NEXT.fetch_add(1, Ordering::Relaxed));
         let quiet = match self.subscription_type {
             // The broker waits a second before it gives a new active consumer messages that the old one may still be
             // handling.
@@ -67,7 +67,7 @@ impl BrokerFixture for Fixture {
             // A busy broker is slow to redeliver a consumer's messages.
             _ => Duration::from_secs(1),
         };
-        Ok(Arc::new(PulsarStage {
+        Ok(Arc::new(PulsarSandbox {
             server,
             route,
             config,
@@ -95,7 +95,7 @@ impl BrokerFixture for Fixture {
     }
 }
 
-struct PulsarStage {
+struct PulsarSandbox {
     server: Arc<Server>,
     route: ProxiedRoute,
     config: Config,
@@ -106,12 +106,12 @@ struct PulsarStage {
     is_down: AtomicBool,
 }
 
-impl PulsarStage {
+impl PulsarSandbox {
     fn topic(&self, topic: &str) -> String {
         format!("{}.{topic}", self.name)
     }
 
-    /// The consumers of this stage's subscriptions, with their connection times.
+    /// The consumers of this sandbox's subscriptions, with their connection times.
     async fn members(&self) -> Result<HashSet<(String, String)>, BoxError> {
         let known = self.subscriptions.lock().unwrap().clone();
         let list = move |operator: &Operator| {
@@ -146,7 +146,7 @@ fn to_utf8(value: HeaderValue) -> HeaderValue {
 }
 
 #[async_trait]
-impl Stage for PulsarStage {
+impl BrokerSandbox for PulsarSandbox {
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError> {
         Ok(aftercommit_pulsar::connect(self.config.clone()).await?)
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage};
+use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox, Depth, Part};
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Headers, Message, Subscription};
 use aftercommit_rabbitmq::{Config, QueueType};
@@ -41,7 +41,7 @@ impl BrokerFixture for Fixture {
         "rabbitmq"
     }
 
-    async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn sandbox(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let server = NODES.shared().await?;
         let proxy = Proxy::start(SocketAddr::from((Ipv4Addr::LOCALHOST, server.amqp_port())))?;
@@ -56,8 +56,8 @@ impl BrokerFixture for Fixture {
             .with_connect_timeout(deadline * 2)?
             .with_publish_deadline(deadline)?
             .with_max_message_size(MAX_MESSAGE_SIZE)?;
-        let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        Ok(Arc::new(RabbitStage { server, proxy, config, name, deadline, queue_type: self.queue_type }))
+        let name = format!("suite{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        Ok(Arc::new(RabbitSandbox { server, proxy, config, name, deadline, queue_type: self.queue_type }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -65,7 +65,7 @@ impl BrokerFixture for Fixture {
     }
 }
 
-struct RabbitStage {
+struct RabbitSandbox {
     server: Arc<Server>,
     proxy: Proxy,
     config: Config,
@@ -74,7 +74,7 @@ struct RabbitStage {
     queue_type: QueueType,
 }
 
-impl RabbitStage {
+impl RabbitSandbox {
     /// An administrative connection that bypasses the proxy.
     async fn admin_channel(&self) -> Result<(Connection, Channel), BoxError> {
         let url = self.server.amqp_url();
@@ -98,7 +98,7 @@ impl RabbitStage {
 }
 
 #[async_trait]
-impl Stage for RabbitStage {
+impl BrokerSandbox for RabbitSandbox {
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError> {
         Ok(aftercommit_rabbitmq::connect(self.config.clone()).await?)
     }

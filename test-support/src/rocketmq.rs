@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage, as_text};
+use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox, Depth, Part, as_text};
 use aftercommit_conformance::proxy::Proxy;
 use aftercommit_core::{
     BoxError, Broker, Destination, HeaderValue, Headers, Hint, Message, Settlement, Subscription,
@@ -44,7 +44,7 @@ impl BrokerFixture for Fixture {
         "rocketmq"
     }
 
-    async fn stage(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn sandbox(&self, _test: &str, needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let nodes = if self.is_cluster_mode { &CLUSTER_MODE } else { &LOCAL_MODE };
         let server = nodes.shared().await?;
@@ -61,8 +61,8 @@ impl BrokerFixture for Fixture {
         .with_connect_timeout(DEADLINE)?
         .with_request_timeout(DEADLINE)?
         .with_publish_deadline(deadline)?;
-        let name = format!("stage{}", NEXT.fetch_add(1, Ordering::Relaxed));
-        Ok(Arc::new(RocketMqStage { server, proxy, config, name, deadline, is_fifo: self.is_fifo }))
+        let name = format!("suite{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        Ok(Arc::new(RocketMqSandbox { server, proxy, config, name, deadline, is_fifo: self.is_fifo }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -80,7 +80,7 @@ impl BrokerFixture for Fixture {
     }
 }
 
-struct RocketMqStage {
+struct RocketMqSandbox {
     server: Arc<Server>,
     proxy: Proxy,
     config: Config,
@@ -89,14 +89,14 @@ struct RocketMqStage {
     is_fifo: bool,
 }
 
-impl RocketMqStage {
+impl RocketMqSandbox {
     async fn mqadmin(&self, command: String) -> Result<(), BoxError> {
         self.server.control(move |node| node.operator().mqadmin(&command)).await
     }
 }
 
 #[async_trait]
-impl Stage for RocketMqStage {
+impl BrokerSandbox for RocketMqSandbox {
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError> {
         Ok(aftercommit_rocketmq::connect(self.config.clone()).await?)
     }

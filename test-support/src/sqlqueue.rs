@@ -1,4 +1,4 @@
-//! The conformance stage: a separate queue file for each test.
+//! The conformance sandbox: a separate queue file for each test.
 //!
 //! Connection faults map to their equivalents for a file:
 //! - **cut**: all leases are ended externally, as for a frozen process. Holders are not notified.
@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::broker::{Ability, BrokerFixture, Depth, Part, Stage};
+use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox, Depth, Part};
 use aftercommit_core::{BoxError, Broker, Destination, HeaderValue, Headers, Subscription};
 use aftercommit_sqlqueue::Config;
 use async_trait::async_trait;
@@ -35,11 +35,11 @@ impl BrokerFixture for Fixture {
         "sqlqueue"
     }
 
-    async fn stage(&self, _trial: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    async fn sandbox(&self, _trial: &str, needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
         let deadline = if Ability::silence_publishes(needs) { SHORT_DEADLINE } else { DEADLINE };
-        let stage = QueueStage { folder: tempfile::tempdir()?, deadline, stalled: Mutex::new(None) };
-        std::fs::create_dir(stage.disk())?;
-        Ok(Arc::new(stage))
+        let sandbox = QueueSandbox { folder: tempfile::tempdir()?, deadline, stalled: Mutex::new(None) };
+        std::fs::create_dir(sandbox.disk())?;
+        Ok(Arc::new(sandbox))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -52,7 +52,7 @@ impl BrokerFixture for Fixture {
     }
 }
 
-struct QueueStage {
+struct QueueSandbox {
     folder: TempDir,
     deadline: Duration,
     /// Holds the write lock while publishers are stalled.
@@ -62,7 +62,7 @@ struct QueueStage {
 const END_LEASES: &str =
     "UPDATE aftercommit_queue_messages SET visible_at = 0, token = NULL WHERE token IS NOT NULL";
 
-impl QueueStage {
+impl QueueSandbox {
     fn disk(&self) -> PathBuf {
         self.folder.path().join("disk")
     }
@@ -88,7 +88,7 @@ impl QueueStage {
 }
 
 #[async_trait]
-impl Stage for QueueStage {
+impl BrokerSandbox for QueueSandbox {
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError> {
         let config = Config::at(self.disk().join("queue.db"))?
             .with_visibility(Duration::from_secs(10))?

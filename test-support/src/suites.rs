@@ -20,21 +20,21 @@ use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::Broker;
 
-pub use self::fixtures::{AnyBooks, AnyStoreFixture};
+pub use self::fixtures::{AnyInboxFixture, AnyStoreFixture};
 pub use self::outbox::AnyOutboxFixture;
 pub use self::session::AnySession;
 pub use self::store::AnyStore;
 
 /// The inbox suite with failures at the broker. Its tests of leases, retention and pauses need [`AnyStore::full`].
-pub fn inbox(broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<Trial> {
-    let mut trials = conformance::inbox::trials(broker, books);
-    trials.extend(conformance::inbox::lease_and_retention_trials(broker, books));
+pub fn inbox(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<AnyInboxFixture>) -> Vec<Trial> {
+    let mut trials = conformance::inbox::trials(broker, inbox_fixture);
+    trials.extend(conformance::inbox::lease_and_retention_trials(broker, inbox_fixture));
     trials
 }
 
 /// The inbox suite with failures in the database.
-pub fn stored_failures(broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<Trial> {
-    conformance::inbox::stored_failure_trials(broker, books)
+pub fn stored_failures(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<AnyInboxFixture>) -> Vec<Trial> {
+    conformance::inbox::stored_failure_trials(broker, inbox_fixture)
 }
 
 /// The store suite.

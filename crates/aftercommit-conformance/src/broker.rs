@@ -1,12 +1,12 @@
 //! The tests that a [`Broker`](aftercommit_core::Broker) implementation must pass.
 //!
-//! Implement [`BrokerFixture`] and [`Stage`], then call [`main`]. Each test checks one requirement of the traits in
+//! Implement [`BrokerFixture`] and [`BrokerSandbox`], then call [`main`]. Each test checks one requirement of the traits in
 //! `aftercommit-core`. A test that needs an [`Ability`] listed in [`BrokerFixture::absent`] is reported as absent with
 //! the reason, never as passed.
 
 mod context;
 mod fixture;
-mod stage;
+mod sandbox;
 mod text;
 mod trials;
 
@@ -14,7 +14,7 @@ mod trials;
 mod tests;
 
 pub use fixture::{Ability, BrokerFixture};
-pub use stage::{Depth, Part, Stage};
+pub use sandbox::{BrokerSandbox, Depth, Part, Stage};
 pub use text::as_text;
 
 use std::process::ExitCode;
@@ -30,9 +30,9 @@ pub fn trials(fixture: &Arc<dyn BrokerFixture>) -> Vec<Trial> {
     let bind = |case: context::Case| {
         let is_exclusive = case.needs.contains(&Ability::Restart);
         let trial = case.bind(fixture, fixture.deadline(), &absent, |fixture, case| async move {
-            let stage = fixture.stage(case.name, case.needs).await?;
-            let result = (case.run)(Arc::clone(&stage)).await;
-            stage.strike().await?;
+            let sandbox = fixture.sandbox(case.name, case.needs).await?;
+            let result = (case.run)(Arc::clone(&sandbox)).await;
+            sandbox.tear_down().await?;
             result
         });
         if is_exclusive { trial.alone() } else { trial }

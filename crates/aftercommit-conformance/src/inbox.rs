@@ -1,26 +1,26 @@
 //! The tests that the consumer must pass on every combination of broker and database.
 //!
-//! Provide a [`BrokerFixture`] for the broker and [`Books`] for the database. The tests start a real consumer, publish
+//! Provide a [`BrokerFixture`] for the broker and an [`InboxFixture`] for the database. The tests start a real consumer, publish
 //! to it, inject failures and count the handler's [`Effect`]s over a separate connection.
 //!
 //! ```ignore
 //! fn main() -> std::process::ExitCode {
-//!     aftercommit_conformance::inbox::main(&broker, &books, runtime)
+//!     aftercommit_conformance::inbox::main(&broker, &inbox_fixture, runtime)
 //! }
 //! ```
 
-mod books;
 pub(crate) mod case;
 mod consumer;
 mod context;
+mod fixture;
 mod lease_probe;
 mod probe;
 mod recorder;
 mod storage;
 mod trials;
 
-pub use books::{Books, Effect, Ledger};
 pub(crate) use context::{id, tick};
+pub use fixture::{Books, Effect, InboxFixture, InboxSandbox, Ledger};
 pub(crate) use recorder::TestRecorder;
 
 use std::process::ExitCode;
@@ -36,47 +36,53 @@ use crate::broker::{Ability, BrokerFixture};
 use crate::trial::{self, Trial};
 
 /// Returns every test of the suite, bound to a broker and a database.
-pub fn trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial> {
-    bind_all(trials::all(), FailureStorage::Broker, broker, books)
+pub fn trials<B: InboxFixture>(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<B>) -> Vec<Trial> {
+    bind_all(trials::all(), FailureStorage::Broker, broker, inbox_fixture)
 }
 
 /// Returns the tests of lease mode and retention, for a store that supports both.
-pub fn lease_and_retention_trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial>
+pub fn lease_and_retention_trials<B: InboxFixture>(
+    broker: &Arc<dyn BrokerFixture>,
+    inbox_fixture: &Arc<B>,
+) -> Vec<Trial>
 where
     B::Store: LeaseStore + InboxAdmin + Clone,
 {
-    bind_all(trials::lease_and_retention(), FailureStorage::Broker, broker, books)
+    bind_all(trials::lease_and_retention(), FailureStorage::Broker, broker, inbox_fixture)
 }
 
-/// Returns all of the above with failures in the database, and the tests of the switch to that storage. The [`Ledger`] must
+/// Returns all of the above with failures in the database, and the tests of the switch to that storage. The [`InboxSandbox`] must
 /// implement the methods for the failure table.
-pub fn stored_failure_trials<B: Books>(broker: &Arc<dyn BrokerFixture>, books: &Arc<B>) -> Vec<Trial>
+pub fn stored_failure_trials<B: InboxFixture>(
+    broker: &Arc<dyn BrokerFixture>,
+    inbox_fixture: &Arc<B>,
+) -> Vec<Trial>
 where
     B::Store: LeaseStore + InboxAdmin + Clone,
 {
-    bind_all(trials::with_stored_failures(), FailureStorage::Database, broker, books)
+    bind_all(trials::with_stored_failures(), FailureStorage::Database, broker, inbox_fixture)
 }
 
-fn bind_all<B: Books>(
+fn bind_all<B: InboxFixture>(
     cases: Vec<Case<TestContext<B::Store>>>,
     failures: FailureStorage,
     broker: &Arc<dyn BrokerFixture>,
-    books: &Arc<B>,
+    inbox_fixture: &Arc<B>,
 ) -> Vec<Trial> {
     let bind = |case: Case<TestContext<B::Store>>| {
         // High volumes would share their timeout with every test beside them.
         let alone = case.test.needs.contains(&Ability::Restart) || case.test.name.contains("::ten_thousand_");
-        let (one_writer, books) = (books.one_writer(), Arc::clone(books));
+        let (one_writer, inbox_fixture) = (inbox_fixture.one_writer(), Arc::clone(inbox_fixture));
         let trial = case.bind(broker, one_writer, move |broker, test| {
-            let books = Arc::clone(&books);
+            let inbox_fixture = Arc::clone(&inbox_fixture);
             async move {
-                let stage = broker.stage(test.name, test.needs).await?;
-                let ledger = books.open(test.name).await?;
-                let ctx = TestContext::open(Arc::clone(&stage), Arc::clone(&ledger), failures).await?;
+                let sandbox = broker.sandbox(test.name, test.needs).await?;
+                let database = inbox_fixture.open(test.name).await?;
+                let ctx = TestContext::open(Arc::clone(&sandbox), Arc::clone(&database), failures).await?;
                 (test.run)(ctx).await?;
                 // Skipped after a failure: consumers may still be running, and the resources remain for inspection.
-                stage.strike().await?;
-                ledger.strike().await
+                sandbox.tear_down().await?;
+                database.tear_down().await
             }
         });
         if alone { trial.alone() } else { trial }
@@ -85,10 +91,10 @@ fn bind_all<B: Books>(
 }
 
 /// Runs the suite as a test binary, each test on its own runtime. The runtime must use the same clock as the database.
-pub fn main<B: Books>(
+pub fn main<B: InboxFixture>(
     broker: &Arc<dyn BrokerFixture>,
-    books: &Arc<B>,
+    inbox_fixture: &Arc<B>,
     runtime: fn() -> std::io::Result<Runtime>,
 ) -> ExitCode {
-    trial::main(trials(broker, books), runtime)
+    trial::main(trials(broker, inbox_fixture), runtime)
 }

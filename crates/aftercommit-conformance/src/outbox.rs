@@ -1,15 +1,15 @@
 //! The tests that an [`OutboxStore`] implementation must pass.
 //!
-//! Implement [`OutboxFixture`] and [`OutboxStage`], then call [`main`]. Each test checks one requirement of
+//! Implement [`OutboxFixture`] and [`OutboxSandbox`], then call [`main`]. Each test checks one requirement of
 //! [`OutboxStore`].
 
 mod broken;
 mod context;
-mod stage;
+mod sandbox;
 mod trials;
 
 pub use broken::{Broken, BrokenFixture, BrokenOutbox};
-pub use stage::{OutboxFixture, OutboxStage, Row, Writer};
+pub use sandbox::{OutboxFixture, OutboxSandbox, OutboxStage, Row, Writer};
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -28,12 +28,12 @@ pub fn trials<S: OutboxStore>(fixture: &Arc<dyn OutboxFixture<S>>) -> Vec<Trial>
     let absent = fixture.one_writer().map(|reason| (context::Ability::ParallelTransactions, reason));
     let bind = |case: context::Case<S>| {
         case.bind(fixture, DEADLINE, absent.as_slice(), |fixture, case| async move {
-            let stage = fixture.stage(case.name).await?;
-            let result = match context::TestContext::open(Arc::clone(&stage)).await {
+            let sandbox = fixture.sandbox(case.name).await?;
+            let result = match context::TestContext::open(Arc::clone(&sandbox)).await {
                 Ok(ctx) => (case.run)(ctx).await,
                 Err(error) => Err(error),
             };
-            stage.strike().await?;
+            sandbox.tear_down().await?;
             result
         })
     };

@@ -28,13 +28,13 @@ pub fn trials<S: OutboxStore>(
         case.bind(broker, one_writer, move |broker, test| {
             let outbox = Arc::clone(&outbox);
             async move {
-                let stage = broker.stage(test.name, test.needs).await?;
-                let database = outbox.stage(test.name).await?;
-                let ctx = TestContext::open(Arc::clone(&stage), Arc::clone(&database)).await?;
+                let sandbox = broker.sandbox(test.name, test.needs).await?;
+                let database = outbox.sandbox(test.name).await?;
+                let ctx = TestContext::open(Arc::clone(&sandbox), Arc::clone(&database)).await?;
                 (test.run)(ctx).await?;
                 // Skipped after a failure: relays may still be running, and the resources remain for inspection.
-                stage.strike().await?;
-                database.strike().await
+                sandbox.tear_down().await?;
+                database.tear_down().await
             }
         })
     };

@@ -1,6 +1,6 @@
 //! The tests that an [`InboxStore`] implementation must pass.
 //!
-//! Implement [`StoreFixture`] and [`StoreStage`], then call [`main`]. Each test checks one requirement of
+//! Implement [`StoreFixture`] and [`StoreSandbox`], then call [`main`]. Each test checks one requirement of
 //! [`InboxStore`] or [`Session`](aftercommit_inbox::Session). A test that needs an [`Ability`] listed in
 //! [`StoreFixture::absent`] is reported as absent with the reason, never as passed.
 //!
@@ -9,14 +9,14 @@
 mod broken;
 mod context;
 mod fixture;
+mod sandbox;
 mod sequences;
-mod stage;
 mod trials;
 
 pub use broken::{Broken, BrokenFixture, BrokenSession, BrokenStore, Defect};
 pub use fixture::{Ability, StoreFixture};
+pub use sandbox::{Act, Attempts, Lost, StoreSandbox, StoreStage};
 pub use sequences::sequence_trials;
-pub use stage::{Act, Attempts, Lost, StoreStage};
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -31,9 +31,9 @@ pub fn trials<S: InboxStore>(fixture: &Arc<dyn StoreFixture<S>>) -> Vec<Trial> {
     let absent = fixture.absent();
     let bind = |case: context::Case<S>| {
         case.bind(fixture, fixture.deadline(), &absent, |fixture, case| async move {
-            let stage = fixture.stage(case.name).await?;
-            let result = (case.run)(Arc::clone(&stage)).await;
-            stage.strike().await?;
+            let sandbox = fixture.sandbox(case.name).await?;
+            let result = (case.run)(Arc::clone(&sandbox)).await;
+            sandbox.tear_down().await?;
             result
         })
     };

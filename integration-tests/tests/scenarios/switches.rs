@@ -12,9 +12,9 @@ use aftercommit_conformance::trial::{self, Outcome, Trial};
 use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_memory::Broken;
 use test_support::memory;
-use test_support::suites::{self, AnyBooks, AnyStore};
+use test_support::suites::{self, AnyInboxFixture, AnyStore};
 
-use broken_store::BrokenBooks;
+use broken_store::BrokenInboxFixture;
 
 /// Uses a shorter timeout if the broker is broken, or the store (`other`), since tests then wait until it expires.
 fn fixture(broken: Option<Broken>, other: bool) -> memory::Fixture {
@@ -24,8 +24,9 @@ fn fixture(broken: Option<Broken>, other: bool) -> memory::Fixture {
 
 fn failing(broken: Option<Broken>, defect: Option<Defect>, names: &[&str]) -> Vec<String> {
     let broker: Arc<dyn BrokerFixture> = Arc::new(fixture(broken, defect.is_some()));
-    let books = AnyBooks::new(BrokenBooks { defect: defect.unwrap_or(Defect::None) }, AnyStore::basic);
-    failing_of(&suites::inbox(&broker, &books), names)
+    let inbox_fixture =
+        AnyInboxFixture::new(BrokenInboxFixture { defect: defect.unwrap_or(Defect::None) }, AnyStore::basic);
+    failing_of(&suites::inbox(&broker, &inbox_fixture), names)
 }
 
 /// Runs the named tests, prints each failure and returns the names of those that failed.

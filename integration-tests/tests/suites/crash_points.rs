@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
-use aftercommit_conformance::inbox::Books;
+use aftercommit_conformance::inbox::InboxFixture;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
-use aftercommit_integration_tests::books::{FLAVORS, MySqlBooks, PostgresBooks};
 use aftercommit_integration_tests::crash_harness::RunEnd;
+use aftercommit_integration_tests::inbox_fixtures::{FLAVORS, MySqlInboxFixture, PostgresInboxFixture};
 use futures_util::future::BoxFuture;
-use test_support::suites::{AnyBooks, AnyStore};
+use test_support::suites::{AnyInboxFixture, AnyStore};
 use test_support::{kafka, pulsar, rocketmq};
 
 use crate::support::{DEADLINE, TestResult};
@@ -48,20 +48,23 @@ pub(crate) fn trials() -> Vec<Trial> {
     let servers = [kafka, pulsar, Arc::new(rocketmq::Fixture::default())];
     let mut all: Vec<_> = servers
         .iter()
-        .flat_map(|it| at_every_seam(it, &AnyBooks::new(PostgresBooks::Sqlx, AnyStore::full)))
+        .flat_map(|it| at_every_seam(it, &AnyInboxFixture::new(PostgresInboxFixture::Sqlx, AnyStore::full)))
         .collect();
     // The handler's driver and the database are independent of the broker, so one suffices.
-    all.extend(at_every_seam(&servers[0], &AnyBooks::new(PostgresBooks::SeaOrm, AnyStore::full)));
+    all.extend(at_every_seam(
+        &servers[0],
+        &AnyInboxFixture::new(PostgresInboxFixture::SeaOrm, AnyStore::full),
+    ));
     for (flavor, is_plain) in FLAVORS.into_iter().flat_map(|flavor| [(flavor, false), (flavor, true)]) {
-        let books = AnyBooks::new(MySqlBooks { flavor, is_plain }, AnyStore::full);
-        all.extend(at_every_seam(&servers[0], &books));
-        all.extend(moves::in_memory(&books));
+        let inbox_fixture = AnyInboxFixture::new(MySqlInboxFixture { flavor, is_plain }, AnyStore::full);
+        all.extend(at_every_seam(&servers[0], &inbox_fixture));
+        all.extend(moves::in_memory(&inbox_fixture));
     }
     all.extend(moves::trials(servers));
     all
 }
 
-fn at_every_seam(broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<Trial> {
+fn at_every_seam(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<AnyInboxFixture>) -> Vec<Trial> {
     let mut trials = Vec::new();
     for ((failures, on_failure), (fault, batch)) in
         ON_FAILURE.into_iter().flat_map(|storage| KINDS.map(|kind| (storage, kind)))
@@ -70,13 +73,13 @@ fn at_every_seam(broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<
         let inner = INNER.into_iter().filter(|_| fault == Fault::Crash);
         let seams = inner.chain(OUTER).chain(on_failure.iter().copied());
         for (seam, side) in seams.flat_map(|seam| [(seam, Side::Before), (seam, Side::After)]) {
-            let product = format!("{}_{}", broker.product(), books.product());
+            let product = format!("{}_{}", broker.product(), inbox_fixture.product());
             let name = format!("{product}::{fault:?}_{side:?}_{seam:?}_in_batches_of_{batch}").to_lowercase();
             let run = move |fixture: Arc<Fixture>| -> BoxFuture<'static, TestResult> {
                 let script = Script::record().at(seam, side, 0, fault);
                 Box::pin(async move { run_and_restart(&fixture, &script, (seam, side), fault, batch).await })
             };
-            trials.push(trial(name, broker, books, failures, local_delays, run));
+            trials.push(trial(name, broker, inbox_fixture, failures, local_delays, run));
         }
     }
     trials
@@ -91,18 +94,18 @@ fn local_delays() -> Result<RetryPolicy, ConfigError> {
 fn trial(
     name: String,
     broker: &Arc<dyn BrokerFixture>,
-    books: &Arc<AnyBooks>,
+    inbox_fixture: &Arc<AnyInboxFixture>,
     failures: FailureStorage,
     retry: fn() -> Result<RetryPolicy, ConfigError>,
     run: impl Fn(Arc<Fixture>) -> BoxFuture<'static, TestResult> + Copy + Send + Sync + 'static,
 ) -> Trial {
-    let (broker, books) = (Arc::clone(broker), Arc::clone(books));
+    let (broker, inbox_fixture) = (Arc::clone(broker), Arc::clone(inbox_fixture));
     let body = move || -> BoxFuture<'static, TestResult> {
-        let (broker, books) = (Arc::clone(&broker), Arc::clone(&books));
+        let (broker, inbox_fixture) = (Arc::clone(&broker), Arc::clone(&inbox_fixture));
         Box::pin(async move {
-            let fixture = Arc::new(Fixture::new(&*broker, &books, failures, retry()?).await?);
+            let fixture = Arc::new(Fixture::new(&*broker, &inbox_fixture, failures, retry()?).await?);
             let result = run(Arc::clone(&fixture)).await;
-            fixture.stage.strike().await?;
+            fixture.sandbox.tear_down().await?;
             result
         })
     };

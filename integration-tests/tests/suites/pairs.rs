@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use aftercommit_conformance::broker::{Ability, BrokerFixture};
-use aftercommit_conformance::inbox::Books;
+use aftercommit_conformance::inbox::InboxFixture;
 use aftercommit_conformance::trial::{Absent, Trial};
-use aftercommit_integration_tests::books::{FLAVORS, MySqlBooks, PostgresBooks, SqliteBooks};
+use aftercommit_integration_tests::inbox_fixtures::{
+    FLAVORS, MySqlInboxFixture, PostgresInboxFixture, SqliteInboxFixture,
+};
 use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_pulsar::SubscriptionType;
 use aftercommit_rabbitmq::QueueType;
-use test_support::suites::{self, AnyBooks, AnyOutboxFixture, AnyStore};
+use test_support::suites::{self, AnyInboxFixture, AnyOutboxFixture, AnyStore};
 use test_support::{kafka, memory, pulsar, rabbitmq, rocketmq, sql, sqlqueue};
 
 use crate::support::under;
@@ -41,31 +43,31 @@ fn ordered_where_needed(default: impl BrokerFixture, ordered: impl BrokerFixture
 
 fn with_each_database(broker: impl BrokerFixture) -> Vec<Trial> {
     let broker: Arc<dyn BrokerFixture> = Arc::new(broker);
-    let on = |books: Arc<AnyBooks>, outbox: AnyOutboxFixture| {
+    let on = |inbox_fixture: Arc<AnyInboxFixture>, outbox: AnyOutboxFixture| {
         let relay = under("relay", suites::relay(&broker, &outbox)).collect();
-        inbox_on(&broker, &books).into_iter().chain(under(books.product(), relay))
+        inbox_on(&broker, &inbox_fixture).into_iter().chain(under(inbox_fixture.product(), relay))
     };
     let postgres = on(
-        AnyBooks::new(PostgresBooks::Sqlx, AnyStore::full),
+        AnyInboxFixture::new(PostgresInboxFixture::Sqlx, AnyStore::full),
         AnyOutboxFixture::new(sql::postgres::outbox::Fixture),
     );
     let sqlite = on(
-        AnyBooks::new(SqliteBooks, AnyStore::full),
+        AnyInboxFixture::new(SqliteInboxFixture, AnyStore::full),
         AnyOutboxFixture::new(sql::sqlite::outbox::Fixture(std::env::temp_dir())),
     );
     let mysql = FLAVORS.into_iter().flat_map(|flavor| {
         on(
-            AnyBooks::new(MySqlBooks { flavor, is_plain: false }, AnyStore::full),
+            AnyInboxFixture::new(MySqlInboxFixture { flavor, is_plain: false }, AnyStore::full),
             AnyOutboxFixture::new(sql::mysql::outbox::Fixture(flavor)),
         )
     });
     postgres.chain(sqlite).chain(mysql.map(skip_if_it_ends_the_transaction)).collect()
 }
 
-fn inbox_on(broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<Trial> {
-    let trials = under("inbox", suites::inbox(broker, books))
-        .chain(under("stored", suites::stored_failures(broker, books)));
-    under(books.product(), trials.collect()).collect()
+fn inbox_on(broker: &Arc<dyn BrokerFixture>, inbox_fixture: &Arc<AnyInboxFixture>) -> Vec<Trial> {
+    let trials = under("inbox", suites::inbox(broker, inbox_fixture))
+        .chain(under("stored", suites::stored_failures(broker, inbox_fixture)));
+    under(inbox_fixture.product(), trials.collect()).collect()
 }
 
 /// The inbox suite with plain transactions on MySQL and MariaDB. They do not depend on the broker, so one suffices.
@@ -83,7 +85,10 @@ fn with_plain_transactions(broker: impl BrokerFixture) -> Vec<Trial> {
     FLAVORS
         .into_iter()
         .flat_map(|flavor| {
-            inbox_on(&broker, &AnyBooks::new(MySqlBooks { flavor, is_plain: true }, AnyStore::full))
+            inbox_on(
+                &broker,
+                &AnyInboxFixture::new(MySqlInboxFixture { flavor, is_plain: true }, AnyStore::full),
+            )
         })
         .map(skip)
         .collect()

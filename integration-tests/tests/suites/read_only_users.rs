@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use aftercommit_conformance::faults::{Fault, FaultyHandler, Script, Seam, Side};
-use aftercommit_conformance::inbox::{Books as _, Effect, Ledger};
+use aftercommit_conformance::inbox::{Effect, InboxFixture as _, InboxSandbox};
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{
     BoxError, Broker, BrokerError, Destination, Failure, Message, Outgoing, RetryPolicy, Subscription,
@@ -13,7 +13,7 @@ use aftercommit_core::{
 use aftercommit_inbox::failures::{Query, StoredFailures};
 use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
 use aftercommit_inbox::{Consumer, Handled, Handler};
-use aftercommit_integration_tests::books::PostgresBooks;
+use aftercommit_integration_tests::inbox_fixtures::PostgresInboxFixture;
 use aftercommit_integration_tests::node;
 use aftercommit_integration_tests::products::connect;
 use aftercommit_integration_tests::until::{TIMEOUT, until};
@@ -36,7 +36,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 /// `flaky` fails once, and `broken` until it is fixed.
 #[derive(Clone)]
 struct Orders {
-    ledger: Arc<dyn Ledger<PgInbox>>,
+    database: Arc<dyn InboxSandbox<PgInbox>>,
     flaky_calls: Arc<AtomicUsize>,
     is_fixed: Arc<AtomicBool>,
 }
@@ -45,7 +45,7 @@ struct Orders {
 impl Handler<PgInbox> for Orders {
     async fn handle(&self, db: &mut PgConnection, message: &Message) -> Result<Handled, Failure> {
         let id = message.id.as_deref().unwrap_or_default();
-        self.ledger
+        self.database
             .record(db, &Effect { consumer: "billing".into(), id: id.to_vec(), note: String::new() })
             .await?;
         match id {
@@ -61,7 +61,7 @@ impl Handler<PgInbox> for Orders {
 impl Orders {
     async fn new() -> Result<Self, BoxError> {
         Ok(Self {
-            ledger: PostgresBooks::Sqlx.open("read_only").await?,
+            database: PostgresInboxFixture::Sqlx.open("read_only").await?,
             flaky_calls: Arc::default(),
             is_fixed: Arc::default(),
         })
@@ -69,7 +69,7 @@ impl Orders {
 
     async fn until_applied(&self, ids: &[&str]) {
         until("the effects", TIMEOUT, || async {
-            let effects = self.ledger.effects().await.unwrap();
+            let effects = self.database.effects().await.unwrap();
             let found = Vec::from_iter(effects.iter().map(|effect| String::from_utf8_lossy(&effect.id)));
             (found == ids).then_some(()).ok_or(format!("{found:?}"))
         })
@@ -116,22 +116,22 @@ async fn kafka() -> Result<(), BoxError> {
 
     reader.declare(&subscription).await?;
     assert_eq!(reader.lag(&subscription).await?, Some(3));
-    let consumer = Consumer::new(orders.ledger.store().await?, orders.clone()).max_batch(1);
+    let consumer = Consumer::new(orders.database.store().await?, orders.clone()).max_batch(1);
     let running = consumer.start(Arc::clone(&reader), subscription.clone()).await?;
     orders.until_applied(&["flaky", "healthy"]).await;
-    assert_eq!(orders.ledger.dead_letters().await?.len(), 1);
+    assert_eq!(orders.database.dead_letters().await?.len(), 1);
     orders.is_fixed.store(true, Ordering::SeqCst);
-    let failures = StoredFailures::new(&orders.ledger.store().await?)?;
+    let failures = StoredFailures::new(&orders.database.store().await?)?;
     let (all, bulk) = (Query::new(DeadLetterFilter::new()).consumer("billing"), Bulk::replay());
     let replay = || failures.run(&all, &bulk, |_, _, _| {});
     tokio::try_join!(replay(), replay())?;
     orders.until_applied(&["flaky", "healthy", "broken"]).await;
     assert_eq!(running.health().not_ready(), []);
     running.until(async {}).await?;
-    assert_eq!(orders.ledger.effects().await?.len(), 3);
-    assert_eq!((orders.ledger.waiting().await?, orders.ledger.dead_letters().await?.len()), (0, 0));
+    assert_eq!(orders.database.effects().await?.len(), 3);
+    assert_eq!((orders.database.waiting().await?, orders.database.dead_letters().await?.len()), (0, 0));
     assert_eq!(reader.lag(&subscription).await?, Some(0));
-    orders.ledger.strike().await
+    orders.database.tear_down().await
 }
 
 /// No handler finishes before the queue is empty, so further restarts cannot cost a message.
@@ -162,15 +162,15 @@ async fn rabbitmq() -> Result<(), BoxError> {
         let (orders, script) =
             (Orders::new().await?, Script::record().at(Seam::Handle, Side::Before, 0, Fault::Delay));
         let consumer =
-            Consumer::new(orders.ledger.store().await?, FaultyHandler::new(orders.clone(), script.clone()));
+            Consumer::new(orders.database.store().await?, FaultyHandler::new(orders.clone(), script.clone()));
         let running = consumer.start(Arc::clone(&reader), subscription.clone()).await?;
         node.wait_until_empty("orders").await;
-        assert_eq!(orders.ledger.waiting().await?, 3);
+        assert_eq!(orders.database.waiting().await?, 3);
         script.release();
         orders.until_applied(&IDS).await;
         running.until(async {}).await?;
-        assert_eq!(orders.ledger.failures().await?, 0);
-        orders.ledger.strike().await?;
+        assert_eq!(orders.database.failures().await?, 0);
+        orders.database.tear_down().await?;
     }
     Ok(())
 }

@@ -30,7 +30,7 @@ use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::trial::{self, Outcome, Trial};
 use aftercommit_core::Broker;
 use aftercommit_memory::{MemoryBroker, Settings, Time};
-use test_support::suites::{self, AnyBooks, AnyStore, AnyStoreFixture};
+use test_support::suites::{self, AnyInboxFixture, AnyStore, AnyStoreFixture};
 use test_support::{memory, model};
 
 /// The broker follows tokio's paused clock, as the consumer and the database do.
@@ -52,7 +52,7 @@ fn run(trial: &Trial) -> std::io::Result<Outcome> {
 
 fn main() -> ExitCode {
     let store = AnyStoreFixture::new(model::Fixture, AnyStore::full);
-    let books = AnyBooks::new(model::Fixture, AnyStore::full);
+    let inbox_fixture = AnyInboxFixture::new(model::Fixture, AnyStore::full);
     let broker: Arc<dyn BrokerFixture> = Arc::new(memory::Fixture {
         settings: settings(),
         timeout: Duration::from_mins(2),
@@ -64,8 +64,8 @@ fn main() -> ExitCode {
         ("server", server::trials()),
         ("store", suites::store(&store)),
         ("store", suites::sequences(&store, new_broker)),
-        ("inbox", suites::inbox(&broker, &books)),
-        ("stored", suites::stored_failures(&broker, &books)),
+        ("inbox", suites::inbox(&broker, &inbox_fixture)),
+        ("stored", suites::stored_failures(&broker, &inbox_fixture)),
     ];
     let trials =
         groups.into_iter().flat_map(|(name, trials)| trials.into_iter().map(|trial| trial.under(name)));

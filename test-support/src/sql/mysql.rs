@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
-use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreStage};
+use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
 use aftercommit_core::BoxError;
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use async_trait::async_trait;
@@ -27,8 +27,8 @@ pub struct Fixture {
 
 #[async_trait]
 impl StoreFixture<MySqlInbox> for Fixture {
-    async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<MySqlInbox>>, BoxError> {
-        Ok(Arc::new(Stage { is_plain: self.is_plain, ..Stage::new(&self.flavor.url()?).await? }))
+    async fn sandbox(&self, _test: &str) -> Result<Arc<dyn StoreSandbox<MySqlInbox>>, BoxError> {
+        Ok(Arc::new(Sandbox { is_plain: self.is_plain, ..Sandbox::new(&self.flavor.url()?).await? }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -47,8 +47,8 @@ impl StoreFixture<MySqlInbox> for Fixture {
 
 /// The database of one test.
 #[derive(Debug)]
-pub struct Stage {
-    /// The stage's database identifies the connections of its stores on the server.
+pub struct Sandbox {
+    /// The sandbox's database identifies the connections of its stores on the server.
     server: MySqlConnectOptions,
     /// For the fixture's own queries, in another database.
     observer: MySqlConnectOptions,
@@ -57,12 +57,12 @@ pub struct Stage {
     proxies: Mutex<Vec<Proxy>>,
 }
 
-impl Stage {
+impl Sandbox {
     /// Creates the database.
     pub async fn new(url: &str) -> Result<Self, BoxError> {
         let (schema, observer) =
             (super::name(), MySqlConnectOptions::from_str(url)?.ssl_mode(MySqlSslMode::Disabled));
-        let stage = Self {
+        let sandbox = Self {
             server: observer.clone().database(&schema),
             observer,
             schema,
@@ -71,8 +71,8 @@ impl Stage {
         };
         let tables = "DROP DATABASE IF EXISTS {s}; CREATE DATABASE {s} CHARACTER SET utf8mb4; \
             CREATE TABLE {s}.parents (id integer PRIMARY KEY); CREATE TABLE {s}.effects (value text NOT NULL)";
-        stage.execute(tables).await?;
-        Ok(stage)
+        sandbox.execute(tables).await?;
+        Ok(sandbox)
     }
 
     /// The database's name.
@@ -93,7 +93,7 @@ impl Stage {
         AssertSqlSafe(sql.replace("{s}", &self.schema))
     }
 
-    /// A separate connection that is not counted as the stage's.
+    /// A separate connection that is not counted as the sandbox's.
     pub async fn observe(&self) -> Result<MySqlConnection, BoxError> {
         let connected = self.observer.connect().await;
         connected.map_err(|error| format!("MySQL is unavailable ({error}): cargo xtask services up").into())
@@ -127,7 +127,7 @@ pub fn store_with(
 }
 
 #[async_trait]
-impl StoreStage<MySqlInbox> for Stage {
+impl StoreSandbox<MySqlInbox> for Sandbox {
     async fn store(&self, connections: u32) -> Result<MySqlInbox, BoxError> {
         let pool = MySqlPoolOptions::new()
             .max_connections(connections)
@@ -260,7 +260,7 @@ impl StoreStage<MySqlInbox> for Stage {
         Ok(store_with(proxied, "DO 0", self.options()))
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
+    async fn tear_down(&self) -> Result<(), BoxError> {
         self.kill().await?;
         self.execute("DROP DATABASE {s}").await
     }

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 
 use aftercommit_conformance::proxy::{Direction, Pattern, Proxy};
-use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreStage};
+use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
 use aftercommit_core::BoxError;
 use aftercommit_sql::{PgInbox, PgInboxOptions, PgSession};
 use async_trait::async_trait;
@@ -20,9 +20,9 @@ pub struct Fixture;
 
 #[async_trait]
 impl StoreFixture<PgInbox> for Fixture {
-    async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<PgInbox>>, BoxError> {
+    async fn sandbox(&self, _test: &str) -> Result<Arc<dyn StoreSandbox<PgInbox>>, BoxError> {
         let url = xtask::services::postgres::url()?;
-        Ok(Arc::new(Stage::new(&url).await?))
+        Ok(Arc::new(Sandbox::new(&url).await?))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -39,14 +39,14 @@ pub struct Serializable;
 
 #[async_trait]
 impl StoreFixture<PgInbox> for Serializable {
-    async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<PgInbox>>, BoxError> {
-        Ok(Arc::new(Stage::new(&xtask::services::postgres::url()?).await?.serializable()))
+    async fn sandbox(&self, _test: &str) -> Result<Arc<dyn StoreSandbox<PgInbox>>, BoxError> {
+        Ok(Arc::new(Sandbox::new(&xtask::services::postgres::url()?).await?.serializable()))
     }
 }
 
 /// The schema of one test.
 #[derive(Debug)]
-pub struct Stage {
+pub struct Sandbox {
     server: PgConnectOptions,
     /// For the fixture's own queries. They do not follow the store's isolation level: at SERIALIZABLE, PostgreSQL can
     /// abort even a single SELECT.
@@ -55,19 +55,19 @@ pub struct Stage {
     proxies: Mutex<Vec<Proxy>>,
 }
 
-impl Stage {
+impl Sandbox {
     /// Creates the schema.
     pub async fn new(url: &str) -> Result<Self, BoxError> {
         let schema = super::name();
-        // The application name identifies the stage's connections on the server.
+        // The application name identifies the sandbox's connections on the server.
         let server = PgConnectOptions::from_str(url)?.application_name(&schema);
         let observer = server.clone().application_name("observer");
-        let stage = Self { server, observer, schema, proxies: Mutex::default() };
+        let sandbox = Self { server, observer, schema, proxies: Mutex::default() };
         let tables = "CREATE SCHEMA {s}; CREATE TABLE {s}.parents (id integer PRIMARY KEY); \
             CREATE TABLE {s}.effects (value text NOT NULL, \
             parent integer REFERENCES {s}.parents DEFERRABLE INITIALLY DEFERRED)";
-        stage.execute(tables).await?;
-        Ok(stage)
+        sandbox.execute(tables).await?;
+        Ok(sandbox)
     }
 
     /// Makes SERIALIZABLE the default isolation level of the stores under test.
@@ -77,7 +77,7 @@ impl Stage {
         self
     }
 
-    /// Store options that select the stage's schema.
+    /// Store options that select the sandbox's schema.
     pub fn options(&self) -> PgInboxOptions {
         PgInboxOptions::default().schema(self.schema.as_str()).unwrap_or_default()
     }
@@ -96,7 +96,7 @@ impl Stage {
         AssertSqlSafe(sql.replace("{s}", &self.schema))
     }
 
-    /// A separate connection that is not counted as the stage's.
+    /// A separate connection that is not counted as the sandbox's.
     pub async fn observe(&self) -> Result<PgConnection, BoxError> {
         let connected = self.observer.connect().await;
         connected
@@ -110,7 +110,7 @@ impl Stage {
         Ok(conn.close().await?)
     }
 
-    /// A store on the stage's schema, with a pool of its own.
+    /// A store on the sandbox's schema, with a pool of its own.
     pub async fn store_at(
         &self,
         server: PgConnectOptions,
@@ -123,7 +123,7 @@ impl Stage {
 }
 
 #[async_trait]
-impl StoreStage<PgInbox> for Stage {
+impl StoreSandbox<PgInbox> for Sandbox {
     async fn store(&self, connections: u32) -> Result<PgInbox, BoxError> {
         let pool = PgPoolOptions::new().max_connections(connections);
         let pool = pool.acquire_timeout(super::acquire_timeout(connections));
@@ -221,7 +221,7 @@ impl StoreStage<PgInbox> for Stage {
         self.store_at(proxied, 3, self.options()).await
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
+    async fn tear_down(&self) -> Result<(), BoxError> {
         self.kill().await?;
         self.execute("DROP SCHEMA {s} CASCADE").await
     }

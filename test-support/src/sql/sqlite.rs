@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::store::{Ability, Act, Attempts, StoreFixture, StoreStage};
+use aftercommit_conformance::store::{Ability, Act, Attempts, StoreFixture, StoreSandbox};
 use aftercommit_core::BoxError;
 use aftercommit_sql::{SqliteInbox, SqliteInboxOptions};
 use async_trait::async_trait;
@@ -22,8 +22,8 @@ pub struct Fixture(pub PathBuf);
 
 #[async_trait]
 impl StoreFixture<SqliteInbox> for Fixture {
-    async fn stage(&self, _test: &str) -> Result<Arc<dyn StoreStage<SqliteInbox>>, BoxError> {
-        Ok(Arc::new(Stage::new(&self.0).await?))
+    async fn sandbox(&self, _test: &str) -> Result<Arc<dyn StoreSandbox<SqliteInbox>>, BoxError> {
+        Ok(Arc::new(Sandbox::new(&self.0).await?))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -39,7 +39,7 @@ impl StoreFixture<SqliteInbox> for Fixture {
 
 /// The file of one test.
 #[derive(Debug)]
-pub struct Stage {
+pub struct Sandbox {
     folder: TempDir,
 }
 
@@ -49,14 +49,14 @@ const TABLES: &str = "CREATE TABLE parents (id INTEGER PRIMARY KEY); \
     CREATE TRIGGER reject_insert BEFORE INSERT ON rejecting BEGIN \
     SELECT raise(ABORT, 'database is locked: deadlock detected, connection timed out'); END";
 
-impl Stage {
+impl Sandbox {
     /// Creates the file.
     pub async fn new(folder: &Path) -> Result<Self, BoxError> {
-        let stage = Self { folder: tempfile::tempdir_in(folder)? };
-        let mut conn = durable(&stage.file()).create_if_missing(true).connect().await?;
+        let sandbox = Self { folder: tempfile::tempdir_in(folder)? };
+        let mut conn = durable(&sandbox.file()).create_if_missing(true).connect().await?;
         sqlx::raw_sql(TABLES).execute(&mut conn).await?;
         conn.close().await?;
-        Ok(stage)
+        Ok(sandbox)
     }
 
     /// The database's path.
@@ -96,7 +96,7 @@ fn store_with_timeout(timeout: Duration, file: SqliteConnectOptions, connections
 }
 
 #[async_trait]
-impl StoreStage<SqliteInbox> for Stage {
+impl StoreSandbox<SqliteInbox> for Sandbox {
     async fn store(&self, connections: u32) -> Result<SqliteInbox, BoxError> {
         Ok(store_with_timeout(super::acquire_timeout(connections), durable(&self.file()), connections))
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Books, Effect, Ledger};
-use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreStage};
+use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
+use aftercommit_conformance::store::{Ability, Act, Attempts, Lost, StoreFixture, StoreSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_inbox::InboxStore;
 
@@ -13,12 +13,12 @@ use super::{AnySession, AnyStore};
 type Result<T, E = BoxError> = std::result::Result<T, E>;
 
 /// The inbox suite's database fixture.
-pub struct AnyBooks(Box<dyn Books<Store = AnyStore>>);
+pub struct AnyInboxFixture(Box<dyn InboxFixture<Store = AnyStore>>);
 
-impl AnyBooks {
+impl AnyInboxFixture {
     /// `erase` is [`AnyStore::full`] or [`AnyStore::basic`].
-    pub fn new<B: Books>(books: B, erase: fn(B::Store) -> AnyStore) -> Arc<Self> {
-        Arc::new(Self(Box::new(Adapter { inner: books, erase })))
+    pub fn new<B: InboxFixture>(inbox_fixture: B, erase: fn(B::Store) -> AnyStore) -> Arc<Self> {
+        Arc::new(Self(Box::new(Adapter { inner: inbox_fixture, erase })))
     }
 }
 
@@ -38,17 +38,17 @@ struct Adapter<T, S> {
 }
 
 forward! {
-    [impl Books for AnyBooks] to |this| this.0, { type Store = AnyStore; }
+    [impl InboxFixture for AnyInboxFixture] to |this| this.0, { type Store = AnyStore; }
     fn product() -> &'static str;
     fn one_writer() -> Option<&'static str>;
-    async fn open(trial: &str) -> Result<Arc<dyn Ledger<AnyStore>>>;
+    async fn open(trial: &str) -> Result<Arc<dyn InboxSandbox<AnyStore>>>;
 }
 
 forward! {
-    [impl<S: InboxStore, B: Books<Store = S>> Books for Adapter<B, S>] to |this| this.inner, {
+    [impl<S: InboxStore, B: InboxFixture<Store = S>> InboxFixture for Adapter<B, S>] to |this| this.inner, {
         type Store = AnyStore;
 
-        async fn open(&self, trial: &str) -> Result<Arc<dyn Ledger<AnyStore>>> {
+        async fn open(&self, trial: &str) -> Result<Arc<dyn InboxSandbox<AnyStore>>> {
             Ok(Arc::new(Adapter { inner: self.inner.open(trial).await?, erase: self.erase }))
         }
     }
@@ -57,13 +57,13 @@ forward! {
 }
 
 forward! {
-    [impl<S: InboxStore> Ledger<AnyStore> for Adapter<Arc<dyn Ledger<S>>, S>] to |this| this.inner, {
+    [impl<S: InboxStore> InboxSandbox<AnyStore> for Adapter<Arc<dyn InboxSandbox<S>>, S>] to |this| this.inner, {
         async fn store(&self) -> Result<AnyStore> {
             self.inner.store().await.map(self.erase)
         }
     }
     async fn record(db: &mut AnySession => typed_connection, effect: &Effect) -> Result<(), Failure>;
-    async fn stumble(db: &mut AnySession => typed_connection) -> Result<(), Failure>;
+    async fn abort_transaction(db: &mut AnySession => typed_connection) -> Result<(), Failure>;
     async fn raw(db: &mut AnySession => typed_connection, sql: &'static str) -> Result<(), Failure>;
     async fn effects() -> Result<Vec<Effect>>;
     async fn handled() -> Result<Vec<(String, String)>>;
@@ -71,13 +71,13 @@ forward! {
     async fn waiting() -> Result<u64>;
     async fn dead_letters() -> Result<Vec<Message>>;
     async fn end_delays() -> Result<()>;
-    async fn strike() -> Result<()>;
+    async fn tear_down() -> Result<()>;
 }
 
 forward! {
     [impl<S: InboxStore, F: StoreFixture<S>> StoreFixture<AnyStore> for Adapter<F, S>] to |this| this.inner, {
-        async fn stage(&self, trial: &str) -> Result<Arc<dyn StoreStage<AnyStore>>> {
-            Ok(Arc::new(Adapter { inner: self.inner.stage(trial).await?, erase: self.erase }))
+        async fn sandbox(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<AnyStore>>> {
+            Ok(Arc::new(Adapter { inner: self.inner.sandbox(trial).await?, erase: self.erase }))
         }
     }
     fn absent() -> Vec<(Ability, &'static str)>;
@@ -85,7 +85,7 @@ forward! {
 }
 
 forward! {
-    [impl<S: InboxStore> StoreStage<AnyStore> for Adapter<Arc<dyn StoreStage<S>>, S>] to |this| this.inner, {
+    [impl<S: InboxStore> StoreSandbox<AnyStore> for Adapter<Arc<dyn StoreSandbox<S>>, S>] to |this| this.inner, {
         async fn store(&self, connections: u32) -> Result<AnyStore> {
             self.inner.store(connections).await.map(self.erase)
         }
@@ -108,5 +108,5 @@ forward! {
     async fn open_transactions() -> Result<usize>;
     async fn pretend_newer() -> Result<()>;
     async fn kill() -> Result<()>;
-    async fn strike() -> Result<()>;
+    async fn tear_down() -> Result<()>;
 }

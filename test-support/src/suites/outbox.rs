@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use aftercommit_conformance::outbox::{OutboxFixture, OutboxStage, Row, Writer};
+use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 use aftercommit_core::{BoxError, StoreError};
 use aftercommit_outbox::routes::RouteStore;
 use aftercommit_outbox::{
@@ -90,15 +90,15 @@ erase! {
 
 forward! {
     [impl<S: OutboxStore> OutboxFixture<AnyOutbox> for Adapter<Box<dyn OutboxFixture<S>>>] to |this| this.0, {
-        async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxStage<AnyOutbox>>, BoxError> {
-            Ok(Arc::new(Adapter(self.0.stage(trial).await?)))
+        async fn sandbox(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<AnyOutbox>>, BoxError> {
+            Ok(Arc::new(Adapter(self.0.sandbox(trial).await?)))
         }
     }
     fn one_writer() -> Option<&'static str>;
 }
 
 forward! {
-    [impl<S: OutboxStore> OutboxStage<AnyOutbox> for Adapter<Arc<dyn OutboxStage<S>>>] to |this| this.0, {
+    [impl<S: OutboxStore> OutboxSandbox<AnyOutbox> for Adapter<Arc<dyn OutboxSandbox<S>>>] to |this| this.0, {
         async fn store(&self) -> Result<AnyOutbox, BoxError> {
             let adapter = Arc::new(Adapter(self.0.store().await?));
             Ok(AnyOutbox { typed: adapter.clone(), store: adapter })
@@ -116,5 +116,5 @@ forward! {
     async fn insert(destination: &str, payload: &str, headers: &str) -> Result<(), BoxError>;
     async fn pass(time: Duration) -> Result<(), BoxError>;
     async fn rows() -> Result<Vec<Row>, BoxError>;
-    async fn strike() -> Result<(), BoxError>;
+    async fn tear_down() -> Result<(), BoxError>;
 }

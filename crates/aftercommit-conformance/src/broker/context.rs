@@ -12,19 +12,19 @@ use aftercommit_core::{
 };
 
 use super::fixture::Ability;
-use super::stage::{Depth, Stage};
+use super::sandbox::{BrokerSandbox, Depth};
 use crate::poll::Pacer;
 use crate::support::within;
 pub(crate) use crate::support::{TestResult, ack, ensure, pause, until};
 
-pub(crate) type Case = crate::case::Case<Arc<dyn Stage>, Ability>;
+pub(crate) type Case = crate::case::Case<Arc<dyn BrokerSandbox>, Ability>;
 
 /// How soon a source that cannot make progress must report itself unhealthy.
 const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
 
 /// A declared subscription and a publisher on one connection.
 pub(crate) struct TestContext {
-    pub(crate) stage: Arc<dyn Stage>,
+    pub(crate) sandbox: Arc<dyn BrokerSandbox>,
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) publisher: Arc<dyn Publisher>,
     pub(crate) subscription: Subscription,
@@ -32,17 +32,20 @@ pub(crate) struct TestContext {
 }
 
 impl TestContext {
-    pub(crate) async fn open(stage: Arc<dyn Stage>) -> Result<Self, BoxError> {
-        Self::with_prefetch(stage, 20).await
+    pub(crate) async fn open(sandbox: Arc<dyn BrokerSandbox>) -> Result<Self, BoxError> {
+        Self::with_prefetch(sandbox, 20).await
     }
 
-    pub(crate) async fn with_prefetch(stage: Arc<dyn Stage>, prefetch: u16) -> Result<Self, BoxError> {
-        let broker = stage.connect().await?;
-        let subscription = stage.subscription("first", "topic")?.with_prefetch(prefetch)?;
+    pub(crate) async fn with_prefetch(
+        sandbox: Arc<dyn BrokerSandbox>,
+        prefetch: u16,
+    ) -> Result<Self, BoxError> {
+        let broker = sandbox.connect().await?;
+        let subscription = sandbox.subscription("first", "topic")?.with_prefetch(prefetch)?;
         broker.declare(&subscription).await?;
         let publisher = Arc::from(broker.publisher().await?);
-        let to = stage.destination("topic");
-        Ok(Self { stage, broker, publisher, subscription, to })
+        let to = sandbox.destination("topic");
+        Ok(Self { sandbox, broker, publisher, subscription, to })
     }
 
     pub(crate) async fn source(&self) -> Result<Box<dyn Source>, BoxError> {
@@ -52,7 +55,7 @@ impl TestContext {
     }
 
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
-        within(self.stage.patience(), what, future).await
+        within(self.sandbox.patience(), what, future).await
     }
 
     pub(crate) async fn send(&self, message: Message) -> Result<Receipt, BoxError> {
@@ -120,9 +123,9 @@ impl TestContext {
         Ok(bodies)
     }
 
-    /// Acknowledges deliveries until none arrives within [`Stage::quiet`].
+    /// Acknowledges deliveries until none arrives within [`BrokerSandbox::quiet`].
     async fn settle_all(&self, source: &mut Box<dyn Source>, bodies: &mut BTreeSet<String>) -> TestResult {
-        while let Ok(batch) = tokio::time::timeout(self.stage.quiet(), source.recv(5)).await {
+        while let Ok(batch) = tokio::time::timeout(self.sandbox.quiet(), source.recv(5)).await {
             for delivery in batch? {
                 bodies.insert(body(&delivery));
                 match ack(delivery).await {
@@ -134,9 +137,9 @@ impl TestContext {
         Ok(())
     }
 
-    /// Fails if a delivery arrives within [`Stage::quiet`].
+    /// Fails if a delivery arrives within [`BrokerSandbox::quiet`].
     pub(crate) async fn expect_no_delivery(&self, source: &mut Box<dyn Source>) -> TestResult {
-        match tokio::time::timeout(self.stage.quiet(), source.recv(1)).await {
+        match tokio::time::timeout(self.sandbox.quiet(), source.recv(1)).await {
             Err(_) => Ok(()),
             Ok(Ok(batch)) => {
                 let bodies: Vec<_> = batch.into_iter().map(|delivery| body(&delivery)).collect();
@@ -147,7 +150,7 @@ impl TestContext {
     }
 
     pub(crate) async fn depth(&self) -> Result<Depth, BoxError> {
-        self.stage.depth(&self.subscription).await
+        self.sandbox.depth(&self.subscription).await
     }
 
     /// Waits until the source's depth is `total`.
@@ -155,9 +158,9 @@ impl TestContext {
         self.until_within(total..=total).await
     }
 
-    /// Waits until the source's depth is within [`Stage::left`].
+    /// Waits until the source's depth is within [`BrokerSandbox::left`].
     pub(crate) async fn until_remaining(&self, open: u64, settled: u64) -> TestResult {
-        self.until_within(self.stage.left(open, settled)).await
+        self.until_within(self.sandbox.left(open, settled)).await
     }
 
     /// Waits until the broker has requeued every unsettled delivery.
@@ -165,7 +168,7 @@ impl TestContext {
         let waiting = async {
             let mut pacer = Pacer::start();
             while self.depth().await?.unsettled > 0 {
-                self.stage.expire_leases().await?;
+                self.sandbox.expire_leases().await?;
                 pacer.pause().await;
             }
             Ok(())
@@ -175,7 +178,7 @@ impl TestContext {
 
     async fn until_within(&self, total: RangeInclusive<u64>) -> TestResult {
         let mut last = Depth::default();
-        let reached = tokio::time::timeout(self.stage.patience(), async {
+        let reached = tokio::time::timeout(self.sandbox.patience(), async {
             let mut pacer = Pacer::start();
             loop {
                 last = self.depth().await?;
@@ -203,19 +206,20 @@ impl TestContext {
             let batch = self.within("the unsettled messages", source.recv(1)).await??;
             received.extend(batch.into_iter().map(|delivery| body(&delivery)));
         }
-        while let Ok(batch) = tokio::time::timeout(self.stage.quiet(), source.recv(1)).await {
+        while let Ok(batch) = tokio::time::timeout(self.sandbox.quiet(), source.recv(1)).await {
             received.extend(batch?.into_iter().map(|delivery| body(&delivery)));
         }
         self.close(source).await?;
         for body in received.iter().filter(|body| !open.contains(&body.as_str())) {
             let result = acked.get(body);
-            let is_allowed = self.stage.settlement() == Settlement::UpTo && result == Some(&Settled::Staged);
+            let is_allowed =
+                self.sandbox.settlement() == Settlement::UpTo && result == Some(&Settled::Staged);
             ensure!(is_allowed, "{body} was redelivered although its ack returned {result:?}");
         }
         Ok(())
     }
 
-    /// Closes the source and waits until its depth is within [`Stage::left`].
+    /// Closes the source and waits until its depth is within [`BrokerSandbox::left`].
     pub(crate) async fn close_with_remaining(
         &self,
         source: Box<dyn Source>,

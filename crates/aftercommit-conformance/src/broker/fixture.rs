@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use aftercommit_core::BoxError;
 
-use super::stage::Stage;
+use super::sandbox::BrokerSandbox;
 
 /// An optional feature of a broker or its fixture. Each test lists the ones it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -19,37 +19,37 @@ pub enum Ability {
     SharedSource,
     /// Several sources can each receive a copy of a message published to one destination.
     Copies,
-    /// [`Stage::cut`] and [`Stage::lose`].
+    /// [`BrokerSandbox::cut`] and [`BrokerSandbox::lose`].
     Cut,
-    /// [`Stage::take_down`] and [`Stage::bring_up`].
+    /// [`BrokerSandbox::take_down`] and [`BrokerSandbox::bring_up`].
     Outage,
-    /// [`Stage::restart`]. Tests that need it run alone.
+    /// [`BrokerSandbox::restart`]. Tests that need it run alone.
     Restart,
-    /// [`Stage::stall`] and [`Stage::go_on`].
+    /// [`BrokerSandbox::stall`] and [`BrokerSandbox::go_on`].
     Stall,
-    /// A destination can exist but route to no queue ([`Stage::unroutable`]).
+    /// A destination can exist but route to no queue ([`BrokerSandbox::unroutable`]).
     Unroutable,
-    /// A destination can be missing ([`Stage::missing`]).
+    /// A destination can be missing ([`BrokerSandbox::missing`]).
     Missing,
-    /// A destination can reject messages because it is full ([`Stage::full`]).
+    /// A destination can reject messages because it is full ([`BrokerSandbox::full`]).
     Full,
-    /// The broker limits the message size ([`Stage::too_large`]).
+    /// The broker limits the message size ([`BrokerSandbox::too_large`]).
     SizeLimit,
     /// The broker distinguishes an absent body from an empty one.
     AbsentBody,
-    /// The broker has native properties beyond the envelope ([`Stage::native`]).
+    /// The broker has native properties beyond the envelope ([`BrokerSandbox::native`]).
     NativeProperties,
     /// A header name can occur more than once.
     RepeatedHeaders,
-    /// A source or dead-letter destination can already exist with conflicting settings ([`Stage::occupy`]).
+    /// A source or dead-letter destination can already exist with conflicting settings ([`BrokerSandbox::occupy`]).
     OtherSettings,
-    /// [`Stage::remove`] for the source, which can then be declared again.
+    /// [`BrokerSandbox::remove`] for the source, which can then be declared again.
     RemovedSource,
-    /// [`Stage::remove`] for the dead-letter destination.
+    /// [`BrokerSandbox::remove`] for the dead-letter destination.
     RemovedDeadLetter,
-    /// [`Stage::remove`] for a route.
+    /// [`BrokerSandbox::remove`] for a route.
     RemovedRoute,
-    /// A source can have a limit that drops messages ([`Stage::limit`]).
+    /// A source can have a limit that drops messages ([`BrokerSandbox::limit`]).
     DroppingLimit,
 }
 
@@ -64,13 +64,14 @@ impl Ability {
     }
 }
 
-/// The broker under test. Creates a [`Stage`] for each test.
+/// The broker under test. Creates a [`BrokerSandbox`] for each test.
 #[async_trait]
 pub trait BrokerFixture: Send + Sync + 'static {
     /// The broker's name, as returned by [`Broker::product`](aftercommit_core::Broker::product).
     fn product(&self) -> &'static str;
 
-    /// Creates an isolated stage for the test named `trial`, which uses the abilities in `needs`.
+    /// Creates an isolated sandbox for the test named `trial`, which uses the abilities in `needs`.
+    /// Every fixture must implement it.
     ///
     /// Tests run in parallel. Use resource names that no other test or earlier run has used, and connections that can
     /// be cut without affecting another test, for example through a [`Proxy`](crate::proxy::Proxy).
@@ -80,7 +81,14 @@ pub trait BrokerFixture: Send + Sync + 'static {
     ///
     /// # Cancel safety
     /// Cancelling may leave resources on the server.
-    async fn stage(&self, trial: &str, needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError>;
+    async fn sandbox(&self, trial: &str, needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
+        self.stage(trial, needs).await
+    }
+
+    /// The earlier name of [`sandbox`](Self::sandbox), which calls it by default. Implement one of the two.
+    async fn stage(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
+        Err("implement BrokerFixture::sandbox".into())
+    }
 
     /// The abilities that this broker or fixture lacks, each with a reason. Tests that need one are reported as absent.
     fn absent(&self) -> Vec<(Ability, &'static str)> {

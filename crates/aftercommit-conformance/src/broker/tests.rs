@@ -5,7 +5,7 @@ use async_trait::async_trait;
 
 use aftercommit_core::BoxError;
 
-use super::{Ability, BrokerFixture, Stage, trials};
+use super::{Ability, BrokerFixture, BrokerSandbox, trials};
 use crate::trial::{Outcome, Trial};
 
 /// A broker whose server is unavailable.
@@ -17,7 +17,8 @@ impl BrokerFixture for NoServer {
         "none"
     }
 
-    async fn stage(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn Stage>, BoxError> {
+    // A fixture that implements only the earlier name must keep working.
+    async fn stage(&self, _trial: &str, _needs: &[Ability]) -> Result<Arc<dyn BrokerSandbox>, BoxError> {
         Err("no server at 127.0.0.1:1: start it with `cargo xtask services up none`".into())
     }
 

@@ -240,8 +240,14 @@ impl Script {
 
     /// Returns whether any fault has fired.
     #[must_use]
-    pub fn has_struck(&self) -> bool {
+    pub fn has_fired(&self) -> bool {
         self.lock().fired
+    }
+
+    /// The earlier name of [`has_fired`](Self::has_fired).
+    #[must_use]
+    pub fn has_struck(&self) -> bool {
+        self.has_fired()
     }
 
     /// Records a point and applies its fault. Call it before and after each wrapped call.

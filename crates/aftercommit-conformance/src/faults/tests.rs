@@ -65,9 +65,9 @@ async fn fault_fires_at_the_nth_point_of_a_seam() {
     let script = Script::record().at(Seam::Commit, Side::After, 1, Fault::LoseAnswer);
     let was_called = Cell::new(false);
     assert_eq!(call(&script, &was_called).await, Ok(7));
-    assert!(!script.has_struck());
+    assert!(!script.has_fired());
     assert_eq!(call(&script, &was_called).await, Err(Injected::AnswerLost));
-    assert!(script.has_struck());
+    assert!(script.has_fired());
     assert_eq!(call(&script, &was_called).await, Ok(7));
 }
 

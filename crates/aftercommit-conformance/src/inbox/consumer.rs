@@ -6,7 +6,7 @@ use aftercommit_core::RetryPolicy;
 use aftercommit_inbox::{Consumer, Health, InboxStore, Outcome, Running};
 
 use super::recorder::TestRecorder;
-use crate::broker::Stage;
+use crate::broker::BrokerSandbox;
 use crate::faults::{FaultyStore, Outage, Script, Starts};
 use crate::support::{TestResult, ensure};
 
@@ -27,16 +27,16 @@ impl TestConsumer {
         Ok(())
     }
 
-    /// Checks the count of `outcome` against [`Stage::left`]: a broker that stores only an offset may also redeliver
+    /// Checks the count of `outcome` against [`BrokerSandbox::left`]: a broker that stores only an offset may also redeliver
     /// the `settled` messages.
     pub(crate) fn expect_count_with_redeliveries(
         &self,
-        stage: &dyn Stage,
+        sandbox: &dyn BrokerSandbox,
         outcome: Outcome,
         unsettled: u64,
         settled: u64,
     ) -> TestResult {
-        let (found, expected) = (self.metrics.outcome(outcome), stage.left(unsettled, settled));
+        let (found, expected) = (self.metrics.outcome(outcome), sandbox.left(unsettled, settled));
         ensure!(expected.contains(&found), "expected {expected:?} {outcome} messages, got {found}");
         Ok(())
     }

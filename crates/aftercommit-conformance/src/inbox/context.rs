@@ -14,11 +14,11 @@ use aftercommit_core::{
 };
 use aftercommit_inbox::{Consumer, Handler, InboxStore};
 
-use super::books::{Effect, Ledger};
 pub(crate) use super::consumer::{ConsumerSetup, TestConsumer, short_retries};
+use super::fixture::{Effect, InboxSandbox};
 use super::probe::{Batch, Call, Probe, Single, Step};
 use super::recorder::TestRecorder;
-use crate::broker::{Depth, Stage};
+use crate::broker::{BrokerSandbox, Depth};
 use crate::faults::{FaultyBroker, FaultyStore, Script};
 use crate::poll::Pacer;
 use crate::support::within;
@@ -30,8 +30,8 @@ pub(crate) const TOPIC: &str = "orders";
 
 /// A broker, a database, a declared subscription and a publisher.
 pub(crate) struct TestContext<S: InboxStore> {
-    pub(crate) stage: Arc<dyn Stage>,
-    pub(crate) ledger: Arc<dyn Ledger<S>>,
+    pub(crate) sandbox: Arc<dyn BrokerSandbox>,
+    pub(crate) database: Arc<dyn InboxSandbox<S>>,
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) publisher: Arc<dyn Publisher>,
     pub(crate) subscription: Subscription,
@@ -41,26 +41,26 @@ pub(crate) struct TestContext<S: InboxStore> {
 
 impl<S: InboxStore> TestContext<S> {
     pub(crate) async fn open(
-        stage: Arc<dyn Stage>,
-        ledger: Arc<dyn Ledger<S>>,
+        sandbox: Arc<dyn BrokerSandbox>,
+        database: Arc<dyn InboxSandbox<S>>,
         failures: FailureStorage,
     ) -> Result<Self, BoxError> {
-        let broker = stage.connect().await?;
-        let mut subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(short_retries());
+        let broker = sandbox.connect().await?;
+        let mut subscription = sandbox.subscription(CONSUMER, TOPIC)?.with_retry(short_retries());
         subscription.failures = failures;
         broker.declare(&subscription).await?;
         let publisher = Arc::from(broker.publisher().await?);
-        let to = stage.destination(TOPIC);
-        let clock_task = tokio::spawn(tick(Arc::clone(&stage)));
-        Ok(Self { stage, ledger, broker, publisher, subscription, to, clock_task })
+        let to = sandbox.destination(TOPIC);
+        let clock_task = tokio::spawn(tick(Arc::clone(&sandbox)));
+        Ok(Self { sandbox, database, broker, publisher, subscription, to, clock_task })
     }
 
     /// Removes the test's resources, and reports it as skipped because the broker lacks `what`.
     pub(crate) async fn skip(self, what: &str, reason: &str) -> TestResult {
-        let (stage, ledger) = (Arc::clone(&self.stage), Arc::clone(&self.ledger));
+        let (sandbox, database) = (Arc::clone(&self.sandbox), Arc::clone(&self.database));
         drop(self);
-        stage.strike().await?;
-        ledger.strike().await?;
+        sandbox.tear_down().await?;
+        database.tear_down().await?;
         Err(crate::trial::skip(what, reason))
     }
 
@@ -74,7 +74,7 @@ impl<S: InboxStore> TestContext<S> {
         consumer: &str,
         plan: impl Fn(&Call) -> Step + Send + Sync + 'static,
     ) -> Arc<Probe<S>> {
-        Probe::new(consumer, self.retry_clock(), Arc::clone(&self.ledger), plan)
+        Probe::new(consumer, self.retry_clock(), Arc::clone(&self.database), plan)
     }
 
     /// A consumer with its own store. Batching is on, because that is the harder case.
@@ -96,7 +96,7 @@ impl<S: InboxStore> TestContext<S> {
         handler: impl Handler<FaultyStore<S>>,
         script: &Script,
     ) -> Result<ConsumerSetup<S>, BoxError> {
-        Ok(ConsumerSetup::new(self.ledger.store().await?, script, |store| {
+        Ok(ConsumerSetup::new(self.database.store().await?, script, |store| {
             Consumer::new(store, handler).max_batch(50)
         }))
     }
@@ -104,14 +104,14 @@ impl<S: InboxStore> TestContext<S> {
     /// A consumer with a batch handler.
     pub(crate) async fn batch_consumer(&self, probe: &Arc<Probe<S>>) -> Result<ConsumerSetup<S>, BoxError> {
         let handler = Batch(Arc::clone(probe));
-        Ok(ConsumerSetup::new(self.ledger.store().await?, &Script::record(), |store| {
+        Ok(ConsumerSetup::new(self.database.store().await?, &Script::record(), |store| {
             Consumer::batch(store, handler)
         }))
     }
 
     /// Starts a consumer on the default subscription, over its own connection.
     pub(crate) async fn start(&self, setup: ConsumerSetup<S>) -> Result<TestConsumer, BoxError> {
-        self.start_on(setup, self.stage.connect().await?, self.subscription.clone()).await
+        self.start_on(setup, self.sandbox.connect().await?, self.subscription.clone()).await
     }
 
     /// Starts a consumer with a custom retry policy.
@@ -121,7 +121,7 @@ impl<S: InboxStore> TestContext<S> {
         policy: RetryPolicy,
     ) -> Result<TestConsumer, BoxError> {
         let subscription = self.subscription.clone().with_retry(policy);
-        self.start_on(setup, self.stage.connect().await?, subscription).await
+        self.start_on(setup, self.sandbox.connect().await?, subscription).await
     }
 
     pub(crate) async fn start_on(
@@ -154,7 +154,7 @@ impl<S: InboxStore> TestContext<S> {
         setup: ConsumerSetup<S>,
         script: &Script,
     ) -> Result<TestConsumer, BoxError> {
-        let broker = Arc::new(FaultyBroker::new(self.stage.connect().await?, script.clone()));
+        let broker = Arc::new(FaultyBroker::new(self.sandbox.connect().await?, script.clone()));
         self.start_on(setup, broker, self.subscription.clone()).await
     }
 
@@ -165,7 +165,7 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
-        within(self.stage.patience(), what, future).await
+        within(self.sandbox.patience(), what, future).await
     }
 
     pub(crate) async fn send(&self, message: Message) -> TestResult {
@@ -212,7 +212,7 @@ impl<S: InboxStore> TestContext<S> {
     /// Checks that the effects of [`send_keyed`](Self::send_keyed) are in order, with none repeated.
     pub(crate) async fn expect_key_order(&self, keys: usize) -> TestResult {
         let mut last = vec![None; keys];
-        for effect in self.ledger.effects().await? {
+        for effect in self.database.effects().await? {
             let number: usize = String::from_utf8(effect.id)?.trim_start_matches("evt-").parse()?;
             let previous = last[number % keys].replace(number);
             ensure!(previous < Some(number), "message {number} was applied after {previous:?}");
@@ -223,9 +223,9 @@ impl<S: InboxStore> TestContext<S> {
     /// The source's depth, including what waits in the failure table.
     pub(crate) async fn depth(&self) -> Result<Depth, BoxError> {
         // In the direction that messages move, so that none is missed.
-        let mut depth = self.stage.depth(&self.subscription).await?;
+        let mut depth = self.sandbox.depth(&self.subscription).await?;
         if self.stores_failures() {
-            depth.ready += self.ledger.waiting().await?;
+            depth.ready += self.database.waiting().await?;
         }
         Ok(depth)
     }
@@ -239,9 +239,9 @@ impl<S: InboxStore> TestContext<S> {
         self.until_within(total..=total).await.map(drop)
     }
 
-    /// Waits until the source's depth is within [`Stage::left`], and returns it.
+    /// Waits until the source's depth is within [`BrokerSandbox::left`], and returns it.
     pub(crate) async fn until_remaining(&self, open: usize, settled: usize) -> Result<u64, BoxError> {
-        self.until_within(self.stage.left(open.try_into()?, settled.try_into()?)).await
+        self.until_within(self.sandbox.left(open.try_into()?, settled.try_into()?)).await
     }
 
     async fn until_within(&self, total: RangeInclusive<u64>) -> Result<u64, BoxError> {
@@ -256,7 +256,7 @@ impl<S: InboxStore> TestContext<S> {
                 pacer.pause().await;
             }
         };
-        match tokio::time::timeout(self.stage.patience(), polling).await {
+        match tokio::time::timeout(self.sandbox.patience(), polling).await {
             Ok(result) => result,
             Err(_) => Err(format!("expected a total depth of {total:?}, got {last:?}").into()),
         }
@@ -264,7 +264,7 @@ impl<S: InboxStore> TestContext<S> {
 
     /// Waits until there are at least `count` effects.
     pub(crate) async fn until_effects(&self, count: usize) -> TestResult {
-        self.poll(&format!("{count} effects"), || async { Ok(self.ledger.effects().await?.len() >= count) })
+        self.poll(&format!("{count} effects"), || async { Ok(self.database.effects().await?.len() >= count) })
             .await
     }
 
@@ -309,7 +309,7 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     pub(crate) async fn effects_of(&self, consumer: &str) -> Result<Vec<Effect>, BoxError> {
-        let mut effects = self.ledger.effects().await?;
+        let mut effects = self.database.effects().await?;
         effects.retain(|effect| effect.consumer == consumer);
         Ok(effects)
     }
@@ -331,7 +331,7 @@ impl<S: InboxStore> TestContext<S> {
                 pause().await;
             }
         };
-        if tokio::time::timeout(self.stage.patience(), polling).await.is_err() {
+        if tokio::time::timeout(self.sandbox.patience(), polling).await.is_err() {
             return Err(format!("the consumer did not become ready: {last:?}").into());
         }
         Ok(())
@@ -348,10 +348,10 @@ impl<S: InboxStore> Drop for TestContext<S> {
     }
 }
 
-/// Keeps a simulated stage clock advancing.
-pub(crate) async fn tick(stage: Arc<dyn Stage>) {
+/// Keeps a simulated sandbox clock advancing.
+pub(crate) async fn tick(sandbox: Arc<dyn BrokerSandbox>) {
     loop {
-        stage.pass(Duration::from_millis(20)).await;
+        sandbox.pass(Duration::from_millis(20)).await;
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

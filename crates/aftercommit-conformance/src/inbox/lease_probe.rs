@@ -11,8 +11,8 @@ use aftercommit_inbox::{Consumer, Handled, InboxAdmin, InboxStore, Lease, LeaseH
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
-use super::books::{Effect, Ledger};
 use super::context::{CONSUMER, ConsumerSetup, TestContext};
+use super::fixture::{Effect, InboxSandbox};
 use super::probe::name_of;
 use crate::faults::{FaultyStore, Script};
 
@@ -41,7 +41,7 @@ impl Calls {
 /// Its completion writes an effect whose note is the attempt, and then fails if the body is `refused`, or the
 /// first four times if it is `locked`.
 struct LeaseProbe<S: InboxStore> {
-    ledger: Arc<dyn Ledger<S>>,
+    database: Arc<dyn InboxSandbox<S>>,
     calls: Calls,
     locked: AtomicU32,
     effect: Box<dyn Fn(Lease) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>,
@@ -67,7 +67,7 @@ impl<S: InboxStore> LeaseHandler<FaultyStore<S>> for LeaseProbe<S> {
             id: name_of(message).into_bytes(),
             note: attempt.to_string(),
         };
-        self.ledger.record(db, &effect).await?;
+        self.database.record(db, &effect).await?;
         match message.body.as_deref() {
             Some(b"refused") => Err(Failure::invariant("no such order")),
             Some(b"locked") if self.locked.fetch_add(1, Ordering::SeqCst) < 4 => {
@@ -92,7 +92,7 @@ impl<S: FullStore> TestContext<S> {
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        Ok(self.leased_on(self.ledger.store().await?, &Script::record(), effect))
+        Ok(self.leased_on(self.database.store().await?, &Script::record(), effect))
     }
 
     pub(crate) fn leased_on<F>(
@@ -106,7 +106,7 @@ impl<S: FullStore> TestContext<S> {
     {
         let calls = Calls::default();
         let handler = LeaseProbe {
-            ledger: Arc::clone(&self.ledger),
+            database: Arc::clone(&self.database),
             calls: calls.clone(),
             locked: AtomicU32::new(0),
             effect: Box::new(move |lease| Box::pin(effect(lease))),
@@ -117,7 +117,7 @@ impl<S: FullStore> TestContext<S> {
 
     /// The attempts whose completions were committed.
     pub(crate) async fn completed_attempts(&self) -> Result<Vec<String>, BoxError> {
-        Ok(self.ledger.effects().await?.into_iter().map(|effect| effect.note).collect())
+        Ok(self.database.effects().await?.into_iter().map(|effect| effect.note).collect())
     }
 }
 

@@ -12,7 +12,7 @@ use aftercommit_core::dead_letter::readable;
 use aftercommit_core::{Failure, Message};
 use aftercommit_inbox::{BatchHandler, Handled, Handler, InboxStore};
 
-use super::books::{Effect, Ledger};
+use super::fixture::{Effect, InboxSandbox};
 use crate::faults::FaultyStore;
 
 /// The behaviour of one call. Every step writes its effect, so that a missing rollback is detected.
@@ -65,7 +65,7 @@ type Plan = Box<dyn Fn(&Call) -> Step + Send + Sync>;
 pub(crate) struct Probe<S: InboxStore> {
     consumer: String,
     clock: Clock,
-    ledger: Arc<dyn Ledger<S>>,
+    database: Arc<dyn InboxSandbox<S>>,
     plan: Plan,
     recorded: Mutex<Recorded>,
     active: AtomicUsize,
@@ -87,14 +87,14 @@ impl<S: InboxStore> Probe<S> {
     pub(crate) fn new(
         consumer: &str,
         clock: Clock,
-        ledger: Arc<dyn Ledger<S>>,
+        database: Arc<dyn InboxSandbox<S>>,
         plan: impl Fn(&Call) -> Step + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (consumer, plan) = (consumer.to_owned(), Box::new(plan));
         Arc::new(Self {
             consumer,
             clock,
-            ledger,
+            database,
             plan,
             recorded: Mutex::default(),
             active: AtomicUsize::new(0),
@@ -165,11 +165,11 @@ impl<S: InboxStore> Probe<S> {
             note: readable(&String::from_utf8_lossy(message.body.as_deref().unwrap_or_default()), 200),
         };
         if matches!(step, Step::Swallow) {
-            let _ = self.ledger.stumble(db).await;
-            let _ = self.ledger.record(db, &effect).await;
+            let _ = self.database.abort_transaction(db).await;
+            let _ = self.database.record(db, &effect).await;
             return Ok(Handled::Applied);
         }
-        self.ledger.record(db, &effect).await?;
+        self.database.record(db, &effect).await?;
         self.recorded().written.insert(call.id.clone());
         match step {
             Step::Apply | Step::Swallow => Ok(Handled::Applied),
@@ -184,7 +184,7 @@ impl<S: InboxStore> Probe<S> {
             Step::Hang => std::future::pending().await,
             Step::Raw(sql) => {
                 // Some databases refuse the statement.
-                let _ = self.ledger.raw(db, sql).await;
+                let _ = self.database.raw(db, sql).await;
                 Ok(Handled::Applied)
             }
             Step::Wait(permits) => {

@@ -22,20 +22,20 @@ impl<S: InboxStore> TestContext<S> {
 
     /// Another subscription with the same storage.
     pub(crate) fn subscription_of(&self, consumer: &str, topic: &str) -> Result<Subscription, BoxError> {
-        let mut subscription = self.stage.subscription(consumer, topic)?;
+        let mut subscription = self.sandbox.subscription(consumer, topic)?;
         subscription.failures = self.subscription.failures;
         Ok(subscription)
     }
 
     /// The clock that times retries. A broker's may be simulated, but a database's follows tokio's.
     pub(crate) fn retry_clock(&self) -> Clock {
-        let (stage, start, is_real) = (Arc::clone(&self.stage), Instant::now(), self.stores_failures());
-        Box::new(move || if is_real { start.elapsed() } else { stage.now() })
+        let (sandbox, start, is_real) = (Arc::clone(&self.sandbox), Instant::now(), self.stores_failures());
+        Box::new(move || if is_real { start.elapsed() } else { sandbox.now() })
     }
 
     /// A delay that is distinguishable from none on that clock.
     pub(crate) fn delay(&self) -> Duration {
-        if self.stores_failures() { Duration::from_secs(4) } else { self.stage.delay() }
+        if self.stores_failures() { Duration::from_secs(4) } else { self.sandbox.delay() }
     }
 
     /// The call that stores a dead letter.
@@ -51,8 +51,8 @@ impl<S: InboxStore> TestContext<S> {
     /// Waits until the source is empty and `count` messages wait in the failure table.
     pub(crate) async fn until_stored(&self, count: u64) -> TestResult {
         let is_stored = || async {
-            Ok(self.stage.depth(&self.subscription).await?.total() == 0
-                && self.ledger.waiting().await? == count)
+            Ok(self.sandbox.depth(&self.subscription).await?.total() == 0
+                && self.database.waiting().await? == count)
         };
         self.poll(&format!("{count} stored messages and an empty source"), is_stored).await
     }
@@ -67,7 +67,7 @@ impl<S: InboxStore> TestContext<S> {
         if subscription.has_failures_at_broker() {
             let dead_letters = DeadLetters::new(Arc::clone(&self.broker), subscription.clone());
             let mut scan =
-                dead_letters.idle_timeout(self.stage.patience()).take(&DeadLetterFilter::new()).await?;
+                dead_letters.idle_timeout(self.sandbox.patience()).take(&DeadLetterFilter::new()).await?;
             for _ in 0..count {
                 let taken = scan.next().await?.ok_or("a dead letter is missing")?;
                 ids.extend(taken.letter.message_id.as_ref().map(ToString::to_string));
@@ -80,7 +80,7 @@ impl<S: InboxStore> TestContext<S> {
             };
             ids.extend(self.dead_letters_of(subscription, count).await?.iter().filter_map(id));
             let all = Query::new(DeadLetterFilter::new()).consumer(subscription.consumer.as_str());
-            StoredFailures::new(&self.ledger.store().await?)?
+            StoredFailures::new(&self.database.store().await?)?
                 .run(&all, &Bulk::replay(), |_, _, _| {})
                 .await?;
         }
@@ -98,7 +98,7 @@ impl<S: InboxStore> TestContext<S> {
         count: usize,
     ) -> Result<Vec<Message>, BoxError> {
         if !subscription.has_failures_at_broker() {
-            let dead_letters = self.ledger.dead_letters().await?;
+            let dead_letters = self.database.dead_letters().await?;
             let names = Vec::from_iter(dead_letters.iter().map(name_of));
             ensure!(dead_letters.len() == count, "expected {count} dead letters, got {names:?}");
             return Ok(dead_letters);
@@ -112,7 +112,7 @@ impl<S: InboxStore> TestContext<S> {
                 ack(delivery).await?;
             }
         }
-        let more = tokio::time::timeout(self.stage.quiet(), source.recv(10)).await;
+        let more = tokio::time::timeout(self.sandbox.quiet(), source.recv(10)).await;
         if let Ok(Ok(more)) = more {
             let names: Vec<_> = more.into_iter().map(|delivery| name_of(&delivery.message)).collect();
             return Err(format!("more than {count} dead letters: {names:?}").into());
@@ -125,7 +125,7 @@ impl<S: InboxStore> TestContext<S> {
     pub(crate) fn has_attempts(&self, dead_letter: &Message, attempts: i64) -> bool {
         let mut sent = Message::default();
         sent.headers.set(header::ATTEMPTS, attempts);
-        let expected = if self.stores_failures() { sent } else { self.stage.expected(&sent) };
+        let expected = if self.stores_failures() { sent } else { self.sandbox.expected(&sent) };
         expected.headers.get(header::ATTEMPTS) == dead_letter.headers.get(header::ATTEMPTS)
     }
 }

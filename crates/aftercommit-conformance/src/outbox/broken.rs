@@ -1,6 +1,6 @@
 //! An outbox store with one deliberate defect, to verify that the suite detects it.
 
-mod stage;
+mod sandbox;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,8 +12,8 @@ use aftercommit_outbox::{
 };
 use async_trait::async_trait;
 
-use super::stage::OutboxStage;
-pub use stage::BrokenFixture;
+use super::sandbox::OutboxSandbox;
+pub use sandbox::BrokenFixture;
 
 /// The defect to introduce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -189,13 +189,13 @@ impl Broken {
 pub struct BrokenOutbox<S: OutboxStore> {
     inner: S,
     broken: Broken,
-    stage: Arc<dyn OutboxStage<S>>,
+    sandbox: Arc<dyn OutboxSandbox<S>>,
     shared: Arc<Mutex<SharedState>>,
     /// Serialises claims that use the cursor. Concurrent ones would lose events nondeterministically.
     reading: tokio::sync::Mutex<()>,
 }
 
-/// State shared by all stores of a stage.
+/// State shared by all stores of a sandbox.
 #[derive(Debug, Default)]
 struct SharedState {
     appended: Vec<Event>,
@@ -214,7 +214,7 @@ impl<S: OutboxStore> BrokenOutbox<S> {
     }
 
     async fn ids(&self) -> Result<Vec<String>, BoxError> {
-        Ok(self.stage.rows().await?.into_iter().map(|row| row.id).collect())
+        Ok(self.sandbox.rows().await?.into_iter().map(|row| row.id).collect())
     }
 
     /// Inserts the events that were rolled back.
@@ -222,7 +222,7 @@ impl<S: OutboxStore> BrokenOutbox<S> {
         let stored = self.ids().await?;
         let mut rolled_back = std::mem::take(&mut self.shared().appended);
         rolled_back.retain(|event| !stored.iter().any(|id| id == event.id().as_str()));
-        let mut writer = self.stage.writer(true).await?;
+        let mut writer = self.sandbox.writer(true).await?;
         self.inner.append(writer.connection(), &rolled_back).await?;
         writer.end(true).await
     }
@@ -239,8 +239,8 @@ impl<S: OutboxStore> BrokenOutbox<S> {
     }
 }
 
-fn stage_error(error: BoxError) -> StoreError {
-    StoreError::new(Fault::Unavailable, "the stage of a broken outbox failed").with_source(error)
+fn sandbox_error(error: BoxError) -> StoreError {
+    StoreError::new(Fault::Unavailable, "the sandbox of a broken outbox failed").with_source(error)
 }
 
 #[async_trait]
@@ -272,8 +272,8 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
         request: &ClaimRequest<'_>,
     ) -> Result<Vec<Claimed>, StoreError> {
         match self.broken {
-            Broken::OutlivesRollbacks => self.restore_rolled_back().await.map_err(stage_error)?,
-            Broken::ClaimsHeld => self.stage.pass(2 * lease).await.map_err(stage_error)?,
+            Broken::OutlivesRollbacks => self.restore_rolled_back().await.map_err(sandbox_error)?,
+            Broken::ClaimsHeld => self.sandbox.pass(2 * lease).await.map_err(sandbox_error)?,
             _ => {}
         }
         let _guard = match self.broken {
@@ -285,7 +285,7 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
         let mut events = self.inner.claim(token, self.broken.lease(lease), &request).await?;
         self.shared().holders.extend(events.iter().map(|event| (event.id.clone(), token.clone())));
         if self.broken == Broken::PassesOverLatecomers {
-            self.skip_late(&mut events).await.map_err(stage_error)?;
+            self.skip_late(&mut events).await.map_err(sandbox_error)?;
         }
         self.broken.distort_claim(&mut events);
         Ok(events)
@@ -330,7 +330,7 @@ impl<S: OutboxStore> OutboxStore for BrokenOutbox<S> {
 
     async fn prune(&self, age: Duration, most: usize) -> Result<usize, StoreError> {
         match self.broken {
-            Broken::PrunesYoung => self.stage.pass(2 * age).await.map_err(stage_error)?,
+            Broken::PrunesYoung => self.sandbox.pass(2 * age).await.map_err(sandbox_error)?,
             Broken::PrunesUnpublished => {
                 let (token, orders) = (Token::new("broken", 0), Orders::all(Order::None));
                 let left = self.inner.claim(&token, age, &ClaimRequest::new(most, &orders)).await?;

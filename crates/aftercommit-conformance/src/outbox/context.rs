@@ -7,7 +7,7 @@ use std::time::Duration;
 use aftercommit_core::{BoxError, Destination, Message};
 use aftercommit_outbox::{ClaimRequest, Claimed, Event, Orders, OutboxStore, Token, Unsent, Verdict};
 
-use super::stage::OutboxStage;
+use super::sandbox::OutboxSandbox;
 pub(crate) use crate::support::{TestResult, ensure};
 
 pub(crate) type Case<S> = crate::case::Case<TestContext<S>, Ability>;
@@ -30,21 +30,21 @@ pub(crate) const LEASE: Duration = Duration::from_secs(300);
 
 /// One store over fresh tables.
 pub(crate) struct TestContext<S: OutboxStore> {
-    pub(crate) stage: Arc<dyn OutboxStage<S>>,
+    pub(crate) sandbox: Arc<dyn OutboxSandbox<S>>,
     pub(crate) store: S,
     claims: AtomicU64,
 }
 
 impl<S: OutboxStore> TestContext<S> {
-    pub(crate) async fn open(stage: Arc<dyn OutboxStage<S>>) -> Result<Self, BoxError> {
-        let store = stage.store().await?;
+    pub(crate) async fn open(sandbox: Arc<dyn OutboxSandbox<S>>) -> Result<Self, BoxError> {
+        let store = sandbox.store().await?;
         store.check().await?;
-        Ok(Self { stage, store, claims: AtomicU64::new(0) })
+        Ok(Self { sandbox, store, claims: AtomicU64::new(0) })
     }
 
     /// Appends events in a transaction, then commits or rolls back.
     pub(crate) async fn write(&self, events: &[Event], commit: bool) -> TestResult {
-        let mut writer = self.stage.writer(true).await?;
+        let mut writer = self.sandbox.writer(true).await?;
         self.store.append(writer.connection(), events).await?;
         writer.end(commit).await
     }

@@ -8,9 +8,9 @@ use aftercommit_core::{BoxError, Broker, Destination, Message, Subscription};
 use aftercommit_outbox::{Event, OutboxStore, Relay, Running};
 use tokio::task::JoinHandle;
 
-use crate::broker::Stage;
+use crate::broker::BrokerSandbox;
 use crate::inbox::{TestRecorder, id, tick};
-use crate::outbox::{OutboxStage, Row};
+use crate::outbox::{OutboxSandbox, Row};
 use crate::poll::Pacer;
 pub(crate) use crate::support::{TestResult, ensure};
 use crate::support::{ack, within};
@@ -20,8 +20,8 @@ pub(crate) const LEASE: Duration = Duration::from_secs(40);
 
 /// A broker with a declared queue, and a database with an outbox.
 pub(crate) struct TestContext<S: OutboxStore> {
-    pub(crate) stage: Arc<dyn Stage>,
-    pub(crate) database: Arc<dyn OutboxStage<S>>,
+    pub(crate) sandbox: Arc<dyn BrokerSandbox>,
+    pub(crate) database: Arc<dyn OutboxSandbox<S>>,
     pub(crate) broker: Arc<dyn Broker>,
     pub(crate) subscription: Subscription,
     pub(crate) to: Destination,
@@ -30,15 +30,15 @@ pub(crate) struct TestContext<S: OutboxStore> {
 
 impl<S: OutboxStore> TestContext<S> {
     pub(crate) async fn open(
-        stage: Arc<dyn Stage>,
-        database: Arc<dyn OutboxStage<S>>,
+        sandbox: Arc<dyn BrokerSandbox>,
+        database: Arc<dyn OutboxSandbox<S>>,
     ) -> Result<Self, BoxError> {
-        let broker = stage.connect().await?;
-        let subscription = stage.subscription("inventory", "orders")?.with_prefetch(1000)?;
+        let broker = sandbox.connect().await?;
+        let subscription = sandbox.subscription("inventory", "orders")?.with_prefetch(1000)?;
         broker.declare(&subscription).await?;
-        let to = stage.destination("orders");
-        let clock_task = tokio::spawn(tick(Arc::clone(&stage)));
-        Ok(Self { stage, database, broker, subscription, to, clock_task })
+        let to = sandbox.destination("orders");
+        let clock_task = tokio::spawn(tick(Arc::clone(&sandbox)));
+        Ok(Self { sandbox, database, broker, subscription, to, clock_task })
     }
 
     /// Commits events.
@@ -61,7 +61,7 @@ impl<S: OutboxStore> TestContext<S> {
 
     /// Starts a relay over its own connection.
     pub(crate) async fn start<O: OutboxStore>(&self, relay: Relay<O>) -> Result<TestRelay, BoxError> {
-        self.start_on(relay, self.stage.connect().await?).await
+        self.start_on(relay, self.sandbox.connect().await?).await
     }
 
     pub(crate) async fn start_on<O: OutboxStore>(
@@ -81,7 +81,7 @@ impl<S: OutboxStore> TestContext<S> {
     }
 
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
-        within(self.stage.patience(), what, future).await
+        within(self.sandbox.patience(), what, future).await
     }
 
     /// Waits until every outbox row satisfies `holds`.
@@ -112,7 +112,7 @@ impl<S: OutboxStore> TestContext<S> {
         loop {
             let batch = if ids.len() < min {
                 self.within("an event in the queue", source.recv(20)).await??
-            } else if let Ok(more) = tokio::time::timeout(self.stage.quiet(), source.recv(20)).await {
+            } else if let Ok(more) = tokio::time::timeout(self.sandbox.quiet(), source.recv(20)).await {
                 more?
             } else {
                 return Ok(ids);

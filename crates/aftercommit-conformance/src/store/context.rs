@@ -9,34 +9,34 @@ use aftercommit_core::{BoxError, ConsumerName, MessageId};
 use aftercommit_inbox::{Fault, InboxStore, Session, StoreError};
 
 use super::fixture::Ability;
-use super::stage::{Act, StoreStage};
+use super::sandbox::{Act, StoreSandbox};
 use crate::support::within;
 pub(crate) use crate::support::{TestResult, ensure};
 
-pub(crate) type Stage<S> = Arc<dyn StoreStage<S>>;
-pub(crate) type Case<S> = crate::case::Case<Stage<S>, Ability>;
+pub(crate) type BrokerSandbox<S> = Arc<dyn StoreSandbox<S>>;
+pub(crate) type Case<S> = crate::case::Case<BrokerSandbox<S>, Ability>;
 
 pub(crate) const CONSUMER: &str = "billing";
 
 /// One store over fresh tables.
 pub(crate) struct TestContext<S: InboxStore> {
-    pub(crate) stage: Arc<dyn StoreStage<S>>,
+    pub(crate) sandbox: Arc<dyn StoreSandbox<S>>,
     pub(crate) store: S,
     pub(crate) consumer: ConsumerName,
 }
 
 impl<S: InboxStore> TestContext<S> {
-    pub(crate) async fn open(stage: Arc<dyn StoreStage<S>>) -> Result<Self, BoxError> {
-        Self::with_connections(stage, 6).await
+    pub(crate) async fn open(sandbox: Arc<dyn StoreSandbox<S>>) -> Result<Self, BoxError> {
+        Self::with_connections(sandbox, 6).await
     }
 
     pub(crate) async fn with_connections(
-        stage: Arc<dyn StoreStage<S>>,
+        sandbox: Arc<dyn StoreSandbox<S>>,
         connections: u32,
     ) -> Result<Self, BoxError> {
-        let store = stage.store(connections).await?;
-        stage.migrate(&store).await?;
-        Ok(Self { stage, store, consumer: ConsumerName::new(CONSUMER)? })
+        let store = sandbox.store(connections).await?;
+        sandbox.migrate(&store).await?;
+        Ok(Self { sandbox, store, consumer: ConsumerName::new(CONSUMER)? })
     }
 
     /// A session inside a transaction.
@@ -55,7 +55,7 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     pub(crate) async fn act(&self, session: &mut S::Session, act: Act<'_>) -> TestResult {
-        self.stage.act(session.connection(), act).await
+        self.sandbox.act(session.connection(), act).await
     }
 
     /// Proves and commits.
@@ -90,13 +90,13 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     pub(crate) async fn within<T>(&self, what: &str, future: impl Future<Output = T>) -> Result<T, BoxError> {
-        within(self.stage.patience(), what, future).await
+        within(self.sandbox.patience(), what, future).await
     }
 
-    /// Waits until the stage's stores have no open transaction.
+    /// Waits until the sandbox's stores have no open transaction.
     pub(crate) async fn until_none_is_open(&self) -> TestResult {
         let none_open = async {
-            while self.stage.open_transactions().await? > 0 {
+            while self.sandbox.open_transactions().await? > 0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
             Ok::<_, BoxError>(())
@@ -105,13 +105,13 @@ impl<S: InboxStore> TestContext<S> {
     }
 
     pub(crate) async fn expect_effects(&self, expected: &[&str]) -> TestResult {
-        let found = self.stage.effects().await?;
+        let found = self.sandbox.effects().await?;
         ensure!(found == expected, "expected the effects {expected:?}, got {found:?}");
         Ok(())
     }
 
     pub(crate) async fn expect_claims(&self, expected: &Ids) -> TestResult {
-        let found = self.stage.claims().await?;
+        let found = self.sandbox.claims().await?;
         let expected: BTreeSet<_> =
             expected.0.iter().map(|id| (CONSUMER.to_owned(), id.as_str().to_owned())).collect();
         ensure!(
@@ -126,7 +126,7 @@ impl<S: InboxStore> TestContext<S> {
         let ids = ids(&["afterwards"])?;
         let handled = self.within("a follow-up message", self.handle(session, &ids)).await??;
         ensure!(handled.new == 1, "the follow-up message was reported as a duplicate");
-        let effects = self.stage.effects().await?;
+        let effects = self.sandbox.effects().await?;
         ensure!(effects.iter().any(|effect| effect == "afterwards"), "the follow-up commit left no effect");
         Ok(())
     }

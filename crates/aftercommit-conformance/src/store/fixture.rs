@@ -7,7 +7,7 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::InboxStore;
 use async_trait::async_trait;
 
-use super::stage::StoreStage;
+use super::sandbox::StoreSandbox;
 
 /// An optional feature of a database or its fixture. Each test lists the ones it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -25,29 +25,37 @@ pub enum Ability {
     UnsafeTransactions,
     /// SQL can raise any error code with any text ([`Act::ForeignConflict`](super::Act)).
     RaisedCodes,
-    /// [`StoreStage::kill`].
+    /// [`StoreSandbox::kill`].
     Kill,
-    /// [`StoreStage::losing`].
+    /// [`StoreSandbox::losing`].
     LostAnswers,
     /// A handler's COMMIT or ROLLBACK breaks the transaction. Without it, the database refuses them and the transaction continues.
     EndByHandler,
-    /// The tables are created by versioned migrations ([`StoreStage::pretend_newer`]).
+    /// The tables are created by versioned migrations ([`StoreSandbox::pretend_newer`]).
     Migrations,
-    /// A setting of the database can turn durability off ([`StoreStage::unsafe_stores`]).
+    /// A setting of the database can turn durability off ([`StoreSandbox::unsafe_stores`]).
     UnsafeSettings,
 }
 
-/// The database under test. Creates a [`StoreStage`] for each test.
+/// The database under test. Creates a [`StoreSandbox`] for each test.
 #[async_trait]
 pub trait StoreFixture<S: InboxStore>: Send + Sync + 'static {
-    /// Creates a stage for the test named `trial`, in a separate schema or file.
+    /// Creates a sandbox for the test named `trial`, in a separate schema or file.
+    /// Every fixture must implement it.
     ///
     /// # Errors
     /// If the server is unavailable, which fails the test. The error should name the server and how to start it.
     ///
     /// # Cancel safety
     /// Cancelling may leave resources on the server.
-    async fn stage(&self, trial: &str) -> Result<Arc<dyn StoreStage<S>>, BoxError>;
+    async fn sandbox(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<S>>, BoxError> {
+        self.stage(trial).await
+    }
+
+    /// The earlier name of [`sandbox`](Self::sandbox), which calls it by default. Implement one of the two.
+    async fn stage(&self, _trial: &str) -> Result<Arc<dyn StoreSandbox<S>>, BoxError> {
+        Err("implement StoreFixture::sandbox".into())
+    }
 
     /// The abilities that this database or fixture lacks, each with a reason. Tests that need one are reported as
     /// absent.

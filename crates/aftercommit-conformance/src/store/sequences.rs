@@ -21,12 +21,12 @@ pub fn sequence_trials<S: SequenceStore>(
 ) -> Vec<Trial> {
     let bind = |case: Case<S>| {
         case.bind(fixture, fixture.deadline(), &[], move |fixture, case| async move {
-            let stage = fixture.stage(case.name).await?;
-            let result = match TestContext::open(Arc::clone(&stage), broker).await {
+            let sandbox = fixture.sandbox(case.name).await?;
+            let result = match TestContext::open(Arc::clone(&sandbox), broker).await {
                 Ok(ctx) => (case.run)(ctx).await,
                 Err(error) => Err(error),
             };
-            stage.strike().await?;
+            sandbox.tear_down().await?;
             result
         })
     };

@@ -98,7 +98,7 @@ async fn recorded(store: &impl InboxStore) -> Vec<RecordedLoss> {
 
 async fn loss_is_recorded_until_it_is_acknowledged<S: Store>(database: &Database<S>) {
     let broker = Arc::new(Reporting::default());
-    let running = broker.start(database.stage.store(4).await.unwrap()).await;
+    let running = broker.start(database.sandbox.store(4).await.unwrap()).await;
     for end in [20, 910, 30] {
         broker.report("partition 0", end).await;
     }
@@ -114,7 +114,7 @@ async fn loss_is_logged_without_its_table<S: SqlStore>(database: &Database<S>) {
     database.store.execute("DROP TABLE {s}.inbox_losses").await;
     let (broker, partition) =
         (Arc::new(Reporting::default()), format!("partition {}", rand::random::<u64>()));
-    let running = broker.start(database.stage.store(4).await.unwrap()).await;
+    let running = broker.start(database.sandbox.store(4).await.unwrap()).await;
     timeout(test_support::broker::TIMEOUT, broker.report(&partition, 20)).await.unwrap();
     assert_eq!(logs::count(&["ERROR", &partition, "inbox_losses"]), 1);
     stop(running).await;

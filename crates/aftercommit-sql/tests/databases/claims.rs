@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_inbox::{Fault, InboxStore as _, SequenceStore, Session};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions, SqliteInbox, SqliteInboxOptions};
 use sqlx::Connection as _;
 use tokio::time::{sleep, timeout};
 
 use crate::database::{Database, HOUR, Store, billing, granted, is_held, key};
-use crate::stage;
+use crate::sandbox;
 
 /// Well below the default lock timeout.
 const BRIEF: Duration = Duration::from_secs(6);
@@ -92,13 +92,13 @@ fn only_a_consumers_claim_waits_briefly_on_the_model() {
 
 #[tokio::test]
 async fn only_a_consumers_claim_waits_briefly_on_postgres() {
-    let stage = stage::postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
+    let sandbox = sandbox::postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
     // The protocol for a transaction pooler.
     let (server, options) =
-        (stage.server().extra_float_digits(None), stage.options().named_statements(false));
-    let store = stage.store_at(server, 8, options).await.unwrap();
-    stage.migrate(&store).await.unwrap();
-    tokio::join!(check(Database::postgres().await), check(Database { stage: Box::new(stage), store }));
+        (sandbox.server().extra_float_digits(None), sandbox.options().named_statements(false));
+    let store = sandbox.store_at(server, 8, options).await.unwrap();
+    sandbox.migrate(&store).await.unwrap();
+    tokio::join!(check(Database::postgres().await), check(Database { sandbox: Box::new(sandbox), store }));
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use aftercommit_conformance::store::{Act, StoreStage};
+use aftercommit_conformance::store::{Act, StoreSandbox};
 use aftercommit_core::{ConsumerName, MessageId};
 use aftercommit_inbox::admin::{InboxEntry, InboxFilter};
 use aftercommit_inbox::lease::{Acquisition, LeaseKey, NotHeld};
@@ -13,7 +13,7 @@ use aftercommit_model_store::{Edit, ModelStore};
 use aftercommit_sql::{MySqlInbox, PgInbox, SqliteInbox};
 use sqlx::AssertSqlSafe;
 
-use crate::stage::{mysql, postgres, sqlite};
+use crate::sandbox::{mysql, postgres, sqlite};
 
 pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
@@ -141,47 +141,47 @@ impl SqlStore for SqliteInbox {
 
 /// A migrated store.
 pub(crate) struct Database<S: Store> {
-    pub(crate) stage: Box<dyn StoreStage<S>>,
+    pub(crate) sandbox: Box<dyn StoreSandbox<S>>,
     pub(crate) store: S,
 }
 
 impl Database<PgInbox> {
     pub(crate) async fn postgres() -> Self {
-        Self::open(postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap()).await
+        Self::open(postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap()).await
     }
 }
 
 impl Database<MySqlInbox> {
     pub(crate) async fn mysql() -> Self {
-        Self::open(mysql::Stage::new(&xtask::services::mysql::url().unwrap()).await.unwrap()).await
+        Self::open(mysql::Sandbox::new(&xtask::services::mysql::url().unwrap()).await.unwrap()).await
     }
 
     pub(crate) async fn mariadb() -> Self {
-        Self::open(mysql::Stage::new(&xtask::services::mariadb::url().unwrap()).await.unwrap()).await
+        Self::open(mysql::Sandbox::new(&xtask::services::mariadb::url().unwrap()).await.unwrap()).await
     }
 }
 
 impl Database<SqliteInbox> {
     pub(crate) async fn sqlite() -> Self {
-        Self::open(sqlite::Stage::new(&std::env::temp_dir()).await.unwrap()).await
+        Self::open(sqlite::Sandbox::new(&std::env::temp_dir()).await.unwrap()).await
     }
 }
 
 impl Database<ModelStore> {
     pub(crate) async fn model() -> Self {
-        Self::open(test_support::model::Stage::default()).await
+        Self::open(test_support::model::Sandbox::default()).await
     }
 }
 
 impl<S: Store> Database<S> {
-    pub(crate) async fn open(stage: impl StoreStage<S> + 'static) -> Self {
-        let store = stage.store(8).await.unwrap();
-        stage.migrate(&store).await.unwrap();
-        Self { stage: Box::new(stage), store }
+    pub(crate) async fn open(sandbox: impl StoreSandbox<S> + 'static) -> Self {
+        let store = sandbox.store(8).await.unwrap();
+        sandbox.migrate(&store).await.unwrap();
+        Self { sandbox: Box::new(sandbox), store }
     }
 
     pub(crate) async fn remove(self) {
-        self.stage.strike().await.unwrap();
+        self.sandbox.tear_down().await.unwrap();
     }
 
     /// Simulates elapsed time, by moving every stored time into the past.
@@ -220,7 +220,7 @@ impl<S: Store> Database<S> {
             return None;
         }
         let fenced = self.store.complete_lease(session.connection(), key).await.unwrap();
-        self.stage.act(session.connection(), Act::Effect(&key.token)).await.unwrap();
+        self.sandbox.act(session.connection(), Act::Effect(&key.token)).await.unwrap();
         Some(fenced)
     }
 

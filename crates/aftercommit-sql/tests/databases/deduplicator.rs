@@ -27,11 +27,11 @@ on_each_database!(
 
 /// With its own pool, as another process has.
 async fn instance<S: Store>(database: &Database<S>) -> Deduplicator<S> {
-    Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing").start().await.unwrap()
+    Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing").start().await.unwrap()
 }
 
 async fn act<S: Store>(database: &Database<S>, db: &mut S::Connection, act: Act<'_>) -> Result<(), Failure> {
-    database.stage.act(db, act).await.map_err(|error| Failure::caused_by("the statement failed", error))
+    database.sandbox.act(db, act).await.map_err(|error| Failure::caused_by("the statement failed", error))
 }
 
 async fn apply<S: Store>(
@@ -55,7 +55,7 @@ async fn concurrent_duplicates_have_one_effect_and_wait_for_its_commit<S: Store>
         };
         let result = inbox.once("evt-1", effect).await.unwrap();
         assert!(
-            database.stage.effects().await.unwrap().contains(&"paid".to_owned()),
+            database.sandbox.effects().await.unwrap().contains(&"paid".to_owned()),
             "returned before the commit"
         );
         result
@@ -64,7 +64,7 @@ async fn concurrent_duplicates_have_one_effect_and_wait_for_its_commit<S: Store>
         entered.notified().await;
         if database.store.max_sessions() > 1 {
             // One duplicate per instance waits in the database. The others hold no lane, so other ids proceed.
-            eventually(async || database.stage.open_transactions().await.unwrap(), instances.len()).await;
+            eventually(async || database.sandbox.open_transactions().await.unwrap(), instances.len()).await;
             for (inbox, id) in instances.iter().zip(["a", "b", "c"]) {
                 assert_eq!(apply(database, inbox, id).await.unwrap(), Some(()));
             }
@@ -73,7 +73,10 @@ async fn concurrent_duplicates_have_one_effect_and_wait_for_its_commit<S: Store>
     };
     let (results, ()) = tokio::join!(join_all(instances.iter().cycle().take(50).map(duplicate)), others);
     assert_eq!((results.iter().flatten().count(), calls.load(SeqCst)), (1, 1));
-    assert_eq!(database.stage.effects().await.unwrap().iter().filter(|effect| *effect == "paid").count(), 1);
+    assert_eq!(
+        database.sandbox.effects().await.unwrap().iter().filter(|effect| *effect == "paid").count(),
+        1
+    );
 }
 
 async fn failed_call_is_rolled_back_and_a_waiting_duplicate_is_applied<S: Store>(database: &Database<S>) {
@@ -96,7 +99,7 @@ async fn failed_call_is_rolled_back_and_a_waiting_duplicate_is_applied<S: Store>
         assert!(matches!(error, OnceError::Failed(_)) && error.is_retryable() == is_retryable, "{error:?}");
         assert_eq!(duplicate.unwrap(), Some(()));
     }
-    assert_eq!(database.stage.effects().await.unwrap(), ["a", "b"]);
+    assert_eq!(database.sandbox.effects().await.unwrap(), ["a", "b"]);
 }
 
 async fn dropped_or_timed_out_call_is_rolled_back<S: Store>(database: &Database<S>) {
@@ -106,7 +109,7 @@ async fn dropped_or_timed_out_call_is_rolled_back<S: Store>(database: &Database<
         entered.notify_one();
         std::future::pending::<Result<(), Failure>>().await
     };
-    let inbox = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing")
+    let inbox = Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing")
         .lanes(1)
         .start()
         .await
@@ -117,17 +120,17 @@ async fn dropped_or_timed_out_call_is_rolled_back<S: Store>(database: &Database<
     }
     assert_eq!(apply(database, &inbox, "a").await.unwrap(), Some(()));
 
-    let short_deadline = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing")
+    let short_deadline = Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing")
         .deadline(Duration::from_millis(50));
     let error = short_deadline.start().await.unwrap().once("b", &hang).await.unwrap_err();
     assert!(matches!(error, OnceError::DeadlineExceeded(_)) && error.is_retryable(), "{error:?}");
     assert_eq!(apply(database, &inbox, "b").await.unwrap(), Some(()));
-    assert_eq!(database.stage.effects().await.unwrap(), ["a", "b"]);
+    assert_eq!(database.sandbox.effects().await.unwrap(), ["a", "b"]);
 }
 
 async fn deadline_includes_waiting_for_a_lane_or_another_call<S: Store>(database: &Database<S>) {
     let (first, entered, release) = (instance(database).await, Notify::new(), Notify::new());
-    let builder = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing");
+    let builder = Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing");
     let second = builder.lanes(1).deadline(Duration::from_millis(200)).start().await.unwrap();
     let hold = async |_: &mut S::Connection| {
         entered.notify_one();
@@ -147,7 +150,7 @@ async fn deadline_includes_waiting_for_a_lane_or_another_call<S: Store>(database
     };
     assert_eq!(tokio::join!(first.once("a", hold), waiting).0.unwrap(), Some(()));
     assert_eq!(apply(database, &first, "b").await.unwrap(), Some(()));
-    assert_eq!(database.stage.effects().await.unwrap(), ["b"]);
+    assert_eq!(database.sandbox.effects().await.unwrap(), ["b"]);
 }
 
 async fn closure_that_ends_the_transaction_is_not_reported_as_applied<S: Store>(database: &Database<S>) {
@@ -162,7 +165,7 @@ async fn closure_that_ends_the_transaction_is_not_reported_as_applied<S: Store>(
         other => assert!(matches!(other, OnceError::Failed(_)) && S::REFUSES_ROLLBACK, "{other:?}"),
     }
     assert_eq!(apply(database, &inbox, "a").await.unwrap(), Some(()));
-    assert_eq!(database.stage.effects().await.unwrap(), ["a"]);
+    assert_eq!(database.sandbox.effects().await.unwrap(), ["a"]);
 }
 
 async fn ids_are_validated_and_scoped_by_consumer<S: Store>(database: &Database<S>) {
@@ -172,7 +175,7 @@ async fn ids_are_validated_and_scoped_by_consumer<S: Store>(database: &Database<
         assert!(matches!(error, OnceError::Id(_)) && !error.is_retryable(), "{error:?}");
     }
     let other =
-        Deduplicator::builder(database.stage.store(6).await.unwrap(), "shipping").start().await.unwrap();
+        Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "shipping").start().await.unwrap();
     for (inbox, id, expected) in
         [(&inbox, "a", Some(())), (&inbox, "A", Some(())), (&other, "a", Some(())), (&inbox, "a", None)]
     {
@@ -193,16 +196,16 @@ async fn retention_prunes_unless_a_source_of_the_consumer_is_behind<S: Store + R
     apply(database, &inbox, "during the backlog").await.unwrap();
     database.pass(HOUR / 2).await;
 
-    let builder = Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing");
+    let builder = Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing");
     let _pruning = builder.retention(Duration::from_secs(5)).start().await.unwrap();
-    let ids = async || Vec::from_iter(database.stage.claims().await.unwrap().into_iter().map(|(_, id)| id));
+    let ids = async || Vec::from_iter(database.sandbox.claims().await.unwrap().into_iter().map(|(_, id)| id));
     eventually(&ids, vec!["during the backlog".to_owned()]).await;
     progress.forget(&billing(), "kafka", "orders").await.unwrap();
     eventually(&ids, Vec::new()).await;
 }
 
 async fn invalid_settings_are_refused<S: Store + RetentionStore>(database: &Database<S>) {
-    let builder = async |name| Deduplicator::builder(database.stage.store(6).await.unwrap(), name);
+    let builder = async |name| Deduplicator::builder(database.sandbox.store(6).await.unwrap(), name);
     for invalid in [
         builder("").await,
         builder("billing").await.lanes(0),
@@ -230,7 +233,7 @@ async fn database_faults_are_classified_and_retrying_the_call_is_safe() {
     assert_eq!(fault(inbox.once("a", ignore_error).await), Fault::Aborted);
     assert_eq!(apply(&database, &inbox, "a").await.unwrap(), Some(()));
 
-    database.stage.kill().await.unwrap();
+    database.sandbox.kill().await.unwrap();
     assert_eq!(
         apply(&database, &inbox, "b").await.unwrap(),
         Some(()),
@@ -238,14 +241,14 @@ async fn database_faults_are_classified_and_retrying_the_call_is_safe() {
     );
 
     for (id, lost, repeated) in [("c", Lost::Request, Some(())), ("d", Lost::Answer, None)] {
-        let interrupted = Deduplicator::builder(database.stage.losing(lost).await.unwrap(), "billing")
+        let interrupted = Deduplicator::builder(database.sandbox.losing(lost).await.unwrap(), "billing")
             .start()
             .await
             .unwrap();
         assert_eq!(fault(apply(&database, &interrupted, id).await), Fault::Unknown);
         assert_eq!(apply(&database, &inbox, id).await.unwrap(), repeated);
     }
-    assert_eq!(database.stage.effects().await.unwrap(), ["a", "b", "c", "d"]);
+    assert_eq!(database.sandbox.effects().await.unwrap(), ["a", "b", "c", "d"]);
     database.remove().await;
 }
 

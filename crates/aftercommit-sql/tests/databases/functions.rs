@@ -80,7 +80,7 @@ async fn run(
     let rows = Vec::from_iter((dead_letters > 0).then_some((State::Dead, dead_letters as u64)));
     harness.expect(messages.len() - dead_letters, &rows).await;
     stop(running).await;
-    let effects = database.stage.effects().await.unwrap();
+    let effects = database.sandbox.effects().await.unwrap();
     database.remove().await;
     effects
 }

@@ -107,7 +107,7 @@ impl<'a, S: Store> Harness<'a, S> {
 
     /// A store with its own pool, as another process has.
     pub(crate) async fn store(&self) -> S {
-        self.database.stage.store(6).await.unwrap()
+        self.database.sandbox.store(6).await.unwrap()
     }
 
     pub(crate) async fn consumer(&self, mode: Mode) -> Consumer<S> {
@@ -129,7 +129,7 @@ impl<'a, S: Store> Harness<'a, S> {
 
     /// Starts an instance that receives nothing from the broker, like one without partitions.
     pub(crate) async fn start_standby(&self, consumer: Consumer<S>) -> Running {
-        let broker = crate::stage::broker();
+        let broker = crate::sandbox::broker();
         broker.declare(&self.subscription).await.unwrap();
         consumer.start(broker, self.subscription.clone()).await.unwrap()
     }
@@ -141,7 +141,7 @@ impl<'a, S: Store> Harness<'a, S> {
             let depth = self.broker.depth(&self.subscription.source).unwrap();
             (
                 depth.ready + depth.unsettled,
-                self.database.stage.claims().await.unwrap().len(),
+                self.database.sandbox.claims().await.unwrap().len(),
                 HashMap::from_iter(totals.rows),
             )
         };

@@ -4,14 +4,14 @@ mod model;
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::lease::{Acquisition, NotHeld};
 use aftercommit_inbox::{InboxStore, LeaseStore, Session};
 use futures_util::future::join_all;
 
 use crate::database::{Database, HOUR, SqlStore as _, Store, granted, key};
-use crate::stage;
+use crate::sandbox;
 
 on_each_database!(
     with_model [
@@ -87,7 +87,7 @@ async fn expired_lease_is_taken_over_and_its_former_holder_cannot_complete<S: St
     assert_eq!(refused.to_string(), format!("the lease was taken over by {}", new.token));
     assert_eq!(db.complete(&mut session, &new).await, Some(Ok(())));
     assert_eq!(db.acquire(&key("1")).await, Acquisition::Done);
-    assert_eq!(db.stage.effects().await.unwrap(), [new.token]);
+    assert_eq!(db.sandbox.effects().await.unwrap(), [new.token]);
 }
 
 async fn keys_are_compared_bytewise_and_never_interpreted_as_sql<S: Store>(db: &Database<S>) {
@@ -102,7 +102,7 @@ async fn keys_are_compared_bytewise_and_never_interpreted_as_sql<S: Store>(db: &
     for key in &keys {
         assert_eq!(db.complete(&mut session, key).await, Some(Ok(())), "{key:?}");
     }
-    assert_eq!(db.stage.claims().await.unwrap().len(), keys.len());
+    assert_eq!(db.sandbox.claims().await.unwrap().len(), keys.len());
 }
 
 /// The claimant's snapshot has no inbox record yet, and the lease row that it waits for is then deleted.
@@ -126,15 +126,17 @@ async fn acquisition_that_waits_for_a_completion_returns_done_on_postgres() {
 
 #[tokio::test]
 async fn lease_expiry_ignores_time_zone_and_isolation_level_on_postgres() {
-    let stage =
-        stage::postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap().serializable();
+    let sandbox = sandbox::postgres::Sandbox::new(&xtask::services::postgres::url().unwrap())
+        .await
+        .unwrap()
+        .serializable();
     let mut stores = Vec::new();
     for zone in ["Asia/Shanghai", "America/New_York"] {
-        let store = stage.store(1).await.unwrap();
+        let store = sandbox.store(1).await.unwrap();
         store.execute(&format!("SET TIME ZONE '{zone}'")).await;
         stores.push(store);
     }
-    let db = Database::open(stage).await;
+    let db = Database::open(sandbox).await;
     for (id, first, second) in [("east", &stores[0], &stores[1]), ("west", &stores[1], &stores[0])] {
         let acquire = async |store: &aftercommit_sql::PgInbox, key| {
             store.acquire_lease(&mut store.open().await.unwrap(), key, 30 * MINUTE).await.unwrap()

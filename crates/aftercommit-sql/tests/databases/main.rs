@@ -48,4 +48,4 @@ mod unreadable;
 mod upgrade;
 mod wrapped_errors;
 
-use test_support::sql as stage;
+use test_support::sql as sandbox;

@@ -1,6 +1,6 @@
 //! Tables that another migration tool created, or that have lost their rows.
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Failure, Subscription};
 use aftercommit_inbox::InboxStore as _;
 use aftercommit_inbox::failures::State;
@@ -139,7 +139,7 @@ async fn script_creates_and_upgrades_to_the_schema_of_migrate<S: Catalog>(databa
     store.execute("DROP TABLE {s}.outbox_scheduled").await;
     run_scripts(&mut conn, &[&script, &script]).await.unwrap();
     assert_eq!(store.definitions().await, migrated);
-    database.stage.migrate(store).await.unwrap();
+    database.sandbox.migrate(store).await.unwrap();
     assert_eq!(store.definitions().await, migrated);
     assert_eq!(database.entries(|_| {}).await.len(), 1);
 }
@@ -156,7 +156,7 @@ async fn truncated_tables_work_after_migrate<S: Catalog>(database: &Database<S>)
     let store = &database.store;
     let migrated = store.definitions().await;
     store.execute(&store.for_each_table(S::TRUNCATE).await).await;
-    tokio::try_join!(database.stage.migrate(store), database.stage.migrate(store)).unwrap();
+    tokio::try_join!(database.sandbox.migrate(store), database.sandbox.migrate(store)).unwrap();
     assert_eq!(store.definitions().await, migrated);
 
     let subscription = Subscription::new("billing", "orders").unwrap().failures_in_database();
@@ -176,16 +176,16 @@ async fn truncated_tables_work_after_migrate<S: Catalog>(database: &Database<S>)
 
 #[tokio::test]
 async fn postgres_script_upgrades_released_tables_later_on_the_search_path() {
-    let (stage, store) = crate::upgrade::postgres_sample().await;
-    stage.execute("CREATE SCHEMA {s}_app; COMMENT ON TABLE {s}.inbox_schema_versions IS 'aftercommit: takes precedence over the schema public'").await.unwrap();
-    let path = format!("{0}_app,{0}", stage.schema());
-    let mut conn = stage.server().options([("search_path", path)]).connect().await.unwrap();
+    let (sandbox, store) = crate::upgrade::postgres_sample().await;
+    sandbox.execute("CREATE SCHEMA {s}_app; COMMENT ON TABLE {s}.inbox_schema_versions IS 'aftercommit: takes precedence over the schema public'").await.unwrap();
+    let path = format!("{0}_app,{0}", sandbox.schema());
+    let mut conn = sandbox.server().options([("search_path", path)]).connect().await.unwrap();
     run_scripts(&mut conn, &[&PgInboxOptions::default().migration_sql()]).await.unwrap();
     assert_eq!(store.pending_tables().await.unwrap(), [""; 0]);
     store.check().await.unwrap();
     assert_eq!(store.outbox().backlog().await.unwrap().pending, 1);
-    stage.execute("DROP TABLE {s}_app._sqlx_migrations; DROP SCHEMA {s}_app").await.unwrap();
-    stage.strike().await.unwrap();
+    sandbox.execute("DROP TABLE {s}_app._sqlx_migrations; DROP SCHEMA {s}_app").await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]

@@ -10,9 +10,9 @@ macro_rules! on_both_servers {
         mod $module {
             $(#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn $test() {
-                let stage = $crate::stage::mysql::Stage::new(&xtask::services::$module::url().unwrap()).await.unwrap();
-                super::$test(&stage).await;
-                aftercommit_conformance::store::StoreStage::strike(&stage).await.unwrap();
+                let sandbox = $crate::sandbox::mysql::Sandbox::new(&xtask::services::$module::url().unwrap()).await.unwrap();
+                super::$test(&sandbox).await;
+                aftercommit_conformance::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
             })+
         }
     };
@@ -26,24 +26,24 @@ mod producers;
 mod read_only;
 mod setup;
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::MessageId;
 use aftercommit_inbox::{InboxStore as _, Session as _, StoreError};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions, MySqlSession};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, MySqlConnection};
 
 use crate::database::billing;
-use crate::stage::mysql::{Stage, number, store_with};
+use crate::sandbox::mysql::{Sandbox, number, store_with};
 
-async fn migrated(stage: &Stage) -> MySqlInbox {
-    let store = stage.store(20).await.unwrap();
+async fn migrated(sandbox: &Sandbox) -> MySqlInbox {
+    let store = sandbox.store(20).await.unwrap();
     store.migrate().await.unwrap();
     store
 }
 
-/// A store on the stage's tables, with plain or XA transactions.
-fn store_of(stage: &Stage, is_plain: bool) -> MySqlInbox {
-    store_with(stage.server(), "DO 0", MySqlInboxOptions::default().plain_transactions(is_plain))
+/// A store on the sandbox's tables, with plain or XA transactions.
+fn store_of(sandbox: &Sandbox, is_plain: bool) -> MySqlInbox {
+    store_with(sandbox.server(), "DO 0", MySqlInboxOptions::default().plain_transactions(is_plain))
 }
 
 /// A session whose transaction has claimed a new id.
@@ -75,8 +75,8 @@ async fn run(db: &mut MySqlConnection, sql: &str) -> Result<(), u16> {
 }
 
 /// Causes a deadlock that rolls back the transaction of `db`. `statement` must lock the second parent; its result is returned.
-async fn deadlock(stage: &Stage, db: &mut MySqlConnection, statement: &str) -> Result<(), u16> {
-    let mut other = stage.server().connect().await.unwrap();
+async fn deadlock(sandbox: &Sandbox, db: &mut MySqlConnection, statement: &str) -> Result<(), u16> {
+    let mut other = sandbox.server().connect().await.unwrap();
     // InnoDB rolls back the transaction that has written less.
     let rows = vec!["('other')"; 200].join(", ");
     let begin = format!(
@@ -94,13 +94,13 @@ async fn deadlock(stage: &Stage, db: &mut MySqlConnection, statement: &str) -> R
 
 const LOCK_SECOND_PARENT: &str = "SELECT * FROM parents WHERE id = 2 FOR UPDATE";
 
-async fn expect_nothing_committed(stage: &Stage) {
-    assert_eq!((stage.effects().await.unwrap(), stage.claims().await.unwrap()), (vec![], vec![]));
+async fn expect_nothing_committed(sandbox: &Sandbox) {
+    assert_eq!((sandbox.effects().await.unwrap(), sandbox.claims().await.unwrap()), (vec![], vec![]));
 }
 
-async fn expect_claimable_after_rollback(stage: &Stage, session: &mut MySqlSession, id: &str) {
+async fn expect_claimable_after_rollback(sandbox: &Sandbox, session: &mut MySqlSession, id: &str) {
     session.rollback().await.unwrap();
-    expect_nothing_committed(stage).await;
+    expect_nothing_committed(sandbox).await;
     assert_eq!(session.begin_and_claim(&billing(), &[&MessageId::new(id).unwrap()]).await.unwrap(), [true]);
     session.rollback().await.unwrap();
 }

@@ -29,7 +29,7 @@ async fn expect_order_once_the_index_is_migrated<S: SqlStore>(
         .await;
     outbox.check().await.unwrap();
     assert_eq!([claim(outbox, 1).await, claim(outbox, 1).await], [["b1"], ["b2"]]);
-    database.stage.migrate(&database.store).await.unwrap();
+    database.sandbox.migrate(&database.store).await.unwrap();
     assert_eq!(claim(outbox, 1).await, [""; 0]);
 }
 

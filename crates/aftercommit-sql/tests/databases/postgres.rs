@@ -24,19 +24,19 @@ use aftercommit_sql::{PgInbox, PgInboxOptions, PgSession};
 use sqlx::postgres::PgConnectOptions;
 
 use crate::database::billing;
-use crate::stage::postgres::{Stage, claimed};
+use crate::sandbox::postgres::{Sandbox, claimed};
 
-async fn shared_stage() -> Stage {
-    Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap()
+async fn shared_sandbox() -> Sandbox {
+    Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap()
 }
 
 /// A store over migrated tables.
-async fn store(stage: &Stage, options: PgInboxOptions) -> PgInbox {
-    store_at(stage, stage.server(), options).await
+async fn store(sandbox: &Sandbox, options: PgInboxOptions) -> PgInbox {
+    store_at(sandbox, sandbox.server(), options).await
 }
 
-async fn store_at(stage: &Stage, server: PgConnectOptions, options: PgInboxOptions) -> PgInbox {
-    let store = stage.store_at(server, 4, options).await.unwrap();
+async fn store_at(sandbox: &Sandbox, server: PgConnectOptions, options: PgInboxOptions) -> PgInbox {
+    let store = sandbox.store_at(server, 4, options).await.unwrap();
     store.migrate().await.unwrap();
     store
 }

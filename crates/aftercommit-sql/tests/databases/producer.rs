@@ -1,6 +1,6 @@
 //! An outbox that is opened without an inbox.
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Destination, Fault, Message};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::{Event, OutboxStore};
@@ -8,7 +8,7 @@ use aftercommit_sql::{PgInbox, PgOutbox, SqliteInbox, SqliteOutbox, SqliteOutbox
 use sqlx::{Database, Pool};
 
 use crate::producer_store::claim;
-use crate::stage::postgres::Stage;
+use crate::sandbox::postgres::Sandbox;
 
 /// Appends three events, each in its own transaction, and rolls the second back.
 async fn produce<D: Database>(outbox: &impl OutboxStore<Connection = D::Connection>, pool: &Pool<D>) {
@@ -24,20 +24,20 @@ async fn produce<D: Database>(outbox: &impl OutboxStore<Connection = D::Connecti
 #[tokio::test]
 async fn postgres_outbox_opens_without_an_inbox() {
     let url = xtask::services::postgres::url().unwrap();
-    let stage = Stage::new(&url).await.unwrap();
-    let options = stage.options().table_prefix("shop_").unwrap();
+    let sandbox = Sandbox::new(&url).await.unwrap();
+    let options = sandbox.options().table_prefix("shop_").unwrap();
     let outbox = PgOutbox::connect_with(&url, options.clone()).await.unwrap();
     assert_eq!(outbox.check().await.unwrap_err().fault(), Fault::Schema);
     outbox.migrate().await.unwrap();
     produce(&outbox, outbox.pool()).await;
     assert_eq!(claim(&outbox, 1).await, ["first"]);
 
-    let unprefixed = PgOutbox::with_options(outbox.pool().clone(), stage.options());
+    let unprefixed = PgOutbox::with_options(outbox.pool().clone(), sandbox.options());
     assert_eq!(unprefixed.check().await.unwrap_err().fault(), Fault::Schema);
     let inbox = PgInbox::connect_with(&url, options).await.unwrap();
     inbox.check().await.unwrap();
     assert_eq!(claim(&inbox.outbox(), 10).await, ["last"]);
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]

@@ -52,7 +52,7 @@ async fn prune_deletes_only_its_consumers_old_records_in_small_batches<S: Store>
 
     prune.dry_run = true;
     assert_eq!(run(db, &prune).await.records, 2200);
-    assert_eq!(db.stage.claims().await.unwrap().len(), 7200);
+    assert_eq!(db.sandbox.claims().await.unwrap().len(), 7200);
 
     prune.dry_run = false;
     let (stop, mut first) = (CancellationToken::new(), 0);

@@ -198,7 +198,7 @@ async fn relay_works_without_the_table_and_uses_it_once_migrated<S: ProducerStor
         .unwrap_err();
     assert!(error.fault() == Fault::Schema && error.to_string().contains("migrate()"), "{error}");
 
-    database.stage.migrate(store).await.unwrap();
+    database.sandbox.migrate(store).await.unwrap();
     let insert =
         "INSERT INTO {s}.outbox_scheduled (event_id, destination, not_before) VALUES ('b', 'orders', {time})";
     store.execute(&insert.replace("{time}", &S::time("2020-01-01"))).await;
@@ -228,7 +228,7 @@ async fn uncommitted_cancellation_blocks_only_its_event() {
     assert_eq!(publish_ids(&store.outbox(), 10).await, ["b", "c"]);
 
     let second = async {
-        eventually(async || database.stage.open_transactions().await.unwrap(), 2).await;
+        eventually(async || database.sandbox.open_transactions().await.unwrap(), 2).await;
         tx.commit().await.unwrap();
     };
     assert_eq!(tokio::join!(cancel(store, "a"), second).0, Cancellation::NotFound);

@@ -51,7 +51,7 @@ async fn once<S: ProducerStore<Connection: Driver>, T>(
     effect: impl AsyncFnOnce(&SeaOrmConnection<'_, S::Connection>) -> Result<T, Failure>,
 ) -> Result<Option<T>, aftercommit_inbox::OnceError> {
     let inbox =
-        Deduplicator::builder(database.stage.store(6).await.unwrap(), "billing").start().await.unwrap();
+        Deduplicator::builder(database.sandbox.store(6).await.unwrap(), "billing").start().await.unwrap();
     inbox
         .once(id, async |db| {
             let db = SeaOrmConnection::new(db);
@@ -268,6 +268,6 @@ async fn deadlock_in_a_nested_transaction_spends_no_attempt() {
     harness.expect(2, &[]).await;
     stop(running).await;
     assert!(state.calls.load(SeqCst) > 2);
-    assert_eq!(database.stage.attempts().await.unwrap(), []);
+    assert_eq!(database.sandbox.attempts().await.unwrap(), []);
     database.remove().await;
 }

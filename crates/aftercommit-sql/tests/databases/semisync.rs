@@ -10,20 +10,20 @@ use xtask::services::mysql::{Flavor, Node, NodeOptions};
 
 use crate::database::{HOUR, billing};
 use crate::harness::eventually;
-use crate::stage::mysql::{Stage, store_with};
+use crate::sandbox::mysql::{Sandbox, store_with};
 
 async fn claim_waits_for_the_replica(flavor: Flavor, install: &str, prefix: &str) {
     let node =
         Node::start(NodeOptions { flavor, extra_config: "log_bin\nserver_id = 1\nsync_binlog = 1" }).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    store_with(stage.server(), "DO 0", MySqlInboxOptions::default()).migrate().await.unwrap();
-    stage
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    store_with(sandbox.server(), "DO 0", MySqlInboxOptions::default()).migrate().await.unwrap();
+    sandbox
         .execute("INSERT INTO {s}.outbox_events (destination) VALUES ('a'), ('a'), ('a'), ('a'), ('a')")
         .await
         .unwrap();
     node.sql(&format!("{install}; SET GLOBAL {prefix}_timeout = 3600000; SET GLOBAL {prefix}_enabled = ON"))
         .unwrap();
-    let outbox = outbox_of(&stage);
+    let outbox = outbox_of(&sandbox);
     let claim =
         async || outbox.claim(&Token::new("relay", 1), HOUR, &ClaimRequest::new(1, &Orders::default())).await;
     for _ in 0..3 {
@@ -46,7 +46,7 @@ async fn claim_waits_for_the_replica(flavor: Flavor, install: &str, prefix: &str
         let id = node.sql(&format!("SELECT id {commits} ORDER BY time LIMIT 1")).unwrap();
         node.sql(&format!("KILL QUERY {id}")).unwrap();
     };
-    let (other, token, orders) = (outbox_of(&stage), Token::new("other", 1), Orders::default());
+    let (other, token, orders) = (outbox_of(&sandbox), Token::new("other", 1), Orders::default());
     let request = ClaimRequest::new(1, &orders);
     tokio::join!(other.claim(&token, HOUR, &request), kill).0.unwrap_err();
 
@@ -54,11 +54,11 @@ async fn claim_waits_for_the_replica(flavor: Flavor, install: &str, prefix: &str
     eventually(async || claim().await.map(|events| events.len()).ok(), Some(1)).await;
 }
 
-fn outbox_of(stage: &Stage) -> aftercommit_sql::MySqlOutbox {
+fn outbox_of(sandbox: &Sandbox) -> aftercommit_sql::MySqlOutbox {
     let second = Duration::from_secs(1);
     let options =
         MySqlInboxOptions::default().statement_timeout(second).unwrap().lock_timeout(second).unwrap();
-    store_with(stage.server(), "DO 0", options).outbox()
+    store_with(sandbox.server(), "DO 0", options).outbox()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,8 +77,8 @@ async fn claim_waits_for_the_replica_on_mariadb() {
 async fn killed_wait_confirms_no_inbox_record_on_mariadb() {
     let extra_config = "log_bin\nserver_id = 1\nsync_binlog = 1";
     let node = Node::start(NodeOptions { flavor: Flavor::MariaDb, extra_config }).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    let store = store_with(stage.server(), "DO 0", MySqlInboxOptions::default().plain_transactions(true));
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let store = store_with(sandbox.server(), "DO 0", MySqlInboxOptions::default().plain_transactions(true));
     store.migrate().await.unwrap();
     node.sql("SET GLOBAL rpl_semi_sync_master_timeout = 3600000, GLOBAL rpl_semi_sync_master_enabled = ON")
         .unwrap();

@@ -98,7 +98,7 @@ async fn early_events_wait_for_a_failing_predecessor<S: Store + SequenceStore + 
         harness.send((1..=5).map(|n| event("a", n))).await;
         let running = harness.start(consumer(&harness, |handler| handler).await).await;
         expect_outcomes(&running, 5, 0, 0).await;
-        assert_eq!(database.stage.attempts().await.unwrap().iter().map(|row| row.failures).sum::<u32>(), 6);
+        assert_eq!(database.sandbox.attempts().await.unwrap().iter().map(|row| row.failures).sum::<u32>(), 6);
         stop(running).await;
     }
 }

@@ -54,7 +54,7 @@ fn event(queue: &str, number: u64) -> Event {
 async fn ten_consumers_and_a_relay_leave_the_application_a_connection<S: ProducerStore + Clone>(
     database: &Database<S>,
 ) {
-    let (store, broker) = (database.stage.store(10).await.unwrap(), crate::stage::broker());
+    let (store, broker) = (database.sandbox.store(10).await.unwrap(), crate::sandbox::broker());
     let (pool, handler, mut consumers) = (store.sqlx_pool(), Gated::default(), Vec::new());
     let names = Vec::from_iter((0..10).map(|number| format!("consumer-{number}")));
     store.append(&Vec::from_iter(names.iter().cycle().zip(0..200).map(|(name, n)| event(name, n)))).await;
@@ -94,7 +94,7 @@ async fn ten_consumers_and_a_relay_leave_the_application_a_connection<S: Produce
 }
 
 async fn startup_checks_of_further_consumers_close_no_connection<S: ProducerStore>(database: &Database<S>) {
-    let store = database.stage.store(10).await.unwrap();
+    let store = database.sandbox.store(10).await.unwrap();
     let pool = store.sqlx_pool();
     store.check().await.unwrap();
     drop(try_join_all((0..10).map(|_| pool.acquire())).await.unwrap());
@@ -104,7 +104,7 @@ async fn startup_checks_of_further_consumers_close_no_connection<S: ProducerStor
 }
 
 async fn concurrent_startup_checks_do_not_exhaust_the_pool<S: ProducerStore>(database: &Database<S>) {
-    let store = database.stage.store(3).await.unwrap();
+    let store = database.sandbox.store(3).await.unwrap();
     // Shorter than the pool's own timeout, after which a check would skip the pooler.
     let limit = store.sqlx_pool().options().get_acquire_timeout().mul_f32(0.9);
     let checked = tokio::time::timeout(limit, try_join_all((0..10).map(|_| store.check()))).await;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use aftercommit_conformance::store::{Act, StoreStage};
+use aftercommit_conformance::store::{Act, StoreSandbox};
 use aftercommit_core::MessageId;
 use aftercommit_inbox::{Deduplicator, Fault, InboxStore, Session};
 use aftercommit_outbox::admin::{OutboxFilter, Status};
@@ -14,7 +14,7 @@ use sqlx::migrate::Migrator;
 use sqlx::sqlite::SqliteConnectOptions;
 
 use crate::database::billing;
-use crate::stage::sqlite::{Stage, durable, store_at};
+use crate::sandbox::sqlite::{Sandbox, durable, store_at};
 
 async fn claim(session: &mut SqliteSession, text: &str) -> MessageId {
     let id = MessageId::new(text).unwrap();
@@ -27,8 +27,8 @@ async fn finish(session: &mut SqliteSession, id: &MessageId) {
     session.commit().await.unwrap();
 }
 
-async fn new_stage() -> Stage {
-    Stage::new(&std::env::temp_dir()).await.unwrap()
+async fn new_sandbox() -> Sandbox {
+    Sandbox::new(&std::env::temp_dir()).await.unwrap()
 }
 
 async fn opened(file: &Path) -> SqliteInbox {
@@ -39,8 +39,8 @@ async fn opened(file: &Path) -> SqliteInbox {
 
 #[tokio::test]
 async fn default_pool_serves_queries_while_six_consumers_hold_sessions() {
-    let stage = new_stage().await;
-    let store = opened(&stage.file()).await;
+    let sandbox = new_sandbox().await;
+    let store = opened(&sandbox.file()).await;
     let mut sessions = Vec::new();
     for _ in 0..6 {
         sessions.push(store.open().await.unwrap());
@@ -50,11 +50,11 @@ async fn default_pool_serves_queries_while_six_consumers_hold_sessions() {
 
 #[tokio::test]
 async fn default_options_pass_the_check_and_an_invalid_path_is_reported() {
-    let stage = new_stage().await;
-    let store = opened(&stage.file()).await;
+    let sandbox = new_sandbox().await;
+    let store = opened(&sandbox.file()).await;
     store.check().await.unwrap();
     let missing =
-        SqliteInbox::open(stage.file().join("missing"), SqliteInboxOptions::default()).await.unwrap_err();
+        SqliteInbox::open(sandbox.file().join("missing"), SqliteInboxOptions::default()).await.unwrap_err();
     assert_eq!(missing.fault(), Fault::Unavailable);
     assert!(missing.to_string().contains("cannot be opened"), "{missing}");
 }
@@ -62,33 +62,33 @@ async fn default_options_pass_the_check_and_an_invalid_path_is_reported() {
 /// With no busy timeout, only the in-process write lock serialises the writers.
 #[tokio::test(flavor = "multi_thread")]
 async fn writers_of_one_process_are_serialized_across_pools() {
-    let stage = new_stage().await;
+    let sandbox = new_sandbox().await;
     // Kept open, because closing the last connection briefly locks the whole file.
-    let _open = opened(&stage.file()).await;
+    let _open = opened(&sandbox.file()).await;
     let mut sessions = Vec::new();
     for _ in 0..4 {
-        let options = durable(&stage.file()).busy_timeout(Duration::ZERO);
+        let options = durable(&sandbox.file()).busy_timeout(Duration::ZERO);
         sessions.push(store_at(options, 2).open().await.unwrap());
     }
     let lane = async |lane: usize, mut session: SqliteSession| {
         for number in 0..25 {
             session.begin().await.unwrap();
             let id = claim(&mut session, &format!("{lane}-{number}")).await;
-            stage.act(session.connection(), Act::Effect(id.as_str())).await.unwrap();
+            sandbox.act(session.connection(), Act::Effect(id.as_str())).await.unwrap();
             finish(&mut session, &id).await;
             session.record_failure(&billing(), &id, "x").await.unwrap();
         }
     };
     let mut session = || sessions.pop().unwrap();
     tokio::join!(lane(0, session()), lane(1, session()), lane(2, session()), lane(3, session()));
-    assert_eq!(stage.effects().await.unwrap().len(), 100);
+    assert_eq!(sandbox.effects().await.unwrap().len(), 100);
 }
 
 /// The application left a connection inside a transaction. That must not count as a failed attempt.
 #[tokio::test]
 async fn connection_left_in_a_transaction_is_not_used() {
-    let stage = new_stage().await;
-    let store = store_at(durable(&stage.file()), 1);
+    let sandbox = new_sandbox().await;
+    let store = store_at(durable(&sandbox.file()), 1);
     store.migrate().await.unwrap();
     let mut left = store.pool().acquire().await.unwrap();
     sqlx::raw_sql("BEGIN; INSERT INTO effects (value) VALUES ('left')").execute(&mut *left).await.unwrap();
@@ -100,15 +100,15 @@ async fn connection_left_in_a_transaction_is_not_used() {
     session.begin().await.unwrap();
     let id = claim(&mut session, "1").await;
     finish(&mut session, &id).await;
-    assert_eq!(stage.effects().await.unwrap(), [""; 0]);
+    assert_eq!(sandbox.effects().await.unwrap(), [""; 0]);
 }
 
 /// A transaction that starts with a read already holds the write lock, so its reads stay valid.
 #[tokio::test]
 async fn begin_takes_the_write_lock() {
-    let stage = new_stage().await;
-    let mut session = opened(&stage.file()).await.open().await.unwrap();
-    let mut other = durable(&stage.file()).busy_timeout(Duration::ZERO).connect().await.unwrap();
+    let sandbox = new_sandbox().await;
+    let mut session = opened(&sandbox.file()).await.open().await.unwrap();
+    let mut other = durable(&sandbox.file()).busy_timeout(Duration::ZERO).connect().await.unwrap();
     session.begin().await.unwrap();
     let write = "INSERT INTO effects (value) VALUES ('other')";
     let refused = sqlx::raw_sql(write).execute(&mut other).await.unwrap_err();
@@ -123,9 +123,9 @@ async fn begin_takes_the_write_lock() {
 
 #[tokio::test]
 async fn deduplicator_commits_while_a_consumer_holds_the_write_lock_continuously() {
-    let stage = new_stage().await;
+    let sandbox = new_sandbox().await;
     let options = SqliteInboxOptions::default().busy_timeout(Duration::ZERO);
-    let store = SqliteInbox::open(stage.file(), options).await.unwrap();
+    let store = SqliteInbox::open(sandbox.file(), options).await.unwrap();
     store.migrate().await.unwrap();
     let checkout = Deduplicator::builder(store.clone(), "checkout").start().await.unwrap();
     let mut session = store.open().await.unwrap();
@@ -159,12 +159,12 @@ async fn deduplicator_commits_while_a_consumer_holds_the_write_lock_continuously
 /// A connection outside the store stands in for another process.
 #[tokio::test(flavor = "multi_thread")]
 async fn lock_of_another_process_is_a_conflict_after_the_busy_timeout() {
-    let stage = new_stage().await;
-    opened(&stage.file()).await;
-    let mut other = stage.observe().await.unwrap();
+    let sandbox = new_sandbox().await;
+    opened(&sandbox.file()).await;
+    let mut other = sandbox.observe().await.unwrap();
     sqlx::raw_sql("BEGIN IMMEDIATE").execute(&mut other).await.unwrap();
     let options = SqliteInboxOptions::default().busy_timeout(Duration::from_millis(200));
-    let store = SqliteInbox::open(stage.file(), options).await.unwrap();
+    let store = SqliteInbox::open(sandbox.file(), options).await.unwrap();
     let mut session = store.open().await.unwrap();
     let start = Instant::now();
     assert_eq!(session.begin().await.unwrap_err().fault(), Fault::Conflict);
@@ -181,8 +181,8 @@ async fn lock_of_another_process_is_a_conflict_after_the_busy_timeout() {
 
 #[tokio::test]
 async fn full_disk_and_read_only_file_are_reported_as_store_faults() {
-    let stage = new_stage().await;
-    let store = opened(&stage.file()).await;
+    let sandbox = new_sandbox().await;
+    let store = opened(&sandbox.file()).await;
     let mut session = store.open().await.unwrap();
     session.begin().await.unwrap();
     claim(&mut session, "1").await;
@@ -192,7 +192,7 @@ async fn full_disk_and_read_only_file_are_reported_as_store_faults() {
     assert_eq!(store.classify(&full), Some(Fault::Full), "{full}");
     session.discard();
 
-    let read_only = store_at(durable(&stage.file()).read_only(true), 2);
+    let read_only = store_at(durable(&sandbox.file()).read_only(true), 2);
     let refused = read_only.check().await.unwrap_err();
     assert_eq!(refused.fault(), Fault::Unavailable);
     assert!(refused.to_string().contains("read-only"), "{refused}");
@@ -200,12 +200,12 @@ async fn full_disk_and_read_only_file_are_reported_as_store_faults() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn migrations_do_not_affect_the_applications_migrations() {
-    let stage = new_stage().await;
+    let sandbox = new_sandbox().await;
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("0001_orders.sql"), "CREATE TABLE orders (id INTEGER PRIMARY KEY);")
         .unwrap();
     let application = Migrator::new(folder.path()).await.unwrap();
-    let store = store_at(durable(&stage.file()), 4);
+    let store = store_at(durable(&sandbox.file()), 4);
     for _ in 0..2 {
         store.migrate().await.unwrap();
         application.run(store.pool()).await.unwrap();
@@ -219,8 +219,8 @@ async fn migrations_do_not_affect_the_applications_migrations() {
 /// A session's hooks must not affect the application's connections.
 #[tokio::test]
 async fn application_transactions_commit_after_a_session_ends() {
-    let stage = new_stage().await;
-    let store = store_at(durable(&stage.file()), 1);
+    let sandbox = new_sandbox().await;
+    let store = store_at(durable(&sandbox.file()), 1);
     store.migrate().await.unwrap();
     let mut session = store.open().await.unwrap();
     session.begin().await.unwrap();
@@ -230,7 +230,7 @@ async fn application_transactions_commit_after_a_session_ends() {
     let mut transaction = store.pool().begin().await.unwrap();
     sqlx::raw_sql("INSERT INTO effects (value) VALUES ('own')").execute(&mut *transaction).await.unwrap();
     transaction.commit().await.unwrap();
-    assert_eq!(stage.effects().await.unwrap(), ["own"]);
+    assert_eq!(sandbox.effects().await.unwrap(), ["own"]);
 }
 
 #[tokio::test]
@@ -257,8 +257,8 @@ async fn claimed(store: &SqliteInbox, rows: &'static str) -> Vec<Claimed> {
 /// Some programs write Latin-1, and SQLite stores those bytes.
 #[tokio::test]
 async fn event_with_a_non_utf8_key_fails_without_blocking_other_aggregates() {
-    let stage = new_stage().await;
-    let store = opened(&stage.file()).await;
+    let sandbox = new_sandbox().await;
+    let store = opened(&sandbox.file()).await;
     let rows = "INSERT INTO outbox_events (event_id, destination, aggregate_id, sequence) VALUES \
         (CAST(x'636166e9' AS TEXT), 'orders', 'a', 1), ('a2', 'orders', 'a', 2), ('b1', 'orders', 'b', 1); \
         INSERT INTO outbox_events (event_id, destination) VALUES ('odd', CAST(x'ff' AS TEXT))";
@@ -274,8 +274,8 @@ async fn event_with_a_non_utf8_key_fails_without_blocking_other_aggregates() {
 
 #[tokio::test]
 async fn sqlite_timestamps_and_null_headers_of_other_programs_are_decoded() {
-    let stage = new_stage().await;
-    let store = opened(&stage.file()).await;
+    let sandbox = new_sandbox().await;
+    let store = opened(&sandbox.file()).await;
     let rows = "INSERT INTO outbox_events (destination, occurred_at, headers) \
         VALUES ('orders', datetime('2026-01-02 03:04:05'), 'null')";
     let events = claimed(&store, rows).await;

@@ -9,7 +9,7 @@ use sqlx::sqlite::SqlitePoolOptions;
 use tempfile::TempDir;
 
 use crate::producer_store::{claim, event, publish_ids};
-use crate::stage::sqlite::durable;
+use crate::sandbox::sqlite::durable;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

@@ -351,7 +351,10 @@ async fn row_is_removed_only_by_the_commit_of_its_transaction<S: Store>(database
             ended.rollback().await.unwrap();
             ended.begin_and_claim(&billing(), &[&id]).await.unwrap();
         }
-        assert_eq!(database.stage.act(ended.connection(), Act::Rollback).await.is_err(), S::REFUSES_ROLLBACK);
+        assert_eq!(
+            database.sandbox.act(ended.connection(), Act::Rollback).await.is_err(),
+            S::REFUSES_ROLLBACK
+        );
         let removed = ended.failures().unwrap().remove(&row).await.map_err(|error| error.fault());
         assert_eq!(removed, if S::REFUSES_ROLLBACK { Ok(row.to_vec()) } else { Err(Fault::Aborted) });
         ended.discard();
@@ -404,7 +407,7 @@ async fn row_that_is_dead_lettered_during_its_handler_is_not_committed() {
     });
     let running = harness.start(Consumer::new(harness.store().await, handler)).await;
     harness.expect(1, &[(Dead, 1)]).await;
-    assert_eq!(database.stage.claims().await.unwrap()[0].1, "a-1");
+    assert_eq!(database.sandbox.claims().await.unwrap()[0].1, "a-1");
     stop(running).await;
     database.remove().await;
 }

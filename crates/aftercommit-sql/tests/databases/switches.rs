@@ -11,7 +11,7 @@ use aftercommit_conformance::trial::Trial;
 use aftercommit_conformance::{outbox, store};
 use test_support::suites::{self, AnyOutboxFixture, AnyStore, AnyStoreFixture};
 
-use crate::stage;
+use crate::sandbox;
 use table::{Table, failures, names};
 
 /// No test here checks crash recovery, so commits need not be synced.
@@ -25,19 +25,19 @@ fn supported(trials: Vec<Trial>) -> Vec<Trial> {
 }
 
 fn store_on_sqlite(broken: store::Broken) -> Vec<Trial> {
-    let fixture = store::BrokenFixture::new(stage::sqlite::Fixture(folder()), broken);
+    let fixture = store::BrokenFixture::new(sandbox::sqlite::Fixture(folder()), broken);
     supported(suites::store(&AnyStoreFixture::new(fixture, AnyStore::basic)))
 }
 
 fn store_on_postgres_only(broken: store::Broken) -> Vec<Trial> {
     let sqlite = names(&store_on_sqlite(broken));
-    let fixture = store::BrokenFixture::new(stage::postgres::Fixture, broken);
+    let fixture = store::BrokenFixture::new(sandbox::postgres::Fixture, broken);
     let trials = supported(suites::store(&AnyStoreFixture::new(fixture, AnyStore::basic))).into_iter();
     trials.filter(|trial| !sqlite.contains(trial.name())).collect()
 }
 
 fn outbox_on_sqlite(broken: outbox::Broken) -> Vec<Trial> {
-    let fixture = outbox::BrokenFixture::new(stage::sqlite::outbox::Fixture(folder()), broken);
+    let fixture = outbox::BrokenFixture::new(sandbox::sqlite::outbox::Fixture(folder()), broken);
     let mut trials = supported(suites::outbox(&AnyOutboxFixture::new(fixture)));
     if broken != outbox::Broken::ClaimsFew {
         // This test takes longer than all others together, so it runs only for its own switch.
@@ -72,7 +72,7 @@ fn each_outbox_mutation_fails_exactly_its_listed_tests() {
 #[test]
 fn outbox_that_skips_late_commits_is_detected_on_postgres() {
     let fixture =
-        outbox::BrokenFixture::new(stage::postgres::outbox::Fixture, outbox::Broken::PassesOverLatecomers);
+        outbox::BrokenFixture::new(sandbox::postgres::outbox::Fixture, outbox::Broken::PassesOverLatecomers);
     let trials = suites::outbox(&AnyOutboxFixture::new(fixture)).into_iter();
     let late: Vec<_> =
         trials.filter(|trial| trial.name().ends_with("late_committed_event_is_claimed")).collect();

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Fault, MessageId, StoreError, Subscription};
 use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures};
 use aftercommit_inbox::retention::Prune;
@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 use tokio_util::sync::CancellationToken;
 
 use crate::database::{SqlStore, billing};
-use crate::stage;
+use crate::sandbox;
 
 /// The tables on which the role has every privilege at first.
 const TABLES: [&str; 6] = [
@@ -102,31 +102,34 @@ async fn each_table_is_unknown_until_it_is_granted<S: SqlStore + SequenceStore>(
 }
 
 /// Returns the owner's store, and that of a new role with the schema's name.
-async fn postgres_stores(stage: &stage::postgres::Stage) -> [PgInbox; 2] {
-    let owner = stage.store(3).await.unwrap();
+async fn postgres_stores(sandbox: &sandbox::postgres::Sandbox) -> [PgInbox; 2] {
+    let owner = sandbox.store(3).await.unwrap();
     owner.migrate().await.unwrap();
-    stage.execute("CREATE ROLE {s} LOGIN; GRANT USAGE ON SCHEMA {s} TO {s}").await.unwrap();
-    [owner, stage.store_at(stage.server().username(stage.schema()), 4, stage.options()).await.unwrap()]
+    sandbox.execute("CREATE ROLE {s} LOGIN; GRANT USAGE ON SCHEMA {s} TO {s}").await.unwrap();
+    [
+        owner,
+        sandbox.store_at(sandbox.server().username(sandbox.schema()), 4, sandbox.options()).await.unwrap(),
+    ]
 }
 
-async fn remove(stage: stage::postgres::Stage, limited: PgInbox) {
+async fn remove(sandbox: sandbox::postgres::Sandbox, limited: PgInbox) {
     limited.pool().close().await;
-    stage.execute("DROP OWNED BY {s}; DROP ROLE {s}").await.unwrap();
-    stage.strike().await.unwrap();
+    sandbox.execute("DROP OWNED BY {s}; DROP ROLE {s}").await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
 async fn postgres_table_is_unknown_until_it_is_granted() {
-    let stage = stage::postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
-    let [owner, limited] = postgres_stores(&stage).await;
-    each_table_is_unknown_until_it_is_granted(&owner, &limited, stage.schema()).await;
-    remove(stage, limited).await;
+    let sandbox = sandbox::postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
+    let [owner, limited] = postgres_stores(&sandbox).await;
+    each_table_is_unknown_until_it_is_granted(&owner, &limited, sandbox.schema()).await;
+    remove(sandbox, limited).await;
 }
 
 #[tokio::test]
 async fn postgres_rows_behind_row_level_security_are_unknown() {
-    let stage = stage::postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
-    let [owner, limited] = postgres_stores(&stage).await;
+    let sandbox = sandbox::postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
+    let [owner, limited] = postgres_stores(&sandbox).await;
     fill(&owner).await;
     owner.execute("GRANT ALL ON ALL TABLES IN SCHEMA {s} TO {s}; ALTER TABLE {s}.inbox_failures ENABLE ROW LEVEL SECURITY").await;
     let failures = StoredFailures::new(&limited).unwrap();
@@ -142,18 +145,18 @@ async fn postgres_rows_behind_row_level_security_are_unknown() {
         aftercommit_inbox::InboxAdmin::stats(&limited, Some("other")).await.unwrap_err().fault(),
         Fault::Schema
     );
-    remove(stage, limited).await;
+    remove(sandbox, limited).await;
 }
 
 async fn on_mysql(url: &str) {
-    let stage = stage::mysql::Stage::new(url).await.unwrap();
-    let (owner, name, server) = (stage.store(3).await.unwrap(), stage.schema(), stage.server());
+    let sandbox = sandbox::mysql::Sandbox::new(url).await.unwrap();
+    let (owner, name, server) = (sandbox.store(3).await.unwrap(), sandbox.schema(), sandbox.server());
     owner.migrate().await.unwrap();
-    stage.execute("CREATE USER {s}; GRANT SELECT ON {s}.inbox_schema_versions TO {s}").await.unwrap();
+    sandbox.execute("CREATE USER {s}; GRANT SELECT ON {s}.inbox_schema_versions TO {s}").await.unwrap();
     let url = format!("mysql://{name}@{}:{}/{name}", server.get_host(), server.get_port());
     each_table_is_unknown_until_it_is_granted(&owner, &MySqlInbox::connect(&url).await.unwrap(), name).await;
-    stage.execute("DROP USER {s}").await.unwrap();
-    stage.strike().await.unwrap();
+    sandbox.execute("DROP USER {s}").await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]

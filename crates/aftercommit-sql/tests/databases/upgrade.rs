@@ -1,13 +1,13 @@
 //! Upgrades from schema 3, with the data that release e5521bf wrote into `tests/compat`.
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_inbox::lease::Acquisition;
 use aftercommit_inbox::{Fault, InboxStore, LeaseStore as _, Session};
 use aftercommit_outbox::OutboxStore;
 use aftercommit_sql::{PgInbox, SqliteInbox, SqliteInboxOptions};
 
 use crate::database::{HOUR, SqlStore, billing, key};
-use crate::stage::postgres;
+use crate::sandbox::postgres;
 
 const ADDED: [&str; 19] = [
     "inbox_leases",
@@ -62,47 +62,47 @@ async fn keeps_its_data<S: SqlStore>(store: &S, outbox: &impl OutboxStore, handl
     assert_eq!(outbox.backlog().await.unwrap().pending, 1);
 }
 
-pub(crate) async fn postgres_sample() -> (postgres::Stage, PgInbox) {
-    let stage = postgres::Stage::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
+pub(crate) async fn postgres_sample() -> (postgres::Sandbox, PgInbox) {
+    let sandbox = postgres::Sandbox::new(&xtask::services::postgres::url().unwrap()).await.unwrap();
     let dump = include_str!("../compat/e5521bf/postgres.sql").replace("public.", "{s}.");
-    stage.execute(&format!("DROP TABLE {{s}}.effects; {dump}")).await.unwrap();
-    let store = stage.store(4).await.unwrap();
-    (stage, store)
+    sandbox.execute(&format!("DROP TABLE {{s}}.effects; {dump}")).await.unwrap();
+    let store = sandbox.store(4).await.unwrap();
+    (sandbox, store)
 }
 
 #[tokio::test]
 async fn postgres_migrates_beside_an_open_transaction_and_stays_at_version_3() {
-    let (stage, store) = postgres_sample().await;
+    let (sandbox, store) = postgres_sample().await;
     runs_without_the_new_features(&store).await;
     assert_eq!(store.pending_tables().await.unwrap(), ADDED);
     // A migration that needs any lock on the old tables would wait for this transaction, and consumers for the migration.
     let mut busy = store.pool().begin().await.unwrap();
     let lock =
-        "LOCK {s}.inbox_messages, {s}.inbox_attempts, {s}.outbox_events".replace("{s}", stage.schema());
+        "LOCK {s}.inbox_messages, {s}.inbox_attempts, {s}.outbox_events".replace("{s}", sandbox.schema());
     sqlx::raw_sql(sqlx::AssertSqlSafe(lock)).execute(&mut *busy).await.unwrap();
     store.migrate().await.unwrap();
     busy.rollback().await.unwrap();
 
     keeps_its_data(&store, &store.outbox(), &["a-1", "a-2", "before"]).await;
     // Release e5521bf refuses any higher version.
-    let version = format!("SELECT max(version) FROM {}.inbox_schema_versions", stage.schema());
+    let version = format!("SELECT max(version) FROM {}.inbox_schema_versions", sandbox.schema());
     assert_eq!(
         sqlx::query_scalar::<_, i32>(sqlx::AssertSqlSafe(version)).fetch_one(store.pool()).await.unwrap(),
         3
     );
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
 async fn postgres_role_with_the_old_privileges_still_starts() {
-    let (stage, owner) = postgres_sample().await;
-    let role = format!("{}_app", stage.schema());
+    let (sandbox, owner) = postgres_sample().await;
+    let role = format!("{}_app", sandbox.schema());
     let grant = format!(
         "CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {{s}} TO {role}; \
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {{s}} TO {role}"
     );
-    stage.execute(&grant).await.unwrap();
-    let store = stage.store_at(stage.server().username(&role), 4, stage.options()).await.unwrap();
+    sandbox.execute(&grant).await.unwrap();
+    let store = sandbox.store_at(sandbox.server().username(&role), 4, sandbox.options()).await.unwrap();
     store.migrate().await.unwrap();
     runs_without_the_new_features(&store).await;
 
@@ -114,8 +114,8 @@ async fn postgres_role_with_the_old_privileges_still_starts() {
     let refused = store.check_leases().await.unwrap_err().to_string();
     assert!(refused.contains("GRANT SELECT ON") && refused.contains("inbox_leases"), "{refused}");
     store.pool().close().await;
-    stage.execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
-    stage.strike().await.unwrap();
+    sandbox.execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]

@@ -73,7 +73,7 @@ async fn fault_at_any_step_keeps_the_order_of_each_key() {
                         _ = replay(faulty(process.clone(), &script), &filter) => {}
                         _ = script.crashed() => {}
                     }
-                    assert!(script.has_struck());
+                    assert!(script.has_fired());
                     process.abandon();
                     replay(connect(server.connect(), has_offsets), &DeadLetterFilter::new()).await.unwrap();
                     assert_replayed_in_order(

@@ -57,7 +57,7 @@ async fn replay_interrupted_at_any_step_completes_on_the_next_run() {
                 let names = |ids: Vec<String>| ids.into_iter().collect::<BTreeSet<_>>();
                 let stored = [ids(&server, QUEUE).await, ids(&server, DEAD).await].concat();
                 assert!(
-                    script.has_struck() && names(stored) == ALL.map(str::to_owned).into(),
+                    script.has_fired() && names(stored) == ALL.map(str::to_owned).into(),
                     "{point:?} {fault:?}"
                 );
                 replay(wrap(server.connect())).await.unwrap();

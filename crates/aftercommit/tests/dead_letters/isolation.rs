@@ -43,7 +43,7 @@ async fn isolated_message_waits_a_bounded_time_for_a_dead_letter_in_flight() {
     let started = Instant::now();
     let running = Consumer::new(inbox, handler).lanes(1).start(slow, subscription).await.unwrap();
     let called = timeout(Duration::from_secs(60), calls.recv()).await.unwrap().unwrap();
-    assert!(script.has_struck() && called - started >= Duration::from_secs(1), "{:?}", called - started);
+    assert!(script.has_fired() && called - started >= Duration::from_secs(1), "{:?}", called - started);
     script.release();
     running.until(async {}).await.unwrap();
     assert_eq!(ids(&broker, DEAD).await, ["crashing"]);

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_conformance::faults::{FaultyBroker, Script};
-use aftercommit_conformance::inbox::Books as _;
+use aftercommit_conformance::inbox::InboxFixture as _;
 use aftercommit_core::{
     BoxError, Broker as _, Destination, FailureStorage, Message, Outgoing, RetryPolicy, Subscription,
 };
-use aftercommit_integration_tests::books::SqliteBooks;
 use aftercommit_integration_tests::crash_harness::{CONSUMER, Harness, Queues, RunEnd, SENT};
+use aftercommit_integration_tests::inbox_fixtures::SqliteInboxFixture;
 use aftercommit_integration_tests::test_consumer::id;
 use aftercommit_memory::MemoryBroker;
 use aftercommit_sql::SqliteInbox;
@@ -29,16 +29,16 @@ impl Fixture {
         let server = MemoryBroker::new();
         let mut subscription = Subscription::new(CONSUMER, QUEUE).unwrap();
         subscription.failures = failures;
-        let ledger = runtime().block_on(async {
+        let database = runtime().block_on(async {
             server.declare(&subscription).await.unwrap();
             let publisher = server.publisher().await.unwrap();
             let to = Destination::new("").with_routing_key(QUEUE);
             for id in SENT {
                 publisher.publish(Outgoing::new(to.clone(), Message::new(id).with_id(id))).await.unwrap();
             }
-            SqliteBooks.open("crash").await.unwrap()
+            SqliteInboxFixture.open("crash").await.unwrap()
         });
-        Self(Harness { queues: MemoryQueues(server), ledger, subscription, is_ordered: false })
+        Self(Harness { queues: MemoryQueues(server), database, subscription, is_ordered: false })
     }
 
     /// Runs a consumer on its own runtime and connections until the queue is empty or it crashes.

@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use aftercommit_conformance::inbox::{Books, Effect, Ledger};
+use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_conformance::store::{BrokenStore, Defect};
 use aftercommit_core::{BoxError, Failure};
-use aftercommit_integration_tests::books::SqliteBooks;
+use aftercommit_integration_tests::inbox_fixtures::SqliteInboxFixture;
 use aftercommit_sql::SqliteInbox;
 use aftercommit_sql::sqlx::sqlite::SqliteConnection;
 use async_trait::async_trait;
 
 type BrokenInbox = BrokenStore<SqliteInbox>;
 
-pub(crate) struct BrokenBooks {
+pub(crate) struct BrokenInboxFixture {
     pub(crate) defect: Defect,
 }
 
 #[async_trait]
-impl Books for BrokenBooks {
+impl InboxFixture for BrokenInboxFixture {
     type Store = BrokenInbox;
 
     fn product(&self) -> &'static str {
@@ -25,21 +25,21 @@ impl Books for BrokenBooks {
     }
 
     fn one_writer(&self) -> Option<&'static str> {
-        SqliteBooks.one_writer()
+        SqliteInboxFixture.one_writer()
     }
 
-    async fn open(&self, trial: &str) -> Result<Arc<dyn Ledger<BrokenInbox>>, BoxError> {
-        Ok(Arc::new(BrokenLedger { inner: SqliteBooks.open(trial).await?, defect: self.defect }))
+    async fn open(&self, trial: &str) -> Result<Arc<dyn InboxSandbox<BrokenInbox>>, BoxError> {
+        Ok(Arc::new(BrokenSandbox { inner: SqliteInboxFixture.open(trial).await?, defect: self.defect }))
     }
 }
 
-struct BrokenLedger {
-    inner: Arc<dyn Ledger<SqliteInbox>>,
+struct BrokenSandbox {
+    inner: Arc<dyn InboxSandbox<SqliteInbox>>,
     defect: Defect,
 }
 
 #[async_trait]
-impl Ledger<BrokenInbox> for BrokenLedger {
+impl InboxSandbox<BrokenInbox> for BrokenSandbox {
     async fn store(&self) -> Result<BrokenInbox, BoxError> {
         Ok(BrokenStore::with_defect(self.inner.store().await?, self.defect))
     }
@@ -48,8 +48,8 @@ impl Ledger<BrokenInbox> for BrokenLedger {
         self.inner.record(db, effect).await
     }
 
-    async fn stumble(&self, db: &mut SqliteConnection) -> Result<(), Failure> {
-        self.inner.stumble(db).await
+    async fn abort_transaction(&self, db: &mut SqliteConnection) -> Result<(), Failure> {
+        self.inner.abort_transaction(db).await
     }
 
     async fn raw(&self, db: &mut SqliteConnection, sql: &'static str) -> Result<(), Failure> {
@@ -68,7 +68,7 @@ impl Ledger<BrokenInbox> for BrokenLedger {
         self.inner.failures().await
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
-        self.inner.strike().await
+    async fn tear_down(&self) -> Result<(), BoxError> {
+        self.inner.tear_down().await
     }
 }

@@ -1,17 +1,17 @@
-//! The crash harness on a conformance stage, whose network a crash cuts.
+//! The crash harness on a conformance sandbox, whose network a crash cuts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::broker::{Ability, BrokerFixture, Stage};
+use aftercommit_conformance::broker::{Ability, BrokerFixture, BrokerSandbox};
 use aftercommit_conformance::faults::{FaultyBroker, Script};
-use aftercommit_conformance::inbox::Books;
+use aftercommit_conformance::inbox::InboxFixture;
 use aftercommit_core::{BoxError, Broker, FailureStorage, Message, Outgoing, RetryPolicy, Subscription};
 use aftercommit_integration_tests::crash_harness::{BAD, CONSUMER, Harness, POISON, Queues, RunEnd, SENT};
 use aftercommit_integration_tests::test_consumer::id;
 use aftercommit_integration_tests::until::TIMEOUT;
 use async_trait::async_trait;
-use test_support::suites::{AnyBooks, AnyStore};
+use test_support::suites::{AnyInboxFixture, AnyStore};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -20,25 +20,25 @@ const TOPIC: &str = "orders";
 const IDLE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Fixture {
-    pub(crate) stage: Arc<dyn Stage>,
-    pub(crate) harness: Harness<AnyStore, StageQueues>,
+    pub(crate) sandbox: Arc<dyn BrokerSandbox>,
+    pub(crate) harness: Harness<AnyStore, SandboxQueues>,
 }
 
 impl Fixture {
     /// A broker with all messages in its source, and an empty database.
     pub(crate) async fn new(
         brokers: &dyn BrokerFixture,
-        books: &AnyBooks,
+        inbox_fixture: &AnyInboxFixture,
         failures: FailureStorage,
         retry: RetryPolicy,
     ) -> Result<Self, BoxError> {
-        let stage = brokers.stage("crash_points", &[]).await?;
-        tokio::spawn(tick(Arc::clone(&stage)));
+        let sandbox = brokers.sandbox("crash_points", &[]).await?;
+        tokio::spawn(tick(Arc::clone(&sandbox)));
         let has_key = retry.blocks_keys();
         let is_ordered = has_key && brokers.absent().iter().all(|(ability, _)| *ability != Ability::Order);
-        let mut subscription = stage.subscription(CONSUMER, TOPIC)?.with_retry(retry);
+        let mut subscription = sandbox.subscription(CONSUMER, TOPIC)?.with_retry(retry);
         subscription.failures = failures;
-        let broker = stage.connect().await?;
+        let broker = sandbox.connect().await?;
         broker.declare(&subscription).await?;
         let tiers =
             if subscription.has_failures_at_broker() { tiers(&*broker, &subscription)? } else { Vec::new() };
@@ -46,18 +46,20 @@ impl Fixture {
         for id in SENT {
             let mut message = Message::new(id).with_id(id);
             message.key = has_key.then(|| "key".into());
-            publisher.publish(Outgoing::new(stage.destination(TOPIC), message)).await?;
+            publisher.publish(Outgoing::new(sandbox.destination(TOPIC), message)).await?;
         }
-        let (ledger, queues) =
-            (books.open("crash_points").await?, StageQueues { stage: Arc::clone(&stage), tiers });
-        Ok(Self { stage, harness: Harness { queues, ledger, subscription, is_ordered } })
+        let (database, queues) = (
+            inbox_fixture.open("crash_points").await?,
+            SandboxQueues { sandbox: Arc::clone(&sandbox), tiers },
+        );
+        Ok(Self { sandbox, harness: Harness { queues, database, subscription, is_ordered } })
     }
 
     /// Runs a consumer on its own runtime and connections until the source is empty or it crashes.
     pub(crate) async fn run(&self, script: &Script, batch: usize) -> Result<RunEnd, BoxError> {
         let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let (stage, subscription) = (Arc::clone(&self.stage), self.harness.subscription.clone());
-        let broker = process.spawn(async move { stage.connect().await }).await??;
+        let (sandbox, subscription) = (Arc::clone(&self.sandbox), self.harness.subscription.clone());
+        let broker = process.spawn(async move { sandbox.connect().await }).await??;
         let broker: Arc<dyn Broker> = Arc::new(FaultyBroker::new(broker, script.clone()));
         let fails_until_stored = batch > 1 && !subscription.has_failures_at_broker();
         let consumer = self.harness.consumer(script, batch, fails_until_stored).await?;
@@ -78,10 +80,10 @@ impl Fixture {
             end = consuming => end,
         };
         if matches!(end, Ok(RunEnd::Crashed)) {
-            self.stage.take_down().await?;
+            self.sandbox.take_down().await?;
             process.shutdown_background();
-            self.stage.lose().await?;
-            self.stage.bring_up().await?;
+            self.sandbox.lose().await?;
+            self.sandbox.bring_up().await?;
         } else {
             process.shutdown_background();
         }
@@ -89,30 +91,30 @@ impl Fixture {
     }
 }
 
-pub(crate) struct StageQueues {
-    stage: Arc<dyn Stage>,
+pub(crate) struct SandboxQueues {
+    sandbox: Arc<dyn BrokerSandbox>,
     /// The retry tiers, each as a source.
     tiers: Vec<Subscription>,
 }
 
 #[async_trait]
-impl Queues for StageQueues {
+impl Queues for SandboxQueues {
     async fn depth(&self, subscription: &Subscription) -> Result<u64, BoxError> {
         let mut depth = 0;
         for queue in self.tiers.iter().chain([subscription]) {
-            depth += self.stage.depth(queue).await?.total();
+            depth += self.sandbox.depth(queue).await?.total();
         }
         Ok(depth)
     }
 
     async fn dead_letters(&self, subscription: &Subscription) -> Result<Vec<String>, BoxError> {
-        let broker = self.stage.connect().await?;
+        let broker = self.sandbox.connect().await?;
         let mut source = broker.dead_letters(subscription).await?;
         let mut ids: Vec<String> = Vec::new();
         loop {
             // Once both have arrived, wait only briefly for more.
             let has_both = [BAD, POISON].iter().all(|expected| ids.iter().any(|id| id == expected));
-            let wait = if has_both { self.stage.quiet() } else { TIMEOUT };
+            let wait = if has_both { self.sandbox.quiet() } else { TIMEOUT };
             let Ok(batch) = tokio::time::timeout(wait, source.recv(10)).await else { break };
             ids.extend(batch?.into_iter().map(|delivery| id(&delivery.message)));
         }
@@ -133,10 +135,10 @@ fn tiers(broker: &dyn Broker, subscription: &Subscription) -> Result<Vec<Subscri
     Ok(tiers)
 }
 
-/// Advances the stage's clock, if it is virtual, until the runtime stops.
-async fn tick(stage: Arc<dyn Stage>) {
+/// Advances the sandbox's clock, if it is virtual, until the runtime stops.
+async fn tick(sandbox: Arc<dyn BrokerSandbox>) {
     loop {
-        stage.pass(Duration::from_millis(20)).await;
+        sandbox.pass(Duration::from_millis(20)).await;
         sleep(Duration::from_millis(2)).await;
     }
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use aftercommit_conformance::broker::BrokerFixture;
 use aftercommit_conformance::faults::{Fault, Script, Seam, Side};
-use aftercommit_conformance::inbox::Books;
+use aftercommit_conformance::inbox::InboxFixture;
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{ConfigError, FailureStorage, RetryPolicy};
-use aftercommit_integration_tests::books::PostgresBooks;
 use aftercommit_integration_tests::crash_harness::{BAD, FLAKY, POISON};
+use aftercommit_integration_tests::inbox_fixtures::PostgresInboxFixture;
 use aftercommit_integration_tests::until::TIMEOUT;
 use aftercommit_rabbitmq::QueueType;
 use futures_util::future::BoxFuture;
-use test_support::suites::{AnyBooks, AnyStore};
+use test_support::suites::{AnyInboxFixture, AnyStore};
 use test_support::{memory, rabbitmq, sqlqueue};
 
 use super::fixture::Fixture;
@@ -69,21 +69,26 @@ pub(crate) fn trials(servers: [Arc<dyn BrokerFixture>; 3]) -> Vec<Trial> {
     let products: [(Arc<dyn BrokerFixture>, _); 3] =
         [(memory(), WITH_TIERS), (Arc::new(sqlqueue::Fixture), WITHOUT), (rabbitmq, WITH_TIERS)];
     let products = products.into_iter().chain(servers.map(|server| (server, WITH_TIERS)));
-    let books = AnyBooks::new(PostgresBooks::Sqlx, AnyStore::full);
-    products.flat_map(|(broker, moves)| on(broker.product(), &broker, &books, moves)).collect()
+    let inbox_fixture = AnyInboxFixture::new(PostgresInboxFixture::Sqlx, AnyStore::full);
+    products.flat_map(|(broker, moves)| on(broker.product(), &broker, &inbox_fixture, moves)).collect()
 }
 
 /// The moves on the in-memory broker, with another database.
-pub(crate) fn in_memory(books: &Arc<AnyBooks>) -> Vec<Trial> {
-    on(&format!("memory_{}", books.product()), &memory(), books, WITH_TIERS)
+pub(crate) fn in_memory(inbox_fixture: &Arc<AnyInboxFixture>) -> Vec<Trial> {
+    on(&format!("memory_{}", inbox_fixture.product()), &memory(), inbox_fixture, WITH_TIERS)
 }
 
 fn memory() -> Arc<dyn BrokerFixture> {
     Arc::new(memory::Fixture { timeout: TIMEOUT, ..memory::Fixture::default() })
 }
 
-fn on(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>, moves: [Move; 2]) -> Vec<Trial> {
-    let mut trials = rows::trials(name, broker, books);
+fn on(
+    name: &str,
+    broker: &Arc<dyn BrokerFixture>,
+    inbox_fixture: &Arc<AnyInboxFixture>,
+    moves: [Move; 2],
+) -> Vec<Trial> {
+    let mut trials = rows::trials(name, broker, inbox_fixture);
     let at_broker = moves.into_iter().map(|transfer| (FailureStorage::Broker, transfer));
     let moves = at_broker.chain(IN_DATABASE.map(|transfer| (FailureStorage::Database, transfer)));
     let steps = moves
@@ -95,7 +100,7 @@ fn on(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>, moves:
         let run = move |fixture: Arc<Fixture>| -> BoxFuture<'static, TestResult> {
             Box::pin(async move { transfer.inject(&fixture, (step, side), fault).await })
         };
-        trials.push(trial(name.to_lowercase(), broker, books, failures, tiers, run));
+        trials.push(trial(name.to_lowercase(), broker, inbox_fixture, failures, tiers, run));
     }
     trials
 }
@@ -112,7 +117,7 @@ impl Move {
             let times = path.iter().filter(|point| (point.seam, point.side) == target).count();
             times > self.before
         };
-        if script.has_struck() && was_at(target) && earlier.iter().all(|step| was_at((*step, Side::After))) {
+        if script.has_fired() && was_at(target) && earlier.iter().all(|step| was_at((*step, Side::After))) {
             return Ok(());
         }
         Err(format!("no fault hit {} while moving to {}: {path:?}", self.id, self.to).into())

@@ -7,7 +7,7 @@ use aftercommit_conformance::faults::{Script, Seam};
 use aftercommit_conformance::trial::Trial;
 use aftercommit_core::{FailureStorage, RetryPolicy};
 use futures_util::future::BoxFuture;
-use test_support::suites::AnyBooks;
+use test_support::suites::AnyInboxFixture;
 
 use super::fixture::Fixture;
 use super::moves::{FAULTS, tiers};
@@ -23,7 +23,11 @@ const STEPS: [(Seam, Seam); 5] = [
     (Seam::RemoveRows, Seam::Commit),
 ];
 
-pub(super) fn trials(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<AnyBooks>) -> Vec<Trial> {
+pub(super) fn trials(
+    name: &str,
+    broker: &Arc<dyn BrokerFixture>,
+    inbox_fixture: &Arc<AnyInboxFixture>,
+) -> Vec<Trial> {
     let points = STEPS.into_iter().flat_map(|step| FAULTS.map(|fault| (step, fault)));
     Vec::from_iter(points.map(|((earlier, step), (side, fault))| {
         let name = format!("{name}::blocked_key::{fault:?}_{side:?}_{step:?}");
@@ -31,10 +35,10 @@ pub(super) fn trials(name: &str, broker: &Arc<dyn BrokerFixture>, books: &Arc<An
             Box::pin(async move {
                 let script = Script::record().after(&[earlier], step, side, fault);
                 run_and_restart(&fixture, &script, (step, side), fault, 1).await?;
-                script.has_struck().then_some(()).ok_or_else(|| "no fault was injected".into())
+                script.has_fired().then_some(()).ok_or_else(|| "no fault was injected".into())
             })
         };
         let blocking = || tiers().map(RetryPolicy::blocking_keys);
-        trial(name.to_lowercase(), broker, books, FailureStorage::Database, blocking, run)
+        trial(name.to_lowercase(), broker, inbox_fixture, FailureStorage::Database, blocking, run)
     }))
 }

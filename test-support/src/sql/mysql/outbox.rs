@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::outbox::{OutboxFixture, OutboxStage, Row, Writer};
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::{MySqlOutbox, MySqlOutboxOptions};
@@ -15,7 +15,7 @@ use sqlx::mysql::{MySqlPool, MySqlPoolOptions, MySqlRow};
 use xtask::services::mysql::Flavor;
 
 use super::super::writer::{Open, Plain};
-use super::{Stage, store_with};
+use super::{Sandbox, store_with};
 
 /// Uses a shared server, with one database per test.
 #[derive(Debug)]
@@ -23,30 +23,30 @@ pub struct Fixture(pub Flavor);
 
 #[async_trait]
 impl OutboxFixture<MySqlOutbox> for Fixture {
-    async fn stage(&self, _test: &str) -> Result<Arc<dyn OutboxStage<MySqlOutbox>>, BoxError> {
-        let stage = Stage::new(&self.0.url()?).await?;
-        stage.store(1).await?.migrate().await?;
-        let pool = MySqlPoolOptions::new().max_connections(60).connect_lazy_with(stage.server());
-        Ok(Arc::new(OutboxTables { stage, pool, is_east: AtomicBool::new(false) }))
+    async fn sandbox(&self, _test: &str) -> Result<Arc<dyn OutboxSandbox<MySqlOutbox>>, BoxError> {
+        let sandbox = Sandbox::new(&self.0.url()?).await?;
+        sandbox.store(1).await?.migrate().await?;
+        let pool = MySqlPoolOptions::new().max_connections(60).connect_lazy_with(sandbox.server());
+        Ok(Arc::new(OutboxTables { sandbox, pool, is_east: AtomicBool::new(false) }))
     }
 }
 
 struct OutboxTables {
-    stage: Stage,
+    sandbox: Sandbox,
     /// The application's pool.
     pool: MySqlPool,
     is_east: AtomicBool,
 }
 
 #[async_trait]
-impl OutboxStage<MySqlOutbox> for OutboxTables {
+impl OutboxSandbox<MySqlOutbox> for OutboxTables {
     async fn store(&self) -> Result<MySqlOutbox, BoxError> {
         let zone = if self.is_east.fetch_not(Ordering::Relaxed) {
             "SET time_zone = '+08:00'"
         } else {
             "SET time_zone = '-05:00'"
         };
-        Ok(store_with(self.stage.server(), zone, MySqlOutboxOptions::default()).outbox())
+        Ok(store_with(self.sandbox.server(), zone, MySqlOutboxOptions::default()).outbox())
     }
 
     fn admin<'a>(&self, store: &'a MySqlOutbox) -> &'a dyn OutboxAdmin {
@@ -57,7 +57,7 @@ impl OutboxStage<MySqlOutbox> for OutboxTables {
         if in_transaction {
             return Ok(Box::new(Open(self.pool.begin().await?)));
         }
-        Ok(Box::new(Plain(self.stage.observe().await?)))
+        Ok(Box::new(Plain(self.sandbox.observe().await?)))
     }
 
     async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError> {
@@ -68,7 +68,7 @@ impl OutboxStage<MySqlOutbox> for OutboxTables {
     async fn pass(&self, time: Duration) -> Result<(), BoxError> {
         let earlier = ["next_attempt_at", "locked_until", "published_at"]
             .map(|column| format!("{column} = {column} - INTERVAL {} MICROSECOND", time.as_micros()));
-        self.stage.execute(&format!("UPDATE {{s}}.outbox_events SET {}", earlier.join(", "))).await
+        self.sandbox.execute(&format!("UPDATE {{s}}.outbox_events SET {}", earlier.join(", "))).await
     }
 
     async fn rows(&self) -> Result<Vec<Row>, BoxError> {
@@ -86,7 +86,7 @@ impl OutboxStage<MySqlOutbox> for OutboxTables {
         sqlx::query(sql).fetch_all(&self.pool).await?.iter().map(read).collect()
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
-        self.stage.strike().await
+    async fn tear_down(&self) -> Result<(), BoxError> {
+        self.sandbox.tear_down().await
     }
 }

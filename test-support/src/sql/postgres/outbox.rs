@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::outbox::{OutboxFixture, OutboxStage, Row, Writer};
+use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::PgOutbox;
@@ -14,7 +14,7 @@ use sqlx::postgres::{PgPool, PgPoolOptions};
 
 use super::super::event_row;
 use super::super::writer::{Open, Plain};
-use super::Stage;
+use super::Sandbox;
 
 /// Uses the shared server, with one schema per test.
 #[derive(Debug)]
@@ -22,16 +22,16 @@ pub struct Fixture;
 
 #[async_trait]
 impl OutboxFixture<PgOutbox> for Fixture {
-    async fn stage(&self, _test: &str) -> Result<Arc<dyn OutboxStage<PgOutbox>>, BoxError> {
-        let stage = Stage::new(&xtask::services::postgres::url()?).await?;
-        stage.store_at(stage.server(), 1, stage.options()).await?.migrate().await?;
-        let pool = PgPoolOptions::new().max_connections(60).connect_lazy_with(stage.server());
-        Ok(Arc::new(OutboxTables { stage, pool, zone: AtomicUsize::new(0) }))
+    async fn sandbox(&self, _test: &str) -> Result<Arc<dyn OutboxSandbox<PgOutbox>>, BoxError> {
+        let sandbox = Sandbox::new(&xtask::services::postgres::url()?).await?;
+        sandbox.store_at(sandbox.server(), 1, sandbox.options()).await?.migrate().await?;
+        let pool = PgPoolOptions::new().max_connections(60).connect_lazy_with(sandbox.server());
+        Ok(Arc::new(OutboxTables { sandbox, pool, zone: AtomicUsize::new(0) }))
     }
 }
 
 struct OutboxTables {
-    stage: Stage,
+    sandbox: Sandbox,
     /// The application's pool.
     pool: PgPool,
     zone: AtomicUsize,
@@ -41,16 +41,16 @@ const ZONES: [&str; 2] = ["Asia/Shanghai", "America/New_York"];
 
 impl OutboxTables {
     fn sql(&self, sql: &str) -> AssertSqlSafe<String> {
-        AssertSqlSafe(sql.replace("{s}", self.stage.schema()))
+        AssertSqlSafe(sql.replace("{s}", self.sandbox.schema()))
     }
 }
 
 #[async_trait]
-impl OutboxStage<PgOutbox> for OutboxTables {
+impl OutboxSandbox<PgOutbox> for OutboxTables {
     async fn store(&self) -> Result<PgOutbox, BoxError> {
         let zone = ZONES[self.zone.fetch_add(1, Ordering::Relaxed) % ZONES.len()];
-        let server = self.stage.server().options([("TimeZone", zone)]);
-        Ok(self.stage.store_at(server, 6, self.stage.options()).await?.outbox())
+        let server = self.sandbox.server().options([("TimeZone", zone)]);
+        Ok(self.sandbox.store_at(server, 6, self.sandbox.options()).await?.outbox())
     }
 
     fn admin<'a>(&self, store: &'a PgOutbox) -> &'a dyn OutboxAdmin {
@@ -61,14 +61,14 @@ impl OutboxStage<PgOutbox> for OutboxTables {
         if in_transaction {
             return Ok(Box::new(Open(self.pool.begin().await?)));
         }
-        Ok(Box::new(Plain(self.stage.observe().await?)))
+        Ok(Box::new(Plain(self.sandbox.observe().await?)))
     }
 
     async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError> {
         let sql = format!(
             "INSERT INTO {{s}}.outbox_events (destination, payload, headers) VALUES ('{destination}', '{payload}', '{headers}')"
         );
-        self.stage.execute(&sql).await
+        self.sandbox.execute(&sql).await
     }
 
     async fn pass(&self, time: Duration) -> Result<(), BoxError> {
@@ -89,8 +89,8 @@ impl OutboxStage<PgOutbox> for OutboxTables {
         Ok(sqlx::query_as(sql).fetch_all(&self.pool).await?.into_iter().map(event_row).collect())
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
-        use aftercommit_conformance::store::StoreStage as _;
-        self.stage.strike().await
+    async fn tear_down(&self) -> Result<(), BoxError> {
+        use aftercommit_conformance::store::StoreSandbox as _;
+        self.sandbox.tear_down().await
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::outbox::{OutboxFixture, OutboxStage, Row, Writer};
+use aftercommit_conformance::outbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 use aftercommit_core::BoxError;
 use aftercommit_outbox::OutboxAdmin;
 use aftercommit_sql::SqliteOutbox;
@@ -14,11 +14,11 @@ use sqlx::sqlite::{SqliteConnectOptions, SqlitePool, SqlitePoolOptions};
 
 use super::super::event_row;
 use super::super::writer::{Open, Plain};
-use super::{Stage, durable, store_at};
+use super::{Sandbox, durable, store_at};
 
 /// Relays write continuously and SQLite's lock is not fair, so a wait can be long on a busy machine.
-fn with_long_busy_timeout(stage: &Stage) -> SqliteConnectOptions {
-    durable(&stage.file()).busy_timeout(Duration::from_secs(60))
+fn with_long_busy_timeout(sandbox: &Sandbox) -> SqliteConnectOptions {
+    durable(&sandbox.file()).busy_timeout(Duration::from_secs(60))
 }
 
 /// Creates one file per test, in this directory.
@@ -27,12 +27,12 @@ pub struct Fixture(pub PathBuf);
 
 #[async_trait]
 impl OutboxFixture<SqliteOutbox> for Fixture {
-    async fn stage(&self, _test: &str) -> Result<Arc<dyn OutboxStage<SqliteOutbox>>, BoxError> {
-        let stage = Stage::new(&self.0).await?;
-        store_at(durable(&stage.file()), 1).migrate().await?;
+    async fn sandbox(&self, _test: &str) -> Result<Arc<dyn OutboxSandbox<SqliteOutbox>>, BoxError> {
+        let sandbox = Sandbox::new(&self.0).await?;
+        store_at(durable(&sandbox.file()), 1).migrate().await?;
         let pool =
-            SqlitePoolOptions::new().max_connections(4).connect_lazy_with(with_long_busy_timeout(&stage));
-        Ok(Arc::new(OutboxTables { stage, pool }))
+            SqlitePoolOptions::new().max_connections(4).connect_lazy_with(with_long_busy_timeout(&sandbox));
+        Ok(Arc::new(OutboxTables { sandbox, pool }))
     }
 
     fn one_writer(&self) -> Option<&'static str> {
@@ -41,15 +41,15 @@ impl OutboxFixture<SqliteOutbox> for Fixture {
 }
 
 struct OutboxTables {
-    stage: Stage,
+    sandbox: Sandbox,
     /// The application's pool.
     pool: SqlitePool,
 }
 
 #[async_trait]
-impl OutboxStage<SqliteOutbox> for OutboxTables {
+impl OutboxSandbox<SqliteOutbox> for OutboxTables {
     async fn store(&self) -> Result<SqliteOutbox, BoxError> {
-        Ok(store_at(with_long_busy_timeout(&self.stage), 4).outbox())
+        Ok(store_at(with_long_busy_timeout(&self.sandbox), 4).outbox())
     }
 
     fn admin<'a>(&self, store: &'a SqliteOutbox) -> &'a dyn OutboxAdmin {
@@ -60,7 +60,7 @@ impl OutboxStage<SqliteOutbox> for OutboxTables {
         if in_transaction {
             return Ok(Box::new(Open(self.pool.begin_with("BEGIN IMMEDIATE").await?)));
         }
-        Ok(Box::new(Plain(with_long_busy_timeout(&self.stage).connect().await?)))
+        Ok(Box::new(Plain(with_long_busy_timeout(&self.sandbox).connect().await?)))
     }
 
     async fn insert(&self, destination: &str, payload: &str, headers: &str) -> Result<(), BoxError> {

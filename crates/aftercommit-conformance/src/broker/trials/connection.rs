@@ -11,7 +11,7 @@ use aftercommit_core::{BoxError, Message, Outgoing, Redelivery, SettleError, Set
 
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers, pause};
 use crate::broker::fixture::Ability;
-use crate::broker::stage::{Part, Stage};
+use crate::broker::sandbox::{BrokerSandbox, Part};
 use crate::case::cases;
 
 cases! { "connection":
@@ -37,12 +37,12 @@ enum Disruption {
     Restart,
 }
 
-async fn connection_cuts_under_load_lose_no_message(stage: Arc<dyn Stage>) -> TestResult {
-    stream(TestContext::open(stage).await?, Disruption::Cut, &[25, 90, 170]).await
+async fn connection_cuts_under_load_lose_no_message(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    stream(TestContext::open(sandbox).await?, Disruption::Cut, &[25, 90, 170]).await
 }
 
-async fn broker_restart_under_load_loses_no_message(stage: Arc<dyn Stage>) -> TestResult {
-    stream(TestContext::open(stage).await?, Disruption::Restart, &[100]).await
+async fn broker_restart_under_load_loses_no_message(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    stream(TestContext::open(sandbox).await?, Disruption::Restart, &[100]).await
 }
 
 /// Publishes and consumes concurrently, and disrupts the broker, with deliveries in flight, at each count in `at`. A
@@ -91,8 +91,8 @@ async fn stream(ctx: TestContext, disruption: Disruption, at: &[usize]) -> TestR
 
 async fn disrupt(ctx: &TestContext, disruption: Disruption) -> TestResult {
     match disruption {
-        Disruption::Cut => ctx.stage.cut().await,
-        Disruption::Restart => ctx.stage.restart().await,
+        Disruption::Cut => ctx.sandbox.cut().await,
+        Disruption::Restart => ctx.sandbox.restart().await,
     }
 }
 
@@ -111,13 +111,13 @@ async fn send_until_ok(ctx: &TestContext, number: u32) -> TestResult {
     ctx.within("a confirmed publish", sending).await?
 }
 
-async fn pending_recv_resumes_after_a_connection_cut(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn pending_recv_resumes_after_a_connection_cut(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut source = ctx.source().await?;
     let waiting = async { Ok(ctx.within("a message after a cut", source.recv(1)).await??) };
     let cutting = async {
         pause().await;
-        ctx.stage.cut().await?;
+        ctx.sandbox.cut().await?;
         send_until_ok(&ctx, 0).await
     };
     let (batch, ()) = tokio::try_join!(waiting, cutting)?;
@@ -128,18 +128,18 @@ async fn pending_recv_resumes_after_a_connection_cut(stage: Arc<dyn Stage>) -> T
     ctx.close_with(source, 0).await
 }
 
-async fn health_reflects_outage_recovery_and_close(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn health_reflects_outage_recovery_and_close(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut source = ctx.source().await?;
     let health = source.health();
-    ctx.stage.take_down().await?;
+    ctx.sandbox.take_down().await?;
     ctx.until_down(&health).await?;
     ensure!(
         health.reason().is_some_and(|reason| !reason.is_empty()),
         "the source is unhealthy without a reason"
     );
     ctx.expect_no_delivery(&mut source).await?;
-    ctx.stage.bring_up().await?;
+    ctx.sandbox.bring_up().await?;
     ctx.until_up(&health).await?;
     send_until_ok(&ctx, 0).await?;
     let received = ctx.take_one(&mut source).await?;
@@ -149,12 +149,12 @@ async fn health_reflects_outage_recovery_and_close(stage: Arc<dyn Stage>) -> Tes
     Ok(())
 }
 
-async fn source_resumes_after_its_queue_is_recreated(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn source_resumes_after_its_queue_is_recreated(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..1).await?;
     let stale = ctx.take_one(&mut source).await?;
-    ctx.stage.remove(Part::Source, &ctx.subscription).await?;
+    ctx.sandbox.remove(Part::Source, &ctx.subscription).await?;
     ctx.until_down(&source.health()).await?;
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_up(&source.health()).await?;
@@ -171,16 +171,16 @@ async fn source_resumes_after_its_queue_is_recreated(stage: Arc<dyn Stage>) -> T
 }
 
 /// Opening a source or checking the topology during an outage returns a retryable error.
-async fn unavailable_broker_returns_retryable_errors(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    ctx.stage.take_down().await?;
+async fn unavailable_broker_returns_retryable_errors(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    ctx.sandbox.take_down().await?;
     let opened = ctx.within("an error", ctx.broker.source(&ctx.subscription)).await?;
     let error = opened.err().ok_or("opened a source while the broker is unavailable")?;
     ensure!(error.is_retryable(), "the error for an unavailable broker is not retryable: {error}");
     let checked = ctx.within("an error", ctx.broker.check(&ctx.subscription)).await?;
     let error = checked.err().ok_or("the check succeeded while the broker is unavailable")?;
     ensure!(error.is_retryable(), "the error for an unavailable broker is not retryable: {error}");
-    ctx.stage.bring_up().await?;
+    ctx.sandbox.bring_up().await?;
     let opened = async {
         while ctx.broker.source(&ctx.subscription).await.is_err() {
             pause().await;
@@ -191,8 +191,8 @@ async fn unavailable_broker_returns_retryable_errors(stage: Arc<dyn Stage>) -> T
 
 /// Cancels `recv` after one to three polls or a few microseconds. Nothing is settled and the connection stays open, so
 /// a message that a cancelled call had taken would never arrive.
-async fn cancelled_recv_loses_no_message(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::with_prefetch(stage, 40).await?;
+async fn cancelled_recv_loses_no_message(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::with_prefetch(sandbox, 40).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..30).await?;
     let mut unsettled = Vec::new();
@@ -202,7 +202,7 @@ async fn cancelled_recv_loses_no_message(stage: Arc<dyn Stage>) -> TestResult {
                 let wait = Duration::from_micros(round * 7919 % 3000);
                 tokio::time::timeout(wait, source.recv(1)).await.ok()
             }
-            polls => poll_at_most(source.recv(1), polls, ctx.stage.quiet()).await,
+            polls => poll_at_most(source.recv(1), polls, ctx.sandbox.quiet()).await,
         };
         if let Some(batch) = received {
             unsettled.extend(batch?);
@@ -239,8 +239,8 @@ async fn poll_at_most<F: Future + Send>(future: F, polls: u64, timeout: Duration
     tokio::time::timeout(timeout, bounded).await.ok().flatten()
 }
 
-async fn close_redelivers_unsettled_messages(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn close_redelivers_unsettled_messages(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..5).await?;
     let mut source = ctx.source().await?;
     let unsettled = ctx.take(&mut source, 5).await?;
@@ -253,9 +253,9 @@ async fn close_redelivers_unsettled_messages(stage: Arc<dyn Stage>) -> TestResul
     ctx.close_with(source, 0).await
 }
 
-async fn close_redelivers_delayed_messages(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let delay = ctx.stage.delay();
+async fn close_redelivers_delayed_messages(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let delay = ctx.sandbox.delay();
     ctx.send_numbers(0..3).await?;
     let mut source = ctx.source().await?;
     for delivery in ctx.take(&mut source, 3).await? {
@@ -263,7 +263,7 @@ async fn close_redelivers_delayed_messages(stage: Arc<dyn Stage>) -> TestResult 
     }
     ctx.close_with(source, 3).await?;
     let mut source = ctx.source().await?;
-    ctx.stage.pass(delay).await;
+    ctx.sandbox.pass(delay).await;
     let mut bodies = ctx.consume(&mut source, 3).await?;
     bodies.sort();
     ensure!(bodies == numbers(0..3), "expected 3 redeliveries, got {bodies:?}");
@@ -271,9 +271,9 @@ async fn close_redelivers_delayed_messages(stage: Arc<dyn Stage>) -> TestResult 
 }
 
 /// Sends more acks than a broker processes at once, so that a close could overtake some.
-async fn close_flushes_staged_acks(stage: Arc<dyn Stage>) -> TestResult {
+async fn close_flushes_staged_acks(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
     const MANY: u16 = 200;
-    let ctx = TestContext::with_prefetch(stage, MANY).await?;
+    let ctx = TestContext::with_prefetch(sandbox, MANY).await?;
     let sent = (0..MANY).map(|number| ctx.send(Message::new(number.to_string())));
     futures_util::future::try_join_all(sent).await?;
     let mut source = ctx.source().await?;
@@ -283,8 +283,10 @@ async fn close_flushes_staged_acks(stage: Arc<dyn Stage>) -> TestResult {
 }
 
 /// Every call returns, and each message is either settled or redelivered.
-async fn close_concurrent_with_acks_settles_or_redelivers_each_message(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn close_concurrent_with_acks_settles_or_redelivers_each_message(
+    sandbox: Arc<dyn BrokerSandbox>,
+) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..20).await?;
     let mut source = ctx.source().await?;
     let mut unsettled = ctx.take(&mut source, 20).await?;
@@ -311,7 +313,7 @@ async fn close_concurrent_with_acks_settles_or_redelivers_each_message(stage: Ar
     let redelivered = ctx.drain(ctx.source().await?).await?;
     for (body, result) in results {
         match result {
-            Ok(Settled::Staged) if ctx.stage.settlement() == Settlement::UpTo => {}
+            Ok(Settled::Staged) if ctx.sandbox.settlement() == Settlement::UpTo => {}
             Ok(settled) => {
                 ensure!(!redelivered.contains(&body), "{body} was redelivered after {settled:?} and a close");
             }
@@ -327,10 +329,10 @@ async fn close_concurrent_with_acks_settles_or_redelivers_each_message(stage: Ar
 
 /// Drops the source and its connection without closing, like a killed process. The ackers outlive them and must have no
 /// effect.
-async fn consumer_crash_redelivers_unsettled_messages(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn consumer_crash_redelivers_unsettled_messages(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..4).await?;
-    let other = ctx.stage.connect().await?;
+    let other = ctx.sandbox.connect().await?;
     let mut crashed = other.source(&ctx.subscription).await?;
     let unsettled = ctx.take(&mut crashed, 4).await?;
     drop(crashed);

@@ -8,7 +8,7 @@ use aftercommit_core::{Backlog, Diagnostics, FailureClass, Message, Outgoing, Re
 use super::message::{every_type, expect_equal};
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure};
 use crate::broker::fixture::Ability;
-use crate::broker::stage::Stage;
+use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 use crate::trial::skip;
 
@@ -31,8 +31,8 @@ async fn publish_dead_letter(ctx: &TestContext, message: &Message) -> TestResult
     Ok(())
 }
 
-async fn dead_letter_is_read_back_unchanged(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn dead_letter_is_read_back_unchanged(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut message = Message::new(&b"\x00\xff{broken"[..]).with_id("evt-1").with_type("order.created");
     message.headers = every_type();
     let sent = dead_letter(&ctx, &message).message;
@@ -40,7 +40,7 @@ async fn dead_letter_is_read_back_unchanged(stage: Arc<dyn Stage>) -> TestResult
     let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
     let delivery = ctx.take_one(&mut dead_letters).await?;
     let mut received = Message::clone(&delivery.message);
-    let expected = ctx.stage.expected(&sent);
+    let expected = ctx.sandbox.expected(&sent);
     for name in [header::CONSUMER, header::CLASS, header::ERROR, header::ATTEMPTS, header::EVENT_TYPE] {
         let (expected_value, found) = (expected.headers.get(name), received.headers.get(name));
         ensure!(expected_value == found, "{name}: expected {expected_value:?}, got {found:?}");
@@ -54,8 +54,8 @@ async fn dead_letter_is_read_back_unchanged(stage: Arc<dyn Stage>) -> TestResult
     Ok(())
 }
 
-async fn releasing_a_dead_letter_keeps_it(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn releasing_a_dead_letter_keeps_it(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     publish_dead_letter(&ctx, &Message::new("look")).await?;
     for _ in 0..3 {
         let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
@@ -68,8 +68,8 @@ async fn releasing_a_dead_letter_keeps_it(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn acknowledging_a_dead_letter_removes_it(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn acknowledging_a_dead_letter_removes_it(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     publish_dead_letter(&ctx, &Message::new("first")).await?;
     publish_dead_letter(&ctx, &Message::new("second")).await?;
     let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
@@ -88,8 +88,8 @@ async fn acknowledging_a_dead_letter_removes_it(stage: Arc<dyn Stage>) -> TestRe
 }
 
 /// A source may always return `Unknown`. Any other result must be exact, including the client's buffer.
-async fn backlog_is_drained_only_after_the_last_dead_letter(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn backlog_is_drained_only_after_the_last_dead_letter(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     publish_dead_letter(&ctx, &Message::new("first")).await?;
     publish_dead_letter(&ctx, &Message::new("second")).await?;
     let mut dead_letters = ctx.broker.dead_letters(&ctx.subscription).await?;
@@ -109,9 +109,9 @@ async fn backlog_is_drained_only_after_the_last_dead_letter(stage: Arc<dyn Stage
     Ok(())
 }
 
-async fn consumers_have_separate_dead_letters(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let other = ctx.stage.subscription("second", "topic")?.with_prefetch(20)?;
+async fn consumers_have_separate_dead_letters(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let other = ctx.sandbox.subscription("second", "topic")?.with_prefetch(20)?;
     ctx.broker.declare(&other).await?;
     publish_dead_letter(&ctx, &Message::new("of the first")).await?;
     let mut other_source = ctx.broker.dead_letters(&other).await?;

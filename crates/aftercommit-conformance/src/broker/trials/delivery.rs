@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::fixture::Ability;
-use crate::broker::stage::Stage;
+use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 use crate::trial::skip;
 
@@ -25,8 +25,8 @@ cases! { "delivery":
 }
 
 /// Duplicates count as errors: without a failure there must be none.
-async fn every_message_arrives_once(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn every_message_arrives_once(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..200).await?;
     let mut bodies = Vec::new();
@@ -45,17 +45,17 @@ async fn every_message_arrives_once(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn order_holds(stage: Arc<dyn Stage>) -> TestResult {
-    expect_order(stage, 100, 1).await
+async fn order_holds(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    expect_order(sandbox, 100, 1).await
 }
 
 /// More are in flight than a publisher queues, and than tokio lets a task start before it yields.
-async fn concurrent_publishes_of_one_task_keep_their_order(stage: Arc<dyn Stage>) -> TestResult {
-    expect_order(stage, 1500, 300).await
+async fn concurrent_publishes_of_one_task_keep_their_order(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    expect_order(sandbox, 1500, 300).await
 }
 
-async fn expect_order(stage: Arc<dyn Stage>, count: usize, in_flight: usize) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn expect_order(sandbox: Arc<dyn BrokerSandbox>, count: usize, in_flight: usize) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut source = ctx.source().await?;
     let order = source.capabilities().order;
     ensure!(order != Order::None, "the source reports no order: declare the ability absent");
@@ -78,8 +78,8 @@ async fn expect_order(stage: Arc<dyn Stage>, count: usize, in_flight: usize) -> 
     Ok(())
 }
 
-async fn recv_returns_at_most_the_requested_count(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn recv_returns_at_most_the_requested_count(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..10).await?;
     let mut left = 10;
@@ -95,8 +95,8 @@ async fn recv_returns_at_most_the_requested_count(stage: Arc<dyn Stage>) -> Test
     Ok(())
 }
 
-async fn recv_does_not_wait_for_a_full_batch(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn recv_does_not_wait_for_a_full_batch(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..1).await?;
     let batch = ctx.within("a partial batch", source.recv(10)).await??;
@@ -106,9 +106,9 @@ async fn recv_does_not_wait_for_a_full_batch(stage: Arc<dyn Stage>) -> TestResul
 
 /// Unsettled deliveries never exceed the prefetch, as counted by both the client and the broker. Each settlement makes
 /// room for one more.
-async fn prefetch_limits_unsettled_deliveries(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::with_prefetch(stage, 4).await?;
-    let ahead = ctx.stage.ahead(4);
+async fn prefetch_limits_unsettled_deliveries(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::with_prefetch(sandbox, 4).await?;
+    let ahead = ctx.sandbox.ahead(4);
     let sent = 12 + 2 * ahead;
     ctx.send_numbers(0..u32::try_from(sent)?).await?;
     let mut source = ctx.source().await?;
@@ -140,9 +140,9 @@ async fn prefetch_limits_unsettled_deliveries(stage: Arc<dyn Stage>) -> TestResu
 }
 
 /// Both receive messages and no message goes to both. The distribution is up to the broker.
-async fn two_processes_share_a_source(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::with_prefetch(stage, 5).await?;
-    let other = ctx.stage.connect().await?;
+async fn two_processes_share_a_source(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::with_prefetch(sandbox, 5).await?;
+    let other = ctx.sandbox.connect().await?;
     let mut sources = [ctx.source().await?, other.source(&ctx.subscription).await?];
     let mut counts = [0, 0];
     let mut bodies = BTreeSet::new();
@@ -156,7 +156,7 @@ async fn two_processes_share_a_source(stage: Arc<dyn Stage>) -> TestResult {
             // Hold both deliveries at once, so that one given to both sources is detected.
             let mut unsettled = Vec::new();
             for (at, source) in sources.iter_mut().enumerate() {
-                if let Ok(batch) = tokio::time::timeout(ctx.stage.quiet() / 10, source.recv(1)).await {
+                if let Ok(batch) = tokio::time::timeout(ctx.sandbox.quiet() / 10, source.recv(1)).await {
                     unsettled.extend(batch?.into_iter().map(|delivery| (at, delivery)));
                 }
             }
@@ -178,9 +178,9 @@ async fn two_processes_share_a_source(stage: Arc<dyn Stage>) -> TestResult {
     ctx.close_with(one, 0).await
 }
 
-async fn two_consumers_each_get_a_copy(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let other = ctx.stage.subscription("second", "topic")?.with_prefetch(20)?;
+async fn two_consumers_each_get_a_copy(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let other = ctx.sandbox.subscription("second", "topic")?.with_prefetch(20)?;
     ctx.broker.declare(&other).await?;
     ctx.send_numbers(0..3).await?;
     for subscription in [&ctx.subscription, &other] {
@@ -194,8 +194,8 @@ async fn two_consumers_each_get_a_copy(stage: Arc<dyn Stage>) -> TestResult {
 }
 
 /// A source that reports no budget must still deliver every message.
-async fn memory_budget_limits_unsettled_deliveries(stage: Arc<dyn Stage>) -> TestResult {
-    let mut ctx = TestContext::open(stage).await?;
+async fn memory_budget_limits_unsettled_deliveries(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let mut ctx = TestContext::open(sandbox).await?;
     // Half of it is for deliveries, and is used up by the third.
     ctx.subscription.memory_budget = Some(500_000);
     let sent: BTreeSet<Vec<u8>> = (1..=12).map(|byte| vec![byte; 100_000]).collect();

@@ -7,7 +7,7 @@ use futures_util::future::{join, join_all};
 
 use crate::broker::context::{Case, TestContext, TestResult, ensure, numbers, pause};
 use crate::broker::fixture::Ability;
-use crate::broker::stage::Stage;
+use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 
 cases! { "publish":
@@ -36,8 +36,8 @@ async fn publish(
     ctx.within("a publish result", sent).await
 }
 
-async fn confirmed_message_is_stored(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn confirmed_message_is_stored(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     for sent in 1..=5 {
         let receipt = ctx.send(Message::new("kept")).await?;
         ensure!(
@@ -52,15 +52,15 @@ async fn confirmed_message_is_stored(stage: Arc<dyn Stage>) -> TestResult {
     Ok(())
 }
 
-async fn each_publish_stores_one_copy(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn each_publish_stores_one_copy(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..50).await?;
     ctx.until_total(50).await
 }
 
-async fn unroutable_message_returns_unroutable(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let unroutable = ctx.stage.unroutable().await?;
+async fn unroutable_message_returns_unroutable(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let unroutable = ctx.sandbox.unroutable().await?;
     let result = publish(&ctx, &unroutable, "lost").await?;
     ensure!(
         matches!(&result, Err(PublishError::Unroutable { destination }) if *destination == unroutable),
@@ -80,29 +80,29 @@ async fn expect_retryable_refusal(ctx: &TestContext, to: &Destination) -> TestRe
     ctx.until_total(1).await
 }
 
-async fn missing_destination_returns_a_retryable_refusal(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    expect_retryable_refusal(&ctx, &ctx.stage.missing()).await
+async fn missing_destination_returns_a_retryable_refusal(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    expect_retryable_refusal(&ctx, &ctx.sandbox.missing()).await
 }
 
-async fn full_destination_returns_a_retryable_refusal(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let full = ctx.stage.full().await?;
+async fn full_destination_returns_a_retryable_refusal(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let full = ctx.sandbox.full().await?;
     expect_retryable_refusal(&ctx, &full).await
 }
 
-async fn oversized_message_returns_too_large(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let result = publish(&ctx, &ctx.to, vec![0; ctx.stage.too_large()]).await?;
+async fn oversized_message_returns_too_large(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let result = publish(&ctx, &ctx.to, vec![0; ctx.sandbox.too_large()]).await?;
     ensure!(matches!(result, Err(PublishError::TooLarge { .. })), "expected TooLarge, got {result:?}");
     ctx.send(Message::new("next")).await?;
     ctx.until_total(1).await
 }
 
 /// Publishes 100 identical messages without ids concurrently, so results cannot be matched by content.
-async fn concurrent_publishes_each_get_their_own_result(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let unroutable = ctx.stage.unroutable().await?;
+async fn concurrent_publishes_each_get_their_own_result(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let unroutable = ctx.sandbox.unroutable().await?;
     let destinations: Vec<_> =
         (0..100).map(|number| if number % 3 == 1 { &unroutable } else { &ctx.to }).collect();
     let results = join_all(destinations.iter().map(|to| publish(&ctx, to, "alike"))).await;
@@ -120,9 +120,9 @@ async fn concurrent_publishes_each_get_their_own_result(stage: Arc<dyn Stage>) -
 
 /// If one bad message closes the channel, the others may end as unknown but never as refused. Every confirmed message
 /// is stored.
-async fn refusal_does_not_spread_to_concurrent_publishes(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let missing = ctx.stage.missing();
+async fn refusal_does_not_spread_to_concurrent_publishes(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let missing = ctx.sandbox.missing();
     let to = |number: u32| if number == 7 { &missing } else { &ctx.to };
     let results = join_all((0..20).map(|number| publish(&ctx, to(number), number.to_string()))).await;
     let (mut confirmed, mut unknown) = (0, 0);
@@ -150,32 +150,32 @@ async fn refusal_does_not_spread_to_concurrent_publishes(stage: Arc<dyn Stage>) 
     Ok(())
 }
 
-async fn stalled_publish_returns_unknown_at_its_deadline(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    ctx.stage.stall().await?;
+async fn stalled_publish_returns_unknown_at_its_deadline(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    ctx.sandbox.stall().await?;
     let waiting = publish(&ctx, &ctx.to, "unanswered");
     let passing = async {
         pause().await;
-        ctx.stage.pass(ctx.stage.publish_deadline()).await;
+        ctx.sandbox.pass(ctx.sandbox.publish_deadline()).await;
     };
     let (result, ()) = join(waiting, passing).await;
-    ctx.stage.go_on().await?;
+    ctx.sandbox.go_on().await?;
     let result = result?;
     ensure!(matches!(result, Err(PublishError::Unknown { .. })), "expected Unknown, got {result:?}");
     expect_recovery(&ctx, 1).await
 }
 
-async fn lost_confirmation_returns_unknown_without_resending(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    ctx.stage.stall().await?;
+async fn lost_confirmation_returns_unknown_without_resending(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    ctx.sandbox.stall().await?;
     let waiting = publish(&ctx, &ctx.to, "unanswered");
     let cutting = async {
         pause().await;
-        ctx.stage.cut().await
+        ctx.sandbox.cut().await
     };
     let (result, cut) = join(waiting, cutting).await;
     cut?;
-    ctx.stage.go_on().await?;
+    ctx.sandbox.go_on().await?;
     let result = result?;
     ensure!(matches!(result, Err(PublishError::Unknown { .. })), "expected Unknown, got {result:?}");
     expect_recovery(&ctx, 1).await
@@ -204,17 +204,17 @@ async fn expect_recovery(ctx: &TestContext, unanswered: u64) -> TestResult {
     Ok(())
 }
 
-async fn publisher_recovers_after_a_connection_cut(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn publisher_recovers_after_a_connection_cut(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send(Message::new("before")).await?;
-    ctx.stage.cut().await?;
+    ctx.sandbox.cut().await?;
     expect_recovery(&ctx, 1).await
 }
 
-async fn confirmed_messages_survive_a_broker_restart(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn confirmed_messages_survive_a_broker_restart(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..20).await?;
-    ctx.stage.restart().await?;
+    ctx.sandbox.restart().await?;
     let mut source = ctx.within("a source after the restart", reopen_source(&ctx)).await?;
     let mut bodies = ctx.consume(&mut source, 20).await?;
     let mut expected = numbers(0..20);

@@ -8,7 +8,7 @@ use aftercommit_core::{BrokerError, Message, Outgoing, RetryPolicy, Severity};
 
 use super::settle::receive_when_due;
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
-use crate::broker::stage::Stage;
+use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 
 cases! { "read_only":
@@ -19,16 +19,16 @@ cases! { "read_only":
 /// Longer than some brokers' tiers allow.
 const LONG_DELAY: Duration = Duration::from_hours(60 * 24);
 
-async fn only_the_source_is_created_and_required(stage: Arc<dyn Stage>) -> TestResult {
-    let (broker, delay) = (stage.connect().await?, stage.delay());
+async fn only_the_source_is_created_and_required(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let (broker, delay) = (sandbox.connect().await?, sandbox.delay());
     let policy = |delays: &[Duration]| {
         RetryPolicy::new(delays).map(|policy| policy.with_max_local_delay(Duration::ZERO))
     };
-    let at_broker = stage.subscription("first", "topic")?.with_prefetch(20)?.with_retry(policy(&[delay])?);
+    let at_broker = sandbox.subscription("first", "topic")?.with_prefetch(20)?.with_retry(policy(&[delay])?);
     let subscription = at_broker.clone().with_retry(policy(&[delay, LONG_DELAY])?).failures_in_database();
     broker.declare(&subscription).await?;
     let publisher = Arc::from(broker.publisher().await?);
-    let ctx = TestContext { to: stage.destination("topic"), stage, broker, publisher, subscription };
+    let ctx = TestContext { to: sandbox.destination("topic"), sandbox, broker, publisher, subscription };
     let TestContext { broker, subscription, .. } = &ctx;
 
     let findings = broker.check(subscription).await?;
@@ -60,9 +60,9 @@ async fn only_the_source_is_created_and_required(stage: Arc<dyn Stage>) -> TestR
     Ok(())
 }
 
-async fn existing_tiers_are_drained(stage: Arc<dyn Stage>) -> TestResult {
-    let mut ctx = TestContext::open(stage).await?;
-    let delay = ctx.stage.delay();
+async fn existing_tiers_are_drained(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let mut ctx = TestContext::open(sandbox).await?;
+    let delay = ctx.sandbox.delay();
     let old =
         ctx.subscription.clone().with_retry(RetryPolicy::new([delay])?.with_max_local_delay(Duration::ZERO));
     ctx.broker.declare(&old).await?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_core::{BoxError, Message, Order, Outgoing};
 
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
-use crate::broker::stage::Stage;
+use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 
 cases! { "reopen":
@@ -19,9 +19,9 @@ const STARTS: usize = 5;
 const MESSAGES: u32 = 30;
 const PREFETCH: u16 = 10;
 
-async fn limited(stage: Arc<dyn Stage>) -> Result<TestContext, BoxError> {
-    let ctx = TestContext::with_prefetch(stage, PREFETCH).await?;
-    ctx.stage.limit_deliveries(&ctx.subscription).await?;
+async fn limited(sandbox: Arc<dyn BrokerSandbox>) -> Result<TestContext, BoxError> {
+    let ctx = TestContext::with_prefetch(sandbox, PREFETCH).await?;
+    ctx.sandbox.limit_deliveries(&ctx.subscription).await?;
     Ok(ctx)
 }
 
@@ -37,7 +37,7 @@ async fn finish(ctx: &TestContext, mut handled: Vec<String>) -> TestResult {
     let mut source = ctx.source().await?;
     let mut expected = numbers(0..MESSAGES);
     handled.extend(ctx.consume(&mut source, expected.len() - handled.len()).await?);
-    if source.capabilities().order == Order::None || ctx.stage.reorders_at_delivery_limit() {
+    if source.capabilities().order == Order::None || ctx.sandbox.reorders_at_delivery_limit() {
         handled.sort();
         expected.sort();
     }
@@ -45,8 +45,8 @@ async fn finish(ctx: &TestContext, mut handled: Vec<String>) -> TestResult {
     ctx.close_with(source, 0).await
 }
 
-async fn graceful_shutdowns_lose_repeat_and_reorder_nothing(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = limited(stage).await?;
+async fn graceful_shutdowns_lose_repeat_and_reorder_nothing(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = limited(sandbox).await?;
     publish(&ctx).await?;
     let mut handled = Vec::new();
     for _ in 0..STARTS {
@@ -57,11 +57,11 @@ async fn graceful_shutdowns_lose_repeat_and_reorder_nothing(stage: Arc<dyn Stage
     finish(&ctx, handled).await
 }
 
-async fn crashes_lose_and_reorder_nothing(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = limited(stage).await?;
+async fn crashes_lose_and_reorder_nothing(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = limited(sandbox).await?;
     publish(&ctx).await?;
     for _ in 0..STARTS {
-        let mut crashed = ctx.stage.connect().await?.source(&ctx.subscription).await?;
+        let mut crashed = ctx.sandbox.connect().await?.source(&ctx.subscription).await?;
         drop(ctx.take(&mut crashed, PREFETCH.into()).await?);
         drop(crashed);
         ctx.until_released().await?;
@@ -69,8 +69,8 @@ async fn crashes_lose_and_reorder_nothing(stage: Arc<dyn Stage>) -> TestResult {
     finish(&ctx, Vec::new()).await
 }
 
-async fn reading_dead_letters_destroys_none(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = limited(stage).await?;
+async fn reading_dead_letters_destroys_none(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = limited(sandbox).await?;
     let expected = numbers(0..3);
     for number in &expected {
         let dead_letter =

@@ -10,7 +10,7 @@ use aftercommit_core::{
 
 use crate::broker::context::{Case, TestContext, TestResult, ack, body, ensure, numbers};
 use crate::broker::fixture::Ability;
-use crate::broker::stage::Stage;
+use crate::broker::sandbox::BrokerSandbox;
 use crate::case::cases;
 use crate::trial::skip;
 
@@ -43,8 +43,8 @@ fn pick(unsettled: &mut Vec<Delivery>, expected_body: &str) -> Result<Delivery, 
     Ok(unsettled.swap_remove(at.ok_or_else(|| format!("message {expected_body} was not delivered"))?))
 }
 
-async fn acknowledging_affects_only_that_delivery(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn acknowledging_affects_only_that_delivery(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..6).await?;
     let mut source = ctx.source().await?;
     let mut unsettled = ctx.take(&mut source, 6).await?;
@@ -56,8 +56,8 @@ async fn acknowledging_affects_only_that_delivery(stage: Arc<dyn Stage>) -> Test
     ctx.expect_redelivery(&["0", "2", "3"], &acked).await
 }
 
-async fn releasing_affects_only_that_delivery(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn releasing_affects_only_that_delivery(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..6).await?;
     let mut source = ctx.source().await?;
     let mut unsettled = ctx.take(&mut source, 6).await?;
@@ -72,8 +72,8 @@ async fn releasing_affects_only_that_delivery(stage: Arc<dyn Stage>) -> TestResu
     ctx.close_with(source, 0).await
 }
 
-async fn dropping_a_delivery_does_not_settle_it(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn dropping_a_delivery_does_not_settle_it(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..3).await?;
     let mut source = ctx.source().await?;
     drop(ctx.take(&mut source, 3).await?);
@@ -84,8 +84,8 @@ async fn dropping_a_delivery_does_not_settle_it(stage: Arc<dyn Stage>) -> TestRe
     Ok(())
 }
 
-async fn released_message_is_redelivered_immediately(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn released_message_is_redelivered_immediately(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send(Message::new("once more").with_id("id")).await?;
     let mut source = ctx.source().await?;
     for _ in 0..3 {
@@ -100,8 +100,8 @@ async fn released_message_is_redelivered_immediately(stage: Arc<dyn Stage>) -> T
 }
 
 /// If a release counted against the broker's delivery limit, the broker would drop or dead-letter the message.
-async fn releases_do_not_count_towards_a_delivery_limit(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn releases_do_not_count_towards_a_delivery_limit(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..1).await?;
     let mut source = ctx.source().await?;
     for _ in 0..50 {
@@ -114,18 +114,18 @@ async fn releases_do_not_count_towards_a_delivery_limit(stage: Arc<dyn Stage>) -
     ctx.expect_no_delivery(&mut dead_letters).await
 }
 
-async fn delayed_release_is_redelivered_when_due(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let delay = ctx.stage.delay();
+async fn delayed_release_is_redelivered_when_due(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let delay = ctx.sandbox.delay();
     let mut source = ctx.source().await?;
     ctx.send_numbers(0..1).await?;
     let mut delivery = ctx.take_one(&mut source).await?;
     let longest = source.capabilities().delay.longest();
-    ensure!(delay <= longest, "Stage::delay is {delay:?}, above the broker's maximum of {longest:?}");
+    ensure!(delay <= longest, "BrokerSandbox::delay is {delay:?}, above the broker's maximum of {longest:?}");
     let mut other = 0;
     let start = loop {
         other += 1;
-        let start = ctx.stage.now();
+        let start = ctx.sandbox.now();
         delivery.release(Redelivery::After(delay)).await?;
         ctx.send_numbers(other..other + 1).await?;
         let received = ctx.take_one(&mut source).await?;
@@ -133,14 +133,14 @@ async fn delayed_release_is_redelivered_when_due(stage: Arc<dyn Stage>) -> TestR
             ack(received).await?;
             break start;
         }
-        let waited = ctx.stage.now().saturating_sub(start);
+        let waited = ctx.sandbox.now().saturating_sub(start);
         ensure!(waited >= delay, "{} arrived after {waited:?}, while 0 was delayed", body(&received));
         // Inconclusive: on a slow machine, 0 can be due before the other message arrives. Try again.
         ack(ctx.take_one(&mut source).await?).await?;
         delivery = received;
     };
     let redelivered = receive_when_due(&ctx, &mut source, delay).await?;
-    let waited = ctx.stage.now().saturating_sub(start);
+    let waited = ctx.sandbox.now().saturating_sub(start);
     ensure!(waited >= delay, "redelivered after {waited:?}, before the delay of {delay:?}");
     ensure!(body(&redelivered) == "0", "unexpected message {}", body(&redelivered));
     ack(redelivered).await?;
@@ -154,18 +154,18 @@ pub(super) async fn receive_when_due(
     delay: Duration,
 ) -> Result<Delivery, BoxError> {
     let step = delay / 10;
-    let latest = ctx.stage.now() + delay + ctx.stage.patience();
-    while ctx.stage.now() < latest {
+    let latest = ctx.sandbox.now() + delay + ctx.sandbox.patience();
+    while ctx.sandbox.now() < latest {
         if let Ok(batch) = tokio::time::timeout(step, source.recv(1)).await {
             return batch?.into_iter().next().ok_or_else(|| "recv returned an empty batch".into());
         }
-        ctx.stage.pass(step).await;
+        ctx.sandbox.pass(step).await;
     }
     Err(format!("no redelivery after a delay of {delay:?}").into())
 }
 
-async fn delay_above_the_maximum_is_refused(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn delay_above_the_maximum_is_refused(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..1).await?;
     let mut source = ctx.source().await?;
     let Some(too_long) = source.capabilities().delay.longest().checked_add(Duration::from_secs(1)) else {
@@ -179,12 +179,12 @@ async fn delay_above_the_maximum_is_refused(stage: Arc<dyn Stage>) -> TestResult
     ctx.close_with(source, 1).await
 }
 
-async fn redelivered_flag_matches_the_reported_hint(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn redelivered_flag_matches_the_reported_hint(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..2).await?;
     let mut source = ctx.source().await?;
     let hint = source.capabilities().hint;
-    ensure!(hint == ctx.stage.hint(), "Stage::hint differs from the source's capabilities");
+    ensure!(hint == ctx.sandbox.hint(), "BrokerSandbox::hint differs from the source's capabilities");
     let first = if hint == Hint::Never { Redelivered::Unknown } else { Redelivered::No };
     let is_valid_redelivery = |reported: Redelivered| match hint {
         Hint::Always => reported == Redelivered::Yes,
@@ -214,15 +214,17 @@ async fn redelivered_flag_matches_the_reported_hint(stage: Arc<dyn Stage>) -> Te
 }
 
 /// A settlement that the broker has recorded survives a connection loss.
-async fn acknowledged_messages_are_not_redelivered_after_a_cut(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn acknowledged_messages_are_not_redelivered_after_a_cut(
+    sandbox: Arc<dyn BrokerSandbox>,
+) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..10).await?;
     let mut source = ctx.source().await?;
     let strongest = source.capabilities().settled;
     let settlement = source.capabilities().settlement;
     ensure!(
-        settlement == ctx.stage.settlement(),
-        "Stage::settlement differs from the source's {settlement:?}"
+        settlement == ctx.sandbox.settlement(),
+        "BrokerSandbox::settlement differs from the source's {settlement:?}"
     );
     let mut weakest = strongest;
     for delivery in ctx.take(&mut source, 10).await? {
@@ -238,19 +240,19 @@ async fn acknowledged_messages_are_not_redelivered_after_a_cut(stage: Arc<dyn St
             return Err(skip("durable acks", "the acks were staged, which permits a redelivery"));
         }
     }
-    ctx.stage.cut().await?;
+    ctx.sandbox.cut().await?;
     ctx.until_up(&source.health()).await?;
     ctx.expect_no_delivery(&mut source).await?;
     ctx.close_with(source, 0).await
 }
 
 /// Old delivery tags now refer to other messages or to none, so the client must not send them.
-async fn acker_is_lost_after_connection_loss(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn acker_is_lost_after_connection_loss(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..4).await?;
     let mut source = ctx.source().await?;
     let stale = ctx.take(&mut source, 4).await?;
-    ctx.stage.lose().await?;
+    ctx.sandbox.lose().await?;
     let fresh = ctx.take(&mut source, 4).await?;
     for (at, delivery) in stale.into_iter().enumerate() {
         let result = match at % 2 {
@@ -270,8 +272,8 @@ async fn acker_is_lost_after_connection_loss(stage: Arc<dyn Stage>) -> TestResul
     ctx.close_with(source, 0).await
 }
 
-async fn acker_is_lost_after_close(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn acker_is_lost_after_close(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..2).await?;
     let mut source = ctx.source().await?;
     let stale = ctx.take(&mut source, 2).await?;

@@ -9,7 +9,7 @@ use aftercommit_core::{
 
 use crate::broker::context::{Case, TestContext, TestResult, ensure};
 use crate::broker::fixture::Ability;
-use crate::broker::stage::{Part, Stage};
+use crate::broker::sandbox::{BrokerSandbox, Part};
 use crate::case::cases;
 use crate::poll::Pacer;
 use crate::trial::skip;
@@ -29,8 +29,8 @@ cases! { "topology":
     progress_reaches_the_end_only_after_consumption,
 }
 
-async fn redeclaring_keeps_messages_and_routes(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn redeclaring_keeps_messages_and_routes(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..3).await?;
     ctx.broker.declare(&ctx.subscription).await?;
     ctx.until_total(3).await?;
@@ -38,8 +38,8 @@ async fn redeclaring_keeps_messages_and_routes(stage: Arc<dyn Stage>) -> TestRes
     ctx.until_total(4).await
 }
 
-async fn lag_counts_unconsumed_messages(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn lag_counts_unconsumed_messages(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let until_lag = async |expected: u64| {
         let polling = async {
             let mut pacer = Pacer::start();
@@ -60,8 +60,8 @@ async fn lag_counts_unconsumed_messages(stage: Arc<dyn Stage>) -> TestResult {
     }
 }
 
-async fn progress_reaches_the_end_only_after_consumption(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn progress_reaches_the_end_only_after_consumption(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let until_at_end = async |expected: bool| {
         let polling = async {
             let mut pacer = Pacer::start();
@@ -92,10 +92,10 @@ async fn progress_reaches_the_end_only_after_consumption(stage: Arc<dyn Stage>) 
     }
 }
 
-async fn declaring_over_conflicting_settings_fails(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let other = ctx.stage.subscription("other", "occupied")?;
-    ctx.stage.occupy(&other).await?;
+async fn declaring_over_conflicting_settings_fails(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let other = ctx.sandbox.subscription("other", "occupied")?;
+    ctx.sandbox.occupy(&other).await?;
     let result = ctx.broker.declare(&other).await;
     ensure!(
         matches!(result, Err(BrokerError::Topology { .. })),
@@ -106,12 +106,12 @@ async fn declaring_over_conflicting_settings_fails(stage: Arc<dyn Stage>) -> Tes
     Ok(())
 }
 
-async fn opening_a_source_creates_and_settles_nothing(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn opening_a_source_creates_and_settles_nothing(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..2).await?;
     let source = ctx.source().await?;
     ctx.close_with(source, 2).await?;
-    ctx.stage.remove(Part::Source, &ctx.subscription).await?;
+    ctx.sandbox.remove(Part::Source, &ctx.subscription).await?;
     let opened = ctx.broker.source(&ctx.subscription).await;
     ensure!(
         matches!(opened, Err(BrokerError::Topology { .. })),
@@ -127,8 +127,8 @@ async fn check(ctx: &TestContext) -> Result<Vec<Finding>, BoxError> {
     Ok(ctx.within("the check", ctx.broker.check(&ctx.subscription)).await??)
 }
 
-async fn check_of_an_intact_topology_has_no_findings(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn check_of_an_intact_topology_has_no_findings(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     ctx.send_numbers(0..2).await?;
     let findings = check(&ctx).await?;
     ensure!(findings.is_empty(), "unexpected findings: {findings:?}");
@@ -145,38 +145,40 @@ async fn expect_refusal(ctx: &TestContext) -> TestResult {
     Ok(())
 }
 
-async fn check_finds_a_missing_source(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    ctx.stage.remove(Part::Source, &ctx.subscription).await?;
+async fn check_finds_a_missing_source(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    ctx.sandbox.remove(Part::Source, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn check_finds_a_missing_dead_letter_destination(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    ctx.stage.remove(Part::DeadLetter, &ctx.subscription).await?;
+async fn check_finds_a_missing_dead_letter_destination(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    ctx.sandbox.remove(Part::DeadLetter, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn check_finds_a_missing_route(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    ctx.stage.remove(Part::Route, &ctx.subscription).await?;
+async fn check_finds_a_missing_route(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    ctx.sandbox.remove(Part::Route, &ctx.subscription).await?;
     expect_refusal(&ctx).await
 }
 
-async fn check_finds_a_limit_that_drops_messages(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    ctx.stage.limit(&ctx.subscription).await?;
+async fn check_finds_a_limit_that_drops_messages(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    ctx.sandbox.limit(&ctx.subscription).await?;
     let findings = check(&ctx).await?;
     ensure!(!findings.is_empty(), "the check missed a limit that drops messages");
     Ok(())
 }
 
-async fn retries_and_dead_letters_accept_what_the_source_accepts(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
-    let delay = ctx.stage.delay();
+async fn retries_and_dead_letters_accept_what_the_source_accepts(
+    sandbox: Arc<dyn BrokerSandbox>,
+) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
+    let delay = ctx.sandbox.delay();
     let policy = RetryPolicy::new([delay])?.with_max_local_delay(Duration::ZERO);
-    let subscription = ctx.stage.subscription("large", "large")?.with_prefetch(20)?.with_retry(policy);
-    let size = ctx.stage.allow_large_messages(&subscription).await?;
+    let subscription = ctx.sandbox.subscription("large", "large")?.with_prefetch(20)?.with_retry(policy);
+    let size = ctx.sandbox.allow_large_messages(&subscription).await?;
     ctx.broker.declare(&subscription).await?;
     // Pseudo-random bytes, so that the client cannot compress them.
     let mut state = 1_u32;
@@ -200,8 +202,8 @@ async fn retries_and_dead_letters_accept_what_the_source_accepts(stage: Arc<dyn 
     Ok(())
 }
 
-async fn broker_and_source_report_the_same_name(stage: Arc<dyn Stage>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn broker_and_source_report_the_same_name(sandbox: Arc<dyn BrokerSandbox>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let source = ctx.source().await?;
     let (broker, source) = (ctx.broker.product(), source.capabilities().product);
     ensure!(broker == source, "the broker is named {broker}, its source {source}");

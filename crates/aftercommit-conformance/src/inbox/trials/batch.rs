@@ -47,7 +47,7 @@ async fn ends_the_transaction<S: InboxStore>(ctx: TestContext<S>, batch_handler:
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, 12)?;
     ctx.stop(consumer).await?;
-    let recorded = ctx.ledger.handled().await?;
+    let recorded = ctx.database.handled().await?;
     let mut applied = ids(0..ALL);
     for dead_letter in ctx.dead_letters(ALL - 12).await? {
         let (name, error) = (name_of(&dead_letter), text(&dead_letter, header::ERROR));
@@ -77,7 +77,7 @@ async fn slow_batch_commits_in_parts<S: InboxStore>(ctx: TestContext<S>) -> Test
         ctx.send(message(&id(number)).with_key("in order")).await?;
     }
     ctx.until_effects(1).await?;
-    let claims = ctx.ledger.handled().await?;
+    let claims = ctx.database.handled().await?;
     ensure!(claims.len() == 1, "claims of unhandled messages were committed: {claims:?}");
     permits.add_permits(2);
     ctx.until_empty().await?;
@@ -103,6 +103,6 @@ async fn shutdown_commits_finished_work_and_starts_no_handler<S: InboxStore>(
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
     ctx.stop(second).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
+    ensure!(ctx.database.failures().await? == 0, "the shutdown consumed attempts");
     ctx.expect_each_once(ids(0..10)).await
 }

@@ -61,8 +61,12 @@ async fn outage<S: InboxStore>(
         let setup =
             ctx.consumer(&probe).await?.set(|it| it.circuit_breaker().check_every(Duration::from_mins(1)));
         consumers.push(
-            ctx.spawn(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_retry(retry.clone()))
-                .await?,
+            ctx.spawn(
+                setup,
+                ctx.sandbox.connect().await?,
+                ctx.subscription.clone().with_retry(retry.clone()),
+            )
+            .await?,
         );
     }
     let is_reported = || {
@@ -73,7 +77,7 @@ async fn outage<S: InboxStore>(
     let began = Instant::now();
     ctx.within("the end of the outage", until(|| began.elapsed() >= retry.longest() * 10 && is_reported()))
         .await?;
-    let (calls, spent) = (probe.calls().len(), ctx.ledger.failures().await?);
+    let (calls, spent) = (probe.calls().len(), ctx.database.failures().await?);
     ensure!(spent == 0, "{calls} calls spent {spent} attempts");
     is_up.store(true, Ordering::SeqCst);
     let total = |outcome| consumers.iter().map(|consumer| consumer.metrics.outcome(outcome)).sum::<u64>();
@@ -88,7 +92,7 @@ async fn outage<S: InboxStore>(
     for consumer in consumers {
         ctx.stop(consumer).await?;
     }
-    let effects = ctx.ledger.effects().await?;
+    let effects = ctx.database.effects().await?;
     let distinct = effects.iter().map(|effect| &effect.id).collect::<HashSet<_>>().len();
     ensure!(dead == 0, "{dead} of {messages} were dead-lettered");
     ensure!([effects.len(), distinct] == [messages; 2], "{} effects of {distinct} messages", effects.len());
@@ -101,8 +105,9 @@ async fn bad_messages_beyond_the_prefetch_do_not_block_good_ones<S: InboxStore>(
     const BAD: usize = 40;
     let probe = ctx.probe(|call| if call.id < id(BAD) { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.circuit_breaker().max_batch(1));
-    let consumer =
-        ctx.start_on(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_prefetch(10)?).await?;
+    let consumer = ctx
+        .start_on(setup, ctx.sandbox.connect().await?, ctx.subscription.clone().with_prefetch(10)?)
+        .await?;
     ctx.send_ids(0..BAD + 5).await?;
     ctx.until_effects(5).await?;
     // Bad messages that follow the last good one look like an outage, so good ones keep arriving.

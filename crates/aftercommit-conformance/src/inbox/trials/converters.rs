@@ -106,7 +106,7 @@ async fn converter_outage_pauses_without_spending_attempts<S: InboxStore>(ctx: T
         let own = converter.clone();
         let setup = ctx.consumer(&probe).await?.set(move |consumer| consumer.converter(own));
         let subscription = ctx.subscription.clone().with_retry(short_retries());
-        let consumer = ctx.spawn(setup, ctx.stage.connect().await?, subscription).await?;
+        let consumer = ctx.spawn(setup, ctx.sandbox.connect().await?, subscription).await?;
         ctx.until_not_ready(&consumer, "converter").await?;
         ensure!(probe.calls().is_empty(), "a message was handled during the outage");
         if recovers {
@@ -132,7 +132,7 @@ async fn handler_gets_the_conversion_and_the_dead_letter_keeps_the_original<S: I
     ctx.until_effects(1).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ensure!(ctx.ledger.effects().await?[0].note == "VALID", "the handler got the original body");
+    ensure!(ctx.database.effects().await?[0].note == "VALID", "the handler got the original body");
     ensure!(probe.calls_of("invalid") == 0, "the handler got a message that the converter refused");
     for dead_letter in ctx.dead_letters(2).await? {
         let (name, error) = (text(&dead_letter, header::MESSAGE_ID), text(&dead_letter, header::ERROR));

@@ -37,14 +37,14 @@ async fn deliver_once<S: InboxStore>(ctx: &TestContext<S>, count: usize) -> Test
 async fn crash_limit_dead_letters_only_the_crashing_message<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    if ctx.stage.hint() == Hint::Never {
+    if ctx.sandbox.hint() == Hint::Never {
         return ctx.skip("a redelivery flag", "the broker does not mark redeliveries").await;
     }
     const STARTS: u32 = 2;
     let bad = id(3);
     ctx.send_ids(0..8).await?;
     deliver_once(&ctx, 8).await?;
-    let mut session = ctx.ledger.store().await?.open().await?;
+    let mut session = ctx.database.store().await?.open().await?;
     let name = MessageId::new(bad.clone())?;
     for _ in 0..STARTS {
         session.record_start(&ctx.subscription.consumer, &name).await?;
@@ -80,7 +80,7 @@ async fn ordinary_failures_do_not_count_towards_the_crash_limit<S: InboxStore>(
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Retried, 4)?;
     let counted = consumer.starts.counted();
-    let marks_redeliveries = ctx.stage.hint() != Hint::Never;
+    let marks_redeliveries = ctx.sandbox.hint() != Hint::Never;
     ensure!((counted > 0) == marks_redeliveries, "{counted} starts were counted");
     ctx.stop(consumer).await?;
     ctx.expect_no_dead_letters().await?;
@@ -106,7 +106,7 @@ async fn single_crash_isolates_no_message<S: InboxStore>(ctx: TestContext<S>) ->
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
     ensure!(probe.batches() == [8], "the redelivered messages ran in batches of {:?}", probe.batches());
-    let mut session = ctx.ledger.store().await?.open().await?;
+    let mut session = ctx.database.store().await?.open().await?;
     let first = session.record_first_starts(&ctx.subscription.consumer, &[&MessageId::new(id(0))?]).await?;
     ensure!(first == [true], "a start is still on record");
     ctx.expect_each_once(ids(0..8)).await
@@ -124,7 +124,7 @@ async fn handler_running_at_shutdown_does_not_count_as_a_crash<S: InboxStore>(
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
     consumer.running.shut_down();
-    let (mut session, name) = (ctx.ledger.store().await?.open().await?, MessageId::new(id(0))?);
+    let (mut session, name) = (ctx.database.store().await?.open().await?, MessageId::new(id(0))?);
     let cleared = async {
         let mut pacer = Pacer::start();
         while session.record_first_starts(&ctx.subscription.consumer, &[&name]).await? != [true] {

@@ -56,7 +56,7 @@ async fn exhausted_message_is_dead_lettered_with_diagnostics<S: InboxStore>(
     ctx.stop(consumer).await?;
     ensure!(probe.calls_of(&id(1)) == 3, "{} calls", probe.calls_of(&id(1)));
     let dead_letter = ctx.dead_letters(1).await?.remove(0);
-    let expected = ctx.stage.expected(&sent);
+    let expected = ctx.sandbox.expected(&sent);
     ensure!(
         dead_letter.id == expected.id && dead_letter.body == expected.body && dead_letter.key == expected.key,
         "{dead_letter:?}"
@@ -83,7 +83,7 @@ async fn exhausted_message_is_dead_lettered_with_diagnostics<S: InboxStore>(
     let after = now_utc() + Duration::from_secs(5);
     ensure!(before < first && first < last && last < after, "failed from {first} to {last}");
     ctx.expect_each_once(ids(0..0)).await?;
-    let failures = ctx.ledger.failures().await?;
+    let failures = ctx.database.failures().await?;
     ensure!(failures == 0, "{failures} failures remain after dead-lettering");
     Ok(())
 }
@@ -96,7 +96,7 @@ async fn original_stays_unsettled_until_its_dead_letter_is_confirmed<S: InboxSto
     let consumer = ctx.start_scripted(ctx.scripted_consumer(&probe, &script).await?, &script).await?;
     ctx.send(message(&id(1))).await?;
     ctx.within("the dead letter to be stored", script.delayed()).await?;
-    tokio::time::sleep(ctx.stage.quiet()).await;
+    tokio::time::sleep(ctx.sandbox.quiet()).await;
     let depth = ctx.depth().await?;
     ensure!(depth.total() == 1, "the original was acknowledged before its dead letter was confirmed");
     script.release();
@@ -247,7 +247,7 @@ async fn never_applied<S: InboxStore>(ctx: TestContext<S>, failure: Step, max_ef
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, 6)?;
     ctx.stop(consumer).await?;
-    let effects = ctx.ledger.effects().await?;
+    let effects = ctx.database.effects().await?;
     let bad = effects.iter().filter(|effect| effect.id == b"bad").count();
     ensure!(bad <= max_effects, "{bad} effects of a handler that broke its transaction");
     let error = text(&ctx.dead_letters(1).await?[0], header::ERROR);
@@ -340,7 +340,7 @@ async fn infrastructure_failure_spends_no_attempt<S: InboxStore>(ctx: TestContex
     consumer.expect_count(Outcome::Retried, 0)?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    let failures = ctx.ledger.failures().await?;
+    let failures = ctx.database.failures().await?;
     ensure!(failures == 0, "{failures} attempts were consumed");
     ctx.expect_each_once(ids(1..2)).await
 }
@@ -387,7 +387,7 @@ async fn delayed_retries_block_no_other_message_or_fail_readiness<S: InboxStore>
     let delay = ctx.delay() * 2;
     let policy = RetryPolicy::new([delay; 1000])?.with_max_local_delay(delay);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
-    let broker = ctx.stage.connect().await?;
+    let broker = ctx.sandbox.connect().await?;
     let subscription = ctx.subscription.clone().with_retry(policy).with_prefetch(PREFETCH.into())?;
     let held = !ctx.stores_failures()
         && matches!(broker.source(&subscription).await?.capabilities().delay, Delay::Held { .. });
@@ -404,9 +404,9 @@ async fn delayed_retries_block_no_other_message_or_fail_readiness<S: InboxStore>
     }
     failing.store(false, Ordering::SeqCst);
     if ctx.stores_failures() {
-        ctx.ledger.end_delays().await?;
+        ctx.database.end_delays().await?;
     }
-    ctx.stage.pass(delay).await;
+    ctx.sandbox.pass(delay).await;
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;

@@ -11,9 +11,9 @@ use serde_json::Value;
 
 use super::retry::{has_tiers, with_tiers};
 use crate::faults::Script;
-use crate::inbox::books::Effect;
 use crate::inbox::case::cases;
 use crate::inbox::context::{CONSUMER, TestContext, TestResult, ensure, id, ids, message, text, until};
+use crate::inbox::fixture::Effect;
 use crate::inbox::probe::Step;
 
 cases! { "foreign" where InboxStore:
@@ -53,7 +53,7 @@ async fn incoming_attempts_header_does_not_change_the_retry_limit<S: InboxStore>
     let subscription = with_tiers(&ctx, &[ctx.delay() / 4; 2]).await?;
     let probe = ctx.probe(|call| if call.id.starts_with("evt") { Step::Apply } else { Step::Fail });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?;
+    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await?;
     let headers = attempt_headers();
     for (name, value) in &headers {
         let mut sent = message(name);
@@ -104,12 +104,12 @@ async fn undecodable_bodies_are_dead_lettered_unchanged<S: InboxStore>(ctx: Test
         ("compressed", b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03".to_vec()),
         ("deep", [&b"{\"orderId\": "[..], &[b'['; DEEP]].concat()),
     ];
-    let ledger = Arc::clone(&ctx.ledger);
+    let database = Arc::clone(&ctx.database);
     let handler = typed(move |db: &mut S::Connection, order: &BTreeMap<String, Value>, message: &Message| {
-        let (ledger, id) = (Arc::clone(&ledger), message.id.as_deref().unwrap_or_default().to_vec());
+        let (database, id) = (Arc::clone(&database), message.id.as_deref().unwrap_or_default().to_vec());
         let effect = Effect { consumer: CONSUMER.to_owned(), id, note: format!("{order:?}") };
         Box::pin(async move {
-            ledger.record(db, &effect).await?;
+            database.record(db, &effect).await?;
             Ok(Handled::Applied)
         })
     });

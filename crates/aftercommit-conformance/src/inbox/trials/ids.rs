@@ -50,7 +50,7 @@ async fn ids_differing_by_case_accent_or_spaces_are_distinct<S: InboxStore>(
     consumer.expect_count(Outcome::Duplicate, 8)?;
     ctx.stop(consumer).await?;
     ctx.expect_each_once(SIMILAR_IDS.into_iter().chain(spaced)).await?;
-    let handled: BTreeSet<_> = ctx.ledger.handled().await?.into_iter().map(|(_, id)| id).collect();
+    let handled: BTreeSet<_> = ctx.database.handled().await?.into_iter().map(|(_, id)| id).collect();
     let sent: BTreeSet<_> = SIMILAR_IDS.into_iter().chain(spaced).map(str::to_owned).collect();
     ensure!(handled == sent, "the inbox holds {handled:?}");
     Ok(())
@@ -63,7 +63,7 @@ async fn consumer_names_are_case_sensitive<S: InboxStore>(ctx: TestContext<S>) -
         let subscription = ctx.subscription_of(name, TOPIC)?;
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
-        consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?);
+        consumers.push(ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?);
     }
     ctx.send_ids(0..5).await?;
     ctx.until_effects(10).await?;
@@ -147,7 +147,7 @@ async fn messages_with_generated_ids_are_all_applied<S: InboxStore>(ctx: TestCon
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, 12)?;
     ctx.stop(consumer).await?;
-    let effects = ctx.ledger.effects().await?;
+    let effects = ctx.database.effects().await?;
     ensure!(effects.len() == 12, "{} effects of 12 messages", effects.len());
     ctx.expect_no_dead_letters().await
 }
@@ -168,7 +168,7 @@ async fn binary_ids_are_deduplicated_in_hexadecimal<S: InboxStore>(ctx: TestCont
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, expected.len().try_into()?)?;
     ctx.stop(consumer).await?;
-    let handled: BTreeSet<_> = ctx.ledger.handled().await?.into_iter().map(|(_, id)| id).collect();
+    let handled: BTreeSet<_> = ctx.database.handled().await?.into_iter().map(|(_, id)| id).collect();
     ensure!(handled == expected, "the inbox holds {handled:?}");
     ctx.expect_no_dead_letters().await
 }
@@ -275,7 +275,7 @@ async fn expect_outcomes<S: InboxStore>(
     consumer.expect_count(Outcome::Applied, applied)?;
     consumer.expect_count(Outcome::Duplicate, duplicates)?;
     ctx.stop(consumer).await?;
-    let effects = ctx.ledger.effects().await?.len();
+    let effects = ctx.database.effects().await?.len();
     ensure!(u64::try_from(effects)? == applied, "{effects} effects");
     let without_advice =
         |dead_letter: &Message| text(dead_letter, header::ERROR).split("; ").take(1).collect::<String>();

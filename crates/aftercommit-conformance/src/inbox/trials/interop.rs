@@ -28,7 +28,7 @@ async fn position_id_survives_retry_and_replay<S: InboxStore>(ctx: TestContext<S
     // The probe names a message by its id. If a copy had another one, it would fail again and never be applied.
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(IdPolicy::position()));
-    let consumer = match ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await {
+    let consumer = match ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await {
         Err(error) if matches!(error.downcast_ref(), Some(ConsumerError::Config(_))) => {
             let source = ctx.broker.source(&subscription).await?;
             ensure!(!source.capabilities().has_positions, "position ids are refused: {error}");
@@ -137,7 +137,9 @@ async fn several_subscriptions_share_health_and_shutdown<S: InboxStore>(ctx: Tes
     let probe = ctx.probe(|_| Step::Apply);
     let start = async || -> Result<_, BoxError> {
         let consumer = ctx.consumer(&probe).await?.consumer;
-        Ok(consumer.start_all(ctx.stage.connect().await?, [ctx.subscription.clone(), refunds.clone()]).await)
+        Ok(consumer
+            .start_all(ctx.sandbox.connect().await?, [ctx.subscription.clone(), refunds.clone()])
+            .await)
     };
     ctx.send_ids(0..3).await?;
     let undeclared = start().await?;
@@ -149,7 +151,7 @@ async fn several_subscriptions_share_health_and_shutdown<S: InboxStore>(ctx: Tes
     ctx.broker.declare(&refunds).await?;
     for number in 3..6 {
         let sent =
-            ctx.publisher.publish(Outgoing::new(ctx.stage.destination("refunds"), message(&id(number))));
+            ctx.publisher.publish(Outgoing::new(ctx.sandbox.destination("refunds"), message(&id(number))));
         ctx.within("a publish result", sent).await??;
     }
     let running = start().await??;

@@ -62,7 +62,7 @@ async fn expect_order_kept<S: InboxStore>(
     for number in 0..140 {
         let message = message(&id(number));
         // Every tenth message has no key.
-        let keyed = number % 10 != 9 || ctx.stage.requires_keys();
+        let keyed = number % 10 != 9 || ctx.sandbox.requires_keys();
         ctx.send(if keyed { message.with_key(format!("key-{}", number % KEYS)) } else { message }).await?;
     }
     let setup = setup.set(|consumer| consumer.max_batch(9));
@@ -75,7 +75,7 @@ async fn expect_order_kept<S: InboxStore>(
     ctx.expect_each_once(ids(0..140)).await?;
     ctx.expect_no_dead_letters().await?;
     let mut last: HashMap<usize, usize> = HashMap::new();
-    for effect in ctx.ledger.effects().await? {
+    for effect in ctx.database.effects().await? {
         let number: usize = String::from_utf8_lossy(&effect.id).trim_start_matches("evt-").parse()?;
         let before = if number % 10 == 9 { None } else { last.insert(number % KEYS, number) };
         ensure!(before < Some(number), "{number} was applied after {before:?} of its key");
@@ -117,7 +117,7 @@ async fn with_first_failing<S: InboxStore>(
     });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
     let subscription = ctx.subscription.clone().with_retry(blocking(delay)?).with_prefetch(prefetch)?;
-    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
+    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?;
     ctx.send(keyed(0)).await?;
     ctx.within("the first failure", until(|| consumer.metrics.outcome(Outcome::Retried) > 0)).await?;
     Ok((consumer, failing, probe))
@@ -161,7 +161,7 @@ async fn blocked_key_resumes_when_its_dead_letter_is_confirmed<S: InboxStore>(
 ) -> TestResult {
     let probe = ctx.probe(|call| if call.id == id(0) { Step::Invariant } else { Step::Apply });
     let script = Script::record().at(ctx.dead_letter_seam(), Side::After, 0, Fault::Delay);
-    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let subscription = ctx.subscription.clone().with_retry(blocking(LONG)?);
     let consumer = ctx.start_on(ctx.scripted_consumer(&probe, &script).await?, broker, subscription).await?;
     ctx.send(keyed(0)).await?;
@@ -169,10 +169,10 @@ async fn blocked_key_resumes_when_its_dead_letter_is_confirmed<S: InboxStore>(
     ctx.send(keyed(1)).await?;
     ctx.send(message(&id(2))).await?;
     // A lane commits a dead letter's row itself, so another key needs a second lane.
-    if !ctx.stores_failures() || ctx.ledger.store().await?.max_sessions() > 1 {
+    if !ctx.stores_failures() || ctx.database.store().await?.max_sessions() > 1 {
         ctx.until_effects(1).await?;
     }
-    tokio::time::sleep(ctx.stage.quiet()).await;
+    tokio::time::sleep(ctx.sandbox.quiet()).await;
     ensure!(probe.calls_of(&id(1)) == 0, "the key resumed before the dead letter was confirmed");
     script.release();
     ctx.until_empty().await?;
@@ -190,11 +190,11 @@ async fn blocked_key_keeps_its_order_after_a_connection_loss<S: InboxStore>(
         ctx.send(keyed(number)).await?;
     }
     failing.store(false, Ordering::SeqCst);
-    ctx.stage.lose().await?;
+    ctx.sandbox.lose().await?;
     end_stored_delay(&ctx, &probe).await?;
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    let applied: Vec<_> = ctx.ledger.effects().await?.into_iter().map(|effect| effect.id).collect();
+    let applied: Vec<_> = ctx.database.effects().await?.into_iter().map(|effect| effect.id).collect();
     let order: Vec<_> = ids(0..6).into_iter().map(String::into_bytes).collect();
     ensure!(applied == order, "{applied:?}");
     ctx.expect_no_dead_letters().await
@@ -223,5 +223,5 @@ async fn end_stored_delay<S: InboxStore>(ctx: &TestContext<S>, probe: &Probe<S>)
     }
     ctx.until_stored(6).await?;
     ensure!(probe.calls().len() == 1, "the key did not stay blocked: {:?}", probe.calls());
-    ctx.ledger.end_delays().await
+    ctx.database.end_delays().await
 }

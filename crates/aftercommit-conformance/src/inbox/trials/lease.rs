@@ -85,7 +85,7 @@ async fn retries_share_one_idempotency_key<S: FullStore>(ctx: TestContext<S>) ->
 /// Each message has its own key, and no two keys share a lane while others are free.
 async fn handlers_hold_no_connection<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     const HANDLERS: usize = 30;
-    let (store, (open, effect)) = (ctx.ledger.store().await?, gated());
+    let (store, (open, effect)) = (ctx.database.store().await?, gated());
     let (setup, calls) = ctx.leased_on(store.clone(), &Script::record(), effect);
     let consumer = ctx.start(setup.set(|consumer| consumer.lanes(HANDLERS))).await?;
     for id in ids(0..HANDLERS) {
@@ -108,7 +108,7 @@ async fn handlers_hold_no_connection<S: FullStore>(ctx: TestContext<S>) -> TestR
 
 async fn heartbeat_extends_the_lease<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     const LEASE: Duration = Duration::from_millis(900);
-    let (store, (open, effect)) = (ctx.ledger.store().await?, gated());
+    let (store, (open, effect)) = (ctx.database.store().await?, gated());
     let (setup, calls) = ctx.leased(effect).await?;
     let consumer = ctx.start(setup.set(|consumer| consumer.lease_duration(LEASE))).await?;
     ctx.send(message(&id(1))).await?;
@@ -147,7 +147,7 @@ async fn running_handler_completes_after_a_connection_loss<S: FullStore>(ctx: Te
     let consumer = ctx.start(setup).await?;
     ctx.send(message(&id(1))).await?;
     ctx.within("the handler to start", until(|| !calls.all().is_empty())).await?;
-    ctx.stage.cut().await?;
+    ctx.sandbox.cut().await?;
     ctx.send_with_retry(message(&id(2))).await?;
     ctx.within("the consumer to reconnect", until(|| calls.all().len() == 2)).await?;
     open.send(true)?;
@@ -162,7 +162,7 @@ async fn database_outage_does_not_repeat_the_effect<S: FullStore>(ctx: TestConte
     let script = Script::record().at(Seam::Commit, Side::Before, 0, Fault::Fail);
     let script = script.at(Seam::Commit, Side::Before, 1, Fault::LoseAnswer);
     let (open, effect) = gated();
-    let (setup, calls) = ctx.leased_on(ctx.ledger.store().await?, &script, effect);
+    let (setup, calls) = ctx.leased_on(ctx.database.store().await?, &script, effect);
     let consumer = ctx.start(setup).await?;
     ctx.send(message(&id(1))).await?;
     ctx.within("the handler to start", until(|| !calls.all().is_empty())).await?;
@@ -173,7 +173,7 @@ async fn database_outage_does_not_repeat_the_effect<S: FullStore>(ctx: TestConte
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, 1)?;
     ctx.stop(consumer).await?;
-    ensure!(calls.attempts() == [1] && ctx.ledger.failures().await? == 0, "{:?}", calls.all());
+    ensure!(calls.attempts() == [1] && ctx.database.failures().await? == 0, "{:?}", calls.all());
     ctx.expect_each_once(ids(1..2)).await
 }
 
@@ -186,7 +186,7 @@ async fn infrastructure_failure_spends_no_attempt<S: FullStore>(ctx: TestContext
     ctx.until_effects(1).await?;
     ensure!(consumer.metrics.count(metric::PAUSES, "") == 1, "consumption did not pause");
     ctx.stop(consumer).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "an attempt was consumed");
+    ensure!(ctx.database.failures().await? == 0, "an attempt was consumed");
     ctx.expect_no_dead_letters().await
 }
 
@@ -202,8 +202,8 @@ async fn dead_letter_leaves_no_inbox_record_or_live_lease<S: FullStore>(ctx: Tes
     ctx.within("two dead letters", until(|| consumer.metrics.outcome(Outcome::Parked) == 2)).await?;
     ctx.stop(consumer).await?;
     ctx.dead_letters(2).await?;
-    ensure!(calls.all().len() == 4 && ctx.ledger.handled().await?.is_empty(), "{:?}", calls.all());
-    let store = ctx.ledger.store().await?;
+    ensure!(calls.all().len() == 4 && ctx.database.handled().await?.is_empty(), "{:?}", calls.all());
+    let store = ctx.database.store().await?;
     for (id, attempt) in [("in-handler", 4), ("in-completion", 2)] {
         let replay = acquire(&store, &key(id)?).await?;
         ensure!(replay == Acquisition::Granted { attempt, taken_from: None }, "{id}: {replay:?}");
@@ -221,9 +221,9 @@ async fn timed_out_call_keeps_its_lease_and_delays_the_retry<S: FullStore>(
     ctx.within("the retry to find a live lease", until(|| consumer.metrics.outcome(Outcome::InFlight) > 0))
         .await?;
     ctx.stop(consumer).await?;
-    let next = acquire(&ctx.ledger.store().await?, &key(&id(1))?).await?;
+    let next = acquire(&ctx.database.store().await?, &key(&id(1))?).await?;
     ensure!(matches!(next, Acquisition::InFlight { remaining } if remaining > HOUR / 2), "{next:?}");
-    ensure!(calls.attempts() == [1] && ctx.ledger.failures().await? == 1, "{:?}", calls.all());
+    ensure!(calls.attempts() == [1] && ctx.database.failures().await? == 1, "{:?}", calls.all());
     Ok(())
 }
 
@@ -255,7 +255,7 @@ async fn handlers_that_block_every_thread_keep_their_leases_and_attempt_limits<S
     ctx: TestContext<S>,
 ) -> TestResult {
     const LEASE: Duration = Duration::from_millis(600);
-    let (store, released) = (ctx.ledger.store().await?, Arc::new(OnceLock::new()));
+    let (store, released) = (ctx.database.store().await?, Arc::new(OnceLock::new()));
     let (handlers, gate) =
         (tokio::runtime::Handle::current().metrics().num_workers() + 1, Arc::clone(&released));
     let effect = move |_| {

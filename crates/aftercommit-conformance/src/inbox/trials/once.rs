@@ -31,7 +31,7 @@ async fn message_is_applied_once_and_acknowledged<S: InboxStore>(ctx: TestContex
     consumer.expect_count(Outcome::Applied, 25)?;
     ctx.stop(consumer).await?;
     ctx.expect_each_once(ids(0..25)).await?;
-    let handled = ctx.ledger.handled().await?;
+    let handled = ctx.database.handled().await?;
     ensure!(handled.len() == 25, "{} rows in the inbox for 25 messages", handled.len());
     ctx.expect_no_dead_letters().await
 }
@@ -67,7 +67,7 @@ async fn duplicate_within_a_batch_is_skipped<S: InboxStore>(ctx: TestContext<S>)
     consumer.expect_count(Outcome::Duplicate, 1)?;
     ctx.stop(consumer).await?;
     ctx.expect_each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await?;
-    let effects = ctx.ledger.effects().await?;
+    let effects = ctx.database.effects().await?;
     ensure!(effects.iter().any(|effect| effect.note == "twin at 3"), "the second copy was applied");
     Ok(())
 }
@@ -92,7 +92,7 @@ async fn duplicate_in_the_next_batch_is_skipped<S: InboxStore>(ctx: TestContext<
     let batches = probe.batches();
     ensure!(batches == [10, 9], "unexpected batch sizes {batches:?}");
     ctx.expect_each_once(ids(0..18).into_iter().chain(["twin".to_owned()])).await?;
-    let effects = ctx.ledger.effects().await?;
+    let effects = ctx.database.effects().await?;
     ensure!(effects.iter().any(|effect| effect.note == "last of the first"), "the second copy was applied");
     Ok(())
 }
@@ -133,7 +133,7 @@ async fn duplicate_across_two_instances_is_skipped<S: InboxStore>(ctx: TestConte
     let mut consumers = Vec::new();
     for _ in 0..2 {
         let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(11));
-        consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, narrow.clone()).await?);
+        consumers.push(ctx.start_on(setup, ctx.sandbox.connect().await?, narrow.clone()).await?);
     }
     ctx.until_empty().await?;
     for (outcome, count) in [(Outcome::Applied, 21), (Outcome::Duplicate, 1), (Outcome::Retried, 0)] {
@@ -143,7 +143,7 @@ async fn duplicate_across_two_instances_is_skipped<S: InboxStore>(ctx: TestConte
     for consumer in consumers {
         ctx.stop(consumer).await?;
     }
-    ensure!(ctx.ledger.failures().await? == 0, "a duplicate consumed an attempt");
+    ensure!(ctx.database.failures().await? == 0, "a duplicate consumed an attempt");
     ctx.expect_each_once(ids(0..20).into_iter().chain(["twin".to_owned()])).await
 }
 
@@ -173,7 +173,7 @@ async fn applied_id_is_never_dead_lettered<S: InboxStore>(ctx: TestContext<S>) -
     ctx.expect_each_once(ids(1..2)).await
 }
 
-/// Delays scale with the stage's, because on a fast clock a slow commit could be mistaken for a delay.
+/// Delays scale with the sandbox's, because on a fast clock a slow commit could be mistaken for a delay.
 async fn failed_message_is_retried_after_its_delay_and_applied_once<S: InboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {

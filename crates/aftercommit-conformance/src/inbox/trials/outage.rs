@@ -47,8 +47,8 @@ async fn connection_cuts_during_transactions_lose_and_repeat_nothing<S: InboxSto
         ctx.send_with_retry(message(&id)).await?;
         let Some(gate) = gates.get(&id) else { continue };
         ctx.within("the handler to write its effect", until(|| probe.has_written(&id))).await?;
-        ctx.stage.cut().await?;
-        let is_committed = ctx.ledger.effects().await?.iter().any(|effect| effect.id == id.as_bytes());
+        ctx.sandbox.cut().await?;
+        let is_committed = ctx.database.effects().await?.iter().any(|effect| effect.id == id.as_bytes());
         ensure!(!is_committed, "{id} was committed before the cut, so the cut interrupted nothing");
         // More than one, because a conflict can repeat the call.
         gate.add_permits(100);
@@ -71,7 +71,7 @@ async fn stale_ack_is_dropped_and_the_redelivery_is_a_duplicate<S: InboxStore>(
     let consumer = ctx.start(setup).await?;
     ctx.send(message(&id(1))).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
-    ctx.stage.lose().await?;
+    ctx.sandbox.lose().await?;
     until_redelivered(&ctx, &consumer, 1).await?;
     ctx.until_ready(&consumer).await?;
     permits.add_permits(1);
@@ -90,7 +90,7 @@ async fn until_redelivered<S: InboxStore>(
     consumer: &TestConsumer,
     count: u64,
 ) -> TestResult {
-    if ctx.stage.hint() != Hint::Always {
+    if ctx.sandbox.hint() != Hint::Always {
         return Ok(());
     }
     let is_redelivered = || consumer.metrics.count(metric::REDELIVERED, "") >= count;
@@ -113,7 +113,7 @@ async fn redeliveries_of_a_slow_message_block_no_lane<S: InboxStore>(ctx: TestCo
             ctx.send_with_retry(message(&id(number))).await?;
         }
         ctx.until_effects(round * 10).await?;
-        ctx.stage.lose().await?;
+        ctx.sandbox.lose().await?;
     }
     ctx.until_ready(&consumer).await?;
     permits.add_permits(1);
@@ -135,7 +135,7 @@ async fn failure_of_a_lost_delivery_is_ignored<S: InboxStore>(ctx: TestContext<S
     let consumer = ctx.start(ctx.consumer(&probe).await?.in_one_batch(2)).await?;
     ctx.send_ids(0..2).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
-    ctx.stage.lose().await?;
+    ctx.sandbox.lose().await?;
     until_redelivered(&ctx, &consumer, 2).await?;
     ctx.until_ready(&consumer).await?;
     permits.add_permits(1);
@@ -153,10 +153,10 @@ async fn consumer_recovers_from_a_broker_outage<S: InboxStore>(ctx: TestContext<
     let probe = ctx.probe(|_| Step::Apply);
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send_ids(0..20).await?;
-    ctx.stage.take_down().await?;
+    ctx.sandbox.take_down().await?;
     ctx.until_not_ready(&consumer, "source").await?;
     ensure!(consumer.health.is_alive(), "an outage must not fail liveness");
-    ctx.stage.bring_up().await?;
+    ctx.sandbox.bring_up().await?;
     ctx.until_ready(&consumer).await?;
     for number in 20..40 {
         ctx.send_with_retry(message(&id(number))).await?;
@@ -173,13 +173,13 @@ async fn database_outage_pauses_consumption_without_redeliveries<S: InboxStore>(
     let probe = ctx.probe(|_| Step::Apply);
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(5));
     let subscription = ctx.subscription.clone().with_prefetch(10)?;
-    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
+    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?;
     consumer.outage.begin();
-    let max = 10 + ctx.stage.ahead(10);
+    let max = 10 + ctx.sandbox.ahead(10);
     let sent = 3 * max + 10;
     ctx.send_ids(0..usize::try_from(sent)?).await?;
     ctx.until_not_ready(&consumer, "database").await?;
-    tokio::time::sleep(ctx.stage.quiet() * 2).await;
+    tokio::time::sleep(ctx.sandbox.quiet() * 2).await;
     let reasons = consumer.health.not_ready();
     ensure!(
         reasons.iter().any(|it| it.reason.contains("injected: the database is unavailable")),
@@ -202,7 +202,7 @@ async fn database_outage_pauses_consumption_without_redeliveries<S: InboxStore>(
     );
     ensure!(consumer.metrics.count(metric::PAUSES, "") > 0, "no pause was counted");
     ctx.stop(consumer).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "attempts were consumed");
+    ensure!(ctx.database.failures().await? == 0, "attempts were consumed");
     ctx.expect_each_once(ids(0..usize::try_from(sent)?)).await
 }
 
@@ -271,7 +271,7 @@ async fn with_fault<S: InboxStore>(
     consumer.expect_count(Outcome::Retried, 0)?;
     ctx.until_ready(&consumer).await?;
     ctx.stop(consumer).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "an attempt was consumed");
+    ensure!(ctx.database.failures().await? == 0, "an attempt was consumed");
     ctx.expect_each_once(ids(1..2)).await?;
     Ok(probe.calls_of(&id(1)))
 }
@@ -285,9 +285,9 @@ async fn lost_ack_causes_a_duplicate_that_is_skipped<S: InboxStore>(ctx: TestCon
     ctx.send(message(&id(2))).await?;
     ctx.until_effects(2).await?;
     ctx.until_remaining(1, 1).await?;
-    ctx.stage.lose().await?;
+    ctx.sandbox.lose().await?;
     ctx.until_empty().await?;
-    consumer.expect_count_with_redeliveries(&*ctx.stage, Outcome::Duplicate, 1, 1)?;
+    consumer.expect_count_with_redeliveries(&*ctx.sandbox, Outcome::Duplicate, 1, 1)?;
     ctx.stop(consumer).await?;
     ctx.expect_each_once(ids(1..3)).await
 }
@@ -301,7 +301,7 @@ async fn missing_dead_letter_destination_keeps_the_original<S: InboxStore>(
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     let needs_destination = !ctx.stores_failures();
     if needs_destination {
-        ctx.stage.remove(Part::DeadLetter, &ctx.subscription).await?;
+        ctx.sandbox.remove(Part::DeadLetter, &ctx.subscription).await?;
         ctx.until_not_ready(&consumer, "topology").await?;
     }
     ctx.send(Message::new("poison").with_id("bad")).await?;
@@ -333,7 +333,7 @@ async fn stalled_dead_letter_publish_is_reported_and_retried<S: InboxStore>(
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.send(message("bad")).await?;
     ctx.within("the handler to start", until(|| !probe.calls().is_empty())).await?;
-    ctx.stage.stall().await?;
+    ctx.sandbox.stall().await?;
     permits.add_permits(100);
     if ctx.stores_failures() {
         ctx.within(
@@ -345,7 +345,7 @@ async fn stalled_dead_letter_publish_is_reported_and_retried<S: InboxStore>(
         ctx.until_not_ready(&consumer, "dead letters").await?;
     }
     ensure!(consumer.health.is_alive(), "{:?}", consumer.health.not_alive());
-    ctx.stage.go_on().await?;
+    ctx.sandbox.go_on().await?;
     ctx.until_empty().await?;
     ctx.until_ready(&consumer).await?;
     for number in 0..20 {

@@ -50,7 +50,7 @@ async fn two_consumers_each_apply_an_event_once<S: InboxStore>(ctx: TestContext<
         let subscription = ctx.subscription_of(name, TOPIC)?;
         ctx.broker.declare(&subscription).await?;
         let setup = ctx.consumer(&ctx.probe_of(name, |_| Step::Apply)).await?;
-        consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?);
+        consumers.push(ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?);
     }
     ctx.send(message(&id(1))).await?;
     ctx.until_effects(2).await?;
@@ -80,7 +80,7 @@ async fn pair<S: InboxStore>(
     let mut consumers = Vec::new();
     for _ in 0..2 {
         let setup = ctx.consumer(probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
-        consumers.push(ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?);
+        consumers.push(ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await?);
     }
     consumers.try_into().map_err(|_| "expected two consumers".into())
 }
@@ -101,7 +101,7 @@ async fn concurrent_claim_is_a_duplicate_if_the_first_commits<S: InboxStore>(
     ensure!((applied, duplicates, retried) == (1, 2, 0), "{applied}, {duplicates}, {retried}");
     ctx.stop(one).await?;
     ctx.stop(other).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "a duplicate consumed an attempt");
+    ensure!(ctx.database.failures().await? == 0, "a duplicate consumed an attempt");
     ctx.expect_each_once(ids(1..2)).await
 }
 
@@ -154,7 +154,8 @@ async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) 
     for number in 0..210 {
         let keyed = message(&id(number)).with_key(format!("key-{}", number % KEYS));
         // Every tenth message has no key.
-        let sent = if number % 10 == 9 && !ctx.stage.requires_keys() { message(&id(number)) } else { keyed };
+        let sent =
+            if number % 10 == 9 && !ctx.sandbox.requires_keys() { message(&id(number)) } else { keyed };
         ctx.send(sent).await?;
     }
     ctx.until_empty().await?;
@@ -165,7 +166,7 @@ async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) 
         let before = last.insert(key.clone(), call.id.clone());
         ensure!(before.as_ref() < Some(&call.id), "{} after {before:?} of {key}", call.id);
     }
-    let keys = if ctx.stage.expected(&message("k").with_key("k")).key.is_some() { KEYS } else { 0 };
+    let keys = if ctx.sandbox.expected(&message("k").with_key("k")).key.is_some() { KEYS } else { 0 };
     ensure!(last.len() == keys, "{} keys arrived", last.len());
     ctx.expect_each_once(ids(0..210)).await
 }
@@ -173,12 +174,12 @@ async fn messages_of_a_key_keep_their_order<S: InboxStore>(ctx: TestContext<S>) 
 async fn lanes_and_prefetch_bound_the_work_in_flight<S: InboxStore>(ctx: TestContext<S>) -> TestResult {
     let probe = ctx.probe(|_| Step::Slow(Duration::from_millis(5)));
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(3).max_batch(4));
-    let max = 24 + ctx.stage.ahead(24);
+    let max = 24 + ctx.sandbox.ahead(24);
     // At least twice the allowed maximum, to expose an unbounded source.
     let count = usize::try_from(2 * max)?.max(150);
     ctx.send_ids(0..count).await?;
     let consumer =
-        ctx.start_on(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_prefetch(24)?);
+        ctx.start_on(setup, ctx.sandbox.connect().await?, ctx.subscription.clone().with_prefetch(24)?);
     let consumer = consumer.await?;
     let mut max_unsettled = 0;
     let mut pacer = Pacer::start();
@@ -223,11 +224,11 @@ async fn out_of_order_acks_leave_the_unsettled_message_for_redelivery<S: InboxSt
     ctx.within("the blocked ack", script.delayed()).await?;
     ctx.until_effects(20).await?;
     ctx.until_remaining(1, 19).await?;
-    ctx.stage.lose().await?;
+    ctx.sandbox.lose().await?;
     script.release();
     ctx.until_empty().await?;
     consumer.expect_count(Outcome::Applied, 20)?;
-    consumer.expect_count_with_redeliveries(&*ctx.stage, Outcome::Duplicate, 1, 19)?;
+    consumer.expect_count_with_redeliveries(&*ctx.sandbox, Outcome::Duplicate, 1, 19)?;
     ctx.stop(consumer).await?;
     ctx.expect_each_once(ids(0..20)).await
 }

@@ -54,13 +54,14 @@ async fn repeated_pauses_keep_key_order<S: FullStore>(ctx: TestContext<S>) -> Te
     consumer.running.resume();
     ctx.until_empty().await?;
     ctx.stop(consumer).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "a pause spent an attempt");
+    ensure!(ctx.database.failures().await? == 0, "a pause spent an attempt");
     ctx.expect_key_order(3).await?;
     ctx.expect_each_once(ids(0..120)).await
 }
 
 async fn operator_pause_survives_a_restart<S: FullStore>(ctx: TestContext<S>) -> TestResult {
-    let control = ctx.ledger.store().await?.consumer_control().ok_or("the store has no consumer_control")?;
+    let control =
+        ctx.database.store().await?.consumer_control().ok_or("the store has no consumer_control")?;
     let (probe, name) = (ctx.probe(|_| Step::Apply), &ctx.subscription.consumer);
     let until_listed = async |state| {
         let is_listed =

@@ -37,7 +37,7 @@ async fn pruned_message_is_applied_again<S: FullStore>(ctx: TestContext<S>) -> T
     let consumer = ctx.start(setup.set(|consumer| consumer.retention(Retention::new(AGE).archive()))).await?;
     ctx.send(message(&id(1))).await?;
     ctx.within("the prune", until(|| consumer.metrics.count(metric::PRUNED, "") == 1)).await?;
-    let archived = entry(&ctx.ledger.store().await?, &id(1)).await?;
+    let archived = entry(&ctx.database.store().await?, &id(1)).await?;
     ensure!(archived.state == State::Archived, "{archived:?}");
     ctx.send(message(&id(1))).await?;
     ctx.until_effects(2).await?;
@@ -51,7 +51,7 @@ async fn inbox_record_is_kept_through_downtime_and_a_backlog<S: FullStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let permits = Arc::new(Semaphore::new(0));
-    let (gate, store) = (Arc::clone(&permits), ctx.ledger.store().await?);
+    let (gate, store) = (Arc::clone(&permits), ctx.database.store().await?);
     let effect = move |_| {
         let gate = Arc::clone(&gate);
         async move { Ok(gate.acquire().await.map(drop)?) }
@@ -66,7 +66,7 @@ async fn inbox_record_is_kept_through_downtime_and_a_backlog<S: FullStore>(
 
     let setup = ctx.leased(effect).await?.0.set(|consumer| consumer.lanes(1).retention(AGE));
     let consumer =
-        ctx.start_on(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_prefetch(2)?).await?;
+        ctx.start_on(setup, ctx.sandbox.connect().await?, ctx.subscription.clone().with_prefetch(2)?).await?;
     // An idle consumer would have pruned after two or three seconds.
     let deadline = summary(&store).await?.now + Duration::from_secs(4);
     ctx.poll("four seconds of backlog", || async { Ok(summary(&store).await?.now > deadline) }).await?;
@@ -83,7 +83,7 @@ async fn inbox_record_is_kept_through_downtime_and_a_backlog<S: FullStore>(
 async fn stopped_source_prevents_pruning_until_it_is_forgotten<S: FullStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let (store, name) = (ctx.ledger.store().await?, &ctx.subscription.consumer);
+    let (store, name) = (ctx.database.store().await?, &ctx.subscription.consumer);
     let progress = store.progress_store().ok_or("the store has no progress_store")?;
     progress.record(&ProgressReport::new(name.clone(), "any", "stopped", "1")).await?;
     let consumer = ctx.start(ctx.leased(succeed).await?.0.set(|consumer| consumer.retention(AGE))).await?;
@@ -113,7 +113,7 @@ async fn consumer_that_is_never_idle_prunes<S: FullStore>(ctx: TestContext<S>) -
     ctx.send_keyed(0..10, 1).await?;
     let setup = ctx.leased(effect).await?.0.set(|consumer| consumer.lanes(1).retention(AGE));
     let consumer =
-        ctx.start_on(setup, ctx.stage.connect().await?, ctx.subscription.clone().with_prefetch(2)?).await?;
+        ctx.start_on(setup, ctx.sandbox.connect().await?, ctx.subscription.clone().with_prefetch(2)?).await?;
     let load = async {
         for number in (10..).take_while(|_| consumer.metrics.count(metric::PRUNED, "") == 0) {
             ctx.send_keyed(number..number + 1, 1).await?;
@@ -129,7 +129,7 @@ async fn consumer_that_is_never_idle_prunes<S: FullStore>(ctx: TestContext<S>) -
 
 /// `pruned` is dead-lettered, then handled from a second copy, then pruned. `failed` is dead-lettered after that.
 async fn replay_of_a_pruned_message_is_refused<S: FullStore>(ctx: TestContext<S>) -> TestResult {
-    let store = ctx.ledger.store().await?;
+    let store = ctx.database.store().await?;
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Invariant } else { Step::Apply });
     let consumer = ctx.start(ctx.consumer(&probe).await?).await?;
     let metrics = &consumer.metrics;
@@ -153,7 +153,7 @@ async fn replay_of_a_pruned_message_is_refused<S: FullStore>(ctx: TestContext<S>
         let dead_letters = DeadLetters::new(Arc::clone(&ctx.broker), ctx.subscription.clone());
         let mut scan = dead_letters
             .inbox(store)
-            .idle_timeout(ctx.stage.patience())
+            .idle_timeout(ctx.sandbox.patience())
             .take(&DeadLetterFilter::new())
             .await?;
         for _ in 0..2 {

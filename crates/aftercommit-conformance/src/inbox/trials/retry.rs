@@ -55,7 +55,7 @@ async fn message_is_retried_unchanged_after_each_delay_then_dead_lettered<S: Inb
     let subscription = with_tiers(&ctx, &delays).await?;
     let probe = ctx.probe(|call| if call.id == "bad" { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?;
+    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await?;
     let mut sent = Message::new(&b"\x00\xffbody"[..]).with_id("bad").with_type("order.created").with_key("k");
     sent.headers.append("foreign", HeaderValue::Bool(true));
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
@@ -73,7 +73,7 @@ async fn message_is_retried_unchanged_after_each_delay_then_dead_lettered<S: Inb
         // Jitter shortens a delay by up to a tenth.
         ensure!(waited >= delay.mul_f64(0.9), "retried after {waited:?}, expected {delay:?}");
     }
-    let expected = ctx.stage.expected(&sent);
+    let expected = ctx.sandbox.expected(&sent);
     for (call, received) in &calls {
         expect_unchanged(&expected, received).map_err(|error| format!("attempt {}: {error}", call.nth))?;
         ensure!(
@@ -112,9 +112,9 @@ async fn replayed_message_equals_its_first_delivery<S: InboxStore>(ctx: TestCont
     let subscription = with_tiers(&ctx, &[ctx.delay() / 4]).await?;
     let probe = ctx.probe(|call| if call.nth < 3 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription.clone()).await?;
+    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription.clone()).await?;
     let mut sent = message("bad").with_type("order.created").with_key("k");
-    sent.native = ctx.stage.native();
+    sent.native = ctx.sandbox.native();
     sent.headers.append("foreign", HeaderValue::Bool(true));
     sent.headers.append("other", HeaderValue::text("b\u{e4}h"));
     ctx.send(sent).await?;
@@ -164,7 +164,7 @@ async fn retries_delayed_by_the_broker_use_no_prefetch_slot<S: InboxStore>(
     let waiting = if uses_no_slot { 3 * PREFETCH } else { PREFETCH - 1 };
     let probe = ctx.probe(|call| if call.id == "healthy" { Step::Apply } else { Step::Fail });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.lanes(1).max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
+    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?;
     ctx.send_ids(0..waiting.into()).await?;
     let have_failed = || consumer.metrics.outcome(Outcome::Retried) >= u64::from(waiting);
     ctx.within("all messages to fail", until(have_failed)).await?;
@@ -183,14 +183,14 @@ async fn retry_reaches_only_its_own_consumer<S: InboxStore>(ctx: TestContext<S>)
     ctx.broker.declare(&other).await?;
     let probe = ctx.probe(|call| if call.nth == 1 { Step::Fail } else { Step::Apply });
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1));
-    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, own).await?;
+    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, own).await?;
     let setup = ctx.consumer(&ctx.probe_of("mailer", |_| Step::Apply)).await?;
-    let mailer = ctx.start_on(setup, ctx.stage.connect().await?, other).await?;
+    let mailer = ctx.start_on(setup, ctx.sandbox.connect().await?, other).await?;
     ctx.send(message(&id(1))).await?;
     // An effect is visible before its consumer counts it.
     let both = || [&consumer, &mailer].iter().all(|consumer| consumer.metrics.outcome(Outcome::Applied) > 0);
     ctx.within("both consumers to apply the message", until(both)).await?;
-    tokio::time::sleep(ctx.stage.quiet()).await;
+    tokio::time::sleep(ctx.sandbox.quiet()).await;
     consumer.expect_count(Outcome::Retried, 1)?;
     consumer.expect_count(Outcome::Applied, 1)?;
     mailer.expect_count(Outcome::Applied, 1)?;
@@ -260,7 +260,7 @@ async fn on_dead_letter_runs_once_per_confirmed_dead_letter<S: InboxStore>(
     let consumer = ctx.start_scripted(setup, &script).await?;
     ctx.send(message(&id(0))).await?;
     ctx.within("the dead letter to be stored", script.delayed()).await?;
-    tokio::time::sleep(ctx.stage.quiet()).await;
+    tokio::time::sleep(ctx.sandbox.quiet()).await;
     ensure!(names().is_empty(), "on_dead_letter ran before the confirm: {:?}", names());
     script.release();
     ctx.within("the on_dead_letter callback", until(|| !names().is_empty())).await?;
@@ -293,7 +293,7 @@ async fn attempt_limit_applies_to_messages_without_an_id<S: InboxStore>(ctx: Tes
     let probe = ctx.probe(|_| Step::Fail);
     let policy = IdPolicy { missing: MissingId::GENERATE, ..IdPolicy::default() };
     let setup = ctx.consumer(&probe).await?.set(|consumer| consumer.max_batch(1).ids(policy));
-    let consumer = ctx.start_on(setup, ctx.stage.connect().await?, subscription).await?;
+    let consumer = ctx.start_on(setup, ctx.sandbox.connect().await?, subscription).await?;
     for _ in 0..2 {
         ctx.send(Message::new("bad")).await?;
     }

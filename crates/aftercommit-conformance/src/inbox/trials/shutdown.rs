@@ -38,7 +38,7 @@ async fn shutdown_during_a_stream_loses_nothing<S: InboxStore>(ctx: TestContext<
     consumer.running.shut_down();
     permits.add_permits(1000);
     ctx.stop(consumer).await?;
-    let effects = ctx.ledger.effects().await?.len();
+    let effects = ctx.database.effects().await?.len();
     ensure!(effects < 200, "all messages were applied before the shutdown");
     // Applied messages are acknowledged and the rest are released.
     let unapplied = 200 - effects;
@@ -47,7 +47,7 @@ async fn shutdown_during_a_stream_loses_nothing<S: InboxStore>(ctx: TestContext<
     ctx.until_empty().await?;
     second.expect_count(Outcome::Duplicate, remaining - u64::try_from(unapplied)?)?;
     ctx.stop(second).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
+    ensure!(ctx.database.failures().await? == 0, "the shutdown consumed attempts");
     ctx.expect_each_once(ids(0..200)).await?;
     ctx.expect_no_dead_letters().await
 }
@@ -74,7 +74,7 @@ async fn database_outage_does_not_delay_the_shutdown<S: InboxStore>(ctx: TestCon
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
     ctx.stop(second).await?;
-    ensure!(ctx.ledger.failures().await? == 0, "the shutdown consumed attempts");
+    ensure!(ctx.database.failures().await? == 0, "the shutdown consumed attempts");
     ctx.expect_each_once(ids(0..10)).await
 }
 
@@ -123,7 +123,7 @@ async fn dropping_the_consumer_shuts_it_down<S: InboxStore>(ctx: TestContext<S>)
     let health = consumer.health.clone();
     drop(consumer);
     ctx.within("the consumer to stop", until(|| !health.is_alive())).await?;
-    let effects = ctx.ledger.effects().await?.len();
+    let effects = ctx.database.effects().await?.len();
     ctx.until_remaining(100 - effects, effects).await?;
     let second = ctx.start(ctx.consumer(&probe).await?).await?;
     ctx.until_empty().await?;
@@ -135,7 +135,7 @@ async fn run_shuts_down_when_its_future_is_ready<S: InboxStore>(ctx: TestContext
     let probe = ctx.probe(|_| Step::Apply);
     let setup = ctx.consumer(&probe).await?;
     ctx.send_ids(0..10).await?;
-    let broker = ctx.stage.connect().await?;
+    let broker = ctx.sandbox.connect().await?;
     let (end, wait) = tokio::sync::oneshot::channel::<()>();
     let run = setup.consumer.run(broker, ctx.subscription.clone(), async {
         let _ = wait.await;

@@ -20,12 +20,12 @@ async fn start_old<S: InboxStore>(
     ctx: &TestContext<S>,
     probe: &Arc<Probe<S>>,
 ) -> Result<(TestConsumer, Subscription), BoxError> {
-    let policy = RetryPolicy::new([ctx.stage.delay() / 2; 100])?.with_max_local_delay(Duration::ZERO);
+    let policy = RetryPolicy::new([ctx.sandbox.delay() / 2; 100])?.with_max_local_delay(Duration::ZERO);
     let mut old = ctx.subscription.clone().with_retry(policy);
     old.failures = FailureStorage::Broker;
     ctx.broker.declare(&old).await?;
     let setup = ctx.consumer(probe).await?.set(|consumer| consumer.max_batch(1));
-    Ok((ctx.start_on(setup, ctx.stage.connect().await?, old.clone()).await?, old))
+    Ok((ctx.start_on(setup, ctx.sandbox.connect().await?, old.clone()).await?, old))
 }
 
 /// Each message fails once more after the switch, so that it passes through the table too.

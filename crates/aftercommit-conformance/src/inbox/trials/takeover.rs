@@ -21,18 +21,18 @@ cases! { "takeover" where FullStore:
 /// The policy dead-letters at the first failure and the second start, so waiting must count as neither.
 async fn lease_is_taken_over_only_after_it_expires<S: FullStore>(ctx: TestContext<S>) -> TestResult {
     const CHECKS: u32 = 3;
-    let (store, crashed) = (ctx.ledger.store().await?, key(&id(1))?);
+    let (store, crashed) = (ctx.database.store().await?, key(&id(1))?);
     acquire(&store, &crashed).await?;
     let (setup, calls) = ctx.leased(succeed).await?;
     let consumer = ctx.start_with(setup, RetryPolicy::new([])?.with_crash_limit(1)?).await?;
-    let sent = ctx.stage.now();
+    let sent = ctx.sandbox.now();
     ctx.send(message(&id(1))).await?;
     ctx.within(
         "repeated lease checks",
         until(|| consumer.metrics.outcome(Outcome::InFlight) >= CHECKS.into()),
     )
     .await?;
-    let waited = ctx.stage.now() - sent;
+    let waited = ctx.sandbox.now() - sent;
     ensure!(waited >= Duration::from_millis(800) * (CHECKS - 1), "{CHECKS} checks within {waited:?}");
     ctx.until_total(1).await?;
     let waiting = entry(&store, &id(1)).await?;
@@ -51,7 +51,7 @@ async fn lease_is_taken_over_only_after_it_expires<S: FullStore>(ctx: TestContex
 }
 
 async fn key_waits_behind_its_message_in_flight<S: FullStore>(ctx: TestContext<S>) -> TestResult {
-    let (store, crashed) = (ctx.ledger.store().await?, key(&id(0))?);
+    let (store, crashed) = (ctx.database.store().await?, key(&id(0))?);
     acquire(&store, &crashed).await?;
     let (setup, calls) = ctx.leased(succeed).await?;
     // Before the start, because a FIFO queue delivers no second batch while the first is unsettled.
@@ -84,7 +84,7 @@ async fn six_copies_on_two_instances_make_one_call<S: FullStore>(ctx: TestContex
     for _ in 0..2 {
         let (setup, calls) = ctx.leased(slow).await?;
         let setup = setup.set(|consumer| consumer.lanes(3));
-        instances.push((ctx.start_on(setup, ctx.stage.connect().await?, narrow.clone()).await?, calls));
+        instances.push((ctx.start_on(setup, ctx.sandbox.connect().await?, narrow.clone()).await?, calls));
     }
     for _ in 0..6 {
         ctx.send(message(&id(1))).await?;
@@ -126,7 +126,7 @@ async fn stale_holder<S: FullStore>(ctx: TestContext<S>, body: &'static str) -> 
     ctx.send(Message::new(body).with_id(id(1))).await?;
     ctx.within("the handler to start", until(|| !calls.all().is_empty())).await?;
 
-    let (store, successor, mut stale) = (ctx.ledger.store().await?, key(&id(1))?, key(&id(1))?);
+    let (store, successor, mut stale) = (ctx.database.store().await?, key(&id(1))?, key(&id(1))?);
     calls.all()[0].token().clone_into(&mut stale.token);
     // The heartbeat may renew the lease between the two calls.
     let take_over = || async {

@@ -49,7 +49,7 @@ async fn list_stats_and_show_report_failed_and_blocked_events<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
     let _held = seed_events(&ctx).await?;
-    let admin = ctx.stage.admin(&ctx.store);
+    let admin = ctx.sandbox.admin(&ctx.store);
     let all = admin.list(&OutboxFilter::default(), 10).await?;
     expect(&all, &["K1", "K2", "K3", "held", "free"])?;
     let (failed, waiting) = (&all[0], &all[2]);
@@ -93,7 +93,7 @@ async fn retry_and_discard_affect_only_failed_or_named_pending_events<S: OutboxS
     ctx: TestContext<S>,
 ) -> TestResult {
     let held = seed_events(&ctx).await?;
-    let admin = ctx.stage.admin(&ctx.store);
+    let admin = ctx.sandbox.admin(&ctx.store);
     for id in ["held", "L1"] {
         expect(&admin.retry(&batch(named(id))).await?, &[])?;
         expect(&admin.discard(&batch(named(id))).await?, &[])?;

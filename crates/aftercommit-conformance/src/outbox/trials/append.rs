@@ -26,7 +26,7 @@ async fn event_commits_and_rolls_back_with_its_transaction<S: OutboxStore>(
 }
 
 async fn append_outside_a_transaction_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    let mut writer = ctx.stage.writer(false).await?;
+    let mut writer = ctx.sandbox.writer(false).await?;
     let result = ctx.store.append(writer.connection(), &[event("1")?]).await;
     let fault = result.err().map(|error| error.fault());
     ensure!(fault == Some(Fault::Refused), "append outside a transaction returned {fault:?}");
@@ -82,7 +82,7 @@ async fn empty_and_large_batches_are_appended<S: OutboxStore>(ctx: TestContext<S
 async fn duplicate_id_is_refused<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     for id in ["1", "2"] {
-        let mut writer = ctx.stage.writer(true).await?;
+        let mut writer = ctx.sandbox.writer(true).await?;
         let result = ctx.store.append(writer.connection(), &[event(id)?]).await;
         let refused = result.as_ref().is_err_and(|error| error.fault() == Fault::Refused);
         ensure!(refused == (id == "1"), "appending {id} returned {result:?}");
@@ -102,7 +102,7 @@ async fn duplicate_sequence_number_is_refused<S: OutboxStore>(ctx: TestContext<S
 }
 
 async fn externally_inserted_row_is_claimed_as_an_event<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.stage.insert("orders", "{\"a\":1}", "{\"tenant\":\"a\",\"retries\":3}").await?;
+    ctx.sandbox.insert("orders", "{\"a\":1}", "{\"tenant\":\"a\",\"retries\":3}").await?;
     let held = ctx.claim(10).await?;
     let [event] = &held.events[..] else { return Err(format!("{} were claimed", held.events.len()).into()) };
     let sent = event.outgoing();

@@ -52,7 +52,7 @@ async fn concurrent_claims_are_disjoint<S: OutboxStore>(ctx: TestContext<S>) -> 
 
 /// The event that was written first is in a transaction that commits last, and one in between is rolled back.
 async fn late_committed_event_is_claimed<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    let mut slow = ctx.stage.writer(true).await?;
+    let mut slow = ctx.sandbox.writer(true).await?;
     ctx.store.append(slow.connection(), &[event("1")?]).await?;
     ctx.write(&[event("2")?], false).await?;
     ctx.write(&[event("3")?], true).await?;
@@ -66,12 +66,12 @@ async fn late_committed_event_is_claimed<S: OutboxStore>(ctx: TestContext<S>) ->
 async fn lease_expires_by_the_database_clock<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     ctx.claim(10).await?.expect(&["1"])?;
-    let other = ctx.stage.store().await?;
-    ctx.stage.pass(LEASE / 2).await?;
+    let other = ctx.sandbox.store().await?;
+    ctx.sandbox.pass(LEASE / 2).await?;
     let (token, orders) = (Token::new("other", 1), Orders::default());
     let early = other.claim(&token, LEASE, &ClaimRequest::new(10, &orders)).await?;
     ensure!(early.is_empty(), "a live lease was taken over");
-    ctx.stage.pass(LEASE / 2 + SECOND).await?;
+    ctx.sandbox.pass(LEASE / 2 + SECOND).await?;
     let late = other.claim(&token, LEASE, &ClaimRequest::new(10, &orders)).await?;
     ensure!(late.len() == 1 && late[0].claims == 2, "the claim after expiry returned {late:?}");
     Ok(())
@@ -80,10 +80,10 @@ async fn lease_expires_by_the_database_clock<S: OutboxStore>(ctx: TestContext<S>
 async fn renewal_extends_a_lease<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?, event("2")?], true).await?;
     let held = ctx.claim(10).await?;
-    ctx.stage.pass(LEASE / 2).await?;
+    ctx.sandbox.pass(LEASE / 2).await?;
     let renewed = ctx.store.renew(&held.token, &["1"], LEASE).await?;
     ensure!(renewed == 1, "expected 1 renewal, got {renewed}");
-    ctx.stage.pass(LEASE / 2 + SECOND).await?;
+    ctx.sandbox.pass(LEASE / 2 + SECOND).await?;
     ctx.claim(10).await?.expect(&["2"])
 }
 
@@ -118,7 +118,7 @@ async fn age_filter_claims_only_recently_due_events<S: OutboxStore>(ctx: TestCon
         |id: &str, after| Unsent { id: id.into(), verdict: Verdict::Refused { after }, error: None };
     let put_back = [refused("b1", 500 * SECOND), Unsent::behind("a2"), Unsent::behind("b2")];
     ctx.store.put_back(&held.token, &put_back).await?;
-    ctx.stage.pass(600 * SECOND).await?;
+    ctx.sandbox.pass(600 * SECOND).await?;
     ctx.write(&[event("new")?], true).await?;
     let orders = Orders::default();
     let mut request = ClaimRequest::new(10, &orders);
@@ -206,16 +206,16 @@ async fn destination_filter_includes_or_excludes_events<S: OutboxStore>(ctx: Tes
 async fn stale_holder_changes_nothing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?, event("2")?], true).await?;
     let stale = ctx.claim(10).await?;
-    ctx.stage.pass(LEASE + SECOND).await?;
+    ctx.sandbox.pass(LEASE + SECOND).await?;
     let successor = ctx.claim(10).await?;
     successor.expect(&["1", "2"])?;
-    let before = ctx.stage.rows().await?;
+    let before = ctx.sandbox.rows().await?;
     let changed = ctx.store.renew(&stale.token, &stale.ids(), LEASE).await?
         + ctx.complete(&stale).await?
         + ctx.put_back(&stale, Verdict::Failed).await?
         + ctx.put_back(&stale, Verdict::Unanswered { after: Duration::ZERO }).await?;
     ensure!(changed == 0, "the stale holder changed {changed} events");
-    ensure!(ctx.stage.rows().await? == before, "the stale holder changed the table");
+    ensure!(ctx.sandbox.rows().await? == before, "the stale holder changed the table");
     let completed = ctx.complete(&successor).await?;
     ensure!(completed == 2, "the new holder completed {completed} of 2");
     let repeated = ctx.complete(&successor).await?;

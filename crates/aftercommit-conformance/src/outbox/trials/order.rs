@@ -59,7 +59,7 @@ async fn stuck_event_blocks_only_its_own_aggregate<S: OutboxStore>(ctx: TestCont
     ctx.write(&[sequenced("K", 4)?, sequenced("L", 3)?], true).await?;
     // Some later events are due but must still wait.
     ctx.claim(10).await?.expect(&["L3"])?;
-    ctx.stage.pass(3 * LEASE).await?;
+    ctx.sandbox.pass(3 * LEASE).await?;
     let held = ctx.claim(10).await?;
     held.expect(&["K2", "K3", "K4", "L3"])?;
     ctx.put_back(&held, Verdict::Failed).await?;
@@ -82,7 +82,7 @@ async fn claim_stops_at_the_first_event_that_is_not_due<S: OutboxStore>(ctx: Tes
     held.expect(&["K1", "K2"])?;
     ctx.complete(&held).await?;
     ctx.claim(10).await?.expect(&[])?;
-    ctx.stage.pass(2 * LEASE).await?;
+    ctx.sandbox.pass(2 * LEASE).await?;
     ctx.claim(10).await?.expect(&["K3", "K4"])
 }
 
@@ -144,7 +144,7 @@ async fn unsequenced_events_of_an_aggregate_have_one_holder<S: OutboxStore>(
     ctx.put_back(&first, Verdict::Unanswered { after: LEASE }).await?;
     ctx.claim(10).await?.expect(&[])?;
     ctx.claim_by(&Orders::all(Order::None), 1).await?.expect(&["K3"])?;
-    ctx.stage.pass(2 * LEASE).await?;
+    ctx.sandbox.pass(2 * LEASE).await?;
     ctx.claim(10).await?.expect(&["K2", "K3", "K4"])
 }
 
@@ -153,7 +153,7 @@ async fn refused_unsequenced_event_blocks_nothing<S: OutboxStore>(ctx: TestConte
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Refused { after: LEASE / 4 }).await?;
     ctx.claim(10).await?.expect(&["K3"])?;
-    ctx.stage.pass(LEASE / 2).await?;
+    ctx.sandbox.pass(LEASE / 2).await?;
     ctx.claim(10).await?.expect(&["K2"])
 }
 
@@ -161,7 +161,7 @@ async fn refused_unsequenced_event_blocks_nothing<S: OutboxStore>(ctx: TestConte
 async fn unsequenced_events_follow_insertion_order_not_transaction_start<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    let mut waiting = ctx.stage.writer(true).await?;
+    let mut waiting = ctx.sandbox.writer(true).await?;
     ctx.write(&[unsequenced("K", 1)?], true).await?;
     ctx.store.append(waiting.connection(), &[unsequenced("K", 2)?]).await?;
     waiting.end(true).await?;

@@ -32,9 +32,9 @@ async fn refusal_counts_as_an_attempt_but_no_response_does_not<S: OutboxStore>(
     ] {
         ctx.put_back(&ctx.claim(1).await?, verdict).await?;
         ctx.claim(1).await?.expect(&[])?;
-        let row = ctx.stage.rows().await?.remove(0);
+        let row = ctx.sandbox.rows().await?.remove(0);
         ensure!((&*row.status, row.attempts) == ("pending", attempts), "after {verdict:?}: {row:?}");
-        ctx.stage.pass(2 * LEASE).await?;
+        ctx.sandbox.pass(2 * LEASE).await?;
     }
     let held = ctx.claim(1).await?;
     ensure!(held.events[0].attempts == 2 && held.events[0].claims == 4, "unexpected claim {:?}", held.events);
@@ -51,10 +51,10 @@ async fn unanswered_event_keeps_its_position<S: OutboxStore>(ctx: TestContext<S>
 async fn failed_event_is_neither_claimed_nor_pruned<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
-    ctx.stage.pass(100 * HOUR).await?;
+    ctx.sandbox.pass(100 * HOUR).await?;
     ctx.claim(1).await?.expect(&[])?;
     let deleted = ctx.store.prune(HOUR, 10).await?;
-    let row = ctx.stage.rows().await?.remove(0);
+    let row = ctx.sandbox.rows().await?.remove(0);
     ensure!(
         deleted == 0 && row.status == "failed" && row.attempts == 1,
         "unexpected row for a failed event: {row:?}"
@@ -65,7 +65,7 @@ async fn failed_event_is_neither_claimed_nor_pruned<S: OutboxStore>(ctx: TestCon
 async fn error_text_with_nul_is_stored_escaped<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     ctx.write(&[event("1")?], true).await?;
     let count = ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
-    let error = ctx.stage.rows().await?.remove(0).last_error;
+    let error = ctx.sandbox.rows().await?.remove(0).last_error;
     ensure!(count == 1 && error.as_deref() == Some("no\\u{0} way"), "{count} was put back with {error:?}");
     Ok(())
 }
@@ -75,7 +75,7 @@ async fn prune_deletes_only_old_published_events<S: OutboxStore>(ctx: TestContex
     ctx.complete(&ctx.claim(3).await?).await?;
     let early = ctx.store.prune(HOUR, 10).await?;
     ensure!(early == 0, "{early} recent events were pruned");
-    ctx.stage.pass(2 * HOUR).await?;
+    ctx.sandbox.pass(2 * HOUR).await?;
     let deleted = [ctx.store.prune(HOUR, 2).await?, ctx.store.prune(HOUR, 2).await?];
     ensure!(deleted == [2, 1], "unexpected prune counts {deleted:?}");
     ctx.claim(10).await?.expect(&["4"])
@@ -87,7 +87,7 @@ async fn backlog_reports_counts_and_oldest_age<S: OutboxStore>(ctx: TestContext<
     ctx.write(&[event("1")?, event("2")?, event("3")?, event("4")?], true).await?;
     ctx.complete(&ctx.claim(1).await?).await?;
     ctx.put_back(&ctx.claim(1).await?, Verdict::Failed).await?;
-    ctx.stage.pass(HOUR).await?;
+    ctx.sandbox.pass(HOUR).await?;
     let found = ctx.store.backlog().await?;
     ensure!((found.pending, found.failed) == (2, 1), "unexpected backlog {found:?}");
     ensure!(found.oldest >= HOUR && found.oldest < 2 * HOUR, "the oldest is {:?}", found.oldest);

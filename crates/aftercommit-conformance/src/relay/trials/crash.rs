@@ -29,7 +29,7 @@ async fn scripted<S: OutboxStore>(
     ctx: &TestContext<S>,
     script: &Script,
 ) -> Result<TestRelay, aftercommit_core::BoxError> {
-    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let store = FaultyOutbox::new(ctx.database.store().await?, script.clone());
     // One lane only: another lane's claim could be in flight at the crash and commit after the clock has advanced.
     ctx.start_on(fast_relay(store).lanes(1), broker).await

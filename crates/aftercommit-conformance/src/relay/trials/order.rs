@@ -151,7 +151,7 @@ async fn aggregate_order_survives_a_freeze_a_refusal_and_a_crash<S: OutboxStore>
         .at(Seam::Claim, Side::After, 0, Fault::Delay)
         .at_message("K-3", Seam::Publish, Side::Before, 0, Fault::Fail)
         .at_message("K-6", Seam::Publish, Side::After, 0, Fault::Crash);
-    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let store = FaultyOutbox::new(ctx.database.store().await?, script.clone());
     let crashing = ctx.start_on(fast_relay(store).lanes(1).batch(5).lease(HOUR), broker).await?;
     ctx.within("the relay to freeze", script.delayed()).await?;

@@ -30,13 +30,13 @@ cases! { "outage" where OutboxStore:
 
 async fn broker_outage_spends_no_attempt<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
     let relay = ctx.start(ctx.relay().await?).await?;
-    ctx.stage.take_down().await?;
+    ctx.sandbox.take_down().await?;
     ctx.write_ids(0..30).await?;
     let is_up =
         |part: &str| relay.running.signals().iter().all(|signal| signal.part() != part || signal.is_up());
     ctx.within("the relay to report the broker down", until(|| !is_up("broker"))).await?;
     ensure!(is_up("database"), "a broker outage was reported as a database outage");
-    ctx.stage.bring_up().await?;
+    ctx.sandbox.bring_up().await?;
     ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
         .await?;
     ctx.within("the relay to report the broker up", until(|| is_up("broker"))).await?;
@@ -46,9 +46,9 @@ async fn broker_outage_spends_no_attempt<S: OutboxStore>(ctx: TestContext<S>) ->
 
 /// Models a queue without a majority of its replicas: every publish to it times out.
 async fn stalled_destination_blocks_no_other<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.broker.declare(&ctx.stage.subscription("billing", "stalled")?).await?;
+    ctx.broker.declare(&ctx.sandbox.subscription("billing", "stalled")?).await?;
     let stalled: Vec<_> = (0..30).map(|number| format!("stalled-{number}")).collect();
-    let to = ctx.stage.destination("stalled");
+    let to = ctx.sandbox.destination("stalled");
     let events: Result<Vec<_>, _> = stalled.iter().map(|id| event(&to, id)).collect();
     ctx.write(&events?).await?;
     ctx.write_ids(0..30).await?;
@@ -56,7 +56,7 @@ async fn stalled_destination_blocks_no_other<S: OutboxStore>(ctx: TestContext<S>
     let script = calls.fold(Script::record(), |script, (id, nth)| {
         script.at_message(id, Seam::Publish, Side::Before, nth, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let relay = ctx.start_on(ctx.relay().await?.publish_within(PUBLISH_TIMEOUT), broker).await?;
     let only_others_published = |row: &Row| row.id.starts_with("stalled") != (row.status == "published");
     ctx.until_all("only the other events to be published", only_others_published).await?;
@@ -78,7 +78,7 @@ async fn unconfirmed_events_block_only_their_own_aggregate<S: OutboxStore>(
     let script = stuck.iter().fold(Script::record(), |script, id| {
         script.at_message(id, Seam::Publish, Side::Before, 0, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let relay = ctx.relay().await?.publish_within(2 * NEVER).lease(3 * NEVER);
     let relay = ctx.start_on(relay, broker).await?;
     let waits = |row: &Row| row.id.starts_with('K') || stuck.contains(&row.id);
@@ -100,7 +100,7 @@ async fn lost_confirmation_causes_a_resend_with_the_same_id<S: OutboxStore>(
 ) -> TestResult {
     ctx.write_ids(0..10).await?;
     let script = Script::record().at(Seam::Publish, Side::After, 3, Fault::LoseAnswer);
-    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script));
+    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script));
     let relay = ctx.start_on(ctx.relay().await?, broker).await?;
     ctx.until_all("every event to be published", |row| row.status == "published" && row.attempts == 0)
         .await?;
@@ -139,7 +139,7 @@ async fn lease_is_renewed_while_a_confirmation_is_pending<S: OutboxStore>(ctx: T
     let script = (0..100).fold(Script::record(), |script, nth| {
         script.at_message(&id(0), Seam::Publish, Side::Before, nth, Fault::Delay)
     });
-    let broker = Arc::new(FaultyBroker::new(ctx.stage.connect().await?, script.clone()));
+    let broker = Arc::new(FaultyBroker::new(ctx.sandbox.connect().await?, script.clone()));
     let relay = fast_relay(FaultyOutbox::new(ctx.database.store().await?, script.clone()));
     let relay = ctx.start_on(relay.publish_within(deadline).lease(lease), broker).await?;
     let is_renewed =

@@ -21,7 +21,7 @@ cases! { "refusal" where OutboxStore:
 async fn unroutable_events_are_published_once_the_route_is_restored<S: OutboxStore>(
     ctx: TestContext<S>,
 ) -> TestResult {
-    ctx.stage.remove(Part::Route, &ctx.subscription).await?;
+    ctx.sandbox.remove(Part::Route, &ctx.subscription).await?;
     ctx.write_ids(0..10).await?;
     let relay = ctx.start(ctx.relay().await?.attempts(1000)).await?;
     ctx.until_all("every event to be refused", |row| row.attempts > 0 && row.status != "published").await?;
@@ -35,14 +35,14 @@ async fn unroutable_events_are_published_once_the_route_is_restored<S: OutboxSto
 
 /// A second consumer is bound too, so the broker would confirm the publishes.
 async fn missing_required_route_stops_publishing<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    let other = ctx.stage.subscription("billing", "orders-too")?;
+    let other = ctx.sandbox.subscription("billing", "orders-too")?;
     let other = ctx
         .subscription
         .bindings
         .iter()
         .fold(other, |other, route| other.with_binding(&route.from, &route.key));
     ctx.broker.declare(&other).await?;
-    ctx.stage.remove(Part::Route, &ctx.subscription).await?;
+    ctx.sandbox.remove(Part::Route, &ctx.subscription).await?;
     ctx.write_ids(0..10).await?;
     let relay =
         ctx.relay().await?.check_every(Duration::from_millis(50)).require_route(ctx.subscription.clone());
@@ -57,7 +57,7 @@ async fn missing_required_route_stops_publishing<S: OutboxStore>(ctx: TestContex
 }
 
 async fn missing_destination_fails_only_its_own_event<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    ctx.write(&[event(&ctx.stage.missing(), "misrouted")?]).await?;
+    ctx.write(&[event(&ctx.sandbox.missing(), "misrouted")?]).await?;
     ctx.write_ids(0..30).await?;
     let relay = ctx.start(ctx.relay().await?.attempts(3)).await?;
     let is_final = |row: &crate::outbox::Row| match &*row.id {
@@ -70,7 +70,7 @@ async fn missing_destination_fails_only_its_own_event<S: OutboxStore>(ctx: TestC
 }
 
 async fn oversized_event_fails_without_a_retry<S: OutboxStore>(ctx: TestContext<S>) -> TestResult {
-    let large = Message::new(vec![b'x'; ctx.stage.too_large()]).with_id("large");
+    let large = Message::new(vec![b'x'; ctx.sandbox.too_large()]).with_id("large");
     ctx.write(&[Event::new(ctx.to.clone(), large)?]).await?;
     ctx.write_ids(0..5).await?;
     let notified = Arc::new(AtomicUsize::new(0));

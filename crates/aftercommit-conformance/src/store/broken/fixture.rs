@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use super::{Broken, BrokenStore};
 use crate::store::fixture::{Ability, StoreFixture};
-use crate::store::stage::{Act, Attempts, Lost, StoreStage};
+use crate::store::sandbox::{Act, Attempts, Lost, StoreSandbox};
 
 /// A fixture whose inbox stores have one defect.
 #[derive(Debug)]
@@ -26,9 +26,10 @@ impl<F> BrokenFixture<F> {
 
 #[async_trait]
 impl<S: InboxStore, F: StoreFixture<S>> StoreFixture<BrokenStore<S>> for BrokenFixture<F> {
-    async fn stage(&self, trial: &str) -> Result<Arc<dyn StoreStage<BrokenStore<S>>>, BoxError> {
-        let inner = self.inner.stage(trial).await?;
-        Ok(Arc::new(BrokenStage { inner, broken: self.broken }))
+    // Implemented under the earlier name, so that callers can use either.
+    async fn stage(&self, trial: &str) -> Result<Arc<dyn StoreSandbox<BrokenStore<S>>>, BoxError> {
+        let inner = self.inner.sandbox(trial).await?;
+        Ok(Arc::new(BrokenSandbox { inner, broken: self.broken }))
     }
 
     fn absent(&self) -> Vec<(Ability, &'static str)> {
@@ -40,19 +41,19 @@ impl<S: InboxStore, F: StoreFixture<S>> StoreFixture<BrokenStore<S>> for BrokenF
     }
 }
 
-struct BrokenStage<S: InboxStore> {
-    inner: Arc<dyn StoreStage<S>>,
+struct BrokenSandbox<S: InboxStore> {
+    inner: Arc<dyn StoreSandbox<S>>,
     broken: Broken,
 }
 
-impl<S: InboxStore> BrokenStage<S> {
+impl<S: InboxStore> BrokenSandbox<S> {
     fn wrap(&self, store: S) -> BrokenStore<S> {
         BrokenStore::new(store, self.broken)
     }
 }
 
 #[async_trait]
-impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
+impl<S: InboxStore> StoreSandbox<BrokenStore<S>> for BrokenSandbox<S> {
     async fn store(&self, connections: u32) -> Result<BrokenStore<S>, BoxError> {
         Ok(self.wrap(self.inner.store(connections).await?))
     }
@@ -106,8 +107,9 @@ impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
         Ok(self.wrap(self.inner.losing(lost).await?))
     }
 
+    // Implemented under the earlier name, so that callers can use either.
     async fn strike(&self) -> Result<(), BoxError> {
-        self.inner.strike().await
+        self.inner.tear_down().await
     }
 
     fn patience(&self) -> Duration {
@@ -120,12 +122,12 @@ impl<S: InboxStore> StoreStage<BrokenStore<S>> for BrokenStage<S> {
 }
 
 /// Models a migration that recreates a table.
-async fn delete_one_record<S: InboxStore>(stage: &dyn StoreStage<S>, store: &S) -> Result<(), BoxError> {
+async fn delete_one_record<S: InboxStore>(sandbox: &dyn StoreSandbox<S>, store: &S) -> Result<(), BoxError> {
     let consumer = ConsumerName::new("billing")?;
     let one = MessageId::new("1")?;
     let mut session = store.open().await?;
     session.begin().await?;
-    stage
+    sandbox
         .act(session.connection(), Act::DeleteClaim { consumer: consumer.as_str(), id: one.as_str() })
         .await?;
     session.prove(&consumer, &[]).await?;

@@ -10,13 +10,13 @@ use async_trait::async_trait;
 use crate::store::context::{self, CONSUMER, ids};
 pub(super) use crate::store::context::{TestResult, ensure};
 use crate::store::fixture::Ability;
-use crate::store::stage::{Act, StoreStage};
+use crate::store::sandbox::{Act, StoreSandbox};
 
 pub(super) type Case<S> = crate::case::Case<TestContext<S>, Ability>;
 
 /// One store over fresh tables.
 pub(super) struct TestContext<S: SequenceStore> {
-    pub(super) stage: Arc<dyn StoreStage<S>>,
+    pub(super) sandbox: Arc<dyn StoreSandbox<S>>,
     pub(super) store: S,
     pub(super) consumer: ConsumerName,
     pub(super) new_broker: fn() -> Arc<dyn Broker>,
@@ -24,11 +24,11 @@ pub(super) struct TestContext<S: SequenceStore> {
 
 impl<S: SequenceStore> TestContext<S> {
     pub(super) async fn open(
-        stage: Arc<dyn StoreStage<S>>,
+        sandbox: Arc<dyn StoreSandbox<S>>,
         new_broker: fn() -> Arc<dyn Broker>,
     ) -> Result<Self, BoxError> {
-        let context::TestContext { stage, store, consumer } = context::TestContext::open(stage).await?;
-        Ok(Self { stage, store, consumer, new_broker })
+        let context::TestContext { sandbox, store, consumer } = context::TestContext::open(sandbox).await?;
+        Ok(Self { sandbox, store, consumer, new_broker })
     }
 
     /// A `sequenced` handler for the default consumer.
@@ -40,8 +40,8 @@ impl<S: SequenceStore> TestContext<S> {
         &self,
         consumer: &str,
     ) -> Result<Sequenced<S, Writer<S>>, BoxError> {
-        let writer = Writer { stage: Arc::clone(&self.stage), calls: Calls::default() };
-        Ok(sequenced(self.stage.store(3).await?, &ConsumerName::new(consumer)?, writer))
+        let writer = Writer { sandbox: Arc::clone(&self.sandbox), calls: Calls::default() };
+        Ok(sequenced(self.sandbox.store(3).await?, &ConsumerName::new(consumer)?, writer))
     }
 
     /// Handles an event as the consumer does: decode, claim, handle, prove, commit. Retries after a conflict.
@@ -118,7 +118,7 @@ impl Calls {
 
 /// Writes each event's name as an effect, then fails if the body is `fail`.
 pub(super) struct Writer<S: InboxStore> {
-    pub(super) stage: Arc<dyn StoreStage<S>>,
+    pub(super) sandbox: Arc<dyn StoreSandbox<S>>,
     pub(super) calls: Calls,
 }
 
@@ -127,7 +127,7 @@ impl<S: InboxStore> Handler<S> for Writer<S> {
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let name = name(message);
         self.calls.0.lock().unwrap_or_else(PoisonError::into_inner).push(name.clone());
-        let written = self.stage.act(db, Act::Effect(&name)).await;
+        let written = self.sandbox.act(db, Act::Effect(&name)).await;
         written.map_err(|error| Failure::caused_by("writing an effect", error))?;
         match message.body.as_deref() {
             Some(b"fail") => Err(Failure::transient("it fails")),

@@ -39,7 +39,7 @@ async fn only_the_next_event_in_sequence_is_applied<S: SequenceStore>(ctx: TestC
     }
     let another = ctx.sequenced_handler_for("Billing").await?;
     ctx.expect(&another, &event("i", "k", 1), APPLIED).await?;
-    let effects = ctx.stage.effects().await?;
+    let effects = ctx.sandbox.effects().await?;
     ensure!(effects == ["--", "K1", "K2", "K3", "k1", "k1"], "effects are {effects:?}");
     Ok(())
 }
@@ -61,7 +61,7 @@ async fn early_and_unnumbered_events_are_rejected_if_configured<S: SequenceStore
     ] {
         ctx.expect(&handler, &event, expected).await?;
     }
-    let effects = ctx.stage.effects().await?;
+    let effects = ctx.sandbox.effects().await?;
     ensure!(effects.is_empty(), "effects are {effects:?}");
     Ok(())
 }
@@ -102,7 +102,7 @@ async fn concurrent_copies_of_an_event_are_applied_once<S: SequenceStore>(ctx: T
         let found = (count(Handled::Applied), count(Handled::Duplicate));
         ensure!(found == (1, 3), "four copies of event {sequence} returned {results:?}");
     }
-    let effects = ctx.stage.effects().await?.len();
+    let effects = ctx.sandbox.effects().await?.len();
     ensure!(effects == 10, "{effects} effects of 10 events");
     Ok(())
 }

@@ -31,12 +31,12 @@ async fn shuffled_and_repeated_events_are_applied_once_in_order<S: SequenceStore
     let ids = publish(&*broker, &subscription, seed).await?;
 
     let calls = Calls::default();
-    let writer = Writer { stage: Arc::clone(&ctx.stage), calls: calls.clone() };
-    let handler = sequenced(ctx.stage.store(3).await?, &subscription.consumer, writer);
+    let writer = Writer { sandbox: Arc::clone(&ctx.sandbox), calls: calls.clone() };
+    let handler = sequenced(ctx.sandbox.store(3).await?, &subscription.consumer, writer);
     let running =
-        Consumer::new(ctx.stage.store(6).await?, handler).max_batch(50).start(broker, subscription).await?;
+        Consumer::new(ctx.sandbox.store(6).await?, handler).max_batch(50).start(broker, subscription).await?;
     let all_claimed = async {
-        while ctx.stage.claims().await?.len() < ids {
+        while ctx.sandbox.claims().await?.len() < ids {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         Ok::<_, BoxError>(())
@@ -50,7 +50,7 @@ async fn shuffled_and_repeated_events_are_applied_once_in_order<S: SequenceStore
         .iter()
         .flat_map(|name| (1..=EVENTS).map(move |number| format!("{name}{number}")))
         .collect();
-    let effects = ctx.stage.effects().await?;
+    let effects = ctx.sandbox.effects().await?;
     ensure!(effects == expected, "effects are {effects:?}, with the seed {seed}");
     // The last call for an event is the one that was committed.
     let calls = calls.all();

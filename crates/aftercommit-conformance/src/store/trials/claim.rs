@@ -7,9 +7,9 @@ use aftercommit_inbox::{InboxStore, Session};
 
 use crate::case::cases;
 use crate::store::context::{
-    CONSUMER, Case, Handled, Ids, Stage, TestContext, TestResult, ensure, ids, numbers,
+    BrokerSandbox, CONSUMER, Case, Handled, Ids, TestContext, TestResult, ensure, ids, numbers,
 };
-use crate::store::stage::Act;
+use crate::store::sandbox::Act;
 
 cases! { <S: InboxStore> "claim":
     second_claim_is_a_duplicate,
@@ -24,8 +24,8 @@ cases! { <S: InboxStore> "claim":
     overlapping_concurrent_claims_apply_each_id_once,
 }
 
-async fn second_claim_is_a_duplicate<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn second_claim_is_a_duplicate<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.finish(&mut session, &one).await?;
@@ -36,8 +36,8 @@ async fn second_claim_is_a_duplicate<S: InboxStore>(stage: Stage<S>) -> TestResu
     ctx.expect_claims(&one).await
 }
 
-async fn each_id_gets_its_own_result<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn each_id_gets_its_own_result<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["b", "d", "e"])?).await?;
     session.begin().await?;
@@ -46,8 +46,8 @@ async fn each_id_gets_its_own_result<S: InboxStore>(stage: Stage<S>) -> TestResu
     Ok(session.rollback().await?)
 }
 
-async fn keys_compare_byte_by_byte<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn keys_compare_byte_by_byte<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let pairs = [
         ["evt-4qD329Bz", "evt-4qd329bz"],
         ["caf\u{e9}-1", "cafe-1"],
@@ -69,13 +69,13 @@ async fn keys_compare_byte_by_byte<S: InboxStore>(stage: Stage<S>) -> TestResult
             session.commit().await?;
         }
     }
-    let rows = ctx.stage.claims().await?.len();
+    let rows = ctx.sandbox.claims().await?.len();
     ensure!(rows == 4 * 16, "{rows} rows for 64 keys");
     Ok(())
 }
 
-async fn consumers_claim_independently<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn consumers_claim_independently<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     for consumer in ["billing", "mailer"] {
         let consumer = ConsumerName::new(consumer)?;
@@ -91,8 +91,8 @@ async fn consumers_claim_independently<S: InboxStore>(stage: Stage<S>) -> TestRe
     Ok(())
 }
 
-async fn ids_may_contain_special_characters<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn ids_may_contain_special_characters<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let unusual = ids(&[
         "{",
         "}",
@@ -147,8 +147,8 @@ async fn ids_may_contain_special_characters<S: InboxStore>(stage: Stage<S>) -> T
     Ok(session.rollback().await?)
 }
 
-async fn one_claim_takes_thousands_of_ids<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn one_claim_takes_thousands_of_ids<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     let mut known = 0;
     for count in [1, 50, 100, 5000] {
@@ -167,8 +167,8 @@ async fn one_claim_takes_thousands_of_ids<S: InboxStore>(stage: Stage<S>) -> Tes
 }
 
 /// Detecting a duplicate through a failing INSERT would abort a PostgreSQL transaction.
-async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
     let both = ctx.handle(&mut session, &ids(&["1", "2"])?).await?;
@@ -176,21 +176,21 @@ async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(stage: Stage<S>
     ctx.expect_effects(&["1", "2"]).await
 }
 
-async fn concurrent_duplicate_waits_for_the_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let second = waiting_claim(stage, true).await?;
+async fn concurrent_duplicate_waits_for_the_commit<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let second = waiting_claim(sandbox, true).await?;
     ensure!(second.new == 0, "both claims of one id succeeded");
     Ok(())
 }
 
-async fn waiting_claim_succeeds_after_a_rollback<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let second = waiting_claim(stage, false).await?;
+async fn waiting_claim_succeeds_after_a_rollback<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let second = waiting_claim(sandbox, false).await?;
     ensure!(second.new == 1, "the waiting claim failed although the first was rolled back");
     Ok(())
 }
 
 /// Claims an id while another open transaction holds it.
-async fn waiting_claim<S: InboxStore>(stage: Stage<S>, commit: bool) -> Result<Handled, BoxError> {
-    let ctx = TestContext::open(stage).await?;
+async fn waiting_claim<S: InboxStore>(sandbox: BrokerSandbox<S>, commit: bool) -> Result<Handled, BoxError> {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut first = ctx.claimed(&one).await?;
     ctx.act(&mut first, Act::Effect("1")).await?;
@@ -209,10 +209,12 @@ async fn waiting_claim<S: InboxStore>(stage: Stage<S>, commit: bool) -> Result<H
 }
 
 /// Four sessions claim overlapping sorted batches without deadlock, with one effect per id.
-async fn overlapping_concurrent_claims_apply_each_id_once<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn overlapping_concurrent_claims_apply_each_id_once<S: InboxStore>(
+    sandbox: BrokerSandbox<S>,
+) -> TestResult {
     const ROUNDS: usize = 25;
     const BATCH: usize = 20;
-    let ctx = TestContext::open(stage).await?;
+    let ctx = TestContext::open(sandbox).await?;
     let lane = async |lane: usize| {
         let mut session = ctx.store.open().await?;
         let (mut new, mut conflicts) = (0, 0);
@@ -230,7 +232,7 @@ async fn overlapping_concurrent_claims_apply_each_id_once<S: InboxStore>(stage: 
     let (a, b, c, d) = ctx.within("four lanes to finish", all).await??;
     let conflicts = a.1 + b.1 + c.1 + d.1;
     ensure!(conflicts == 0, "{conflicts} conflicts between sorted claims");
-    let effects = ctx.stage.effects().await?;
+    let effects = ctx.sandbox.effects().await?;
     let total = (ROUNDS - 1) * BATCH / 2 + 3 * 3 + BATCH;
     ensure!(effects.windows(2).all(|pair| pair[0] != pair[1]), "an id has two effects: {effects:?}");
     ensure!(effects.len() == total && a.0 + b.0 + c.0 + d.0 == total, "{} effects of {total}", effects.len());

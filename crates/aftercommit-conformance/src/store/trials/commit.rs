@@ -5,9 +5,9 @@ use std::sync::Arc;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{Case, Ids, Stage, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::context::{BrokerSandbox, Case, Ids, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::fixture::Ability;
-use crate::store::stage::{Act, Lost};
+use crate::store::sandbox::{Act, Lost};
 
 cases! { <S: InboxStore> "commit":
     refused_commit_is_reported_and_stores_nothing [DeferredConstraints],
@@ -15,8 +15,10 @@ cases! { <S: InboxStore> "commit":
     lost_response_is_unknown_and_the_id_is_then_a_duplicate [LostAnswers],
 }
 
-async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(
+    sandbox: BrokerSandbox<S>,
+) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -30,21 +32,21 @@ async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(stage: Sta
 }
 
 async fn lost_request_is_unknown_and_the_id_can_be_claimed_again<S: InboxStore>(
-    stage: Stage<S>,
+    sandbox: BrokerSandbox<S>,
 ) -> TestResult {
-    lost(stage, Lost::Request).await
+    lost(sandbox, Lost::Request).await
 }
 
 async fn lost_response_is_unknown_and_the_id_is_then_a_duplicate<S: InboxStore>(
-    stage: Stage<S>,
+    sandbox: BrokerSandbox<S>,
 ) -> TestResult {
-    lost(stage, Lost::Answer).await
+    lost(sandbox, Lost::Answer).await
 }
 
 /// Claiming again on a new connection resolves the outcome, and there is one effect either way.
-async fn lost<S: InboxStore>(stage: Stage<S>, lost: Lost) -> TestResult {
-    let ctx = TestContext::open(Arc::clone(&stage)).await?;
-    let losing = TestContext { store: stage.losing(lost).await?, stage, consumer: ctx.consumer.clone() };
+async fn lost<S: InboxStore>(sandbox: BrokerSandbox<S>, lost: Lost) -> TestResult {
+    let ctx = TestContext::open(Arc::clone(&sandbox)).await?;
+    let losing = TestContext { store: sandbox.losing(lost).await?, sandbox, consumer: ctx.consumer.clone() };
     let one = ids(&["1"])?;
     let mut session = losing.claimed(&one).await?;
     losing.act(&mut session, Act::Effect("1")).await?;

@@ -4,8 +4,8 @@ use aftercommit_core::{BoxError, ConsumerName};
 use aftercommit_inbox::{InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{CONSUMER, Case, Stage, TestContext, TestResult, ensure, id, ids};
-use crate::store::stage::Attempts;
+use crate::store::context::{BrokerSandbox, CONSUMER, Case, TestContext, TestResult, ensure, id, ids};
+use crate::store::sandbox::Attempts;
 
 cases! { <S: InboxStore> "counter":
     failures_are_counted_with_their_times,
@@ -19,8 +19,8 @@ cases! { <S: InboxStore> "counter":
     any_error_text_can_be_stored,
 }
 
-async fn failures_are_counted_with_their_times<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn failures_are_counted_with_their_times<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     let one = id("1")?;
     let first = session.record_failure(&ctx.consumer, &one, "first").await?;
@@ -31,7 +31,7 @@ async fn failures_are_counted_with_their_times<S: InboxStore>(stage: Stage<S>) -
     ensure!(second.count == 2, "the second failure is {second:?}");
     ensure!(second.first_at == first.first_at, "first_at changed from {first:?} to {second:?}");
     ensure!(second.last_at > first.last_at, "last_at did not advance: {second:?}");
-    let rows = ctx.stage.attempts().await?;
+    let rows = ctx.sandbox.attempts().await?;
     let last_error = Some("second".to_owned());
     let expected =
         Attempts { consumer: CONSUMER.to_owned(), id: "1".to_owned(), failures: 2, starts: 0, last_error };
@@ -39,8 +39,8 @@ async fn failures_are_counted_with_their_times<S: InboxStore>(stage: Stage<S>) -
     Ok(())
 }
 
-async fn failure_count_survives_rollbacks<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn failure_count_survives_rollbacks<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     session.rollback().await?;
@@ -55,9 +55,9 @@ async fn failure_count_survives_rollbacks<S: InboxStore>(stage: Stage<S>) -> Tes
     Ok(())
 }
 
-async fn counting_in_parallel_is_exact<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn counting_in_parallel_is_exact<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
     const TIMES: u32 = 10;
-    let ctx = TestContext::open(stage).await?;
+    let ctx = TestContext::open(sandbox).await?;
     let one = id("1")?;
     let lane = async || {
         let mut session = ctx.store.open().await?;
@@ -69,14 +69,14 @@ async fn counting_in_parallel_is_exact<S: InboxStore>(stage: Stage<S>) -> TestRe
     };
     let all = async { tokio::try_join!(lane(), lane(), lane(), lane()) };
     ctx.within("four lanes to finish", all).await??;
-    let rows = ctx.stage.attempts().await?;
+    let rows = ctx.sandbox.attempts().await?;
     let exact = rows.len() == 1 && rows[0].failures == 4 * TIMES && rows[0].starts == 4 * TIMES;
     ensure!(exact, "{} counts in parallel became {rows:?}", 4 * TIMES);
     Ok(())
 }
 
-async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     for consumer in ["billing", "Billing", "mailer"] {
         let consumer = ConsumerName::new(consumer)?;
@@ -89,8 +89,8 @@ async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(stage: Stage<S
     Ok(())
 }
 
-async fn starts_are_counted<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn starts_are_counted<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     let one = id("1")?;
     for expected in 1..=3 {
@@ -103,8 +103,8 @@ async fn starts_are_counted<S: InboxStore>(stage: Stage<S>) -> TestResult {
     Ok(())
 }
 
-async fn clearing_starts_keeps_failures<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn clearing_starts_keeps_failures<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     for text in ["started", "failed", "other"] {
         session.record_start(&ctx.consumer, &id(text)?).await?;
@@ -114,25 +114,25 @@ async fn clearing_starts_keeps_failures<S: InboxStore>(stage: Stage<S>) -> TestR
         session.forget_starts(&ctx.consumer, &id(text)?).await?;
     }
     let mut rows: Vec<_> =
-        ctx.stage.attempts().await?.into_iter().map(|row| (row.id, row.failures, row.starts)).collect();
+        ctx.sandbox.attempts().await?.into_iter().map(|row| (row.id, row.failures, row.starts)).collect();
     rows.sort_unstable();
     ensure!(rows == [("failed".to_owned(), 1, 0), ("other".to_owned(), 0, 1)], "the table has {rows:?}");
     Ok(())
 }
 
-async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
     let starts = session.record_start(&ctx.consumer, &id("1")?).await?;
     ensure!(starts == 0, "a handled message has {starts} starts");
-    let rows = ctx.stage.attempts().await?;
+    let rows = ctx.sandbox.attempts().await?;
     ensure!(rows.is_empty(), "a handled message was counted: {rows:?}");
     Ok(())
 }
 
-async fn cleared_counters_restart_from_zero<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn cleared_counters_restart_from_zero<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     for text in ["1", "2"] {
         session.record_failure(&ctx.consumer, &id(text)?, "x").await?;
@@ -151,8 +151,8 @@ async fn cleared_counters_restart_from_zero<S: InboxStore>(stage: Stage<S>) -> T
 }
 
 /// PostgreSQL rejects NUL in text, which must not prevent counting the failure.
-async fn any_error_text_can_be_stored<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn any_error_text_can_be_stored<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     let texts = ["", "a\0b", "\0", "\u{1}\u{7f}\n", "'; --", &"\u{1f980}".repeat(50_000)];
     for (number, text) in texts.iter().enumerate() {
@@ -160,7 +160,7 @@ async fn any_error_text_can_be_stored<S: InboxStore>(stage: Stage<S>) -> TestRes
         let failures = session.record_failure(&ctx.consumer, &one, text).await?;
         ensure!(failures.count == 1, "{number} was counted as {}", failures.count);
     }
-    let rows = ctx.stage.attempts().await?;
+    let rows = ctx.sandbox.attempts().await?;
     let stored = |number: usize| {
         rows.iter().find(|row| row.id == number.to_string()).and_then(|row| row.last_error.as_deref())
     };

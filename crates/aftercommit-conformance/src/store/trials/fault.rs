@@ -7,9 +7,9 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{Case, Ids, Stage, TestContext, TestResult, ensure, fault, ids};
+use crate::store::context::{BrokerSandbox, Case, Ids, TestContext, TestResult, ensure, fault, ids};
 use crate::store::fixture::Ability;
-use crate::store::stage::Act;
+use crate::store::sandbox::Act;
 
 cases! { <S: InboxStore> "fault":
     wrapped_error_is_classified_by_its_source,
@@ -39,8 +39,8 @@ fn classify<S: InboxStore>(store: &S, error: BoxError) -> Option<Fault> {
     store.classify(&Wrapper(Box::new(Wrapper(error))))
 }
 
-async fn wrapped_error_is_classified_by_its_source<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::with_connections(stage, 1).await?;
+async fn wrapped_error_is_classified_by_its_source<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::with_connections(sandbox, 1).await?;
     let _held = ctx.store.open().await?;
     let Err(error) = ctx.store.open().await else {
         return Err("a pool of one returned a second connection".into());
@@ -50,8 +50,8 @@ async fn wrapped_error_is_classified_by_its_source<S: InboxStore>(stage: Stage<S
     Ok(())
 }
 
-async fn handler_errors_are_not_database_faults<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn handler_errors_are_not_database_faults<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let foreign = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
     let found = classify(&ctx.store, Box::new(foreign));
     ensure!(found.is_none(), "a non-database error was classified as {found:?}");
@@ -64,8 +64,8 @@ async fn handler_errors_are_not_database_faults<S: InboxStore>(stage: Stage<S>) 
     Ok(session.rollback().await?)
 }
 
-async fn error_text_does_not_affect_classification<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn error_text_does_not_affect_classification<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::Misleading).await else {
         return Err("expected the act to fail".into());
@@ -75,8 +75,10 @@ async fn error_text_does_not_affect_classification<S: InboxStore>(stage: Stage<S
     Ok(())
 }
 
-async fn localised_conflict_is_classified_by_its_code<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn localised_conflict_is_classified_by_its_code<S: InboxStore>(
+    sandbox: BrokerSandbox<S>,
+) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::ForeignConflict).await else {
         return Err("expected the act to fail".into());
@@ -87,12 +89,14 @@ async fn localised_conflict_is_classified_by_its_code<S: InboxStore>(stage: Stag
     ctx.expect_usable(&mut session).await
 }
 
-async fn terminated_connection_is_classified_as_unavailable<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn terminated_connection_is_classified_as_unavailable<S: InboxStore>(
+    sandbox: BrokerSandbox<S>,
+) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
-    ctx.stage.kill().await?;
+    ctx.sandbox.kill().await?;
     let Err(error) = ctx.act(&mut session, Act::Effect("2")).await else {
         return Err("a statement on a terminated connection succeeded".into());
     };

@@ -4,10 +4,10 @@ use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
 use crate::store::context::{
-    CONSUMER, Case, Ids, Stage, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
+    BrokerSandbox, CONSUMER, Case, Ids, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
 };
 use crate::store::fixture::Ability;
-use crate::store::stage::Act;
+use crate::store::sandbox::Act;
 
 cases! { <S: InboxStore> "proof":
     intact_transaction_passes,
@@ -27,8 +27,8 @@ cases! { <S: InboxStore> "proof":
     non_durable_transaction_is_detected [UnsafeTransactions],
 }
 
-async fn intact_transaction_passes<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn intact_transaction_passes<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let ids = numbers(100)?;
     let mut session = ctx.claimed(&ids).await?;
     session.prove(&ctx.consumer, &ids.refs()).await?;
@@ -37,8 +37,8 @@ async fn intact_transaction_passes<S: InboxStore>(stage: Stage<S>) -> TestResult
     ctx.expect_claims(&ids).await
 }
 
-async fn transaction_without_claims_is_checked<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn transaction_without_claims_is_checked<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let (one, none) = (ids(&["1"])?, Ids(Vec::new()));
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &one).await?;
@@ -59,8 +59,8 @@ async fn transaction_without_claims_is_checked<S: InboxStore>(stage: Stage<S>) -
 }
 
 /// PostgreSQL answers COMMIT of an aborted transaction with ROLLBACK, which drivers report as success.
-async fn swallowed_error_is_detected_before_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn swallowed_error_is_detected_before_commit<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -71,8 +71,10 @@ async fn swallowed_error_is_detected_before_commit<S: InboxStore>(stage: Stage<S
     ctx.expect_usable(&mut session).await
 }
 
-async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(
+    sandbox: BrokerSandbox<S>,
+) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     session.savepoint().await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -89,25 +91,27 @@ async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(stage: Stag
     ctx.expect_claims(&kept).await
 }
 
-async fn handler_rollback_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    ended_by(stage, Act::Rollback).await
+async fn handler_rollback_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    ended_by(sandbox, Act::Rollback).await
 }
 
-async fn handler_commit_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    ended_by(stage, Act::Commit).await
+async fn handler_commit_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    ended_by(sandbox, Act::Commit).await
 }
 
-async fn handler_commit_and_begin_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    ended_by(stage, Act::CommitAndBegin).await
+async fn handler_commit_and_begin_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    ended_by(sandbox, Act::CommitAndBegin).await
 }
 
-async fn statement_that_ends_the_transaction_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    ended_by(stage, Act::EndInStatement).await
+async fn statement_that_ends_the_transaction_is_detected<S: InboxStore>(
+    sandbox: BrokerSandbox<S>,
+) -> TestResult {
+    ended_by(sandbox, Act::EndInStatement).await
 }
 
 /// After a handler ends the transaction, the proof fails and the session cannot be reused.
-async fn ended_by<S: InboxStore>(stage: Stage<S>, end: Act<'_>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn ended_by<S: InboxStore>(sandbox: BrokerSandbox<S>, end: Act<'_>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     let _ = ctx.act(&mut session, end).await;
@@ -120,8 +124,8 @@ async fn ended_by<S: InboxStore>(stage: Stage<S>, end: Act<'_>) -> TestResult {
 }
 
 /// Writes that a handler makes after ending the transaction are discarded too.
-async fn only_the_store_can_commit<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn only_the_store_can_commit<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     for end in [Act::Rollback, Act::Commit, Act::CommitAndBegin, Act::EndInStatement] {
         let mut session = ctx.within("the next claim", ctx.claimed(&one)).await??;
@@ -134,15 +138,15 @@ async fn only_the_store_can_commit<S: InboxStore>(stage: Stage<S>) -> TestResult
         ensure!(proof == Fault::Aborted, "after {end:?} the proof failed as {proof:?}");
         session.discard();
         ctx.until_none_is_open().await?;
-        let found = ctx.stage.effects().await?;
+        let found = ctx.sandbox.effects().await?;
         ensure!(found.is_empty(), "effects survived {end:?}: {found:?}");
         ctx.expect_claims(&Ids(Vec::new())).await?;
     }
     Ok(())
 }
 
-async fn deleted_claim_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn deleted_claim_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let three = ids(&["1", "2", "3"])?;
     let mut session = ctx.claimed(&three).await?;
     ctx.act(&mut session, Act::DeleteClaim { consumer: CONSUMER, id: "2" }).await?;
@@ -151,8 +155,8 @@ async fn deleted_claim_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn unclaimed_id_fails_the_proof<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn unclaimed_id_fails_the_proof<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let proof = session.prove(&ctx.consumer, &ids(&["1", "2"])?.refs()).await;
     expect_fault("the proof of more than was claimed", proof, Fault::Aborted)?;
@@ -160,8 +164,8 @@ async fn unclaimed_id_fails_the_proof<S: InboxStore>(stage: Stage<S>) -> TestRes
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn previously_handled_id_fails_the_proof<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn previously_handled_id_fails_the_proof<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &one).await?;
@@ -174,8 +178,8 @@ async fn previously_handled_id_fails_the_proof<S: InboxStore>(stage: Stage<S>) -
 }
 
 /// Committing a claim for an unhandled message would lose the message.
-async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     let proof = session.prove(&ctx.consumer, &ids(&["1"])?.refs()).await;
     expect_fault("the proof of less than was claimed", proof, Fault::Aborted)?;
@@ -183,8 +187,8 @@ async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(stage: Stage<S>) ->
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn commit_requires_a_current_proof<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn commit_requires_a_current_proof<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ensure!(session.commit().await.is_err(), "a commit without proof succeeded");
@@ -199,8 +203,8 @@ async fn commit_requires_a_current_proof<S: InboxStore>(stage: Stage<S>) -> Test
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn non_durable_transaction_is_detected<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn non_durable_transaction_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::UnsafeCommit).await?;

@@ -4,8 +4,8 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{Case, Ids, Stage, TestContext, TestResult, ensure, expect_fault, ids};
-use crate::store::stage::Act;
+use crate::store::context::{BrokerSandbox, Case, Ids, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::sandbox::Act;
 
 cases! { <S: InboxStore> "session":
     session_dropped_at_any_step_rolls_back,
@@ -17,8 +17,8 @@ cases! { <S: InboxStore> "session":
     calls_out_of_order_are_refused,
 }
 
-async fn session_dropped_at_any_step_rolls_back<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::with_connections(stage, 2).await?;
+async fn session_dropped_at_any_step_rolls_back<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::with_connections(sandbox, 2).await?;
     let one = ids(&["1"])?;
     for step in 0..8 {
         let mut session = ctx.store.open().await?;
@@ -53,9 +53,11 @@ async fn run_steps<S: InboxStore>(
     Ok(())
 }
 
-/// Cancels transactions at every stage, then does normal work on the same small pool.
-async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::with_connections(stage, 2).await?;
+/// Cancels transactions at every step, then does normal work on the same small pool.
+async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(
+    sandbox: BrokerSandbox<S>,
+) -> TestResult {
+    let ctx = TestContext::with_connections(sandbox, 2).await?;
     let duration = {
         let start = tokio::time::Instant::now();
         let mut session = ctx.store.open().await?;
@@ -78,7 +80,7 @@ async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(stage: Sta
         }
     }
     ctx.until_none_is_open().await?;
-    let mut expected = ctx.stage.effects().await?;
+    let mut expected = ctx.sandbox.effects().await?;
     let mut session = ctx.store.open().await?;
     for number in 0..20 {
         let one = format!("normal-{number:02}");
@@ -87,14 +89,14 @@ async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(stage: Sta
     }
     expected.sort();
     ctx.expect_effects(&expected.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let claims = ctx.stage.claims().await?.len();
+    let claims = ctx.sandbox.claims().await?.len();
     ensure!(claims == expected.len(), "{claims} claims and {} effects", expected.len());
     drop(session);
     ctx.until_none_is_open().await
 }
 
-async fn exhausted_pool_is_reported_as_unavailable<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::with_connections(stage, 1).await?;
+async fn exhausted_pool_is_reported_as_unavailable<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::with_connections(sandbox, 1).await?;
     let held = ctx.store.open().await?;
     expect_fault("opening a second session on a pool of one", ctx.store.open().await, Fault::Unavailable)?;
     drop(held);
@@ -102,8 +104,8 @@ async fn exhausted_pool_is_reported_as_unavailable<S: InboxStore>(stage: Stage<S
     ctx.expect_usable(&mut session).await
 }
 
-async fn discarded_sessions_free_their_pool_slots<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::with_connections(stage, 2).await?;
+async fn discarded_sessions_free_their_pool_slots<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::with_connections(sandbox, 2).await?;
     let one = ids(&["1"])?;
     for step in 0..16 {
         let mut session = ctx.within("a connection", ctx.store.open()).await??;
@@ -114,8 +116,8 @@ async fn discarded_sessions_free_their_pool_slots<S: InboxStore>(stage: Stage<S>
     ctx.expect_effects(&[]).await
 }
 
-async fn session_can_be_dropped_outside_a_runtime<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn session_can_be_dropped_outside_a_runtime<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let idle = ctx.store.open().await?;
     let open = ctx.claimed(&ids(&["1"])?).await?;
     let ended = tokio::task::spawn_blocking(|| std::thread::spawn(move || drop((idle, open))).join().is_ok());
@@ -123,9 +125,9 @@ async fn session_can_be_dropped_outside_a_runtime<S: InboxStore>(stage: Stage<S>
     ctx.until_none_is_open().await
 }
 
-async fn session_limit_leaves_spare_connections<S: InboxStore>(stage: Stage<S>) -> TestResult {
+async fn session_limit_leaves_spare_connections<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
     for connections in [1, 2, 3, 10] {
-        let store = stage.store(connections).await?;
+        let store = sandbox.store(connections).await?;
         let max = usize::try_from(connections)?.saturating_sub(2).max(1);
         let sessions = store.max_sessions();
         ensure!((1..=max).contains(&sessions), "max_sessions is {sessions} for a pool of {connections}");
@@ -133,8 +135,8 @@ async fn session_limit_leaves_spare_connections<S: InboxStore>(stage: Stage<S>) 
     Ok(())
 }
 
-async fn calls_out_of_order_are_refused<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn calls_out_of_order_are_refused<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
     ensure!(

@@ -3,8 +3,8 @@
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{Case, Stage, TestContext, TestResult, ensure, expect_fault, ids};
-use crate::store::stage::Act;
+use crate::store::context::{BrokerSandbox, Case, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::sandbox::Act;
 
 cases! { <S: InboxStore> "transaction":
     commit_keeps_claim_and_effect,
@@ -17,8 +17,8 @@ cases! { <S: InboxStore> "transaction":
     one_session_serves_many_transactions,
 }
 
-async fn commit_keeps_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn commit_keeps_claim_and_effect<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -28,8 +28,8 @@ async fn commit_keeps_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> TestRe
     ctx.expect_claims(&one).await
 }
 
-async fn rollback_discards_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn rollback_discards_claim_and_effect<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Effect("1")).await?;
@@ -42,8 +42,8 @@ async fn rollback_discards_claim_and_effect<S: InboxStore>(stage: Stage<S>) -> T
     Ok(())
 }
 
-async fn released_savepoints_keep_their_effects<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn released_savepoints_keep_their_effects<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let two = ids(&["1", "2"])?;
     let mut session = ctx.claimed(&two).await?;
     for effect in ["1", "2"] {
@@ -56,8 +56,10 @@ async fn released_savepoints_keep_their_effects<S: InboxStore>(stage: Stage<S>) 
 }
 
 /// Models the second pass over a batch: each handler runs in a savepoint, and failed messages are unclaimed.
-async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(
+    sandbox: BrokerSandbox<S>,
+) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let all = ids(&["1", "2", "3", "4", "5"])?;
     let mut session = ctx.claimed(&all).await?;
     for (effect, good) in [("1", true), ("2", false), ("3", false), ("4", true), ("5", false)] {
@@ -79,8 +81,8 @@ async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(stage:
     ctx.expect_usable(&mut session).await
 }
 
-async fn nested_transactions_are_savepoints<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn nested_transactions_are_savepoints<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
     ctx.act(&mut session, Act::Nested("nested")).await?;
@@ -98,8 +100,8 @@ async fn nested_transactions_are_savepoints<S: InboxStore>(stage: Stage<S>) -> T
     ctx.expect_effects(&["nested"]).await
 }
 
-async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let (both, kept) = (ids(&["1", "2"])?, ids(&["1"])?);
     let mut session = ctx.claimed(&both).await?;
     session.unclaim(&ctx.consumer, &ids(&["2"])?.refs()).await?;
@@ -112,8 +114,8 @@ async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(stage: Stage<S>) -> Te
 }
 
 /// Unclaiming an id that was handled earlier would delete its record.
-async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &one).await?;
@@ -128,8 +130,8 @@ async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(stage: Stage<S>
     ctx.expect_claims(&one).await
 }
 
-async fn one_session_serves_many_transactions<S: InboxStore>(stage: Stage<S>) -> TestResult {
-    let ctx = TestContext::open(stage).await?;
+async fn one_session_serves_many_transactions<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+    let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     for number in 0..50 {
         let one = ids(&[format!("{number:02}")])?;
@@ -142,6 +144,6 @@ async fn one_session_serves_many_transactions<S: InboxStore>(stage: Stage<S>) ->
         ensure!(handled.new == 1, "message {number} was reported as a duplicate");
         session.record_failure(&ctx.consumer, &one.0[0], "between transactions").await?;
     }
-    ensure!(ctx.stage.effects().await?.len() == 50, "not every transaction left its effect");
+    ensure!(ctx.sandbox.effects().await?.len() == 50, "not every transaction left its effect");
     ctx.until_none_is_open().await
 }

@@ -86,7 +86,7 @@ async fn random_histories_follow_the_model<S: Store>(db: &Database<S>) {
         seen.append(&mut model.seen);
     }
     effects.sort();
-    assert_eq!(db.stage.effects().await.unwrap(), effects);
+    assert_eq!(db.sandbox.effects().await.unwrap(), effects);
     let all = ["done", "expired completion", "fenced", "first", "in flight", "pruned", "retry", "takeover"];
     assert_eq!(seen, all.into(), "the histories do not cover every case");
 }

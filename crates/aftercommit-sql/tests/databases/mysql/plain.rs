@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{
     Destination, Failure, Fault, Message, MessageId, Outgoing, RetryPolicy, Subscription, chain,
 };
@@ -22,7 +22,7 @@ use super::{
 };
 use crate::database::{HOUR, billing};
 use crate::harness::{eventually, stop};
-use crate::stage::mysql::Stage;
+use crate::sandbox::mysql::Sandbox;
 
 on_both_servers!(
     nothing_commits_after_an_ignored_deadlock,
@@ -33,25 +33,25 @@ on_both_servers!(
     connection_returns_to_the_pool_with_its_settings,
 );
 
-async fn nothing_commits_after_an_ignored_deadlock(stage: &Stage) {
-    migrated(stage).await;
+async fn nothing_commits_after_an_ignored_deadlock(sandbox: &Sandbox) {
+    migrated(sandbox).await;
     let ignores = "CREATE PROCEDURE {s}.ignores() BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; \
         DELETE FROM parents WHERE id = 2; INSERT INTO effects VALUES ('in the procedure'); END";
-    stage.execute(ignores).await.unwrap();
+    sandbox.execute(ignores).await.unwrap();
     for (statement, result) in [(LOCK_SECOND_PARENT, Err(1213)), ("CALL ignores()", Ok(()))] {
-        let mut session = claimed(&store_of(stage, true), "1").await;
+        let mut session = claimed(&store_of(sandbox, true), "1").await;
         run(session.connection(), "INSERT INTO effects VALUES ('before')").await.unwrap();
-        assert_eq!(deadlock(stage, session.connection(), statement).await, result);
+        assert_eq!(deadlock(sandbox, session.connection(), statement).await, result);
         run(session.connection(), "INSERT INTO effects VALUES ('after')").await.unwrap();
         assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict, "{statement}");
-        expect_claimable_after_rollback(stage, &mut session, "1").await;
+        expect_claimable_after_rollback(sandbox, &mut session, "1").await;
     }
 }
 
-async fn statement_that_commits_never_leaves_an_inbox_record(stage: &Stage) {
-    migrated(stage).await;
-    stage.execute("CREATE PROCEDURE {s}.commits() COMMIT").await.unwrap();
-    let store = store_of(stage, true);
+async fn statement_that_commits_never_leaves_an_inbox_record(sandbox: &Sandbox) {
+    migrated(sandbox).await;
+    sandbox.execute("CREATE PROCEDURE {s}.commits() COMMIT").await.unwrap();
+    let store = store_of(sandbox, true);
     for statement in [
         "COMMIT",
         "COMMIT AND CHAIN",
@@ -71,15 +71,15 @@ async fn statement_that_commits_never_leaves_an_inbox_record(stage: &Stage) {
             "{statement}: {error:?}"
         );
         session.discard();
-        expect_partly_applied(stage, statement).await;
+        expect_partly_applied(sandbox, statement).await;
     }
 }
 
 /// No kind of transaction, and no lookup, takes the message for applied.
-async fn expect_partly_applied(stage: &Stage, id: &str) {
+async fn expect_partly_applied(sandbox: &Sandbox, id: &str) {
     let id = MessageId::new(id).unwrap();
     for is_plain in [false, true] {
-        let mut session = store_of(stage, is_plain).open().await.unwrap();
+        let mut session = store_of(sandbox, is_plain).open().await.unwrap();
         let error = session.begin_and_claim(&billing(), &[&id]).await.unwrap_err();
         assert!(
             error.fault() == Fault::Aborted && chain(&error).contains("partly applied"),
@@ -90,20 +90,20 @@ async fn expect_partly_applied(stage: &Stage, id: &str) {
     }
 }
 
-async fn committed_claim_is_no_record_after_a_crash(stage: &Stage) {
-    let store = migrated(stage).await;
-    let mut session = claimed(&store_of(stage, true), "1").await;
+async fn committed_claim_is_no_record_after_a_crash(sandbox: &Sandbox) {
+    let store = migrated(sandbox).await;
+    let mut session = claimed(&store_of(sandbox, true), "1").await;
     run(session.connection(), "INSERT INTO effects VALUES ('before'); COMMIT").await.unwrap();
     session.discard();
-    expect_partly_applied(stage, "1").await;
+    expect_partly_applied(sandbox, "1").await;
     let (mut session, id) = (store.open().await.unwrap(), MessageId::new("1").unwrap());
     assert_eq!(session.record_start(&billing(), &id).await.unwrap(), 1);
     let acquired = store.acquire_lease(&mut session, &LeaseKey::new(billing(), id), HOUR).await.unwrap();
     assert!(matches!(acquired, Acquisition::Granted { .. }), "{acquired:?}");
     assert_eq!(store.list(&InboxFilter::default(), 10).await.unwrap()[0].state, State::Unfinished);
 
-    stage.execute("DELETE FROM {s}.inbox_messages").await.unwrap();
-    commit(&mut claimed(&store_of(stage, true), "1").await, "1").await.unwrap();
+    sandbox.execute("DELETE FROM {s}.inbox_messages").await.unwrap();
+    commit(&mut claimed(&store_of(sandbox, true), "1").await, "1").await.unwrap();
 }
 
 /// Records a message's id, and then runs its body.
@@ -132,11 +132,11 @@ impl BatchHandler<MySqlInbox> for RunsBody {
 }
 
 /// Consumes a backlog with one message for each statement. Returns the ids of the dead letters, which must be partly applied.
-async fn consume(stage: &Stage, consumer: Consumer<MySqlInbox>, statements: &[&str]) -> Vec<String> {
+async fn consume(sandbox: &Sandbox, consumer: Consumer<MySqlInbox>, statements: &[&str]) -> Vec<String> {
     let retry = RetryPolicy::new([Duration::from_millis(10); 2]).unwrap();
     let subscription =
         Subscription::new("billing", "orders").unwrap().with_retry(retry).failures_in_database();
-    let broker = crate::stage::broker();
+    let broker = crate::sandbox::broker();
     broker.declare(&subscription).await.unwrap();
     let publisher = broker.publisher().await.unwrap();
     for (id, statement) in statements.iter().enumerate() {
@@ -148,8 +148,8 @@ async fn consume(stage: &Stage, consumer: Consumer<MySqlInbox>, statements: &[&s
     }
     let running = consumer.lanes(1).start(Arc::clone(&broker), subscription).await.unwrap();
     let column = async |sql: &str| -> Vec<String> {
-        let sql = AssertSqlSafe(sql.replace("{s}", stage.schema()));
-        sqlx::query_scalar(sql).fetch_all(&mut stage.observe().await.unwrap()).await.unwrap()
+        let sql = AssertSqlSafe(sql.replace("{s}", sandbox.schema()));
+        sqlx::query_scalar(sql).fetch_all(&mut sandbox.observe().await.unwrap()).await.unwrap()
     };
     let settled = "SELECT CONVERT(message_id USING utf8mb4) FROM {s}.inbox_messages WHERE claim_token > 0 \
         UNION ALL SELECT CONVERT(message_id USING utf8mb4) FROM {s}.inbox_failures WHERE state = 'dead'";
@@ -164,26 +164,26 @@ async fn consume(stage: &Stage, consumer: Consumer<MySqlInbox>, statements: &[&s
     column("SELECT CONVERT(message_id USING utf8mb4) FROM {s}.inbox_failures ORDER BY message_id").await
 }
 
-async fn handler_that_commits_is_dead_lettered_alone_and_runs_once(stage: &Stage) {
-    migrated(stage).await;
+async fn handler_that_commits_is_dead_lettered_alone_and_runs_once(sandbox: &Sandbox) {
+    migrated(sandbox).await;
     let statements =
         ["TRUNCATE parents", "DO 0", "DO 0", "COMMIT", "DO 0", "BEGIN", "DO 0", "DO 0", "COMMIT"];
     for max_batch in [1, 9] {
-        stage
+        sandbox
             .execute("TRUNCATE {s}.effects; DELETE FROM {s}.inbox_messages; DELETE FROM {s}.inbox_failures")
             .await
             .unwrap();
-        let consumer = Consumer::new(store_of(stage, true), RunsBody).max_batch(max_batch);
-        assert_eq!(consume(stage, consumer, &statements).await, ["0", "3", "5", "8"], "{max_batch}");
-        assert_eq!(stage.effects().await.unwrap(), Vec::from_iter((0..9).map(|id| id.to_string())));
+        let consumer = Consumer::new(store_of(sandbox, true), RunsBody).max_batch(max_batch);
+        assert_eq!(consume(sandbox, consumer, &statements).await, ["0", "3", "5", "8"], "{max_batch}");
+        assert_eq!(sandbox.effects().await.unwrap(), Vec::from_iter((0..9).map(|id| id.to_string())));
     }
 }
 
-async fn batch_handler_that_commits_runs_for_no_message_again(stage: &Stage) {
-    migrated(stage).await;
+async fn batch_handler_that_commits_runs_for_no_message_again(sandbox: &Sandbox) {
+    migrated(sandbox).await;
     let statements = ["DO 0", "DO 0", "DO 0", "DO 0", "TRUNCATE parents", "DO 0"];
-    let dead = consume(stage, Consumer::batch(store_of(stage, true), RunsBody), &statements).await;
-    let effects = stage.effects().await.unwrap();
+    let dead = consume(sandbox, Consumer::batch(store_of(sandbox, true), RunsBody), &statements).await;
+    let effects = sandbox.effects().await.unwrap();
     assert!(
         dead.contains(&"4".to_owned()) && effects.windows(2).all(|pair| pair[0] != pair[1]),
         "{dead:?} {effects:?}"
@@ -194,9 +194,9 @@ async fn batch_handler_that_commits_runs_for_no_message_again(stage: &Stage) {
     );
 }
 
-async fn connection_returns_to_the_pool_with_its_settings(stage: &Stage) {
-    migrated(stage).await;
-    let pool = MySqlPoolOptions::new().max_connections(1).connect_lazy_with(stage.server());
+async fn connection_returns_to_the_pool_with_its_settings(sandbox: &Sandbox) {
+    migrated(sandbox).await;
+    let pool = MySqlPoolOptions::new().max_connections(1).connect_lazy_with(sandbox.server());
     let store = MySqlInbox::with_options(pool.clone(), MySqlInboxOptions::default().plain_transactions(true));
     let connection =
         async || sqlx::query_scalar::<_, u64>("SELECT connection_id()").fetch_one(&pool).await.unwrap();
@@ -212,6 +212,6 @@ async fn connection_returns_to_the_pool_with_its_settings(stage: &Stage) {
         .unwrap();
         drop(session);
         sqlx::query("INSERT INTO effects VALUES ('own')").execute(&pool).await.unwrap();
-        assert_eq!((connection().await, stage.effects().await.unwrap().len()), (first, effects), "{end}");
+        assert_eq!((connection().await, sandbox.effects().await.unwrap().len()), (first, effects), "{end}");
     }
 }

@@ -1,6 +1,6 @@
 //! Pools that the application opened, with its own settings.
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Destination, Message, MessageId};
 use aftercommit_inbox::admin::InboxFilter;
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
@@ -11,7 +11,7 @@ use sqlx::ConnectOptions as _;
 use super::{claimed, claimed_ahead, commit, migrated, run};
 use crate::database::billing;
 use crate::producer_store::publish;
-use crate::stage::mysql::{Stage, store_with};
+use crate::sandbox::mysql::{Sandbox, store_with};
 
 on_both_servers!(
     pool_settings_do_not_change_results,
@@ -20,19 +20,22 @@ on_both_servers!(
     transaction_that_the_application_left_open_is_not_committed,
 );
 
-async fn pool_settings_do_not_change_results(stage: &Stage) {
-    migrated(stage).await;
+async fn pool_settings_do_not_change_results(sandbox: &Sandbox) {
+    migrated(sandbox).await;
     let pools = [
-        (stage.server().found_rows(false), "DO 0"),
-        (stage.server().pipes_as_concat(false), "SET sql_mode = ''"),
+        (sandbox.server().found_rows(false), "DO 0"),
+        (sandbox.server().pipes_as_concat(false), "SET sql_mode = ''"),
         (
-            stage.server(),
+            sandbox.server(),
             "SET sql_mode = 'ANSI,NO_BACKSLASH_ESCAPES,TRADITIONAL,ONLY_FULL_GROUP_BY,HIGH_NOT_PRECEDENCE'",
         ),
-        (stage.server(), "SET autocommit = 0, sql_safe_updates = 1, sql_select_limit = 1, unique_checks = 0"),
-        (stage.server(), "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE"),
-        (stage.server(), "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED"),
-        (stage.server().charset("latin1"), "SET time_zone = '+08:00'"),
+        (
+            sandbox.server(),
+            "SET autocommit = 0, sql_safe_updates = 1, sql_select_limit = 1, unique_checks = 0",
+        ),
+        (sandbox.server(), "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE"),
+        (sandbox.server(), "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED"),
+        (sandbox.server().charset("latin1"), "SET time_zone = '+08:00'"),
     ];
     for (number, (server, setup)) in pools.into_iter().enumerate() {
         let store = store_with(server, setup, MySqlInboxOptions::default());
@@ -83,12 +86,12 @@ async fn pool_settings_do_not_change_results(stage: &Stage) {
     }
 }
 
-async fn url_keys_leave_text_intact_and_the_tables_in_utc(stage: &Stage) {
+async fn url_keys_leave_text_intact_and_the_tables_in_utc(sandbox: &Sandbox) {
     let default: String = sqlx::query_scalar("SELECT @@global.time_zone")
-        .fetch_one(migrated(stage).await.pool())
+        .fetch_one(migrated(sandbox).await.pool())
         .await
         .unwrap();
-    let mut url = stage.server().to_url_lossy();
+    let mut url = sandbox.server().to_url_lossy();
     for (query, zone) in [
         ("timezone=server&charset=latin1", default.as_str()),
         ("timezone=+08:00&charset=utf8&collation=utf8_bin", "+08:00"),
@@ -108,9 +111,9 @@ async fn url_keys_leave_text_intact_and_the_tables_in_utc(stage: &Stage) {
     }
 }
 
-async fn connection_returns_to_the_pool_with_its_settings(stage: &Stage) {
-    migrated(stage).await;
-    let store = stage.store(1).await.unwrap();
+async fn connection_returns_to_the_pool_with_its_settings(sandbox: &Sandbox) {
+    migrated(sandbox).await;
+    let store = sandbox.store(1).await.unwrap();
     let state = async || {
         let sql = "SELECT concat_ws(' ', connection_id(), @@sql_mode, @@wait_timeout, @@innodb_lock_wait_timeout, @@lock_wait_timeout, \
             @@character_set_results, @@sql_select_limit, @@sql_safe_updates, @@autocommit)";
@@ -135,12 +138,12 @@ async fn connection_returns_to_the_pool_with_its_settings(stage: &Stage) {
     let mut transaction = store.pool().begin().await.unwrap();
     run(&mut transaction, "INSERT INTO effects VALUES ('committed')").await.unwrap();
     transaction.commit().await.unwrap();
-    assert_eq!(stage.effects().await.unwrap(), ["committed"]);
+    assert_eq!(sandbox.effects().await.unwrap(), ["committed"]);
 }
 
-async fn transaction_that_the_application_left_open_is_not_committed(stage: &Stage) {
-    migrated(stage).await;
-    let store = stage.store(1).await.unwrap();
+async fn transaction_that_the_application_left_open_is_not_committed(sandbox: &Sandbox) {
+    migrated(sandbox).await;
+    let store = sandbox.store(1).await.unwrap();
     let leave_open = async || {
         run(&mut store.pool().acquire().await.unwrap(), "BEGIN; INSERT INTO effects VALUES ('left')")
             .await
@@ -152,5 +155,5 @@ async fn transaction_that_the_application_left_open_is_not_committed(stage: &Sta
     store.migrate().await.unwrap();
     leave_open().await;
     commit(&mut claimed(&store, "1").await, "1").await.unwrap();
-    assert_eq!((stage.effects().await.unwrap(), stage.claims().await.unwrap().len()), (vec![], 1));
+    assert_eq!((sandbox.effects().await.unwrap(), sandbox.claims().await.unwrap().len()), (vec![], 1));
 }

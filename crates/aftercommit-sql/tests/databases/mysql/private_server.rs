@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Destination, Fault, Message, MessageId, Subscription, chain};
 use aftercommit_inbox::failures::{Record, Scope};
 use aftercommit_inbox::{InboxStore as _, Session as _};
@@ -14,21 +14,21 @@ use xtask::services::mysql::{Flavor, Node, NodeOptions};
 
 use super::{claimed, claimed_ahead, commit, expect_nothing_committed, migrated, run};
 use crate::database::billing;
-use crate::stage::mysql::{Stage, store_with};
+use crate::sandbox::mysql::{Sandbox, store_with};
 
 pub(super) const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
 
-pub(super) async fn start(flavor: Flavor, extra_config: &str) -> (Node, Stage) {
+pub(super) async fn start(flavor: Flavor, extra_config: &str) -> (Node, Sandbox) {
     let node = Node::start(NodeOptions { flavor, extra_config }).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    (node, stage)
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    (node, sandbox)
 }
 
 #[tokio::test]
 async fn unsafe_settings_are_refused_at_startup_and_at_each_commit() {
     for flavor in FLAVORS {
-        let (node, stage) = start(flavor, "log_bin\nserver_id = 1\nsync_binlog = 1").await;
-        let store = migrated(&stage).await;
+        let (node, sandbox) = start(flavor, "log_bin\nserver_id = 1\nsync_binlog = 1").await;
+        let store = migrated(&sandbox).await;
         for (name, value) in [("innodb_flush_log_at_trx_commit", 2), ("sync_binlog", 0)] {
             store.check().await.unwrap();
             let mut session = claimed(&store, "1").await;
@@ -40,13 +40,13 @@ async fn unsafe_settings_are_refused_at_startup_and_at_each_commit() {
                 );
             }
             session.rollback().await.unwrap();
-            expect_nothing_committed(&stage).await;
+            expect_nothing_committed(&sandbox).await;
             assert_eq!(store.durability_findings().await.unwrap()[0].place, format!("{name} = {value}"));
             node.sql(&format!("SET GLOBAL {name} = 1")).unwrap();
         }
         node.sql("SET GLOBAL sync_binlog = 0").unwrap();
         let allowed =
-            store_with(stage.server(), "DO 0", MySqlInboxOptions::default().allow_unsafe_commit(true));
+            store_with(sandbox.server(), "DO 0", MySqlInboxOptions::default().allow_unsafe_commit(true));
         allowed.check().await.unwrap();
         commit(&mut claimed(&allowed, "1").await, "1").await.unwrap();
         node.sql("SET GLOBAL read_only = ON").unwrap();
@@ -57,8 +57,8 @@ async fn unsafe_settings_are_refused_at_startup_and_at_each_commit() {
 #[tokio::test]
 async fn claim_ahead_follows_changes_of_the_servers_settings() {
     for flavor in FLAVORS {
-        let (node, stage) = start(flavor, "").await;
-        let store = migrated(&stage).await;
+        let (node, sandbox) = start(flavor, "").await;
+        let store = migrated(&sandbox).await;
         for (name, bad, good, fault) in [
             ("innodb_flush_log_at_trx_commit", "2", "1", Fault::Unsafe),
             ("read_only", "ON", "OFF", Fault::Unavailable),
@@ -69,7 +69,7 @@ async fn claim_ahead_follows_changes_of_the_servers_settings() {
             session.discard();
             node.sql(&format!("SET GLOBAL {name} = {good}")).unwrap();
         }
-        assert_eq!(stage.claims().await.unwrap().len(), 4);
+        assert_eq!(sandbox.claims().await.unwrap().len(), 4);
 
         let mut session = claimed(&store, "a").await;
         node.sql("SET GLOBAL max_prepared_stmt_count = 0").unwrap();
@@ -85,13 +85,13 @@ async fn claim_ahead_follows_changes_of_the_servers_settings() {
 #[tokio::test]
 async fn accepted_setting_leaves_the_others_checked() {
     for flavor in FLAVORS {
-        let (node, stage) =
+        let (node, sandbox) =
             start(flavor, "log_bin\nserver_id = 1\nsync_binlog = 0\ninnodb_doublewrite = OFF").await;
-        migrated(&stage).await;
+        migrated(&sandbox).await;
         let allowing = |names: &[&str]| {
             let options = MySqlInboxOptions::default().plain_transactions(true);
             store_with(
-                stage.server(),
+                sandbox.server(),
                 "DO 0",
                 names.iter().try_fold(options, |it, name| it.allow_unsafe_setting(name)).unwrap(),
             )
@@ -108,20 +108,20 @@ async fn accepted_setting_leaves_the_others_checked() {
         let mut session = claimed(&store, "2").await;
         assert_eq!(commit(&mut session, "2").await.unwrap_err().fault(), Fault::Unsafe);
         session.rollback().await.unwrap();
-        assert_eq!(stage.claims().await.unwrap().len(), 1);
+        assert_eq!(sandbox.claims().await.unwrap().len(), 1);
     }
 }
 
 #[tokio::test]
 async fn nothing_commits_after_a_lock_timeout_that_rolls_back() {
     for flavor in FLAVORS {
-        let (_node, stage) = start(flavor, "innodb_rollback_on_timeout = ON").await;
-        migrated(&stage).await;
+        let (_node, sandbox) = start(flavor, "innodb_rollback_on_timeout = ON").await;
+        migrated(&sandbox).await;
         let options = MySqlInboxOptions::default().lock_timeout(Duration::from_secs(1)).unwrap();
-        let mut other = stage.server().connect().await.unwrap();
+        let mut other = sandbox.server().connect().await.unwrap();
         run(&mut other, "BEGIN; INSERT INTO parents VALUES (2)").await.unwrap();
         for is_plain in [false, true] {
-            let store = store_with(stage.server(), "DO 0", options.clone().plain_transactions(is_plain));
+            let store = store_with(sandbox.server(), "DO 0", options.clone().plain_transactions(is_plain));
             let mut session = claimed(&store, "1").await;
             assert_eq!(run(session.connection(), "INSERT INTO parents VALUES (2)").await, Err(1205));
             assert_eq!(
@@ -130,7 +130,7 @@ async fn nothing_commits_after_a_lock_timeout_that_rolls_back() {
             );
             assert_eq!(commit(&mut session, "1").await.unwrap_err().fault(), Fault::Conflict);
             session.rollback().await.unwrap();
-            expect_nothing_committed(&stage).await;
+            expect_nothing_committed(&sandbox).await;
         }
     }
 }
@@ -138,8 +138,8 @@ async fn nothing_commits_after_a_lock_timeout_that_rolls_back() {
 #[tokio::test]
 async fn message_above_the_packet_limit_is_refused_by_name() {
     for flavor in FLAVORS {
-        let (_node, stage) = start(flavor, "max_allowed_packet = 1M").await;
-        let store = migrated(&stage).await;
+        let (_node, sandbox) = start(flavor, "max_allowed_packet = 1M").await;
+        let store = migrated(&sandbox).await;
         let message = |bytes| Message::new(vec![b'x'; bytes]).with_id("large");
         let (outbox, mut tx) = (store.outbox(), store.pool().begin().await.unwrap());
         let event = |bytes| [Event::new(Destination::new("orders"), message(bytes)).unwrap()];
@@ -162,8 +162,8 @@ async fn message_above_the_packet_limit_is_refused_by_name() {
 #[tokio::test]
 async fn crash_keeps_committed_transactions_and_leaves_none_prepared() {
     for flavor in FLAVORS {
-        let (node, stage) = start(flavor, "").await;
-        let store = migrated(&stage).await;
+        let (node, sandbox) = start(flavor, "").await;
+        let store = migrated(&sandbox).await;
         let (mut committed, mut open) = (claimed(&store, "1").await, claimed(&store, "2").await);
         run(committed.connection(), "INSERT INTO effects VALUES ('1')").await.unwrap();
         run(open.connection(), "INSERT INTO effects VALUES ('2')").await.unwrap();
@@ -172,7 +172,7 @@ async fn crash_keeps_committed_transactions_and_leaves_none_prepared() {
         node.start_again().unwrap();
         assert_eq!(node.sql("XA RECOVER").unwrap().trim(), "");
         assert_eq!(
-            (stage.effects().await.unwrap(), stage.claims().await.unwrap().len()),
+            (sandbox.effects().await.unwrap(), sandbox.claims().await.unwrap().len()),
             (vec!["1".to_owned()], 1)
         );
         commit(&mut claimed(&store, "2").await, "2").await.unwrap();
@@ -182,7 +182,7 @@ async fn crash_keeps_committed_transactions_and_leaves_none_prepared() {
 #[tokio::test]
 async fn tls_verifies_the_server_and_a_password_works_after_a_restart() {
     for flavor in FLAVORS {
-        let (mut node, _stage) = start(flavor, "").await;
+        let (mut node, _sandbox) = start(flavor, "").await;
         node.sql("CREATE USER app IDENTIFIED BY 'secret' REQUIRE SSL; GRANT ALL ON aftercommit.* TO app")
             .unwrap();
         let certificates = node.enable_tls().unwrap();

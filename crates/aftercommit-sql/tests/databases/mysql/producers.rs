@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::{LOCK_SECOND_PARENT, deadlock, migrated, run};
 use crate::database::HOUR;
 use crate::producer_store::{event, publish_ids};
-use crate::stage::mysql::Stage;
+use crate::sandbox::mysql::Sandbox;
 
 on_both_servers!(
     sixteen_producers_and_two_relays_do_not_deadlock,
@@ -43,8 +43,8 @@ async fn produce(outbox: MySqlOutbox, producer: usize) {
     }
 }
 
-async fn sixteen_producers_and_two_relays_do_not_deadlock(stage: &Stage) {
-    let store = migrated(stage).await;
+async fn sixteen_producers_and_two_relays_do_not_deadlock(sandbox: &Sandbox) {
+    let store = migrated(sandbox).await;
     let producers = JoinSet::from_iter((0..16).map(|producer| produce(store.outbox(), producer)));
     let published = Mutex::new(HashMap::<String, Vec<usize>>::new());
     let relay = async |number| {
@@ -73,12 +73,12 @@ async fn sixteen_producers_and_two_relays_do_not_deadlock(stage: &Stage) {
     }
 }
 
-async fn event_is_refused_after_the_server_has_ended_the_transaction(stage: &Stage) {
-    let outbox = migrated(stage).await.outbox();
+async fn event_is_refused_after_the_server_has_ended_the_transaction(sandbox: &Sandbox) {
+    let outbox = migrated(sandbox).await.outbox();
     for by_deadlock in [true, false] {
         let mut tx = outbox.pool().begin().await.unwrap();
         if by_deadlock {
-            assert_eq!(deadlock(stage, &mut tx, LOCK_SECOND_PARENT).await, Err(1213));
+            assert_eq!(deadlock(sandbox, &mut tx, LOCK_SECOND_PARENT).await, Err(1213));
         } else {
             run(&mut tx, "TRUNCATE effects").await.unwrap();
         }
@@ -92,8 +92,8 @@ async fn event_is_refused_after_the_server_has_ended_the_transaction(stage: &Sta
     assert_eq!(publish_ids(&outbox, 9).await, [""; 0]);
 }
 
-async fn cancellation_does_not_depend_on_the_snapshot(stage: &Stage) {
-    let outbox = migrated(stage).await.outbox();
+async fn cancellation_does_not_depend_on_the_snapshot(sandbox: &Sandbox) {
+    let outbox = migrated(sandbox).await.outbox();
     let schedule = async |id, time| {
         let mut tx = outbox.pool().begin().await.unwrap();
         outbox.schedule(&mut tx, &[event(id)], time).await.unwrap();

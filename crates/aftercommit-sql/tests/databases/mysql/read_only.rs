@@ -1,6 +1,6 @@
 //! A server that turns read-only, as in a switchover. The tests' user is privileged, so `read_only` alone would not stop it.
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Fault, MessageId};
 use aftercommit_inbox::admin::InboxFilter;
 use aftercommit_inbox::{InboxAdmin as _, InboxStore as _, Session as _};
@@ -13,11 +13,11 @@ use crate::database::billing;
 #[tokio::test]
 async fn server_that_turns_read_only_is_unavailable_for_every_write() {
     for flavor in FLAVORS {
-        let (node, stage) = start(flavor, "").await;
-        migrated(&stage).await;
+        let (node, sandbox) = start(flavor, "").await;
+        migrated(&sandbox).await;
         let id = MessageId::new("1").unwrap();
         for is_plain in [false, true] {
-            let store = store_of(&stage, is_plain);
+            let store = store_of(&sandbox, is_plain);
             let mut session = claimed(&store, "1").await;
             node.sql("SET GLOBAL read_only = ON").unwrap();
             run(session.connection(), "INSERT INTO effects VALUES ('1')").await.unwrap();
@@ -32,7 +32,7 @@ async fn server_that_turns_read_only_is_unavailable_for_every_write() {
                     "{error:?}"
                 );
             }
-            expect_nothing_committed(&stage).await;
+            expect_nothing_committed(&sandbox).await;
             assert!(
                 store.list(&InboxFilter::default(), 1).await.unwrap().is_empty(),
                 "operators can still read"
@@ -40,7 +40,7 @@ async fn server_that_turns_read_only_is_unavailable_for_every_write() {
             node.sql("SET GLOBAL read_only = OFF").unwrap();
         }
         if matches!(flavor, Flavor::MySql) {
-            let store = store_of(&stage, true);
+            let store = store_of(&sandbox, true);
             let mut session = claimed(&store, "1").await;
             node.sql("SET GLOBAL super_read_only = ON").unwrap();
             let refused = sqlx::query("INSERT INTO effects VALUES ('1')")
@@ -51,7 +51,7 @@ async fn server_that_turns_read_only_is_unavailable_for_every_write() {
             session.discard();
             node.sql("SET GLOBAL read_only = OFF").unwrap();
         }
-        commit(&mut claimed(&store_of(&stage, true), "1").await, "1").await.unwrap();
-        assert_eq!(stage.claims().await.unwrap().len(), 1);
+        commit(&mut claimed(&store_of(&sandbox, true), "1").await, "1").await.unwrap();
+        assert_eq!(sandbox.claims().await.unwrap().len(), 1);
     }
 }

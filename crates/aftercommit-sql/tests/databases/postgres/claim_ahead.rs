@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::{Failure, RetryPolicy, Subscription};
 use aftercommit_inbox::{InboxStore as _, Session as _};
 use aftercommit_sql::{PgInbox, PgSession};
 
-use super::{billing, id, shared_stage, store};
+use super::{billing, id, shared_sandbox, store};
 use crate::database::{Database, SqlStore as _};
 use crate::harness::{Harness, Mode, message, stop};
 
@@ -26,8 +26,8 @@ async fn recorded(store: &PgInbox, condition: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn claim_ahead_commits_only_with_its_own_transaction() {
-    let stage = shared_stage().await;
-    let store = store(&stage, stage.options()).await;
+    let sandbox = shared_sandbox().await;
+    let store = store(&sandbox, sandbox.options()).await;
     let mut session = store.open().await.unwrap();
     assert!(commit(&mut session, "a", "b").await);
     assert_eq!(recorded(&store, "true").await, ["a"]);
@@ -39,13 +39,13 @@ async fn claim_ahead_commits_only_with_its_own_transaction() {
     assert!(commit(&mut session, "d", "crashed").await);
     session.discard();
     assert_eq!(recorded(&store, "true").await, ["a", "b", "c", "d"]);
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
 async fn failed_claim_ahead_does_not_fail_the_commit() {
-    let stage = shared_stage().await;
-    let store = store(&stage, stage.options().lock_timeout(Duration::from_millis(50)).unwrap()).await;
+    let sandbox = shared_sandbox().await;
+    let store = store(&sandbox, sandbox.options().lock_timeout(Duration::from_millis(50)).unwrap()).await;
     let (mut session, mut other) = (store.open().await.unwrap(), store.open().await.unwrap());
     other.begin_and_claim(&billing(), &[&id("b")]).await.unwrap();
     assert!(!commit(&mut session, "a", "b").await);
@@ -53,7 +53,7 @@ async fn failed_claim_ahead_does_not_fail_the_commit() {
     assert!(commit(&mut session, "b", "c").await);
     drop((session, other));
     assert_eq!(recorded(&store, "true").await, ["a", "b"]);
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]

@@ -2,32 +2,32 @@
 
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage;
+use aftercommit_conformance::store::StoreSandbox;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
-use super::{billing, expect_new, id, shared_stage, store};
-use crate::stage::postgres::claimed;
+use super::{billing, expect_new, id, shared_sandbox, store};
+use crate::sandbox::postgres::claimed;
 
 #[tokio::test]
 async fn fixture_reads_at_read_committed_while_the_store_is_serializable() {
-    let stage = shared_stage().await.serializable();
-    let store = store(&stage, stage.options()).await;
+    let sandbox = shared_sandbox().await.serializable();
+    let store = store(&sandbox, sandbox.options()).await;
     let mut session = claimed(&store, "1").await.unwrap();
     let isolation = || sqlx::query_scalar::<_, String>("SHOW transaction_isolation");
     assert_eq!(isolation().fetch_one(session.connection()).await.unwrap(), "serializable");
-    assert_eq!(isolation().fetch_one(&mut stage.observe().await.unwrap()).await.unwrap(), "read committed");
+    assert_eq!(isolation().fetch_one(&mut sandbox.observe().await.unwrap()).await.unwrap(), "read committed");
     drop(session);
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 /// The failure is raised by COMMIT itself, after the proof.
 #[tokio::test]
 async fn serialization_failure_at_commit_is_a_conflict() {
-    let stage = shared_stage().await.serializable();
-    let store = store(&stage, stage.options()).await;
-    stage.execute("CREATE TABLE {s}.hot (owner integer, amount integer)").await.unwrap();
-    let read = format!("SELECT count(*) FROM {}.hot", stage.schema());
-    let write = format!("INSERT INTO {}.hot VALUES (1, 1)", stage.schema());
+    let sandbox = shared_sandbox().await.serializable();
+    let store = store(&sandbox, sandbox.options()).await;
+    sandbox.execute("CREATE TABLE {s}.hot (owner integer, amount integer)").await.unwrap();
+    let read = format!("SELECT count(*) FROM {}.hot", sandbox.schema());
+    let write = format!("INSERT INTO {}.hot VALUES (1, 1)", sandbox.schema());
     let (mut first, mut second) = (claimed(&store, "1").await.unwrap(), claimed(&store, "2").await.unwrap());
     for session in [&mut first, &mut second] {
         sqlx::raw_sql(sqlx::AssertSqlSafe(read.clone())).fetch_all(session.connection()).await.unwrap();
@@ -43,16 +43,16 @@ async fn serialization_failure_at_commit_is_a_conflict() {
     second.rollback().await.unwrap();
     assert!(super::handle(&mut second, "2").await, "the conflicting transaction was committed");
     drop((first, second));
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 /// Counters work at any default isolation level.
 #[tokio::test]
 async fn counters_do_not_conflict_under_serializable_isolation() {
-    let stage = shared_stage().await.serializable();
+    let sandbox = shared_sandbox().await.serializable();
     // Leaves time for the other commits on a busy machine.
-    let options = stage.options().lock_timeout(Duration::from_secs(60)).unwrap();
-    let store = store(&stage, options).await;
+    let options = sandbox.options().lock_timeout(Duration::from_secs(60)).unwrap();
+    let store = store(&sandbox, options).await;
     let lane = async || {
         let mut session = store.open().await.unwrap();
         for _ in 0..50 {
@@ -61,20 +61,20 @@ async fn counters_do_not_conflict_under_serializable_isolation() {
         }
     };
     tokio::join!(lane(), lane(), lane());
-    let rows = stage.attempts().await.unwrap();
+    let rows = sandbox.attempts().await.unwrap();
     assert_eq!((rows[0].failures, rows[0].starts), (150, 150));
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
 async fn deadlock_between_handlers_is_a_conflict() {
-    let stage = shared_stage().await;
-    let store = store(&stage, stage.options().lock_timeout(Duration::from_secs(60)).unwrap()).await;
-    stage.execute("CREATE TABLE {s}.hot (k integer PRIMARY KEY, n integer); INSERT INTO {s}.hot VALUES (1, 0), (2, 0)")
+    let sandbox = shared_sandbox().await;
+    let store = store(&sandbox, sandbox.options().lock_timeout(Duration::from_secs(60)).unwrap()).await;
+    sandbox.execute("CREATE TABLE {s}.hot (k integer PRIMARY KEY, n integer); INSERT INTO {s}.hot VALUES (1, 0), (2, 0)")
         .await
         .unwrap();
     let update =
-        |k: u8| sqlx::AssertSqlSafe(format!("UPDATE {}.hot SET n = n + 1 WHERE k = {k}", stage.schema()));
+        |k: u8| sqlx::AssertSqlSafe(format!("UPDATE {}.hot SET n = n + 1 WHERE k = {k}", sandbox.schema()));
     let (mut first, mut second) = (claimed(&store, "1").await.unwrap(), claimed(&store, "2").await.unwrap());
     sqlx::raw_sql(update(1)).execute(first.connection()).await.unwrap();
     sqlx::raw_sql(update(2)).execute(second.connection()).await.unwrap();
@@ -86,14 +86,14 @@ async fn deadlock_between_handlers_is_a_conflict() {
     let error = [one, other].into_iter().find_map(Result::err).expect("neither statement deadlocked");
     assert_eq!(store.classify(&error), Some(Fault::Conflict), "{error}");
     drop((first, second));
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
 async fn lock_timeout_is_a_conflict_for_a_claim_but_not_for_a_handler() {
-    let stage = shared_stage().await;
-    let options = stage.options().lock_timeout(Duration::from_millis(100)).unwrap();
-    let store = store(&stage, options).await;
+    let sandbox = shared_sandbox().await;
+    let options = sandbox.options().lock_timeout(Duration::from_millis(100)).unwrap();
+    let store = store(&sandbox, options).await;
     let first = claimed(&store, "1").await.unwrap();
     let mut second = store.open().await.unwrap();
     second.begin().await.unwrap();
@@ -101,21 +101,21 @@ async fn lock_timeout_is_a_conflict_for_a_claim_but_not_for_a_handler() {
     assert_eq!(timed_out.fault(), Fault::Conflict);
     second.rollback().await.unwrap();
     second.begin().await.unwrap();
-    let lock = format!("INSERT INTO {}.inbox_messages VALUES ('billing', '1')", stage.schema());
+    let lock = format!("INSERT INTO {}.inbox_messages VALUES ('billing', '1')", sandbox.schema());
     let handler_error =
         sqlx::raw_sql(sqlx::AssertSqlSafe(lock)).execute(second.connection()).await.unwrap_err();
     assert_eq!(store.classify(&handler_error), None, "{handler_error}");
     drop((first, second));
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 /// A deferred trigger's custom code is a definite failure. As an unknown outcome, the message would be retried
 /// indefinitely.
 #[tokio::test]
 async fn errors_raised_at_commit_are_classified_by_sqlstate() {
-    let stage = shared_stage().await;
-    let store = store(&stage, stage.options()).await;
-    stage
+    let sandbox = shared_sandbox().await;
+    let store = store(&sandbox, sandbox.options()).await;
+    sandbox
         .execute(
             "CREATE TABLE {s}.raised (code text); \
              CREATE FUNCTION {s}.raising() RETURNS trigger LANGUAGE plpgsql AS \
@@ -141,7 +141,7 @@ async fn errors_raised_at_commit_are_classified_by_sqlstate() {
         ("XX000", Fault::Unknown),
     ] {
         let mut session = claimed(&store, code).await.unwrap();
-        let raise = format!("INSERT INTO {}.raised VALUES ('{code}')", stage.schema());
+        let raise = format!("INSERT INTO {}.raised VALUES ('{code}')", sandbox.schema());
         sqlx::raw_sql(sqlx::AssertSqlSafe(raise)).execute(session.connection()).await.unwrap();
         session.prove(&billing(), &[&id(code)]).await.unwrap();
         let refused = session.commit().await.unwrap_err();
@@ -149,5 +149,5 @@ async fn errors_raised_at_commit_are_classified_by_sqlstate() {
         session.discard();
         expect_new(&store, code).await;
     }
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }

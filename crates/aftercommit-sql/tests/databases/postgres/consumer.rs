@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage;
+use aftercommit_conformance::store::StoreSandbox;
 use aftercommit_core::{Broker, ConsumerName, Message, MessageId, RetryPolicy, Subscription};
 use aftercommit_inbox::{Consumer, Handled, InboxStore as _, Running, Session as _, handler_fn};
 use aftercommit_sql::PgInbox;
@@ -12,14 +12,14 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgPoolOptions, PgSslMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{shared_stage, within};
-use crate::stage::postgres::Stage;
+use super::{shared_sandbox, within};
+use crate::sandbox::postgres::Sandbox;
 
 const EFFECT: &str = "INSERT INTO effects VALUES ('applied')";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Service {
-    stage: Stage,
+    sandbox: Sandbox,
     observer: PgConnection,
     broker: Arc<dyn Broker>,
     running: Running,
@@ -49,9 +49,10 @@ impl Service {
         server: fn(PgConnectOptions) -> PgConnectOptions,
         configure: Configure,
     ) -> Self {
-        let stage = shared_stage().await;
-        let pool = pool.connect_lazy_with(server(stage.server().options([("search_path", stage.schema())])));
-        let store = PgInbox::with_options(pool, stage.options());
+        let sandbox = shared_sandbox().await;
+        let pool =
+            pool.connect_lazy_with(server(sandbox.server().options([("search_path", sandbox.schema())])));
+        let store = PgInbox::with_options(pool, sandbox.options());
         store.migrate().await.unwrap();
         let handler = handler_fn(|db: &mut PgConnection, message: &Message| {
             Box::pin(async move {
@@ -64,13 +65,13 @@ impl Service {
                 Ok(Handled::Applied)
             })
         });
-        let (broker, errors) = (crate::stage::broker(), Arc::<Mutex<Vec<_>>>::default());
+        let (broker, errors) = (crate::sandbox::broker(), Arc::<Mutex<Vec<_>>>::default());
         broker.declare(&subscription()).await.unwrap();
         let recorded = Arc::clone(&errors);
         let consumer = Consumer::new(store, handler)
             .on_dead_letter(move |it| recorded.lock().unwrap().push(it.error.clone()));
         let running = configure(consumer).start(Arc::clone(&broker), subscription()).await.unwrap();
-        Self { observer: stage.observe().await.unwrap(), stage, broker, running, sent: 0, errors }
+        Self { observer: sandbox.observe().await.unwrap(), sandbox, broker, running, sent: 0, errors }
     }
 
     /// Publishes the messages and waits until each is in the inbox or dead-lettered.
@@ -94,7 +95,7 @@ impl Service {
     }
 
     async fn number(&mut self, sql: &str) -> i64 {
-        let sql = AssertSqlSafe(sql.replace("{s}", self.stage.schema()));
+        let sql = AssertSqlSafe(sql.replace("{s}", self.sandbox.schema()));
         sqlx::query_scalar(sql).fetch_one(&mut self.observer).await.unwrap()
     }
 
@@ -105,8 +106,8 @@ impl Service {
     /// Returns the effects, sorted.
     async fn stop(self) -> Vec<String> {
         self.running.until(async {}).await.unwrap();
-        let effects = self.stage.effects().await.unwrap();
-        self.stage.strike().await.unwrap();
+        let effects = self.sandbox.effects().await.unwrap();
+        self.sandbox.tear_down().await.unwrap();
         effects
     }
 }
@@ -121,7 +122,7 @@ async fn ids_are_stored_unchanged() {
         let mut service =
             Service::start_with(PgPoolOptions::new(), server, |consumer| consumer.lanes(1)).await;
         service.handle(&[EFFECT; 4]).await;
-        let sql = format!("SELECT message_id FROM {}.inbox_messages ORDER BY 1", service.stage.schema());
+        let sql = format!("SELECT message_id FROM {}.inbox_messages ORDER BY 1", service.sandbox.schema());
         let ids: Vec<String> =
             sqlx::query_scalar(AssertSqlSafe(sql)).fetch_all(&mut service.observer).await.unwrap();
         assert_eq!(ids, [1, 2, 3, 4].map(id));
@@ -213,8 +214,8 @@ async fn handler_may_write_other_inbox_rows_and_runs_once() {
         [DIRECT, POOLED].into_iter().flat_map(|server| configurations.map(|configure| (server, configure)))
     {
         let mut service = Service::start_with(PgPoolOptions::new(), server, configure).await;
-        service.stage.execute("CREATE SEQUENCE {s}.calls").await.unwrap();
-        service.stage.execute("INSERT INTO {s}.inbox_messages VALUES ('other', '1')").await.unwrap();
+        service.sandbox.execute("CREATE SEQUENCE {s}.calls").await.unwrap();
+        service.sandbox.execute("INSERT INTO {s}.inbox_messages VALUES ('other', '1')").await.unwrap();
         service.handle(&[call, &prune, call, call].repeat(2)).await;
         assert_eq!(service.number("SELECT count(*) FROM {s}.inbox_messages").await, 8);
         assert_eq!(service.stop().await, ["1", "2", "3", "4", "5", "6", "7", "8"]);
@@ -244,7 +245,7 @@ async fn handler_may_switch_to_a_role_without_access_to_the_inbox() {
     for server in [DIRECT, POOLED, full_proof] {
         for configure in [|consumer: Consumer<PgInbox>| consumer.lanes(1), BATCHES_OF_FOUR] {
             let mut service = Service::start_with(PgPoolOptions::new(), server, configure).await;
-            service.stage.execute(deferred).await.unwrap();
+            service.sandbox.execute(deferred).await.unwrap();
             service.handle(&[&switch, &slow, &switch, &switch]).await;
             assert_eq!(service.errors(), [""; 0]);
             assert_eq!(service.stop().await.len(), 4);
@@ -260,11 +261,11 @@ async fn ordinary_transaction_claims_once() {
         CREATE TRIGGER count_claim AFTER INSERT ON {s}.inbox_messages EXECUTE FUNCTION {s}.count_claim()";
     let consumer = ConsumerName::new("billing").unwrap();
     for server in [DIRECT, POOLED] {
-        let stage = shared_stage().await;
-        let pool = PgPoolOptions::new().connect_lazy_with(server(stage.server()));
-        let store = PgInbox::with_options(pool, stage.options());
+        let sandbox = shared_sandbox().await;
+        let pool = PgPoolOptions::new().connect_lazy_with(server(sandbox.server()));
+        let store = PgInbox::with_options(pool, sandbox.options());
         store.migrate().await.unwrap();
-        stage.execute(count).await.unwrap();
+        sandbox.execute(count).await.unwrap();
         let mut session = store.open().await.unwrap();
         // Single messages and batches, one of which has a duplicate.
         let transactions = [&["1"][..], &["2"], &["3", "4"], &["4", "5", "6"], &["7"]];
@@ -275,16 +276,16 @@ async fn ordinary_transaction_claims_once() {
             session.prove_and_commit(&consumer, &claimed).await.unwrap();
         }
         drop(session);
-        assert_eq!(stage.effects().await.unwrap().len(), transactions.len());
-        stage.strike().await.unwrap();
+        assert_eq!(sandbox.effects().await.unwrap().len(), transactions.len());
+        sandbox.tear_down().await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn rollback_succeeds_after_another_instance_commits_the_same_claim() {
-    let stage = shared_stage().await;
+    let sandbox = shared_sandbox().await;
     let store =
-        PgInbox::with_options(PgPoolOptions::new().connect_lazy_with(stage.server()), stage.options());
+        PgInbox::with_options(PgPoolOptions::new().connect_lazy_with(sandbox.server()), sandbox.options());
     store.migrate().await.unwrap();
     let (consumer, id) = (ConsumerName::new("billing").unwrap(), MessageId::new("1").unwrap());
     let (mut failing, mut other) = (store.open().await.unwrap(), store.open().await.unwrap());
@@ -295,7 +296,7 @@ async fn rollback_succeeds_after_another_instance_commits_the_same_claim() {
     other.prove_and_commit(&consumer, &[&id]).await.unwrap();
     failing.rollback().await.unwrap();
     drop((failing, other));
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
@@ -324,11 +325,11 @@ async fn handler_that_commits_part_of_its_work_is_dead_lettered() {
 async fn batches_shrink_when_they_contend_for_rows() {
     let mut service = Service::start(|consumer| consumer.max_batch(50)).await;
     service
-        .stage
+        .sandbox
         .execute("CREATE TABLE {s}.stock AS SELECT generate_series(0, 9) AS sku, 0 AS sold")
         .await
         .unwrap();
-    service.stage.execute("CREATE SEQUENCE {s}.calls").await.unwrap();
+    service.sandbox.execute("CREATE SEQUENCE {s}.calls").await.unwrap();
     let sell = "UPDATE stock SET sold = sold + 1 WHERE sku = (SELECT abs(hashint8(nextval('calls')) % 10))";
     service.handle(&[sell; 400]).await;
     assert_eq!(service.errors(), [""; 0]);
@@ -341,10 +342,10 @@ async fn batches_shrink_when_they_contend_for_rows() {
 #[tokio::test]
 async fn changed_column_type_spends_no_attempt() {
     let mut service = Service::start(|consumer| consumer).await;
-    service.stage.execute("CREATE TABLE {s}.products (name varchar(50))").await.unwrap();
+    service.sandbox.execute("CREATE TABLE {s}.products (name varchar(50))").await.unwrap();
     let read = format!("SELECT name FROM products; SELECT * FROM products; {EFFECT}");
     service.handle(&[read.as_str(); 20]).await;
-    service.stage.execute("ALTER TABLE {s}.products ALTER name TYPE varchar(100)").await.unwrap();
+    service.sandbox.execute("ALTER TABLE {s}.products ALTER name TYPE varchar(100)").await.unwrap();
     service.handle(&[read.as_str(); 20]).await;
     assert_eq!(service.errors(), [""; 0]);
     assert_eq!(service.stop().await.len(), 40);

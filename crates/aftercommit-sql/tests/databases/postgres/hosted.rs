@@ -4,12 +4,13 @@ use aftercommit_inbox::{Fault, InboxStore as _};
 use aftercommit_sql::{PgInbox, PgInboxOptions};
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
-use super::{expect_new, shared_stage};
+use super::{expect_new, shared_sandbox};
 
 #[tokio::test]
 async fn provider_urls_connect_and_select_the_schema() {
-    let stage = shared_stage().await;
-    let (url, schema, server) = (xtask::services::postgres::url().unwrap(), stage.schema(), stage.server());
+    let sandbox = shared_sandbox().await;
+    let (url, schema, server) =
+        (xtask::services::postgres::url().unwrap(), sandbox.schema(), sandbox.server());
     let (host, port) = (server.get_host(), server.get_port());
     let unused = xtask::ports::reserve().unwrap();
     let urls = [
@@ -31,7 +32,7 @@ async fn provider_urls_connect_and_select_the_schema() {
     for requirement in ["channel_binding=require", "sslrootcert=system", "sslaccept=strict"] {
         assert!(PgInbox::connect(&format!("{url}?{requirement}")).await.is_err(), "{requirement}");
     }
-    aftercommit_conformance::store::StoreStage::strike(&stage).await.unwrap();
+    aftercommit_conformance::store::StoreSandbox::tear_down(&sandbox).await.unwrap();
 }
 
 #[tokio::test]

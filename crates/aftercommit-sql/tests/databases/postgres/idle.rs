@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_core::Subscription;
 use aftercommit_inbox::{Consumer, Retention, Running};
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
@@ -13,7 +13,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-use super::shared_stage;
+use super::shared_sandbox;
 use crate::harness::{Recorder, stop};
 
 /// The server ends each statement with `CommandComplete` or `ErrorResponse`.
@@ -49,9 +49,9 @@ async fn counting_proxy(server: PgConnectOptions, count: Arc<AtomicUsize>) -> Pg
 }
 
 async fn statements_per_minute(consumers: usize, sources: usize) -> usize {
-    let (stage, broker, count) = (shared_stage().await, crate::stage::broker(), Arc::default());
-    let server = counting_proxy(stage.server(), Arc::clone(&count)).await;
-    let (store, mut running) = (stage.store_at(server, 10, stage.options()).await.unwrap(), Vec::new());
+    let (sandbox, broker, count) = (shared_sandbox().await, crate::sandbox::broker(), Arc::default());
+    let server = counting_proxy(sandbox.server(), Arc::clone(&count)).await;
+    let (store, mut running) = (sandbox.store_at(server, 10, sandbox.options()).await.unwrap(), Vec::new());
     store.migrate().await.unwrap();
     for name in (0..consumers).map(|number| format!("consumer-{number}")) {
         let subscribe = |source| Subscription::new(name.as_str(), format!("{name}-{source}")).unwrap();
@@ -72,7 +72,7 @@ async fn statements_per_minute(consumers: usize, sources: usize) -> usize {
     let statements = count.load(SeqCst);
     assert_eq!(running.health().not_ready(), []);
     stop(running).await;
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
     statements
 }
 

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use aftercommit_conformance::poll::Pacer;
-use aftercommit_conformance::store::StoreStage as _;
+use aftercommit_conformance::store::StoreSandbox as _;
 use aftercommit_outbox::{ClaimRequest, Orders, OutboxStore as _, Token};
 use aftercommit_sql::{PgInboxOptions, PgOutbox};
 use sqlx::ConnectOptions as _;
 
-use super::{shared_stage, store, within};
+use super::{shared_sandbox, store, within};
 use crate::producer_store::publish_ids;
-use crate::stage::postgres::Stage;
+use crate::sandbox::postgres::Sandbox;
 
 const BACKLOG: i64 = 5000;
 const READ: &str = "SELECT n_tup_upd, seq_tup_read + (SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes AS i \
@@ -24,13 +24,13 @@ async fn relay_one(outbox: &PgOutbox, number: u64) {
 }
 
 /// Closes the outbox, and returns how many rows and index entries it has read, once its `updates` are counted.
-async fn rows_read(stage: &Stage, outbox: &PgOutbox, updates: i64) -> i64 {
+async fn rows_read(sandbox: &Sandbox, outbox: &PgOutbox, updates: i64) -> i64 {
     // A backend reports its counters at the latest when it exits.
     outbox.pool().close().await;
-    let (mut observer, mut pacer) = (stage.server().connect().await.unwrap(), Pacer::start());
+    let (mut observer, mut pacer) = (sandbox.server().connect().await.unwrap(), Pacer::start());
     let counted = async {
         loop {
-            let query = sqlx::query_as::<_, (i64, i64)>(READ).bind(stage.schema());
+            let query = sqlx::query_as::<_, (i64, i64)>(READ).bind(sandbox.schema());
             match query.fetch_one(&mut observer).await.unwrap() {
                 (updated, read) if updated >= updates => return read,
                 _ => pacer.pause().await,
@@ -44,13 +44,13 @@ async fn rows_read(stage: &Stage, outbox: &PgOutbox, updates: i64) -> i64 {
 async fn claim_of_ordered_events_does_not_read_the_backlog() {
     const EVENTS: i64 = 10_000;
     for (aggregate, sequence) in [("n % 5", "n"), ("n / 2000", "n"), ("0", "n"), ("n % 5", "NULL")] {
-        let stage = shared_stage().await;
-        let outbox = store(&stage, stage.options()).await.outbox();
+        let sandbox = shared_sandbox().await;
+        let outbox = store(&sandbox, sandbox.options()).await.outbox();
         let backlog = format!(
             "ALTER TABLE {{s}}.outbox_events SET (autovacuum_enabled = off); INSERT INTO {{s}}.outbox_events \
              (destination, aggregate_id, sequence) SELECT '', {aggregate}, {sequence} FROM generate_series(1, {EVENTS}) AS n"
         );
-        stage.execute(&backlog).await.unwrap();
+        sandbox.execute(&backlog).await.unwrap();
         let (token, orders) = (Token::new("relay", 1), Orders::default());
         for _ in 0..3 {
             let events =
@@ -58,27 +58,27 @@ async fn claim_of_ordered_events_does_not_read_the_backlog() {
             let ids = Vec::from_iter(events.iter().map(|event| event.id.as_str()));
             assert_eq!(outbox.complete(&token, &ids).await.unwrap(), 50);
         }
-        let read = rows_read(&stage, &outbox, 300).await;
+        let read = rows_read(&sandbox, &outbox, 300).await;
         assert!(
             read < EVENTS / 2,
             "{read} rows were read of aggregates {aggregate} with sequence {sequence}"
         );
-        stage.strike().await.unwrap();
+        sandbox.tear_down().await.unwrap();
     }
 }
 
 #[tokio::test]
 async fn backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
     for published in [1, 500] {
-        let stage = shared_stage().await;
-        let options = PgInboxOptions::default().schema(stage.schema()).unwrap();
-        let outbox = store(&stage, options).await.outbox();
+        let sandbox = shared_sandbox().await;
+        let options = PgInboxOptions::default().schema(sandbox.schema()).unwrap();
+        let outbox = store(&sandbox, options).await.outbox();
         let history = format!(
             "ALTER TABLE {{s}}.outbox_events SET (autovacuum_enabled = off); INSERT INTO {{s}}.outbox_events \
              (destination, status, published_at) SELECT '', 'published', now() FROM generate_series(1, {published})"
         );
-        stage.execute(&history).await.unwrap();
-        stage.execute("VACUUM ANALYZE {s}.outbox_events").await.unwrap();
+        sandbox.execute(&history).await.unwrap();
+        sandbox.execute("VACUUM ANALYZE {s}.outbox_events").await.unwrap();
         let append = |events| {
             format!(
                 "INSERT INTO {{s}}.outbox_events (destination) SELECT '' FROM generate_series(1, {events})"
@@ -87,13 +87,13 @@ async fn backlog_is_not_scanned_with_the_statistics_of_a_drained_outbox() {
         // The server keeps a statement's plan from its sixth call on each connection.
         for number in 0..50 {
             if number == 0 || number == 45 {
-                stage.execute(&append(if number == 0 { 45 } else { BACKLOG })).await.unwrap();
+                sandbox.execute(&append(if number == 0 { 45 } else { BACKLOG })).await.unwrap();
             }
             relay_one(&outbox, number).await;
         }
-        let read = rows_read(&stage, &outbox, 150).await;
+        let read = rows_read(&sandbox, &outbox, 150).await;
         assert!(read < BACKLOG, "{read} rows were read after {published} published events");
-        stage.strike().await.unwrap();
+        sandbox.tear_down().await.unwrap();
     }
 }
 
@@ -103,36 +103,36 @@ async fn backlog_beside_an_open_snapshot_does_not_reread_the_published_events() 
     const QUEUES_READ: &str = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes \
         WHERE schemaname = $1 AND indexrelname ~ 'outbox.*sequence'";
     for sequence in ["n", "NULL"] {
-        let stage = shared_stage().await;
-        let outbox = store(&stage, stage.options()).await.outbox();
-        let mut report = stage.server().connect().await.unwrap();
+        let sandbox = shared_sandbox().await;
+        let outbox = store(&sandbox, sandbox.options()).await.outbox();
+        let mut report = sandbox.server().connect().await.unwrap();
         sqlx::raw_sql("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").execute(&mut report).await.unwrap();
         let events = format!(
             "INSERT INTO {{s}}.outbox_events (event_id, destination, aggregate_id, sequence) \
              SELECT n, '', 'a', {sequence} FROM generate_series(1, {PUBLISHED} + 20) AS n; \
              UPDATE {{s}}.outbox_events SET status = 'published', published_at = now() WHERE position <= {PUBLISHED}"
         );
-        stage.execute(&events).await.unwrap();
-        within(Duration::from_secs(60), "the writers of other tests", older_writers_ended(&stage)).await;
+        sandbox.execute(&events).await.unwrap();
+        within(Duration::from_secs(60), "the writers of other tests", older_writers_ended(&sandbox)).await;
         for number in 1..=20 {
             assert_eq!(publish_ids(&outbox, 1).await, [(PUBLISHED + number).to_string()]);
         }
         sqlx::raw_sql("COMMIT").execute(&mut report).await.unwrap();
-        rows_read(&stage, &outbox, PUBLISHED + 40).await;
+        rows_read(&sandbox, &outbox, PUBLISHED + 40).await;
         let read: i64 =
-            sqlx::query_scalar(QUEUES_READ).bind(stage.schema()).fetch_one(&mut report).await.unwrap();
+            sqlx::query_scalar(QUEUES_READ).bind(sandbox.schema()).fetch_one(&mut report).await.unwrap();
         assert!(
             (PUBLISHED..5 * PUBLISHED).contains(&read),
             "{read} entries were read with sequence {sequence}"
         );
-        stage.strike().await.unwrap();
+        sandbox.tear_down().await.unwrap();
     }
 }
 
 /// A claim resumes only among events that are older than every open write transaction of the server.
-async fn older_writers_ended(stage: &Stage) {
+async fn older_writers_ended(sandbox: &Sandbox) {
     const HAVE_ENDED: &str = "SELECT pg_snapshot_xmin(pg_current_snapshot()) > $1::text::xid8";
-    let (mut db, mut pacer) = (stage.server().connect().await.unwrap(), Pacer::start());
+    let (mut db, mut pacer) = (sandbox.server().connect().await.unwrap(), Pacer::start());
     let id: String =
         sqlx::query_scalar("SELECT pg_current_xact_id()::text").fetch_one(&mut db).await.unwrap();
     while !sqlx::query_scalar::<_, bool>(HAVE_ENDED).bind(&id).fetch_one(&mut db).await.unwrap() {

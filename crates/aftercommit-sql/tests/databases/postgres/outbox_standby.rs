@@ -16,17 +16,17 @@ use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 use super::standby::{CANCEL, while_repeating};
 use crate::database::{HOUR, SqlStore as _};
 use crate::harness::eventually;
-use crate::stage::postgres::Stage;
+use crate::sandbox::postgres::Sandbox;
 
 /// The client gives up after six seconds.
-async fn start() -> (Node, Stage, PgInbox) {
+async fn start() -> (Node, Sandbox, PgInbox) {
     let node = Node::start(NodeOptions { extra_config: "client_min_messages = error" }).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
     let second = Duration::from_secs(1);
-    let options = stage.options().statement_timeout(second).unwrap().lock_timeout(second / 2).unwrap();
-    let store = stage.store_at(stage.server(), 20, options).await.unwrap();
+    let options = sandbox.options().statement_timeout(second).unwrap().lock_timeout(second / 2).unwrap();
+    let store = sandbox.store_at(sandbox.server(), 20, options).await.unwrap();
     store.migrate().await.unwrap();
-    (node, stage, store)
+    (node, sandbox, store)
 }
 
 fn lose_standby(node: &Node) {
@@ -54,11 +54,11 @@ fn expect_unconfirmed(result: Result<usize, StoreError>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelled_wait_confirms_no_change() {
-    let ((node, stage, store), token) = (start().await, Token::new("relay", 1));
+    let ((node, sandbox, store), token) = (start().await, Token::new("relay", 1));
     insert(&store, 3).await;
     assert_eq!(claim_one(&store.outbox(), &token).await.unwrap(), 1);
     lose_standby(&node);
-    let conn = &mut stage.observe().await.unwrap();
+    let conn = &mut sandbox.observe().await.unwrap();
     expect_unconfirmed(while_repeating(conn, CANCEL, store.outbox().renew(&token, &["1"], HOUR)).await);
     // The second call of each kind finds the first one's result, or another event.
     let (outbox, failed) = (store.outbox(), [Unsent::new("1", Verdict::Failed, "refused")]);
@@ -73,13 +73,13 @@ async fn cancelled_wait_confirms_no_change() {
         while_repeating(conn, CANCEL, outbox.discard(&Batch::new(OutboxFilter::default(), 10))).await;
     expect_unconfirmed(discarded.map(|entries| entries.len()));
     let left =
-        format!("SELECT string_agg(status, ' ' ORDER BY position) FROM {}.outbox_events", stage.schema());
+        format!("SELECT string_agg(status, ' ' ORDER BY position) FROM {}.outbox_events", sandbox.schema());
     assert_eq!(node.sql(&left).unwrap().trim(), "processing pending");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_server_processes_are_limited() {
-    let (node, _stage, store) = start().await;
+    let (node, _sandbox, store) = start().await;
     lose_standby(&node);
     insert(&store, 100).await;
     let claim = async |number| claim_one(&store.outbox(), &Token::new("relay", number)).await;
@@ -90,7 +90,7 @@ async fn waiting_server_processes_are_limited() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn relay_pauses_with_the_reason_and_resumes() {
-    let (node, _stage, store) = start().await;
+    let (node, _sandbox, store) = start().await;
     lose_standby(&node);
     insert(&store, 5).await;
     let broker = MemoryBroker::new();

@@ -1,20 +1,20 @@
 //! Which tables a store uses when its options name no schema.
 
-use aftercommit_conformance::store::StoreStage;
+use aftercommit_conformance::store::StoreSandbox;
 use aftercommit_core::{Destination, Message};
 use aftercommit_inbox::InboxStore;
 use aftercommit_outbox::{Event, OutboxStore};
 use aftercommit_sql::PgInboxOptions;
 use sqlx::ConnectOptions as _;
 
-use super::{expect_new, handle, shared_stage, store_at};
+use super::{expect_new, handle, shared_sandbox, store_at};
 
 #[tokio::test]
 async fn search_path_places_new_tables_and_existing_ones_stay_in_use() {
-    let stage = shared_stage().await;
-    stage.execute("CREATE DATABASE {s}").await.unwrap();
-    let server = |path: &str| stage.server().database(stage.schema()).options([("search_path", path)]);
-    let deploy = async |path| store_at(&stage, server(path), PgInboxOptions::default()).await;
+    let sandbox = shared_sandbox().await;
+    sandbox.execute("CREATE DATABASE {s}").await.unwrap();
+    let server = |path: &str| sandbox.server().database(sandbox.schema()).options([("search_path", path)]);
+    let deploy = async |path| store_at(&sandbox, server(path), PgInboxOptions::default()).await;
     let schemas = r#"CREATE SCHEMA a; CREATE SCHEMA "Shop-B"; CREATE SCHEMA late"#;
     sqlx::raw_sql(schemas).execute(&mut server("public").connect().await.unwrap()).await.unwrap();
 
@@ -30,16 +30,16 @@ async fn search_path_places_new_tables_and_existing_ones_stay_in_use() {
     // Tables that appear later, in `public` or on the path, take no deployment from its inbox.
     assert_eq!(deploy("a,public").await.schema().await.unwrap(), "a");
     assert_eq!(deploy("late").await.schema().await.unwrap(), "public");
-    store_at(&stage, server("late"), PgInboxOptions::default().schema("late").unwrap()).await;
+    store_at(&sandbox, server("late"), PgInboxOptions::default().schema("late").unwrap()).await;
     assert!(!handle(&mut deploy("late").await.open().await.unwrap(), "1").await);
 
     // A producer that never migrates finds its outbox on the connection that it holds.
-    let producer = stage.store_at(server("a"), 1, PgInboxOptions::default()).await.unwrap();
+    let producer = sandbox.store_at(server("a"), 1, PgInboxOptions::default()).await.unwrap();
     let mut transaction = producer.pool().begin().await.unwrap();
     let event = Event::new(Destination::new("orders"), Message::new("{}").with_id("1")).unwrap();
     producer.outbox().append(&mut transaction, &[event]).await.unwrap();
     let events = sqlx::raw_sql("SELECT FROM a.outbox_events").fetch_all(&mut *transaction).await.unwrap();
     assert_eq!(events.len(), 1);
-    stage.execute("DROP DATABASE {s} WITH (FORCE)").await.unwrap();
-    stage.strike().await.unwrap();
+    sandbox.execute("DROP DATABASE {s} WITH (FORCE)").await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }

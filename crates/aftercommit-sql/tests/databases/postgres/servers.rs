@@ -3,27 +3,27 @@
 use std::time::Duration;
 
 use aftercommit_conformance::proxy::Proxy;
-use aftercommit_conformance::store::{Act, StoreStage};
+use aftercommit_conformance::store::{Act, StoreSandbox};
 use aftercommit_inbox::{Fault, InboxStore, Session};
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
-use super::{billing, expect_new, handle, id, shared_stage, store, store_at, within};
-use crate::stage::postgres::{Stage, claimed};
+use super::{billing, expect_new, handle, id, shared_sandbox, store, store_at, within};
+use crate::sandbox::postgres::{Sandbox, claimed};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn server_restart_ends_sessions_and_keeps_commits() {
     let node = Node::start(NodeOptions::default()).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    let store = store(&stage, stage.options()).await;
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let store = store(&sandbox, sandbox.options()).await;
     expect_new(&store, "before").await;
     for mode in [Shutdown::Fast, Shutdown::Immediate] {
         let text = format!("{mode:?}");
         let mut open = claimed(&store, &text).await.unwrap();
         let mut idle = store.open().await.unwrap();
         node.restart(mode).unwrap();
-        let handler_error = stage.act(open.connection(), Act::Effect("lost")).await.unwrap_err();
+        let handler_error = sandbox.act(open.connection(), Act::Effect("lost")).await.unwrap_err();
         assert_eq!(store.classify(handler_error.as_ref()), Some(Fault::Unavailable), "{handler_error}");
         let proof_error = open.prove(&billing(), &[&id(&text)]).await.unwrap_err();
         assert_eq!(proof_error.fault(), Fault::Unavailable);
@@ -33,14 +33,14 @@ async fn server_restart_ends_sessions_and_keeps_commits() {
     }
     let mut session = store.open().await.unwrap();
     assert!(!handle(&mut session, "before").await, "a commit was lost");
-    assert_eq!(stage.effects().await.unwrap(), [""; 0]);
+    assert_eq!(sandbox.effects().await.unwrap(), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_survive_a_server_crash() {
     let node = Node::start(NodeOptions::default()).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    let store = store(&stage, stage.options()).await;
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let store = store(&sandbox, sandbox.options()).await;
     for round in 0..3 {
         let mut session = store.open().await.unwrap();
         for number in 0..20 {
@@ -48,42 +48,42 @@ async fn commits_survive_a_server_crash() {
         }
         node.kill().unwrap();
         // A pool of one connection times out quickly.
-        let unavailable = stage.store(1).await.unwrap().open().await.unwrap_err();
+        let unavailable = sandbox.store(1).await.unwrap().open().await.unwrap_err();
         assert_eq!(unavailable.fault(), Fault::Unavailable);
         node.start_again().unwrap();
-        assert_eq!(stage.claims().await.unwrap().len(), 20 * (round + 1));
+        assert_eq!(sandbox.claims().await.unwrap().len(), 20 * (round + 1));
     }
 }
 
 #[tokio::test]
 async fn frozen_consumer_loses_its_claim_to_its_successor() {
-    let stage = shared_stage().await;
-    let options = stage.options().idle_in_transaction_timeout(Duration::from_secs(3)).unwrap();
-    let store = store(&stage, options).await;
+    let sandbox = shared_sandbox().await;
+    let options = sandbox.options().idle_in_transaction_timeout(Duration::from_secs(3)).unwrap();
+    let store = store(&sandbox, options).await;
     let mut frozen = claimed(&store, "1").await.unwrap();
     // It may be slow, but must not count as frozen, nor its wait for the claim as a conflict.
-    let long_lock_timeout = stage.options().lock_timeout(TIMEOUT).unwrap();
-    let long_lock_timeout = stage.store_at(stage.server(), 2, long_lock_timeout).await.unwrap();
+    let long_lock_timeout = sandbox.options().lock_timeout(TIMEOUT).unwrap();
+    let long_lock_timeout = sandbox.store_at(sandbox.server(), 2, long_lock_timeout).await.unwrap();
     let mut successor = long_lock_timeout.open().await.unwrap();
     let took_over = within(TIMEOUT, "the claim of the frozen consumer", handle(&mut successor, "1")).await;
     assert!(took_over, "the frozen consumer's claim was treated as committed");
     // It resumes. The delay was its handler's, so it counts as a failed attempt.
-    let handler_error = stage.act(frozen.connection(), Act::Effect("late")).await.unwrap_err();
+    let handler_error = sandbox.act(frozen.connection(), Act::Effect("late")).await.unwrap_err();
     assert_eq!(store.classify(handler_error.as_ref()), None, "{handler_error}");
     frozen.prove(&billing(), &[&id("1")]).await.unwrap_err();
-    assert_eq!(stage.effects().await.unwrap(), [""; 0]);
+    assert_eq!(sandbox.effects().await.unwrap(), [""; 0]);
     drop((frozen, successor));
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
 async fn proof_after_the_idle_timeout_fails_as_aborted() {
-    let stage = shared_stage().await;
-    let options = stage.options().idle_in_transaction_timeout(Duration::from_secs(3)).unwrap();
-    let store = store(&stage, options).await;
+    let sandbox = shared_sandbox().await;
+    let options = sandbox.options().idle_in_transaction_timeout(Duration::from_secs(3)).unwrap();
+    let store = store(&sandbox, options).await;
     let mut slow = claimed(&store, "1").await.unwrap();
     let ended = async {
-        while stage.open_transactions().await.unwrap() > 0 {
+        while sandbox.open_transactions().await.unwrap() > 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -91,33 +91,33 @@ async fn proof_after_the_idle_timeout_fails_as_aborted() {
     assert_eq!(slow.prove(&billing(), &[&id("1")]).await.unwrap_err().fault(), Fault::Aborted);
     assert!(slow.rollback().await.is_err());
     drop(slow);
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
 async fn discarded_session_releases_its_claims_during_a_running_statement() {
-    let stage = shared_stage().await;
+    let sandbox = shared_sandbox().await;
     // All of them are longer than the wait for the claim.
     let long = TIMEOUT * 5;
-    let options = stage.options().lock_timeout(long).and_then(|options| options.statement_timeout(long));
-    let store = store(&stage, options.unwrap()).await;
+    let options = sandbox.options().lock_timeout(long).and_then(|options| options.statement_timeout(long));
+    let store = store(&sandbox, options.unwrap()).await;
     let mut session = claimed(&store, "1").await.unwrap();
     let slow = sqlx::query("SELECT pg_sleep(300)").execute(session.connection());
     tokio::time::timeout(Duration::from_millis(200), slow).await.unwrap_err();
     session.discard();
     within(TIMEOUT, "the claim of the discarded session", expect_new(&store, "1")).await;
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 /// A network partition: neither side sees the other disconnect.
 #[tokio::test]
 async fn calls_time_out_during_a_network_partition() {
-    let stage = shared_stage().await;
+    let sandbox = shared_sandbox().await;
     let proxy =
-        Proxy::start(std::net::SocketAddr::from(([127, 0, 0, 1], stage.server().get_port()))).unwrap();
-    let options = stage.options().statement_timeout(Duration::from_secs(5)).unwrap();
-    let proxied = stage.server().host("127.0.0.1").port(proxy.addr().port());
-    let store = store_at(&stage, proxied, options).await;
+        Proxy::start(std::net::SocketAddr::from(([127, 0, 0, 1], sandbox.server().get_port()))).unwrap();
+    let options = sandbox.options().statement_timeout(Duration::from_secs(5)).unwrap();
+    let proxied = sandbox.server().host("127.0.0.1").port(proxy.addr().port());
+    let store = store_at(&sandbox, proxied, options).await;
     let (mut claiming, mut committing) =
         (claimed(&store, "1").await.unwrap(), claimed(&store, "2").await.unwrap());
     committing.prove(&billing(), &[&id("2")]).await.unwrap();
@@ -131,5 +131,5 @@ async fn calls_time_out_during_a_network_partition() {
     assert_eq!(committed.unwrap_err().fault(), Fault::Unknown);
     drop((claiming, committing));
     drop(proxy);
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use aftercommit_conformance::poll::Pacer;
-use aftercommit_conformance::store::StoreStage;
+use aftercommit_conformance::store::StoreSandbox;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 use aftercommit_sql::PgInboxOptions;
 use futures_util::future::poll_immediate;
 use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
-use super::{billing, expect_new, id, shared_stage, store, store_at, within};
-use crate::stage::postgres::{Stage, claimed};
+use super::{billing, expect_new, id, shared_sandbox, store, store_at, within};
+use crate::sandbox::postgres::{Sandbox, claimed};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn non_durable_server_settings_are_refused_by_name() {
     let mut node = Node::start(NodeOptions::default()).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    store(&stage, stage.options()).await.check().await.unwrap();
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    store(&sandbox, sandbox.options()).await.check().await.unwrap();
     for (line, named) in [
         ("fsync = off", "fsync = off"),
         ("full_page_writes = off", "full_page_writes = off"),
@@ -25,17 +25,17 @@ async fn non_durable_server_settings_are_refused_by_name() {
     ] {
         node.configure(NodeOptions { extra_config: line });
         node.restart(Shutdown::Fast).unwrap();
-        let refused = stage.store(3).await.unwrap().check().await.unwrap_err();
+        let refused = sandbox.store(3).await.unwrap().check().await.unwrap_err();
         assert_eq!(refused.fault(), Fault::Unsafe, "{line}");
         assert!(refused.to_string().contains(named), "{line}: {refused}");
-        let allowed = stage.options().allow_unsafe_commit(true);
-        let allowed = stage.store_at(stage.server(), 3, allowed).await.unwrap();
+        let allowed = sandbox.options().allow_unsafe_commit(true);
+        let allowed = sandbox.store_at(sandbox.server(), 3, allowed).await.unwrap();
         allowed.check().await.unwrap();
         expect_new(&allowed, line).await;
         let own = named.split(' ').next().unwrap();
         for (name, is_accepted) in [("unlogged_tables", false), (own, true)] {
-            let allowed = stage.options().allow_unsafe_setting(name).unwrap();
-            let allowed = stage.store_at(stage.server(), 3, allowed).await.unwrap();
+            let allowed = sandbox.options().allow_unsafe_setting(name).unwrap();
+            let allowed = sandbox.store_at(sandbox.server(), 3, allowed).await.unwrap();
             assert_eq!(allowed.check().await.is_ok(), is_accepted, "{line}: {name}");
             if is_accepted {
                 expect_new(&allowed, &format!("only {line}")).await;
@@ -45,21 +45,21 @@ async fn non_durable_server_settings_are_refused_by_name() {
     // Without synchronous standbys, `local` is as durable as `on`.
     node.configure(NodeOptions { extra_config: "synchronous_commit = local" });
     node.restart(Shutdown::Fast).unwrap();
-    stage.store(3).await.unwrap().check().await.unwrap();
+    sandbox.store(3).await.unwrap().check().await.unwrap();
 }
 
 /// `local` becomes unsafe once there are synchronous standbys.
 #[tokio::test(flavor = "multi_thread")]
 async fn proof_detects_a_handler_that_lowers_durability() {
     let mut node = Node::start(NodeOptions::default()).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    store(&stage, stage.options()).await;
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    store(&sandbox, sandbox.options()).await;
     for (standbys, proved) in [("", true), ("elsewhere", false)] {
         // No COMMIT is sent here: it would wait indefinitely for the missing standby.
         let line = format!("synchronous_standby_names = '{standbys}'");
         node.configure(NodeOptions { extra_config: &line });
         node.restart(Shutdown::Fast).unwrap();
-        let store = stage.store(3).await.unwrap();
+        let store = sandbox.store(3).await.unwrap();
         let mut session = claimed(&store, "1").await.unwrap();
         sqlx::raw_sql("SET LOCAL synchronous_commit = local").execute(session.connection()).await.unwrap();
         let proof = session.prove(&billing(), &[&id("1")]).await.map_err(|error| error.fault());
@@ -90,8 +90,8 @@ async fn reload_synchronous_commit(node: &Node, value: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn briefly_unsafe_server_setting_is_not_attributed_to_the_handler() {
     let node = Node::start(NodeOptions::default()).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    let store = store(&stage, stage.options()).await;
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let store = store(&sandbox, sandbox.options()).await;
     let (consumer, id) = (billing(), id("1"));
     let (ids, mut faults) = ([&id], Vec::new());
     for is_quick_proof in [true, false] {
@@ -122,57 +122,57 @@ async fn briefly_unsafe_server_setting_is_not_attributed_to_the_handler() {
 
 #[tokio::test]
 async fn role_with_asynchronous_commit_is_refused() {
-    let stage = shared_stage().await;
+    let sandbox = shared_sandbox().await;
     let role = format!("asynchronous_{}", std::process::id());
-    stage.execute(&format!("CREATE ROLE {role} LOGIN SUPERUSER")).await.unwrap();
-    stage.execute(&format!("ALTER ROLE {role} SET synchronous_commit = off")).await.unwrap();
-    let store = store_at(&stage, stage.server().username(&role), stage.options()).await;
+    sandbox.execute(&format!("CREATE ROLE {role} LOGIN SUPERUSER")).await.unwrap();
+    sandbox.execute(&format!("ALTER ROLE {role} SET synchronous_commit = off")).await.unwrap();
+    let store = store_at(&sandbox, sandbox.server().username(&role), sandbox.options()).await;
     let refused = store.check().await;
     store.pool().close().await;
-    stage.execute(&format!("DROP OWNED BY {role} CASCADE; DROP ROLE {role}")).await.unwrap();
+    sandbox.execute(&format!("DROP OWNED BY {role} CASCADE; DROP ROLE {role}")).await.unwrap();
     assert_eq!(refused.unwrap_err().fault(), Fault::Unsafe);
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test]
 async fn read_only_transactions_are_reported_at_startup() {
-    let stage = shared_stage().await;
-    store(&stage, stage.options()).await;
-    let read_only = stage.server().options([("default_transaction_read_only", "on")]);
-    let store = stage.store_at(read_only, 3, stage.options()).await.unwrap();
+    let sandbox = shared_sandbox().await;
+    store(&sandbox, sandbox.options()).await;
+    let read_only = sandbox.server().options([("default_transaction_read_only", "on")]);
+    let store = sandbox.store_at(read_only, 3, sandbox.options()).await.unwrap();
     let refused = store.check().await.unwrap_err();
     assert_eq!(refused.fault(), Fault::Unavailable);
     assert!(refused.to_string().contains("default_transaction_read_only"), "{refused}");
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn standby_is_reported_at_startup() {
     let node = Node::start(NodeOptions::default()).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    store(&stage, stage.options()).await;
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    store(&sandbox, sandbox.options()).await;
     let data = node.sql("SHOW data_directory").unwrap();
     node.stop(Shutdown::Fast).unwrap();
     std::fs::write(format!("{}/standby.signal", data.trim()), "").unwrap();
     node.start_again().unwrap();
-    let refused = stage.store(3).await.unwrap().check().await.unwrap_err();
+    let refused = sandbox.store(3).await.unwrap().check().await.unwrap_err();
     assert_eq!(refused.fault(), Fault::Unavailable);
     assert!(refused.to_string().contains("standby"), "{refused}");
 }
 
 #[tokio::test]
 async fn non_utf8_database_is_refused() {
-    let stage = shared_stage().await;
+    let sandbox = shared_sandbox().await;
     let name = format!("latin_{}", std::process::id());
     let create =
         format!("CREATE DATABASE {name} ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0");
-    stage.execute(&create).await.unwrap();
-    let store = store_at(&stage, stage.server().database(&name), PgInboxOptions::default()).await;
+    sandbox.execute(&create).await.unwrap();
+    let store = store_at(&sandbox, sandbox.server().database(&name), PgInboxOptions::default()).await;
     let refused = store.check().await;
     store.pool().close().await;
-    stage.execute(&format!("DROP DATABASE {name}")).await.unwrap();
+    sandbox.execute(&format!("DROP DATABASE {name}")).await.unwrap();
     let refused = refused.unwrap_err();
     assert_eq!(refused.fault(), Fault::Schema);
     assert!(refused.to_string().contains("LATIN1"), "{refused}");
-    stage.strike().await.unwrap();
+    sandbox.tear_down().await.unwrap();
 }

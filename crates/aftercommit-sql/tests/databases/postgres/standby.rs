@@ -15,7 +15,7 @@ use xtask::services::postgres::{Node, NodeOptions, Shutdown};
 
 use super::{billing, id, store_at, within};
 use crate::database::{HOUR, key};
-use crate::stage::postgres::Stage;
+use crate::sandbox::postgres::Sandbox;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -93,12 +93,12 @@ async fn unreplicated_record_does_not_permit_an_acknowledgement() {
     };
 
     let node = Node::start(NodeOptions { extra_config: "client_min_messages = error" }).unwrap();
-    let stage = Stage::new(&node.url()).await.unwrap();
-    let direct = store_at(&stage, stage.server(), stage.options()).await;
-    let pooled = store_at(&stage, stage.server().extra_float_digits(None), stage.options()).await;
+    let sandbox = Sandbox::new(&node.url()).await.unwrap();
+    let direct = store_at(&sandbox, sandbox.server(), sandbox.options()).await;
+    let pooled = store_at(&sandbox, sandbox.server().extra_float_digits(None), sandbox.options()).await;
     node.sql("ALTER SYSTEM SET synchronous_standby_names = 'unavailable'").unwrap();
     node.restart(Shutdown::Fast).unwrap();
-    let mut conn = stage.observe().await.unwrap();
+    let mut conn = sandbox.observe().await.unwrap();
 
     for (round, (store, size)) in
         [(&direct, 1), (&direct, 2), (&pooled, 1), (&pooled, 2)].into_iter().enumerate()
@@ -134,6 +134,6 @@ async fn unreplicated_record_does_not_permit_an_acknowledgement() {
     node.sql("ALTER SYSTEM RESET synchronous_standby_names").unwrap();
     let reload = "SELECT pg_reload_conf() FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     while_repeating(&mut conn, reload, obtain(&direct, Duplicate, &["0 Commit 0".to_owned()])).await.unwrap();
-    let leftovers = node.sql(&format!("SELECT count(*) FROM {}.inbox_attempts", stage.schema())).unwrap();
+    let leftovers = node.sql(&format!("SELECT count(*) FROM {}.inbox_attempts", sandbox.schema())).unwrap();
     assert_eq!(leftovers.trim(), "0");
 }

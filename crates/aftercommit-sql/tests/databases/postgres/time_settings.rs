@@ -47,7 +47,7 @@ async fn settings_at(url: &str) -> String {
 async fn expect_in_handlers(store: &PgInbox, expected: &str) {
     let mut session = store.open().await.unwrap();
     for size in [1, 1, 2, 2, 1] {
-        let mut ids = Vec::from_iter((0..size).map(|_| id(&crate::stage::name())));
+        let mut ids = Vec::from_iter((0..size).map(|_| id(&crate::sandbox::name())));
         ids.sort();
         let ids = Vec::from_iter(&ids);
         assert_eq!(session.begin_and_claim(&billing(), &ids).await.unwrap(), vec![true; size]);
@@ -66,7 +66,7 @@ struct Tenant {
 impl Tenant {
     async fn new() -> Self {
         let admin = PgConnection::connect(&xtask::services::postgres::url().unwrap()).await.unwrap();
-        let mut tenant = Self { name: crate::stage::name(), admin };
+        let mut tenant = Self { name: crate::sandbox::name(), admin };
         tenant.run("CREATE ROLE {n} LOGIN PASSWORD 'hunter2'").await;
         tenant.run("CREATE DATABASE {n} OWNER {n}").await;
         tenant

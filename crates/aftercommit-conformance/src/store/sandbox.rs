@@ -8,7 +8,7 @@ use async_trait::async_trait;
 
 /// An action that a handler performs on its connection.
 ///
-/// An effect is a row in a table that the stage creates. The table must have no unique key, which would hide
+/// An effect is a row in a table that the sandbox creates. The table must have no unique key, which would hide
 /// duplicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -80,11 +80,11 @@ pub struct Attempts {
 /// driver's error, directly or as a source.
 ///
 /// # Cancel safety
-/// `migrate` and `act` are as cancel safe as the store and the driver. `pretend_newer`, `kill` and `strike` may take
+/// `migrate` and `act` are as cancel safe as the store and the driver. `pretend_newer`, `kill` and `tear_down` may take
 /// effect in part if cancelled. The others must be cancel safe.
 #[async_trait]
-pub trait StoreStage<S: InboxStore>: Send + Sync {
-    /// Creates a store with its own pool of `connections`, without migrating. All stores of a stage share the same
+pub trait StoreSandbox<S: InboxStore>: Send + Sync {
+    /// Creates a store with its own pool of `connections`, without migrating. All stores of a sandbox share the same
     /// tables.
     ///
     /// A pool of one connection must time out within a few seconds when exhausted.
@@ -105,7 +105,7 @@ pub trait StoreStage<S: InboxStore>: Send + Sync {
     /// Returns the rows of the attempts table, read over a separate connection.
     async fn attempts(&self) -> Result<Vec<Attempts>, BoxError>;
 
-    /// Returns how many transactions the stage's stores have open, according to the database.
+    /// Returns how many transactions the sandbox's stores have open, according to the database.
     async fn open_transactions(&self) -> Result<usize, BoxError>;
 
     /// Creates stores whose commits are not durable, each with the setting that its check error must name.
@@ -114,7 +114,7 @@ pub trait StoreStage<S: InboxStore>: Send + Sync {
     /// Records a newer schema version in the migrations table.
     async fn pretend_newer(&self) -> Result<(), BoxError>;
 
-    /// Terminates the connections of the stage's stores from the server side.
+    /// Terminates the connections of the sandbox's stores from the server side.
     async fn kill(&self) -> Result<(), BoxError> {
         Err(cannot("kill connections"))
     }
@@ -125,6 +125,11 @@ pub trait StoreStage<S: InboxStore>: Send + Sync {
     }
 
     /// Removes the test's resources. Called after the test body, whether it passed or failed.
+    async fn tear_down(&self) -> Result<(), BoxError> {
+        self.strike().await
+    }
+
+    /// The earlier name of [`tear_down`](Self::tear_down), which calls it by default.
     async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
@@ -135,6 +140,9 @@ pub trait StoreStage<S: InboxStore>: Send + Sync {
     }
 }
 
+/// The earlier name of [`StoreSandbox`].
+pub use self::StoreSandbox as StoreStage;
+
 fn cannot(what: &str) -> BoxError {
-    format!("this stage cannot {what}: implement the method or declare the ability absent").into()
+    format!("this sandbox cannot {what}: implement the method or declare the ability absent").into()
 }

@@ -4,7 +4,7 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Books, Effect, Ledger};
+use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_sql::sqlx::postgres::{PgConnectOptions, PgConnection, PgPool, PgPoolOptions};
 use aftercommit_sql::sqlx::{self, AssertSqlSafe, ConnectOptions as _};
@@ -16,7 +16,7 @@ use super::{entity, failures};
 
 /// The shared server, with a new schema for each test that is dropped at its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PostgresBooks {
+pub enum PostgresInboxFixture {
     /// Handlers write through sqlx.
     Sqlx,
     /// Handlers write through SeaORM entities and nested transactions.
@@ -24,7 +24,7 @@ pub enum PostgresBooks {
 }
 
 #[async_trait]
-impl Books for PostgresBooks {
+impl InboxFixture for PostgresInboxFixture {
     type Store = PgInbox;
 
     fn product(&self) -> &'static str {
@@ -34,12 +34,12 @@ impl Books for PostgresBooks {
         }
     }
 
-    async fn open(&self, _trial: &str) -> Result<Arc<dyn Ledger<PgInbox>>, BoxError> {
+    async fn open(&self, _trial: &str) -> Result<Arc<dyn InboxSandbox<PgInbox>>, BoxError> {
         open(*self == Self::SeaOrm).await
     }
 }
 
-async fn open(uses_sea_orm: bool) -> Result<Arc<dyn Ledger<PgInbox>>, BoxError> {
+async fn open(uses_sea_orm: bool) -> Result<Arc<dyn InboxSandbox<PgInbox>>, BoxError> {
     let server = PgConnectOptions::from_str(&xtask::services::postgres::url()?)
         .map_err(|_| "AFTERCOMMIT_POSTGRES_URL is not a PostgreSQL URL")?;
     let schema = format!("trial_{}", uuid::Uuid::new_v4().simple());
@@ -53,12 +53,12 @@ async fn open(uses_sea_orm: bool) -> Result<Arc<dyn Ledger<PgInbox>>, BoxError> 
              CREATE TABLE {schema}.taken (one integer PRIMARY KEY); INSERT INTO {schema}.taken VALUES (1)"
     );
     sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await?;
-    let ledger = PgLedger { server, schema, observer: Mutex::new(db), uses_sea_orm };
-    ledger.store().await?.migrate().await?;
-    Ok(Arc::new(ledger))
+    let sandbox = PgSandbox { server, schema, observer: Mutex::new(db), uses_sea_orm };
+    sandbox.store().await?.migrate().await?;
+    Ok(Arc::new(sandbox))
 }
 
-struct PgLedger {
+struct PgSandbox {
     server: PgConnectOptions,
     schema: String,
     /// Kept open because tests poll, and the server starts a process for each connection.
@@ -66,7 +66,7 @@ struct PgLedger {
     uses_sea_orm: bool,
 }
 
-impl PgLedger {
+impl PgSandbox {
     fn pool(&self) -> PgPool {
         // Handlers use unqualified table names.
         let server = self.server.clone().options([("search_path", self.schema.as_str())]);
@@ -79,7 +79,7 @@ impl PgLedger {
 }
 
 #[async_trait]
-impl Ledger<PgInbox> for PgLedger {
+impl InboxSandbox<PgInbox> for PgSandbox {
     async fn store(&self) -> Result<PgInbox, BoxError> {
         // Some handlers block for a whole scenario, and others wait for a slow commit.
         let options = PgInboxOptions::default()
@@ -103,7 +103,7 @@ impl Ledger<PgInbox> for PgLedger {
         Ok(())
     }
 
-    async fn stumble(&self, db: &mut PgConnection) -> Result<(), Failure> {
+    async fn abort_transaction(&self, db: &mut PgConnection) -> Result<(), Failure> {
         sqlx::raw_sql("INSERT INTO taken VALUES (1)").execute(db).await?;
         Ok(())
     }
@@ -147,7 +147,7 @@ impl Ledger<PgInbox> for PgLedger {
         Ok(())
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
+    async fn tear_down(&self) -> Result<(), BoxError> {
         let sql = self.fill("DROP SCHEMA {schema} CASCADE");
         sqlx::raw_sql(sql).execute(&mut *self.observer.lock().await).await?;
         Ok(())

@@ -6,7 +6,7 @@ use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use async_trait::async_trait;
 
 use super::{Broken, BrokenOutbox, SharedState};
-use crate::outbox::stage::{OutboxFixture, OutboxStage, Row, Writer};
+use crate::outbox::sandbox::{OutboxFixture, OutboxSandbox, Row, Writer};
 
 /// A fixture whose outbox stores have one defect.
 #[derive(Debug)]
@@ -25,9 +25,10 @@ impl<F> BrokenFixture<F> {
 
 #[async_trait]
 impl<S: OutboxStore, F: OutboxFixture<S>> OutboxFixture<BrokenOutbox<S>> for BrokenFixture<F> {
-    async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxStage<BrokenOutbox<S>>>, BoxError> {
-        let inner = self.inner.stage(trial).await?;
-        Ok(Arc::new(BrokenStage { inner, broken: self.broken, shared: Arc::default() }))
+    // Implemented under the earlier name, so that callers can use either.
+    async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<BrokenOutbox<S>>>, BoxError> {
+        let inner = self.inner.sandbox(trial).await?;
+        Ok(Arc::new(BrokenSandbox { inner, broken: self.broken, shared: Arc::default() }))
     }
 
     fn one_writer(&self) -> Option<&'static str> {
@@ -35,20 +36,20 @@ impl<S: OutboxStore, F: OutboxFixture<S>> OutboxFixture<BrokenOutbox<S>> for Bro
     }
 }
 
-struct BrokenStage<S: OutboxStore> {
-    inner: Arc<dyn OutboxStage<S>>,
+struct BrokenSandbox<S: OutboxStore> {
+    inner: Arc<dyn OutboxSandbox<S>>,
     broken: Broken,
     shared: Arc<Mutex<SharedState>>,
 }
 
 #[async_trait]
-impl<S: OutboxStore> OutboxStage<BrokenOutbox<S>> for BrokenStage<S> {
+impl<S: OutboxStore> OutboxSandbox<BrokenOutbox<S>> for BrokenSandbox<S> {
     async fn store(&self) -> Result<BrokenOutbox<S>, BoxError> {
-        let (stage, shared) = (Arc::clone(&self.inner), Arc::clone(&self.shared));
+        let (sandbox, shared) = (Arc::clone(&self.inner), Arc::clone(&self.shared));
         Ok(BrokenOutbox {
             inner: self.inner.store().await?,
             broken: self.broken,
-            stage,
+            sandbox,
             shared,
             reading: tokio::sync::Mutex::default(),
         })
@@ -74,8 +75,9 @@ impl<S: OutboxStore> OutboxStage<BrokenOutbox<S>> for BrokenStage<S> {
         self.inner.rows().await
     }
 
+    // Implemented under the earlier name, so that callers can use either.
     async fn strike(&self) -> Result<(), BoxError> {
-        self.inner.strike().await
+        self.inner.tear_down().await
     }
 }
 

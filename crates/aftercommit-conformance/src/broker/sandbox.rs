@@ -49,7 +49,7 @@ pub enum Part {
 /// `connect`, `depth` and `pass` must be cancel safe. The others may take effect even if cancelled, and may leave
 /// resources on the server or leave it stopped.
 #[async_trait]
-pub trait Stage: Send + Sync {
+pub trait BrokerSandbox: Send + Sync {
     /// Opens a new connection that is subject to [`cut`](Self::cut), [`stall`](Self::stall) and
     /// [`take_down`](Self::take_down).
     async fn connect(&self) -> Result<Arc<dyn Broker>, BoxError>;
@@ -70,17 +70,22 @@ pub trait Stage: Send + Sync {
     async fn depth(&self, subscription: &Subscription) -> Result<Depth, BoxError>;
 
     /// Removes the test's resources. Called after the test body, whether it passed or failed.
+    async fn tear_down(&self) -> Result<(), BoxError> {
+        self.strike().await
+    }
+
+    /// The earlier name of [`tear_down`](Self::tear_down), which calls it by default.
     async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 
-    /// The current time on the stage's clock. Default: real time.
+    /// The current time on the sandbox's clock. Default: real time.
     fn now(&self) -> Duration {
         static START: OnceLock<Instant> = OnceLock::new();
         START.get_or_init(Instant::now).elapsed()
     }
 
-    /// Advances the stage's clock by `time`. Default: sleeps.
+    /// Advances the sandbox's clock by `time`. Default: sleeps.
     async fn pass(&self, time: Duration) {
         tokio::time::sleep(time).await;
     }
@@ -131,7 +136,7 @@ pub trait Stage: Send + Sync {
         }
     }
 
-    /// The publish timeout that this stage's connections are configured with.
+    /// The publish timeout that this sandbox's connections are configured with.
     fn publish_deadline(&self) -> Duration {
         Duration::from_secs(10)
     }
@@ -167,19 +172,19 @@ pub trait Stage: Send + Sync {
         Err(cannot("create a full destination"))
     }
 
-    /// Abruptly closes every connection of this stage. New connections are accepted immediately.
+    /// Abruptly closes every connection of this sandbox. New connections are accepted immediately.
     async fn cut(&self) -> Result<(), BoxError> {
         Err(cannot("cut connections"))
     }
 
-    /// Ends the connection, lease or assignment that this stage's deliveries depend on, so that everything unsettled is
+    /// Ends the connection, lease or assignment that this sandbox's deliveries depend on, so that everything unsettled is
     /// redelivered. This includes consumers that died during [`take_down`](Self::take_down). Default:
     /// [`cut`](Self::cut).
     async fn lose(&self) -> Result<(), BoxError> {
         self.cut().await
     }
 
-    /// Cuts every connection of this stage and refuses new ones until [`bring_up`](Self::bring_up).
+    /// Cuts every connection of this sandbox and refuses new ones until [`bring_up`](Self::bring_up).
     async fn take_down(&self) -> Result<(), BoxError> {
         Err(cannot("take the broker down"))
     }
@@ -248,6 +253,9 @@ pub trait Stage: Send + Sync {
     }
 }
 
+/// The earlier name of [`BrokerSandbox`].
+pub use self::BrokerSandbox as Stage;
+
 fn cannot(what: &str) -> BoxError {
-    format!("this stage cannot {what}: implement the method or declare the ability absent").into()
+    format!("this sandbox cannot {what}: implement the method or declare the ability absent").into()
 }

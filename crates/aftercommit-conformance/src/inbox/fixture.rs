@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_inbox::InboxStore;
 
-/// The database under test. Creates a [`Ledger`] for each test.
+/// The database under test. Creates an [`InboxSandbox`] for each test.
 #[async_trait]
-pub trait Books: Send + Sync + 'static {
+pub trait InboxFixture: Send + Sync + 'static {
     /// The store under test.
     type Store: InboxStore;
 
@@ -30,8 +30,11 @@ pub trait Books: Send + Sync + 'static {
     ///
     /// # Cancel safety
     /// Cancelling may leave resources on the server.
-    async fn open(&self, trial: &str) -> Result<Arc<dyn Ledger<Self::Store>>, BoxError>;
+    async fn open(&self, trial: &str) -> Result<Arc<dyn InboxSandbox<Self::Store>>, BoxError>;
 }
+
+/// The earlier name of [`InboxFixture`].
+pub use self::InboxFixture as Books;
 
 /// A row that a test handler writes. Its table must have no unique key, which would hide duplicates.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,7 +47,7 @@ pub struct Effect {
     pub note: String,
 }
 
-const NO_FAILURE_TABLE: &str = "this ledger cannot access a failure table; implement the method";
+const NO_FAILURE_TABLE: &str = "this sandbox cannot access a failure table; implement the method";
 
 /// The database of one test.
 ///
@@ -53,18 +56,26 @@ const NO_FAILURE_TABLE: &str = "this ledger cannot access a failure table; imple
 /// error with `?`, as a handler would.
 ///
 /// # Cancel safety
-/// Methods that take a connection are as cancel safe as the driver. Cancelling `strike` may leave resources on the
+/// Methods that take a connection are as cancel safe as the driver. Cancelling `tear_down` may leave resources on the
 /// server. The others must be cancel safe.
 #[async_trait]
-pub trait Ledger<S: InboxStore>: Send + Sync {
+pub trait InboxSandbox<S: InboxStore>: Send + Sync {
     /// Creates a store with its own connections, like a separate process.
     async fn store(&self) -> Result<S, BoxError>;
 
     /// Inserts an effect on the handler's connection.
     async fn record(&self, db: &mut S::Connection, effect: &Effect) -> Result<(), Failure>;
 
-    /// Runs a failing statement that aborts or ends the transaction. Always returns an error.
-    async fn stumble(&self, db: &mut S::Connection) -> Result<(), Failure>;
+    /// Runs a failing statement that aborts or ends the transaction. Always returns an error. Every sandbox must
+    /// implement it.
+    async fn abort_transaction(&self, db: &mut S::Connection) -> Result<(), Failure> {
+        self.stumble(db).await
+    }
+
+    /// The earlier name of [`abort_transaction`](Self::abort_transaction), which calls it by default. Implement one of the two.
+    async fn stumble(&self, _db: &mut S::Connection) -> Result<(), Failure> {
+        Err(Failure::poison("implement InboxSandbox::abort_transaction"))
+    }
 
     /// Runs a statement without parameters, bypassing the driver's transaction tracking.
     async fn raw(&self, db: &mut S::Connection, sql: &'static str) -> Result<(), Failure>;
@@ -95,5 +106,15 @@ pub trait Ledger<S: InboxStore>: Send + Sync {
     }
 
     /// Removes the test's resources.
-    async fn strike(&self) -> Result<(), BoxError>;
+    async fn tear_down(&self) -> Result<(), BoxError> {
+        self.strike().await
+    }
+
+    /// The earlier name of [`tear_down`](Self::tear_down), which calls it by default.
+    async fn strike(&self) -> Result<(), BoxError> {
+        Ok(())
+    }
 }
+
+/// The earlier name of [`InboxSandbox`].
+pub use self::InboxSandbox as Ledger;

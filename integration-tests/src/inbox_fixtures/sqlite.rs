@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Books, Effect, Ledger};
+use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_sql::sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use aftercommit_sql::sqlx::{self, ConnectOptions as _};
@@ -14,10 +14,10 @@ use super::failures;
 
 /// A new file for each test, removed at its end.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SqliteBooks;
+pub struct SqliteInboxFixture;
 
 #[async_trait]
-impl Books for SqliteBooks {
+impl InboxFixture for SqliteInboxFixture {
     type Store = SqliteInbox;
 
     fn product(&self) -> &'static str {
@@ -28,25 +28,25 @@ impl Books for SqliteBooks {
         Some("SQLite has one writer per file")
     }
 
-    async fn open(&self, _trial: &str) -> Result<Arc<dyn Ledger<SqliteInbox>>, BoxError> {
-        let ledger = SqliteLedger { folder: tempfile::tempdir()? };
-        ledger.store().await?.migrate().await?;
-        let mut db = ledger.connect().await?;
+    async fn open(&self, _trial: &str) -> Result<Arc<dyn InboxSandbox<SqliteInbox>>, BoxError> {
+        let sandbox = SqliteSandbox { folder: tempfile::tempdir()? };
+        sandbox.store().await?.migrate().await?;
+        let mut db = sandbox.connect().await?;
         sqlx::raw_sql("CREATE TABLE effects (consumer TEXT NOT NULL, id BLOB NOT NULL, note TEXT NOT NULL)")
             .execute(&mut db)
             .await?;
         sqlx::raw_sql("CREATE TABLE taken (one INTEGER PRIMARY KEY); INSERT INTO taken VALUES (1)")
             .execute(&mut db)
             .await?;
-        Ok(Arc::new(ledger))
+        Ok(Arc::new(sandbox))
     }
 }
 
-struct SqliteLedger {
+struct SqliteSandbox {
     folder: tempfile::TempDir,
 }
 
-impl SqliteLedger {
+impl SqliteSandbox {
     fn file(&self) -> std::path::PathBuf {
         self.folder.path().join("trial.db")
     }
@@ -57,7 +57,7 @@ impl SqliteLedger {
 }
 
 #[async_trait]
-impl Ledger<SqliteInbox> for SqliteLedger {
+impl InboxSandbox<SqliteInbox> for SqliteSandbox {
     async fn store(&self) -> Result<SqliteInbox, BoxError> {
         // Another instance's slow commit must not count as a conflict.
         let options = SqliteInboxOptions::default().busy_timeout(Duration::from_secs(60));
@@ -75,7 +75,7 @@ impl Ledger<SqliteInbox> for SqliteLedger {
     }
 
     /// Causes a conflict that makes SQLite roll back the transaction.
-    async fn stumble(&self, db: &mut SqliteConnection) -> Result<(), Failure> {
+    async fn abort_transaction(&self, db: &mut SqliteConnection) -> Result<(), Failure> {
         sqlx::raw_sql("INSERT OR ROLLBACK INTO taken VALUES (1)").execute(db).await?;
         Ok(())
     }
@@ -120,7 +120,7 @@ impl Ledger<SqliteInbox> for SqliteLedger {
         Ok(())
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
+    async fn tear_down(&self) -> Result<(), BoxError> {
         Ok(())
     }
 }

@@ -7,17 +7,25 @@ use aftercommit_core::BoxError;
 use aftercommit_outbox::{OutboxAdmin, OutboxStore};
 use async_trait::async_trait;
 
-/// The database under test. Creates an [`OutboxStage`] for each test.
+/// The database under test. Creates an [`OutboxSandbox`] for each test.
 #[async_trait]
 pub trait OutboxFixture<S: OutboxStore>: Send + Sync + 'static {
     /// Creates a separate schema or file with the outbox tables for the test named `trial`.
+    /// Every fixture must implement it.
     ///
     /// # Errors
     /// If the server is unavailable, which fails the test. The error should name the server and how to start it.
     ///
     /// # Cancel safety
     /// Cancelling may leave resources on the server.
-    async fn stage(&self, trial: &str) -> Result<Arc<dyn OutboxStage<S>>, BoxError>;
+    async fn sandbox(&self, trial: &str) -> Result<Arc<dyn OutboxSandbox<S>>, BoxError> {
+        self.stage(trial).await
+    }
+
+    /// The earlier name of [`sandbox`](Self::sandbox), which calls it by default. Implement one of the two.
+    async fn stage(&self, _trial: &str) -> Result<Arc<dyn OutboxSandbox<S>>, BoxError> {
+        Err("implement OutboxFixture::sandbox".into())
+    }
 
     /// The reason why the database cannot run write transactions in parallel, if it cannot. Tests that need them are
     /// reported as absent.
@@ -35,7 +43,7 @@ pub trait OutboxFixture<S: OutboxStore>: Send + Sync + 'static {
 /// `store`, `writer` and `rows` must be cancel safe. The others may take effect, or leave resources on the server, if
 /// cancelled.
 #[async_trait]
-pub trait OutboxStage<S: OutboxStore>: Send + Sync {
+pub trait OutboxSandbox<S: OutboxStore>: Send + Sync {
     /// Creates a store with its own connections, like a separate process.
     async fn store(&self) -> Result<S, BoxError>;
 
@@ -55,10 +63,18 @@ pub trait OutboxStage<S: OutboxStore>: Send + Sync {
     async fn rows(&self) -> Result<Vec<Row>, BoxError>;
 
     /// Removes the test's resources. The outbox suite calls it whether the test passed or failed.
+    async fn tear_down(&self) -> Result<(), BoxError> {
+        self.strike().await
+    }
+
+    /// The earlier name of [`tear_down`](Self::tear_down), which calls it by default.
     async fn strike(&self) -> Result<(), BoxError> {
         Ok(())
     }
 }
+
+/// The earlier name of [`OutboxSandbox`].
+pub use self::OutboxSandbox as OutboxStage;
 
 /// An application connection on which events are appended.
 #[async_trait]

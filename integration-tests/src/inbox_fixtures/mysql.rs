@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use aftercommit_conformance::inbox::{Books, Effect, Ledger};
+use aftercommit_conformance::inbox::{Effect, InboxFixture, InboxSandbox};
 use aftercommit_core::{BoxError, Failure, Message};
 use aftercommit_sql::{MySqlInbox, MySqlInboxOptions};
 use async_trait::async_trait;
@@ -17,12 +17,12 @@ use xtask::services::mysql::Flavor;
 
 use super::failures;
 
-/// The servers that [`MySqlBooks`] runs on.
+/// The servers that [`MySqlInboxFixture`] runs on.
 pub const FLAVORS: [Flavor; 2] = [Flavor::MySql, Flavor::MariaDb];
 
 /// A shared server, with a new database for each test that is dropped at its end.
 #[derive(Clone, Copy, Debug)]
-pub struct MySqlBooks {
+pub struct MySqlInboxFixture {
     /// The server.
     pub flavor: Flavor,
     /// Whether handlers run in plain transactions instead of XA transactions.
@@ -30,7 +30,7 @@ pub struct MySqlBooks {
 }
 
 #[async_trait]
-impl Books for MySqlBooks {
+impl InboxFixture for MySqlInboxFixture {
     type Store = MySqlInbox;
 
     fn product(&self) -> &'static str {
@@ -41,7 +41,7 @@ impl Books for MySqlBooks {
         }
     }
 
-    async fn open(&self, _trial: &str) -> Result<Arc<dyn Ledger<MySqlInbox>>, BoxError> {
+    async fn open(&self, _trial: &str) -> Result<Arc<dyn InboxSandbox<MySqlInbox>>, BoxError> {
         let name = self.flavor.name();
         let server = MySqlConnectOptions::from_str(&self.flavor.url()?)
             .map_err(|_| format!("AFTERCOMMIT_{}_URL is not a MySQL URL", name.to_uppercase()))?;
@@ -60,18 +60,18 @@ impl Books for MySqlBooks {
              CREATE TABLE taken (number INT UNSIGNED PRIMARY KEY)"
         );
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut db).await?;
-        let ledger = MySqlLedger {
+        let sandbox = MySqlSandbox {
             server: server.database(&database),
             database,
             is_plain: self.is_plain,
             observer: Mutex::new(db),
         };
-        ledger.store().await?.migrate().await?;
-        Ok(Arc::new(ledger))
+        sandbox.store().await?.migrate().await?;
+        Ok(Arc::new(sandbox))
     }
 }
 
-struct MySqlLedger {
+struct MySqlSandbox {
     server: MySqlConnectOptions,
     database: String,
     is_plain: bool,
@@ -95,7 +95,7 @@ async fn insert_rows(db: &mut MySqlConnection, numbers: impl IntoIterator<Item =
 }
 
 #[async_trait]
-impl Ledger<MySqlInbox> for MySqlLedger {
+impl InboxSandbox<MySqlInbox> for MySqlSandbox {
     async fn store(&self) -> Result<MySqlInbox, BoxError> {
         // Some handlers block for a whole scenario, and others wait for a slow commit.
         let options = MySqlInboxOptions::default()
@@ -118,7 +118,7 @@ impl Ledger<MySqlInbox> for MySqlLedger {
     }
 
     /// Loses a deadlock. Other errors undo only their statement.
-    async fn stumble(&self, db: &mut MySqlConnection) -> Result<(), Failure> {
+    async fn abort_transaction(&self, db: &mut MySqlConnection) -> Result<(), Failure> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let own_row = NEXT.fetch_add(RIVAL_ROWS + 1, Ordering::Relaxed);
         let mut connection = self.server.connect().await?;
@@ -169,7 +169,7 @@ impl Ledger<MySqlInbox> for MySqlLedger {
         Ok(())
     }
 
-    async fn strike(&self) -> Result<(), BoxError> {
+    async fn tear_down(&self) -> Result<(), BoxError> {
         let sql = AssertSqlSafe(format!("DROP DATABASE {}", self.database));
         sqlx::raw_sql(sql).execute(&mut *self.observer.lock().await).await?;
         Ok(())
