@@ -186,7 +186,7 @@ impl State {
         }
     }
 
-    /// Alters an outcome according to the enabled [`Broken`] switches.
+    /// Alters an outcome according to the enabled [`Broken`] mutations.
     fn apply_faults(&mut self, outcome: Outcome, connection: u64, sent: &Outgoing) -> Outcome {
         match outcome {
             Outcome::NoRoute if self.is(Broken::UnroutableSaysOk) => Outcome::Stored(0),

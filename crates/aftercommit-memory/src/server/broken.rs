@@ -1,7 +1,7 @@
-//! Fault switches, one for each way in which a broker could violate the contracts.
+//! Mutations, one for each way in which a broker could violate the contracts.
 
 /// Generates the enum and `ALL` from one list, so that they cannot diverge.
-macro_rules! switches {
+macro_rules! mutations {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// A contract violation to inject with [`MemoryBroker::with_broken`](crate::MemoryBroker::with_broken).
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -11,13 +11,13 @@ macro_rules! switches {
         }
 
         impl Broken {
-            /// Every switch.
+            /// Every mutation.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
         }
     };
 }
 
-switches! {
+mutations! {
     // Acker
     /// `ack` returns `Confirmed` without acknowledging.
     AckForgets,

@@ -1,4 +1,4 @@
-//! Behaviour specific to each database, and the mutation switches of the store and outbox suites.
+//! Behaviour specific to each database, and the mutation tests of the store and outbox suites.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
 #[macro_use]
@@ -17,6 +17,7 @@ mod harness;
 mod inference;
 mod leases;
 mod migrations;
+mod mutations;
 mod mysql;
 mod mysql_login;
 mod operators;
@@ -41,7 +42,6 @@ mod sqlite;
 mod sqlite_files;
 mod sqlite_transactions;
 mod stored_failures;
-mod switches;
 mod triage;
 mod unmigrated;
 mod unreadable;

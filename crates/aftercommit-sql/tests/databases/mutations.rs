@@ -1,5 +1,5 @@
-//! Mutation tests of the suites. Each switch of a broken store or outbox must fail exactly its listed tests, and every
-//! test must fail for some switch. They run on SQLite, and on PostgreSQL where SQLite lacks the ability.
+//! Mutation tests of the suites. Each mutation of a broken store or outbox must fail exactly its listed tests, and every
+//! test must fail for some mutation. They run on SQLite, and on PostgreSQL where SQLite lacks the ability.
 //!
 //! `store.txt` and `outbox.txt` hold the lists. A change there means that a test began or ceased to detect a fault.
 
@@ -40,7 +40,7 @@ fn outbox_on_sqlite(broken: outbox::Broken) -> Vec<Trial> {
     let fixture = outbox::BrokenFixture::new(sandbox::sqlite::outbox::Fixture(folder()), broken);
     let mut trials = supported(suites::outbox(&AnyOutboxFixture::new(fixture)));
     if broken != outbox::Broken::ClaimsFew {
-        // This test takes longer than all others together, so it runs only for its own switch.
+        // This test takes longer than all others together, so it runs only for its own mutation.
         trials.retain(|trial| !trial.name().ends_with("empty_and_large_batches_are_appended"));
     }
     trials
@@ -49,7 +49,7 @@ fn outbox_on_sqlite(broken: outbox::Broken) -> Vec<Trial> {
 fn store_table() -> Table<store::Broken> {
     let any = store::Broken::FoldsCase;
     let known = [store_on_sqlite(any), store_on_postgres_only(any)].concat();
-    Table::read(include_str!("switches/store.txt"), store::Broken::ALL, &names(&known))
+    Table::read(include_str!("mutations/store.txt"), store::Broken::ALL, &names(&known))
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn each_store_mutation_fails_exactly_its_listed_tests_on_postgres() {
 #[test]
 fn each_outbox_mutation_fails_exactly_its_listed_tests() {
     let known = names(&outbox_on_sqlite(outbox::Broken::ClaimsFew));
-    Table::read(include_str!("switches/outbox.txt"), outbox::Broken::ALL, &known).compare(outbox_on_sqlite);
+    Table::read(include_str!("mutations/outbox.txt"), outbox::Broken::ALL, &known).compare(outbox_on_sqlite);
 }
 
 /// It needs concurrent transactions.

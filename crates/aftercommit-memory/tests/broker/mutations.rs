@@ -1,4 +1,4 @@
-//! Each switch must fail exactly the tests listed in `switches.txt`, and each test must fail under some switch.
+//! Each mutation must fail exactly the tests listed in `mutations.txt`, and each test must fail under some mutation.
 //!
 //! A change to that file means that a test started or stopped detecting a fault.
 
@@ -33,25 +33,26 @@ fn failures(fixture: memory::Fixture) -> BTreeMap<String, String> {
     failures
 }
 
-/// Parses the expected failures: `Switch` or `Switch: all but`, followed by indented test names.
+/// Parses the expected failures: `Mutation` or `Mutation: all but`, followed by indented test names.
 fn table(all: &Names) -> BTreeMap<String, Names> {
     let mut table = BTreeMap::new();
-    for block in include_str!("switches.txt").split("\n\n").map(str::trim).filter(|block| !block.is_empty()) {
+    for block in include_str!("mutations.txt").split("\n\n").map(str::trim).filter(|block| !block.is_empty())
+    {
         let mut lines = block.lines().map(str::trim).filter(|line| !line.starts_with('#'));
         let Some(head) = lines.next() else { continue };
         let named: Names = lines.map(str::to_owned).collect();
         let unknown: Vec<_> = named.difference(all).collect();
         assert!(unknown.is_empty(), "{head} lists unknown tests: {unknown:?}");
-        let (switch, names) = match head.strip_suffix(": all but") {
-            Some(switch) => (switch, all.difference(&named).cloned().collect()),
+        let (mutation, names) = match head.strip_suffix(": all but") {
+            Some(mutation) => (mutation, all.difference(&named).cloned().collect()),
             None => (head, named),
         };
-        assert!(table.insert(switch.to_owned(), names).is_none(), "{switch} is listed twice");
+        assert!(table.insert(mutation.to_owned(), names).is_none(), "{mutation} is listed twice");
     }
     table
 }
 
-/// Runs every switch, on as many threads as there are processors.
+/// Runs every mutation, on as many threads as there are processors.
 fn run_all() -> BTreeMap<String, BTreeMap<String, String>> {
     let (next, found) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     let threads = std::thread::available_parallelism().map_or(2, usize::from);
@@ -70,28 +71,28 @@ fn run_all() -> BTreeMap<String, BTreeMap<String, String>> {
 }
 
 #[test]
-fn each_switch_fails_exactly_its_listed_tests() {
+fn each_mutation_fails_exactly_its_listed_tests() {
     let all: Names = trials(memory::Fixture::default()).iter().map(|trial| trial.name().to_owned()).collect();
     let table = table(&all);
     let found = run_all();
     let mut mismatches = String::new();
-    for (switch, failures) in &found {
+    for (mutation, failures) in &found {
         let failures: Names = failures.keys().cloned().collect();
-        let expected = table.get(switch).cloned().unwrap_or_default();
-        assert!(!failures.is_empty() || !expected.is_empty(), "no test detects {switch}");
+        let expected = table.get(mutation).cloned().unwrap_or_default();
+        assert!(!failures.is_empty() || !expected.is_empty(), "no test detects {mutation}");
         if failures != expected {
             let unexpected: Vec<_> = failures.difference(&expected).collect();
             let missing: Vec<_> = expected.difference(&failures).collect();
-            mismatches.push_str(&format!("{switch}:\n  failed, but not in the table: {unexpected:?}\n"));
+            mismatches.push_str(&format!("{mutation}:\n  failed, but not in the table: {unexpected:?}\n"));
             mismatches.push_str(&format!("  in the table, but passed: {missing:?}\n"));
         }
     }
-    let unknown: Vec<_> = table.keys().filter(|switch| !found.contains_key(*switch)).collect();
-    assert!(unknown.is_empty(), "the table lists unknown switches: {unknown:?}");
+    let unknown: Vec<_> = table.keys().filter(|mutation| !found.contains_key(*mutation)).collect();
+    assert!(unknown.is_empty(), "the table lists unknown mutations: {unknown:?}");
     assert!(mismatches.is_empty(), "{mismatches}");
     let seen: Names = found.values().flat_map(|failures| failures.keys().cloned()).collect();
     let never_failed: Vec<_> = all.difference(&seen).collect();
-    assert!(never_failed.is_empty(), "no switch makes these tests fail: {never_failed:?}");
+    assert!(never_failed.is_empty(), "no mutation makes these tests fail: {never_failed:?}");
 }
 
 #[test]

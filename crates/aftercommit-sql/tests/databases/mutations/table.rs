@@ -1,4 +1,4 @@
-//! Reads the expected failures of each switch from a text file, and compares them with the actual ones.
+//! Reads the expected failures of each mutation from a text file, and compares them with the actual ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use aftercommit_conformance::trial::{self, Outcome, Trial};
 
 type Names = BTreeSet<String>;
-/// By switch, the tests that fail, each with its reason.
+/// By mutation, the tests that fail, each with its reason.
 type Failures = BTreeMap<String, BTreeMap<String, String>>;
 
 pub(crate) fn names(trials: &[Trial]) -> Names {
@@ -32,41 +32,41 @@ pub(crate) fn failures(trials: Vec<Trial>) -> BTreeMap<String, String> {
 }
 
 pub(crate) struct Table<B: 'static> {
-    switches: &'static [B],
+    mutations: &'static [B],
     expected: BTreeMap<String, Names>,
 }
 
 impl<B: Copy + Debug + Sync> Table<B> {
-    /// Parses each switch's name, followed by its indented test names. The text must list exactly the known switches.
-    pub(crate) fn read(text: &str, switches: &'static [B], known: &Names) -> Self {
+    /// Parses each mutation's name, followed by its indented test names. The text must list exactly the known mutations.
+    pub(crate) fn read(text: &str, mutations: &'static [B], known: &Names) -> Self {
         let mut failing = BTreeMap::new();
         for block in text.split("\n\n").map(str::trim).filter(|block| !block.is_empty()) {
             let mut lines = block.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-            let Some(switch) = lines.next() else { continue };
+            let Some(mutation) = lines.next() else { continue };
             let named: Names = lines.map(str::to_owned).collect();
             let unknown: Vec<_> = named.difference(known).collect();
-            assert!(unknown.is_empty(), "{switch} names tests that do not exist: {unknown:?}");
-            assert!(failing.insert(switch.to_owned(), named).is_none(), "{switch} is listed twice");
+            assert!(unknown.is_empty(), "{mutation} names tests that do not exist: {unknown:?}");
+            assert!(failing.insert(mutation.to_owned(), named).is_none(), "{mutation} is listed twice");
         }
         let listed: Names = failing.keys().cloned().collect();
-        let all: Names = switches.iter().map(|broken| format!("{broken:?}")).collect();
-        assert_eq!(listed, all, "the table does not list exactly the known switches");
-        Self { switches, expected: failing }
+        let all: Names = mutations.iter().map(|broken| format!("{broken:?}")).collect();
+        assert_eq!(listed, all, "the table does not list exactly the known mutations");
+        Self { mutations, expected: failing }
     }
 
-    /// Fails unless exactly the listed tests failed, and every test is listed for some switch.
+    /// Fails unless exactly the listed tests failed, and every test is listed for some mutation.
     pub(crate) fn compare(&self, trials: fn(B) -> Vec<Trial>) {
-        let all = names(&trials(self.switches[0]));
+        let all = names(&trials(self.mutations[0]));
         let found = self.run(trials);
         let mut mismatches = String::new();
-        for (switch, failing) in &found {
+        for (mutation, failing) in &found {
             let expected: Names =
-                self.expected[switch].iter().filter(|name| all.contains(*name)).cloned().collect();
+                self.expected[mutation].iter().filter(|name| all.contains(*name)).cloned().collect();
             for (name, reason) in failing.iter().filter(|(name, _)| !expected.contains(*name)) {
-                mismatches.push_str(&format!("{switch}: failed, but is not listed: {name}: {reason}\n"));
+                mismatches.push_str(&format!("{mutation}: failed, but is not listed: {name}: {reason}\n"));
             }
             for name in expected.iter().filter(|name| !failing.contains_key(*name)) {
-                mismatches.push_str(&format!("{switch}: is listed, but passed: {name}\n"));
+                mismatches.push_str(&format!("{mutation}: is listed, but passed: {name}\n"));
             }
         }
         assert!(mismatches.is_empty(), "{mismatches}");
@@ -74,7 +74,7 @@ impl<B: Copy + Debug + Sync> Table<B> {
         let never: Vec<_> = all.difference(&seen).collect();
         assert!(
             never.is_empty(),
-            "no switch fails these tests, so nothing shows that they can fail: {never:?}"
+            "no mutation fails these tests, so nothing shows that they can fail: {never:?}"
         );
     }
 
@@ -87,7 +87,7 @@ impl<B: Copy + Debug + Sync> Table<B> {
         std::thread::scope(|scope| {
             for _ in 0..6 {
                 scope.spawn(|| {
-                    while let Some(broken) = self.switches.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    while let Some(broken) = self.mutations.get(next.fetch_add(1, Ordering::Relaxed)) {
                         let failing = failures(trials(*broken));
                         found.lock().unwrap().insert(format!("{broken:?}"), failing);
                     }
