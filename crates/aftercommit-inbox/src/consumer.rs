@@ -1,14 +1,14 @@
 //! The consumer and its builder methods.
 
 pub(crate) mod advice;
+pub(crate) mod handle;
 mod losses;
 mod messages;
-mod run;
-pub(crate) mod running;
+pub(crate) mod receive_loop;
 pub(crate) mod settings;
 pub(crate) mod shutdown;
 mod start;
-pub(crate) mod supervisor;
+mod wiring;
 mod worker;
 
 use std::sync::Arc;

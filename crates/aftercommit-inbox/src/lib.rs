@@ -51,7 +51,7 @@ mod testing;
 
 pub use admin::InboxAdmin;
 pub use consumer::Consumer;
-pub use consumer::running::Running;
+pub use consumer::handle::Running;
 pub use consumer::shutdown::shutdown_signal;
 pub use deduplicator::{Deduplicator, DeduplicatorBuilder, OnceError};
 pub use error::ConsumerError;

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::TaskTracker;
 
 use crate::consumer::advice::Advisor;
+use crate::consumer::receive_loop::LaneFailure;
 use crate::consumer::settings::Settings;
-use crate::consumer::supervisor::LaneFailure;
 use crate::control::ConsumerControl;
 use crate::early::poll_sequences;
 use crate::environment::{spawn, spawn_tracked};

@@ -8,7 +8,7 @@ use aftercommit_core::{Broker, ConfigError, ConsumerName, Subscription};
 
 use crate::consumer::Consumer;
 use crate::consumer::advice::{Advisor, Limits, Load};
-use crate::consumer::running::Running;
+use crate::consumer::handle::Running;
 use crate::consumer::settings::Sizes;
 use crate::consumer::worker::{Shared, Worker};
 use crate::error::ConsumerError;

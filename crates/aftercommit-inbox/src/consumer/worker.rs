@@ -1,4 +1,4 @@
-//! One subscription from its start to its shutdown: its background tasks, and the [runs](super::run) between its pauses.
+//! One subscription from its start to its shutdown: its background tasks, and the [runs](super::wiring) between its pauses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use tokio_util::task::TaskTracker;
 use crate::backoff::outage_backoff;
 use crate::consumer::Consumer;
 use crate::consumer::advice::Load;
-use crate::consumer::running::Running;
+use crate::consumer::handle::Running;
+use crate::consumer::receive_loop::ReceiveLoop;
 use crate::consumer::settings::{Settings, Sizes};
-use crate::consumer::supervisor::Supervisor;
 use crate::environment;
 use crate::error::ConsumerError;
 use crate::failures::Storage;
@@ -78,7 +78,7 @@ impl<S: InboxStore> Worker<S> {
 
     /// A run's handlers can outlast it. The next run treats their messages like those of another instance, but a pause and the
     /// shutdown wait for them.
-    async fn run(&mut self, first: Option<Supervisor>, paused: &Gauge) -> Result<(), ConsumerError> {
+    async fn run(&mut self, first: Option<ReceiveLoop>, paused: &Gauge) -> Result<(), ConsumerError> {
         let (stop, limit, earlier) = (self.health.stop.clone(), self.settings.shutdown, TaskTracker::new());
         earlier.close();
         let deadline = stop.cancelled().map(|()| Instant::now() + limit);
@@ -88,15 +88,15 @@ impl<S: InboxStore> Worker<S> {
 
     async fn run_between_pauses(
         &mut self,
-        mut next: Option<Supervisor>,
+        mut next: Option<ReceiveLoop>,
         paused: &Gauge,
         earlier: &TaskTracker,
     ) -> Result<(), ConsumerError> {
         let SubscriptionHealth { stop, pause, .. } = self.health.clone();
         let _stop = stop.clone().drop_guard();
         loop {
-            if let Some(supervisor) = next {
-                self.supervise(supervisor, earlier).await?;
+            if let Some(receive_loop) = next {
+                self.supervise(receive_loop, earlier).await?;
             }
             tokio::select! {
                 biased;
@@ -121,9 +121,9 @@ impl<S: InboxStore> Worker<S> {
     }
 
     /// Returns when the run has ended.
-    async fn supervise(&self, supervisor: Supervisor, earlier: &TaskTracker) -> Result<(), ConsumerError> {
-        let (lanes, context) = (supervisor.lanes.clone(), Arc::clone(&supervisor.context));
-        let result = supervisor.supervise(self.sizes.prefetch.into()).await;
+    async fn supervise(&self, receive_loop: ReceiveLoop, earlier: &TaskTracker) -> Result<(), ConsumerError> {
+        let (lanes, context) = (receive_loop.lanes.clone(), Arc::clone(&receive_loop.context));
+        let result = receive_loop.run(self.sizes.prefetch.into()).await;
         if result.is_err() {
             environment::spawn_tracked(earlier, async move {
                 lanes.wait().await;

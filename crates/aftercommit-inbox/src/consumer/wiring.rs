@@ -1,4 +1,4 @@
-//! A run: one subscription's source, lanes and settler, from a start or resume until a pause or the shutdown.
+//! Assembles a run: one subscription's source, lanes and settler, from a start or resume until a pause or the shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::batch_members::Receipts;
 use crate::batch_members::acknowledgements::Acknowledgements;
 use crate::consumer::Consumer;
 use crate::consumer::losses::Recorder;
-use crate::consumer::supervisor::{LaneFailure, Supervisor};
+use crate::consumer::receive_loop::{LaneFailure, ReceiveLoop};
 use crate::consumer::worker::{Opened, Shared, Worker};
 use crate::decide::Policy;
 use crate::dispatch::Dispatch;
@@ -59,8 +59,8 @@ impl<S: InboxStore> Worker<S> {
         Ok(Opened { publisher, source })
     }
 
-    /// Spawns the lanes, which are idle until the supervisor runs.
-    pub(super) fn start_run(&self, opened: Opened) -> Supervisor {
+    /// Spawns the lanes, which are idle until the receive loop runs.
+    pub(super) fn start_run(&self, opened: Opened) -> ReceiveLoop {
         let Self { shared, subscription, settings, health, metrics, .. } = self;
         let Shared { consumer: Consumer { store, mode, on_dead_letter, .. }, broker, .. } = &**shared;
         let (Opened { publisher, source }, sizes) = (opened, self.sizes);
@@ -149,7 +149,7 @@ impl<S: InboxStore> Worker<S> {
             "the consumer is running"
         );
 
-        Supervisor {
+        ReceiveLoop {
             source,
             context,
             lanes,

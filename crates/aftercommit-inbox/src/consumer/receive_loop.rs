@@ -18,7 +18,7 @@ use crate::retention::Intake;
 use crate::settle::Action;
 
 /// The state of the task that receives deliveries and performs the shutdown.
-pub(crate) struct Supervisor {
+pub(crate) struct ReceiveLoop {
     pub(crate) source: Box<dyn Source>,
     pub(crate) context: Arc<Context>,
     pub(crate) lanes: TaskTracker,
@@ -31,8 +31,8 @@ pub(crate) struct Supervisor {
     pub(crate) lane_failure: LaneFailure,
 }
 
-impl Supervisor {
-    pub(super) fn supervise(mut self, prefetch: usize) -> BoxFuture<'static, Result<(), ConsumerError>> {
+impl ReceiveLoop {
+    pub(super) fn run(mut self, prefetch: usize) -> BoxFuture<'static, Result<(), ConsumerError>> {
         Box::pin(async move {
             // Covers a panic in the source: lanes would otherwise wait for ever and keep their connections.
             let _end = IntakeGuard(Arc::clone(&self.context.dispatch), self.context.stop.clone());
