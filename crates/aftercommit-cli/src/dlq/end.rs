@@ -51,7 +51,10 @@ impl Scan {
             ),
             Some(End::Limit) => "stopped at the limit; there may be more (--limit)".to_owned(),
             Some(End::Full) => {
-                format!("stopped after skipping {} dead letters; there may be more (--look-at)", args.look_at)
+                format!(
+                    "stopped after skipping {} dead letters; there may be more (--max-skipped)",
+                    args.max_skipped
+                )
             }
             _ => "stopped before the end; there may be more".to_owned(),
         }

@@ -134,7 +134,7 @@ impl<'a> Target<'a> {
         };
         Ok(DeadLetters::new(self.wait_for_broker(connect).await?, subscription)
             .idle_timeout(self.args.wait)
-            .max_skipped(self.args.look_at))
+            .max_skipped(self.args.max_skipped))
     }
 
     /// A number of the selected kind of message, in words.

@@ -23,8 +23,8 @@ fn commands_keep_the_order(home: &Home, url: &str) {
     }
     fixture.dlq(home, "replay", &["--all", "--dry-run"]).expect(0);
     fixture.dlq(home, "list", &["--limit", "3"]).expect(0);
-    let partial = fixture.dlq(home, "show", &["--id", "c0", "--look-at", "5"]).expect(1).all();
-    assert!(!partial.contains("not found") && partial.contains("--look-at"), "{partial}");
+    let partial = fixture.dlq(home, "show", &["--id", "c0", "--max-skipped", "5"]).expect(1).all();
+    assert!(!partial.contains("not found") && partial.contains("--max-skipped"), "{partial}");
     let limited = fixture.dlq(home, "discard", &["--id", "b9", "--limit", "1"]).expect(0);
     assert_eq!(limited.out.trim(), "discarded 1");
     ids.retain(|id| id != "b9");
