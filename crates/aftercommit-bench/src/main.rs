@@ -3,12 +3,12 @@
 //! Every figure is a **ratio within one run**: aftercommit and its baseline alternate on the same servers, and the
 //! result is the median of the rounds' ratios. The baselines ([`plain`]) use only the broker and database clients.
 
+mod ack_window;
 mod app;
 mod cells;
 mod child;
 mod error;
 mod fixture;
-mod ledger;
 mod meter;
 mod metered;
 mod mysql;

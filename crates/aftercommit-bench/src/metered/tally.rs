@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use aftercommit_core::{Settled, Settlement};
 
-use crate::ledger::Ledger;
+use crate::ack_window::AckWindow;
 use crate::meter::Meter;
 
 /// Reports confirmed messages to the meter, never before the broker has their acknowledgement.
@@ -28,7 +28,7 @@ pub(super) struct Tally {
 #[derive(Default)]
 struct InOrder {
     next: i64,
-    ledger: Ledger,
+    ack_window: AckWindow,
 }
 
 impl Tally {
@@ -47,7 +47,7 @@ impl Tally {
         let mut in_order = locked(in_order);
         let number = in_order.next;
         in_order.next += 1;
-        in_order.ledger.deliver(number, sent_at);
+        in_order.ack_window.deliver(number, sent_at);
         number
     }
 
@@ -62,10 +62,10 @@ impl Tally {
             return self.acked_individually(ack_number, sent_at, settled);
         };
         let mut in_order = locked(in_order);
-        if !in_order.ledger.settle(number) {
+        if !in_order.ack_window.settle(number) {
             return;
         }
-        for entry in in_order.ledger.take() {
+        for entry in in_order.ack_window.take() {
             self.meter.confirmed(entry.sent_at);
         }
     }

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::ledger::{Entry, Ledger};
+use crate::ack_window::{AckWindow, Entry};
 
 /// The longest time that a thread blocks.
 pub(super) const IDLE: Duration = Duration::from_millis(50);
@@ -17,17 +17,17 @@ pub(super) struct Settled {
 
 #[derive(Debug, Default)]
 struct State {
-    ledger: Ledger,
+    ack_window: AckWindow,
     closed: bool,
 }
 
 impl Settled {
     pub(super) fn deliver(&self, offset: i64, sent_at: u64) {
-        self.lock().ledger.deliver(offset, sent_at);
+        self.lock().ack_window.deliver(offset, sent_at);
     }
 
     pub(super) fn settle(&self, offset: i64) {
-        if self.lock().ledger.settle(offset) {
+        if self.lock().ack_window.settle(offset) {
             self.news.notify_one();
         }
     }
@@ -41,13 +41,13 @@ impl Settled {
     /// The entries that a commit may cover now: empty after a timeout, `None` at the end.
     pub(super) fn wait(&self, done: &CancellationToken) -> Option<Vec<Entry>> {
         let mut state = self.lock();
-        let mut covered = state.ledger.take();
+        let mut covered = state.ack_window.take();
         if covered.is_empty() {
             if done.is_cancelled() || state.closed {
                 return None;
             }
             let waited = self.news.wait_timeout(state, IDLE);
-            covered = waited.unwrap_or_else(PoisonError::into_inner).0.ledger.take();
+            covered = waited.unwrap_or_else(PoisonError::into_inner).0.ack_window.take();
         }
         Some(covered)
     }

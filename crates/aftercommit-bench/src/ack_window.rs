@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 /// Messages in delivery order, from the lowest unsettled one. The baseline uses it to choose the offset to commit, and
 /// aftercommit's meter to decide when a `Staged` message is confirmed.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger(VecDeque<Entry>);
+pub(crate) struct AckWindow(VecDeque<Entry>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
@@ -14,7 +14,7 @@ pub(crate) struct Entry {
     settled: bool,
 }
 
-impl Ledger {
+impl AckWindow {
     /// Records a delivery. Numbers must increase.
     pub(crate) fn deliver(&mut self, number: i64, sent_at: u64) {
         self.0.push_back(Entry { number, sent_at, settled: false });
@@ -42,17 +42,17 @@ mod tests {
 
     #[test]
     fn take_stops_at_the_first_unsettled_message() {
-        let mut ledger = Ledger::default();
+        let mut ack_window = AckWindow::default();
         for number in [3, 5, 6, 9] {
-            ledger.deliver(number, 0);
+            ack_window.deliver(number, 0);
         }
-        assert!(!ledger.settle(5));
-        assert_eq!(ledger.take(), []);
-        assert!(ledger.settle(3));
-        assert!(ledger.settle(9));
+        assert!(!ack_window.settle(5));
+        assert_eq!(ack_window.take(), []);
+        assert!(ack_window.settle(3));
+        assert!(ack_window.settle(9));
         let numbers = |taken: Vec<Entry>| taken.iter().map(|entry| entry.number).collect::<Vec<_>>();
-        assert_eq!(numbers(ledger.take()), [3, 5]);
-        assert!(ledger.settle(6));
-        assert_eq!(numbers(ledger.take()), [6, 9]);
+        assert_eq!(numbers(ack_window.take()), [3, 5]);
+        assert!(ack_window.settle(6));
+        assert_eq!(numbers(ack_window.take()), [6, 9]);
     }
 }
