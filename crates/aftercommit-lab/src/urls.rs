@@ -48,9 +48,9 @@ fn check_reserved_keys(url: &str, keys: &[&str]) -> Result<(), LabError> {
 }
 
 /// The query key that sets `name`, as the URL spells it.
-fn find_key(url: &str, name: &str) -> Option<String> {
+fn find_key<'a>(url: &'a str, name: &str) -> Option<&'a str> {
     let query = url.split_once('?').map_or("", |(_, query)| query);
-    query_pairs(query).map(|(key, _)| String::from(key)).find(|key| setting(key) == name)
+    query_pairs(query).map(|(key, _)| key).find(|key| setting(key) == name)
 }
 
 /// Only Kafka has several keys for one setting.
