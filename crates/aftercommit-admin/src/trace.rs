@@ -1,10 +1,11 @@
 //! Everything that the database records about one id.
 
 use aftercommit_core::StoreError;
+use aftercommit_inbox::admin::{InboxEntry, InboxFilter};
+use aftercommit_inbox::audit::{AuditEntry, AuditFilter};
 use aftercommit_inbox::failures::Query;
 use aftercommit_inbox::failures::admin::Detail;
-use aftercommit_inbox::{admin as inbox, audit};
-use aftercommit_outbox::admin as outbox;
+use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter};
 
 use crate::Admin;
 
@@ -15,15 +16,15 @@ const MAX_CHANGES: usize = 100;
 #[non_exhaustive]
 pub struct Trace {
     /// The event, if it is scheduled.
-    pub scheduled: Result<Vec<outbox::OutboxEntry>, StoreError>,
+    pub scheduled: Result<Vec<OutboxEntry>, StoreError>,
     /// The event, if it is in the outbox.
-    pub outbox: Result<Vec<outbox::OutboxEntry>, StoreError>,
+    pub outbox: Result<Vec<OutboxEntry>, StoreError>,
     /// Its rows in the failure table.
     pub stored: Result<Vec<Detail>, StoreError>,
     /// Its attempts, leases and inbox records.
-    pub inbox: Result<Vec<inbox::InboxEntry>, StoreError>,
+    pub inbox: Result<Vec<InboxEntry>, StoreError>,
     /// The operators' changes that named or discarded it.
-    pub changes: Result<Vec<audit::AuditEntry>, StoreError>,
+    pub changes: Result<Vec<AuditEntry>, StoreError>,
 }
 
 impl Admin {
@@ -33,7 +34,7 @@ impl Admin {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn trace(&self, id: &str) -> Trace {
-        let (mut event, mut changes) = (outbox::OutboxFilter::default(), audit::AuditFilter::default());
+        let (mut event, mut changes) = (OutboxFilter::default(), AuditFilter::default());
         (event.id, changes.message_id) = (Some(id.to_owned()), Some(id.to_owned()));
         let ((scheduled, outbox), (stored, inbox), changes) = tokio::join!(
             async { (self.outbox.list_scheduled(&event, 1).await, self.outbox.list(&event, 1).await) },
@@ -67,8 +68,8 @@ impl Admin {
         &self,
         consumer: Option<&str>,
         id: &str,
-    ) -> Result<Vec<inbox::InboxEntry>, StoreError> {
-        let mut filter = inbox::InboxFilter::default();
+    ) -> Result<Vec<InboxEntry>, StoreError> {
+        let mut filter = InboxFilter::default();
         (filter.consumer, filter.id) = (consumer.map(str::to_owned), Some(id.to_owned()));
         self.inbox.list(&filter, usize::MAX).await
     }

@@ -13,8 +13,8 @@ use super::sandbox::{Act, StoreSandbox};
 use crate::support::within;
 pub(crate) use crate::support::{TestResult, ensure};
 
-pub(crate) type BrokerSandbox<S> = Arc<dyn StoreSandbox<S>>;
-pub(crate) type Case<S> = crate::case::Case<BrokerSandbox<S>, Ability>;
+pub(crate) type Sandbox<S> = Arc<dyn StoreSandbox<S>>;
+pub(crate) type Case<S> = crate::case::Case<Sandbox<S>, Ability>;
 
 pub(crate) const CONSUMER: &str = "billing";
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use aftercommit_admin::Admin;
 use aftercommit_core::StoreError;
-use aftercommit_inbox::failures::{Query, admin as stored};
-use aftercommit_outbox::admin::{self as outbox, OutboxFilter, Status};
+use aftercommit_inbox::failures::Query;
+use aftercommit_inbox::failures::admin::FailureEntry;
+use aftercommit_outbox::admin::{OutboxEntry, OutboxFilter, Status};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use serde::{Deserialize, Serialize};
@@ -87,7 +88,7 @@ struct Match {
 }
 
 impl Match {
-    fn of_stored(stored::FailureEntry { row, letter, state, stored_at, .. }: stored::FailureEntry) -> Self {
+    fn of_stored(FailureEntry { row, letter, state, stored_at, .. }: FailureEntry) -> Self {
         Self {
             id: letter.message_id.map_or_else(|| "No id".to_owned(), |id| id.to_string()),
             link: format!("failure?row={row}"),
@@ -98,7 +99,7 @@ impl Match {
         }
     }
 
-    fn of_event(entry: outbox::OutboxEntry) -> Self {
+    fn of_event(entry: OutboxEntry) -> Self {
         Self {
             link: link("event", &[("id", &entry.id)]),
             state: status(&entry.status),
@@ -109,7 +110,7 @@ impl Match {
         }
     }
 
-    fn of_scheduled(entry: outbox::OutboxEntry) -> Self {
+    fn of_scheduled(entry: OutboxEntry) -> Self {
         Self { state: SCHEDULED, at: entry.next_attempt_at, ..Self::of_event(entry) }
     }
 }

@@ -1,11 +1,11 @@
 //! One id's timeline through the outbox, the attempts, the inbox and the dead letters.
 
 use aftercommit_core::StoreError;
-use aftercommit_inbox::admin as inbox;
+use aftercommit_inbox::admin::{self as inbox, InboxEntry};
 use aftercommit_inbox::audit;
 use aftercommit_inbox::failures::State;
 use aftercommit_inbox::failures::admin::Detail;
-use aftercommit_outbox::admin::{self as outbox, Status};
+use aftercommit_outbox::admin::{OutboxEntry, Status};
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use time::OffsetDateTime;
@@ -77,7 +77,7 @@ impl Timeline {
         let stored = self.rows(session, "the stored messages", trace.stored)?;
         let entries = self.rows(session, "the inbox", trace.inbox)?;
         let changes = self.rows(session, "the audit log", trace.changes)?;
-        let is_stored = |entry: &inbox::InboxEntry| {
+        let is_stored = |entry: &InboxEntry| {
             stored.iter().any(|it| it.entry.letter.consumer.as_ref() == Some(&entry.consumer))
         };
         let consumed = Vec::from_iter(
@@ -113,7 +113,7 @@ impl Timeline {
     }
 }
 
-fn event_steps(event: &outbox::OutboxEntry, is_scheduled: bool) -> [Step; 2] {
+fn event_steps(event: &OutboxEntry, is_scheduled: bool) -> [Step; 2] {
     let step = |at, tone, text: &str| Step::new(at, "Outbox", tone, text);
     let attempts = u64::from(event.attempts).of("attempt");
     let state = match event.status {
@@ -160,7 +160,7 @@ fn stored_steps(Detail { entry, history, .. }: &Detail) -> impl Iterator<Item = 
 }
 
 /// A stored message's history has its failures in more detail.
-fn inbox_steps(entry: &inbox::InboxEntry, is_stored: bool) -> Vec<Step> {
+fn inbox_steps(entry: &InboxEntry, is_stored: bool) -> Vec<Step> {
     let step = |at, tone, text: &str| Step::new(at, &entry.consumer, tone, text);
     let mut steps = Vec::new();
     if !is_stored && entry.last_failed_at.is_some() {

@@ -6,7 +6,7 @@ use aftercommit_core::{Message, Subscription};
 use aftercommit_inbox::failures::admin::FailureEntry;
 use aftercommit_inbox::failures::{Query, Record, Scope, StoredFailures};
 use aftercommit_inbox::letters::Letter;
-use aftercommit_outbox::admin::{self as outbox, Batch, OutboxFilter, Status};
+use aftercommit_outbox::admin::{Batch, OutboxEntry, OutboxFilter, Status};
 use aftercommit_outbox::{HasOutbox, OutboxAdmin};
 
 use crate::database::{Database, SqlStore};
@@ -62,7 +62,7 @@ async fn stored_messages_are_found_by_exact_fields_and_listed_newest_first<S: Sq
     assert_eq!(failures.count(&query).await.unwrap(), []);
 }
 
-fn ids(entries: Result<Vec<outbox::OutboxEntry>, aftercommit_core::StoreError>) -> Vec<String> {
+fn ids(entries: Result<Vec<OutboxEntry>, aftercommit_core::StoreError>) -> Vec<String> {
     entries.unwrap().into_iter().map(|entry| entry.id).collect()
 }
 

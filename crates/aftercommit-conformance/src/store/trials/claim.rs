@@ -7,7 +7,7 @@ use aftercommit_inbox::{InboxStore, Session};
 
 use crate::case::cases;
 use crate::store::context::{
-    BrokerSandbox, CONSUMER, Case, Handled, Ids, TestContext, TestResult, ensure, ids, numbers,
+    CONSUMER, Case, Handled, Ids, Sandbox, TestContext, TestResult, ensure, ids, numbers,
 };
 use crate::store::sandbox::Act;
 
@@ -24,7 +24,7 @@ cases! { <S: InboxStore> "claim":
     overlapping_concurrent_claims_apply_each_id_once,
 }
 
-async fn second_claim_is_a_duplicate<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn second_claim_is_a_duplicate<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -36,7 +36,7 @@ async fn second_claim_is_a_duplicate<S: InboxStore>(sandbox: BrokerSandbox<S>) -
     ctx.expect_claims(&one).await
 }
 
-async fn each_id_gets_its_own_result<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn each_id_gets_its_own_result<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["b", "d", "e"])?).await?;
@@ -46,7 +46,7 @@ async fn each_id_gets_its_own_result<S: InboxStore>(sandbox: BrokerSandbox<S>) -
     Ok(session.rollback().await?)
 }
 
-async fn keys_compare_byte_by_byte<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn keys_compare_byte_by_byte<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let pairs = [
         ["evt-4qD329Bz", "evt-4qd329bz"],
@@ -74,7 +74,7 @@ async fn keys_compare_byte_by_byte<S: InboxStore>(sandbox: BrokerSandbox<S>) -> 
     Ok(())
 }
 
-async fn consumers_claim_independently<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn consumers_claim_independently<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     for consumer in ["billing", "mailer"] {
@@ -91,7 +91,7 @@ async fn consumers_claim_independently<S: InboxStore>(sandbox: BrokerSandbox<S>)
     Ok(())
 }
 
-async fn ids_may_contain_special_characters<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn ids_may_contain_special_characters<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let unusual = ids(&[
         "{",
@@ -147,7 +147,7 @@ async fn ids_may_contain_special_characters<S: InboxStore>(sandbox: BrokerSandbo
     Ok(session.rollback().await?)
 }
 
-async fn one_claim_takes_thousands_of_ids<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn one_claim_takes_thousands_of_ids<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     let mut known = 0;
@@ -167,7 +167,7 @@ async fn one_claim_takes_thousands_of_ids<S: InboxStore>(sandbox: BrokerSandbox<
 }
 
 /// Detecting a duplicate through a failing INSERT would abort a PostgreSQL transaction.
-async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
@@ -176,20 +176,20 @@ async fn duplicate_does_not_abort_the_transaction<S: InboxStore>(sandbox: Broker
     ctx.expect_effects(&["1", "2"]).await
 }
 
-async fn concurrent_duplicate_waits_for_the_commit<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn concurrent_duplicate_waits_for_the_commit<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let second = waiting_claim(sandbox, true).await?;
     ensure!(second.new == 0, "both claims of one id succeeded");
     Ok(())
 }
 
-async fn waiting_claim_succeeds_after_a_rollback<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn waiting_claim_succeeds_after_a_rollback<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let second = waiting_claim(sandbox, false).await?;
     ensure!(second.new == 1, "the waiting claim failed although the first was rolled back");
     Ok(())
 }
 
 /// Claims an id while another open transaction holds it.
-async fn waiting_claim<S: InboxStore>(sandbox: BrokerSandbox<S>, commit: bool) -> Result<Handled, BoxError> {
+async fn waiting_claim<S: InboxStore>(sandbox: Sandbox<S>, commit: bool) -> Result<Handled, BoxError> {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut first = ctx.claimed(&one).await?;
@@ -209,9 +209,7 @@ async fn waiting_claim<S: InboxStore>(sandbox: BrokerSandbox<S>, commit: bool) -
 }
 
 /// Four sessions claim overlapping sorted batches without deadlock, with one effect per id.
-async fn overlapping_concurrent_claims_apply_each_id_once<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
-) -> TestResult {
+async fn overlapping_concurrent_claims_apply_each_id_once<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     const ROUNDS: usize = 25;
     const BATCH: usize = 20;
     let ctx = TestContext::open(sandbox).await?;

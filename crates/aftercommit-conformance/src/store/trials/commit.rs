@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{BrokerSandbox, Case, Ids, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::context::{Case, Ids, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::fixture::Ability;
 use crate::store::sandbox::{Act, Lost};
 
@@ -15,9 +15,7 @@ cases! { <S: InboxStore> "commit":
     lost_response_is_unknown_and_the_id_is_then_a_duplicate [LostAnswers],
 }
 
-async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
-) -> TestResult {
+async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -32,19 +30,19 @@ async fn refused_commit_is_reported_and_stores_nothing<S: InboxStore>(
 }
 
 async fn lost_request_is_unknown_and_the_id_can_be_claimed_again<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
+    sandbox: Sandbox<S>,
 ) -> TestResult {
     lost(sandbox, Lost::Request).await
 }
 
 async fn lost_response_is_unknown_and_the_id_is_then_a_duplicate<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
+    sandbox: Sandbox<S>,
 ) -> TestResult {
     lost(sandbox, Lost::Answer).await
 }
 
 /// Claiming again on a new connection resolves the outcome, and there is one effect either way.
-async fn lost<S: InboxStore>(sandbox: BrokerSandbox<S>, lost: Lost) -> TestResult {
+async fn lost<S: InboxStore>(sandbox: Sandbox<S>, lost: Lost) -> TestResult {
     let ctx = TestContext::open(Arc::clone(&sandbox)).await?;
     let losing = TestContext { store: sandbox.losing(lost).await?, sandbox, consumer: ctx.consumer.clone() };
     let one = ids(&["1"])?;

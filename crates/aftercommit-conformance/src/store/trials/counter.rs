@@ -4,7 +4,7 @@ use aftercommit_core::{BoxError, ConsumerName};
 use aftercommit_inbox::{InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{BrokerSandbox, CONSUMER, Case, TestContext, TestResult, ensure, id, ids};
+use crate::store::context::{CONSUMER, Case, Sandbox, TestContext, TestResult, ensure, id, ids};
 use crate::store::sandbox::Attempts;
 
 cases! { <S: InboxStore> "counter":
@@ -19,7 +19,7 @@ cases! { <S: InboxStore> "counter":
     any_error_text_can_be_stored,
 }
 
-async fn failures_are_counted_with_their_times<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn failures_are_counted_with_their_times<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     let one = id("1")?;
@@ -39,7 +39,7 @@ async fn failures_are_counted_with_their_times<S: InboxStore>(sandbox: BrokerSan
     Ok(())
 }
 
-async fn failure_count_survives_rollbacks<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn failure_count_survives_rollbacks<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -55,7 +55,7 @@ async fn failure_count_survives_rollbacks<S: InboxStore>(sandbox: BrokerSandbox<
     Ok(())
 }
 
-async fn counting_in_parallel_is_exact<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn counting_in_parallel_is_exact<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     const TIMES: u32 = 10;
     let ctx = TestContext::open(sandbox).await?;
     let one = id("1")?;
@@ -75,7 +75,7 @@ async fn counting_in_parallel_is_exact<S: InboxStore>(sandbox: BrokerSandbox<S>)
     Ok(())
 }
 
-async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     for consumer in ["billing", "Billing", "mailer"] {
@@ -89,7 +89,7 @@ async fn counters_are_separate_per_consumer_and_id<S: InboxStore>(sandbox: Broke
     Ok(())
 }
 
-async fn starts_are_counted<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn starts_are_counted<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     let one = id("1")?;
@@ -103,7 +103,7 @@ async fn starts_are_counted<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestRes
     Ok(())
 }
 
-async fn clearing_starts_keeps_failures<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn clearing_starts_keeps_failures<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     for text in ["started", "failed", "other"] {
@@ -120,7 +120,7 @@ async fn clearing_starts_keeps_failures<S: InboxStore>(sandbox: BrokerSandbox<S>
     Ok(())
 }
 
-async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     ctx.handle(&mut session, &ids(&["1"])?).await?;
@@ -131,7 +131,7 @@ async fn start_of_a_handled_message_is_not_counted<S: InboxStore>(sandbox: Broke
     Ok(())
 }
 
-async fn cleared_counters_restart_from_zero<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn cleared_counters_restart_from_zero<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     for text in ["1", "2"] {
@@ -151,7 +151,7 @@ async fn cleared_counters_restart_from_zero<S: InboxStore>(sandbox: BrokerSandbo
 }
 
 /// PostgreSQL rejects NUL in text, which must not prevent counting the failure.
-async fn any_error_text_can_be_stored<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn any_error_text_can_be_stored<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     let texts = ["", "a\0b", "\0", "\u{1}\u{7f}\n", "'; --", &"\u{1f980}".repeat(50_000)];

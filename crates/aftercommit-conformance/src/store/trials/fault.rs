@@ -7,7 +7,7 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{BrokerSandbox, Case, Ids, TestContext, TestResult, ensure, fault, ids};
+use crate::store::context::{Case, Ids, Sandbox, TestContext, TestResult, ensure, fault, ids};
 use crate::store::fixture::Ability;
 use crate::store::sandbox::Act;
 
@@ -39,7 +39,7 @@ fn classify<S: InboxStore>(store: &S, error: BoxError) -> Option<Fault> {
     store.classify(&Wrapper(Box::new(Wrapper(error))))
 }
 
-async fn wrapped_error_is_classified_by_its_source<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn wrapped_error_is_classified_by_its_source<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::with_connections(sandbox, 1).await?;
     let _held = ctx.store.open().await?;
     let Err(error) = ctx.store.open().await else {
@@ -50,7 +50,7 @@ async fn wrapped_error_is_classified_by_its_source<S: InboxStore>(sandbox: Broke
     Ok(())
 }
 
-async fn handler_errors_are_not_database_faults<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn handler_errors_are_not_database_faults<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let foreign = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
     let found = classify(&ctx.store, Box::new(foreign));
@@ -64,7 +64,7 @@ async fn handler_errors_are_not_database_faults<S: InboxStore>(sandbox: BrokerSa
     Ok(session.rollback().await?)
 }
 
-async fn error_text_does_not_affect_classification<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn error_text_does_not_affect_classification<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::Misleading).await else {
@@ -75,9 +75,7 @@ async fn error_text_does_not_affect_classification<S: InboxStore>(sandbox: Broke
     Ok(())
 }
 
-async fn localised_conflict_is_classified_by_its_code<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
-) -> TestResult {
+async fn localised_conflict_is_classified_by_its_code<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let Err(error) = ctx.act(&mut session, Act::ForeignConflict).await else {
@@ -90,7 +88,7 @@ async fn localised_conflict_is_classified_by_its_code<S: InboxStore>(
 }
 
 async fn terminated_connection_is_classified_as_unavailable<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
+    sandbox: Sandbox<S>,
 ) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;

@@ -4,7 +4,7 @@ use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
 use crate::store::context::{
-    BrokerSandbox, CONSUMER, Case, Ids, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
+    CONSUMER, Case, Ids, Sandbox, TestContext, TestResult, ensure, expect_fault, fault, ids, numbers,
 };
 use crate::store::fixture::Ability;
 use crate::store::sandbox::Act;
@@ -27,7 +27,7 @@ cases! { <S: InboxStore> "proof":
     non_durable_transaction_is_detected [UnsafeTransactions],
 }
 
-async fn intact_transaction_passes<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn intact_transaction_passes<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let ids = numbers(100)?;
     let mut session = ctx.claimed(&ids).await?;
@@ -37,7 +37,7 @@ async fn intact_transaction_passes<S: InboxStore>(sandbox: BrokerSandbox<S>) -> 
     ctx.expect_claims(&ids).await
 }
 
-async fn transaction_without_claims_is_checked<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn transaction_without_claims_is_checked<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let (one, none) = (ids(&["1"])?, Ids(Vec::new()));
     let mut session = ctx.store.open().await?;
@@ -59,7 +59,7 @@ async fn transaction_without_claims_is_checked<S: InboxStore>(sandbox: BrokerSan
 }
 
 /// PostgreSQL answers COMMIT of an aborted transaction with ROLLBACK, which drivers report as success.
-async fn swallowed_error_is_detected_before_commit<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn swallowed_error_is_detected_before_commit<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -71,9 +71,7 @@ async fn swallowed_error_is_detected_before_commit<S: InboxStore>(sandbox: Broke
     ctx.expect_usable(&mut session).await
 }
 
-async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
-) -> TestResult {
+async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     session.savepoint().await?;
@@ -91,26 +89,24 @@ async fn swallowed_error_is_detected_at_the_savepoint<S: InboxStore>(
     ctx.expect_claims(&kept).await
 }
 
-async fn handler_rollback_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn handler_rollback_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     ended_by(sandbox, Act::Rollback).await
 }
 
-async fn handler_commit_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn handler_commit_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     ended_by(sandbox, Act::Commit).await
 }
 
-async fn handler_commit_and_begin_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn handler_commit_and_begin_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     ended_by(sandbox, Act::CommitAndBegin).await
 }
 
-async fn statement_that_ends_the_transaction_is_detected<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
-) -> TestResult {
+async fn statement_that_ends_the_transaction_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     ended_by(sandbox, Act::EndInStatement).await
 }
 
 /// After a handler ends the transaction, the proof fails and the session cannot be reused.
-async fn ended_by<S: InboxStore>(sandbox: BrokerSandbox<S>, end: Act<'_>) -> TestResult {
+async fn ended_by<S: InboxStore>(sandbox: Sandbox<S>, end: Act<'_>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -124,7 +120,7 @@ async fn ended_by<S: InboxStore>(sandbox: BrokerSandbox<S>, end: Act<'_>) -> Tes
 }
 
 /// Writes that a handler makes after ending the transaction are discarded too.
-async fn only_the_store_can_commit<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn only_the_store_can_commit<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     for end in [Act::Rollback, Act::Commit, Act::CommitAndBegin, Act::EndInStatement] {
@@ -145,7 +141,7 @@ async fn only_the_store_can_commit<S: InboxStore>(sandbox: BrokerSandbox<S>) -> 
     Ok(())
 }
 
-async fn deleted_claim_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn deleted_claim_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let three = ids(&["1", "2", "3"])?;
     let mut session = ctx.claimed(&three).await?;
@@ -155,7 +151,7 @@ async fn deleted_claim_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> 
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn unclaimed_id_fails_the_proof<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn unclaimed_id_fails_the_proof<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1"])?).await?;
     let proof = session.prove(&ctx.consumer, &ids(&["1", "2"])?.refs()).await;
@@ -164,7 +160,7 @@ async fn unclaimed_id_fails_the_proof<S: InboxStore>(sandbox: BrokerSandbox<S>) 
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn previously_handled_id_fails_the_proof<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn previously_handled_id_fails_the_proof<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
@@ -178,7 +174,7 @@ async fn previously_handled_id_fails_the_proof<S: InboxStore>(sandbox: BrokerSan
 }
 
 /// Committing a claim for an unhandled message would lose the message.
-async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.claimed(&ids(&["1", "2"])?).await?;
     let proof = session.prove(&ctx.consumer, &ids(&["1"])?.refs()).await;
@@ -187,7 +183,7 @@ async fn claim_of_an_unhandled_id_is_detected<S: InboxStore>(sandbox: BrokerSand
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn commit_requires_a_current_proof<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn commit_requires_a_current_proof<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -203,7 +199,7 @@ async fn commit_requires_a_current_proof<S: InboxStore>(sandbox: BrokerSandbox<S
     ctx.expect_claims(&Ids(Vec::new())).await
 }
 
-async fn non_durable_transaction_is_detected<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn non_durable_transaction_is_detected<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;

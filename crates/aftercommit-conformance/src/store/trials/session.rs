@@ -4,7 +4,7 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{BrokerSandbox, Case, Ids, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::context::{Case, Ids, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::sandbox::Act;
 
 cases! { <S: InboxStore> "session":
@@ -17,7 +17,7 @@ cases! { <S: InboxStore> "session":
     calls_out_of_order_are_refused,
 }
 
-async fn session_dropped_at_any_step_rolls_back<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn session_dropped_at_any_step_rolls_back<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::with_connections(sandbox, 2).await?;
     let one = ids(&["1"])?;
     for step in 0..8 {
@@ -54,9 +54,7 @@ async fn run_steps<S: InboxStore>(
 }
 
 /// Cancels transactions at every step, then does normal work on the same small pool.
-async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
-) -> TestResult {
+async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::with_connections(sandbox, 2).await?;
     let duration = {
         let start = tokio::time::Instant::now();
@@ -95,7 +93,7 @@ async fn cancelled_transactions_leave_no_partial_state<S: InboxStore>(
     ctx.until_none_is_open().await
 }
 
-async fn exhausted_pool_is_reported_as_unavailable<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn exhausted_pool_is_reported_as_unavailable<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::with_connections(sandbox, 1).await?;
     let held = ctx.store.open().await?;
     expect_fault("opening a second session on a pool of one", ctx.store.open().await, Fault::Unavailable)?;
@@ -104,7 +102,7 @@ async fn exhausted_pool_is_reported_as_unavailable<S: InboxStore>(sandbox: Broke
     ctx.expect_usable(&mut session).await
 }
 
-async fn discarded_sessions_free_their_pool_slots<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn discarded_sessions_free_their_pool_slots<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::with_connections(sandbox, 2).await?;
     let one = ids(&["1"])?;
     for step in 0..16 {
@@ -116,7 +114,7 @@ async fn discarded_sessions_free_their_pool_slots<S: InboxStore>(sandbox: Broker
     ctx.expect_effects(&[]).await
 }
 
-async fn session_can_be_dropped_outside_a_runtime<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn session_can_be_dropped_outside_a_runtime<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let idle = ctx.store.open().await?;
     let open = ctx.claimed(&ids(&["1"])?).await?;
@@ -125,7 +123,7 @@ async fn session_can_be_dropped_outside_a_runtime<S: InboxStore>(sandbox: Broker
     ctx.until_none_is_open().await
 }
 
-async fn session_limit_leaves_spare_connections<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn session_limit_leaves_spare_connections<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     for connections in [1, 2, 3, 10] {
         let store = sandbox.store(connections).await?;
         let max = usize::try_from(connections)?.saturating_sub(2).max(1);
@@ -135,7 +133,7 @@ async fn session_limit_leaves_spare_connections<S: InboxStore>(sandbox: BrokerSa
     Ok(())
 }
 
-async fn calls_out_of_order_are_refused<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn calls_out_of_order_are_refused<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;

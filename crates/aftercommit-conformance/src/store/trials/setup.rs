@@ -4,7 +4,7 @@ use aftercommit_core::BoxError;
 use aftercommit_inbox::{Fault, InboxStore};
 
 use crate::case::cases;
-use crate::store::context::{BrokerSandbox, Case, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::context::{Case, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::fixture::Ability;
 
 cases! { <S: InboxStore> "setup":
@@ -16,17 +16,17 @@ cases! { <S: InboxStore> "setup":
     non_durable_settings_are_refused [UnsafeSettings],
 }
 
-async fn migrated_store_passes_its_check<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn migrated_store_passes_its_check<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     Ok(ctx.store.check().await?)
 }
 
-async fn missing_tables_are_refused<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn missing_tables_are_refused<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let store = sandbox.store(3).await?;
     expect_fault("the check without tables", store.check().await, Fault::Schema)
 }
 
-async fn concurrent_migrations_succeed<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn concurrent_migrations_succeed<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let one = async || {
         let store = sandbox.store(1).await?;
         sandbox.migrate(&store).await?;
@@ -39,7 +39,7 @@ async fn concurrent_migrations_succeed<S: InboxStore>(sandbox: BrokerSandbox<S>)
     ctx.expect_usable(&mut session).await
 }
 
-async fn repeated_migration_keeps_inbox_records<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn repeated_migration_keeps_inbox_records<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
@@ -49,7 +49,7 @@ async fn repeated_migration_keeps_inbox_records<S: InboxStore>(sandbox: BrokerSa
     ctx.expect_claims(&one).await
 }
 
-async fn newer_tables_are_refused<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn newer_tables_are_refused<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     ctx.sandbox.pretend_newer().await?;
     expect_fault("the check of newer tables", ctx.store.check().await, Fault::Schema)?;
@@ -57,7 +57,7 @@ async fn newer_tables_are_refused<S: InboxStore>(sandbox: BrokerSandbox<S>) -> T
     Ok(())
 }
 
-async fn non_durable_settings_are_refused<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn non_durable_settings_are_refused<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let unsafe_stores = ctx.sandbox.unsafe_stores().await?;
     ensure!(!unsafe_stores.is_empty(), "StoreSandbox::unsafe_stores returned no store");

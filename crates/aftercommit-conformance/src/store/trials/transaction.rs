@@ -3,7 +3,7 @@
 use aftercommit_inbox::{Fault, InboxStore, Session};
 
 use crate::case::cases;
-use crate::store::context::{BrokerSandbox, Case, TestContext, TestResult, ensure, expect_fault, ids};
+use crate::store::context::{Case, Sandbox, TestContext, TestResult, ensure, expect_fault, ids};
 use crate::store::sandbox::Act;
 
 cases! { <S: InboxStore> "transaction":
@@ -17,7 +17,7 @@ cases! { <S: InboxStore> "transaction":
     one_session_serves_many_transactions,
 }
 
-async fn commit_keeps_claim_and_effect<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn commit_keeps_claim_and_effect<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -28,7 +28,7 @@ async fn commit_keeps_claim_and_effect<S: InboxStore>(sandbox: BrokerSandbox<S>)
     ctx.expect_claims(&one).await
 }
 
-async fn rollback_discards_claim_and_effect<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn rollback_discards_claim_and_effect<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -42,7 +42,7 @@ async fn rollback_discards_claim_and_effect<S: InboxStore>(sandbox: BrokerSandbo
     Ok(())
 }
 
-async fn released_savepoints_keep_their_effects<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn released_savepoints_keep_their_effects<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let two = ids(&["1", "2"])?;
     let mut session = ctx.claimed(&two).await?;
@@ -56,9 +56,7 @@ async fn released_savepoints_keep_their_effects<S: InboxStore>(sandbox: BrokerSa
 }
 
 /// Models the second pass over a batch: each handler runs in a savepoint, and failed messages are unclaimed.
-async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(
-    sandbox: BrokerSandbox<S>,
-) -> TestResult {
+async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let all = ids(&["1", "2", "3", "4", "5"])?;
     let mut session = ctx.claimed(&all).await?;
@@ -81,7 +79,7 @@ async fn rollback_to_a_savepoint_discards_only_its_effects<S: InboxStore>(
     ctx.expect_usable(&mut session).await
 }
 
-async fn nested_transactions_are_savepoints<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn nested_transactions_are_savepoints<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.claimed(&one).await?;
@@ -100,7 +98,7 @@ async fn nested_transactions_are_savepoints<S: InboxStore>(sandbox: BrokerSandbo
     ctx.expect_effects(&["nested"]).await
 }
 
-async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let (both, kept) = (ids(&["1", "2"])?, ids(&["1"])?);
     let mut session = ctx.claimed(&both).await?;
@@ -114,7 +112,7 @@ async fn unclaimed_id_can_be_claimed_again<S: InboxStore>(sandbox: BrokerSandbox
 }
 
 /// Unclaiming an id that was handled earlier would delete its record.
-async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let one = ids(&["1"])?;
     let mut session = ctx.store.open().await?;
@@ -130,7 +128,7 @@ async fn unclaiming_a_previously_handled_id_fails<S: InboxStore>(sandbox: Broker
     ctx.expect_claims(&one).await
 }
 
-async fn one_session_serves_many_transactions<S: InboxStore>(sandbox: BrokerSandbox<S>) -> TestResult {
+async fn one_session_serves_many_transactions<S: InboxStore>(sandbox: Sandbox<S>) -> TestResult {
     let ctx = TestContext::open(sandbox).await?;
     let mut session = ctx.store.open().await?;
     for number in 0..50 {
