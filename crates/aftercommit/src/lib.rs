@@ -56,9 +56,27 @@
 //! | Control retries | [`Failure`], [`RetryPolicy`] |
 //! | Test a service | [`testing::TestService`] |
 //! | Call another system from a handler | [`leased`], [`Lease`], [`AnyResult`] |
-//! | Handle batches, or messages without a type | [`typed_batch_fn`], [`typed_fn`], [`raw_fn`], [`IdPolicy`] |
+//! | Choose what identifies a message | [`IdPolicy`], [`IdSource`], [`MissingId`] |
 //! | Deduplicate webhooks | [`Deduplicator`] |
 //! | Tune the parts, or run them without a service | [`Consumer`], [`outbox::Relay`], [`connect()`] |
+//!
+//! ## Choosing a handler constructor
+//!
+//! Most services need only [`Router::event`]. Use one of these for messages without an event type, for another body format, or
+//! for batches. [`inbox::function`] lists the signatures of the `async fn`s.
+//!
+//! | The handler receives | From an `async fn` | From a closure that returns a boxed future |
+//! |---|---|---|
+//! | A JSON body | [`typed_fn`] | [`typed`] |
+//! | A body that you decode | [`typed_with_fn`] | [`typed_with`] |
+//! | The undecoded message | [`raw_fn`] | [`handler_fn`] |
+//! | A batch of JSON bodies | [`typed_batch_fn`] | |
+//! | A batch of undecoded messages | [`raw_batch_fn`] | [`batch_fn`] |
+//!
+//! A handler that calls another system runs under a lease instead of in a transaction. Create it with [`leased`], with
+//! [`leased_with_state`] to share state, or with [`lease_fn`] for the undecoded message.
+//!
+//! [`sequenced`] wraps a transactional handler so that it applies each aggregate's events in sequence.
 //!
 //! # For operators
 //!
@@ -67,6 +85,17 @@
 //! | Serve health and metrics | [`Service::endpoints`], [`Service::listen`], [`endpoints`] |
 //! | Inspect and replay failures | [`console`](mod@console), [`admin`](mod@admin), [`outbox::OutboxAdmin`]; at the broker, [`DeadLetters`] |
 //! | Limit the inbox's size | [`Retention`] |
+//!
+//! # For implementers
+//!
+//! An application needs to implement none of these traits. The crate `aftercommit-conformance` tests a new broker or store.
+//!
+//! | To add | Implement |
+//! |---|---|
+//! | A kind of handler | [`Handler`], [`BatchHandler`], [`LeaseHandler`] |
+//! | A body format | [`Converter`] |
+//! | A broker | [`Broker`], [`Publisher`], [`Source`](aftercommit_core::Source), [`Acker`](aftercommit_core::Acker) |
+//! | A database | [`inbox::InboxStore`], [`inbox::Session`], [`inbox::RetentionStore`], [`inbox::LeaseStore`], [`SequenceStore`], [`outbox::OutboxStore`], [`outbox::HasOutbox`] |
 //!
 //! # Features
 //!
@@ -96,17 +125,6 @@
 //! | `endpoints` | [`endpoints`]: an axum router for `/metrics`, `/healthz` and `/readyz` |
 //! | `console` | [`console`](mod@console): the web console as an axum router |
 //! | `admin` | [`admin`](mod@admin): the audited operations and reports behind the console and the CLI; `console` and `endpoints` include it |
-//!
-//! # For implementers
-//!
-//! An application needs to implement none of these traits. The crate `aftercommit-conformance` tests a new broker or store.
-//!
-//! | To add | Implement |
-//! |---|---|
-//! | A kind of handler | [`Handler`], [`BatchHandler`], [`LeaseHandler`] |
-//! | A body format | [`Converter`] |
-//! | A broker | [`Broker`], [`Publisher`], [`Source`](aftercommit_core::Source), [`Acker`](aftercommit_core::Acker) |
-//! | A database | [`inbox::InboxStore`], [`inbox::Session`], [`inbox::RetentionStore`], [`inbox::LeaseStore`], [`SequenceStore`], [`outbox::OutboxStore`], [`outbox::HasOutbox`] |
 #![cfg_attr(
     not(all(
         feature = "rabbitmq",
