@@ -1,6 +1,7 @@
 # Alert rules for `aftercommit relay` and `aftercommit consume`, and for programs that use the library's endpoints.
 # `aftercommit_finding` has the findings of `aftercommit status`. A rule decides how long one may last before it fires.
 # Every process reports its whole database, hence `max`. To raise a threshold, compare the finding's value, as in `… > 50000`.
+# docs/reference/alerts.md describes what to do about each alert.
 groups:
   - name: aftercommit
     rules:
