@@ -2,7 +2,7 @@
 #   docker build -f docker/Dockerfile -t aftercommit .
 FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends protobuf-compiler
-ARG FEATURES=rabbitmq,kafka-oauth,pulsar-oauth,rocketmq,postgres-tls,mysql,avro,otel-tls
+ARG FEATURES=full,kafka-oauth,pulsar-oauth
 WORKDIR /source
 COPY . .
 RUN cargo install --locked --path crates/aftercommit-cli --features "$FEATURES" --root /usr/local
