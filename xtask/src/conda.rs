@@ -18,8 +18,10 @@ pub const MYSQL: Environment =
     Environment { name: "conda-mysql", packages: &["mysql-server=8.4", "mysql-client=8.4"] };
 
 /// The tools of `cargo xtask ci`. Compiling cargo-deny instead takes minutes.
-pub const TOOLS: Environment =
-    Environment { name: "conda-tools", packages: &["cargo-deny=0.19", "actionlint=1.7", "biome=2.4"] };
+pub const TOOLS: Environment = Environment {
+    name: "conda-tools",
+    packages: &["cargo-deny=0.19", "actionlint=1.7", "biome=2.4", "mdbook=0.5", "lychee=0.23"],
+};
 
 /// Written last, to mark an installation as complete. An environment contains absolute paths, so it cannot be built
 /// under a temporary name and renamed.

@@ -26,6 +26,8 @@ mod interrupt;
 mod json;
 mod lab;
 mod logging;
+#[cfg(test)]
+mod manual;
 mod mapping;
 mod message;
 #[cfg(feature = "_database")]

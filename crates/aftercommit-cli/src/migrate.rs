@@ -62,7 +62,7 @@ async fn migrate(database: &Database, prefix: &str, advice: &'static str) -> Res
         let tables = pending().await?.join(", ");
         if !tables.is_empty() {
             output::err(format!(
-                "this role is not allowed to create {tables}; to use lease mode, retention or failures in the database, migrate as the schema's owner"
+                "this role is not allowed to create {tables}; to use the features that need them, migrate as the schema's owner"
             ));
             before.1.clear();
         }

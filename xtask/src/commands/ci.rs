@@ -6,9 +6,10 @@ use xtask::{Error, Result, conda};
 
 use super::cargo::{Compiler, cargo, cargo_test, output, root};
 use super::failures::Failures;
+use super::setup::tool;
 use super::testing::Selection;
 use super::totals::Totals;
-use super::{direction, facade, lints, metadata, python_checks, setup, testing};
+use super::{book, direction, facade, lints, metadata, python_checks, setup, testing};
 
 /// `cargo xtask ci [--full]`: setup, the static checks, quickest first, then `cargo xtask test`.
 ///
@@ -38,6 +39,11 @@ pub(crate) fn run(args: &[String]) -> Result<bool> {
     steps.deny();
     steps.conda_tool("actionlint", &[".github/workflows/ci.yml"]);
     steps.conda_tool("biome", &["lint", "--error-on-warnings", "crates/aftercommit-console/assets"]);
+    if book::has_tools() {
+        steps.step("book", book::build);
+    } else {
+        println!("ci: {:40} NOT CHECKED: install mdbook and lychee, or micromamba", "book");
+    }
     steps.step("ruff", python_checks::ruff);
     steps.step("mypy", python_checks::mypy);
     steps.command(
@@ -67,15 +73,6 @@ fn check_docs() -> Result<()> {
     }
     output(Command::new("bash").args(["-c", IN_PARALLEL, "bash"]).args(commands.lines()).current_dir(root()))
         .map(drop)
-}
-
-/// A tool from conda-forge if setup installed it, else from `PATH`.
-fn tool(name: &str, args: &[&str]) -> Command {
-    let installed = conda::TOOLS.prefix().ok().map(|prefix| prefix.join("bin").join(name));
-    let program = installed.filter(|program| program.exists()).unwrap_or_else(|| name.into());
-    let mut command = Command::new(program);
-    command.args(args).current_dir(root());
-    command
 }
 
 fn fail_if_any(violations: &[String]) -> Result<()> {

@@ -32,7 +32,7 @@ fn allowed(name: &str) -> Option<Vec<&'static str>> {
         broker if BROKERS.contains(&broker) => Some(vec!["core"]),
         // The facade and the crates above it.
         "" => Some(libraries().into_iter().filter(|l| !matches!(*l, "" | "conformance")).collect()),
-        "diagnostics" => Some(vec![""]),
+        "diagnostics" | "manual-tests" => Some(vec![""]),
         "model-store" => Some(vec!["core", "inbox"]),
         "simulation" => Some(vec!["", "core", "inbox", "memory", "model-store"]),
         "examples" => with(&[]),

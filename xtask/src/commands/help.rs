@@ -42,6 +42,7 @@ const COMMANDS: &[(&str, &str, &str)] = &[
         "setup, then formatting, lints, docs and dependency checks, then the tests",
         "cargo xtask ci",
     ),
+    ("book", "builds the manual in target/book, and checks its links", "cargo xtask book"),
     (
         "matrix",
         "writes docs/internals/matrix.md: which tests of the guarantees run on each broker and database",

@@ -1,4 +1,4 @@
-//! `cargo xtask matrix`: where the tests of docs/concepts/guarantees.md run, according to the test binaries and the tiers.
+//! `cargo xtask matrix`: where the tests of docs/internals/tests.md run, according to the test binaries and the tiers.
 
 mod coverage;
 mod guarantees;
@@ -18,7 +18,7 @@ const BROKERS: &[&str] =
     &["memory", "sqlqueue", "rabbitmq", "rabbitmq_classic", "kafka", "pulsar", "rocketmq"];
 const DATABASES: &[&str] = &["postgres", "mysql", "mariadb", "sqlite"];
 
-const GUARANTEES: &str = "docs/concepts/guarantees.md";
+const GUARANTEES: &str = "docs/internals/tests.md";
 const MATRIX: &str = "docs/internals/matrix.md";
 
 /// `cargo xtask matrix`: writes docs/internals/matrix.md.
@@ -48,7 +48,7 @@ pub(crate) fn check(binaries: &[Binary]) -> Result<()> {
 fn render(binaries: &[Binary]) -> Result<String> {
     let groups = guarantees::read(&read(GUARANTEES)?);
     if groups.is_empty() {
-        return Err(Error::new(format!("{GUARANTEES} has no table of tests under \"## Tests\"")));
+        return Err(Error::new(format!("{GUARANTEES} has no table of tests under \"## Conformance tests\"")));
     }
     let mut coverage = Coverage::default();
     for binary in binaries {

@@ -1,5 +1,6 @@
 //! The commands of `cargo xtask`, a file each.
 
+mod book;
 mod cargo;
 mod ci;
 mod direction;
@@ -31,6 +32,7 @@ pub(crate) fn dispatch(args: &[String]) -> Result<bool> {
         "ci" => ci::run(rest),
         "bench" if rest.first().is_some_and(|subject| subject == "mirror") => mirror_bench::run(&rest[1..]),
         "bench" => run::bench(rest),
+        "book" => book::run(rest),
         "matrix" => matrix::run(rest),
         "simulate" => run::simulate(rest),
         "soak" => run::soak(rest),

@@ -5,7 +5,7 @@ use xtask::programs::on_path;
 use xtask::services::Distribution;
 use xtask::{Error, Result, conda, python, services};
 
-use super::cargo::{cargo, could_not_start, succeeds};
+use super::cargo::{cargo, could_not_start, root, succeeds};
 use super::python_checks;
 
 const CARGO_DENY: &str = "0.20.2";
@@ -56,7 +56,7 @@ pub(crate) fn install_packages(full: bool) -> Result<()> {
     Ok(())
 }
 
-fn progress(text: &str) {
+pub(crate) fn progress(text: &str) {
     println!("setup: {text}");
 }
 
@@ -167,6 +167,15 @@ fn install_with_apt(needs: &[Need]) -> Result<()> {
 pub(crate) fn install_tools() -> Result<()> {
     python_checks::install()?;
     if conda::TOOLS.is_available() { conda::TOOLS.install(&progress) } else { install_cargo_deny() }
+}
+
+/// A tool from conda-forge if setup installed it, else from `PATH`.
+pub(crate) fn tool(name: &str, args: &[&str]) -> Command {
+    let installed = conda::TOOLS.prefix().ok().map(|prefix| prefix.join("bin").join(name));
+    let program = installed.filter(|program| program.exists()).unwrap_or_else(|| name.into());
+    let mut command = Command::new(program);
+    command.args(args).current_dir(root());
+    command
 }
 
 /// Without optimisation, which makes it minutes faster to build and costs its runs a second.

@@ -81,21 +81,15 @@ fn no_help_text_refers_to_the_repository() {
     }
 }
 
-/// Every command line in a `console` block of the README or docs/ parses.
+/// Every command line in a `console` block of the manual parses.
 #[test]
 fn documented_commands_parse() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let docs = std::fs::read_dir(root.join("docs")).unwrap();
-    let files = docs.map(|entry| entry.unwrap().path()).chain([root.join("README.md")]);
-    let pages = files.filter(|path| path.extension().is_some_and(|extension| extension == "md"));
-    let pages: Vec<_> =
-        pages.map(|path| std::fs::read_to_string(path).unwrap().replace("\\\n", " ")).collect();
-    let blocks =
-        pages.iter().flat_map(|page| page.split("```").filter(|block| block.starts_with("console\n")));
+    let blocks = crate::manual::blocks("console");
+    let blocks = Vec::from_iter(blocks.iter().map(|(_, block)| block.replace("\\\n", " ")));
     let is_own = |line: &&str| {
         ["cargo run -p aftercommit-cli ", "aftercommit "].iter().any(|start| line.starts_with(start))
     };
-    let commands: Vec<_> = blocks.flat_map(str::lines).filter(is_own).collect();
+    let commands: Vec<_> = blocks.iter().flat_map(|block| block.lines()).filter(is_own).collect();
     assert!(commands.len() >= 9, "found only {commands:?}; has the notation changed?");
     for command in commands {
         let arguments = command

@@ -204,3 +204,16 @@ fn rate_limit_is_a_number_per_second_or_a_rate() {
         );
     }
 }
+
+#[cfg(feature = "full")]
+#[test]
+fn documented_config_files_parse() {
+    let mut files = crate::manual::blocks("toml");
+    let manifests = ["[package]", "[dependencies]", "[dev-dependencies]"];
+    files.retain(|(_, block)| !manifests.iter().any(|table| block.starts_with(table)));
+    assert!(files.len() > 5, "found only {files:?}; has the notation changed?");
+    for (page, block) in files {
+        let error = Config::parse(&page, block.as_bytes(), None).err();
+        assert_eq!(error.map(|error| error.to_string()), None, "{block}");
+    }
+}

@@ -1,4 +1,4 @@
-//! Each shipped alert fires for its real fault, and clears after the commands that production.md gives.
+//! Each shipped alert fires for its real fault, and clears after the commands that alerts.md gives.
 //!
 //! A scrape is repeated for the minutes that a rule waits. Where a finding needs an age, the row is backdated.
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use aftercommit_core::{ConsumerName, MessageId, StoreError};
 use aftercommit_inbox::failures::admin::{
-    Backlog, Cursor, Detail, Entry, FailureAdmin, Matches, Query, Span, Stats,
+    Backlog, Cursor, Detail, FailureAdmin, FailureEntry, Matches, Query, Span, Stats,
 };
 use aftercommit_inbox::failures::{Record, Scope, State};
 use aftercommit_inbox::letters::{Letter, Objection};
@@ -47,7 +47,7 @@ impl FailureAdmin for Admin {
         self.0.confirm_empty("{failures}", found.is_empty()).await.map(|()| found)
     }
 
-    async fn entries(&self, ids: &[i64]) -> Result<Vec<Entry>, StoreError> {
+    async fn entries(&self, ids: &[i64]) -> Result<Vec<FailureEntry>, StoreError> {
         let sql = format!(
             "SELECT {} FROM {{failures}} WHERE id IN ({})",
             rows::columns(self.0.dialect()),
@@ -67,7 +67,11 @@ impl FailureAdmin for Admin {
         Ok(self.read(&sql).await?.iter().map(rows::detail).collect())
     }
 
-    async fn entries_in_any_state(&self, query: &Query, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    async fn entries_in_any_state(
+        &self,
+        query: &Query,
+        limit: usize,
+    ) -> Result<Vec<FailureEntry>, StoreError> {
         let newest =
             format!("ORDER BY {} DESC, id DESC LIMIT {}", conditions::time(self.0.dialect()), bounded(limit));
         Ok(self
@@ -91,7 +95,7 @@ impl FailureAdmin for Admin {
         self.0.confirm_empty("{failures}", matches.span.is_none()).await.map(|()| matches)
     }
 
-    async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<Entry>, StoreError> {
+    async fn scan(&self, query: &Query, span: Span, limit: usize) -> Result<Vec<FailureEntry>, StoreError> {
         let columns = rows::columns(self.0.dialect());
         Ok(self.scan_columns(&columns, query, span, limit).await?.iter().map(rows::entry).collect())
     }

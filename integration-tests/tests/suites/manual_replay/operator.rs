@@ -132,7 +132,7 @@ impl Observed {
         assert_eq!(found.len(), self.diagnostics.len(), "duplicate headers: {:?}", self.diagnostics);
         let order = self.first_failed_at().cmp(&self.last_failed_at());
         assert_eq!(order.is_lt(), failed.attempts > 1, "{self:?}");
-        let docs = include_str!("../../../../docs/guides/dead-letters.md");
+        let docs = include_str!("../../../../docs/reference/broker-dead-letters.md");
         let unknown: BTreeSet<_> =
             found.keys().filter(|name| !docs.contains(&format!("`aftercommit-{name}`"))).collect();
         assert!(unknown.is_empty(), "not in the docs: {unknown:?}");

@@ -1,4 +1,4 @@
-//! Reads the groups of guarantees and the tests they cite from docs/concepts/guarantees.md.
+//! Reads the groups of guarantees and the tests they cite from docs/internals/tests.md.
 
 /// A section of the page, with the conformance tests that check it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -7,10 +7,10 @@ pub(super) struct Group {
     pub(super) tests: Vec<String>,
 }
 
-/// Reads the table under `## Tests`. A row's first cell names its group, or is empty to continue the previous one. A test
+/// Reads the table under `## Conformance tests`. A row's first cell names its group, or is empty to continue the previous one. A test
 /// is cited as a code span of the form `topic::test`. Groups that cite none are left out.
 pub(super) fn read(page: &str) -> Vec<Group> {
-    let section = page.lines().skip_while(|line| *line != "## Tests").skip(1);
+    let section = page.lines().skip_while(|line| *line != "## Conformance tests").skip(1);
     let mut groups = Vec::new();
     for line in section.take_while(|line| !line.starts_with("## ")) {
         let Some((title, cells)) = line.strip_prefix('|').and_then(|row| row.split_once('|')) else {
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn table_rows_that_cite_tests_are_grouped_by_their_first_cell() {
-        let page = "# Title\n\n| Before | `a::b` |\n\n## Tests\n\n`a::b`\n\n| Section | Tests |\n|---|---|\n\
+        let page = "# Title\n\n| Before | `a::b` |\n\n## Conformance tests\n\n`a::b`\n\n| Section | Tests |\n|---|---|\n\
                     | Tested | `a::b_c`, `Config::with_it` |\n| | `d::e2` |\n| By a command | `cargo xtask test a::` |\n\n\
                     ## Other\n\n| After | `a::b` |\n";
         let group =

@@ -10,13 +10,13 @@ use super::{BROKERS, DATABASES};
 const PAIRS: &str = "\
 # Test matrix
 
-This page shows which tests the quick tier and the [shards](../../CONTRIBUTING.md#tiers) run on each broker and database. It records no results.
+This page shows which tests the quick tier and the [shards](tests.md) run on each broker and database. It records no results.
 `cargo xtask matrix` generates it from the list of tests, and the quick tier fails if it is out of date.
 
 ## Pairs
 
 The inbox and relay suites need a broker and a database. A pair runs all of their tests, or the main paths in
-[`xtask/on-request.txt`](../../xtask/on-request.txt). To run the rest, use for example `cargo xtask test --all-pairs on_kafka::mysql`.
+`xtask/on-request.txt`. To run the rest, use for example `cargo xtask test --all-pairs on_kafka::mysql`.
 
 Each inbox test runs with failures at the broker and with failures in the database. `rabbitmq` uses quorum queues. Tests that need order
 use a failover subscription on Pulsar and a FIFO topic on RocketMQ.
@@ -25,7 +25,7 @@ use a failover subscription on Pulsar and a FIFO topic on RocketMQ.
 const GUARANTEES: &str = "
 ## Guarantees
 
-Each row is a section of [guarantees.md](../concepts/guarantees.md#tests). A cell counts the section's tests that run there, out of those that
+Each row is a topic of the [conformance tests](tests.md#conformance-tests). A cell counts the topic's tests that run there, out of those that
 use a broker (first table) or a database (second table). The others are [skipped](#skipped-tests).
 ";
 

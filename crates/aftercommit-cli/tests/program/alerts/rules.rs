@@ -62,13 +62,13 @@ pub(super) fn shipped() -> BTreeSet<String> {
     names(&fs::read_to_string(format!("{ROOT}/docker/prometheus/alerts.yml")).unwrap(), "alert: Aftercommit")
 }
 
-/// The commands in an alert's row of production.md, without the program's name.
+/// The commands in an alert's row of alerts.md, without the program's name.
 pub(super) fn runbook(alert: &str) -> Vec<String> {
     let (page, name) = (
-        fs::read_to_string(format!("{ROOT}/docs/guides/production.md")).unwrap(),
+        fs::read_to_string(format!("{ROOT}/docs/reference/alerts.md")).unwrap(),
         format!("Aftercommit{alert}"),
     );
     let row = page.lines().find(|line| line.starts_with('|') && line.split('`').nth(1) == Some(&name));
-    let code = row.unwrap_or_else(|| panic!("production.md has no row for {name}")).split('`');
+    let code = row.unwrap_or_else(|| panic!("alerts.md has no row for {name}")).split('`');
     code.filter_map(|it| it.strip_prefix("aftercommit ")).map(str::to_owned).collect()
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use aftercommit_core::dead_letter::header;
 use aftercommit_core::{ConsumerName, Diagnostics, FailureClass, HeaderValue, Message, MessageId};
 use aftercommit_inbox::failures::State;
-use aftercommit_inbox::failures::admin::{Detail, Entry};
+use aftercommit_inbox::failures::admin::{Detail, FailureEntry};
 use aftercommit_inbox::letters::Letter;
 
 use crate::executor::{Dialect, Row, list};
@@ -19,7 +19,7 @@ pub(super) fn columns(dialect: &Dialect) -> String {
     )
 }
 
-pub(super) fn entry(row: &Row) -> Entry {
+pub(super) fn entry(row: &Row) -> FailureEntry {
     let (id, mut letter) = (row.int(0).unwrap_or_default(), diagnostics(row));
     (letter.position, letter.consumer) = (Some(id.to_string()), text(row, 1));
     letter.message_id = row.text(4).and_then(|id| MessageId::new(id).ok());
@@ -27,7 +27,7 @@ pub(super) fn entry(row: &Row) -> Entry {
     letter.ordering_key = row.bytes(9).map(Vec::from);
     letter.size = row.int(11).and_then(|size| size.try_into().ok());
     (letter.first_failed_at, letter.last_failed_at) = (row.time(12), row.time(13));
-    let mut entry = Entry::new(letter, row.text(2).unwrap_or_default());
+    let mut entry = FailureEntry::new(letter, row.text(2).unwrap_or_default());
     (entry.row, entry.state) = (id, row.text(3).and_then(State::parse).unwrap_or(State::Dead));
     (entry.stored_at, entry.due_at) = (row.time(14), row.time(15).filter(|_| entry.state != State::Dead));
     entry

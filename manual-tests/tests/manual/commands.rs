@@ -29,8 +29,16 @@ fn packages() -> BTreeMap<String, String> {
     let crates = fs::read_dir(root().join("crates")).unwrap();
     let crates = crates.map(|entry| format!("crates/{}", entry.unwrap().file_name().into_string().unwrap()));
     let folders = crates.chain(
-        ["examples", "integration-tests", "model-store", "simulation", "test-support", "xtask"]
-            .map(str::to_owned),
+        [
+            "examples",
+            "integration-tests",
+            "manual-tests",
+            "model-store",
+            "simulation",
+            "test-support",
+            "xtask",
+        ]
+        .map(str::to_owned),
     );
     let named = folders.filter_map(|folder| {
         let manifest = manifest(&folder)?;
@@ -70,8 +78,11 @@ fn validate(words: &[&str], packages: &BTreeMap<String, String>) -> Result<(), S
             // The arguments after `--` are parsed by the program's own tests.
             features_exist("crates/aftercommit-cli", option("--features").unwrap_or_default())
         }
+        ["install", ..] => {
+            features_exist(option("--path").unwrap_or_default(), option("--features").unwrap_or_default())
+        }
         // In the reader's own project.
-        ["run"] | ["new" | "test" | "install" | "update", ..] => Ok(()),
+        ["run"] | ["doc" | "new" | "test" | "update", ..] => Ok(()),
         ["run", ..] => {
             let (Some("examples"), Some(example)) = (folder, option("--example")) else {
                 return Err("`cargo run` is checked only for aftercommit-examples and aftercommit-cli".into());
@@ -90,7 +101,7 @@ fn target(folder: Option<&str>, kind: &str, name: Option<&str>) -> Result<(), St
     if exists { Ok(()) } else { Err(format!("no target {name} in {folder}/{kind}")) }
 }
 
-fn features_exist(folder: &str, given: &str) -> Result<(), String> {
+pub(crate) fn features_exist(folder: &str, given: &str) -> Result<(), String> {
     let manifest = manifest(folder).unwrap_or_default();
     for feature in given.split(',').filter(|feature| !feature.is_empty()) {
         if !manifest.lines().any(|line| line.starts_with(&format!("{feature} = ["))) {

@@ -16,11 +16,16 @@ pub(crate) fn root() -> PathBuf {
 /// The top-level pages and everything under docs/.
 pub(crate) fn pages() -> Vec<Page> {
     let mut paths = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(str::to_owned).to_vec();
-    for entry in fs::read_dir(root().join("docs")).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        paths.extend(name.ends_with(".md").then(|| format!("docs/{name}")));
-    }
+    let docs = files(&root().join("docs"));
+    let docs = docs.iter().map(|file| file.strip_prefix(root()).unwrap().to_str().unwrap());
+    paths.extend(docs.filter(|path| path.ends_with(".md")).map(str::to_owned));
     paths.iter().map(|path| Page::read(path)).collect()
+}
+
+/// The files in this folder and below it.
+pub(crate) fn files(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
 impl Page {

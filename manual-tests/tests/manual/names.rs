@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 
-use crate::pages::{Page, root};
+use crate::pages::{Page, files, root};
 
 const SUITES: &str = "crates/aftercommit-conformance/src";
 const METRICS: [&str; 2] =
@@ -12,7 +11,7 @@ const METRICS: [&str; 2] =
 
 /// The number of cited conformance tests, and those that do not exist.
 pub(crate) fn conformance_tests(pages: &[Page]) -> (usize, Vec<String>) {
-    let lists: Vec<(String, String)> = sources(&root().join(SUITES))
+    let lists: Vec<(String, String)> = files(&root().join(SUITES))
         .iter()
         .filter_map(|path| {
             let text = fs::read_to_string(path).ok()?;
@@ -43,20 +42,25 @@ pub(crate) fn metrics(page: &Page) -> (BTreeSet<String>, BTreeSet<String>) {
     (quoted.map(str::to_owned).collect(), rows.collect())
 }
 
-/// The number of cited Rust files, and those that do not exist. Patterns are not checked.
+/// The number of cited files of the repository, and those that do not exist. Patterns are not checked.
 pub(crate) fn source_files(pages: &[Page]) -> (usize, Vec<&str>) {
-    let folders =
-        ["crates", "examples", "integration-tests", "model-store", "simulation", "test-support", "xtask"];
-    let files: Vec<_> = folders.iter().flat_map(|folder| sources(&root().join(folder))).collect();
+    let folders = [
+        "crates",
+        "docker",
+        "examples",
+        "integration-tests",
+        "manual-tests",
+        "model-store",
+        "simulation",
+        "test-support",
+        "xtask",
+    ];
+    let files: Vec<_> = folders.iter().flat_map(|folder| files(&root().join(folder))).collect();
     let mut cited: Vec<_> = pages.iter().flat_map(Page::spans).collect();
-    cited.retain(|span| span.ends_with(".rs") && !span.contains([' ', '<', '*', '{']));
+    let is_rooted = |span: &str| span.split_once('/').is_some_and(|(folder, _)| folders.contains(&folder));
+    cited.retain(|span| span.ends_with(".rs") || (is_rooted(span) && span.contains('.')));
+    cited.retain(|span| !span.contains([' ', '<', '*', '{']));
     let found = cited.len();
     cited.retain(|span| !files.iter().any(|file| file.ends_with(span)));
     (found, cited)
-}
-
-fn sources(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    let (folders, files): (Vec<_>, Vec<_>) = paths.partition(|path| path.is_dir());
-    files.into_iter().chain(folders.iter().flat_map(|folder| sources(folder))).collect()
 }

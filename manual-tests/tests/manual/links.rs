@@ -9,7 +9,7 @@ pub(crate) fn check(pages: &[Page]) -> (usize, Vec<String>) {
     (links.len(), broken.map(|(page, link)| format!("{}: {link}", page.path)).collect())
 }
 
-fn targets(page: &Page) -> impl Iterator<Item = &str> {
+pub(crate) fn targets(page: &Page) -> impl Iterator<Item = &str> {
     let inside = page.text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     inside.filter(|target| !target.contains("://"))
 }

@@ -1,10 +1,12 @@
 //! Checks the manual against the code: everything that it links to, names or quotes must exist.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "tests fail by panicking")]
 
+mod blocks;
 mod commands;
 mod links;
 mod names;
 mod pages;
+mod structure;
 
 use pages::{Page, pages, root};
 
@@ -54,20 +56,12 @@ fn cited_conformance_tests_exist() {
 
 #[test]
 fn documented_metrics_match_the_code() {
-    let (code, manual) = names::metrics(&Page::read("docs/guides/monitoring.md"));
+    let (code, manual) = names::metrics(&Page::read("docs/reference/metrics.md"));
     assert!(code.len() > 10, "{code:?}");
     assert_eq!(code, manual);
 }
 
-#[test]
-fn readme_links_to_every_page() {
-    let readme = Page::read("README.md").text;
-    let mut unlisted = Vec::from_iter(pages().into_iter().map(|page| page.path));
-    unlisted.retain(|path| path != "README.md" && !readme.contains(&format!("({path}")));
-    assert!(unlisted.is_empty(), "{unlisted:#?}");
-}
-
-/// A code span that ends in `.rs` is a path, or the end of one, in the checkout.
+/// A code span that ends in `.rs`, or names a file in a top-level folder, is a path, or the end of one, in the checkout.
 #[test]
 fn cited_source_files_exist() {
     let pages = pages();
@@ -112,7 +106,7 @@ fn installation_uses_only_the_clone() {
 }
 
 #[test]
-fn state_diagram_matches_the_enum() {
+fn state_table_matches_the_enum() {
     let (page, code) =
         (Page::read("docs/internals/architecture.md"), Page::read("crates/aftercommit-inbox/src/decide.rs"));
     let names = |text: &str| {
@@ -124,5 +118,7 @@ fn state_diagram_matches_the_enum() {
     };
     let variants = names(code.text.split_once("enum State {").unwrap().1.split_once("\n}").unwrap().0);
     assert!(variants.contains("Queued"));
-    assert_eq!(names(page.blocks("mermaid")[0]), variants);
+    let table = page.text.split_once("\n| State |").unwrap().1.split_once("\n\n").unwrap().0;
+    let rows = Vec::from_iter(table.lines().filter_map(|row| row.strip_prefix("| `")));
+    assert_eq!(names(&rows.join("\n")), variants);
 }
