@@ -309,7 +309,7 @@ impl<S: InboxStore> Consumer<S> {
     /// Default: 64 MiB; at least 1 MiB.
     ///
     /// Half is for messages that are being handled or wait for a retry, and half for those received ahead. Decoded values
-    /// are not counted. With very large messages, raise it to twice their size times the lanes, to keep all lanes busy.
+    /// are not counted. With very large messages, raise it to three times their size times the lanes, to keep all lanes busy.
     /// With [failures in the database](aftercommit_core::Subscription::failures_in_database), a quarter is first set aside for rows that are due.
     #[must_use]
     pub const fn memory_budget(mut self, bytes: usize) -> Self {

@@ -38,7 +38,8 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
     /// the lease. After a conflict or a lost connection it runs again with the same output.
     ///
     /// # Errors
-    /// [`Failure`]: the attempt has failed, and the next one calls [`handle`](Self::handle) again.
+    /// [`Failure`]: if its class is retried, only the completion runs again, with the same output, until it commits or the message
+    /// is dead-lettered. A replay or a restart calls [`handle`](Self::handle) again.
     ///
     /// # Cancel safety
     /// As [`Handler::handle`](crate::Handler::handle).
