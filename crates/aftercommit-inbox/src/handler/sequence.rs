@@ -47,7 +47,7 @@ pub struct Sequenced<Q, H> {
 
 /// Wraps a handler so that it is called once for each event of an aggregate, in sequence order.
 ///
-/// Sequence numbers start at 1 and have no gaps. The outbox assigns them, or any producer sets the
+/// Sequence numbers start at 1 and have no gaps. A producer passes them to `Event::in_sequence`, or sets the
 /// [`SEQUENCE`](header::SEQUENCE) header. `store` and `consumer` must be the consumer's own store and name.
 ///
 /// - An event that is **ahead** waits without blocking its key, and runs when its predecessor has. It spends attempts only

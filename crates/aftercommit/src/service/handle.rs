@@ -79,8 +79,9 @@ impl ServiceHandle {
         self.reasons(self.started.is_cancelled(), |_| true)
     }
 
-    /// Returns the reasons that the application should get no requests: the tables are not migrated yet, the database is unavailable,
-    /// or the service is shutting down. A broker outage is no such reason, because the outbox keeps the events.
+    /// Returns the reasons that the application should get no requests: the tables are not migrated yet, a lane or the relay
+    /// finds the database unavailable, or the service is shutting down. A broker outage is no such reason, because
+    /// the outbox keeps the events.
     #[must_use]
     pub fn not_serving(&self) -> Vec<String> {
         let is_migrated = self.state().is_migrated;
