@@ -1,6 +1,7 @@
 """Compare a mirror with Debezium's JDBC sink, from the same Kafka topic into PostgreSQL.
 
-`cargo xtask bench mirror` starts the servers and runs this script. docs/internals/benchmark-method.md describes the method.
+`cargo xtask bench mirror` starts the servers and runs this script.
+docs/internals/benchmark-method.md describes the method.
 """
 
 import argparse
