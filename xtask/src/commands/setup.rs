@@ -102,7 +102,6 @@ fn missing(full: bool) -> Vec<Need> {
         need("protoc", &["protobuf-compiler"], on_path("protoc")),
         need("Prometheus and promtool", &["prometheus"], on_path("prometheus") && on_path("promtool")),
         need("PgBouncer", &["pgbouncer"], services::postgres::Pooler::is_installed()),
-        need("Chromium and ChromeDriver", &["chromium-driver"], xtask::browser::is_installed()),
         need("python3 with pika", &["python3", "python3-pika"], python::with_pika().is_ok()),
         need(
             "python3 with confluent_kafka",
@@ -115,12 +114,14 @@ fn missing(full: bool) -> Vec<Need> {
             python::with_pulsar_client().is_ok() || python::has_pip(),
         ),
     ];
+    let browser =
+        full.then(|| need("Chromium and ChromeDriver", &["chromium-driver"], xtask::browser::is_installed()));
     let servers = services::for_tier(full).into_iter().map(|s| Need {
         what: s.name(),
         packages: s.packages(),
         is_there: s.is_installed(),
     });
-    tools.into_iter().chain(servers).filter(|need| !need.is_there).collect()
+    tools.into_iter().chain(browser).chain(servers).filter(|need| !need.is_there).collect()
 }
 
 fn packages(needs: &[Need]) -> Vec<&'static str> {

@@ -29,7 +29,8 @@ impl Browser {
             .arg(format!("--port={}", port.get()))
             .env("TMPDIR", profile.path())
             .stdout(File::create(&log).unwrap());
-        let driver = Background(driver.spawn().expect("chromedriver is missing: run `cargo xtask setup`"));
+        let driver =
+            Background(driver.spawn().expect("chromedriver is missing: run `cargo xtask setup --full`"));
         until("chromedriver", || fs::read_to_string(&log).unwrap().contains("started successfully"));
         let mut arguments = vec![
             "--headless",
