@@ -104,13 +104,19 @@ groups:
         annotations:
           summary: "{{ $labels.consumer }} has many messages waiting in its database"
           description: They do not count as lag. Run aftercommit status for the cause and the fix.
+      # These two findings begin after a wait of 30 s.
       - alert: AftercommitMessagesBlocked
         expr: max by (consumer) (aftercommit_finding{kind="messages_blocked"})
-        for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Messages of {{ $labels.consumer }} have long been waiting for another message"
-          description: Run aftercommit status for the cause and the fix.
+          summary: "Messages of {{ $labels.consumer }} are waiting for another message"
+          description: Run aftercommit status for their number, the message and the command that frees them.
+      - alert: AftercommitSourceBlocked
+        expr: max by (consumer, source) (aftercommit_finding{kind="source_blocked"})
+        labels: {severity: critical}
+        annotations:
+          summary: "All messages of {{ $labels.consumer }} on {{ $labels.source }} are waiting behind a failed one"
+          description: Run aftercommit status for their number, the message and the command that frees them.
       - alert: AftercommitStoredMessagesOverdue
         expr: max by (consumer) (aftercommit_finding{kind=~"stored_messages_overdue|unread_source"})
         for: 9m

@@ -11,6 +11,7 @@ use aftercommit_inbox::retention::MAX_AGE;
 use time::OffsetDateTime;
 
 use crate::ClientId;
+use crate::failures::marks::{PROVISIONAL_DEAD, PROVISIONAL_RETRY};
 use crate::error::{ConnectionId, Error, Executed};
 use crate::rows::{AttemptRow, FailureRow, KeyRow, LeaseRow, MessageKey, RetentionRow, SourceKey, SourceRow};
 use crate::table::{Execution, Table, Transactional};
@@ -53,6 +54,16 @@ pub enum Change {
         id: String,
         /// The counter's new value.
         count: u32,
+    },
+    /// The attempt of a failure row that was just stored is provisional.
+    Provisional {
+        /// The message id.
+        id: String,
+    },
+    /// A consumer made a retry or dead letter due by itself, and returned its last attempt to it.
+    Rerun {
+        /// The message id.
+        id: String,
     },
     /// A failure row was inserted, or its state or attempts changed.
     Stored {
@@ -281,8 +292,14 @@ impl Engine {
                 _ => {}
             }
         }
+        let is_rerun = |old: Option<&FailureRow>, new: &FailureRow| {
+            let added = &new.history[old.map_or(0, |old| old.history.len()).min(new.history.len())..];
+            added.iter().any(|item| item.reason.is_some())
+        };
+        // A rerun restores a counter that its dead letter had reset.
+        let has_rerun = self.failures.changes().any(|(_, old, new)| new.is_some_and(|new| is_rerun(old, new)));
         for ((_, id), old, new) in self.attempts.changes() {
-            if let Some(new) = new.filter(|new| new.failures > old.map_or(0, |old| old.failures)) {
+            if let Some(new) = new.filter(|new| !has_rerun && new.failures > old.map_or(0, |old| old.failures)) {
                 observe(Change::FailureCounted { id: id.to_string(), count: new.failures });
             }
             let [before, count] = [old, new].map(|row| row.map_or(0, |row| row.starts));
@@ -292,13 +309,21 @@ impl Engine {
         }
         for (_, old, new) in self.failures.changes() {
             match (old, new) {
+                _ if old.or(new).is_some_and(|row| !row.is_message()) => {}
                 (Some(old), None) => observe(Change::Removed { id: old.message_id_text() }),
+                (_, Some(new)) if is_rerun(old, new) => observe(Change::Rerun { id: new.message_id_text() }),
                 (_, Some(new @ &FailureRow { state, attempts, class, .. }))
                     if old.is_none_or(|old| (old.state, old.attempts) != (state, attempts)) =>
                 {
                     observe(Change::Stored { id: new.message_id_text(), state, attempts, class });
                 }
                 _ => {}
+            }
+            let mark = |row: Option<&FailureRow>| row.and_then(|row| row.last_applied);
+            let is_provisional = matches!(mark(new), Some(PROVISIONAL_RETRY | PROVISIONAL_DEAD));
+            let has_failed = old.map(|row| row.attempts) != new.map(|row| row.attempts) || mark(old) != mark(new);
+            if let Some(new) = new.filter(|_| is_provisional && has_failed) {
+                observe(Change::Provisional { id: new.message_id_text() });
             }
         }
         // An acquisition that has waited for a completion inserts a lease, but is not granted it.

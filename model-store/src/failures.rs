@@ -5,6 +5,7 @@ mod blocking_rows;
 mod changes;
 mod keys;
 mod leasing;
+mod reruns;
 mod storing;
 mod successors;
 pub(crate) mod table;
@@ -14,12 +15,14 @@ pub(crate) mod table;
 mod changed_keys;
 #[path = "../../crates/aftercommit-sql/src/failures/envelope.rs"]
 mod envelope;
+#[path = "../../crates/aftercommit-sql/src/failures/marks.rs"]
+pub(crate) mod marks;
 #[path = "../../crates/aftercommit-sql/src/failures/selection.rs"]
 mod selection;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::failures::{
-    FailureStore, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
+    FailureStore, LeaseRequest, Leased, Pending, Record, RerunStore, Scope, State, Totals,
 };
 use async_trait::async_trait;
 
@@ -37,7 +40,7 @@ fn pending(db: &Engine, scope: &Scope) -> Pending {
 fn totals(db: &Engine, consumer: &ConsumerName) -> Totals {
     let mut totals = Totals::default();
     totals.rows = State::ALL.iter().map(|state| (*state, 0)).collect();
-    for (_, row) in db.failures.iter().filter(|(_, row)| row.consumer == *consumer) {
+    for (_, row) in db.failures.iter().filter(|(_, row)| row.consumer == *consumer && row.is_message()) {
         totals.rows.iter_mut().for_each(|(state, count)| *count += u64::from(*state == row.state));
     }
     totals.rows.retain(|(_, count)| *count > 0);
@@ -92,5 +95,9 @@ impl FailureStore for Tables {
 
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError> {
         self.0.read("counting stored messages", |db| totals(db, consumer)).await
+    }
+
+    fn reruns(&self) -> Option<&dyn RerunStore> {
+        Some(self)
     }
 }

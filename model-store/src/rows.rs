@@ -60,6 +60,8 @@ pub(crate) struct FailureRow {
     pub(crate) class: Option<FailureClass>,
     pub(crate) last_error: Option<String>,
     pub(crate) history: Vec<HistoryItem>,
+    /// The indexes of the attempts in the history whose instance recorded successors.
+    pub(crate) tracked: Vec<usize>,
     pub(crate) ordering_key: Option<Bytes>,
     pub(crate) envelope: Arc<str>,
     pub(crate) body: Option<Bytes>,
@@ -68,6 +70,11 @@ pub(crate) struct FailureRow {
 impl FailureRow {
     pub(crate) fn is_waiting(&self) -> bool {
         self.state != State::Dead
+    }
+
+    /// Whether it is not a placeholder.
+    pub(crate) fn is_message(&self) -> bool {
+        self.last_applied.is_none_or(|mark| mark > crate::failures::marks::PLACEHOLDER)
     }
 
     pub(crate) fn message_key(&self) -> Option<MessageKey> {

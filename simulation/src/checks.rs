@@ -2,11 +2,14 @@
 
 mod attempts;
 mod effects;
+mod ending;
 mod health;
 mod leases;
 mod lifecycle;
 mod order;
 mod progress;
+mod quiet;
+mod reruns;
 pub(crate) mod view;
 
 use std::time::Duration;
@@ -40,6 +43,8 @@ pub(crate) enum Rule {
     CrashLimit,
     DeadLetters,
     SurvivesOutage,
+    Ends,
+    Reruns,
     NoRepeatedCall,
     Lease,
     Shutdown,
@@ -85,6 +90,7 @@ pub(crate) fn check(scenario: &Scenario, history: &[Event]) -> Vec<Violation> {
     let mut report = |view: &View<'_>, violation: Violation| {
         violations.push(Violation { at: view.now, ..violation });
     };
+    let mut ending = ending::Ending::default();
     let mut next_tick = TICK;
     for event in history {
         while next_tick < event.at {
@@ -93,10 +99,12 @@ pub(crate) fn check(scenario: &Scenario, history: &[Event]) -> Vec<Violation> {
                 .tick(&view)
                 .into_iter()
                 .chain(health::tick(&view))
+                .chain(ending.tick(&view))
+                .chain(reruns::tick(&view))
                 .for_each(|violation| report(&view, violation));
         }
         view.now = event.at;
-        for check in [effects::check, order::check, attempts::check, leases::check, lifecycle::check] {
+        for check in [effects::check, order::check, attempts::check, leases::check, lifecycle::check, reruns::check] {
             if let Err(mut violation) = check(&view, event) {
                 if let Kind::Message(number, _) = event.kind {
                     violation.messages.insert(0, number);
@@ -105,6 +113,7 @@ pub(crate) fn check(scenario: &Scenario, history: &[Event]) -> Vec<Violation> {
             }
         }
         progress.record(&view, event);
+        ending.record(&view, event);
         view.record(event);
     }
     effects::finish(&view).chain(attempts::finish(&view)).for_each(|violation| report(&view, violation));

@@ -30,6 +30,7 @@ const SETTINGS: &[(&str, fn(Settings, Distribution) -> bool)] = &[
     ("a derived key", |it, _| it.derives_key),
     ("sequences", |it, _| it.is_sequenced),
     ("a new name", |it, _| it.is_renamed),
+    ("a missing route", |it, _| !it.has_route),
     ("a service", |it, _| it.is_service && !it.is_ordered_service()),
     ("an ordered service", |it, _| it.is_ordered_service()),
 ];
@@ -47,6 +48,8 @@ const STEPS: &[(&str, fn(Step) -> bool)] = &[
     ("attempt limit", |it| matches!(it, Step::DeadLetterReported(FailureClass::Transient, _))),
     ("crash limit", |it| matches!(it, Step::DeadLetterReported(FailureClass::Crash, _))),
     ("replay", |it| it == Step::Replayed),
+    ("provisional attempt", |it| it == Step::Provisional),
+    ("rerun", |it| it == Step::Rerun),
     ("lease takeover", |it| it == Step::LeaseAcquired { is_takeover: true }),
     ("pruned record", |it| it == Step::Pruned),
 ];

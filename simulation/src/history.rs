@@ -60,6 +60,10 @@ pub(crate) enum Step {
     Stored(State),
     RowRemoved,
     Replayed,
+    /// The attempt that was just stored is repeated when traffic returns.
+    Provisional,
+    /// An instance made its row due, for that reason or because it has its route.
+    Rerun,
     LeaseAcquired {
         is_takeover: bool,
     },
@@ -171,6 +175,8 @@ impl fmt::Display for Step {
             Self::Stored(state) => write!(f, "stored as {}", state.as_str()),
             Self::RowRemoved => f.write_str("row removed"),
             Self::Replayed => f.write_str("replayed"),
+            Self::Provisional => f.write_str("waits for traffic"),
+            Self::Rerun => f.write_str("made due by itself"),
             Self::LeaseAcquired { is_takeover } => {
                 f.write_str(if *is_takeover { "lease taken over" } else { "leased" })
             }

@@ -11,7 +11,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use self::faults::Scheduled;
-use self::settings::Settings;
+use self::settings::{Settings, Storage};
 use self::traffic::Traffic;
 
 /// Unlike `StdRng`, its output is the same in every version of rand.
@@ -22,6 +22,12 @@ const DURATIONS: [(u32, Duration); 2] = [(3, Duration::from_mins(60)), (1, Durat
 
 /// One in this many seeds runs a `Service`.
 const SERVICE_EVERY: u64 = 4;
+
+/// One in this many has a quiet source.
+const QUIET_EVERY: u64 = 7;
+
+/// One in this many publishes an event type that its first deployment has no route for.
+const NEW_TYPE_EVERY: u64 = 9;
 
 pub(crate) struct Scenario {
     pub(crate) seed: u64,
@@ -49,9 +55,18 @@ impl Scenario {
                 distribution != Distribution::Competing && random.random(),
             );
         }
-        let end = weighted(random, &DURATIONS);
-        let faults = faults::schedule(random, end, settings);
-        let traffic = Traffic::choose(random, end, settings, distribution, &faults);
+        let mut end = weighted(random, &DURATIONS);
+        let is_quiet = seed % QUIET_EVERY == QUIET_EVERY - 1;
+        if is_quiet {
+            // Only these settings tell a quiet source from an outage. A deployment may still change them.
+            settings = Settings { has_breaker: true, storage: Storage::Database, ..settings };
+            end = DURATIONS[1].1;
+        }
+        let has_new_type = seed % NEW_TYPE_EVERY == NEW_TYPE_EVERY / 2;
+        settings.has_route = !has_new_type;
+        let faults = faults::schedule(random, end, settings, is_quiet);
+        let mut traffic = Traffic::choose(random, end, settings, distribution, &faults, is_quiet);
+        traffic.has_new_type = has_new_type;
         Self { seed, distribution, latency, settings, faults, traffic }
     }
 }

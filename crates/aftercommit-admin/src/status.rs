@@ -10,6 +10,7 @@
 //! # Ok(()) }
 //! ```
 
+mod blocked;
 mod fallback;
 mod finding;
 mod instances;
@@ -105,6 +106,7 @@ fn unreadable(reports: &Reports, backlogs: &Backlogs) -> Vec<Finding> {
         reports.losses.as_ref().err(),
         reports.relays.as_ref().err(),
         backlogs.stored.as_ref().err(),
+        backlogs.blocked.as_ref().err(),
         backlogs.events.as_ref().err(),
         backlogs.scheduled.as_ref().err(),
     ];

@@ -66,6 +66,10 @@ pub enum ConditionKind {
     ScheduledInaccessible,
     /// It is paused, and would publish no event again if its consumer were rebuilt.
     ReadyToRebuild,
+    /// Deliveries wait in it behind a failed one of their key.
+    KeysBlocked,
+    /// The same, and they have no key, so that their whole queue or partition waits.
+    SourceBlocked,
 }
 
 impl ConditionKind {
@@ -78,6 +82,8 @@ impl ConditionKind {
         Self::RetentionBlocked,
         Self::ScheduledInaccessible,
         Self::ReadyToRebuild,
+        Self::KeysBlocked,
+        Self::SourceBlocked,
     ];
 
     /// The name under which it is stored.
@@ -91,6 +97,8 @@ impl ConditionKind {
             Self::RetentionBlocked => "retention_blocked",
             Self::ScheduledInaccessible => "scheduled_inaccessible",
             Self::ReadyToRebuild => "ready_to_rebuild",
+            Self::KeysBlocked => "keys_blocked",
+            Self::SourceBlocked => "source_blocked",
         }
     }
 

@@ -17,6 +17,10 @@ use crate::panic::catch;
 /// A longer key is replaced by its digest, because it has to fit a dead letter's header. Databases store it, so it must not change.
 const MAX_DERIVED_KEY: usize = 256;
 
+const KEYLESS: &str = "an ordered subscription has received a message without a key; all such messages of a queue or partition run \
+    one at a time, and one dead letter blocks them all. Have the producer set a key, as Event::with_aggregate_id does, or derive one \
+    with Consumer::key_from; if this is intended, call Consumer::ordered_keyless";
+
 /// A message after the converters. It is not kept while the delivery waits, because the memory budget counts only the original.
 pub(crate) struct Converted {
     pub(crate) message: Arc<Message>,
@@ -54,6 +58,9 @@ pub(crate) fn set_ordering_key(delivery: &mut Delivery, settings: &Settings, con
         let is_too_long = key.len() > MAX_DERIVED_KEY && delivery.message.key.as_ref() != Some(&key);
         delivery.set_ordering_key(if is_too_long { hex::encode(Sha256::digest(&key)).into() } else { key });
     } else if settings.ordered_keyless && delivery.message.key.is_none() {
+        if let Some(warning) = &settings.keyless_warning {
+            warning.call_once(|| tracing::warn!(%consumer, "{KEYLESS}"));
+        }
         delivery.set_ordering_key(key_rule::keyless(delivery.partition_hash().unwrap_or(0)));
     }
 }

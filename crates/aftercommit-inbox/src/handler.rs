@@ -63,6 +63,13 @@ pub trait Handler<S: InboxStore>: Send + Sync + 'static {
         None
     }
 
+    /// Whether a route handles or ignores the messages of this event type and schema version. A dead letter in the database that had no
+    /// route runs again by itself once a deployment has one. Default: `true`. A handler that wraps another should forward it.
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        let _ = (event_type, version);
+        true
+    }
+
     /// Handles a message.
     ///
     /// # Errors
@@ -88,6 +95,12 @@ pub trait BatchHandler<S: InboxStore>: Send + Sync + 'static {
     /// As [`Handler::routes`].
     fn routes(&self) -> Option<Vec<String>> {
         None
+    }
+
+    /// As [`Handler::has_route`].
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        let _ = (event_type, version);
+        true
     }
 
     /// Whether [`handle`](Self::handle) takes the messages one after another and may stop before the last. Default: `false`.

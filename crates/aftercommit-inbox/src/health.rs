@@ -15,6 +15,7 @@ use crate::control::PauseRequests;
 use crate::dispatch::Dispatch;
 use crate::environment;
 use crate::panic::lock;
+use crate::scheduler::holds::HeldBehind;
 
 /// The health of a running consumer. Clones observe the same consumer, and no method waits.
 ///
@@ -45,6 +46,8 @@ pub(crate) struct Status {
     pub(crate) last_error: Option<(String, OffsetDateTime)>,
     /// Why the inbox is not pruned.
     pub(crate) retention_obstacle: Option<String>,
+    /// Whether the latest count found no stored message of the consumer.
+    pub(crate) has_no_stored_rows: bool,
     /// See [`Health::report_signal`].
     pub(crate) reported: Vec<(String, Signal)>,
 }
@@ -151,6 +154,10 @@ impl SubscriptionHealth {
 
     pub(crate) fn record_error(&self, error: &str) {
         self.status().last_error = Some((readable(error, MAX_ERROR), environment::now_utc()));
+    }
+
+    pub(crate) fn held_behind(&self) -> Option<HeldBehind> {
+        self.status().run.as_ref()?.dispatch.as_ref()?.lock().held_behind()
     }
 
     pub(crate) fn is_paused(&self) -> bool {

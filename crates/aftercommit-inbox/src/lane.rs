@@ -16,6 +16,7 @@ pub(crate) mod job;
 mod leased;
 mod plan;
 mod prepare;
+mod quiet;
 mod rebuilt;
 pub(crate) mod rows;
 pub(crate) mod sessions;
@@ -28,10 +29,10 @@ use std::time::Duration;
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
 use aftercommit_core::{MessageId, inert};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::DropGuard;
 
 use self::connection::Connection;
 use self::context::Context;
+use self::crash_loop::Isolation;
 use self::job::{Failed, Job, PreparedBatch};
 use self::prepare::begin;
 use crate::backoff::outage_backoff;
@@ -56,7 +57,7 @@ pub(crate) struct Lane<S: InboxStore> {
     /// In lease mode, the job that needs a new lease after an infrastructure failure.
     rerun: Option<Job>,
     /// The counter key and the lock of a message that runs in [isolation](crash_loop).
-    isolated: Option<(MessageId, DropGuard)>,
+    isolated: Option<(MessageId, Isolation)>,
     /// The rate limit's permits that an early event has left unused, because it never reached the application.
     permits: usize,
     /// How many deliveries to take next, if that is more than a batch: suspects share their bookkeeping.

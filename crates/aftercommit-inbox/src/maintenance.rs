@@ -2,6 +2,7 @@
 //!
 //! Nothing here is generic over the store, so these tasks are compiled once with this crate and not again in each application.
 
+mod blocked;
 mod heartbeat;
 mod lag;
 mod pause;
@@ -23,7 +24,7 @@ use crate::consumer::settings::Settings;
 use crate::control::ConsumerControl;
 use crate::early::poll_sequences;
 use crate::environment::{spawn, spawn_tracked};
-use crate::failures::{FailureStore, Poller};
+use crate::failures::{Poller, Storage, review};
 use crate::health::SubscriptionHealth;
 use crate::lane::context::Context;
 use crate::metrics::Metrics;
@@ -53,7 +54,7 @@ pub(crate) struct Maintenance {
     pub(crate) intake: Option<Arc<Intake>>,
     pub(crate) control: Option<Arc<dyn ConsumerControl>>,
     pub(crate) has_control_tables: bool,
-    pub(crate) failures: Option<Arc<dyn FailureStore>>,
+    pub(crate) failures: Option<Storage>,
     pub(crate) progress: Option<Arc<dyn ProgressStore>>,
     pub(crate) retention: Option<(Retention, Arc<dyn RetentionStore>)>,
 }
@@ -100,6 +101,7 @@ pub(crate) fn spawn_for_run(
     let tasks = TaskTracker::new();
     spawn_tracked(&tasks, failure.watch(poll_sequences(Arc::clone(context))));
     spawn(failure.watch(successes::share(Arc::clone(context), control)));
+    spawn(failure.watch(review(Arc::clone(context))));
     if let Some(rebuild) = context.rebuild.clone() {
         spawn_tracked(&tasks, failure.watch(rebuild.run(context.stop.clone())));
     }

@@ -17,12 +17,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{Capabilities, Delivery, DeliveryId, MessageId, RetryPolicy};
+use aftercommit_core::{Capabilities, Delivery, DeliveryId, Message, MessageId, RetryPolicy};
 use tokio::time::Instant;
 
 use self::breaker::Breaker;
 use self::early::{EarlyEvents, Event};
-use self::holds::{Hold, Holds, Until};
+use self::holds::{HeldBehind, Hold, Holds, Until};
 use self::in_flight::InFlight;
 use self::prefetch::Prefetch;
 use self::queues::Queues;
@@ -182,7 +182,7 @@ impl Scheduler {
         now: Instant,
     ) -> Vec<Job> {
         for job in jobs.iter_mut() {
-            job.admission = self.breaker.admission(job.counter_key(), now);
+            job.admission = self.breaker.admission(job, now);
         }
         let mut surplus = Vec::new();
         if self.breaker.is_open() {
@@ -268,8 +268,8 @@ impl Scheduler {
         self.prefetch.is_below(4, &self.holds, now)
     }
 
-    pub(crate) fn record_release(&mut self, delay: Duration, bytes: usize, now: Instant) {
-        self.prefetch.record_release(delay, bytes, now);
+    pub(crate) fn record_release(&mut self, delay: Duration, message: &Message, now: Instant) {
+        self.prefetch.record_release(delay, message, now);
     }
 
     pub(crate) fn full_reason(&self, now: Instant) -> Option<String> {
@@ -310,6 +310,29 @@ impl Scheduler {
     /// Records a failure that may be an outage, and returns whether it spends an attempt.
     pub(crate) fn record_failure(&mut self, job: &Job, error: &str, now: Instant) -> bool {
         self.breaker.record_failure(job, error, now)
+    }
+
+    /// Records a failure that spends an attempt because the source is quiet.
+    pub(crate) fn record_provisional(&mut self, job: &Job, now: Instant) {
+        if self.breaker.is_open() {
+            self.check_holds(now);
+        }
+        self.breaker.record_provisional(job, now);
+    }
+
+    /// When the latest successful call that this instance knows of began.
+    pub(crate) fn last_success(&self) -> Option<Instant> {
+        self.breaker.last_success()
+    }
+
+    /// The number of messages that are queued, held or in a lane.
+    pub(crate) fn unfinished(&self) -> usize {
+        self.queues.len() + self.holds.size().0 + self.in_flight.len()
+    }
+
+    /// The deliveries from the broker that wait behind a held one of their key.
+    pub(crate) fn held_behind(&self) -> Option<HeldBehind> {
+        self.holds.held_behind()
     }
 
     pub(crate) const fn take_unshared_success(&mut self) -> Option<Instant> {

@@ -176,10 +176,10 @@ impl Settler {
             Action::Duplicate => EvidenceKind::Duplicate,
             Action::Stored => EvidenceKind::Stored,
             Action::Release(when) => {
-                let bytes = delivery.message.size();
+                let message = Arc::clone(&delivery.message);
                 let released = delivery.release(when).await;
                 if let (Ok(_), Redelivery::After(delay)) = (&released, when) {
-                    self.deps.dispatch.lock().record_release(delay, bytes, tokio::time::Instant::now());
+                    self.deps.dispatch.lock().record_release(delay, &message, tokio::time::Instant::now());
                 }
                 return self.record(&released);
             }

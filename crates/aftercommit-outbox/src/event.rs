@@ -1,9 +1,10 @@
 //! The events that producers append to the outbox.
 
 use std::fmt::Display;
+use std::sync::Once;
 
 use aftercommit_core::envelope::header;
-use aftercommit_core::{Destination, EventType, IdError, Message, MessageId, handling};
+use aftercommit_core::{Destination, EventType, IdError, Message, MessageId, handling, inert};
 
 /// In bytes.
 const MAX_AGGREGATE_ID: usize = 255;
@@ -176,6 +177,21 @@ impl Event {
         // A database would reject NUL, and so fail the handler for its message's id.
         let inherited = || handling::correlation_id().filter(|id| !has_header && !id.contains('\0'));
         self.message.correlation_id.clone().or_else(|| inherited().map(|id| id.to_string()))
+    }
+
+    /// Warns if it has neither a key nor an aggregate id, once per process. A store calls it for each event that it appends.
+    pub fn warn_if_keyless(&self) {
+        static WARNING: Once = Once::new();
+        if self.message.key.is_some() || self.message.aggregate_id.is_some() {
+            return;
+        }
+        WARNING.call_once(|| {
+            tracing::warn!(
+                destination = %inert(&self.destination), event_type = %inert(self.message.event_type.as_deref().unwrap_or_default()),
+                "an event was appended without a key; an ordered consumer runs all such events one at a time, and one dead letter \
+                 blocks them all. Give it a key with Event::with_aggregate_id or in_sequence. This is logged once"
+            );
+        });
     }
 }
 

@@ -5,11 +5,15 @@
 //! knows the retry policy, and sets the exact time.
 
 pub(crate) mod admin;
+pub(crate) mod blockage;
 mod blocking_rows;
 mod changed_keys;
 mod envelope;
 mod keys;
 mod leasing;
+mod marks;
+pub(crate) mod placeholders;
+mod reruns;
 mod selection;
 pub(crate) mod storing;
 mod successors;
@@ -20,7 +24,7 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::failures::{
-    FailureStore, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
+    Blockage, FailureStore, LeaseRequest, Leased, Pending, Record, RerunStore, Scope, State, Totals,
 };
 use async_trait::async_trait;
 
@@ -112,18 +116,33 @@ impl FailureStore for FailureTables {
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError> {
         let Dialect { clock, text, .. } = self.db.dialect();
         let (consumer, overdue) = (text(consumer.as_str()), clock.micros_between("min(due_at)", clock.now));
+        // The first part reads only an index, so the second subtracts the placeholders.
         let sql = format!(
             "SELECT state, count(*) FROM {{failures}} WHERE consumer_name = {consumer} GROUP BY state \
-             UNION ALL SELECT NULL, {overdue} FROM {{failure_keys}} WHERE consumer_name = {consumer}"
+             UNION ALL SELECT 'placeholders', count(*) FROM {{failures}} WHERE consumer_name = {consumer} AND {} \
+             UNION ALL SELECT NULL, {overdue} FROM {{failure_keys}} WHERE consumer_name = {consumer}",
+            placeholders::is_placeholder()
         );
+        let rows = queries::select(&*self.db, "counting stored messages", sql).await?;
+        let count = |name: &str| rows.iter().find(|row| row.text(0) == Some(name)).map_or(0, |row| row.count(1));
         let mut totals = Totals::default();
-        for row in queries::select(&*self.db, "counting stored messages", sql).await? {
-            match (row.text(0).and_then(State::parse), row.int(1).unwrap_or(0)) {
-                (Some(state), rows) => totals.rows.push((state, rows.unsigned_abs())),
-                (None, micros) => totals.overdue = duration(micros),
-            }
+        for state in State::ALL {
+            let placeholders = if *state == State::Retrying { count("placeholders") } else { 0 };
+            let messages = count(state.as_str()).saturating_sub(placeholders);
+            totals.rows.extend((messages > 0).then_some((*state, messages)));
         }
+        let overdue = rows.iter().find(|row| row.text(0).is_none()).and_then(|row| row.int(1));
+        totals.overdue = duration(overdue.unwrap_or(0));
         Ok(totals)
+    }
+
+    async fn blockage(&self, scope: &Scope) -> Result<Option<Blockage>, StoreError> {
+        let sql = blockage::query(self.db.dialect(), &in_scope(self.db.dialect(), scope));
+        Ok(self.db.scan("counting blocked messages", &sql).await?.first().map(blockage::decode))
+    }
+
+    fn reruns(&self) -> Option<&dyn RerunStore> {
+        Some(self)
     }
 }
 

@@ -141,6 +141,7 @@ impl OutboxSql {
     /// # Errors
     /// [`Fault::Refused`] if the headers or the timestamp cannot be stored.
     pub fn append(&self, event: &Event) -> Result<Statement, StoreError> {
+        event.warn_if_keyless();
         self.insert(&self.append, event, event.sequence().map(|sequence| sequence.to_string()))
     }
 

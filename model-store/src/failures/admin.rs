@@ -9,11 +9,11 @@ use aftercommit_inbox::failures::admin::{
     Backlog, Cursor, Detail, FailureAdmin, FailureEntry, Matches, Query, Span, Stats, StatsBuilder,
 };
 use aftercommit_inbox::failures::{Record, Scope, State, cause};
-use aftercommit_inbox::letters::Letter;
+use aftercommit_inbox::letters::{Letter, Objection};
 use async_trait::async_trait;
 use time::OffsetDateTime;
 
-use super::{changes, keys, table};
+use super::{changes, keys, successors, table};
 use crate::engine::Engine;
 use crate::rows::{FailureRow, message_keys};
 use crate::store::Tables;
@@ -35,6 +35,8 @@ fn matching<'a>(db: &'a Engine, query: &Query) -> Vec<&'a FailureRow> {
     let rows = db.failures.iter().map(|(_, row)| row).filter(|row| {
         let error = row.last_error.as_deref();
         row.state == query.state
+            && row.is_message()
+            && query.rows.as_ref().is_none_or(|rows| rows.contains(&row.id))
             && is_in_scope(query, row)
             && allows(query.class, row.class)
             && allows(query.event_type.as_deref(), row.event_type.as_deref())
@@ -82,7 +84,7 @@ fn count(rows: &[&FailureRow]) -> Matches {
 
 fn backlogs(db: &Engine, query: &Query) -> Vec<Backlog> {
     let mut all = BTreeMap::new();
-    for (_, row) in db.failures.iter().filter(|(_, row)| row.is_waiting() && is_in_scope(query, row)) {
+    for (_, row) in db.failures.iter().filter(|(_, row)| row.is_waiting() && row.is_message() && is_in_scope(query, row)) {
         let scope = (&row.consumer, &row.source);
         let backlog = all.entry(scope).or_insert_with(|| {
             let mut backlog = Backlog::default();
@@ -192,6 +194,14 @@ impl FailureAdmin for Tables {
     async fn import(&self, scope: &Scope, letters: &[(Record, Letter)]) -> Result<u64, StoreError> {
         let (scope, letters) = (scope.clone(), letters.to_vec());
         self.0.change_durably("importing dead letters", move |db| changes::import(db, &scope, &letters)).await
+    }
+
+    async fn overtaken(&self, query: &Query, limit: usize) -> Result<BTreeMap<i64, Objection>, StoreError> {
+        let find = |db: &Engine| {
+            let rows = matching(db, query).into_iter().take(limit);
+            rows.filter_map(|row| Some((row.id, successors::objection(db, row)?))).collect()
+        };
+        self.0.read(READING, find).await
     }
 
     async fn forget_leases(&self, consumer: &ConsumerName, ids: &[&MessageId]) -> Result<(), StoreError> {

@@ -7,7 +7,7 @@ use aftercommit_inbox::failures::admin::{HistoryItem, Span};
 use aftercommit_inbox::failures::{KeyId, Record, Scope, State};
 use aftercommit_inbox::letters::Letter;
 
-use super::table;
+use super::{reruns, table};
 use crate::engine::Engine;
 use crate::error::Executed;
 use crate::rows::{FailureRow, KeyRow, MessageKey};
@@ -29,7 +29,7 @@ pub(super) async fn apply(
     let (replays, ids) = (replay.len(), [replay, discard].concat());
     let (wanted, mut snapshot) = (ids.clone(), None);
     let lock = move |db: &mut Engine| {
-        let keys = snapshot.get_or_insert_with(|| keys_of(db, &wanted, state, span));
+        let keys = snapshot.get_or_insert_with(|| keys_of(db, &wanted, |row| is_unchanged(row, state, span)));
         keys.iter().map(|(id, key)| make_due(db, *id, key).map(|()| *id)).collect()
     };
     let keys: Vec<KeyId> = session.write(CALL, lock).await?;
@@ -39,22 +39,33 @@ pub(super) async fn apply(
         for (index, id) in ids.iter().enumerate() {
             let Some(row) = db.failures.lock_if(id, is_selected)? else { continue };
             if index < replays { replay_row(db, row) } else { discard_row(db, &row) }?;
+            reruns::delete_placeholder(db, *id)?;
             changed.push(*id);
         }
-        for id in &keys {
-            if !table::rows_of(db, *id).any(FailureRow::is_waiting) {
-                db.keys.delete_if(id, |key| key.owner.is_none())?;
-            }
-        }
+        delete_empty_keys(db, &keys)?;
         Ok(changed)
     };
     let changed = session.write(CALL, change).await?;
     session.commit_durably(CALL).await.map(|()| changed)
 }
 
-fn keys_of(db: &Engine, ids: &[i64], state: State, span: Span) -> BTreeMap<KeyId, KeyRow> {
+/// Creates or locks the rows' keys, and makes them due.
+pub(super) fn lock_keys(db: &mut Engine, ids: &[i64]) -> Executed<Vec<KeyId>> {
+    keys_of(db, ids, |_| true).iter().map(|(id, key)| make_due(db, *id, key).map(|()| *id)).collect()
+}
+
+pub(super) fn delete_empty_keys(db: &mut Engine, keys: &[KeyId]) -> Executed {
+    for id in keys {
+        if !table::rows_of(db, *id).any(FailureRow::is_waiting) {
+            db.keys.delete_if(id, |key| key.owner.is_none())?;
+        }
+    }
+    Ok(())
+}
+
+fn keys_of(db: &Engine, ids: &[i64], is_selected: impl Fn(&FailureRow) -> bool) -> BTreeMap<KeyId, KeyRow> {
     let mut keys = BTreeMap::new();
-    for row in ids.iter().filter_map(|id| db.failures.get(id)).filter(|row| is_unchanged(row, state, span)) {
+    for row in ids.iter().filter_map(|id| db.failures.get(id)).filter(|row| is_selected(row)) {
         let new = || KeyRow { first_id: row.id, ..KeyRow::new(&row.consumer, &row.source, db.now()) };
         let key = keys.entry(row.key_id).or_insert_with(new);
         key.first_id = key.first_id.min(row.id);

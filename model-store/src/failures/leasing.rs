@@ -35,11 +35,39 @@ pub(super) async fn lease(
         let leasing = Arc::clone(&leasing);
         due = session.write(CALL, move |db| Ok(leasing.lock_due_keys(db))).await?;
     }
+    let per_key = selection::rows_per_key(due.len(), limits);
+    acquire_and_commit(session, leasing, (due, per_key), leased).await
+}
+
+/// Like [`lease`], for keys without an owner that the open transaction has locked.
+pub(super) async fn lease_keys(
+    session: &mut ModelSession,
+    scope: &Scope,
+    request: &LeaseRequest,
+    keys: Vec<KeyId>,
+) -> Result<Leased, StoreError> {
+    let leasing = Arc::new(Leasing { scope: scope.clone(), request: request.clone() });
+    let mut due = Vec::new();
+    if request.limits.keys > 0 {
+        let leasing = Arc::clone(&leasing);
+        let with_rules = move |db: &mut Engine| Ok(keys.iter().filter_map(|id| leasing.with_rule(db, *id)).collect());
+        due = session.write(CALL, with_rules).await?;
+    }
+    acquire_and_commit(session, leasing, (due, request.limits.rows_per_key), Leased::default()).await
+}
+
+/// Reads up to `per_key` rows of each of the `due` keys.
+async fn acquire_and_commit(
+    session: &mut ModelSession,
+    leasing: Arc<Leasing>,
+    (due, per_key): (Vec<(LeasedKey, Rule)>, usize),
+    mut leased: Leased,
+) -> Result<Leased, StoreError> {
     if !due.is_empty() {
-        let per_key = selection::rows_per_key(due.len(), limits);
         let candidates = session.write(CALL, move |db| Ok(candidates(db, &due, per_key))).await?;
-        let chosen = selection::choose(&candidates, limits);
+        let chosen = selection::choose(&candidates, leasing.request.limits);
         let keys = BTreeSet::from_iter(chosen.iter().map(|(key, _)| *key));
+        let leasing = Arc::clone(&leasing);
         leased.keys = session.write(CALL, move |db| leasing.acquire(db, &candidates, &keys)).await?;
         if !chosen.is_empty() {
             let load = move |db: &mut Engine| Ok(chosen.iter().filter_map(|row| load(db, *row)).collect());
@@ -47,7 +75,7 @@ pub(super) async fn lease(
         }
     }
     session.commit_plainly(CALL).await?;
-    changed_keys::after_lease(session, scope, &request.owner, leased).await
+    changed_keys::after_lease(session, &leasing.scope, &leasing.request.owner, leased).await
 }
 
 struct Leasing {
@@ -150,6 +178,6 @@ fn load(db: &Engine, (key, id): (KeyId, i64)) -> Option<DueRow> {
     let (message, is_corrupt) = table::message(row);
     let mut due = DueRow::new(id, key, message);
     (due.ordering_key, due.message_id) = (row.ordering_key.clone(), row.message_id.clone());
-    (due.is_corrupt, due.expired_gap) = (is_corrupt, row.last_applied.filter(|_| row.due_at <= db.now()));
+    (due.is_corrupt, due.expired_gap) = (is_corrupt, row.last_applied.filter(|gap| *gap >= 0 && row.due_at <= db.now()));
     Some(due)
 }

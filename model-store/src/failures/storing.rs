@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use aftercommit_core::{FailureClass, StoreError};
 use aftercommit_inbox::failures::admin::HistoryItem;
-use aftercommit_inbox::failures::{Attempt, FailureSession, KeyId, Record, Scope, Transition};
+use aftercommit_inbox::failures::{Attempt, FailureSession, KeyId, Record, Scope, Transition, Trigger};
 use async_trait::async_trait;
 use time::format_description::well_known::Rfc3339;
 
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::{blocking_rows, envelope, keys, successors, table};
+use super::{blocking_rows, envelope, keys, marks, reruns, successors, table};
 use crate::counters;
 use crate::engine::Engine;
 use crate::error::Executed;
@@ -27,9 +27,10 @@ pub(super) fn enqueue(db: &mut Engine, scope: &Scope, records: &[Record]) -> Exe
     let partitions = BTreeMap::from_iter(records.iter().map(|record| (record.key_id, record.partition)));
     partitions.iter().try_for_each(|(key, partition)| keys::lock(db, scope, *key, *partition, None, None))?;
     insert_waiting(db, scope, records)?;
-    partitions
-        .into_keys()
-        .try_for_each(|key| keys::reschedule(db, scope, true, key, |key| key.owner.is_none()))
+    partitions.into_keys().try_for_each(|key| {
+        keys::reschedule(db, scope, true, key, |key| key.owner.is_none())?;
+        successors::record_waiting(db, key)
+    })
 }
 
 /// Locks the row that a message was loaded from, unless that is dead or deleted. Without one, it locks or creates the row of
@@ -49,12 +50,13 @@ fn row_to_store(
     }
 }
 
-fn add_attempt(row: &mut FailureRow, Attempt { class, error, failures, .. }: &Attempt) {
+fn add_attempt(row: &mut FailureRow, Attempt { class, error, failures, .. }: &Attempt, is_provisional: bool) {
     (row.attempts, row.class, row.last_error) = (failures.count, Some(*class), Some(error.clone()));
     (row.first_failed_at, row.last_failed_at) = (Some(failures.first_at), Some(failures.last_at));
     let mut item = HistoryItem::default();
     (item.at, item.attempt) = (failures.last_at.format(&Rfc3339).ok(), Some(failures.count.into()));
     (item.class, item.error) = (Some(class.to_string()), Some(error.clone()));
+    item.provisional = is_provisional;
     row.history.push(item);
 }
 
@@ -88,19 +90,34 @@ impl FailureSession for ModelSession {
             row.event_type = table::event_type(&record).or(row.event_type);
             (row.key_id, row.state) = (key, transition.state());
             row.due_at = db.after(transition.delay.unwrap_or_default());
-            (row.sequence, row.last_applied) =
-                transition.gap.as_ref().map_or((0, None), |gap| (gap.sequence, Some(gap.last_applied)));
+            row.sequence = transition.gap.as_ref().map_or(0, |gap| gap.sequence);
+            row.last_applied = marks::after(&transition);
             if let Some(attempt) = &transition.attempt {
-                add_attempt(&mut row, attempt);
+                row.tracked.extend((scope.blocks_keys && transition.gap.is_none()).then_some(row.history.len()));
+                add_attempt(&mut row, attempt, transition.trigger == Some(Trigger::Traffic));
             } else if let Some(error) = &transition.error {
                 (row.class, row.last_error) = (Some(FailureClass::Transient), Some(error.clone()));
                 row.last_failed_at = Some(db.now());
                 row.first_failed_at = row.first_failed_at.or(row.last_failed_at);
             }
-            table::put(db, row)
+            let id = row.id;
+            table::put(db, row)?;
+            if is_copy || transition.delay.is_some() || !scope.blocks_keys {
+                return Ok(());
+            }
+            successors::record_waiting(db, key)?;
+            if record.ordering_key.is_some() && marks::needs_placeholder(&scope, &transition) {
+                keys::lock(db, &scope, key, record.partition, None, None)?;
+                reruns::insert_placeholder(db, id)?;
+            }
+            Ok(())
         })
         .await?;
         self.commit_durably(CALL).await
+    }
+
+    async fn contains(&mut self, row: i64) -> Result<bool, StoreError> {
+        self.read("looking up a stored message", |db| db.failures.contains(&row)).await
     }
 
     async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError> {

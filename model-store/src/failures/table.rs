@@ -12,11 +12,15 @@ use crate::rows::FailureRow;
 /// Ids start above this, so that imported dead letters can precede all other rows.
 pub(super) const IMPORT_OFFSET: i64 = 1_000_000_000_000;
 
+pub(super) const fn next_id(db: &mut Engine) -> i64 {
+    db.failure_ids += 1;
+    IMPORT_OFFSET + db.failure_ids
+}
+
 /// Creates a waiting row, without inserting it.
 pub(super) fn new_row(db: &mut Engine, scope: &Scope, record: &Record) -> FailureRow {
-    db.failure_ids += 1;
     FailureRow {
-        id: IMPORT_OFFSET + db.failure_ids,
+        id: next_id(db),
         fingerprint: record.fingerprint.clone(),
         consumer: scope.consumer.clone(),
         source: scope.source.clone(),
@@ -35,6 +39,7 @@ pub(super) fn new_row(db: &mut Engine, scope: &Scope, record: &Record) -> Failur
         class: None,
         last_error: None,
         history: Vec::new(),
+        tracked: Vec::new(),
         ordering_key: record.ordering_key.clone(),
         envelope: envelope::encode(scope, record).into(),
         body: record.message.body.clone(),

@@ -6,6 +6,7 @@ use aftercommit_core::FailureClass;
 use aftercommit_inbox::failures::State;
 use aftercommit_memory::QueueKind;
 
+use super::quiet::was_quiet;
 use super::view::{Entry, MessageView, View};
 use super::{DATABASE_FAULTS, RETRY_DELAYS, Rule, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
@@ -57,7 +58,8 @@ pub(super) fn delay_after(message: &MessageView, count: u32) -> Option<Duration>
     }
 }
 
-/// With a circuit breaker, an outage's failure spends an attempt only if another message has succeeded since this one first failed.
+/// With a circuit breaker, an outage's failure spends an attempt only if another message has succeeded since this one first failed,
+/// or if the source is quiet.
 fn check_breaker(view: &View<'_>, message: &MessageView, instance: Option<usize>) -> Result<(), Violation> {
     let is_outage = message.steps.0.last().is_some_and(|it| {
         it.step == Step::CallEnded(CallEnd::DependencyUnavailable) && it.instance == instance
@@ -74,8 +76,12 @@ fn check_breaker(view: &View<'_>, message: &MessageView, instance: Option<usize>
     let is_exact = || !view.had(&DATABASE_FAULTS, message.published_at());
     let is_protected =
         is_outage && instance.is_some_and(|it| view.instances[it].settings.has_breaker) && is_exact();
+    let is_quiet = || {
+        let failure = message.steps.0.last().zip(instance);
+        failure.is_some_and(|(failure, instance)| was_quiet(view, &view.instances[instance], failure.at))
+    };
     Rule::SurvivesOutage
-        .require(!is_protected || has_success(), "an outage spent its attempt despite the circuit breaker")
+        .require(!is_protected || has_success() || is_quiet(), "an outage spent its attempt despite the circuit breaker")
 }
 
 const fn is_attempt(step: Step) -> bool {
@@ -155,7 +161,7 @@ fn check_retry(view: &View<'_>, message: &MessageView) -> Result<(), Violation> 
     // An early event runs as soon as its predecessor has.
     let is_first_retry = !since_attempt
         .iter()
-        .any(|it| matches!(it.step, Step::Called(_) | Step::Replayed | Step::Stored(State::Early)));
+        .any(|it| matches!(it.step, Step::Called(_) | Step::Replayed | Step::Rerun | Step::Stored(State::Early)));
     let Some(delay) = delay_after(message, attempt).filter(|_| is_first_retry) else { return Ok(()) };
     if since_attempt
         .iter()
@@ -212,6 +218,8 @@ fn check_dead_letter(
         && !message.steps.has(|step| step.is_failure() && step != outage);
     let has_breaker =
         view.instances_since(message.published_at()).all(|instance| instance.settings.has_breaker);
+    // Each provisional attempt was checked to be on a quiet source.
+    let was_quiet = has(Step::Provisional);
     Rule::SurvivesOutage
-        .require(!is_good || !has_breaker, "an outage dead-lettered it despite the circuit breaker")
+        .require(!is_good || !has_breaker || was_quiet, "an outage dead-lettered it despite the circuit breaker")
 }

@@ -9,6 +9,7 @@ use aftercommit_inbox::failures::State;
 use aftercommit_memory::QueueKind;
 
 use super::attempts::delay_after;
+use super::reruns::may_be_forgotten;
 use super::view::View;
 use super::{LEASE, RECOVERY_TIME, RETRY_DELAYS, Rule, TICK, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
@@ -99,6 +100,12 @@ impl Progress {
         if blocking == Some(Blocking::DeadLetters) {
             keys.extend(view.dead_rows.iter().filter_map(|number| view.key(*number)));
         }
+        // A dead letter that blocks as a retry does, and that a replay would keep because of its age, waits for the operator.
+        let needs_operator = |number: &&usize| {
+            let message = &view.messages[**number];
+            message.is_provisional && may_be_forgotten(view, message.published_at())
+        };
+        keys.extend(view.dead_rows.iter().filter(needs_operator).filter_map(|number| view.key(*number)));
         view.pending.iter().copied().filter(move |number| {
             let is_early =
                 || view.scenario.settings.is_sequenced && view.predecessors(*number).next().is_some();

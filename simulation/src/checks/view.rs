@@ -21,6 +21,8 @@ pub(crate) struct View<'a> {
     unapplied: Vec<BTreeSet<usize>>,
     /// The messages that have a dead letter in the database.
     pub(crate) dead_rows: BTreeSet<usize>,
+    /// The messages that have a row in any other state.
+    pub(crate) unfinished_rows: BTreeSet<usize>,
     pub(crate) instances: Vec<InstanceView>,
     faults: Vec<FaultView>,
     /// When messages were applied.
@@ -55,6 +57,10 @@ pub(crate) struct MessageView {
     /// Whether it was dead-lettered after its last replay.
     pub(crate) is_dead: bool,
     pub(crate) row: Option<State>,
+    /// Whether its row waits for traffic.
+    pub(crate) is_provisional: bool,
+    /// How many of its dead letters did.
+    pub(crate) provisional_dead_letters: usize,
     /// Its consecutive crashes that the consumer must have counted.
     pub(crate) crashes: usize,
     /// Whether a start was counted after its last call ended.
@@ -168,6 +174,7 @@ impl<'a> View<'a> {
             pending: BTreeSet::new(),
             unapplied,
             dead_rows: BTreeSet::new(),
+            unfinished_rows: BTreeSet::new(),
             instances: Vec::new(),
             faults: Vec::new(),
             applied_at: Vec::new(),
@@ -290,7 +297,17 @@ impl<'a> View<'a> {
         let (key, message) = (self.key(number), &mut self.messages[number]);
         message.steps.push(entry);
         message.is_dead |= step.is_dead_letter();
+        message.is_provisional &= !matches!(step, Step::Stored(_) | Step::RowRemoved | Step::Replayed | Step::Rerun | Step::Called(_));
         match step {
+            Step::Provisional => {
+                message.is_provisional = true;
+                message.provisional_dead_letters += usize::from(message.row == Some(State::Dead));
+            }
+            Step::Rerun => {
+                let has_run = message.steps.last(Step::is_failure).is_some_and(|it| it.step != Step::DecodingFailed);
+                message.is_dead = false;
+                message.row = Some(if has_run { State::Retrying } else { State::Waiting });
+            }
             Step::Published if !message.is_applied => self.pending.extend([number]),
             Step::Stored(state) => message.row = Some(state),
             Step::RowRemoved => message.row = None,
@@ -312,6 +329,11 @@ impl<'a> View<'a> {
             self.dead_rows.insert(number);
         } else {
             self.dead_rows.remove(&number);
+        }
+        if message.row.is_some_and(|state| state != State::Dead) {
+            self.unfinished_rows.insert(number);
+        } else {
+            self.unfinished_rows.remove(&number);
         }
         let Some(instance) = entry.instance.map(|it| &mut self.instances[it]) else { return };
         instance.steps.push(entry);

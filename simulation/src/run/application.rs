@@ -15,7 +15,7 @@ use super::{World, lock};
 use crate::history::{Call, CallEnd, Exit, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::{Mode, RETENTION, Settings};
-use crate::scenario::traffic::{Behaviour, NAMED_DELAY, number_of};
+use crate::scenario::traffic::{Behaviour, NAMED_DELAY, NEW_TYPE, number_of};
 
 const MAX_BATCH: usize = 10;
 
@@ -52,7 +52,7 @@ pub(super) fn consumer(
     name: &ConsumerName,
     store: ModelStore,
 ) -> Consumer<ModelStore> {
-    let handler = Billing { world: Arc::clone(world), process: Arc::clone(process) };
+    let handler = Billing { world: Arc::clone(world), process: Arc::clone(process), has_route: settings.has_route };
     let mut consumer = match settings.mode {
         Mode::Leased => Consumer::leased(store, handler),
         Mode::BatchHandler => Consumer::batch(store, handler),
@@ -96,6 +96,7 @@ pub(super) fn consumer(
 struct Billing {
     world: Arc<World>,
     process: Arc<Process>,
+    has_route: bool,
 }
 
 /// Records the end of a call, also of one that is dropped.
@@ -125,10 +126,17 @@ impl Billing {
         ))
     }
 
+    fn is_routed(&self, event_type: Option<&str>) -> bool {
+        self.has_route || event_type != Some(NEW_TYPE)
+    }
+
     fn validate(&self, message: &Message) -> Result<(), Failure> {
-        let (number, Behaviour::Undecodable) = self.identify(message)? else { return Ok(()) };
+        let (number, behaviour) = self.identify(message)?;
+        if behaviour != Behaviour::Undecodable && self.is_routed(message.event_type.as_deref()) {
+            return Ok(());
+        }
         self.world.recorder.step(number, Step::DecodingFailed);
-        Err(Failure::poison("the body is invalid"))
+        Err(Failure::poison("the body is invalid, or has no route"))
     }
 
     async fn call(
@@ -207,6 +215,10 @@ impl Handler<ModelStore> for Billing {
         self.validate(message)
     }
 
+    fn has_route(&self, event_type: Option<&str>, _: Option<&str>) -> bool {
+        self.is_routed(event_type)
+    }
+
     async fn handle(&self, db: &mut Connection, message: &Message) -> Result<Handled, Failure> {
         self.call(message, None, false).await?;
         self.write(db, message).await
@@ -217,6 +229,10 @@ impl Handler<ModelStore> for Billing {
 impl BatchHandler<ModelStore> for Billing {
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         self.validate(message)
+    }
+
+    fn has_route(&self, event_type: Option<&str>, _: Option<&str>) -> bool {
+        self.is_routed(event_type)
     }
 
     async fn handle(&self, db: &mut Connection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
@@ -235,6 +251,10 @@ impl LeaseHandler<ModelStore> for Billing {
 
     fn decode(&self, message: &Message) -> Result<(), Failure> {
         self.validate(message)
+    }
+
+    fn has_route(&self, event_type: Option<&str>, _: Option<&str>) -> bool {
+        self.is_routed(event_type)
     }
 
     async fn handle(&self, lease: &Lease) -> Result<(), Failure> {

@@ -21,6 +21,8 @@ pub(super) async fn drain(world: &World) -> Result<(), BoxError> {
         let settings = world.deployment.settings();
         if settings.storage == Storage::Broker && !world.servers.database.stored_messages().is_empty() {
             world.deployment.deploy(Settings { storage: Storage::Database, ..settings });
+        } else if !settings.has_route {
+            world.deployment.deploy(Settings { has_route: true, ..settings });
         }
         replay(world).await?;
         sleep(DRAIN_INTERVAL).await;

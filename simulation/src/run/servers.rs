@@ -130,6 +130,8 @@ impl Servers {
                 Change::StartsChanged { id, count } => (id, Step::StartsChanged(count)),
                 Change::Stored { id, .. } if instance.is_none() => (id, Step::Replayed),
                 Change::Stored { id, state, .. } => (id, Step::Stored(state)),
+                Change::Provisional { id } => (id, Step::Provisional),
+                Change::Rerun { id } => (id, Step::Rerun),
                 Change::Removed { id } => (id, Step::RowRemoved),
                 Change::LeaseAcquired { id, is_takeover } => (id, Step::LeaseAcquired { is_takeover }),
                 Change::Record { .. } => return,

@@ -10,6 +10,9 @@ use super::{Random, seconds, some_of, weighted};
 /// After this long, the broker disconnects a frozen instance. It is the default on Kafka.
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// In seconds. It is longer than the retry delays, and sometimes than the retention.
+const LONG_OUTAGE: std::ops::Range<u64> = 2200..4200;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Kill,
@@ -55,8 +58,7 @@ impl Fault {
     fn duration(self, random: &mut Random) -> Duration {
         match self {
             Self::Kill | Self::Deploy | Self::Replay | Self::Repair => Duration::ZERO,
-            // Longer than the retry delays, and sometimes than the retention.
-            Self::DependencyOutage if random.random_bool(0.15) => seconds(random, 2200..4200),
+            Self::DependencyOutage if random.random_bool(0.15) => seconds(random, LONG_OUTAGE),
             Self::Pause | Self::BrokerOutage if random.random_bool(0.04) => seconds(random, 3600..4500),
             _ if random.random_bool(0.3) => seconds(random, 0..10),
             _ => seconds(random, 10..240),
@@ -76,20 +78,29 @@ pub(crate) struct Scheduled {
 }
 
 /// Faults of different kinds may overlap.
-pub(super) fn schedule(random: &mut Random, end: Duration, mut settings: Settings) -> Vec<Scheduled> {
+pub(super) fn schedule(random: &mut Random, end: Duration, mut settings: Settings, is_quiet: bool) -> Vec<Scheduled> {
+    let has_new_type = !settings.has_route;
     let (kinds, mut faults) = (some_of(random, Fault::ALL), Vec::<Scheduled>::new());
     let mut at = seconds(random, 60..300);
     while at < end {
-        let fault = weighted(random, &kinds);
-        let duration = fault.duration(random).min(end - at);
+        let is_long_outage = is_quiet && random.random_bool(0.15);
+        let fault = if is_long_outage { Fault::DependencyOutage } else { weighted(random, &kinds) };
+        let duration = if is_long_outage { seconds(random, LONG_OUTAGE) } else { fault.duration(random) };
+        let duration = duration.min(end - at);
         if !faults.iter().any(|other| other.fault == fault && other.at + other.duration >= at) {
             if fault == Fault::Deploy {
                 settings = settings.next(random);
             }
-            faults.push(Scheduled { fault, at, duration, target: random.random_range(0..6), settings });
+            let target = random.random_range(0..6);
+            if fault == Fault::Deploy && has_new_type {
+                // Most deployments have the route, and some are rollbacks.
+                settings.has_route = target > 1;
+            }
+            faults.push(Scheduled { fault, at, duration, target, settings });
         }
         let max_gap = if random.random_bool(0.25) { 15 } else { 500 };
-        at += seconds(random, 0..max_gap);
+        // On a quiet source, the retries of a message should often run out between two faults.
+        at += seconds(random, 0..max_gap) * if is_quiet { 4 } else { 1 };
     }
     faults
 }

@@ -50,6 +50,8 @@ pub(crate) struct Settings {
     pub(crate) is_sequenced: bool,
     /// Whether the consumer has its new name. A later deployment may roll that back.
     pub(crate) is_renamed: bool,
+    /// Whether the handler has a route for the [new event type](super::traffic::NEW_TYPE).
+    pub(crate) has_route: bool,
     /// Whether a `Service` runs the consumer. The storage, blocking and breaker are then what it is expected to choose.
     pub(crate) is_service: bool,
 }
@@ -72,6 +74,7 @@ impl Settings {
                 derives_key: random.random_bool(0.2),
                 is_sequenced: random.random_bool(0.3),
                 is_renamed: false,
+                has_route: true,
                 is_service: false,
             };
             if settings.is_valid() {
@@ -94,6 +97,7 @@ impl Settings {
             derives_key: false,
             is_sequenced: false,
             is_renamed: false,
+            has_route: true,
             is_service: true,
         }
     }
@@ -175,6 +179,7 @@ impl std::fmt::Display for Settings {
             (self.derives_key, "derived_key"),
             (self.is_sequenced, "sequenced"),
             (self.is_renamed, "renamed"),
+            (!self.has_route, "no_route"),
         ];
         flags.iter().filter(|(is_set, _)| *is_set).try_for_each(|(_, name)| write!(f, " {name}"))
     }

@@ -14,6 +14,9 @@ use super::{Random, pick, seconds, some_of, weighted};
 /// The delay that [`Behaviour::NamesDelay`] asks for. It needs several retry tiers and a wait in the client.
 pub(crate) const NAMED_DELAY: Duration = Duration::from_secs(350);
 
+/// The event type that only some deployments have a route for.
+pub(crate) const NEW_TYPE: &str = "order.refunded";
+
 /// How the handler treats a message until the operator repairs it. A repaired message is good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behaviour {
@@ -71,6 +74,8 @@ pub(crate) struct Traffic {
     implicit_key: Option<usize>,
     /// In the order in which a key's messages are to be applied. The index is a message's number.
     pub(crate) messages: Vec<Planned>,
+    /// Whether some messages are of the [`NEW_TYPE`].
+    pub(super) has_new_type: bool,
     /// By time, including the producer's resends.
     pub(crate) publishes: Vec<(Duration, usize)>,
 }
@@ -82,13 +87,16 @@ impl Traffic {
         settings: Settings,
         distribution: Distribution,
         faults: &[Scheduled],
+        is_quiet: bool,
     ) -> Self {
         let keys = pick(random, &[1, 6, 40, 40, 300, 300]);
         let (keyless_share, unusual_share) =
             (pick(random, &[0.0, 0.0, 0.2]), pick(random, &[0.0, 0.004, 0.015, 0.05]));
+        let unusual_share = if is_quiet { pick(random, &[0.0, 0.2, 0.5]) } else { unusual_share };
         let (behaviours, max_work) = (some_of(random, Behaviour::UNUSUAL), pick(random, &[5, 60, 400]));
         let (mut messages, mut publishes, mut sequences) = (Vec::new(), Vec::new(), vec![0; keys]);
-        for (number, mut at) in arrivals(random, end, faults).into_iter().enumerate() {
+        let times = if is_quiet { rare_arrivals(random, end, faults) } else { arrivals(random, end, faults) };
+        for (number, mut at) in times.into_iter().enumerate() {
             let has_key = settings.is_ordered_service() || !random.random_bool(keyless_share);
             let key = has_key.then(|| random.random_range(0..keys));
             let sequence = key.map_or(0, |key| {
@@ -96,7 +104,8 @@ impl Traffic {
                 sequences[key]
             });
             let behaviour = if random.random_bool(unusual_share) {
-                weighted(random, &behaviours)
+                let always_fails = is_quiet && random.random();
+                if always_fails { Behaviour::AlwaysFails } else { weighted(random, &behaviours) }
             } else if keys == 300 && number % 3 == 0 {
                 Behaviour::Ignored
             } else {
@@ -119,7 +128,11 @@ impl Traffic {
         publishes.sort_unstable();
         let implicit_key =
             (settings.is_ordered_service() && distribution == Distribution::SingleActive).then_some(0);
-        Self { keys, implicit_key, messages, publishes }
+        Self { keys, implicit_key, messages, has_new_type: false, publishes }
+    }
+
+    pub(crate) const fn is_of_new_type(&self, number: usize) -> bool {
+        self.has_new_type && number % 11 == 3
     }
 
     pub(crate) fn is_ignored(&self, number: usize) -> bool {
@@ -130,6 +143,7 @@ impl Traffic {
         let Planned { key, sequence, .. } = self.messages[number];
         let mut message = Message::new(format!("body of {number}")).with_id(number.to_string());
         message.headers.set("tenant", "north");
+        message.event_type = self.is_of_new_type(number).then(|| NEW_TYPE.to_owned());
         if let Some(key) = key.filter(|_| key != self.implicit_key) {
             message = message.with_key(format!("key-{key}"));
             message.aggregate_id = Some(format!("order-{key}"));
@@ -155,6 +169,22 @@ fn arrivals(random: &mut Random, end: Duration, faults: &[Scheduled]) -> Vec<Dur
         let max_lead = pick(random, &[30, 1000]);
         let at = fault.at - Duration::from_millis(random.random_range(0..max_lead));
         times.extend(std::iter::repeat_n(at, weighted(random, &[(8, 0), (14, 8), (7, 25), (1, 130)])));
+    }
+    times.sort_unstable();
+    times
+}
+
+/// Single messages and small groups, with gaps that can outlast the retry delays. Some arrive just after a fault has begun.
+fn rare_arrivals(random: &mut Random, end: Duration, faults: &[Scheduled]) -> Vec<Duration> {
+    let max_gap = pick(random, &[600, 2400, 6000]);
+    let mut times = Vec::new();
+    let mut at = Duration::ZERO;
+    while at < end {
+        times.extend(std::iter::repeat_n(at, weighted(random, &[(8, 1), (2, 2), (1, 4), (1, 6)])));
+        at += seconds(random, 0..max_gap);
+    }
+    for fault in faults {
+        times.extend(random.random_bool(0.3).then_some(fault.at + Duration::from_secs(1)));
     }
     times.sort_unstable();
     times

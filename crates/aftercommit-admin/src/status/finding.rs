@@ -66,7 +66,7 @@ pub enum Kind {
     ConsumerLagHigh,
     /// Many messages wait in the database. The value is their number.
     ManyMessagesWaiting,
-    /// A stored message has long waited for another message. The value is its age in seconds.
+    /// Messages wait for another message. The value is the longest wait in seconds.
     MessagesBlocked,
     /// An operator or the application has paused a consumer.
     ConsumerPaused,
@@ -76,6 +76,8 @@ pub enum Kind {
     UnresponsiveInstance,
     /// Relays take the same events to different brokers or prefixes, so each gets only some of them.
     RelaysDisagree,
+    /// All of a source's messages wait behind failed ones. The value is their number, or 1 with failures at the broker.
+    SourceBlocked,
 }
 
 impl Kind {
@@ -109,6 +111,7 @@ impl Kind {
             Self::RetentionBlocked => ("retention_blocked", Warning),
             Self::UnresponsiveInstance => ("unresponsive_instance", Notice),
             Self::RelaysDisagree => ("relays_disagree", Critical),
+            Self::SourceBlocked => ("source_blocked", Critical),
         }
     }
 }

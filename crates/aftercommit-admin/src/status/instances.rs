@@ -70,6 +70,7 @@ pub(super) fn evaluate(reports: &Reports) -> Vec<Finding> {
             it.copy_refused(),
             it.not_ready(),
             it.stalled(),
+            it.blocked_in_client(),
             it.high_lag(),
             it.recent_dead_letters(),
             it.retention_blocked(),
@@ -172,6 +173,20 @@ impl Subscription<'_> {
                 .since(Some(since))
                 .command("consumer list", &[]),
         )
+    }
+
+    /// With failures at the broker, no command reaches the message that blocks the others.
+    fn blocked_in_client(&self) -> Option<Finding> {
+        let fix = "fix the cause of its failures; they continue after its next retry, or once it is a dead letter";
+        let finding = match self.condition(ConditionKind::SourceBlocked) {
+            Some(condition) => self.finding(Kind::SourceBlocked, "handles nothing", fix).observed(condition),
+            None => {
+                let condition = self.condition(ConditionKind::KeysBlocked)?;
+                let waited = (self.now - condition.since).whole_seconds().unsigned_abs();
+                self.finding(Kind::MessagesBlocked, "has blocked messages", fix).observed(condition).value(waited)
+            }
+        };
+        Some(finding.command("consumer list", &[]))
     }
 
     fn high_lag(&self) -> Option<Finding> {

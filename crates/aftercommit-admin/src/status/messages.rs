@@ -7,17 +7,18 @@ use aftercommit_core::Subscription;
 use aftercommit_core::facts::Loss;
 use aftercommit_inbox::control::InstanceState;
 use aftercommit_inbox::control::facts::{RecordedLoss, StoredBacklog};
-use aftercommit_inbox::failures::State;
+use aftercommit_inbox::deployment::Stage;
+use aftercommit_inbox::failures::{BLOCKED_AFTER, State};
 use time::OffsetDateTime;
 
-use super::{Backlogs, Finding, Kind, Reports};
+use super::{Backlogs, Finding, Kind, Reports, blocked};
 use crate::UnreadSource;
 use crate::doctor::MIN_OVERDUE_SECONDS;
 use crate::text::{Age as _, Number as _};
 
 const MANY_WAITING: u64 = 1000;
 
-/// Above the first two default retry delays, for which a key is routinely blocked.
+/// Messages that nothing blocks may be a backlog that is being handled.
 const LONG_WAIT: Duration = Duration::from_mins(15);
 
 const MAX_RANGES: usize = 20;
@@ -30,9 +31,13 @@ pub(super) fn evaluate(reports: &Reports, backlogs: &Backlogs, planned: &[Subscr
     let mut read = BTreeSet::from_iter(running.map(|it| (it.consumer.clone(), it.source.clone())));
     read.extend(planned.iter().map(|it| (it.consumer.to_string(), it.source.clone())));
     for stored in backlogs.stored.as_deref().unwrap_or_default().chunk_by(|a, b| a.consumer == b.consumer) {
-        findings.extend(
-            [dead_letters(stored), many_waiting(stored), blocked(stored, reports.now)].into_iter().flatten(),
-        );
+        findings.extend([dead_letters(stored, reports), many_waiting(stored)].into_iter().flatten());
+        let blockages = backlogs.blocked.iter().flatten().filter(|it| it.consumer == stored[0].consumer);
+        let behind_failures = Vec::from_iter(blockages.filter_map(|it| blocked::evaluate(reports, it)));
+        if behind_failures.is_empty() {
+            findings.extend(long_wait(stored, reports.now));
+        }
+        findings.extend(behind_failures);
         let is_paused = reports.pauses.iter().flatten().any(|it| it.consumer == stored[0].consumer);
         for stored in stored.chunk_by(|a, b| a.source == b.source).filter(|it| !it[0].source.is_empty()) {
             findings
@@ -73,11 +78,20 @@ fn total(stored: &[StoredBacklog], states: &[State]) -> (u64, Option<OffsetDateT
     (selected.clone().map(|it| it.messages).sum(), selected.filter_map(|it| it.oldest).min())
 }
 
-fn dead_letters(stored: &[StoredBacklog]) -> Option<Finding> {
+fn dead_letters(stored: &[StoredBacklog], reports: &Reports) -> Option<Finding> {
     let (count @ 1.., oldest) = total(stored, &[State::Dead]) else { return None };
-    let (what, fix) = (format!("has {}", count.of("dead letter")), "fix their causes, then replay them");
-    let finding = Finding::of_consumer(Kind::DeadLetters, &stored[0].consumer, &what, fix);
-    Some(finding.value(count).since(oldest).command("dlq replay --all --skip-overtaken", &[]))
+    let consumer = &stored[0].consumer;
+    let has_dead_letters = |source: &str| stored.iter().any(|it| it.state == State::Dead && it.source == source);
+    let deployments = reports.deployments.iter().flatten().filter(|it| it.stage == Stage::Started);
+    let mut own = deployments.filter(|it| it.consumer == *consumer && has_dead_letters(&it.source));
+    // Only a consumer whose keys block records what overtakes a dead letter. For any other, the option keeps all that have a key.
+    let (fix, command) = if own.any(|it| !it.blocks_keys()) {
+        ("fix their causes, then replay them, unless that would overwrite newer data of their keys", "dlq replay --all")
+    } else {
+        ("fix their causes, then replay them", "dlq replay --all --skip-overtaken")
+    };
+    let finding = Finding::of_consumer(Kind::DeadLetters, consumer, &format!("has {}", count.of("dead letter")), fix);
+    Some(finding.value(count).since(oldest).command(command, &[]))
 }
 
 fn many_waiting(stored: &[StoredBacklog]) -> Option<Finding> {
@@ -87,10 +101,14 @@ fn many_waiting(stored: &[StoredBacklog]) -> Option<Finding> {
         .then(|| waiting(Kind::ManyMessagesWaiting, stored, &what).value(count).since(oldest))
 }
 
-/// A retry's own wait is what its policy asks for.
-fn blocked(stored: &[StoredBacklog], now: OffsetDateTime) -> Option<Finding> {
+/// The wait of early events, and of messages that no failure is known to block. A retry's own wait is what its policy asks for.
+fn long_wait(stored: &[StoredBacklog], now: OffsetDateTime) -> Option<Finding> {
+    let has_waited = |state, limit| total(stored, &[state]).1.is_some_and(|oldest| now - oldest >= limit);
+    if !has_waited(State::Early, BLOCKED_AFTER) && !has_waited(State::Waiting, LONG_WAIT) {
+        return None;
+    }
     let (count, oldest) = total(stored, &[State::Waiting, State::Early]);
-    let age = Duration::try_from(now - oldest?).ok().filter(|age| *age >= LONG_WAIT)?;
+    let age = Duration::try_from(now - oldest?).ok()?;
     let what = format!("has {}, and the oldest is {} old", count.of("waiting message"), age.rounded());
     Some(waiting(Kind::MessagesBlocked, stored, &what).value(age.as_secs()).since(oldest))
 }

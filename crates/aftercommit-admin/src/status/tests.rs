@@ -4,7 +4,8 @@ use aftercommit_core::FailureStorage;
 use aftercommit_core::facts::{Condition, ConditionKind, Loss};
 use aftercommit_inbox::control::facts::{KnownRelay, KnownSource, RecordedLoss, StoredBacklog, Unreadable};
 use aftercommit_inbox::control::{Activity, Instance, InstanceState, Pause};
-use aftercommit_inbox::failures::State;
+use aftercommit_inbox::deployment::Deployment;
+use aftercommit_inbox::failures::{Blockage, State};
 use time::OffsetDateTime;
 
 use super::*;
@@ -49,6 +50,16 @@ impl Facts {
 
     fn stored(&mut self, state: State, messages: u64) -> &mut StoredBacklog {
         add(&mut self.1.stored, StoredBacklog::new("c".into(), "s".into(), state, messages))
+    }
+
+    /// The messages wait behind the dead letter `evt-1`.
+    fn blocked(&mut self, messages: u64, seconds: u64) -> &mut Blockage {
+        self.stored(State::Waiting, messages);
+        let it = add(&mut self.1.blocked, Blockage::default());
+        (it.consumer, it.source, it.messages, it.keys) = ("c".into(), "s".into(), messages, 1);
+        it.waited = Duration::from_secs(seconds);
+        (it.blocker.position, it.blocker.message_id, it.blocker.is_dead) = (7, Some("evt-1".into()), true);
+        it
     }
 
     fn status(&self) -> Status {
@@ -122,6 +133,65 @@ fn pause_explains_a_missing_instance_and_overdue_messages() {
     let pause = add(&mut facts.0.pauses, Pause::default());
     (pause.consumer, pause.since) = ("c".into(), ago(8));
     assert_eq!(facts.found(), [(Kind::ConsumerPaused, 1, ago(8))]);
+}
+
+#[test]
+fn blocked_messages_are_reported_with_their_blocker_and_its_command() {
+    let mut facts = Facts::new();
+    facts.blocked(3, 29);
+    assert_eq!(facts.found(), []);
+    for (lacks_route, command) in [(false, "replay"), (true, "discard")] {
+        let mut facts = Facts::new();
+        facts.blocked(3, 30).blocker.lacks_route = lacks_route;
+        let finding = facts.status().findings.remove(0);
+        assert_eq!(finding.what, r#"c has 3 waiting messages on s, blocked behind the dead letter "evt-1""#);
+        assert_eq!((finding.kind, finding.value), (Kind::MessagesBlocked, 30));
+        assert_eq!(finding.command.unwrap(), format!("aftercommit dlq {command} --position 7 --consumer c"));
+    }
+}
+
+#[test]
+fn source_is_critical_if_all_of_its_messages_are_blocked() {
+    // The wait began three minutes ago.
+    let cases = [
+        (true, 1, 3, Kind::SourceBlocked),
+        (true, 1, 2, Kind::MessagesBlocked),
+        (false, 9, 4, Kind::MessagesBlocked),
+        (false, 10, 3, Kind::MessagesBlocked),
+        (false, 10, 4, Kind::SourceBlocked),
+    ];
+    for (is_keyless, messages, handled_minutes_ago, kind) in cases {
+        let mut facts = Facts::new();
+        facts.instance(InstanceState::Running, 0);
+        facts.activity(handled_minutes_ago).handled = 1;
+        facts.blocked(messages, 170).blocker.is_keyless = is_keyless;
+        assert_eq!(facts.found()[0].0, kind, "{is_keyless} {messages} {handled_minutes_ago}");
+    }
+}
+
+#[test]
+fn messages_that_are_blocked_in_the_client_are_reported() {
+    let cases = [
+        (ConditionKind::KeysBlocked, (Kind::MessagesBlocked, 120, ago(2))),
+        (ConditionKind::SourceBlocked, (Kind::SourceBlocked, 1, ago(2))),
+    ];
+    for (condition, finding) in cases {
+        let mut facts = Facts::new();
+        facts.instance(InstanceState::Running, 0).conditions = observed(condition, 2);
+        assert_eq!(facts.found(), [finding]);
+    }
+}
+
+#[test]
+fn replay_skips_overtaken_dead_letters_only_where_that_is_recorded() {
+    for (blocks_keys, options) in [(true, "--all --skip-overtaken"), (false, "--all")] {
+        let mut facts = Facts::new();
+        facts.stored(State::Dead, 1);
+        let settings = format!(r#"{{"stage": "started", "blocks_keys": {blocks_keys}}}"#);
+        add(&mut facts.0.deployments, Deployment::stored("c".into(), "any".into(), "s".into(), &settings));
+        let command = facts.status().findings.remove(0).command.unwrap();
+        assert_eq!(command, format!("aftercommit dlq replay {options} --consumer c"));
+    }
 }
 
 #[test]

@@ -208,6 +208,10 @@ impl<S: Dialect> Handler<S> for SqlHandler<S> {
         Some(event_types.map(|event_type| format!("[on.{event_type:?}]")).collect())
     }
 
+    fn has_route(&self, event_type: Option<&str>, _version: Option<&str>) -> bool {
+        self.mapping.route(event_type).is_ok()
+    }
+
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let (read, mut has_effect) = (converter::read(&self.mapping, message)?, false);
         let route = read.mapped.route.clone().map_err(Failure::poison)?;

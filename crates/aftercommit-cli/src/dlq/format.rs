@@ -74,10 +74,10 @@ pub(crate) fn history_fields(history: &[HistoryItem]) -> impl Iterator<Item = (&
             [item.at, item.attempt.map(|n| n.to_string()), item.class, item.error].map(or_dash);
         let successor =
             item.successor.map(|id| format!(" by {}", readable(&id, MAX_FIELD))).unwrap_or_default();
-        format!(
-            "{at} {}{successor}",
-            item.action.unwrap_or_else(|| format!("attempt {attempt} failed ({class}): {error}"))
-        )
+        let reason = item.reason.map(|reason| format!(" by itself: {}", readable(&reason, MAX_FIELD)));
+        let context = if item.provisional { " on a quiet source" } else { "" };
+        let failure = || format!("attempt {attempt} failed{context} ({class}): {error}");
+        format!("{at} {}{successor}{}", item.action.unwrap_or_else(failure), reason.unwrap_or_default())
     });
     std::iter::once("history").chain(std::iter::repeat("")).zip(lines)
 }

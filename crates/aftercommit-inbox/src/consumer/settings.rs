@@ -1,6 +1,6 @@
 //! Consumer settings, their defaults and their validation.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use aftercommit_core::budget::{DEFAULT_MEMORY_BUDGET, MIN_MEMORY_BUDGET};
@@ -41,6 +41,8 @@ pub(crate) struct Settings {
     pub(crate) rebuild_obstacle: Option<String>,
     pub(crate) hooks: Hooks,
     pub(crate) ordered_keyless: bool,
+    /// Set if only an ordered subscription has enabled that, whose application probably expects keys.
+    pub(crate) keyless_warning: Option<Arc<Once>>,
     pub(crate) lease: Duration,
     pub(crate) memory_budget: usize,
     pub(crate) max_body_size: usize,
@@ -78,6 +80,7 @@ impl Default for Settings {
             rebuild_obstacle: None,
             hooks: Hooks::default(),
             ordered_keyless: false,
+            keyless_warning: None,
             lease: Duration::from_secs(30),
             memory_budget: DEFAULT_MEMORY_BUDGET,
             // The highest default limit among the brokers, that of RabbitMQ 3.

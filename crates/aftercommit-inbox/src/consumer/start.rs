@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use aftercommit_core::{Broker, ConfigError, ConsumerName, Fault, Subscription};
 
@@ -160,7 +160,7 @@ async fn start<S: InboxStore>(
     startup.finish().await?;
     for (worker, maintenance, _) in &mut prepared {
         maintenance.register().await?;
-        worker.find_rebuild().await?;
+        worker.prepare_run().await?;
     }
     let running = prepared.into_iter().map(|(worker, maintenance, opened)| worker.spawn(maintenance, opened));
     running.reduce(Running::join).ok_or(ConfigError::Empty { what: "the list of subscriptions" }.into())
@@ -205,8 +205,12 @@ async fn prepare<S: InboxStore>(
 ) -> Result<(Worker<S>, Maintenance), ConsumerError> {
     let Shared { consumer, broker, .. } = &*shared;
     let mut settings = consumer.settings.clone();
+    if subscription.requires_order && !settings.ordered_keyless {
+        settings.keyless_warning = Some(Arc::new(Once::new()));
+    }
     settings.ordered_keyless |= subscription.requires_order;
     let failures = Storage::open(consumer.store.failure_store(), &mut subscription, &settings).await?;
+    let failures = failures.map(|storage| storage.with_reruns(consumer));
     subscription.is_new_consumer = !has_history(consumer, &subscription.consumer).await;
     subscription.orders_keyless = settings.ordered_keyless || settings.hooks.key.is_some();
     settings.rebuild_obstacle = rebuild_obstacle(consumer);
@@ -248,7 +252,7 @@ async fn prepare<S: InboxStore>(
         intake: reports_progress.then(|| Arc::clone(&intake)),
         control: store.consumer_control().filter(|_| settings.operator_control),
         has_control_tables: false,
-        failures: failures.clone().filter(|it| it.stores_failures).map(|it| it.store),
+        failures: failures.clone().filter(|it| it.stores_failures),
         progress: store.progress_store(),
         retention: retention.clone(),
     };

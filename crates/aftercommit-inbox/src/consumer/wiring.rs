@@ -109,13 +109,14 @@ impl<S: InboxStore> Worker<S> {
             limiter: shared.limiter.clone(),
             batch_size: BatchSize::new(settings.max_batch),
             completions,
-            calls: Arc::default(),
+            calls: Default::default(),
             last_applied: Default::default(),
             early_event: Default::default(),
             breaker_result: Default::default(),
             database_gate,
             handler_gate,
             converter_gate,
+            source_health: source.health(),
             stop: stop.clone(),
             health: health.clone(),
             metrics: metrics.clone(),
@@ -125,7 +126,7 @@ impl<S: InboxStore> Worker<S> {
             rebuild: self.rebuild.clone(),
         });
         let poller = context.storage.clone().map(|storage| Poller::new(storage, &context, sizes));
-        signals.extend(poller.as_ref().map(|poller| poller.health.clone()));
+        signals.extend(poller.iter().flat_map(|poller| [poller.health.clone(), poller.database.clone()]));
         let busy: Vec<Busy> = (0..sizes.lanes).map(|_| Busy::default()).collect();
         health.status().order = Some(capabilities.order);
         health.status().run =

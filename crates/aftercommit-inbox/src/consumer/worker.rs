@@ -151,8 +151,15 @@ impl<S: InboxStore> Worker<S> {
     }
 
     /// Precedes each run. Cancel safe.
-    pub(super) async fn find_rebuild(&mut self) -> Result<(), StoreError> {
+    pub(super) async fn prepare_run(&mut self) -> Result<(), StoreError> {
         self.rebuild = Rebuild::find(self.rebuilds.clone(), &self.subscription.consumer).await?;
+        // Where keys block, every message looks its key up in the database.
+        let unblocked = self.failures.as_ref().filter(|it| it.stores_failures && !it.scope.blocks_keys);
+        if let Some(reruns) = unblocked.and_then(|storage| storage.reruns.as_deref())
+            && let Err(error) = reruns.refresh().await
+        {
+            tracing::debug!(error = %inert(chain(&error)), "failed to look for stored messages that can run again");
+        }
         Ok(())
     }
 
@@ -166,7 +173,7 @@ impl<S: InboxStore> Worker<S> {
             let opened = async {
                 drop(self.shared.consumer.store.open().await?);
                 let opened = self.open().await?;
-                self.find_rebuild().await?;
+                self.prepare_run().await?;
                 Ok(opened)
             };
             let error = match opened.await {

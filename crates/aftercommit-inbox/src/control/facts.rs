@@ -9,7 +9,7 @@ use time::OffsetDateTime;
 
 use super::{Activity, Instance, Pause};
 use crate::deployment::Deployment;
-use crate::failures::State;
+use crate::failures::{Blockage, State};
 
 /// Records and reads the facts about all consumers and relays of a database; see
 /// [`ConsumerControl::facts`](super::ConsumerControl::facts).
@@ -186,6 +186,8 @@ pub struct KnownRelay {
 pub struct Backlogs {
     /// The stored messages, sorted by consumer and source.
     pub stored: Read<Vec<StoredBacklog>>,
+    /// Those of them that wait behind failed ones, sorted in the same way.
+    pub blocked: Read<Vec<Blockage>>,
     /// The events in the outbox.
     pub events: Read<EventBacklog>,
     /// The scheduled events that are due.
@@ -195,7 +197,7 @@ pub struct Backlogs {
 impl Default for Backlogs {
     fn default() -> Self {
         let none = EventBacklog::default();
-        Self { stored: Ok(Vec::new()), events: Ok(none), scheduled: Ok(none) }
+        Self { stored: Ok(Vec::new()), blocked: Ok(Vec::new()), events: Ok(none), scheduled: Ok(none) }
     }
 }
 

@@ -95,6 +95,12 @@ impl Deployment {
         if self.stores_failures { FailureStorage::Database } else { FailureStorage::Broker }
     }
 
+    /// Whether a failed message blocks its key, once it has [started](Stage::Started).
+    #[must_use]
+    pub const fn blocks_keys(&self) -> bool {
+        self.blocks_keys
+    }
+
     /// Names its source and the kind of broker. Databases store the result, so it must not change.
     #[must_use]
     pub fn describe_source(&self) -> String {

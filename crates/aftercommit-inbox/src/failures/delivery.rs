@@ -48,7 +48,7 @@ impl KeyLease {
     }
 
     pub(super) fn deliver(self: &Arc<Self>, row: DueRow) -> Delivery {
-        let DueRow { id, message, ordering_key, message_id, is_corrupt, expired_gap, .. } = row;
+        let DueRow { id, message, ordering_key, message_id, is_corrupt, expired_gap, follows_success, .. } = row;
         if let Some(counter_key) = message_id {
             message.stand_in_id(|| counter_key);
         }
@@ -64,6 +64,7 @@ impl KeyLease {
                     id,
                     is_corrupt,
                     expired_gap,
+                    follows_success,
                     taken_over_at: self.key.is_takeover.then(Instant::now),
                     bytes,
                     lease: Arc::clone(self),
@@ -87,6 +88,7 @@ pub(crate) struct StoredRow {
     pub(crate) id: i64,
     pub(crate) is_corrupt: bool,
     pub(crate) expired_gap: Option<i64>,
+    pub(crate) follows_success: bool,
     /// When it was loaded, if its key's previous lease had expired.
     pub(crate) taken_over_at: Option<Instant>,
     bytes: usize,
@@ -105,6 +107,11 @@ impl StoredRow {
 
     pub(crate) fn abandon_key(&self) {
         self.lease.abandon();
+    }
+
+    /// The number of rows that its instance has in memory.
+    pub(crate) fn loaded_rows(&self) -> usize {
+        self.lease.loaded.rows.load(Ordering::Acquire)
     }
 }
 

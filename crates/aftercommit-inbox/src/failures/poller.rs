@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 use super::delivery::{KeyLease, Loaded};
 use super::schedule::{MAX_INTERVAL, MIN_INTERVAL};
 use super::window::Window;
-use super::{KeyId, LeaseRequest, Limits, Storage};
+use super::{KeyId, LeaseRequest, Leased, Limits, Pending, Storage};
 use crate::consumer::settings::Sizes;
 use crate::lane::context::Context;
 use crate::lease::new_token;
@@ -35,6 +35,9 @@ pub(crate) struct Poller {
     context: Arc<Context>,
     /// Down while the table cannot be used.
     pub(crate) health: Signal,
+    /// Down while the database does not respond to a poll, which is the only sign of an outage for an idle consumer.
+    pub(crate) database: Signal,
+    has_missed_poll: bool,
     window: Window,
     loaded: Arc<Loaded>,
     leases: BTreeMap<KeyId, Weak<KeyLease>>,
@@ -52,6 +55,8 @@ impl Poller {
             storage,
             context: Arc::clone(context),
             health,
+            database: Signal::up("database"),
+            has_missed_poll: false,
             window: Window::new(sizes.lanes, context.settings.max_batch, sizes.prefetch.into()),
             loaded: Arc::default(),
             leases: BTreeMap::new(),
@@ -70,7 +75,7 @@ impl Poller {
     /// Loads rows until the run stops. Keeps the leases until the lanes have ended, and then releases them.
     pub(crate) fn run(mut self, lanes: TaskTracker) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            if self.context.stop.run_until_cancelled(self.wait_for_first_row()).await.is_none() {
+            if self.context.stop.clone().run_until_cancelled(self.wait_for_first_row()).await.is_none() {
                 return;
             }
             let mut has_failed = false;
@@ -106,12 +111,24 @@ impl Poller {
         })
     }
 
-    /// Ignores errors, which the lanes report if they affect a message.
-    async fn wait_for_first_row(&self) {
-        let Storage { store, scope, expects_rows, .. } = &*self.storage;
-        while !expects_rows && !store.pending(scope).await.is_ok_and(|pending| pending.next_due.is_some()) {
+    /// Apart from an outage, it ignores errors, which the lanes report if they affect a message.
+    async fn wait_for_first_row(&mut self) {
+        while !self.storage.expects_rows && !self.pending().await.is_ok_and(|it| it.next_due.is_some()) {
             sleep_until(self.context.settings.ticks.next(INACTIVE_INTERVAL)).await;
         }
+    }
+
+    async fn pending(&mut self) -> Result<Pending, StoreError> {
+        let pending = self.storage.store.pending(&self.storage.scope).await;
+        let outage = pending.as_ref().err().filter(|error| error.fault() == Fault::Unavailable);
+        match outage {
+            // One dead connection is not yet an outage.
+            Some(error) if self.has_missed_poll => self.database.set_down(chain(error)),
+            Some(_) => {}
+            None => self.database.set_up(),
+        }
+        self.has_missed_poll = outage.is_some();
+        pending
     }
 
     fn report(&self, error: &StoreError) {
@@ -143,11 +160,13 @@ impl Poller {
 
     async fn poll(&mut self, is_stopping: bool) -> Result<(), StoreError> {
         let storage = Arc::clone(&self.storage);
-        let pending = storage.store.pending(&storage.scope).await?;
+        let pending = self.pending().await?;
         let is_woken = pending.has_early && self.wake_early().await?;
         let is_due = is_woken || pending.next_due.is_some_and(|due| due.is_zero());
         self.window.record(self.loaded.settled.swap(0, Ordering::AcqRel));
-        let limits = if is_stopping { self.no_room() } else { self.room() };
+        // A rerun follows the release of the finished keys, and gets the room before a backlog does.
+        let has_rerun = !is_stopping && lock(&storage.schedule.rerun).is_some();
+        let limits = if is_stopping || has_rerun { self.no_room() } else { self.room() };
         self.collect_finished();
         self.request.renew = !self.leases.is_empty() && Instant::now() >= self.renew_at;
         let mut next_due = pending.next_due.unwrap_or(MAX_INTERVAL);
@@ -156,8 +175,40 @@ impl Poller {
             // A released key may be due at any time.
             next_due = Duration::ZERO;
         }
+        if has_rerun {
+            self.rerun().await?;
+        }
         let is_busy = is_stopping || !self.leases.is_empty();
         storage.schedule.poll_within(if is_busy { next_due.max(MAX_LINGER) } else { next_due });
+        Ok(())
+    }
+
+    /// Loads the rows that the [review](super::review) has found, once there is room.
+    async fn rerun(&mut self) -> Result<(), StoreError> {
+        let storage = Arc::clone(&self.storage);
+        let limits = self.room();
+        let room = limits.rows.min(limits.keys);
+        let wanted = lock(&storage.schedule.rerun).take_if(|_| room > 0);
+        let Some((mut wanted, reruns)) = wanted.zip(storage.reruns.as_deref()) else { return Ok(()) };
+        wanted.rows.truncate(room);
+        let request = LeaseRequest {
+            owner: self.request.owner.clone(),
+            duration: self.request.duration,
+            limits: Limits { rows_per_key: room, ..limits },
+            ..LeaseRequest::default()
+        };
+        let began = Instant::now();
+        let mut leased = reruns.store()?.rerun(&storage.scope, &wanted.rows, &request).await?;
+        if self.leases.is_empty() {
+            self.renew_at = began + self.request.duration / 3;
+        }
+        for row in &mut leased.rows {
+            row.follows_success = wanted.after_success.contains(&row.id);
+        }
+        let count = leased.rows.len();
+        self.deliver(leased).await?;
+        // The review has ended if the run is stopping.
+        let _ = wanted.loaded.send(count);
         Ok(())
     }
 
@@ -228,6 +279,10 @@ impl Poller {
             .iter()
             .filter_map(|key| self.leases.get(key)?.upgrade())
             .for_each(|lease| lease.abandon());
+        self.deliver(leased).await
+    }
+
+    async fn deliver(&mut self, leased: Leased) -> Result<(), StoreError> {
         let acquired: BTreeMap<_, _> =
             leased.keys.iter().map(|key| (key.id, KeyLease::new(*key, Arc::clone(&self.loaded)))).collect();
         self.leases.extend(acquired.iter().map(|(key, lease)| (*key, Arc::downgrade(lease))));

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
+use super::rerun::Trigger;
 use crate::environment;
 
 /// The subscription that rows belong to, and the order that it keeps.
@@ -215,13 +216,15 @@ pub struct Transition {
     pub gap: Option<Gap>,
     /// The error of a transient failure that spent no attempt, in the form of [`Attempt::error`].
     pub error: Option<String>,
+    /// What makes it run again by itself. It is set only for a store that has [reruns](super::FailureStore::reruns).
+    pub trigger: Option<Trigger>,
 }
 
 impl Transition {
     /// Creates a retry after `delay`, or a dead letter for `None`.
     #[must_use]
     pub const fn failed(attempt: Attempt, delay: Option<Duration>) -> Self {
-        Self { delay, attempt: Some(attempt), gap: None, error: None }
+        Self { delay, attempt: Some(attempt), gap: None, error: None, trigger: None }
     }
 
     /// The row's new state.

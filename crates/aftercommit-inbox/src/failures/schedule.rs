@@ -1,10 +1,13 @@
 //! When the poller runs its next query.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use super::review::RerunRequest;
 
 /// The longest time until an instance notices another's rows, or a replay.
 pub(super) const MAX_INTERVAL: Duration = Duration::from_millis(500);
@@ -15,6 +18,7 @@ pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Schedule {
     pub(super) next: watch::Sender<Option<Instant>>,
     pub(super) has_new_gap: AtomicBool,
+    pub(super) rerun: Mutex<Option<RerunRequest>>,
 }
 
 impl Schedule {

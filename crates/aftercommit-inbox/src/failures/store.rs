@@ -6,7 +6,9 @@ use aftercommit_core::{ConsumerName, Message, MessageId, StoreError};
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use super::blockage::Blockage;
 use super::record::{KeyId, Record, Scope, State, Transition};
+use super::rerun::RerunStore;
 
 /// A lane's calls; see [`Session::failures`](crate::Session::failures).
 ///
@@ -47,6 +49,14 @@ pub trait FailureSession: Send {
     /// # Errors
     /// [`Fault::Aborted`](crate::Fault::Aborted), with nothing deleted, if a handler has ended the transaction.
     async fn remove(&mut self, rows: &[i64]) -> Result<Vec<i64>, StoreError>;
+
+    /// Whether a row exists, so that a dead letter is not reported after another instance has handled its message. Default: `true`.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn contains(&mut self, _row: i64) -> Result<bool, StoreError> {
+        Ok(true)
+    }
 }
 
 /// The calls that distribute due rows among instances; see [`InboxStore::failure_store`](crate::InboxStore::failure_store). Each
@@ -91,6 +101,20 @@ pub trait FailureStore: Send + Sync {
     /// # Errors
     /// [`StoreError`] if the query fails.
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError>;
+
+    /// Counts the messages that wait behind failed ones. It reads each of them. The default finds none.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the query fails.
+    async fn blockage(&self, _scope: &Scope) -> Result<Option<Blockage>, StoreError> {
+        Ok(None)
+    }
+
+    /// Returns the calls that run stored messages again by themselves. Without them, as by default, every dead letter waits for a
+    /// replay, and a circuit breaker retries a failing message until another one succeeds. A store that wraps another should forward it.
+    fn reruns(&self) -> Option<&dyn RerunStore> {
+        None
+    }
 }
 
 /// The result of [`FailureStore::pending`].
@@ -191,6 +215,8 @@ pub struct DueRow {
     pub is_corrupt: bool,
     /// For an early event whose delay is over: its aggregate's last applied number when the delay began.
     pub expired_gap: Option<i64>,
+    /// Whether it runs again because another message has succeeded.
+    pub(crate) follows_success: bool,
 }
 
 impl DueRow {
@@ -205,6 +231,7 @@ impl DueRow {
             message_id: None,
             is_corrupt: false,
             expired_gap: None,
+            follows_success: false,
         }
     }
 }

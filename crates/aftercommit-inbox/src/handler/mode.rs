@@ -25,6 +25,14 @@ impl<S: InboxStore> Mode<S> {
         }
     }
 
+    pub(crate) fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        match self {
+            Self::Transactional(AnyHandler::Single(handler)) => handler.has_route(event_type, version),
+            Self::Transactional(AnyHandler::Batch(handler)) => handler.has_route(event_type, version),
+            Self::Leased(leasing) => leasing.handler.has_route(event_type, version),
+        }
+    }
+
     pub(crate) fn decode(&self, message: &Message) -> Result<(), Failure> {
         match self {
             Self::Transactional(AnyHandler::Single(handler)) => handler.decode(message),

@@ -174,6 +174,10 @@ impl<S: InboxStore> Handler<S> for Router<S> {
         Some(self.0.describe())
     }
 
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        self.0.find_route(event_type, version).is_ok()
+    }
+
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let Some(handler) = self.0.find(message)?.handler() else { return Ok(Handled::Applied) };
         handler.handle(db, message).await.map_err(|failure| self.0.classified(failure))

@@ -217,10 +217,14 @@ impl<H, X> Routes<H, X> {
     pub(crate) fn find(&self, message: &Message) -> Result<Match<'_, H>, Failure> {
         // A wrapper that does not forward `routes` has kept the warning from the startup.
         self.warn_of_replaced();
+        self.find_route(message.event_type.as_deref(), message.schema_version.as_deref())
+    }
+
+    /// `stated` is the schema version, if the message has one.
+    pub(crate) fn find_route(&self, event_type: Option<&str>, stated: Option<&str>) -> Result<Match<'_, H>, Failure> {
         let fallback = self.fallback.as_ref().and_then(Route::handler).map(Match::Fallback);
-        let Some(event_type) = message.event_type.as_deref() else { return fallback.ok_or_else(no_type) };
+        let Some(event_type) = event_type else { return fallback.ok_or_else(no_type) };
         let versions = self.versions.get(event_type);
-        let stated = message.schema_version.as_deref();
         let version = stated.unwrap_or(FIRST_VERSION);
         let exact = versions.and_then(|versions| versions.get(version));
         let exact = exact.filter(|route| stated.is_some() || !route.needs_version);

@@ -192,6 +192,10 @@ where
         self.handler.routes()
     }
 
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        self.handler.has_route(event_type, version)
+    }
+
     async fn handle(&self, db: &mut S::Connection, message: &Message) -> Result<Handled, Failure> {
         let Some((aggregate, sequence)) = self.position(message)? else {
             return self.handler.handle(db, message).await;

@@ -6,14 +6,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit_core::{
-    ConsumerName, Delivery, Destination, Diagnostics, FailureClass, IdSource, Redelivery, Subscription, inert,
+    ConsumerName, Delivery, Destination, Diagnostics, FailureClass, IdSource, Redelivery, Signal, Subscription, inert,
 };
 use rand::RngExt as _;
-use tokio::sync::{Notify, RwLock};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::batch_size::BatchSize;
+use super::crash_loop::Calls;
 use super::job::{Job, is_retry_copy, unrecorded};
 use crate::consumer::advice::Load;
 use crate::consumer::settings::Settings;
@@ -55,8 +56,7 @@ pub(crate) struct Context {
     pub(crate) limiter: Option<Arc<Limiter>>,
     pub(crate) batch_size: BatchSize,
     pub(crate) completions: Completions,
-    /// Shared by the handler calls, and held alone for a message's last start in a [crash loop](super::crash_loop).
-    pub(crate) calls: Arc<RwLock<()>>,
+    pub(crate) calls: Calls,
     /// Set by the first early event, because only the handler has the sequence store.
     pub(crate) last_applied: OnceLock<LastApplied>,
     pub(crate) early_event: Notify,
@@ -67,6 +67,7 @@ pub(crate) struct Context {
     pub(crate) handler_gate: Gate,
     /// Closed while a converter cannot load what it needs.
     pub(crate) converter_gate: Gate,
+    pub(crate) source_health: Signal,
     /// Cancelled by a pause or the shutdown.
     pub(crate) stop: CancellationToken,
     pub(crate) health: SubscriptionHealth,

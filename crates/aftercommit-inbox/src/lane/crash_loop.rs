@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use aftercommit_core::{FailureClass, Hint, MessageId, Redelivered, chain, inert};
-use tokio::sync::{Mutex, OwnedRwLockReadGuard, RwLock};
+use tokio::sync::{Mutex, OwnedMutexGuard, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -26,7 +26,7 @@ use crate::store::{InboxStore, Session as _};
 
 /// The maximum number of messages that a lane takes at once in order to record their starts together.
 const MAX_LOOKAHEAD: usize = 32;
-/// How long one isolated message may delay the next. It may belong to another consumer, whose database is unavailable.
+/// How long one isolated message may delay another subscription's. Its database may be unavailable.
 const MAX_ISOLATION: Duration = Duration::from_secs(60);
 
 /// How long dead-lettering a crashed message waits for the running suspects, and then makes them wait.
@@ -51,19 +51,34 @@ async fn admit(started: &[MessageId]) -> Option<OwnedRwLockReadGuard<()>> {
     if started.is_empty() { None } else { Some(locks().suspects.read_owned().await) }
 }
 
-/// Takes the isolation lock and any lock of the handler `calls`, until the guard is dropped or [`MAX_ISOLATION`] has passed.
-async fn lock_isolation(calls: Option<Arc<RwLock<()>>>) -> DropGuard {
-    let mut lock = (locks().isolation.lock_owned().await, None);
-    if let Some(calls) = calls {
-        lock.1 = timeout(MAX_ISOLATION, calls.write_owned()).await.ok();
-    }
+/// The locks of a subscription's calls.
+#[derive(Clone, Default)]
+pub(crate) struct Calls {
+    /// Held by its isolated message.
+    isolation: Arc<Mutex<()>>,
+    /// Shared by the handler calls, and held alone for a message's last start.
+    running: Arc<RwLock<()>>,
+}
+
+/// The locks of an isolated message. Those of its own subscription do not expire, or another message's crash would be charged to a
+/// slow one.
+pub(super) struct Isolation {
+    _subscription: OwnedMutexGuard<()>,
+    _running: Option<OwnedRwLockWriteGuard<()>>,
+    _process: DropGuard,
+}
+
+async fn lock_isolation(calls: Calls, is_last: bool) -> Isolation {
+    let subscription = calls.isolation.lock_owned().await;
+    let process = locks().isolation.lock_owned().await;
+    let running = if is_last { timeout(MAX_ISOLATION, calls.running.write_owned()).await.ok() } else { None };
     let done = CancellationToken::new();
     let ended = done.clone();
     environment::spawn(async move {
         let _ = timeout(MAX_ISOLATION, ended.cancelled()).await;
-        drop(lock);
+        drop(process);
     });
-    done.drop_guard()
+    Isolation { _subscription: subscription, _running: running, _process: done.drop_guard() }
 }
 
 impl<S: InboxStore> Lane<S> {
@@ -83,9 +98,9 @@ impl<S: InboxStore> Lane<S> {
 
     /// Waits while another message has its last start. Returns `None` if the lane is stopping or the jobs are lost.
     pub(super) async fn enter_call(&mut self, jobs: &[Job]) -> Option<Option<OwnedRwLockReadGuard<()>>> {
-        match Arc::clone(&self.context.calls).try_read_owned() {
+        match Arc::clone(&self.context.calls.running).try_read_owned() {
             Err(_) if self.isolated.is_none() => {
-                self.wait(jobs, Arc::clone(&self.context.calls).read_owned()).await.map(Some)
+                self.wait(jobs, Arc::clone(&self.context.calls.running).read_owned()).await.map(Some)
             }
             guard => Some(guard.ok()),
         }
@@ -151,7 +166,7 @@ impl<S: InboxStore> Lane<S> {
             self.connection.call(&key, |session, consumer, key| session.counters(consumer, key)).await;
         let is_last =
             counters.is_some_and(|it| it.starts > 0 && it.starts + 1 == self.context.policy.retry.starts());
-        let locking = lock_isolation(is_last.then(|| Arc::clone(&self.context.calls)));
+        let locking = lock_isolation(self.context.calls.clone(), is_last);
         let Some(isolation) = self.wait(std::slice::from_ref(&job), locking).await else {
             return self.settle_jobs(vec![(job, Verdict::Stopped)]).await;
         };

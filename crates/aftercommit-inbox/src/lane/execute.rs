@@ -35,6 +35,8 @@ impl<S: InboxStore> Lane<S> {
     /// that a slow handler delays no earlier acknowledgement.
     pub(super) async fn run_transactions(&mut self, handler: &AnyHandler<S>, jobs: Vec<Job>) {
         let mut plan = BatchPlan::new(jobs);
+        // Another message of the batch may succeed during a reported outage, because it does not need the dependency.
+        let mut reported_by = None;
         while let Some(mut group) = plan.next(self.context.batch_size.get()) {
             if self.connection.stop().is_cancelled() {
                 plan.stop(group);
@@ -50,7 +52,6 @@ impl<S: InboxStore> Lane<S> {
             };
             match ended {
                 TransactionEnd::Committed { verdicts, wrote, .. } => {
-                    self.outage = None;
                     self.context.load.record(verdicts.len(), took);
                     if wrote {
                         self.context.metrics.committed(verdicts.len());
@@ -74,7 +75,10 @@ impl<S: InboxStore> Lane<S> {
                         Err(error) => self.after_fault(&mut plan, group, error, false).await,
                     }
                 }
-                TransactionEnd::Infrastructure(failed) => {
+                TransactionEnd::Infrastructure { job, failed } => {
+                    // Where the job is unknown, only the last one's result shows that none of them fails any more.
+                    let job = job.and_then(|index| group.jobs.get(index)).or(group.jobs.last());
+                    reported_by = job.map(|job| job.id.clone());
                     self.wait_for_infrastructure(&group.jobs, &failed).await;
                     plan.after_outage(group, true, &StoreError::new(Fault::Unavailable, failed.error));
                 }
@@ -101,6 +105,9 @@ impl<S: InboxStore> Lane<S> {
                 }
             }
             let mut done = plan.take_done();
+            if reported_by.take_if(|id| done.iter().any(|(job, _)| job.id == *id)).is_some() {
+                self.outage = None;
+            }
             if let Some(job) = self.retry_completion(&mut done).await {
                 plan = BatchPlan::new(vec![job]);
             }

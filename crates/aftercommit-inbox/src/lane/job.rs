@@ -121,6 +121,8 @@ pub(crate) struct Failed {
     pub(crate) returned: Option<Box<Failure>>,
     /// Set if its attempt is already counted.
     pub(crate) recorded: Option<Box<Failures>>,
+    /// It spends an attempt only because the source is quiet.
+    pub(crate) is_provisional: bool,
 }
 
 impl Failed {
@@ -133,6 +135,7 @@ impl Failed {
             is_final: false,
             returned: None,
             recorded: None,
+            is_provisional: false,
         }
     }
 

@@ -63,6 +63,9 @@ impl<S: InboxStore> Lane<S> {
             return Err(Verdict::Stopped);
         }
         let key = Arc::new(LeaseKey::new(self.context.consumer.clone(), job.id.clone()));
+        if leasing.held.contains(&key) {
+            return Err(in_flight(MAX_RECHECK));
+        }
         let (requested_at, acquisition) = self.request(leasing, &key).await.ok_or(Verdict::Stopped)?;
         match acquisition {
             Acquisition::Done => Err(Verdict::Duplicate),
@@ -276,10 +279,11 @@ impl<S: InboxStore> Lane<S> {
 
 fn hold<S: InboxStore>(leasing: &Leasing<S>, grant: Grant, job: &Job) -> Held {
     let (store, key, duration) = (Arc::clone(&leasing.store), Arc::clone(&grant.key), grant.duration);
-    Held::start(grant, Arc::clone(&job.message), move || {
+    let held = Held::start(grant, Arc::clone(&job.message), move || {
         let (store, key) = (Arc::clone(&store), Arc::clone(&key));
         async move { store.renew_lease(&key, duration).await }
-    })
+    });
+    leasing.held.register(held)
 }
 
 fn in_flight(remaining: Duration) -> Verdict {

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_ERROR, readable};
-use aftercommit_core::{Delivery, Fault, MessageId};
+use aftercommit_core::{Delivery, FailureClass, Fault, MessageId};
 use tokio::time::Instant;
 
 use crate::batch_members::ambiguity;
 use crate::consumer::settings::Settings;
 use crate::convert::convert;
 use crate::decide::{Reason, State};
-use crate::failures::{Attempt, Record, Scope, Storage, StoredRow, Transition, stored_rows};
+use crate::failures::{Attempt, MissingRoute, Record, Scope, Storage, StoredRow, Transition, Trigger, stored_rows};
 use crate::lane::Lane;
 use crate::lane::identify::identify;
 use crate::lane::job::Job;
@@ -28,10 +28,10 @@ const LOCKED_KEY_DELAY: Duration = Duration::from_secs(10);
 impl<S: InboxStore> Lane<S> {
     /// Stores the broker's deliveries whose key is blocked, and returns the others.
     pub(super) async fn store_blocked(&mut self, mut deliveries: Vec<Delivery>) -> Vec<Delivery> {
-        let Some(storage) = self.context.storage.clone().filter(|storage| storage.scope.blocks_keys) else {
-            return deliveries;
-        };
-        if self.append_blocked(&storage, &mut deliveries).await.is_none() {
+        let Some(storage) = self.context.storage.clone() else { return deliveries };
+        if !storage.scope.blocks_keys {
+            self.store_behind_provisional(&storage, &mut deliveries).await;
+        } else if self.append_blocked(&storage, &mut deliveries).await.is_none() {
             // The shutdown releases them.
             self.context.dispatch.put_back(std::mem::take(&mut deliveries));
         }
@@ -46,10 +46,6 @@ impl<S: InboxStore> Lane<S> {
             self.context.metrics.lost(lost);
             self.context.dispatch.update(Scheduler::drop_lost);
         }
-        // As a waiting row, an ambiguous batch member would be handled.
-        let is_new = |delivery: &Delivery| {
-            key_of(delivery).is_some() && StoredRow::of(delivery).is_none() && ambiguity(delivery).is_none()
-        };
         let new = Vec::from_iter(deliveries.iter().filter(|delivery| is_new(delivery)));
         for key in self.blocked_keys(storage, &new).await? {
             let has_key = |delivery: &Delivery| is_new(delivery) && key_of(delivery) == Some(&key);
@@ -121,12 +117,27 @@ impl<S: InboxStore> Lane<S> {
             .await
     }
 
+    /// Whether all of a job's deliveries are rows that another instance has handled, or an operator discarded, since they were loaded.
+    pub(super) async fn has_lost_rows(&mut self, job: &Job) -> bool {
+        for delivery in &job.deliveries {
+            let Some(row) = StoredRow::of(delivery) else { return false };
+            let exists = self
+                .connection
+                .call_once(&row.id, |session, _, row| Box::pin(async { failures_of(session)?.contains(*row).await }));
+            if exists.await.unwrap_or(true) {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Commits the job's rows, if its next state is in the failure table. Returns `None` on shutdown.
     pub(super) async fn store_rows(&mut self, job: &Job, reason: &Reason, state: State) -> Option<()> {
-        let Some((storage, transition)) = self.context.storage.as_deref().zip(transition(reason, state))
+        let Some((storage, mut transition)) = self.context.storage.as_deref().zip(transition(reason, state))
         else {
             return Some(());
         };
+        transition.trigger = trigger(storage, job, reason, &transition);
         let scope = &storage.scope;
         for delivery in &job.deliveries {
             let ids = job.id_error.is_none().then(|| (job.id.clone(), job.generated_key.clone()));
@@ -138,8 +149,12 @@ impl<S: InboxStore> Lane<S> {
                     Box::pin(async { failures_of(session)?.store(scope, record, *row, transition).await })
                 })
                 .await?;
+            if let (Some(reruns), (_, record, Some(row), _)) = (&storage.reruns, &arguments) {
+                reruns.record_stored(*row, record.key_id, transition.state(), transition.trigger.as_ref());
+            }
         }
         let blocks_key = match (transition.delay, &transition.gap) {
+            (None, _) if transition.trigger == Some(Trigger::Traffic) => true,
             // The store records the next message of a new dead letter's key, and so has to see it.
             (None, _) => scope.dead_letters_block || stored_rows(&job.deliveries).next().is_none(),
             (Some(_), Some(_)) => {
@@ -161,6 +176,26 @@ impl<S: InboxStore> Lane<S> {
     }
 }
 
+/// Whether a delivery is from the broker and can be stored behind a row of its key. As a waiting row, an ambiguous batch member would
+/// be handled.
+pub(super) fn is_new(delivery: &Delivery) -> bool {
+    key_of(delivery).is_some() && StoredRow::of(delivery).is_none() && ambiguity(delivery).is_none()
+}
+
+/// What makes a job's row run again by itself.
+fn trigger(storage: &Storage, job: &Job, reason: &Reason, transition: &Transition) -> Option<Trigger> {
+    let reruns = storage.reruns.as_deref()?;
+    let Reason::Attempt(failed, _, Recorded::No) = reason else { return None };
+    let is_dead = transition.delay.is_none();
+    if failed.is_provisional {
+        // A delay that the failure has named is kept whole.
+        let has_named_delay = failed.returned.as_ref().is_some_and(|it| it.retry_delay().is_some());
+        return (is_dead || !has_named_delay).then_some(Trigger::Traffic);
+    }
+    let route = MissingRoute::new(job.message.event_type.clone(), job.message.schema_version.clone());
+    (is_dead && failed.class == FailureClass::Poison && reruns.lacks(&route)).then_some(Trigger::Route(route))
+}
+
 fn transition(reason: &Reason, state: State) -> Option<Transition> {
     let delay = match state {
         State::Stored(delay) => Some(delay),
@@ -175,7 +210,7 @@ fn transition(reason: &Reason, state: State) -> Option<Transition> {
         _ => (None, None),
     };
     let early = delay.and(reason.failed()).and_then(|failed| failed.early.as_ref());
-    Some(Transition { delay, attempt, error, gap: early.map(|early| early.gap.clone()) })
+    Some(Transition { delay, attempt, error, gap: early.map(|early| early.gap.clone()), trigger: None })
 }
 
 /// The record of a delivery that no handler has seen.

@@ -75,6 +75,9 @@ impl<S: InboxStore> Lane<S> {
         }
         let state = self.context.decide(&job, &reason);
         match self.store_rows(&job, &reason, state).await {
+            Some(()) if matches!(state, State::DeadLetter { .. }) && self.has_lost_rows(&job).await => {
+                self.context.enter(self.index, job, &reason, State::Acknowledged);
+            }
             Some(()) => self.context.enter(self.index, job, &reason, state),
             None => self.context.enter(self.index, job, &Reason::Stopped, State::Queued),
         }
@@ -101,8 +104,15 @@ impl<S: InboxStore> Lane<S> {
         }
         context.health.record_error(&failed.error);
         if context.settings.breaker.selection.selects(&failed) {
-            let is_counted = context.dispatch.update(|it, now| it.record_failure(job, &failed.error, now));
-            context.breaker_result.notify_one();
+            failed.is_provisional = self.is_source_quiet(job).await;
+            let is_counted = self.context.dispatch.update(|scheduler, now| {
+                if failed.is_provisional {
+                    scheduler.record_provisional(job, now);
+                    return true;
+                }
+                scheduler.record_failure(job, &failed.error, now)
+            });
+            self.context.breaker_result.notify_one();
             if !is_counted {
                 self.connection.rule_out_outage();
                 return Some(Reason::Uncounted(failed));

@@ -26,8 +26,8 @@ pub(crate) enum TransactionEnd {
     /// A handler failed; the index is of its job, where that is known. `slow`: the call lasted long enough to have hit
     /// the lock timeout of a batch. Handlers may wrap or replace the database's error, so the duration decides.
     Failed { job: Option<usize>, failed: Failed, slow: bool },
-    /// A handler returned an infrastructure failure that is not the store's.
-    Infrastructure(Failed),
+    /// A handler returned an infrastructure failure that is not the store's. The index is as in `Failed`.
+    Infrastructure { job: Option<usize>, failed: Failed },
     /// A handler found the database unavailable. `explicit`: an inbox statement was refused, or the disk is full.
     Unavailable { explicit: bool, error: StoreError },
     /// An inbox statement failed, or a handler's statement conflicted. `handled`: a handler had run and may be the
@@ -66,7 +66,7 @@ impl<S: InboxStore> Transaction<'_, S> {
             TransactionEnd::Store { error, .. } => matches!(error.fault(), Fault::Conflict | Fault::Refused),
             TransactionEnd::Committed { .. }
             | TransactionEnd::Unavailable { .. }
-            | TransactionEnd::Infrastructure(_) => false,
+            | TransactionEnd::Infrastructure { .. } => false,
         };
         if !usable {
             session.discard();
@@ -224,7 +224,7 @@ impl<S: InboxStore> Transaction<'_, S> {
                 if failure.class() == FailureClass::Infrastructure
                     && !failure.source().is_some_and(|source| source.is::<StoreError>()) =>
             {
-                TransactionEnd::Infrastructure(failure.into())
+                TransactionEnd::Infrastructure { job, failed: failure.into() }
             }
             CallError::Failed(failure) => match self.fault_of(&failure) {
                 Some(error) if error.fault() == Fault::Conflict => error.into(),

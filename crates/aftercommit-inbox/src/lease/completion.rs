@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
 use super::group::Groups;
-use super::heartbeat::{Held, Renewal};
+use super::heartbeat::{Held, HeldIds, Renewal};
 use super::{LeaseHandler, LeaseKey, LeaseStore};
 use crate::handler::call::{AnyHandler, store_failure};
 use crate::handler::{Handled, Handler};
@@ -21,12 +21,13 @@ pub(crate) type AnyLeaseStore<S> =
 pub(crate) struct Leasing<S: InboxStore> {
     pub(crate) store: Arc<AnyLeaseStore<S>>,
     pub(crate) groups: Groups,
+    pub(crate) held: HeldIds,
     pub(crate) handler: Arc<dyn AnyLeaseHandler<S>>,
 }
 
 impl<S: LeaseStore> Leasing<S> {
     pub(crate) fn new(store: Arc<S>, handler: impl LeaseHandler<S>) -> Self {
-        Self { store, groups: Groups::default(), handler: Arc::new(handler) }
+        Self { store, groups: Groups::default(), held: HeldIds::default(), handler: Arc::new(handler) }
     }
 }
 
@@ -40,6 +41,8 @@ pub(crate) trait AnyLeaseHandler<S: InboxStore>: Send + Sync {
     fn circuit_breaker_ignores(&self, message: &Message) -> bool;
 
     fn routes(&self) -> Option<Vec<String>>;
+
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool;
 
     /// Calls the lease handler, and returns the transactional handler that completes its lease.
     fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, held: &Held) -> Call<S>;
@@ -60,6 +63,10 @@ impl<S: InboxStore, H: LeaseHandler<S>> AnyLeaseHandler<S> for H {
 
     fn routes(&self) -> Option<Vec<String>> {
         LeaseHandler::routes(self)
+    }
+
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        LeaseHandler::has_route(self, event_type, version)
     }
 
     fn call(self: Arc<Self>, store: Arc<AnyLeaseStore<S>>, held: &Held) -> Call<S> {

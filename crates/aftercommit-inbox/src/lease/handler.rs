@@ -43,6 +43,12 @@ pub trait LeaseHandler<S: InboxStore>: Send + Sync + 'static {
         None
     }
 
+    /// As [`Handler::has_route`](crate::Handler::has_route).
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        let _ = (event_type, version);
+        true
+    }
+
     /// Performs the external effect, at least once. It holds no transaction and no connection.
     ///
     /// # Errors

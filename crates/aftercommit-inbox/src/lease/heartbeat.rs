@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use aftercommit_core::{Message, StoreError, chain, inert};
+use aftercommit_core::{ConsumerName, Message, MessageId, StoreError, chain, inert};
+use foldhash::HashMap;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -12,6 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::stalled::Stalled;
 use super::{Lease, LeaseKey};
 use crate::environment;
+use crate::panic::lock;
 
 /// A lease that a lane holds. Dropping it stops the heartbeat.
 pub(crate) struct Held {
@@ -21,6 +23,41 @@ pub(crate) struct Held {
     pub(crate) stalled: Option<Stalled>,
     pub(crate) renewal: Arc<Renewal>,
     _heartbeat: DropGuard,
+    _registration: Option<Registration>,
+}
+
+/// The leases that a consumer's lanes hold. A lane can outlast a pause, and its lease can expire in a database outage meanwhile. A lane
+/// of the next run must not take that over, because it would repeat the call.
+#[derive(Clone, Default)]
+pub(crate) struct HeldIds(Arc<std::sync::Mutex<HashMap<(ConsumerName, MessageId), usize>>>);
+
+struct Registration {
+    ids: HeldIds,
+    id: (ConsumerName, MessageId),
+}
+
+impl HeldIds {
+    pub(crate) fn contains(&self, key: &LeaseKey) -> bool {
+        lock(&self.0).contains_key(&(key.consumer.clone(), key.id.clone()))
+    }
+
+    /// Lists a lease until it is dropped.
+    pub(crate) fn register(&self, held: Held) -> Held {
+        let id = (held.lease.key.consumer.clone(), held.lease.key.id.clone());
+        // A renewed lease replaces the expired one, so there are briefly two.
+        *lock(&self.0).entry(id.clone()).or_default() += 1;
+        Held { _registration: Some(Registration { ids: self.clone(), id }), ..held }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut ids = lock(&self.ids.0);
+        match ids.get_mut(&self.id) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(ids.remove(&self.id)),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -65,6 +102,7 @@ impl Held {
             stalled: None,
             renewal: Arc::clone(&renewal),
             _heartbeat: ended.clone().drop_guard(),
+            _registration: None,
         };
         environment::spawn(async move {
             let mut next = requested_at + duration / 3;
@@ -102,7 +140,7 @@ impl Held {
 mod tests {
     use std::sync::atomic::AtomicU32;
 
-    use aftercommit_core::{ConsumerName, Fault, MessageId};
+    use aftercommit_core::Fault;
     use tokio::time::sleep;
 
     use super::*;

@@ -175,6 +175,10 @@ impl<S: InboxStore> LeaseHandler<S> for LeaseRouter<S> {
         Some(self.0.describe())
     }
 
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        self.0.find_route(event_type, version).is_ok()
+    }
+
     async fn handle(&self, lease: &Lease) -> Result<RouteOutput, Failure> {
         let Some(handler) = self.0.find(lease.message())?.handler() else {
             return Ok(RouteOutput(Box::new(())));

@@ -129,7 +129,7 @@ impl Bulk {
         match objection {
             _ if self.is_discard => Outcome::Discarded,
             Some(Objection::Applied) if self.if_handled == IfHandled::Discard => Outcome::Discarded,
-            Some(objection @ (Objection::Forgotten | Objection::MaybeOvertaken)) => {
+            Some(objection) if objection.blocks_key() => {
                 blocked.extend(key);
                 Outcome::Kept(objection)
             }

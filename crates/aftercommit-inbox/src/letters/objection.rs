@@ -37,6 +37,11 @@ impl Objection {
             Self::MaybeOvertaken => "maybeOvertaken",
         }
     }
+
+    /// Whether the dead letter may still have to run, so that the later ones of its key wait for it.
+    pub(crate) const fn blocks_key(self) -> bool {
+        matches!(self, Self::Forgotten | Self::MaybeOvertaken)
+    }
 }
 
 /// What the inbox objects to. Read `pruned_through` after `has_record`, so that a prune in between is seen.

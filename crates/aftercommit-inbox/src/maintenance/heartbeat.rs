@@ -7,6 +7,7 @@ use aftercommit_core::facts::{Condition, ConditionKind};
 use aftercommit_core::{chain, inert};
 use tokio::time::Instant;
 
+use super::blocked::HeldWatch;
 use super::{Maintenance, pause};
 use crate::control::{Activity, ConsumerControl, Instance, InstanceState};
 use crate::environment;
@@ -21,8 +22,11 @@ impl Maintenance {
     pub(super) async fn send_heartbeats(&self, store: &dyn ConsumerControl) {
         let (mut instance, mut due) = (Instance::default(), Instant::now());
         let (mut reported, mut progress) = (([0; 3], due), (0, due));
+        let mut held = HeldWatch::default();
         loop {
-            let current = self.describe(&instance, self.time_without_progress(&mut progress));
+            let mut current = self.describe(&instance, self.time_without_progress(&mut progress));
+            let blocked = held.observe(&self.subscription, self.health.held_behind());
+            current.conditions.extend(blocked.map(|it| it.continuing(&instance.conditions)));
             if current != instance || Instant::now() >= due {
                 // A healthy instance has none, and writes nothing.
                 if (!current.conditions.is_empty() || !instance.conditions.is_empty())

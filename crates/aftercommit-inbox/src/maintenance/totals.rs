@@ -1,4 +1,4 @@
-//! Counts the stored messages periodically.
+//! Counts the stored messages periodically, and logs those that are blocked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use metrics::gauge;
 use tokio::time::Instant;
 
 use super::Maintenance;
-use crate::failures::State;
+use super::blocked::BlockedLog;
+use crate::failures::{State, Storage};
 use crate::metrics::name;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -20,13 +21,19 @@ const IDLE_FACTOR: u32 = 200;
 impl Maintenance {
     /// The gauges are NaN while the counts are unknown.
     pub(super) async fn count_stored_messages(self: Arc<Self>) {
-        let Some(store) = &self.failures else { return };
+        let Some(storage @ Storage { store, .. }) = &self.failures else { return };
+        let mut blocked = BlockedLog::default();
         let (consumer, product) = (&self.subscription.consumer, self.broker.product());
         while !self.health.stop.is_cancelled() {
             let (began, totals) = (Instant::now(), store.totals(consumer).await);
             if let Err(error) = &totals {
                 // The poller's health already reports an unavailable database.
                 tracing::debug!(error = %inert(chain(error)), "failed to count the stored messages");
+            }
+            self.health.status().has_no_stored_rows = totals.as_ref().is_ok_and(|it| it.rows.is_empty());
+            if let Ok(totals) = &totals {
+                let has_waiting = totals.rows.iter().any(|(state, _)| *state == State::Waiting);
+                blocked.check(storage, has_waiting).await;
             }
             for state in State::ALL {
                 #[expect(clippy::cast_precision_loss, reason = "a table has far fewer than 2^52 rows")]

@@ -2,6 +2,8 @@
 //!
 //! A bad message and an outage differ only in what happens to other messages. So a failure spends an attempt only if a message has
 //! succeeded since the failing one first failed, or last spent one. Other failures are *uncounted*, and a run of them opens the breaker.
+//!
+//! A quiet source has no other messages to compare with. Its few failing ones spend [provisional](crate::failures::reruns) attempts.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;
@@ -15,6 +17,7 @@ use aftercommit_core::{
 use metrics::Gauge;
 use tokio::time::Instant;
 
+use crate::failures::stored_rows;
 use crate::lane::job::{Failed, Job};
 use crate::metrics::{name, source_gauge};
 
@@ -76,7 +79,7 @@ impl Selection {
 pub(crate) struct Admission {
     pub(crate) at: Instant,
     /// Whether another message had succeeded since this one failed.
-    follows_success: bool,
+    pub(crate) follows_success: bool,
 }
 
 pub(crate) struct Breaker {
@@ -85,7 +88,9 @@ pub(crate) struct Breaker {
     retry: RetryPolicy,
     /// When the latest successful call of any instance began.
     succeeded_at: Instant,
-    /// The same for this instance, until it is shared.
+    /// Whether that is a success, rather than the start of the run.
+    has_succeeded: bool,
+    /// The same time for this instance, until it is shared.
     unshared: Option<Instant>,
     /// When each message first failed or last spent an attempt, by the hash of its id.
     failed_at: BTreeMap<u64, Instant>,
@@ -131,6 +136,7 @@ impl Breaker {
             consumer: subscription.consumer.clone(),
             retry: subscription.retry.clone(),
             succeeded_at: now,
+            has_succeeded: false,
             unshared: None,
             failed_at: BTreeMap::new(),
             failures: 0,
@@ -157,11 +163,18 @@ impl Breaker {
         self.next_probe
     }
 
-    pub(super) fn admission(&self, id: &MessageId, now: Instant) -> Option<Admission> {
-        (!matches!(self.settings.selection, Selection::None)).then(|| Admission {
-            at: now,
-            follows_success: self.failed_at.get(&hash(id)).is_some_and(|at| *at < self.succeeded_at),
-        })
+    pub(super) fn last_success(&self) -> Option<Instant> {
+        self.has_succeeded.then_some(self.succeeded_at)
+    }
+
+    pub(super) fn admission(&self, job: &Job, now: Instant) -> Option<Admission> {
+        if matches!(self.settings.selection, Selection::None) {
+            return None;
+        }
+        let failed_at = self.failed_at.get(&hash(job.counter_key()));
+        let follows_success = failed_at.is_some_and(|at| *at < self.succeeded_at)
+            || stored_rows(&job.deliveries).any(|row| row.follows_success);
+        Some(Admission { at: now, follows_success })
     }
 
     /// Makes this delivery the probe, if one is due.
@@ -201,6 +214,17 @@ impl Breaker {
             return;
         }
         self.succeeded_at = self.succeeded_at.max(began);
+        self.has_succeeded = true;
+        self.close(now);
+    }
+
+    /// Records a failure on a quiet source. Too few messages are failing for an outage to be assumed.
+    pub(super) fn record_provisional(&mut self, job: &Job, now: Instant) {
+        self.remember(hash(job.counter_key()), now);
+        self.close(now);
+    }
+
+    fn close(&mut self, now: Instant) {
         if self.failures > 0 {
             (self.failures, self.new_failures, self.failing, self.next_start) = (0, 0, None, now);
             self.check(false, now);

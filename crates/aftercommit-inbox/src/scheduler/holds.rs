@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use aftercommit_core::key_rule::keyless_partition;
 use aftercommit_core::{Delivery, DeliveryId, Message};
 use tokio::time::Instant;
 
 use super::breaker::Breaker;
 use super::queues::{Queues, key_of};
 use crate::dispatch::DeadLetterGuard;
+use crate::failures::StoredRow;
 use crate::metrics::BlockedKey;
 
 /// How often held deliveries are checked for loss. A partition rebalance waits until they are dropped.
@@ -31,6 +33,15 @@ pub(super) struct Hold {
     pub(super) key: Option<(Arc<[u8]>, BlockedKey)>,
     pub(super) until: Until,
     pub(super) deliveries: VecDeque<Delivery>,
+}
+
+/// The deliveries that wait behind held ones of their keys.
+pub(crate) struct HeldBehind {
+    pub(crate) messages: usize,
+    /// The oldest of the held ones.
+    pub(crate) blocker: DeliveryId,
+    pub(crate) message: Arc<Message>,
+    pub(crate) is_keyless: bool,
 }
 
 #[derive(Default)]
@@ -143,6 +154,21 @@ impl Holds {
     pub(super) fn size(&self) -> (usize, usize) {
         let live = self.all().flat_map(|hold| &hold.deliveries).filter(|delivery| !delivery.is_lost());
         live.fold((0, 0), |(count, bytes), delivery| (count + 1, bytes + delivery.message.size()))
+    }
+
+    /// Stored rows are left out, because the database reports those.
+    pub(super) fn held_behind(&self) -> Option<HeldBehind> {
+        let blocking = self.by_key.iter().filter_map(|(key, hold)| {
+            let first = hold.deliveries.front().filter(|first| StoredRow::of(first).is_none())?;
+            (hold.deliveries.len() > 1).then_some((key, first, hold.deliveries.len() - 1))
+        });
+        let (key, oldest, _) = blocking.clone().min_by_key(|(_, first, _)| first.id())?;
+        Some(HeldBehind {
+            messages: blocking.map(|(_, _, behind)| behind).sum(),
+            blocker: oldest.id(),
+            message: Arc::clone(&oldest.message),
+            is_keyless: keyless_partition(key).is_some(),
+        })
     }
 
     /// The earliest time at which a delay ends.

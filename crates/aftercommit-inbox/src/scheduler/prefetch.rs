@@ -1,8 +1,9 @@
 //! How much of the prefetch and of the memory budget is used by retries: those in [holds](super::holds), and those that the source delays.
 
+use std::hash::BuildHasher as _;
 use std::time::Duration;
 
-use aftercommit_core::{Capabilities, Delay, Delivery, Redelivered};
+use aftercommit_core::{Capabilities, Delay, Delivery, Message, Redelivered};
 use tokio::time::Instant;
 
 use super::holds::Holds;
@@ -11,8 +12,19 @@ pub(super) struct Prefetch {
     capabilities: Capabilities,
     /// Whether the source names the partitions of its deliveries.
     is_partitioned: bool,
-    /// The due time and the size of each delivery that the source delays in the client.
-    released: Vec<(Instant, usize)>,
+    released: Vec<Released>,
+}
+
+/// A delivery that the source delays in the client.
+struct Released {
+    due: Instant,
+    bytes: usize,
+    fingerprint: u64,
+}
+
+/// Headers are left out, because a redelivery may change them.
+fn fingerprint(message: &Message) -> u64 {
+    foldhash::quality::FixedState::default().hash_one((&message.id, &message.body))
 }
 
 impl Prefetch {
@@ -20,28 +32,30 @@ impl Prefetch {
         Self { capabilities, is_partitioned: false, released: Vec::new() }
     }
 
-    pub(super) fn record_release(&mut self, delay: Duration, bytes: usize, now: Instant) {
+    pub(super) fn record_release(&mut self, delay: Duration, message: &Message, now: Instant) {
         // Delayed redeliveries that the broker holds occupy no slot.
         if matches!(self.capabilities.delay, Delay::Held { .. }) {
-            self.released.retain(|(due, _)| *due > now);
-            self.released.push((now + delay, bytes));
+            self.released.retain(|it| it.due > now);
+            self.released.push(Released { due: now + delay, bytes: message.size(), fingerprint: fingerprint(message) });
         }
     }
 
-    /// A redelivery is most likely the earliest released retry, which may arrive early after a reconnect.
+    /// A released retry arrives early after a reconnect.
     pub(super) fn record_delivery(&mut self, delivery: &Delivery) {
         self.is_partitioned |= delivery.partition_hash().is_some();
-        if delivery.redelivered == Redelivered::Yes
-            && let Some((first, _)) = self.released.iter().enumerate().min_by_key(|(_, due)| **due)
-        {
-            self.released.swap_remove(first);
+        if delivery.redelivered != Redelivered::Yes || self.released.is_empty() {
+            return;
+        }
+        let fingerprint = fingerprint(&delivery.message);
+        if let Some(index) = self.released.iter().position(|it| it.fingerprint == fingerprint) {
+            self.released.remove(index);
         }
     }
 
     /// The number and the size of the deliveries.
     fn used(&self, holds: &Holds, now: Instant) -> (usize, usize) {
-        let released = self.released.iter().filter(|(due, _)| *due > now);
-        released.fold(holds.size(), |(count, bytes), (_, size)| (count + 1, bytes + size))
+        let released = self.released.iter().filter(|it| it.due > now);
+        released.fold(holds.size(), |(count, bytes), it| (count + 1, bytes + it.bytes))
     }
 
     /// The part of the memory budget that is for deliveries.
@@ -77,7 +91,7 @@ impl Prefetch {
         let effect =
             if self.is_partitioned { "a partition is blocked" } else { "no message can be received" };
         let behind = if holds.size().0 > 0 { " or behind a blocked key" } else { "" };
-        let due = self.released.iter().map(|(due, _)| *due).filter(|due| *due > now).chain(holds.next_due());
+        let due = self.released.iter().map(|it| it.due).filter(|due| *due > now).chain(holds.next_due());
         let next = due.min().map(|due| format!("; the next retry is due in {} s", (due - now).as_secs() + 1));
         Some(format!("{effect}: {full} messages waiting for a retry{behind}{}", next.unwrap_or_default()))
     }
@@ -86,9 +100,30 @@ impl Prefetch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::delivery;
+    use crate::testing::{Connection, delivery};
 
     const MINUTE: Duration = Duration::from_secs(60);
+
+    fn sized(bytes: usize) -> Message {
+        Message::new(vec![0; bytes - Message::default().size().min(bytes)])
+    }
+
+    fn redelivery(message: Message) -> Delivery {
+        let mut delivery = Connection::default().deliver(message);
+        delivery.redelivered = Redelivered::Yes;
+        delivery
+    }
+
+    #[test]
+    fn late_redelivery_frees_no_other_retrys_slot() {
+        let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
+        let late = Message::new("late");
+        prefetch.record_release(MINUTE, &late, now);
+        let later = now + MINUTE * 2;
+        prefetch.record_release(MINUTE, &Message::new("other"), later);
+        prefetch.record_delivery(&redelivery(late));
+        assert_eq!(prefetch.used(&holds, later).0, 1);
+    }
 
     fn prefetch(delay: Delay) -> (Prefetch, Holds, Instant) {
         let mut capabilities = Capabilities::new("any", 10);
@@ -99,22 +134,20 @@ mod tests {
     #[test]
     fn prefetch_full_of_retries_is_reported() {
         let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
-        (0..9).for_each(|_| prefetch.record_release(MINUTE, 1, now));
+        (0..9).for_each(|_| prefetch.record_release(MINUTE, &sized(1), now));
         assert_eq!(prefetch.full_reason(&holds, now), None);
-        prefetch.record_release(MINUTE / 2, 1, now);
+        prefetch.record_release(MINUTE / 2, &sized(1), now);
         let reason = prefetch.full_reason(&holds, now).unwrap();
         assert!(reason.contains("all 10 prefetch slots") && reason.contains("31 s"), "{reason}");
         assert_eq!(prefetch.full_reason(&holds, now + MINUTE / 2), None, "one retry is due");
-        let mut retry = delivery("1", None);
-        retry.redelivered = Redelivered::Yes;
-        prefetch.record_delivery(&retry);
+        prefetch.record_delivery(&redelivery(sized(1)));
         assert_eq!(prefetch.full_reason(&holds, now), None, "one retry was redelivered");
     }
 
     #[test]
     fn blocked_partition_is_reported_although_slots_remain_for_others() {
         let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
-        (0..8).for_each(|_| prefetch.record_release(MINUTE, 1, now));
+        (0..8).for_each(|_| prefetch.record_release(MINUTE, &sized(1), now));
         assert_eq!(prefetch.full_reason(&holds, now), None);
         prefetch.record_delivery(&delivery("1", None).with_partition(3));
         assert!(prefetch.full_reason(&holds, now).unwrap().contains("a partition is blocked: 8 of 10"));
@@ -123,7 +156,7 @@ mod tests {
     #[test]
     fn memory_budget_full_of_retries_is_reported() {
         let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
-        prefetch.record_release(MINUTE, 50, now);
+        prefetch.record_release(MINUTE, &sized(50), now);
         assert!(prefetch.full_reason(&holds, now).unwrap().contains("memory budget of 100 bytes"));
     }
 
@@ -131,7 +164,7 @@ mod tests {
     fn retries_reduce_the_room_for_early_events() {
         let (mut prefetch, holds, now) = prefetch(Delay::Held { longest: MINUTE });
         let room = [0, 1, 5].map(|retries| {
-            (0..retries).for_each(|_| prefetch.record_release(MINUTE, 10, now));
+            (0..retries).for_each(|_| prefetch.record_release(MINUTE, &sized(10), now));
             prefetch.room_for_early(&holds, now)
         });
         assert_eq!(room, [(5, 25), (4, 15), (0, 0)]);
@@ -140,7 +173,7 @@ mod tests {
     #[test]
     fn retries_held_by_the_broker_occupy_no_slot() {
         let (mut prefetch, holds, now) = prefetch(Delay::Native { longest: MINUTE });
-        (0..20).for_each(|_| prefetch.record_release(MINUTE, 1, now));
+        (0..20).for_each(|_| prefetch.record_release(MINUTE, &sized(1), now));
         assert_eq!(prefetch.used(&holds, now), (0, 0));
     }
 }

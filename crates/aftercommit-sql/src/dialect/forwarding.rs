@@ -44,6 +44,10 @@ macro_rules! impl_failure_session {
                     storing::store(self, scope, record, row, transition).await
                 }
 
+                async fn contains(&mut self, row: i64) -> Result<bool, StoreError> {
+                    storing::contains(self, row).await
+                }
+
                 async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError> {
                     storing::blocked(self, scope, keys).await
                 }

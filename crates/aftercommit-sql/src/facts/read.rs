@@ -15,6 +15,7 @@ use time::OffsetDateTime;
 use super::{LOSS_KEY, conditions, is_running};
 use crate::control::{ControlTables, decode_activity, decode_instance, decode_pause};
 use crate::executor::{Database, Row, list, unless_unavailable};
+use crate::failures::{blockage, placeholders};
 use crate::names::plain_name;
 use crate::{deployments, outbox_backlog};
 
@@ -76,18 +77,21 @@ pub(super) async fn backlogs(db: &dyn Database) -> Result<Backlogs, StoreError> 
     let stored = format!(
         "SELECT b.*, (SELECT {} FROM {{failure_keys}} AS k WHERE k.consumer_name = b.consumer AND k.source = b.source) \
          FROM (SELECT consumer_name || '' AS consumer, source, state, count(*) AS messages, {} AS oldest FROM {{failures}} \
-         GROUP BY 1, 2, 3) AS b ORDER BY 1, 2, 3",
+         WHERE {} GROUP BY 1, 2, 3) AS b ORDER BY 1, 2, 3",
         clock.micros_between("min(due_at)", clock.now),
         (clock.micros_of)("min(stored_at)"),
+        placeholders::is_message(),
     );
     let queries = [
         (Inbox, "{failures}", stored),
+        (Inbox, "{failures}", blockage::query(dialect, "true")),
         (Outbox, "{events}", outbox_backlog::of_events(dialect)),
         (Outbox, "{scheduled}", outbox_backlog::of_scheduled(dialect)),
     ];
-    let (_, [stored, events, scheduled]) = read_each(db, queries).await?;
+    let (_, [stored, blocked, events, scheduled]) = read_each(db, queries).await?;
     let mut backlogs = Backlogs::default();
     backlogs.stored = stored.map(|rows| rows.iter().filter_map(decode_stored).collect());
+    backlogs.blocked = decode(blocked, blockage::decode);
     [backlogs.events, backlogs.scheduled] =
         [events, scheduled].map(|read| read.map(|rows| outbox_backlog::decode(&rows)));
     Ok(backlogs)

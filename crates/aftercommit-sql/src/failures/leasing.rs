@@ -45,8 +45,34 @@ pub(super) async fn lease(
         leased.lost = request.keep.iter().filter(|key| !owned.contains(key)).copied().collect();
     }
     let candidates = candidates(db, scope, request, hint).await?;
+    acquire_and_commit(db, scope, request, &candidates, leased).await
+}
+
+/// Like [`lease`], for keys without an owner that the open transaction has locked.
+pub(super) async fn lease_keys(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    request: &LeaseRequest,
+    keys: &[KeyId],
+) -> Result<Leased, StoreError> {
+    let mut candidates = Vec::new();
+    if !keys.is_empty() && request.limits.keys > 0 {
+        let sql = format!("{} {} WHERE {}", select_keys(db.dialect(), scope), db.dialect().using("PRIMARY"), has_key(keys));
+        let keys = Vec::from_iter(db.write(CALL, &sql, &[]).await?.iter().filter_map(|row| due_key(scope, row)));
+        candidates = with_heads(db, &keys, request.limits.rows_per_key).await?;
+    }
+    acquire_and_commit(db, scope, request, &candidates, Leased::default()).await
+}
+
+async fn acquire_and_commit(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    request: &LeaseRequest,
+    candidates: &[Candidate],
+    mut leased: Leased,
+) -> Result<Leased, StoreError> {
     if !candidates.is_empty() {
-        let chosen = selection::choose(&candidates, request.limits);
+        let chosen = selection::choose(candidates, request.limits);
         let keys: HashSet<_> = chosen.iter().map(|(key, _)| *key).collect();
         leased.keys =
             candidates.iter().map(|candidate| candidate.key).filter(|key| keys.contains(&key.id)).collect();
@@ -158,10 +184,8 @@ async fn lock_due_keys(
         if request.keep.is_empty() { String::new() } else { format!("AND NOT {}", has_key(&request.keep)) };
     let sql = |from| {
         format!(
-            "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {}, partition_id, {} \
-         FROM {{failure_keys}} AS k {} WHERE {} {} AND due_at <= {} {not_kept} ORDER BY due_at, first_id LIMIT {limit} {}",
-            blocking_dead_letter(dialect, scope),
-            (dialect.clock.micros_of)("due_at"),
+            "{} {} WHERE {} {} AND due_at <= {} {not_kept} ORDER BY due_at, first_id LIMIT {limit} {}",
+            select_keys(dialect, scope),
             dialect.using("by_due"),
             in_scope(dialect, scope),
             due_from(dialect, from),
@@ -185,6 +209,16 @@ async fn lock_due_keys(
     hint.reset();
     hint.record_full_scan(cursor(&rows), started.elapsed());
     Ok(rows)
+}
+
+/// The beginning of a query whose rows [`due_key`] reads.
+fn select_keys(dialect: &Dialect, scope: &Scope) -> String {
+    format!(
+        "SELECT key_id, owner IS NOT NULL, next_sequence, CASE WHEN aggregate_id IS NOT NULL THEN {LAST_APPLIED} END, {}, partition_id, {} \
+         FROM {{failure_keys}} AS k",
+        blocking_dead_letter(dialect, scope),
+        (dialect.clock.micros_of)("due_at"),
+    )
 }
 
 fn due_key(scope: &Scope, row: &Row) -> Option<(LeasedKey, Rule)> {
@@ -232,7 +266,7 @@ async fn load(db: &mut dyn Executor, chosen: &[(KeyId, i64)]) -> Result<Vec<DueR
     let Some(((_, first), others)) = chosen.split_first() else { return Ok(Vec::new()) };
     // With a parameter, PostgreSQL sends the bodies in binary instead of hexadecimal.
     let sql = format!(
-        "SELECT id, envelope, message_key, body, message_id, CASE WHEN due_at <= {} THEN last_applied END \
+        "SELECT id, envelope, message_key, body, message_id, CASE WHEN due_at <= {} AND last_applied >= 0 THEN last_applied END \
          FROM {{failures}} WHERE id IN ($1, {})",
         db.dialect().clock.now,
         list(others.iter().map(|(_, id)| id)),

@@ -5,17 +5,20 @@ use std::time::Duration;
 
 use aftercommit_core::dead_letter::{MAX_FIELD, readable};
 use aftercommit_core::{FailureClass, MessageId, StoreError};
-use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, cause};
+use aftercommit_inbox::failures::{Attempt, Gap, KeyId, Record, Scope, Transition, Trigger, cause};
 use time::format_description::well_known::Rfc3339;
 
 use super::blocking_rows::{listed, listing};
 use super::changed_keys::{ChangedKeys, NEWEST};
 use super::keys::{first_dead, has_waiting, key_ids, reschedule};
-use super::{envelope, successors};
+use super::{envelope, marks, placeholders, successors};
 use crate::executor::{Dialect, Durability, Executor, Value, list};
 
 /// The number of characters of a row's history that are kept. Its first line may therefore be incomplete.
 const MAX_HISTORY: usize = 32_000;
+
+/// A failed attempt's field that is true if no success confirmed it.
+pub(super) const IS_PROVISIONAL: &str = "provisional";
 
 /// The limits of one INSERT. The driver copies its parameters.
 const MAX_INSERT_ROWS: usize = 100;
@@ -61,11 +64,14 @@ impl Columns {
         self.set("key_id", format!("'{key}'"));
     }
 
-    pub(super) fn attempt(&mut self, dialect: &Dialect, attempt: &Attempt, is_tracked: bool) {
+    pub(super) fn attempt(&mut self, dialect: &Dialect, attempt: &Attempt, is_tracked: bool, is_provisional: bool) {
         let Attempt { class, error, failures, .. } = attempt;
         let at = failures.last_at.format(&Rfc3339).ok();
         let mut entry = serde_json::json!({ "at": at, "attempt": failures.count, "class": class.as_str(), "error": error });
         entry[successors::IS_TRACKED] = is_tracked.into();
+        if is_provisional {
+            entry[IS_PROVISIONAL] = true.into();
+        }
         self.set("attempts", failures.count);
         self.set("first_failed_at", dialect.clock.at(failures.first_at));
         self.set("last_failed_at", dialect.clock.at(failures.last_at));
@@ -132,9 +138,10 @@ pub(crate) async fn store(
     columns.set("state", format!("'{}'", transition.state().as_str()));
     columns.set("due_at", dialect.clock.after(transition.delay.unwrap_or_default()));
     columns.set("sequence", gap.map_or(0, |gap| gap.sequence));
-    columns.bind("last_applied", Value::Int(gap.map(|gap| gap.last_applied)));
+    columns.bind("last_applied", Value::Int(marks::after(transition)));
     if let Some(attempt) = &transition.attempt {
-        columns.attempt(dialect, attempt, scope.blocks_keys && gap.is_none());
+        let is_provisional = transition.trigger == Some(Trigger::Traffic);
+        columns.attempt(dialect, attempt, scope.blocks_keys && gap.is_none(), is_provisional);
     } else if let Some(error) = &transition.error {
         columns.set("first_failed_at", dialect.clock.now);
         columns.set("last_failed_at", dialect.clock.now);
@@ -166,7 +173,17 @@ pub(crate) async fn store(
     if may_have_successor {
         successors::record_waiting(db, &[key]).await?;
     }
+    if let Some(row) = row.filter(|_| record.ordering_key.is_some() && marks::needs_placeholder(scope, transition)) {
+        // The key's row is missing if the lease has expired and an operator has changed its last message.
+        let lock = lock_key(dialect, scope, key, record.partition, None, None);
+        db.write(CALL, &format!("{lock}; {}", placeholders::insert(dialect, row)), &[]).await?;
+    }
     db.commit(CALL, Durability::Full).await
+}
+
+pub(crate) async fn contains(db: &mut dyn Executor, row: i64) -> Result<bool, StoreError> {
+    let sql = format!("SELECT 1 FROM {{failures}} WHERE id = {row}");
+    Ok(!db.read("looking up a stored message", &sql, &[]).await?.is_empty())
 }
 
 /// Creates or locks a key row. With a delay, the key becomes due after that at the latest.

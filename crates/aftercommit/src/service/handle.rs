@@ -79,7 +79,7 @@ impl ServiceHandle {
         self.reasons(self.started.is_cancelled(), |_| true)
     }
 
-    /// Returns the reasons that the application should get no requests: the tables are not migrated yet, a lane or the relay
+    /// Returns the reasons that the application should get no requests: the tables are not migrated yet, a consumer or the relay
     /// finds the database unavailable, or the service is shutting down. A broker outage is no such reason, because
     /// the outbox keeps the events.
     #[must_use]

@@ -100,6 +100,10 @@ impl BatchHandler<MySqlInbox> for Batched {
         self.0.routes()
     }
 
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        self.0.has_route(event_type, version)
+    }
+
     async fn handle(&self, db: &mut MySqlConnection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
         let Some(first) = messages.first() else { return Ok(Vec::new()) };
         let read = Vec::from_iter(messages.iter().map_while(|it| converter::read(&self.0.mapping, it).ok()));

@@ -51,6 +51,10 @@ impl BatchHandler<PgInbox> for Batched {
         self.0.routes()
     }
 
+    fn has_route(&self, event_type: Option<&str>, version: Option<&str>) -> bool {
+        self.0.has_route(event_type, version)
+    }
+
     async fn handle(&self, db: &mut PgConnection, messages: &[&Message]) -> Result<Vec<Handled>, Failure> {
         let Some(first) = messages.first() else { return Ok(Vec::new()) };
         let (mut routes, mut bytes) = (BTreeMap::new(), 0);

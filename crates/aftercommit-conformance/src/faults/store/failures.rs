@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::StoreError;
-use aftercommit_inbox::failures::{FailureStore, LeaseRequest, Leased, Pending, Record, Scope, Totals};
+use aftercommit_inbox::failures::{Blockage, FailureStore, LeaseRequest, Leased, Pending, Record, RerunStore, Scope, Totals};
 use async_trait::async_trait;
 
 use super::outage::{Outage, unknown};
@@ -46,5 +46,14 @@ impl FailureStore for FaultyFailures {
     async fn totals(&self, consumer: &ConsumerName) -> Result<Totals, StoreError> {
         self.outage.check()?;
         self.inner.totals(consumer).await
+    }
+
+    async fn blockage(&self, scope: &Scope) -> Result<Option<Blockage>, StoreError> {
+        self.outage.check()?;
+        self.inner.blockage(scope).await
+    }
+
+    fn reruns(&self) -> Option<&dyn RerunStore> {
+        self.inner.reruns()
     }
 }

@@ -252,6 +252,10 @@ impl<T: Session> FailureSession for FaultySession<T> {
         self.script.about(&record.message).across(Seam::StoreFailure, call, unknown).await
     }
 
+    async fn contains(&mut self, row: i64) -> Result<bool, StoreError> {
+        available(&mut self.inner, &self.outage)?.contains(row).await
+    }
+
     async fn blocked(&mut self, scope: &Scope, keys: &[KeyId]) -> Result<Vec<KeyId>, StoreError> {
         available(&mut self.inner, &self.outage)?.blocked(scope, keys).await
     }

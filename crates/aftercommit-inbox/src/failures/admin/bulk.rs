@@ -39,6 +39,22 @@ impl StoredFailures {
             Err(error) => Err(Incomplete { summary: run.summary, error: error.into() }),
         }
     }
+
+    /// Returns those of these dead letters that a replay which skips the overtaken ones would keep, each with its reason.
+    pub(crate) async fn objections(&self, rows: Vec<i64>) -> Result<BTreeMap<i64, Objection>, StoreError> {
+        let query = &Query { rows: Some(rows), ..Query::default() };
+        let bulk = &Bulk::replay().keep(self.store.overtaken(query, usize::MAX).await?).dry_run(true);
+        let mut run = Run { failures: self, query, bulk, summary: Summary::default(), blocked: BTreeSet::new() };
+        let mut kept = BTreeMap::new();
+        let collect = |letter: &Letter, outcome: Outcome, _: &Summary| {
+            let row = letter.position.as_ref().and_then(|position| position.parse::<i64>().ok());
+            if let (Some(row), Outcome::Kept(objection)) = (row, outcome) {
+                kept.insert(row, objection);
+            }
+        };
+        run.process(collect).await?;
+        Ok(kept)
+    }
 }
 
 struct Run<'a> {

@@ -108,6 +108,12 @@ pub struct HistoryItem {
     /// For `followed`: the id of that next message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub successor: Option<String>,
+    /// For `replayed`: why it ran again by itself. `None` if an operator replayed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// For a failed attempt: whether it was spent on a quiet source, so that an outage may have caused it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub provisional: bool,
 }
 
 impl HistoryItem {

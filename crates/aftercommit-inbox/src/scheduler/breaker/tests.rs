@@ -19,7 +19,7 @@ impl Fixture {
         self.now += SECOND;
         let job =
             Job::new(MessageId::new(id.to_string()).unwrap(), Default::default(), delivery("any", None));
-        Job { admission: self.breaker.admission(&job.id, self.now), ..job }
+        Job { admission: self.breaker.admission(&job, self.now), ..job }
     }
 
     /// Returns whether the failure spends an attempt.

@@ -183,6 +183,7 @@ impl OutboxStore for MySqlOutbox {
         if is_rebuilding() {
             return Ok(());
         }
+        events.iter().for_each(Event::warn_if_keyless);
         self.append_events(db, events).await
     }
 

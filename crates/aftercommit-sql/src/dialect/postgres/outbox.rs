@@ -203,6 +203,7 @@ impl OutboxStore for PgOutbox {
         if is_rebuilding() {
             return Ok(());
         }
+        events.iter().for_each(Event::warn_if_keyless);
         Producer::new(&self.inbox, db).await?.append(events).await
     }
 

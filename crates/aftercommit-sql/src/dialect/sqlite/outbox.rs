@@ -172,6 +172,7 @@ impl OutboxStore for SqliteOutbox {
         if is_rebuilding() {
             return Ok(());
         }
+        events.iter().for_each(Event::warn_if_keyless);
         append::run(db, &self.sql, events).await
     }
 

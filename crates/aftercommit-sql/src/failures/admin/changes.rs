@@ -11,7 +11,7 @@ use super::{conditions, rows};
 use crate::executor::{Database, Dialect, Durability, Executor, Row, Value, list, or_null};
 use crate::failures::keys::{delete_empty_keys, key_ids};
 use crate::failures::storing::Columns;
-use crate::failures::successors;
+use crate::failures::{placeholders, successors};
 
 /// The migration starts the ids above this. Imports subtract it, so that they precede the other rows and no id is reused.
 const IMPORT_OFFSET: i64 = 1_000_000_000_000;
@@ -19,7 +19,7 @@ const IMPORT_OFFSET: i64 = 1_000_000_000_000;
 const MAX_INSERT_ROWS: usize = 50;
 
 /// Actions in a history.
-pub(super) const REPLAYED: &str = "replayed";
+pub(in crate::failures) const REPLAYED: &str = "replayed";
 pub(super) const DEAD_LETTERED: &str = "dead-lettered";
 
 pub(super) async fn apply(
@@ -60,6 +60,7 @@ pub(super) async fn apply(
         }
         changed.extend(ids);
     }
+    sql.extend((state == State::Dead).then(|| placeholders::delete(dialect, &changed)));
     // Without a running consumer, a key without rows would stay overdue.
     sql.push(delete_empty_keys(dialect, &keys, "owner IS NULL"));
     db.write(CALL, &sql.join("; "), &[]).await?;
@@ -99,7 +100,7 @@ fn lock_rows(dialect: &Dialect, selected: &str, keys: &[KeyId]) -> String {
 }
 
 /// Creates or locks the rows' keys, sorted to avoid deadlocks, and makes them due. An owner reschedules its key when it releases it.
-pub(super) async fn lock_keys(db: &mut dyn Executor, rows: &str) -> Result<Vec<KeyId>, StoreError> {
+pub(in crate::failures) async fn lock_keys(db: &mut dyn Executor, rows: &str) -> Result<Vec<KeyId>, StoreError> {
     const CALL: &str = "locking the keys of stored messages";
     let (dialect, k) = (db.dialect(), "{failure_keys}");
     let select = format!(
@@ -143,7 +144,11 @@ fn replayed(dialect: &Dialect, state: State) -> String {
 
 /// The assignment that adds an action to a row's history.
 pub(super) fn noted(dialect: &Dialect, action: &str) -> String {
-    format!("history = history || {}", (dialect.text)(&history([HistoryItem::action(action)])))
+    noted_item(dialect, HistoryItem::action(action))
+}
+
+pub(in crate::failures) fn noted_item(dialect: &Dialect, item: HistoryItem) -> String {
+    format!("history = history || {}", (dialect.text)(&history([item])))
 }
 
 fn history(items: impl IntoIterator<Item = HistoryItem>) -> String {

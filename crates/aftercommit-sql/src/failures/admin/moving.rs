@@ -11,6 +11,7 @@ use super::{Admin, rows};
 use crate::executor::{Dialect, Durability, Executor, Row, list};
 use crate::failures::envelope;
 use crate::failures::keys::{delete_empty_keys, has_key};
+use crate::failures::placeholders::is_message;
 
 const CALL: &str = "moving stored messages";
 
@@ -68,8 +69,9 @@ async fn move_rows(
         ));
     }
     let lock = format!(
-        "SELECT id, fingerprint, message_id, envelope, message_key, body, state = 'early', state = 'dead' AND sequence <> 0 \
+        "SELECT id, fingerprint, message_id, envelope, message_key, body, state = 'early', state = 'dead' AND sequence <> 0, NOT {} \
          FROM {{failures}} {} WHERE {selected} ORDER BY id {for_update}",
+        is_message(),
         dialect.using("PRIMARY")
     );
     let locked = db.write(CALL, &lock, &[]).await?;
@@ -104,10 +106,13 @@ fn update(dialect: &Dialect, row: &Row, to: &Scope, Record { fingerprint, .. }: 
     // Under its message key, the dead letter of an early event would block the missing event.
     let key = row.bytes(4).filter(|_| !was_early);
     let key_id = key.map_or_else(|| fingerprint.clone(), |key| to.key_id(&key).to_string());
+    // A placeholder is found by its fingerprint.
+    let fingerprint = if row.is_true(8) { row.string(1) } else { fingerprint.clone() };
     let mut changes = vec![
         format!(
-            "source = {}, fingerprint = '{fingerprint}', key_id = '{key_id}'",
-            (dialect.text)(&to.source)
+            "source = {}, fingerprint = {}, key_id = '{key_id}'",
+            (dialect.text)(&to.source),
+            (dialect.text)(&fingerprint)
         ),
         noted(dialect, "moved"),
     ];

@@ -12,6 +12,8 @@ use serde_json::Value;
 
 use super::{Admin, changes, rows, stats};
 use crate::executor::{Row, list};
+use crate::failures::marks::PROVISIONAL_DEAD;
+use crate::failures::storing::IS_PROVISIONAL;
 use crate::failures::successors::{self, FOLLOWED, IS_TRACKED};
 
 const BATCH_ROWS: usize = 500;
@@ -31,17 +33,21 @@ struct History {
 }
 
 impl History {
-    fn of(history: &str) -> Self {
+    /// `is_provisional`: it still waits for traffic. If all its attempts were provisional, nothing has succeeded since the first, and
+    /// under any settings the next message of its key waits until it has run again.
+    fn of(history: &str, is_provisional: bool) -> Self {
         let items =
             Vec::from_iter(history.lines().map(|line| serde_json::from_str(line).unwrap_or(Value::Null)));
+        let is_tracked_attempt =
+            |item: &Value| item[IS_TRACKED] == true || is_provisional && item[IS_PROVISIONAL] == true;
         let is_tracked = |item: &Value| match item["action"].as_str() {
             Some(FOLLOWED) => item["successor"].is_string(),
             Some(changes::REPLAYED | changes::DEAD_LETTERED) => true,
-            _ => item[IS_TRACKED] == true,
+            _ => is_tracked_attempt(item),
         };
         Self {
             successor: items.iter().find_map(|item| Some(item["successor"].as_str()?.to_owned())),
-            is_complete: items.first().is_some_and(|item| item[IS_TRACKED] == true)
+            is_complete: items.first().is_some_and(is_tracked_attempt)
                 && items.iter().all(is_tracked),
         }
     }
@@ -96,10 +102,10 @@ async fn dead_letters(admin: &Admin, keys: &BTreeSet<KeyId>, span: Span) -> Resu
 /// Looks up the successors of these dead letters.
 async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>) -> Result<(), StoreError> {
     let sql =
-        format!("SELECT id, key_id, consumer_name, history FROM {{failures}} WHERE id IN ({})", list(ids));
+        format!("SELECT id, key_id, consumer_name, history, last_applied FROM {{failures}} WHERE id IN ({})", list(ids));
     let mut consumers = BTreeMap::<_, Vec<_>>::new();
     for row in admin.read_batch(&sql).await? {
-        let history = History::of(row.text(3).unwrap_or_default());
+        let history = History::of(row.text(3).unwrap_or_default(), row.int(4) == Some(PROVISIONAL_DEAD));
         consumers.entry(row.string(2)).or_default().extend(id_and_key(&row).map(|row| (row, history)));
     }
     for (consumer, dead_letters) in consumers {

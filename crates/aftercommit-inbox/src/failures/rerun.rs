@@ -1,0 +1,123 @@
+//! The database interface of the stored messages that run again by themselves.
+
+use std::time::Duration;
+
+use aftercommit_core::StoreError;
+use async_trait::async_trait;
+
+use super::record::{KeyId, Scope, State};
+use super::store::{LeaseRequest, Leased};
+
+/// What a stored message waits for, apart from its delay or a replay. Any later failure or replay removes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Trigger {
+    /// Another message's success, or a new message of its key. No success has confirmed its last attempt, so an outage may have spent it.
+    Traffic,
+    /// A deployment with this route.
+    Route(MissingRoute),
+}
+
+/// What a dead letter's handler had no route for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MissingRoute {
+    /// The event type.
+    pub event_type: Option<String>,
+    /// The schema version. A store may replace one that is not a number with any other such text.
+    pub version: Option<String>,
+}
+
+impl MissingRoute {
+    /// Creates a missing route.
+    #[must_use]
+    pub const fn new(event_type: Option<String>, version: Option<String>) -> Self {
+        Self { event_type, version }
+    }
+}
+
+/// A row that has a [`Trigger`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PendingRerun {
+    /// The row's id.
+    pub id: i64,
+    /// Its key.
+    pub key_id: KeyId,
+    /// [`State::Retrying`] or [`State::Dead`].
+    pub state: State,
+    /// The time since its last failure.
+    pub failed_ago: Duration,
+    /// Whether a message of its key waits.
+    pub has_waiting: bool,
+    /// Changes when it fails again, or when another message of its key arrives or ends.
+    pub stamp: Vec<Option<i64>>,
+}
+
+impl PendingRerun {
+    /// Creates an entry without the optional fields.
+    #[must_use]
+    pub const fn new(id: i64, key_id: KeyId, state: State) -> Self {
+        Self { id, key_id, state, failed_ago: Duration::ZERO, has_waiting: false, stamp: Vec::new() }
+    }
+}
+
+/// A stored message that is not a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unfinished {
+    /// The row's id.
+    pub id: i64,
+    /// Its state.
+    pub state: State,
+    /// The time since its last failure, if it has failed.
+    pub failed_ago: Option<Duration>,
+}
+
+impl Unfinished {
+    /// Creates an entry.
+    #[must_use]
+    pub const fn new(id: i64, state: State, failed_ago: Option<Duration>) -> Self {
+        Self { id, state, failed_ago }
+    }
+}
+
+/// Finds and runs the rows that were stored with a [`Trigger`]; see [`FailureStore::reruns`](super::FailureStore::reruns).
+///
+/// Where a retry blocks its key, a dead letter with [`Trigger::Traffic`] must block it too, until it runs or an operator resolves it.
+///
+/// # Errors
+/// Every method returns a [`StoreError`] if a statement fails. A change may then have committed, and can be repeated.
+///
+/// # Cancel safety
+/// Each call is atomic. The leases of a cancelled call expire.
+#[async_trait]
+pub trait RerunStore: Send + Sync {
+    /// Returns any `limit` of the source's unfinished rows.
+    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError>;
+
+    /// Returns each distinct trigger of the source's rows. It also unblocks the keys whose dead letter another program has resolved.
+    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError>;
+
+    /// Returns the first `limit` rows that have one of these triggers and at least the id `from`, in the order of their ids.
+    async fn pending(
+        &self,
+        scope: &Scope,
+        triggers: &[Trigger],
+        from: i64,
+        limit: usize,
+    ) -> Result<Vec<PendingRerun>, StoreError>;
+
+    /// Makes those of the rows due whose stamp is unchanged and whose key has no owner, and returns each one's last attempt to it.
+    ///
+    /// The same commit leases their keys within the request's limits, so that no instance without their route takes them.
+    async fn rerun(
+        &self,
+        scope: &Scope,
+        rows: &[PendingRerun],
+        request: &LeaseRequest,
+    ) -> Result<Leased, StoreError>;
+
+    /// Removes the triggers of these dead letters, so that they wait for an operator.
+    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError>;
+}

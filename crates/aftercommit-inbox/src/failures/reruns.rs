@@ -1,0 +1,195 @@
+//! Decides whether a source is quiet, and which stored messages run again by themselves. docs/guides/outages.md states the rules.
+//!
+//! On a quiet source, a failure spends an attempt although no success confirms it. That attempt is provisional: its row gets
+//! [`Trigger::Traffic`], and repeats the attempt when traffic returns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use aftercommit_core::{StoreError, inert};
+use tokio::time::Instant;
+
+use super::{
+    FailureStore, KeyId, LeaseRequest, MissingRoute, PendingRerun, RerunStore, Scope, State, StoredFailures,
+    Trigger,
+};
+use crate::control::ConsumerControl;
+use crate::panic::lock;
+
+/// Fewer rows than the circuit breaker's threshold wait for traffic, so this only bounds a query.
+const MAX_PROVISIONAL: usize = 1000;
+
+/// See [`Handler::has_route`](crate::Handler::has_route).
+pub(crate) type HasRoute = Box<dyn Fn(&MissingRoute) -> bool + Send + Sync>;
+
+pub(crate) struct Reruns {
+    store: Arc<dyn FailureStore>,
+    scope: Scope,
+    admin: StoredFailures,
+    control: Option<Arc<dyn ConsumerControl>>,
+    has_route: HasRoute,
+    /// The rows that wait for traffic, as last read or stored by this instance.
+    provisional: Mutex<BTreeMap<i64, (KeyId, State)>>,
+}
+
+/// The rows whose trigger may have occurred.
+#[derive(Default)]
+pub(super) struct Triggered {
+    /// Each with the time of its last failure.
+    pub(super) provisional: Vec<(PendingRerun, Instant)>,
+    /// The missing routes that this instance has.
+    pub(super) routes: Vec<Trigger>,
+}
+
+impl Reruns {
+    /// Returns `None` if the store has no [`RerunStore`].
+    pub(crate) fn new(
+        store: Arc<dyn FailureStore>,
+        scope: Scope,
+        admin: StoredFailures,
+        control: Option<Arc<dyn ConsumerControl>>,
+        has_route: HasRoute,
+    ) -> Option<Self> {
+        store.reruns()?;
+        Some(Self { store, scope, admin, control, has_route, provisional: Mutex::default() })
+    }
+
+    pub(super) fn store(&self) -> Result<&dyn RerunStore, StoreError> {
+        let gone = || StoreError::new(aftercommit_core::Fault::Schema, "the store no longer supports reruns");
+        self.store.reruns().ok_or_else(gone)
+    }
+
+    pub(crate) fn lacks(&self, route: &MissingRoute) -> bool {
+        !(self.has_route)(route)
+    }
+
+    /// When the latest successful call of any instance began. `own` is the one that this instance knows.
+    pub(super) async fn last_success(&self, own: Option<Instant>) -> Option<Instant> {
+        let asked_at = Instant::now();
+        let Some(control) = &self.control else { return own };
+        // The circuit breaker warns if the table cannot be read.
+        let age = control.last_success(&self.scope.consumer, &self.scope.source).await.unwrap_or_default();
+        own.max(age.and_then(|age| asked_at.checked_sub(age)))
+    }
+
+    /// Whether the source's only unfinished rows are fewer than `threshold` failing ones, and nothing has succeeded since the previous
+    /// failure of `row`.
+    pub(crate) async fn is_quiet(
+        &self,
+        row: i64,
+        threshold: usize,
+        own_success: Option<Instant>,
+    ) -> Result<bool, StoreError> {
+        let unfinished = self.store()?.unfinished(&self.scope, threshold).await?;
+        let read_at = Instant::now();
+        let mut failing = BTreeSet::from_iter(unfinished.iter().map(|it| it.id));
+        let provisional = lock(&self.provisional).clone();
+        failing.extend(provisional.iter().filter(|(_, (_, state))| *state == State::Dead).map(|(id, _)| id));
+        let has_other_work = unfinished.iter().any(|it| it.state != State::Retrying);
+        if has_other_work || failing.len() >= threshold {
+            return Ok(false);
+        }
+        let Some(failed_ago) = unfinished.iter().find(|it| it.id == row).and_then(|it| it.failed_ago) else {
+            return Ok(false);
+        };
+        let success = self.last_success(own_success).await;
+        Ok(success.is_none_or(|began| began + failed_ago < read_at))
+    }
+
+    /// Records what a lane has just committed.
+    pub(crate) fn record_stored(&self, row: i64, key: KeyId, state: State, trigger: Option<&Trigger>) {
+        let mut provisional = lock(&self.provisional);
+        if trigger == Some(&Trigger::Traffic) {
+            provisional.insert(row, (key, state));
+        } else {
+            provisional.remove(&row);
+        }
+    }
+
+    /// The keys of the rows that wait for traffic.
+    pub(crate) fn provisional_keys(&self) -> BTreeSet<KeyId> {
+        lock(&self.provisional).values().map(|(key, _)| *key).collect()
+    }
+
+    /// Follows a count that found no rows.
+    pub(super) fn forget_rows(&self) {
+        lock(&self.provisional).clear();
+    }
+
+    /// Reads the triggers. Cancel safe.
+    pub(super) async fn read(&self) -> Result<Triggered, StoreError> {
+        let mut triggered = Triggered::default();
+        for trigger in self.store()?.triggers(&self.scope).await? {
+            match &trigger {
+                Trigger::Traffic => triggered.provisional = self.read_provisional().await?,
+                Trigger::Route(route) if self.lacks(route) => {}
+                Trigger::Route(_) => triggered.routes.push(trigger),
+            }
+        }
+        let rows = triggered.provisional.iter().map(|(row, _)| (row.id, (row.key_id, row.state)));
+        *lock(&self.provisional) = rows.collect();
+        Ok(triggered)
+    }
+
+    /// Precedes a run, whose first message may have the key of a row that waits for traffic. Cancel safe.
+    pub(crate) async fn refresh(&self) -> Result<(), StoreError> {
+        self.read().await.map(drop)
+    }
+
+    async fn read_provisional(&self) -> Result<Vec<(PendingRerun, Instant)>, StoreError> {
+        let rows = self.store()?.pending(&self.scope, &[Trigger::Traffic], 0, MAX_PROVISIONAL).await?;
+        let read_at = Instant::now();
+        let with_time = |row: PendingRerun| {
+            // Older than this machine's clock, so any success that it knows is later.
+            let oldest = || (1..).find_map(|halvings| read_at.checked_sub(row.failed_ago / (1 << halvings)));
+            let failed_at = read_at.checked_sub(row.failed_ago).or_else(oldest).unwrap_or(read_at);
+            (row, failed_at)
+        };
+        Ok(rows.into_iter().map(with_time).collect())
+    }
+
+    /// Makes the rows of these keys that wait for traffic due, so that the keys' new messages can be stored behind them.
+    pub(crate) async fn run_first(&self, keys: &BTreeSet<KeyId>) -> Result<(), StoreError> {
+        let rows = self.read_provisional().await?.into_iter().map(|(row, _)| row);
+        let rows = rows.filter(|row| keys.contains(&row.key_id)).collect();
+        let rows = self.remove_kept(rows, &mut BTreeSet::new()).await?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        self.store()?.rerun(&self.scope, &rows, &LeaseRequest::default()).await.map(drop)
+    }
+
+    /// Leaves the dead letters that `dlq replay --skip-overtaken` would keep to the operator, and returns the other rows. `blocked`
+    /// collects the keys of the kept ones, whose later dead letters are kept too.
+    pub(super) async fn remove_kept(
+        &self,
+        mut rows: Vec<PendingRerun>,
+        blocked: &mut BTreeSet<KeyId>,
+    ) -> Result<Vec<PendingRerun>, StoreError> {
+        let dead = Vec::from_iter(rows.iter().filter(|row| row.state == State::Dead).map(|row| row.id));
+        if dead.is_empty() {
+            return Ok(rows);
+        }
+        let objections = self.admin.objections(dead).await?;
+        let mut kept = Vec::new();
+        rows.retain(|row| {
+            let objection = objections.get(&row.id);
+            if objection.is_some_and(|objection| objection.blocks_key()) {
+                blocked.insert(row.key_id);
+            }
+            let is_kept = objection.is_some() || blocked.contains(&row.key_id);
+            kept.extend(is_kept.then_some(row.id));
+            !is_kept
+        });
+        if !kept.is_empty() {
+            self.store()?.remove_triggers(&kept).await?;
+            let Scope { consumer, source, .. } = &self.scope;
+            tracing::warn!(
+                %consumer, source = %inert(source), dead_letters = kept.len(), first_position = kept[0],
+                "dead letters could run again, but a newer message of their key or a copy of them may have been handled; \
+                 `aftercommit dlq replay --consumer {consumer} --all --dry-run` gives the reasons, and replays them without --dry-run"
+            );
+        }
+        Ok(rows)
+    }
+}

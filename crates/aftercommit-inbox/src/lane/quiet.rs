@@ -1,0 +1,83 @@
+//! A lane's steps for the messages that fail on a quiet source; see [`reruns`](crate::failures::reruns).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use aftercommit_core::{Delivery, chain, inert};
+use tokio::time::Instant;
+
+use super::Lane;
+use super::job::Job;
+use super::rows::{is_new, unhandled_record};
+use crate::failures::{Storage, stored_rows};
+use crate::scheduler::holds::Until;
+use crate::scheduler::key_of;
+use crate::settle::Action;
+use crate::store::InboxStore;
+
+/// How long a key's new messages wait after a database error.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+impl<S: InboxStore> Lane<S> {
+    /// Whether a failure that no success confirms spends an attempt all the same. A message's first failure never does, because it has
+    /// no row yet, so a source with traffic is not taken for a quiet one between two messages.
+    pub(super) async fn is_source_quiet(&mut self, job: &Job) -> bool {
+        let context = &*self.context;
+        let storage = context.storage.as_deref().filter(|storage| storage.stores_failures);
+        let reruns = storage.and_then(|storage| storage.reruns.as_deref());
+        let Some((reruns, row)) = reruns.zip(stored_rows(&job.deliveries).next()) else { return false };
+        let has_new_messages = context.dispatch.lock().unfinished() > row.loaded_rows();
+        // Nothing is known about the backlog of a source that is not connected.
+        let is_unknown = !context.source_health.is_up();
+        if has_new_messages || is_unknown || job.admission.is_some_and(|it| it.follows_success) {
+            return false;
+        }
+        let threshold = context.settings.breaker.threshold as usize;
+        let own_success = context.dispatch.lock().last_success();
+        // The query needs a connection of its own.
+        self.connection.release_for_call();
+        // After an error the failure is uncounted, and storing it reports the database.
+        reruns.is_quiet(row.id, threshold, own_success).await.unwrap_or(false)
+    }
+
+    /// Where keys do not block, runs a row that waits for traffic before the new messages of its key, which are stored behind it. It may
+    /// be hours older than they are, and would otherwise overwrite their effects.
+    pub(super) async fn store_behind_provisional(&mut self, storage: &Storage, deliveries: &mut Vec<Delivery>) {
+        let Some(reruns) = &storage.reruns else { return };
+        let provisional = reruns.provisional_keys();
+        if provisional.is_empty() {
+            return;
+        }
+        let key_id = |delivery: &Delivery| key_of(delivery).map(|key| storage.scope.key_id(key));
+        let is_behind = |it: &mut Delivery| is_new(it) && key_id(it).is_some_and(|id| provisional.contains(&id));
+        let behind = Vec::from_iter(deliveries.extract_if(.., is_behind));
+        if behind.is_empty() {
+            return;
+        }
+        let keys = BTreeSet::from_iter(behind.iter().filter_map(key_id));
+        let settings = &self.context.settings;
+        let records = Vec::from_iter(behind.iter().map(|it| unhandled_record(&storage.scope, it, settings)));
+        self.connection.release_for_call();
+        let stored = async {
+            reruns.run_first(&keys).await?;
+            storage.store.enqueue(&storage.scope, &records).await
+        };
+        if let Err(error) = stored.await {
+            // The poller's health reports an unavailable database.
+            tracing::debug!(error = %inert(chain(&error)), "failed to store messages behind a retry of their key");
+            return self.hold_keys(behind, deliveries);
+        }
+        storage.schedule.poll_within(Duration::ZERO);
+        self.context.settler.submit(behind.into_iter().map(|it| (it, Action::Stored)).collect());
+    }
+
+    /// Holds these deliveries, and with them the `others` of their keys.
+    fn hold_keys(&self, mut waiting: Vec<Delivery>, others: &mut Vec<Delivery>) {
+        while let Some(key) = waiting.first().and_then(Delivery::ordering_key).cloned() {
+            let has_key = |delivery: &mut Delivery| delivery.ordering_key() == Some(&key);
+            let held = others.extract_if(.., has_key).chain(waiting.extract_if(.., has_key)).collect();
+            let until = Until::Due(Instant::now() + RETRY_DELAY);
+            self.context.dispatch.lock().hold(self.index, Some(&key), until, held);
+        }
+    }
+}

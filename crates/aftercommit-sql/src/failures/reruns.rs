@@ -1,0 +1,230 @@
+//! The SQL of `RerunStore`.
+
+use std::collections::BTreeSet;
+
+use aftercommit_core::StoreError;
+use aftercommit_inbox::failures::admin::HistoryItem;
+use aftercommit_inbox::failures::{
+    KeyId, LeaseRequest, Leased, PendingRerun, RerunStore, Scope, State, Trigger, Unfinished,
+};
+use async_trait::async_trait;
+
+use super::admin::changes::{REPLAYED, lock_keys, noted_item};
+use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope, key_ids};
+use super::marks::{self, NO_VERSION, PLACEHOLDER, PROVISIONAL_DEAD, PROVISIONAL_RETRY};
+use super::{FailureTables, duration, leasing, placeholders, successors};
+use crate::executor::{Dialect, Durability, Executor, Row, list};
+
+const SEARCHING: &str = "looking for stored messages that can run again";
+const RUNNING: &str = "running stored messages again";
+
+#[async_trait]
+impl RerunStore for FailureTables {
+    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
+        let dialect = self.db.dialect();
+        let sql = format!(
+            "SELECT id, state, {} FROM {{failures}} {} WHERE {} AND state IN ('waiting', 'retrying', 'early') AND {} LIMIT {limit}",
+            failed_ago(dialect),
+            dialect.using("by_consumer"),
+            in_scope(dialect, scope),
+            placeholders::is_message(),
+        );
+        let unfinished = |row: &Row| {
+            Some(Unfinished::new(row.int(0)?, State::parse(row.text(1)?)?, row.int(2).map(duration)))
+        };
+        Ok(self.db.select(SEARCHING, &sql, &[]).await?.iter().filter_map(unfinished).collect())
+    }
+
+    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
+        let dialect = self.db.dialect();
+        let sql = format!(
+            "SELECT DISTINCT last_applied, state, event_type FROM {{failures}} \
+             WHERE {} AND state IN ('retrying', 'dead') AND last_applied < 0",
+            in_scope(dialect, scope)
+        );
+        let rows = self.db.select(SEARCHING, &sql, &[]).await?;
+        if rows.iter().any(|row| row.int(0).is_some_and(|mark| mark <= PLACEHOLDER)) {
+            self.delete_orphans(scope).await?;
+        }
+        let mut triggers = Vec::new();
+        for row in &rows {
+            let state = row.text(1).and_then(State::parse);
+            let trigger = row.int(0).zip(state).and_then(|(mark, state)| marks::trigger(mark, state, row.text(2)));
+            triggers.extend(trigger.filter(|trigger| !triggers.contains(trigger)));
+        }
+        Ok(triggers)
+    }
+
+    async fn pending(
+        &self,
+        scope: &Scope,
+        triggers: &[Trigger],
+        from: i64,
+        limit: usize,
+    ) -> Result<Vec<PendingRerun>, StoreError> {
+        let dialect = self.db.dialect();
+        let conditions = Vec::from_iter(triggers.iter().map(|trigger| has_trigger(dialect, trigger)));
+        if conditions.is_empty() {
+            return Ok(Vec::new());
+        }
+        let states = if triggers.contains(&Trigger::Traffic) { "'retrying', 'dead'" } else { "'dead'" };
+        let has_waiting = if dialect.is_mysql {
+            "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.waiting_key = f.key_id AND w.state = 'waiting')"
+        } else {
+            "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.key_id = f.key_id AND w.state <> 'dead' AND w.state || '' = 'waiting')"
+        };
+        let sql = format!(
+            "SELECT id, key_id, state, {}, {has_waiting}, {} FROM {{failures}} AS f \
+             WHERE {} AND state IN ({states}) AND id >= {from} AND ({}) ORDER BY id LIMIT {limit}",
+            failed_ago(dialect),
+            stamp(dialect),
+            in_scope(dialect, scope),
+            conditions.join(" OR "),
+        );
+        let pending = |row: &Row| {
+            let mut it = PendingRerun::new(row.int(0)?, KeyId::parse(row.text(1)?)?, State::parse(row.text(2)?)?);
+            it.failed_ago = duration(row.int(3)?);
+            it.has_waiting = row.is_true(4);
+            it.stamp = read_stamp(row, 5);
+            Some(it)
+        };
+        Ok(self.db.select(SEARCHING, &sql, &[]).await?.iter().filter_map(pending).collect())
+    }
+
+    async fn rerun(
+        &self,
+        scope: &Scope,
+        rows: &[PendingRerun],
+        request: &LeaseRequest,
+    ) -> Result<Leased, StoreError> {
+        let db = &mut *self.db.executor().await?;
+        let keys = make_due(db, scope, rows).await?;
+        leasing::lease_keys(db, scope, request, &keys).await
+    }
+
+    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
+        let sql = format!(
+            "UPDATE {{failures}} {} SET last_applied = NULL WHERE id IN ({}) AND state || '' = 'dead' AND last_applied < 0",
+            self.db.dialect().using("PRIMARY"),
+            list(rows)
+        );
+        self.db.change("leaving dead letters to an operator", &sql, Durability::Full).await.map(drop)
+    }
+}
+
+impl FailureTables {
+    /// Deletes the placeholders whose dead letter was resolved by an earlier release or with SQL.
+    async fn delete_orphans(&self, scope: &Scope) -> Result<(), StoreError> {
+        const CALL: &str = "unblocking the keys of resolved dead letters";
+        let dialect = self.db.dialect();
+        let find = format!(
+            "SELECT id FROM {{failures}} AS p WHERE {} AND {} \
+             AND NOT EXISTS (SELECT 1 FROM {{failures}} AS d WHERE d.id = {} AND d.state || '' = 'dead')",
+            in_scope(dialect, scope),
+            placeholders::is_placeholder(),
+            placeholders::dead_letter_of("p.last_applied"),
+        );
+        if self.db.select(CALL, &find, &[]).await?.is_empty() {
+            return Ok(());
+        }
+        let mut db = self.db.executor().await?;
+        let ids = |rows: Vec<Row>| BTreeSet::from_iter(rows.iter().filter_map(|row| row.int(0)));
+        let found = ids(db.write(CALL, &find, &[]).await?);
+        let keys = lock_keys(&mut *db, &format!("id IN ({})", list(&found))).await?;
+        // A replayed dead letter may have died again before its key was locked, and then relies on the same placeholder.
+        let orphans = &found & &ids(db.write(CALL, &find, &[]).await?);
+        let delete = dialect.delete("{failures}", "PRIMARY", "id", orphans.iter().map(i64::to_string));
+        let sql = format!("{delete}; {}", delete_empty_keys(dialect, &keys, "owner IS NULL"));
+        db.write(CALL, &sql, &[]).await?;
+        db.commit(CALL, Durability::Unsynced).await
+    }
+}
+
+fn failed_ago(dialect: &Dialect) -> String {
+    dialect.clock.micros_between("last_failed_at", dialect.clock.now)
+}
+
+fn has_trigger(dialect: &Dialect, trigger: &Trigger) -> String {
+    let Trigger::Route(route) = trigger else {
+        return format!(
+            "state = 'retrying' AND last_applied = {PROVISIONAL_RETRY} OR state = 'dead' AND last_applied = {PROVISIONAL_DEAD}"
+        );
+    };
+    let event_type = route.event_type.as_deref().map(|name| format!("= {}", dialect.search_text(name)));
+    format!(
+        "state = 'dead' AND last_applied = {} AND event_type {}",
+        list(marks::of(trigger, State::Dead)),
+        event_type.as_deref().unwrap_or("IS NULL")
+    )
+}
+
+/// The columns of the [stamp](PendingRerun::stamp) of row `f`. A message of a dead letter's key is recorded as a successor before it
+/// runs, and leaves the key's rows when it ends.
+fn stamp(dialect: &Dialect) -> String {
+    format!(
+        "{}, last_applied, CASE WHEN state = 'dead' THEN 1 ELSE 0 END, {}, ({})",
+        (dialect.clock.micros_of)("last_failed_at"),
+        successors::awaiting(dialect, "f.key_id"),
+        first_waiting(dialect, "id", "f.key_id", IN_ORDER, 1)
+    )
+}
+
+fn read_stamp(row: &Row, first_column: usize) -> Vec<Option<i64>> {
+    (first_column..first_column + 5).map(|column| row.int(column)).collect()
+}
+
+/// Returns the keys of the rows that it has changed, and leaves them locked.
+async fn make_due(db: &mut dyn Executor, scope: &Scope, rows: &[PendingRerun]) -> Result<Vec<KeyId>, StoreError> {
+    let dialect = db.dialect();
+    let by_id = dialect.using("PRIMARY");
+    let source = (dialect.text)(&scope.source);
+    let selected = format!("id IN ({}) AND source = {source}", list(rows.iter().map(|row| row.id)));
+    let locked = lock_keys(db, &selected).await?;
+    let find = format!("SELECT key_id FROM {{failure_keys}} {by_id} WHERE {} AND owner IS NULL", has_key(&locked));
+    let free = key_ids(&db.write(RUNNING, &find, &[]).await?);
+    let lock = format!(
+        "SELECT id FROM {{failures}} {by_id} WHERE {selected} {}; \
+         SELECT id, message_id, attempts, last_applied, {} FROM {{failures}} AS f {by_id} WHERE {selected}",
+        dialect.for_update,
+        stamp(dialect),
+    );
+    let mut sql = Vec::new();
+    let mut keys = BTreeSet::new();
+    let mut changed = Vec::new();
+    for current in db.write(RUNNING, &lock, &[]).await?.iter().filter(|row| row.0.len() > 1) {
+        let is_unchanged = |row: &&PendingRerun| Some(row.id) == current.int(0) && row.stamp == read_stamp(current, 4);
+        let Some(row) = rows.iter().find(is_unchanged).filter(|row| free.contains(&row.key_id)) else { continue };
+        sql.extend(return_attempt(dialect, scope, row.id, current));
+        keys.insert(row.key_id);
+        changed.push(row.id);
+    }
+    sql.push(placeholders::delete(dialect, &changed));
+    sql.push(delete_empty_keys(dialect, &locked, "owner IS NULL"));
+    db.write(RUNNING, &sql.join("; "), &[]).await?;
+    Ok(Vec::from_iter(keys))
+}
+
+/// `row` has the id, the message id, the attempts and the mark.
+fn return_attempt(dialect: &Dialect, scope: &Scope, id: i64, row: &Row) -> Vec<String> {
+    let mark = row.int(3).unwrap_or_default();
+    // A message without a route has not run yet, so the later rows of its key can be loaded with it.
+    let (state, attempts) = if mark <= NO_VERSION {
+        (State::Waiting, 0)
+    } else {
+        (State::Retrying, row.count(2).saturating_sub(1))
+    };
+    let mut item = HistoryItem::action(REPLAYED);
+    item.reason = Some(marks::reason(mark).to_owned());
+    let mut sql = vec![format!(
+        "UPDATE {{failures}} {} SET state = '{}', due_at = {}, attempts = {attempts}, last_applied = NULL, {} WHERE id = {id}",
+        dialect.using("PRIMARY"),
+        state.as_str(),
+        dialect.clock.now,
+        noted_item(dialect, item),
+    )];
+    sql.extend(row.text(1).map(|message| {
+        let [consumer, message] = [scope.consumer.as_str(), message].map(dialect.text);
+        format!("UPDATE {{attempts}} SET failures = {attempts} WHERE consumer_name = {consumer} AND message_id = {message}")
+    }));
+    sql
+}

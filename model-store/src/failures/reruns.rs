@@ -1,0 +1,189 @@
+//! [`RerunStore`].
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use aftercommit_core::StoreError;
+use aftercommit_inbox::failures::admin::HistoryItem;
+use aftercommit_inbox::failures::{
+    KeyId, LeaseRequest, Leased, PendingRerun, RerunStore, Scope, State, Trigger, Unfinished,
+};
+use aftercommit_inbox::retention::MAX_AGE;
+use async_trait::async_trait;
+
+use super::marks::{self, NO_VERSION, PLACEHOLDER, PROVISIONAL_DEAD};
+use super::{changes, keys, leasing, successors, table};
+use crate::engine::Engine;
+use crate::error::Executed;
+use crate::rows::FailureRow;
+use crate::store::Tables;
+
+const SEARCHING: &str = "looking for stored messages that can run again";
+
+fn rows<'a>(db: &'a Engine, scope: &'a Scope) -> impl Iterator<Item = &'a FailureRow> {
+    let all = db.failures.iter().map(|(_, row)| row);
+    all.filter(|row| row.consumer == scope.consumer && row.source == scope.source && row.is_message())
+}
+
+fn trigger(row: &FailureRow) -> Option<Trigger> {
+    marks::trigger(row.last_applied?, row.state, row.event_type.as_deref())
+}
+
+fn failed_ago(db: &Engine, row: &FailureRow) -> Option<Duration> {
+    Some((db.now() - row.last_failed_at?).try_into().unwrap_or_default())
+}
+
+fn stamp(db: &Engine, row: &FailureRow) -> Vec<Option<i64>> {
+    vec![
+        row.last_failed_at.and_then(|at| at.unix_timestamp_nanos().try_into().ok()),
+        row.last_applied,
+        Some(row.is_waiting().into()),
+        successors::awaiting(db, row.key_id),
+        keys::waiting(db, row.key_id, keys::Order::Sequence).first().map(|first| first.id),
+    ]
+}
+
+fn pending(db: &Engine, row: &FailureRow) -> PendingRerun {
+    let mut it = PendingRerun::new(row.id, row.key_id, row.state);
+    it.failed_ago = failed_ago(db, row).unwrap_or_default();
+    it.has_waiting = table::rows_of(db, row.key_id).any(|other| other.state == State::Waiting);
+    it.stamp = stamp(db, row);
+    it
+}
+
+fn fingerprint(dead_letter: i64) -> String {
+    format!("placeholder-{dead_letter}")
+}
+
+/// Its key must be locked.
+pub(super) fn insert_placeholder(db: &mut Engine, dead_letter: i64) -> Executed {
+    let is_provisional = |row: &&FailureRow| !row.is_waiting() && row.last_applied == Some(PROVISIONAL_DEAD);
+    let Some(row) = db.failures.get(&dead_letter).filter(is_provisional).cloned() else { return Ok(()) };
+    let placeholder = FailureRow {
+        id: table::next_id(db),
+        fingerprint: fingerprint(dead_letter),
+        message_id: None,
+        state: State::Retrying,
+        sequence: -1,
+        due_at: db.after(MAX_AGE),
+        last_applied: Some(PLACEHOLDER - dead_letter),
+        history: Vec::new(),
+        ..row
+    };
+    table::insert(db, placeholder).map(drop)
+}
+
+pub(super) fn delete_placeholder(db: &mut Engine, dead_letter: i64) -> Executed {
+    let Some(id) = db.failures_by_fingerprint.get(&fingerprint(dead_letter)).copied() else { return Ok(()) };
+    table::delete_if(db, id, |_| true).map(drop)
+}
+
+/// The dead letters that are gone although their placeholders remain, with the placeholders' ids.
+fn orphans(db: &Engine) -> Vec<(i64, i64)> {
+    let placeholders = db.failures.iter().filter(|(_, row)| !row.is_message());
+    let owners = placeholders.filter_map(|(id, row)| Some((PLACEHOLDER - row.last_applied?, *id)));
+    owners.filter(|(owner, _)| db.failures.get(owner).is_none_or(FailureRow::is_waiting)).collect()
+}
+
+fn delete_orphans(db: &mut Engine) -> Executed {
+    for (dead_letter, placeholder) in orphans(db) {
+        let keys = changes::lock_keys(db, &[placeholder])?;
+        delete_placeholder(db, dead_letter)?;
+        changes::delete_empty_keys(db, &keys)?;
+    }
+    Ok(())
+}
+
+/// Returns the keys of the rows that it has changed.
+fn make_due(db: &mut Engine, rows: &[PendingRerun], locked: &[KeyId]) -> Executed<Vec<KeyId>> {
+    let mut unchanged = Vec::new();
+    for wanted in rows {
+        let is_free = db.keys.get(&wanted.key_id).is_some_and(|key| key.owner.is_none());
+        let row = db.failures.lock(&wanted.id)?;
+        unchanged.extend(row.filter(|row| is_free && stamp(db, row) == wanted.stamp));
+    }
+    let keys = BTreeSet::from_iter(unchanged.iter().map(|row| row.key_id));
+    for row in unchanged {
+        delete_placeholder(db, row.id)?;
+        return_attempt(db, row)?;
+    }
+    changes::delete_empty_keys(db, locked)?;
+    Ok(Vec::from_iter(keys))
+}
+
+fn return_attempt(db: &mut Engine, mut row: FailureRow) -> Executed {
+    let mark = row.last_applied.take().unwrap_or_default();
+    let has_run = mark > NO_VERSION;
+    row.state = if has_run { State::Retrying } else { State::Waiting };
+    row.attempts = if has_run { row.attempts.saturating_sub(1) } else { 0 };
+    row.due_at = db.now();
+    let mut item = HistoryItem::action("replayed");
+    item.reason = Some(marks::reason(mark).to_owned());
+    row.history.push(item);
+    if let Some(key) = row.message_key() {
+        db.attempts.update(&key, |counters| counters.failures = row.attempts)?;
+    }
+    table::put(db, row)
+}
+
+#[async_trait]
+impl RerunStore for Tables {
+    async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
+        let find = |db: &Engine| {
+            let waiting = rows(db, scope).filter(|row| row.is_waiting()).take(limit);
+            waiting.map(|row| Unfinished::new(row.id, row.state, failed_ago(db, row))).collect()
+        };
+        self.0.read(SEARCHING, find).await
+    }
+
+    async fn triggers(&self, scope: &Scope) -> Result<Vec<Trigger>, StoreError> {
+        let find = |db: &Engine| {
+            let mut triggers = Vec::new();
+            for trigger in rows(db, scope).filter_map(trigger) {
+                triggers.extend((!triggers.contains(&trigger)).then_some(trigger));
+            }
+            (triggers, orphans(db))
+        };
+        let (triggers, orphans) = self.0.read(SEARCHING, find).await?;
+        if !orphans.is_empty() {
+            self.0.change("unblocking the keys of resolved dead letters", delete_orphans).await?;
+        }
+        Ok(triggers)
+    }
+
+    async fn pending(
+        &self,
+        scope: &Scope,
+        triggers: &[Trigger],
+        from: i64,
+        limit: usize,
+    ) -> Result<Vec<PendingRerun>, StoreError> {
+        let is_selected = |row: &&FailureRow| row.id >= from && trigger(row).is_some_and(|it| triggers.contains(&it));
+        let find = |db: &Engine| rows(db, scope).filter(is_selected).take(limit).map(|row| pending(db, row)).collect();
+        self.0.read(SEARCHING, find).await
+    }
+
+    async fn rerun(
+        &self,
+        scope: &Scope,
+        rows: &[PendingRerun],
+        request: &LeaseRequest,
+    ) -> Result<Leased, StoreError> {
+        const CALL: &str = "running stored messages again";
+        let mut session = self.0.session().await?;
+        let ids = Vec::from_iter(rows.iter().map(|row| row.id));
+        let locked = session.write(CALL, move |db| changes::lock_keys(db, &ids)).await?;
+        let rows = rows.to_vec();
+        let keys = session.write(CALL, move |db| make_due(db, &rows, &locked)).await?;
+        leasing::lease_keys(&mut session, scope, request, keys).await
+    }
+
+    async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
+        let rows = rows.to_vec();
+        let remove = move |db: &mut Engine| {
+            let is_dead = |row: &FailureRow| !row.is_waiting();
+            rows.iter().try_for_each(|id| db.failures.update_if(id, is_dead, |row| row.last_applied = None).map(drop))
+        };
+        self.0.change_durably("leaving dead letters to an operator", remove).await
+    }
+}

@@ -1,0 +1,140 @@
+//! A retry or dead letter runs again by itself when traffic returns or a deployment has its route, and at no other time.
+
+use std::time::Duration;
+
+use aftercommit_inbox::failures::State;
+
+use super::quiet::was_quiet;
+use super::view::{Entry, MessageView, View};
+use super::{DATABASE_FAULTS, RECOVERY_TIME, Rule, TICK, Violation};
+use crate::history::{CallEnd, Event, Kind, Step};
+use crate::scenario::faults::Fault;
+use crate::scenario::settings::{Blocking, RETENTION, Storage};
+
+/// A trigger is noticed within seconds, but its row may then wait for slow calls.
+const MAX_DELAY: Duration = Duration::from_mins(2);
+
+pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
+    let (Kind::Message(number, step), Some(instance)) = (&event.kind, event.instance) else { return Ok(()) };
+    let (message, instance) = (&view.messages[*number], &view.instances[instance]);
+    let Some(failure) = message.steps.last(Step::is_failure) else { return Ok(()) };
+    match step {
+        Step::Provisional => Rule::SurvivesOutage.require(
+            was_quiet(view, instance, failure.at),
+            "it spent a provisional attempt although the source was not quiet",
+        ),
+        Step::Rerun => {
+            let has_trigger = if lacked_route(view, failure) {
+                instance.settings.has_route
+            } else {
+                message.is_provisional && has_traffic_since(view, *number, failure.at)
+            };
+            Rule::Reruns.require(has_trigger, "it ran again without a reason")?;
+            Rule::Reruns.require(!is_overtaken(view, *number), "it ran again although it was overtaken")
+        }
+        Step::DecodingFailed if !instance.settings.has_route && view.scenario.traffic.is_of_new_type(*number) => {
+            let rerun = message.steps.0.last().filter(|it| it.step == Step::Rerun);
+            let has_lost_lease = |rerun: &Entry| {
+                view.had(&DATABASE_FAULTS, rerun.at)
+                    || view.had(&[Fault::Pause], rerun.at)
+                    || view.instances_since(rerun.at).any(|it| {
+                        Some(it.number) == rerun.instance && (it.exit.is_some() || it.stopping_at.is_some())
+                    })
+                    // An earlier message of its key has failed.
+                    || view.predecessors(*number).any(|it| !view.messages[it].steps.since(rerun.at).is_empty())
+            };
+            Rule::Reruns.require(rerun.is_none_or(has_lost_lease), "an instance without its route took it back")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reports the rows that have not run again in time.
+pub(super) fn tick(view: &View<'_>) -> Vec<Violation> {
+    const OBSTACLES: [Fault; 5] =
+        [Fault::DatabaseOutage, Fault::LossyDatabase, Fault::Freeze, Fault::Pause, Fault::ReportedOutage];
+    let rows = view.dead_rows.iter().chain(&view.unfinished_rows).copied();
+    let is_late = |number: &usize| {
+        let overdue = view.ago(MAX_DELAY + TICK)..view.ago(MAX_DELAY);
+        triggered_at(view, *number).is_some_and(|at| {
+            overdue.contains(&at) && !view.had(&OBSTACLES, at.saturating_sub(RECOVERY_TIME)) && may_run(view, *number)
+        })
+    };
+    let late = rows.filter(is_late);
+    late.map(|number| Rule::Reruns.violated("it did not run again by itself").involving(number)).collect()
+}
+
+fn lacked_route(view: &View<'_>, failure: &Entry) -> bool {
+    failure.step == Step::DecodingFailed
+        && view.scenario.traffic.is_of_new_type(failure.number)
+        && failure.instance.is_some_and(|it| !view.instances[it].settings.has_route)
+}
+
+fn has_traffic_since(view: &View<'_>, number: usize, at: Duration) -> bool {
+    let has_same_key = |other: &usize| *other != number && view.key(*other).is_some() && view.key(*other) == view.key(number);
+    // A delayed statement records a success as later than it was, and a duplicate of the key is not known to be one before it runs.
+    !view.successes.since(at).is_empty()
+        || view.had(&DATABASE_FAULTS, at)
+        || view.unfinished_rows.iter().any(has_same_key)
+        || view.instances_since(at).any(|it| it.steps.since(at).iter().any(|entry| {
+            matches!(entry.step, Step::Delivered { .. }) && view.key(entry.number) == view.key(number)
+        }))
+}
+
+/// Whether a later message of its key was delivered and applied while it was a dead letter.
+fn is_overtaken(view: &View<'_>, number: usize) -> bool {
+    let message = &view.messages[number];
+    let Some(dead) = message.steps.last(Step::is_dead_letter).filter(|_| message.is_dead) else { return false };
+    let is_later = |it: &&Entry| it.number > number && view.key(it.number) == view.key(number);
+    let mut applied = view.successes.since(dead.at).iter().filter(is_later);
+    view.key(number).is_some()
+        && has_constant_settings(view, message)
+        && applied.any(|it| view.messages[it.number].published_at() > dead.at)
+}
+
+fn has_constant_settings(view: &View<'_>, message: &MessageView) -> bool {
+    let settings = view.instances_since(message.published_at()).map(|it| it.settings);
+    let relevant = Vec::from_iter(settings.map(|it| (it.blocking, it.storage, it.has_breaker)));
+    relevant.windows(2).all(|pair| pair[0] == pair[1])
+}
+
+/// When its reason to run again arose.
+fn triggered_at(view: &View<'_>, number: usize) -> Option<Duration> {
+    let message = &view.messages[number];
+    if !message.is_provisional && message.row != Some(State::Dead) {
+        return None;
+    }
+    let failure = message.steps.last(Step::is_failure)?;
+    if message.is_provisional {
+        let began_later = |it: &&Entry| view.messages[it.number].published_at() > failure.at + TICK;
+        return view.successes.since(failure.at).iter().find(began_later).map(|it| it.at);
+    }
+    let with_route = view.running().filter(|it| it.settings.has_route && it.settings.storage == Storage::Database);
+    let deployed_at = with_route.map(|it| it.launched_at).min().filter(|_| lacked_route(view, failure))?;
+    Some(deployed_at.max(failure.at))
+}
+
+/// Whether a replay that skips overtaken dead letters certainly takes it.
+fn may_run(view: &View<'_>, number: usize) -> bool {
+    let message = &view.messages[number];
+    let Some(first_failure) = message.steps.0.iter().find(|it| it.step.is_failure()) else { return false };
+    let Some(instance) = view.running().next() else { return false };
+    let attempts = message.steps.count(|step| matches!(step, Step::AttemptSpent(_)));
+    let is_tracked = match instance.settings.blocking {
+        _ if view.key(number).is_none() || message.row != Some(State::Dead) => true,
+        Blocking::DeadLetters => true,
+        Blocking::Retries => message.is_provisional,
+        Blocking::Nothing => message.steps.count(|step| step == Step::Provisional) == attempts,
+    };
+    is_tracked
+        && !message.is_applied
+        && !may_be_forgotten(view, first_failure.at)
+        && !view.scenario.settings.is_sequenced
+        && !message.steps.has(|step| step == Step::CallEnded(CallEnd::NamedDelay))
+        && has_constant_settings(view, message)
+}
+
+/// Whether the inbox may have pruned the record of a copy that was handled after this time.
+pub(super) fn may_be_forgotten(view: &View<'_>, since: Duration) -> bool {
+    since + RETENTION <= view.now + TICK && view.instances.iter().any(|it| it.settings.has_retention)
+}
