@@ -19,7 +19,9 @@ async fn ship(db: &mut sqlx::PgConnection, order: &OrderPlaced) -> anyhow::Resul
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
     let store = PgInbox::connect(&std::env::var("DATABASE_URL")?).await?;
+    // The order holds within a key, which the producer sets: `event.with_aggregate_id(order_id)`.
     let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered();
+    let router = Router::new().event(ship).ignore_others();
     let service = Service::new(store, std::env::var("BROKER_URL")?);
-    Ok(service.consumer(orders, Router::new().event(ship)).relay().run().await?)
+    Ok(service.consumer(orders, router).relay().run().await?)
 }

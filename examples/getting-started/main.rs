@@ -46,7 +46,8 @@ async fn place_order(store: &SqliteInbox, order_id: i64) -> anyhow::Result<()> {
 
 async fn ship(db: &mut SqliteConnection, order: &OrderPlaced, outbox: &SqliteOutbox) -> anyhow::Result<()> {
     sqlx::query("INSERT INTO parcels VALUES ($1)").bind(order.order_id).execute(&mut *db).await?;
-    outbox.append(db, &[Event::of(&ParcelShipped { order_id: order.order_id })?]).await?;
+    let shipped = Event::of(&ParcelShipped { order_id: order.order_id })?;
+    outbox.append(db, &shipped.with_aggregate_id(format!("order-{}", order.order_id))?).await?;
     Ok(())
 }
 

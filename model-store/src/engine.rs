@@ -11,8 +11,8 @@ use aftercommit_inbox::retention::MAX_AGE;
 use time::OffsetDateTime;
 
 use crate::ClientId;
-use crate::failures::marks::{PROVISIONAL_DEAD, PROVISIONAL_RETRY};
 use crate::error::{ConnectionId, Error, Executed};
+use crate::failures::marks::{PROVISIONAL_DEAD, PROVISIONAL_RETRY};
 use crate::rows::{AttemptRow, FailureRow, KeyRow, LeaseRow, MessageKey, RetentionRow, SourceKey, SourceRow};
 use crate::table::{Execution, Table, Transactional};
 
@@ -60,8 +60,13 @@ pub enum Change {
         /// The message id.
         id: String,
     },
-    /// A consumer made a retry or dead letter due by itself, and returned its last attempt to it.
-    Rerun {
+    /// A dead letter will no longer run again by itself.
+    Kept {
+        /// The message id.
+        id: String,
+    },
+    /// A consumer made a retry or dead letter due by itself.
+    AutoReplayed {
         /// The message id.
         id: String,
     },
@@ -292,14 +297,17 @@ impl Engine {
                 _ => {}
             }
         }
-        let is_rerun = |old: Option<&FailureRow>, new: &FailureRow| {
+        let is_replay = |old: Option<&FailureRow>, new: &FailureRow| {
             let added = &new.history[old.map_or(0, |old| old.history.len()).min(new.history.len())..];
             added.iter().any(|item| item.reason.is_some())
         };
-        // A rerun restores a counter that its dead letter had reset.
-        let has_rerun = self.failures.changes().any(|(_, old, new)| new.is_some_and(|new| is_rerun(old, new)));
+        // An automatic replay restores a counter that its dead letter had reset.
+        let has_replay =
+            self.failures.changes().any(|(_, old, new)| new.is_some_and(|new| is_replay(old, new)));
         for ((_, id), old, new) in self.attempts.changes() {
-            if let Some(new) = new.filter(|new| !has_rerun && new.failures > old.map_or(0, |old| old.failures)) {
+            if let Some(new) =
+                new.filter(|new| !has_replay && new.failures > old.map_or(0, |old| old.failures))
+            {
                 observe(Change::FailureCounted { id: id.to_string(), count: new.failures });
             }
             let [before, count] = [old, new].map(|row| row.map_or(0, |row| row.starts));
@@ -311,17 +319,25 @@ impl Engine {
             match (old, new) {
                 _ if old.or(new).is_some_and(|row| !row.is_message()) => {}
                 (Some(old), None) => observe(Change::Removed { id: old.message_id_text() }),
-                (_, Some(new)) if is_rerun(old, new) => observe(Change::Rerun { id: new.message_id_text() }),
+                (_, Some(new)) if is_replay(old, new) => {
+                    observe(Change::AutoReplayed { id: new.message_id_text() })
+                }
                 (_, Some(new @ &FailureRow { state, attempts, class, .. }))
                     if old.is_none_or(|old| (old.state, old.attempts) != (state, attempts)) =>
                 {
                     observe(Change::Stored { id: new.message_id_text(), state, attempts, class });
                 }
+                (Some(old), Some(new))
+                    if !new.is_waiting() && old.last_applied.is_some() && new.last_applied.is_none() =>
+                {
+                    observe(Change::Kept { id: new.message_id_text() });
+                }
                 _ => {}
             }
             let mark = |row: Option<&FailureRow>| row.and_then(|row| row.last_applied);
             let is_provisional = matches!(mark(new), Some(PROVISIONAL_RETRY | PROVISIONAL_DEAD));
-            let has_failed = old.map(|row| row.attempts) != new.map(|row| row.attempts) || mark(old) != mark(new);
+            let has_failed =
+                old.map(|row| row.attempts) != new.map(|row| row.attempts) || mark(old) != mark(new);
             if let Some(new) = new.filter(|_| is_provisional && has_failed) {
                 observe(Change::Provisional { id: new.message_id_text() });
             }

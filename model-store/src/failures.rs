@@ -1,11 +1,11 @@
 //! Retries and dead letters, and the leases of their keys.
 
 mod admin;
+mod auto_replays;
 mod blocking_rows;
 mod changes;
 mod keys;
 mod leasing;
-mod reruns;
 mod storing;
 mod successors;
 pub(crate) mod table;
@@ -22,7 +22,7 @@ mod selection;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::failures::{
-    FailureStore, LeaseRequest, Leased, Pending, Record, RerunStore, Scope, State, Totals,
+    AutoReplayStore, FailureStore, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
 };
 use async_trait::async_trait;
 
@@ -97,7 +97,7 @@ impl FailureStore for Tables {
         self.0.read("counting stored messages", |db| totals(db, consumer)).await
     }
 
-    fn reruns(&self) -> Option<&dyn RerunStore> {
+    fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {
         Some(self)
     }
 }

@@ -1,6 +1,7 @@
 //! Checks a history against the guarantees. The checks know the documented rules, and share no code with the consumer.
 
 mod attempts;
+mod auto_replays;
 mod effects;
 mod ending;
 mod health;
@@ -9,7 +10,6 @@ mod lifecycle;
 mod order;
 mod progress;
 mod quiet;
-mod reruns;
 pub(crate) mod view;
 
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub(crate) enum Rule {
     DeadLetters,
     SurvivesOutage,
     Ends,
-    Reruns,
+    AutoReplays,
     NoRepeatedCall,
     Lease,
     Shutdown,
@@ -100,11 +100,18 @@ pub(crate) fn check(scenario: &Scenario, history: &[Event]) -> Vec<Violation> {
                 .into_iter()
                 .chain(health::tick(&view))
                 .chain(ending.tick(&view))
-                .chain(reruns::tick(&view))
+                .chain(auto_replays::tick(&view))
                 .for_each(|violation| report(&view, violation));
         }
         view.now = event.at;
-        for check in [effects::check, order::check, attempts::check, leases::check, lifecycle::check, reruns::check] {
+        for check in [
+            effects::check,
+            order::check,
+            attempts::check,
+            leases::check,
+            lifecycle::check,
+            auto_replays::check,
+        ] {
             if let Err(mut violation) = check(&view, event) {
                 if let Kind::Message(number, _) = event.kind {
                     violation.messages.insert(0, number);

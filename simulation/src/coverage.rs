@@ -49,7 +49,7 @@ const STEPS: &[(&str, fn(Step) -> bool)] = &[
     ("crash limit", |it| matches!(it, Step::DeadLetterReported(FailureClass::Crash, _))),
     ("replay", |it| it == Step::Replayed),
     ("provisional attempt", |it| it == Step::Provisional),
-    ("rerun", |it| it == Step::Rerun),
+    ("automatic replay", |it| it == Step::AutoReplayed),
     ("lease takeover", |it| it == Step::LeaseAcquired { is_takeover: true }),
     ("pruned record", |it| it == Step::Pruned),
 ];

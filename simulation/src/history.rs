@@ -63,7 +63,9 @@ pub(crate) enum Step {
     /// The attempt that was just stored is repeated when traffic returns.
     Provisional,
     /// An instance made its row due, for that reason or because it has its route.
-    Rerun,
+    AutoReplayed,
+    /// An instance left its dead letter to the operator instead.
+    Kept,
     LeaseAcquired {
         is_takeover: bool,
     },
@@ -176,7 +178,8 @@ impl fmt::Display for Step {
             Self::RowRemoved => f.write_str("row removed"),
             Self::Replayed => f.write_str("replayed"),
             Self::Provisional => f.write_str("waits for traffic"),
-            Self::Rerun => f.write_str("made due by itself"),
+            Self::Kept => f.write_str("left to the operator"),
+            Self::AutoReplayed => f.write_str("made due by itself"),
             Self::LeaseAcquired { is_takeover } => {
                 f.write_str(if *is_takeover { "lease taken over" } else { "leased" })
             }

@@ -166,7 +166,8 @@ impl<S: InboxStore> Consumer<S> {
     /// one first failed or last spent one. Otherwise it is retried within 5 s. Five such failures in a row open the breaker: the
     /// consumer is not ready, and its retries take turns until a message succeeds.
     ///
-    /// A bad message therefore counts as an outage until another succeeds. Return [`Failure::poison`] if the message is at fault.
+    /// With failures in the database, fewer than five failing messages on an otherwise quiet source follow the retry policy instead.
+    /// They repeat their last attempt when traffic returns, even as dead letters. Return [`Failure::poison`] if a message is at fault.
     ///
     /// ```no_run
     /// # use aftercommit_inbox::{Consumer, InboxStore};
@@ -199,7 +200,8 @@ impl<S: InboxStore> Consumer<S> {
         self
     }
 
-    /// How many calls must fail in a row to open the [circuit breaker](Self::circuit_breaker). Default: 5.
+    /// How many failures in a row open the [circuit breaker](Self::circuit_breaker). On a quiet source with failures in the database,
+    /// they must be those of different messages. Default: 5.
     #[must_use]
     pub const fn circuit_breaker_threshold(mut self, messages: u32) -> Self {
         self.settings.breaker.threshold = messages;

@@ -11,6 +11,7 @@ mod record;
 pub(crate) mod start;
 mod store;
 
+pub(crate) use announce::has_inbox;
 pub use announce::{Queues, announce};
 pub use record::{Deployment, Stage};
 pub use store::DeploymentStore;

@@ -10,6 +10,7 @@
 //! distributes the work: the claim and the removal of the row make the effect happen once.
 
 pub mod admin;
+pub(crate) mod auto_replays;
 mod blockage;
 mod blocked_keys;
 mod cause;
@@ -17,12 +18,11 @@ mod delivery;
 mod delivery_limit;
 mod poller;
 pub(crate) mod record;
-mod rerun;
-pub(crate) mod reruns;
 mod review;
 mod schedule;
 mod storage;
 mod store;
+mod trigger;
 mod window;
 
 pub use admin::{FailureAdmin, Query, StoredFailures};
@@ -31,9 +31,9 @@ pub use cause::{cause, may_contain};
 pub(crate) use delivery::{StoredRow, stored_rows};
 pub(crate) use poller::{MAX_LEASE, Poller};
 pub use record::{Attempt, Gap, KeyId, Record, Scope, State, Transition};
-pub use rerun::{MissingRoute, PendingRerun, RerunStore, Trigger, Unfinished};
 pub(crate) use review::review;
 pub(crate) use storage::Storage;
 pub use store::{
     DueRow, FailureSession, FailureStore, LeaseRequest, Leased, LeasedKey, Limits, Pending, Totals,
 };
+pub use trigger::{AutoReplayStore, MissingRoute, PendingReplay, Trigger, Unfinished};

@@ -293,8 +293,8 @@ impl<S: OutboxStore> Relay<S> {
         let prefix = &settings.topic_prefix;
         let consumers = Vec::from_iter(consumers.into_iter().map(|it| it.with_topic_prefix(prefix)));
         let target = RelayTarget::new(broker.identity(), prefix.clone(), settings.destinations.clone());
-        let mut others = OtherRelays::new(target.clone());
-        others.compare(&*store).await;
+        let mut others = OtherRelays::default();
+        others.compare(&*store, &target).await;
         let metrics = Metrics::new(store.product(), broker.product());
         let sender = Sender::new(
             broker.product(),

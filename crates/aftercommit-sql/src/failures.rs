@@ -5,6 +5,7 @@
 //! knows the retry policy, and sets the exact time.
 
 pub(crate) mod admin;
+mod auto_replays;
 pub(crate) mod blockage;
 mod blocking_rows;
 mod changed_keys;
@@ -13,7 +14,6 @@ mod keys;
 mod leasing;
 mod marks;
 pub(crate) mod placeholders;
-mod reruns;
 mod selection;
 pub(crate) mod storing;
 mod successors;
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use aftercommit_core::{ConsumerName, StoreError};
 use aftercommit_inbox::failures::{
-    Blockage, FailureStore, LeaseRequest, Leased, Pending, Record, RerunStore, Scope, State, Totals,
+    AutoReplayStore, Blockage, FailureStore, LeaseRequest, Leased, Pending, Record, Scope, State, Totals,
 };
 use async_trait::async_trait;
 
@@ -124,7 +124,8 @@ impl FailureStore for FailureTables {
             placeholders::is_placeholder()
         );
         let rows = queries::select(&*self.db, "counting stored messages", sql).await?;
-        let count = |name: &str| rows.iter().find(|row| row.text(0) == Some(name)).map_or(0, |row| row.count(1));
+        let count =
+            |name: &str| rows.iter().find(|row| row.text(0) == Some(name)).map_or(0, |row| row.count(1));
         let mut totals = Totals::default();
         for state in State::ALL {
             let placeholders = if *state == State::Retrying { count("placeholders") } else { 0 };
@@ -141,7 +142,7 @@ impl FailureStore for FailureTables {
         Ok(self.db.scan("counting blocked messages", &sql).await?.first().map(blockage::decode))
     }
 
-    fn reruns(&self) -> Option<&dyn RerunStore> {
+    fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {
         Some(self)
     }
 }

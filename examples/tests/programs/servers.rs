@@ -67,7 +67,7 @@ fn getting_started_works_on_rabbitmq() {
 }
 
 /// Starts the README's consumer, waits for the logs shown there, publishes 200 orders with duplicates, and expects one parcel for each.
-fn readme_consumer(publish: impl FnOnce(&Project)) {
+fn readme_consumer(unknown_events: i64, publish: impl FnOnce(&Project)) {
     let (host, database) = (VirtualHost::new(), Database::new());
     let project = Project::new(host.url());
     Database::execute(&database.url(), "CREATE TABLE parcels (order_id text)".into());
@@ -79,20 +79,22 @@ fn readme_consumer(publish: impl FnOnce(&Project)) {
     publish(&project);
     until("200 orders", || database.count("(SELECT DISTINCT order_id FROM parcels) orders") == 200);
     consumer.stop("TERM");
-    assert_eq!((database.count("parcels"), database.count("inbox_messages")), (200, 200));
+    assert_eq!((database.count("parcels"), database.count("inbox_messages")), (200, 200 + unknown_events));
     assert!(host.is_empty("orders.shipping"), "every message is acknowledged");
 }
 
 #[test]
 fn readme_consumer_writes_a_parcel_for_each_order() {
-    readme_consumer(|project| project.publish_with_duplicates(200));
+    readme_consumer(0, |project| project.publish_with_duplicates(200));
 }
 
-/// Publishes 200 orders and resends the first 50 of them. The last message is a new order.
+/// Publishes an event of an unknown type and 200 orders, and resends the first 50 of them. The last message is a new order.
 const PIKA: &str = r#"
 import json, sys, pika
 channel = pika.BlockingConnection(pika.URLParameters(sys.argv[1].split("?")[0])).channel()
 channel.confirm_delivery()
+unknown = pika.BasicProperties(message_id="unknown", type="order.viewed", delivery_mode=2)
+channel.basic_publish("orders", "order.viewed", "{}", unknown, mandatory=True)
 for n in [*range(100), *range(50), *range(100, 200)]:
     properties = pika.BasicProperties(message_id=f"event-{n}", type="order.placed", delivery_mode=2)
     body = json.dumps({"order_id": f"order-{n}"})
@@ -102,7 +104,7 @@ channel.connection.close()
 
 #[test]
 fn readme_consumer_applies_each_order_from_pika_once() {
-    readme_consumer(|project| {
+    readme_consumer(1, |project| {
         let mut python = Command::new(xtask::python::with_pika().unwrap());
         assert!(python.args(["-c", PIKA, &project.broker]).status().unwrap().success());
     });

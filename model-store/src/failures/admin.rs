@@ -84,7 +84,9 @@ fn count(rows: &[&FailureRow]) -> Matches {
 
 fn backlogs(db: &Engine, query: &Query) -> Vec<Backlog> {
     let mut all = BTreeMap::new();
-    for (_, row) in db.failures.iter().filter(|(_, row)| row.is_waiting() && row.is_message() && is_in_scope(query, row)) {
+    for (_, row) in
+        db.failures.iter().filter(|(_, row)| row.is_waiting() && row.is_message() && is_in_scope(query, row))
+    {
         let scope = (&row.consumer, &row.source);
         let backlog = all.entry(scope).or_insert_with(|| {
             let mut backlog = Backlog::default();

@@ -35,36 +35,43 @@ pub(super) async fn lease(
         let leasing = Arc::clone(&leasing);
         due = session.write(CALL, move |db| Ok(leasing.lock_due_keys(db))).await?;
     }
-    let per_key = selection::rows_per_key(due.len(), limits);
-    acquire_and_commit(session, leasing, (due, per_key), leased).await
+    let mut found = Vec::new();
+    if !due.is_empty() {
+        let per_key = selection::rows_per_key(due.len(), limits);
+        found = session.write(CALL, move |db| Ok(candidates(db, &due, per_key))).await?;
+    }
+    acquire_and_commit(session, leasing, found, leased).await
 }
 
-/// Like [`lease`], for keys without an owner that the open transaction has locked.
-pub(super) async fn lease_keys(
+/// Like [`lease`], for these rows, whose keys have no owner and are locked by the open transaction.
+pub(super) async fn lease_rows(
     session: &mut ModelSession,
     scope: &Scope,
     request: &LeaseRequest,
-    keys: Vec<KeyId>,
+    rows: &[(KeyId, i64)],
 ) -> Result<Leased, StoreError> {
     let leasing = Arc::new(Leasing { scope: scope.clone(), request: request.clone() });
-    let mut due = Vec::new();
+    let mut found = Vec::new();
     if request.limits.keys > 0 {
         let leasing = Arc::clone(&leasing);
-        let with_rules = move |db: &mut Engine| Ok(keys.iter().filter_map(|id| leasing.with_rule(db, *id)).collect());
-        due = session.write(CALL, with_rules).await?;
+        let (keys, ids): (BTreeSet<_>, Vec<_>) = rows.iter().copied().unzip();
+        let read = move |db: &mut Engine| {
+            let due = Vec::from_iter(keys.iter().filter_map(|id| leasing.with_rule(db, *id)));
+            Ok(candidates(db, &due, leasing.request.limits.rows_per_key))
+        };
+        found = session.write(CALL, read).await?;
+        found.iter_mut().for_each(|candidate| candidate.limit_to(&ids));
     }
-    acquire_and_commit(session, leasing, (due, request.limits.rows_per_key), Leased::default()).await
+    acquire_and_commit(session, leasing, found, Leased::default()).await
 }
 
-/// Reads up to `per_key` rows of each of the `due` keys.
 async fn acquire_and_commit(
     session: &mut ModelSession,
     leasing: Arc<Leasing>,
-    (due, per_key): (Vec<(LeasedKey, Rule)>, usize),
+    candidates: Vec<Candidate>,
     mut leased: Leased,
 ) -> Result<Leased, StoreError> {
-    if !due.is_empty() {
-        let candidates = session.write(CALL, move |db| Ok(candidates(db, &due, per_key))).await?;
+    if !candidates.is_empty() {
         let chosen = selection::choose(&candidates, leasing.request.limits);
         let keys = BTreeSet::from_iter(chosen.iter().map(|(key, _)| *key));
         let leasing = Arc::clone(&leasing);
@@ -178,6 +185,7 @@ fn load(db: &Engine, (key, id): (KeyId, i64)) -> Option<DueRow> {
     let (message, is_corrupt) = table::message(row);
     let mut due = DueRow::new(id, key, message);
     (due.ordering_key, due.message_id) = (row.ordering_key.clone(), row.message_id.clone());
-    (due.is_corrupt, due.expired_gap) = (is_corrupt, row.last_applied.filter(|gap| *gap >= 0 && row.due_at <= db.now()));
+    (due.is_corrupt, due.expired_gap) =
+        (is_corrupt, row.last_applied.filter(|gap| *gap >= 0 && row.due_at <= db.now()));
     Some(due)
 }

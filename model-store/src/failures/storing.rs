@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use time::format_description::well_known::Rfc3339;
 
 use super::changed_keys::{ChangedKeys, NEWEST};
-use super::{blocking_rows, envelope, keys, marks, reruns, successors, table};
+use super::{auto_replays, blocking_rows, envelope, keys, marks, successors, table};
 use crate::counters;
 use crate::engine::Engine;
 use crate::error::Executed;
@@ -93,7 +93,8 @@ impl FailureSession for ModelSession {
             row.sequence = transition.gap.as_ref().map_or(0, |gap| gap.sequence);
             row.last_applied = marks::after(&transition);
             if let Some(attempt) = &transition.attempt {
-                row.tracked.extend((scope.blocks_keys && transition.gap.is_none()).then_some(row.history.len()));
+                row.tracked
+                    .extend((scope.blocks_keys && transition.gap.is_none()).then_some(row.history.len()));
                 add_attempt(&mut row, attempt, transition.trigger == Some(Trigger::Traffic));
             } else if let Some(error) = &transition.error {
                 (row.class, row.last_error) = (Some(FailureClass::Transient), Some(error.clone()));
@@ -108,7 +109,7 @@ impl FailureSession for ModelSession {
             successors::record_waiting(db, key)?;
             if record.ordering_key.is_some() && marks::needs_placeholder(&scope, &transition) {
                 keys::lock(db, &scope, key, record.partition, None, None)?;
-                reruns::insert_placeholder(db, id)?;
+                auto_replays::insert_placeholder(db, id)?;
             }
             Ok(())
         })

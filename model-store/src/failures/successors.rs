@@ -27,7 +27,9 @@ pub(super) fn record_arrived(db: &mut Engine, key: KeyId, unhandled: &[Record]) 
 
 pub(super) fn record_waiting(db: &mut Engine, key: KeyId) -> Executed {
     let first = keys::waiting(db, key, keys::Order::Sequence).first().copied().filter(|row| row.is_message());
-    let Some((id, next)) = awaiting(db, key).zip(first).filter(|(id, next)| *id < next.id) else { return Ok(()) };
+    let Some((id, next)) = awaiting(db, key).zip(first).filter(|(id, next)| *id < next.id) else {
+        return Ok(());
+    };
     let successor = next.message_id.as_ref().map(ToString::to_string);
     record(db, id, successor)
 }
@@ -50,8 +52,10 @@ fn is_complete(row: &FailureRow) -> bool {
 /// What this dead letter's successor, or that of a later one of its key, shows.
 pub(super) fn objection(db: &Engine, row: &FailureRow) -> Option<Objection> {
     row.ordering_key.as_ref()?;
-    let dead = Vec::from_iter(table::rows_of(db, row.key_id).filter(|it| !it.is_waiting() && it.id >= row.id));
-    let is_applied = |id: &str| MessageId::new(id).is_ok_and(|id| db.records.contains(&(row.consumer.clone(), id)));
+    let dead =
+        Vec::from_iter(table::rows_of(db, row.key_id).filter(|it| !it.is_waiting() && it.id >= row.id));
+    let is_applied =
+        |id: &str| MessageId::new(id).is_ok_and(|id| db.records.contains(&(row.consumer.clone(), id)));
     let is_stored = |id: &str| {
         let mut copies = table::rows_of(db, row.key_id).filter(|it| it.message_id_text() == id);
         copies.any(|it| !it.is_waiting() || has_none(it))

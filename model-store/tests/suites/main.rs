@@ -19,6 +19,7 @@ macro_rules! trials {
 }
 
 mod consumer;
+mod interruptions;
 mod scheduling;
 mod server;
 
@@ -60,6 +61,7 @@ fn main() -> ExitCode {
     });
     let groups = [
         ("consumer", consumer::trials()),
+        ("interruptions", interruptions::trials()),
         ("scheduling", scheduling::trials()),
         ("server", server::trials()),
         ("store", suites::store(&store)),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use aftercommit_core::{
     Broker, Destination, Failure, Message, MessageId, Outgoing, RetryPolicy, Subscription,
 };
+use aftercommit_inbox::failures::State;
 use aftercommit_inbox::{
     Consumer, Handled, InboxStore as _, Outcome, Router, Running, Session as _, handler_fn,
 };
@@ -21,6 +22,9 @@ trials!(
     mostly_bad_traffic_starves_no_good_message,
     instance_with_only_bad_messages_sees_the_successes_of_another,
     probe_without_a_result_is_followed_by_the_next,
+    few_bad_messages_on_a_quiet_source_end_while_all_instances_stay_ready,
+    messages_that_wait_for_traffic_count_towards_the_threshold,
+    backoff_on_a_quiet_source_ends_when_traffic_returns,
     held_claims_delay_only_their_own_keys,
     slow_handler_does_not_delay_a_resume,
     shutdown_during_a_pause_has_its_whole_timeout,
@@ -196,6 +200,48 @@ async fn probe_without_a_result_is_followed_by_the_next(database: &Database, sto
         other.prove_and_commit(consumer, &[&id]).await.unwrap();
     }
     assert_eq!((service.applied_after(15).await, service.is_open()), (1, false));
+}
+
+fn dead_letters(database: &Database) -> usize {
+    database.stored_messages().iter().filter(|row| row.state == State::Dead).count()
+}
+
+async fn few_bad_messages_on_a_quiet_source_end_while_all_instances_stay_ready(
+    database: &Database,
+    _: &ModelStore,
+) {
+    let mut instances = Vec::new();
+    for _ in 0..3 {
+        instances.push(Service::start(database, STORED_IN_ORDER, Duration::ZERO).await);
+    }
+    instances[0].publish("bad", 0..4, None).await;
+    for second in 0..36 * 60 {
+        sleep(SECOND).await;
+        assert!(instances.iter().all(|it| it.running.health().is_ready()), "after {second} s");
+        assert!(second > 35 * 60 || dead_letters(database) == 0, "after {second} s");
+    }
+    let calls: u32 = instances.iter().map(|it| it.calls.load(Ordering::Relaxed)).sum();
+    assert_eq!((dead_letters(database), calls), (4, 4 * 5));
+}
+
+async fn messages_that_wait_for_traffic_count_towards_the_threshold(database: &Database, _: &ModelStore) {
+    let service = Service::start(database, STORED_IN_ORDER, SECOND * 50 * 60).await;
+    service.publish("good", 0..4, None).await;
+    sleep(SECOND * 40 * 60).await;
+    assert_eq!((dead_letters(database), service.is_open()), (4, false));
+    service.publish("good", 4..5, None).await;
+    assert_eq!((service.applied_after(10 * 60).await, service.is_open()), (0, true));
+    assert_eq!((service.applied_after(15).await, dead_letters(database)), (5, 0));
+}
+
+async fn backoff_on_a_quiet_source_ends_when_traffic_returns(database: &Database, _: &ModelStore) {
+    for (minutes, key) in [(7, "key"), (8, "other")] {
+        let service = Service::start(database, STORED_IN_ORDER, SECOND * 60 * minutes).await;
+        service.publish("good", 0..1, Some("key")).await;
+        assert_eq!((service.applied_after(10 * 60).await, service.is_open()), (0, false));
+        service.publish("good", 1..2, Some(key)).await;
+        assert_eq!(service.applied_after(10).await, 2, "{key}");
+    }
 }
 
 async fn held_claims_delay_only_their_own_keys(database: &Database, store: &ModelStore) {

@@ -80,8 +80,10 @@ fn check_breaker(view: &View<'_>, message: &MessageView, instance: Option<usize>
         let failure = message.steps.0.last().zip(instance);
         failure.is_some_and(|(failure, instance)| was_quiet(view, &view.instances[instance], failure.at))
     };
-    Rule::SurvivesOutage
-        .require(!is_protected || has_success() || is_quiet(), "an outage spent its attempt despite the circuit breaker")
+    Rule::SurvivesOutage.require(
+        !is_protected || has_success() || is_quiet(),
+        "an outage spent its attempt despite the circuit breaker",
+    )
 }
 
 const fn is_attempt(step: Step) -> bool {
@@ -159,9 +161,9 @@ fn check_retry(view: &View<'_>, message: &MessageView) -> Result<(), Violation> 
         return Ok(());
     };
     // An early event runs as soon as its predecessor has.
-    let is_first_retry = !since_attempt
-        .iter()
-        .any(|it| matches!(it.step, Step::Called(_) | Step::Replayed | Step::Rerun | Step::Stored(State::Early)));
+    let is_first_retry = !since_attempt.iter().any(|it| {
+        matches!(it.step, Step::Called(_) | Step::Replayed | Step::AutoReplayed | Step::Stored(State::Early))
+    });
     let Some(delay) = delay_after(message, attempt).filter(|_| is_first_retry) else { return Ok(()) };
     if since_attempt
         .iter()
@@ -220,6 +222,8 @@ fn check_dead_letter(
         view.instances_since(message.published_at()).all(|instance| instance.settings.has_breaker);
     // Each provisional attempt was checked to be on a quiet source.
     let was_quiet = has(Step::Provisional);
-    Rule::SurvivesOutage
-        .require(!is_good || !has_breaker || was_quiet, "an outage dead-lettered it despite the circuit breaker")
+    Rule::SurvivesOutage.require(
+        !is_good || !has_breaker || was_quiet,
+        "an outage dead-lettered it despite the circuit breaker",
+    )
 }

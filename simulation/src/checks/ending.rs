@@ -67,7 +67,7 @@ impl Ending {
             }
             _ => {}
         }
-        if step == Step::Applied {
+        if matches!(step, Step::Applied | Step::AutoReplayed) {
             self.failing.values_mut().for_each(|failing| failing.is_alone = false);
         }
     }
@@ -76,7 +76,8 @@ impl Ending {
         let is_interrupted = view.had(&INTERRUPTIONS, view.ago(TICK));
         let is_quiet = !is_interrupted && !view.pending.is_empty() && is_quiet(view);
         self.quiet_since = is_quiet.then(|| self.quiet_since.unwrap_or(view.now));
-        let is_open = view.instances_since(view.ago(TICK)).any(|it| it.reported_since(BREAKER, view.ago(TICK)));
+        let is_open =
+            view.instances_since(view.ago(TICK)).any(|it| it.reported_since(BREAKER, view.ago(TICK)));
         let mut violations = Vec::new();
         if is_open && self.quiet_since.is_some_and(|since| since + CLOSING_TIME == view.now) {
             violations.push(Rule::Ends.violated("a circuit breaker is open although the source is quiet"));
@@ -87,7 +88,8 @@ impl Ending {
             let is_excused = is_open || is_interrupted || has_waiting_behind(view, *number);
             let is_overdue = failing.failures > limits.failures || failing.since + limits.time < view.now;
             if is_overdue && !is_excused {
-                let description = format!("it has failed {} times, and is not a dead letter", failing.failures);
+                let description =
+                    format!("it has failed {} times, and is not a dead letter", failing.failures);
                 violations.push(Rule::Ends.violated(description).involving(*number));
             }
             !is_excused && !is_overdue

@@ -39,7 +39,9 @@ fn may_be_overtaken(view: &View<'_>, number: usize) -> bool {
                             step.is_failure() || matches!(step, Step::AttemptSpent(_) | Step::Stored(_))
                         }) || instance.settings.has_breaker && has_failed_transaction()
                     }
-                    Blocking::Retries => message.steps.count(Step::is_dead_letter) > message.provisional_dead_letters,
+                    Blocking::Retries => {
+                        message.steps.count(Step::is_dead_letter) > message.provisional_dead_letters
+                    }
                     Blocking::DeadLetters => false,
                 }
         })

@@ -9,7 +9,7 @@ use aftercommit_inbox::failures::State;
 use aftercommit_memory::QueueKind;
 
 use super::attempts::delay_after;
-use super::reruns::may_be_forgotten;
+use super::auto_replays::may_be_forgotten;
 use super::view::View;
 use super::{LEASE, RECOVERY_TIME, RETRY_DELAYS, Rule, TICK, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
@@ -103,7 +103,7 @@ impl Progress {
         // A dead letter that blocks as a retry does, and that a replay would keep because of its age, waits for the operator.
         let needs_operator = |number: &&usize| {
             let message = &view.messages[**number];
-            message.is_provisional && may_be_forgotten(view, message.published_at())
+            message.provisional_dead_letters > 0 && may_be_forgotten(view, message.published_at())
         };
         keys.extend(view.dead_rows.iter().filter(needs_operator).filter_map(|number| view.key(*number)));
         view.pending.iter().copied().filter(move |number| {

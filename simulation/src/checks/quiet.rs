@@ -20,7 +20,9 @@ pub(super) fn can_be_quiet(instance: &InstanceView) -> bool {
 /// Whether the source was quiet at an earlier time, as far as this instance could know. What has changed since then is left out.
 pub(super) fn was_quiet(view: &View<'_>, instance: &InstanceView, at: Duration) -> bool {
     let changed_at = |number: usize| {
-        let changes = |step| matches!(step, Step::Stored(_) | Step::Replayed | Step::Rerun | Step::Delivered { .. });
+        let changes = |step| {
+            matches!(step, Step::Stored(_) | Step::Replayed | Step::AutoReplayed | Step::Delivered { .. })
+        };
         view.messages[number].steps.last(changes).map_or(view.now, |it| it.at)
     };
     let rows = Vec::from_iter(view.unfinished_rows.iter().filter(|number| changed_at(**number) < at));

@@ -297,14 +297,23 @@ impl<'a> View<'a> {
         let (key, message) = (self.key(number), &mut self.messages[number]);
         message.steps.push(entry);
         message.is_dead |= step.is_dead_letter();
-        message.is_provisional &= !matches!(step, Step::Stored(_) | Step::RowRemoved | Step::Replayed | Step::Rerun | Step::Called(_));
+        message.is_provisional &= !matches!(
+            step,
+            Step::Stored(_)
+                | Step::RowRemoved
+                | Step::Replayed
+                | Step::AutoReplayed
+                | Step::Kept
+                | Step::Called(_)
+        );
         match step {
             Step::Provisional => {
                 message.is_provisional = true;
                 message.provisional_dead_letters += usize::from(message.row == Some(State::Dead));
             }
-            Step::Rerun => {
-                let has_run = message.steps.last(Step::is_failure).is_some_and(|it| it.step != Step::DecodingFailed);
+            Step::AutoReplayed => {
+                let has_run =
+                    message.steps.last(Step::is_failure).is_some_and(|it| it.step != Step::DecodingFailed);
                 message.is_dead = false;
                 message.row = Some(if has_run { State::Retrying } else { State::Waiting });
             }

@@ -52,7 +52,8 @@ pub(super) fn consumer(
     name: &ConsumerName,
     store: ModelStore,
 ) -> Consumer<ModelStore> {
-    let handler = Billing { world: Arc::clone(world), process: Arc::clone(process), has_route: settings.has_route };
+    let handler =
+        Billing { world: Arc::clone(world), process: Arc::clone(process), has_route: settings.has_route };
     let mut consumer = match settings.mode {
         Mode::Leased => Consumer::leased(store, handler),
         Mode::BatchHandler => Consumer::batch(store, handler),

@@ -78,7 +78,12 @@ pub(crate) struct Scheduled {
 }
 
 /// Faults of different kinds may overlap.
-pub(super) fn schedule(random: &mut Random, end: Duration, mut settings: Settings, is_quiet: bool) -> Vec<Scheduled> {
+pub(super) fn schedule(
+    random: &mut Random,
+    end: Duration,
+    mut settings: Settings,
+    is_quiet: bool,
+) -> Vec<Scheduled> {
     let has_new_type = !settings.has_route;
     let (kinds, mut faults) = (some_of(random, Fault::ALL), Vec::<Scheduled>::new());
     let mut at = seconds(random, 60..300);

@@ -11,7 +11,7 @@ pub(super) mod tiers;
 
 use std::io::Write as _;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use xtask::{Error, Result};
 
@@ -106,8 +106,13 @@ fn run_built(catalog: &Catalog, selection: &Selection) -> Result<(Totals, Failur
     Ok((totals, failures))
 }
 
+/// Each run takes new seeds, because those that have passed once find nothing more until the code changes.
 fn simulate() -> Result<()> {
-    if succeeds(&mut cargo(&["xtask", "simulate", "--seeds", "2000"]))? {
+    const SEEDS: u64 = 2000;
+    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let (count, first) = (SEEDS.to_string(), (seconds * SEEDS).to_string());
+    println!("tests: to repeat these seeds: cargo xtask simulate --seeds {count} --from {first}");
+    if succeeds(&mut cargo(&["xtask", "simulate", "--seeds", &count, "--from", &first]))? {
         return Ok(());
     }
     Err(Error::new("the simulation failed: see its output above"))

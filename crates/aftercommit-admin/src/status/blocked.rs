@@ -18,7 +18,8 @@ pub(super) fn evaluate(reports: &Reports, blockage: &Blockage) -> Option<Finding
     if *waited < BLOCKED_AFTER {
         return None;
     }
-    let waiting = format!("{} on {source}, blocked behind {}", messages.of("waiting message"), blockage.behind());
+    let waiting =
+        format!("{} on {source}, blocked behind {}", messages.of("waiting message"), blockage.behind());
     let (kind, what, value) = if is_whole_source(reports, blockage) {
         (Kind::SourceBlocked, format!("handles nothing: it has {waiting}"), *messages)
     } else {
@@ -34,12 +35,14 @@ pub(super) fn evaluate(reports: &Reports, blockage: &Blockage) -> Option<Finding
 
 fn is_whole_source(reports: &Reports, blockage: &Blockage) -> bool {
     let all = reports.activity.iter().flatten();
-    let mut minutes = all.filter(|it| it.consumer == blockage.consumer && it.source == blockage.source).peekable();
+    let mut minutes =
+        all.filter(|it| it.consumer == blockage.consumer && it.source == blockage.source).peekable();
     let is_keyless = blockage.blocker.is_keyless;
     let is_known = minutes.peek().is_some();
     // Activity is counted by the minute, so that of the first blocked minute may be from before. Without keys, it most likely is.
     let first_minute = minutes_ago(reports, blockage.waited);
-    let is_since_then = |minutes_ago| minutes_ago < first_minute || minutes_ago == first_minute && !is_keyless;
+    let is_since_then =
+        |minutes_ago| minutes_ago < first_minute || minutes_ago == first_minute && !is_keyless;
     let has_handled =
         minutes.any(|it| it.handled > 0 && it.minutes_ago < RECENT_MINUTES && is_since_then(it.minutes_ago));
     !has_handled && (is_keyless || is_known && blockage.messages >= MIN_FOR_WHOLE_SOURCE)

@@ -177,14 +177,14 @@ impl Subscription<'_> {
 
     /// With failures at the broker, no command reaches the message that blocks the others.
     fn blocked_in_client(&self) -> Option<Finding> {
-        let fix = "fix the cause of its failures; they continue after its next retry, or once it is a dead letter";
-        let finding = match self.condition(ConditionKind::SourceBlocked) {
-            Some(condition) => self.finding(Kind::SourceBlocked, "handles nothing", fix).observed(condition),
-            None => {
-                let condition = self.condition(ConditionKind::KeysBlocked)?;
-                let waited = (self.now - condition.since).whole_seconds().unsigned_abs();
-                self.finding(Kind::MessagesBlocked, "has blocked messages", fix).observed(condition).value(waited)
-            }
+        let fix =
+            "fix the cause of its failures; they continue after its next retry, or once it is a dead letter";
+        let finding = if let Some(condition) = self.condition(ConditionKind::SourceBlocked) {
+            self.finding(Kind::SourceBlocked, "handles nothing", fix).observed(condition)
+        } else {
+            let condition = self.condition(ConditionKind::KeysBlocked)?;
+            let waited = (self.now - condition.since).whole_seconds().unsigned_abs();
+            self.finding(Kind::MessagesBlocked, "has blocked messages", fix).observed(condition).value(waited)
         };
         Some(finding.command("consumer list", &[]))
     }

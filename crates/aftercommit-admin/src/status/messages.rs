@@ -81,16 +81,21 @@ fn total(stored: &[StoredBacklog], states: &[State]) -> (u64, Option<OffsetDateT
 fn dead_letters(stored: &[StoredBacklog], reports: &Reports) -> Option<Finding> {
     let (count @ 1.., oldest) = total(stored, &[State::Dead]) else { return None };
     let consumer = &stored[0].consumer;
-    let has_dead_letters = |source: &str| stored.iter().any(|it| it.state == State::Dead && it.source == source);
+    let has_dead_letters =
+        |source: &str| stored.iter().any(|it| it.state == State::Dead && it.source == source);
     let deployments = reports.deployments.iter().flatten().filter(|it| it.stage == Stage::Started);
     let mut own = deployments.filter(|it| it.consumer == *consumer && has_dead_letters(&it.source));
     // Only a consumer whose keys block records what overtakes a dead letter. For any other, the option keeps all that have a key.
     let (fix, command) = if own.any(|it| !it.blocks_keys()) {
-        ("fix their causes, then replay them, unless that would overwrite newer data of their keys", "dlq replay --all")
+        (
+            "fix their causes, then replay them, unless that would overwrite newer data of their keys",
+            "dlq replay --all",
+        )
     } else {
         ("fix their causes, then replay them", "dlq replay --all --skip-overtaken")
     };
-    let finding = Finding::of_consumer(Kind::DeadLetters, consumer, &format!("has {}", count.of("dead letter")), fix);
+    let finding =
+        Finding::of_consumer(Kind::DeadLetters, consumer, &format!("has {}", count.of("dead letter")), fix);
     Some(finding.value(count).since(oldest).command(command, &[]))
 }
 

@@ -9,6 +9,9 @@ use crate::error::CliError;
 /// Other statements could end the transaction, or take effect when they are only prepared.
 const ALLOWED: [&str; 8] = ["INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "SELECT", "WITH", "CALL"];
 
+const EVENTS: &str = "outbox_events";
+const SCHEDULED: &str = "outbox_scheduled";
+
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
     /// The text before, between and after the parameters.
@@ -18,7 +21,7 @@ pub(crate) struct Statement {
     /// Whether it fails if it affects no row.
     pub(crate) requires_row: bool,
     pub(crate) at: Location,
-    syntax: Syntax,
+    outbox: OutboxUse,
 }
 
 impl Statement {
@@ -43,39 +46,53 @@ impl Statement {
     }
 
     /// Whether it names the outbox table, with any prefix.
-    pub(crate) fn uses_outbox(&self) -> bool {
-        let is_outbox =
-            |token: &&str| token.trim_matches(['"', '`']).to_ascii_lowercase().ends_with("outbox_events");
-        self.syntax.tokens(&self.render(|_| " ".to_owned())).iter().any(is_outbox)
+    pub(crate) const fn uses_outbox(&self) -> bool {
+        self.outbox.names_events
     }
 
     /// Whether the table that it changes has the outbox's events or scheduled events, so that a rebuild can skip it.
-    pub(crate) fn changes_events(&self) -> bool {
-        let before_table = match self.keyword().as_str() {
-            "INSERT" | "REPLACE" | "MERGE" => "INTO",
-            "DELETE" => "FROM",
-            "UPDATE" => "UPDATE",
-            _ => return false,
-        };
-        let sql = self.render(|_| " ".to_owned());
-        let tokens = self.syntax.tokens(&sql);
-        match tokens.split(|token| token.eq_ignore_ascii_case(before_table)).nth(1) {
-            Some([_, ".", table, ..] | [table, ..]) => is_event_table(table),
-            _ => false,
-        }
+    pub(crate) const fn changes_events(&self) -> bool {
+        self.outbox.changes_table
     }
 
     /// Whether it may append an event beside another change, so that a rebuild can neither run nor skip it.
     pub(crate) fn may_hide_events(&self) -> bool {
-        let sql = self.render(|_| " ".to_owned());
-        let names_events = self.syntax.tokens(&sql).into_iter().any(is_event_table);
-        self.is_call() || (names_events && !self.changes_events())
+        let OutboxUse { names_events, names_scheduled, changes_table } = self.outbox;
+        self.is_call() || ((names_events || names_scheduled) && !changes_table)
     }
 }
 
-fn is_event_table(token: &str) -> bool {
-    let name = token.trim_matches(['"', '`']).to_ascii_lowercase();
-    name.ends_with("outbox_events") || name.ends_with("outbox_scheduled")
+/// What a statement does with the outbox's tables.
+#[derive(Clone, Copy, Debug, Default)]
+struct OutboxUse {
+    names_events: bool,
+    names_scheduled: bool,
+    changes_table: bool,
+}
+
+impl OutboxUse {
+    fn of(statement: &Statement, syntax: Syntax) -> Self {
+        let sql = statement.render(|_| " ".to_owned());
+        let tokens = syntax.tokens(&sql);
+        let before_table = match statement.keyword().as_str() {
+            "INSERT" | "REPLACE" | "MERGE" => Some("INTO"),
+            "DELETE" => Some("FROM"),
+            "UPDATE" => Some("UPDATE"),
+            _ => None,
+        };
+        let after = |word: &str| tokens.split(|token| token.eq_ignore_ascii_case(word)).nth(1);
+        let changes_table = match before_table.and_then(after) {
+            Some([_, ".", table, ..] | [table, ..]) => is_table(table, EVENTS) || is_table(table, SCHEDULED),
+            _ => false,
+        };
+        let names = |table| tokens.iter().any(|token| is_table(token, table));
+        Self { names_events: names(EVENTS), names_scheduled: names(SCHEDULED), changes_table }
+    }
+}
+
+/// The name may have a prefix.
+fn is_table(token: &str, name: &str) -> bool {
+    token.trim_matches(['"', '`']).to_ascii_lowercase().ends_with(name)
 }
 
 /// `names` are the route's parameters, and `start` is where `sql` begins.
@@ -111,7 +128,7 @@ pub(super) fn parse(
                     parameters: Vec::new(),
                     requires_row: false,
                     at: at.clone(),
-                    syntax,
+                    outbox: OutboxUse::default(),
                 });
             }
             (_, None) => {
@@ -143,6 +160,9 @@ pub(super) fn parse(
         offset += length;
     }
     statements.extend(open);
+    for statement in &mut statements {
+        statement.outbox = OutboxUse::of(statement, syntax);
+    }
     if statements.is_empty() {
         return Err(start.error("there is no statement; to skip these messages, write sql = []"));
     }

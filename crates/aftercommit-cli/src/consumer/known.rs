@@ -18,7 +18,11 @@ const MAX_LISTED: usize = 50;
 /// Returns the original name of a renamed consumer, and any other name unchanged.
 pub(crate) async fn stored_name(admin: &Admin, name: &str) -> String {
     let records = admin.deployments().await.unwrap_or_default();
-    records.into_iter().find(|it| it.names.contains(name)).map_or_else(|| name.to_owned(), |it| it.consumer)
+    original_name(&records, name).to_owned()
+}
+
+fn original_name<'a>(records: &'a [Deployment], name: &'a str) -> &'a str {
+    records.iter().find(|it| it.names.contains(name)).map_or(name, |it| &it.consumer)
 }
 
 /// Returns the recorded subscriptions that the options select. A database that cannot be read has none; the command reports that
@@ -36,8 +40,8 @@ pub(crate) async fn deployments(
     };
     database.close().await;
     if let Some(name) = consumer {
-        let is_renamed = records.iter().any(|it| it.names.contains(name));
-        records.retain(|it| it.has_name(name) && (it.consumer != name || !is_renamed));
+        let original = original_name(&records, name).to_owned();
+        records.retain(|it| it.consumer == original);
     }
     if let Some(source) = source {
         // A topic selects the queue that is bound to it, unless the name is also that of a source, even a retired one.

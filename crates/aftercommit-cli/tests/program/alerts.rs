@@ -51,7 +51,8 @@ alerts!(
     "DeadLettersUnresolved" dead_letters_of_an_earlier_instance,
     "DeadLetterRefused" dead_letter_above_the_size_limit,
     "ManyMessagesWaiting" retry_blocks_many_messages,
-    "MessagesBlocked" retry_blocks_a_message_for_long,
+    "MessagesBlocked" retry_blocks_a_key,
+    "SourceBlocked" dead_letter_blocks_a_queue_without_keys,
     "StoredMessagesOverdue" renamed_source,
     "RetentionBlocked" retired_source,
     "RetentionBlocked" progress_stays_unknown,
@@ -176,10 +177,30 @@ fn retry_blocks_many_messages(site: &mut Site) {
     site.sql(OPEN_ACCOUNT).follow_runbook().clears().until_rows("entries", 1001);
 }
 
-fn retry_blocks_a_message_for_long(site: &mut Site) {
-    site.consume(LATE_RETRY).publish("new", 2).until_rows("inbox_failures", 2).clears();
-    site.sql("UPDATE inbox_failures SET stored_at = stored_at - interval '15 min'");
-    site.fires("messages_blocked", "1 waiting message").sql(OPEN_ACCOUNT).follow_runbook().clears();
+const AGE_WAITING: &str =
+    "UPDATE inbox_failures SET due_at = due_at - interval '30 s' WHERE state = 'waiting'";
+
+fn retry_blocks_a_key(site: &mut Site) {
+    site.consume(&format!("{LATE_RETRY}\nkey = '/account'"))
+        .publish("new", 2)
+        .until_rows("inbox_failures", 2);
+    site.sql(AGE_WAITING)
+        .fires("messages_blocked", "1 waiting message on s, blocked behind the failing message");
+    site.sql(OPEN_ACCOUNT).follow_runbook().clears().until_rows("entries", 2);
+}
+
+fn dead_letter_blocks_a_queue_without_keys(site: &mut Site) {
+    site.consume(&format!("{NO_RETRIES}\nblocking_dead_letters = true")).publish("new", 1).publish("open", 3);
+    site.until_rows("inbox_failures", 4).sql(AGE_WAITING);
+    site.fires("source_blocked", "3 waiting messages on s, blocked behind the dead letter").follow_runbook();
+    for process in site.targets.iter_mut().flat_map(|(_, process)| process) {
+        process.until_logged("messages are blocked behind the dead letter");
+    }
+    let status = site.run("status --json").expect(1).json();
+    let command = status.at("/findings/0/command").as_str().unwrap();
+    let command = command.strip_prefix("aftercommit ").unwrap().split(" --database").next().unwrap();
+    site.sql(OPEN_ACCOUNT).run(command).expect(0);
+    site.clears().until_rows("entries", 4);
 }
 
 fn renamed_source(site: &mut Site) {

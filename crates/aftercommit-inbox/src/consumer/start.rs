@@ -4,13 +4,14 @@ use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::{Arc, Once};
 
-use aftercommit_core::{Broker, ConfigError, ConsumerName, Fault, Subscription};
+use aftercommit_core::{Broker, ConfigError, Fault, Subscription};
 
 use crate::consumer::Consumer;
 use crate::consumer::advice::{Advisor, Limits, Load};
 use crate::consumer::handle::Running;
 use crate::consumer::settings::Sizes;
 use crate::consumer::worker::{Shared, Worker};
+use crate::deployment::has_inbox;
 use crate::deployment::rebuild::Rebuild;
 use crate::deployment::start::{Details, Startup, rebuild_obstacle};
 use crate::error::ConsumerError;
@@ -210,8 +211,10 @@ async fn prepare<S: InboxStore>(
     }
     settings.ordered_keyless |= subscription.requires_order;
     let failures = Storage::open(consumer.store.failure_store(), &mut subscription, &settings).await?;
-    let failures = failures.map(|storage| storage.with_reruns(consumer));
-    subscription.is_new_consumer = !has_history(consumer, &subscription.consumer).await;
+    let failures = failures.map(|storage| storage.with_auto_replays(consumer));
+    // An unreadable inbox does not prevent the start: the lanes report it and wait.
+    subscription.is_new_consumer =
+        !has_inbox(&*consumer.store, &subscription.consumer).await.unwrap_or(false);
     subscription.orders_keyless = settings.ordered_keyless || settings.hooks.key.is_some();
     settings.rebuild_obstacle = rebuild_obstacle(consumer);
     // Only an instance that can read the ids to rebuild takes part in a rebuild.
@@ -272,12 +275,4 @@ async fn prepare<S: InboxStore>(
         rebuild: None,
     };
     Ok((worker, maintenance))
-}
-
-/// Whether the inbox shows that the consumer has handled a message. An unreadable inbox does not prevent the start: the lanes report
-/// it and wait.
-async fn has_history<S: InboxStore>(consumer: &Consumer<S>, name: &ConsumerName) -> bool {
-    let Consumer { store, retention, .. } = consumer;
-    matches!(store.is_empty_for(name).await, Ok(false))
-        || retention.is_some() && matches!(store.pruned_through(name).await, Ok(Some(_)))
 }

@@ -155,8 +155,8 @@ impl<S: InboxStore> Worker<S> {
         self.rebuild = Rebuild::find(self.rebuilds.clone(), &self.subscription.consumer).await?;
         // Where keys block, every message looks its key up in the database.
         let unblocked = self.failures.as_ref().filter(|it| it.stores_failures && !it.scope.blocks_keys);
-        if let Some(reruns) = unblocked.and_then(|storage| storage.reruns.as_deref())
-            && let Err(error) = reruns.refresh().await
+        if let Some(auto_replays) = unblocked.and_then(|storage| storage.auto_replays.as_deref())
+            && let Err(error) = auto_replays.refresh().await
         {
             tracing::debug!(error = %inert(chain(&error)), "failed to look for stored messages that can run again");
         }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use aftercommit_core::{Broker, ConfigError, Fault, History, StoreError, Subscription, chain, inert};
+use aftercommit_core::{
+    Broker, ConfigError, ConsumerName, Fault, History, StoreError, Subscription, chain, inert,
+};
 
 use super::{Deployment, DeploymentStore};
 use crate::error::ConsumerError;
@@ -47,14 +49,21 @@ pub(crate) struct Announcement {
     pub(super) histories: Vec<Option<History>>,
 }
 
+pub(crate) enum Announced {
+    Recorded(Announcement),
+    /// The store has no [`DeploymentStore`].
+    Unsupported,
+    /// Nothing can be recorded, and the start does not depend on the record.
+    Failed(StoreError),
+}
+
 impl Announcement {
-    /// The inner error is why nothing can be recorded. That prevents a start only if it depends on the record.
     pub(crate) async fn of<S: InboxStore>(
         store: &S,
         broker: &dyn Broker,
         subscriptions: &[Subscription],
         queues: Queues,
-    ) -> Result<Result<Self, Option<StoreError>>, ConsumerError> {
+    ) -> Result<Announced, ConsumerError> {
         let needs_record = subscriptions.iter().any(|it| it.starts_at_new_messages);
         let control = store.consumer_control();
         let Some(deployments) = control.as_ref().and_then(|control| control.deployments()) else {
@@ -62,15 +71,15 @@ impl Announcement {
             return if needs_record {
                 Err(StoreError::new(Fault::Schema, what).into())
             } else {
-                Ok(Err(None))
+                Ok(Announced::Unsupported)
             };
         };
         match Self::add_new(store, deployments, broker, subscriptions, queues).await {
             // An outage is retried, so that no start skips the comparison by chance.
             Err(ConsumerError::Store(error)) if !needs_record && error.fault() != Fault::Unavailable => {
-                Ok(Err(Some(error)))
+                Ok(Announced::Failed(error))
             }
-            announced => announced.map(Ok),
+            announced => announced.map(Announced::Recorded),
         }
     }
 
@@ -91,7 +100,13 @@ impl Announcement {
             }
             let mut record = Deployment::announced(subscription, broker.product());
             let has_record = known.iter().any(|it| it.consumer == record.consumer && it.has_run());
-            if has_record || has_inbox(store, subscription).await? {
+            let has_run = has_record
+                || match has_inbox(store, &subscription.consumer).await {
+                    Err(error) if subscription.starts_at_new_messages => return Err(error.into()),
+                    // An inbox that cannot be read counts as empty, which can only add a warning here.
+                    found => found.unwrap_or(false),
+                };
+            if has_run {
                 warn_of_other_sources(&known, subscription, subscriptions, broker.product());
             } else {
                 *history = match broker.history(subscription).await {
@@ -119,17 +134,16 @@ impl Announcement {
     }
 }
 
-/// An inbox that cannot be read counts as empty, which can only add a warning, unless messages would then be skipped.
-async fn has_inbox(store: &impl InboxStore, subscription: &Subscription) -> Result<bool, StoreError> {
-    let found = match store.is_empty_for(&subscription.consumer).await {
-        Ok(true) => match store.pruned_through(&subscription.consumer).await {
-            // A consumer without a retention needs no access to that table.
-            Err(error) if !error.is_retryable() => Ok(false),
-            pruned => pruned.map(|time| time.is_some()),
-        },
-        is_empty => is_empty.map(|is_empty| !is_empty),
-    };
-    if subscription.starts_at_new_messages { found } else { Ok(found.unwrap_or(false)) }
+/// Whether the inbox shows that the consumer has handled a message.
+pub(crate) async fn has_inbox(store: &impl InboxStore, consumer: &ConsumerName) -> Result<bool, StoreError> {
+    if !store.is_empty_for(consumer).await? {
+        return Ok(true);
+    }
+    match store.pruned_through(consumer).await {
+        // A consumer without a retention needs no access to that table.
+        Err(error) if !error.is_retryable() => Ok(false),
+        pruned => pruned.map(|time| time.is_some()),
+    }
 }
 
 /// Refuses a name under which the consumer would leave its own inbox, or take another's name.

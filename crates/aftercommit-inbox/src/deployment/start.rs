@@ -8,7 +8,7 @@ use aftercommit_core::{
     chain,
 };
 
-use super::announce::{Announcement, warn_of_missing_record};
+use super::announce::{Announced, Announcement, warn_of_missing_record};
 use super::{Deployment, DeploymentStore, Queues, Stage, changes};
 use crate::consumer::Consumer;
 use crate::consumer::settings::Settings;
@@ -40,14 +40,15 @@ impl Startup {
         subscriptions: &[Subscription],
     ) -> Result<Self, ConsumerError> {
         let announced = Announcement::of(&*consumer.store, broker, subscriptions, Queues::MayExist).await?;
-        if let Err(Some(error)) = &announced {
-            warn_of_missing_record(error);
-        }
-        Ok(Self {
-            control: consumer.store.consumer_control(),
-            announcement: announced.ok(),
-            changed: Vec::new(),
-        })
+        let announcement = match announced {
+            Announced::Recorded(announcement) => Some(announcement),
+            Announced::Unsupported => None,
+            Announced::Failed(error) => {
+                warn_of_missing_record(&error);
+                None
+            }
+        };
+        Ok(Self { control: consumer.store.consumer_control(), announcement, changed: Vec::new() })
     }
 
     /// Returns the new name of a renamed consumer, if that has an inbox of its own because it was first deployed as a new consumer.

@@ -48,7 +48,9 @@ impl KeyLease {
     }
 
     pub(super) fn deliver(self: &Arc<Self>, row: DueRow) -> Delivery {
-        let DueRow { id, message, ordering_key, message_id, is_corrupt, expired_gap, follows_success, .. } = row;
+        let DueRow {
+            id, message, ordering_key, message_id, is_corrupt, expired_gap, follows_success, ..
+        } = row;
         if let Some(counter_key) = message_id {
             message.stand_in_id(|| counter_key);
         }

@@ -164,9 +164,9 @@ impl Poller {
         let is_woken = pending.has_early && self.wake_early().await?;
         let is_due = is_woken || pending.next_due.is_some_and(|due| due.is_zero());
         self.window.record(self.loaded.settled.swap(0, Ordering::AcqRel));
-        // A rerun follows the release of the finished keys, and gets the room before a backlog does.
-        let has_rerun = !is_stopping && lock(&storage.schedule.rerun).is_some();
-        let limits = if is_stopping || has_rerun { self.no_room() } else { self.room() };
+        // An automatic replay follows the release of the finished keys, and gets the room before a backlog does.
+        let has_replay = !is_stopping && lock(&storage.schedule.replay).is_some();
+        let limits = if is_stopping || has_replay { self.no_room() } else { self.room() };
         self.collect_finished();
         self.request.renew = !self.leases.is_empty() && Instant::now() >= self.renew_at;
         let mut next_due = pending.next_due.unwrap_or(MAX_INTERVAL);
@@ -175,8 +175,8 @@ impl Poller {
             // A released key may be due at any time.
             next_due = Duration::ZERO;
         }
-        if has_rerun {
-            self.rerun().await?;
+        if has_replay {
+            self.replay().await?;
         }
         let is_busy = is_stopping || !self.leases.is_empty();
         storage.schedule.poll_within(if is_busy { next_due.max(MAX_LINGER) } else { next_due });
@@ -184,31 +184,46 @@ impl Poller {
     }
 
     /// Loads the rows that the [review](super::review) has found, once there is room.
-    async fn rerun(&mut self) -> Result<(), StoreError> {
+    async fn replay(&mut self) -> Result<(), StoreError> {
         let storage = Arc::clone(&self.storage);
         let limits = self.room();
         let room = limits.rows.min(limits.keys);
-        let wanted = lock(&storage.schedule.rerun).take_if(|_| room > 0);
-        let Some((mut wanted, reruns)) = wanted.zip(storage.reruns.as_deref()) else { return Ok(()) };
-        wanted.rows.truncate(room);
+        let wanted = lock(&storage.schedule.replay).take_if(|_| room > 0);
+        let Some((mut wanted, auto_replays)) = wanted.zip(storage.auto_replays.as_deref()) else {
+            return Ok(());
+        };
+        let mut bytes = 0;
+        let fitting = wanted.rows.iter().take(room).take_while(|row| {
+            let has_room = bytes < limits.bytes;
+            bytes += row.size;
+            has_room
+        });
+        let count = fitting.count();
+        wanted.rows.truncate(count);
         let request = LeaseRequest {
             owner: self.request.owner.clone(),
             duration: self.request.duration,
-            limits: Limits { rows_per_key: room, ..limits },
+            limits: Limits {
+                keys: count,
+                rows: count,
+                rows_per_key: count,
+                bytes: usize::MAX,
+                is_serial: false,
+            },
             ..LeaseRequest::default()
         };
         let began = Instant::now();
-        let mut leased = reruns.store()?.rerun(&storage.scope, &wanted.rows, &request).await?;
+        let mut leased = auto_replays.store()?.replay(&storage.scope, &wanted.rows, &request).await?;
         if self.leases.is_empty() {
             self.renew_at = began + self.request.duration / 3;
         }
         for row in &mut leased.rows {
-            row.follows_success = wanted.after_success.contains(&row.id);
+            row.follows_success = wanted.rows.iter().any(|it| it.id == row.id && it.follows_success);
         }
-        let count = leased.rows.len();
+        let loaded = leased.rows.len();
         self.deliver(leased).await?;
         // The review has ended if the run is stopping.
-        let _ = wanted.loaded.send(count);
+        let _ = wanted.loaded.send(loaded);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;
 
-use super::rerun::Trigger;
+use super::trigger::Trigger;
 use crate::environment;
 
 /// The subscription that rows belong to, and the order that it keeps.
@@ -216,7 +216,7 @@ pub struct Transition {
     pub gap: Option<Gap>,
     /// The error of a transient failure that spent no attempt, in the form of [`Attempt::error`].
     pub error: Option<String>,
-    /// What makes it run again by itself. It is set only for a store that has [reruns](super::FailureStore::reruns).
+    /// What makes it run again by itself. It is set only for a store that has [automatic replays](super::FailureStore::auto_replays).
     pub trigger: Option<Trigger>,
 }
 

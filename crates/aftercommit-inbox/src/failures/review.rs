@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use aftercommit_core::{StoreError, chain, inert};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::reruns::Reruns;
-use super::{PendingRerun, Storage, Trigger};
+use super::auto_replays::AutoReplays;
+use super::{PendingReplay, Storage, Trigger};
 use crate::lane::context::Context;
 use crate::panic::lock;
+use crate::scheduler::breaker::probe_delay;
 
-const MIN_INTERVAL: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_secs(5);
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The interval as a multiple of the search's duration, which grows with the number of dead letters.
@@ -22,10 +24,8 @@ const IDLE_FACTOR: u32 = 200;
 const BATCH_ROWS: usize = 100;
 
 /// Rows for the poller, which owns the leases. It takes the first ones that it has room for.
-pub(crate) struct RerunRequest {
-    pub(super) rows: Vec<PendingRerun>,
-    /// Those of them whose last failure another message's success has followed.
-    pub(super) after_success: BTreeSet<i64>,
+pub(crate) struct ReplayRequest {
+    pub(super) rows: Vec<PendingReplay>,
     /// Receives the number of rows that the poller has loaded.
     pub(super) loaded: oneshot::Sender<usize>,
 }
@@ -33,62 +33,58 @@ pub(crate) struct RerunRequest {
 struct Review<'a> {
     context: &'a Context,
     storage: &'a Storage,
-    reruns: &'a Reruns,
+    auto_replays: &'a AutoReplays,
 }
 
 /// Runs until the run stops.
 pub(crate) async fn review(context: Arc<Context>) {
     let Some(storage) = context.storage.as_deref().filter(|storage| storage.expects_rows) else { return };
-    let Some(reruns) = storage.reruns.as_deref() else { return };
-    let review = Review { context: &context, storage, reruns };
+    let Some(auto_replays) = storage.auto_replays.as_deref() else { return };
+    let review = Review { context: &context, storage, auto_replays };
     while !context.stop.is_cancelled() {
-        let began = Instant::now();
         let mut search_time = Duration::ZERO;
-        if context.health.status().has_no_stored_rows {
-            reruns.forget_rows();
-        } else if let Err(error) = review.run_triggered(&mut search_time).await {
+        let has_no_rows = context.health.status().has_no_stored_rows && !auto_replays.has_provisional();
+        if !has_no_rows && let Err(error) = review.run_triggered(&mut search_time).await {
             // The poller's health reports an unavailable database.
             tracing::debug!(error = %inert(chain(&error)), "failed to look for stored messages that can run again");
         }
-        let interval = (search_time * IDLE_FACTOR).min(MAX_INTERVAL);
-        sleep_until_tick(&context, began + interval.saturating_sub(MIN_INTERVAL)).await;
+        context.stop.run_until_cancelled(review.wait(search_time)).await;
     }
 }
 
-async fn sleep_until_tick(context: &Context, not_before: Instant) {
-    let sleep = async {
-        sleep_until(not_before).await;
-        sleep_until(context.settings.ticks.next(MIN_INTERVAL)).await;
-    };
-    context.stop.run_until_cancelled(sleep).await;
-}
-
 impl Review<'_> {
+    async fn wait(&self, search_time: Duration) {
+        sleep((search_time * IDLE_FACTOR).min(MAX_INTERVAL).saturating_sub(INTERVAL)).await;
+        // A message that waits for traffic is as late as a probe would be.
+        let probe_delay = probe_delay(&self.context.policy.retry).max(MIN_INTERVAL);
+        let interval = if self.auto_replays.has_provisional() { probe_delay } else { INTERVAL };
+        let _ =
+            timeout_at(self.context.settings.ticks.next(interval), self.auto_replays.stored.notified()).await;
+    }
+
     async fn run_triggered(&self, search_time: &mut Duration) -> Result<(), StoreError> {
         let began = Instant::now();
-        let triggered = self.reruns.read().await?;
+        let triggered = self.auto_replays.read().await?;
         *search_time = began.elapsed();
         self.run_provisional(triggered.provisional).await?;
         self.run_routed(&triggered.routes).await
     }
 
-    async fn run_provisional(&self, provisional: Vec<(PendingRerun, Instant)>) -> Result<(), StoreError> {
+    async fn run_provisional(&self, provisional: Vec<(PendingReplay, Instant)>) -> Result<(), StoreError> {
         if provisional.is_empty() {
             return Ok(());
         }
         let own_success = self.context.dispatch.lock().last_success();
-        let success = self.reruns.last_success(own_success).await;
+        let success = self.auto_replays.last_success(own_success).await;
         let mut rows = Vec::new();
-        let mut after_success = BTreeSet::new();
-        for (row, failed_at) in provisional {
-            let follows_success = success > Some(failed_at);
-            after_success.extend(follows_success.then_some(row.id));
-            if follows_success || row.has_waiting {
+        for (mut row, failed_at) in provisional {
+            row.follows_success = success > Some(failed_at);
+            if row.follows_success || row.has_waiting {
                 rows.push(row);
             }
         }
-        let rows = self.reruns.remove_kept(rows, &mut BTreeSet::new()).await?;
-        let messages = self.run(rows, after_success).await;
+        let rows = self.auto_replays.remove_kept(rows, &mut BTreeSet::new()).await?;
+        let messages = self.run(rows).await;
         if messages > 0 {
             let consumer = &self.context.consumer;
             tracing::info!(%consumer, messages, "traffic has returned; running the messages again that failed without any");
@@ -100,15 +96,16 @@ impl Review<'_> {
         let mut blocked = BTreeSet::new();
         let mut from = 0;
         while !routes.is_empty() && !self.context.stop.is_cancelled() {
-            let found = self.reruns.store()?.pending(&self.storage.scope, routes, from, BATCH_ROWS).await?;
+            let found =
+                self.auto_replays.store()?.pending(&self.storage.scope, routes, from, BATCH_ROWS).await?;
             // A row that the poller leaves must come before the later ones of its key.
             let Some(first) = found.first() else { break };
             from = first.id;
-            let rows = self.reruns.remove_kept(found, &mut blocked).await?;
+            let rows = self.auto_replays.remove_kept(found, &mut blocked).await?;
             if rows.is_empty() {
                 continue;
             }
-            let dead_letters = self.run(rows, BTreeSet::new()).await;
+            let dead_letters = self.run(rows).await;
             if dead_letters == 0 {
                 break;
             }
@@ -119,12 +116,12 @@ impl Review<'_> {
     }
 
     /// Returns the number of rows that were loaded.
-    async fn run(&self, rows: Vec<PendingRerun>, after_success: BTreeSet<i64>) -> usize {
+    async fn run(&self, rows: Vec<PendingReplay>) -> usize {
         if rows.is_empty() {
             return 0;
         }
         let (loaded, count) = oneshot::channel();
-        *lock(&self.storage.schedule.rerun) = Some(RerunRequest { rows, after_success, loaded });
+        *lock(&self.storage.schedule.replay) = Some(ReplayRequest { rows, loaded });
         self.storage.schedule.poll_within(Duration::ZERO);
         self.context.stop.run_until_cancelled(count).await.and_then(Result::ok).unwrap_or(0)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::review::RerunRequest;
+use super::review::ReplayRequest;
 
 /// The longest time until an instance notices another's rows, or a replay.
 pub(super) const MAX_INTERVAL: Duration = Duration::from_millis(500);
@@ -18,7 +18,7 @@ pub(super) const MIN_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Schedule {
     pub(super) next: watch::Sender<Option<Instant>>,
     pub(super) has_new_gap: AtomicBool,
-    pub(super) rerun: Mutex<Option<RerunRequest>>,
+    pub(super) replay: Mutex<Option<ReplayRequest>>,
 }
 
 impl Schedule {

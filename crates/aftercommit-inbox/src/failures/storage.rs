@@ -6,9 +6,9 @@ use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit_core::key_rule::{DeriveKeys, KeyRule};
 use aftercommit_core::{ConfigError, Delivery, Subscription};
 
+use super::auto_replays::AutoReplays;
 use super::blocked_keys::BlockedKeys;
 use super::delivery::KeyLease;
-use super::reruns::Reruns;
 use super::schedule::Schedule;
 use super::{DueRow, FailureStore, LeasedKey, MissingRoute, Scope, StoredFailures, stored_rows};
 use crate::consumer::Consumer;
@@ -26,7 +26,7 @@ pub(crate) struct Storage {
     pub(crate) scope: Scope,
     pub(crate) schedule: Arc<Schedule>,
     pub(crate) blocked_keys: Arc<BlockedKeys>,
-    pub(crate) reruns: Option<Arc<Reruns>>,
+    pub(crate) auto_replays: Option<Arc<AutoReplays>>,
     /// Whether failed deliveries from the broker become rows.
     pub(crate) stores_failures: bool,
     /// Whether it stores failures, or had rows at its start.
@@ -66,13 +66,23 @@ impl Storage {
         let mut scope = Scope::of(subscription);
         scope.key_rule = Some(KeyRule::new(key_function(&scope, settings), settings.ordered_keyless));
         let (schedule, blocked_keys) = Default::default();
-        Ok(Some(Self { store, scope, schedule, blocked_keys, reruns: None, stores_failures, expects_rows, max_bytes }))
+        Ok(Some(Self {
+            store,
+            scope,
+            schedule,
+            blocked_keys,
+            auto_replays: None,
+            stores_failures,
+            expects_rows,
+            max_bytes,
+        }))
     }
 
     /// Lets stored messages run again by themselves, if the store can.
-    pub(crate) fn with_reruns<S: InboxStore>(self, consumer: &Consumer<S>) -> Self {
+    pub(crate) fn with_auto_replays<S: InboxStore>(self, consumer: &Consumer<S>) -> Self {
         // In a test, only the test runs a stored message again.
-        let admin = StoredFailures::new(&*consumer.store).ok().filter(|_| consumer.settings.hooks.test.is_none());
+        let admin =
+            StoredFailures::new(&*consumer.store).ok().filter(|_| consumer.settings.hooks.test.is_none());
         let Some(mut admin) = admin else { return self };
         if let Some(age) = consumer.retention_age() {
             admin = admin.retention(age);
@@ -83,8 +93,9 @@ impl Storage {
             catch(|| mode.has_route(route.event_type.as_deref(), route.version.as_deref())).unwrap_or(false)
         });
         let control = consumer.store.consumer_control();
-        let reruns = Reruns::new(Arc::clone(&self.store), self.scope.clone(), admin, control, has_route);
-        Self { reruns: reruns.map(Arc::new), ..self }
+        let auto_replays =
+            AutoReplays::new(Arc::clone(&self.store), self.scope.clone(), admin, control, has_route);
+        Self { auto_replays: auto_replays.map(Arc::new), ..self }
     }
 
     pub(crate) fn for_run(&self) -> Arc<Self> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::blockage::Blockage;
 use super::record::{KeyId, Record, Scope, State, Transition};
-use super::rerun::RerunStore;
+use super::trigger::AutoReplayStore;
 
 /// A lane's calls; see [`Session::failures`](crate::Session::failures).
 ///
@@ -112,7 +112,7 @@ pub trait FailureStore: Send + Sync {
 
     /// Returns the calls that run stored messages again by themselves. Without them, as by default, every dead letter waits for a
     /// replay, and a circuit breaker retries a failing message until another one succeeds. A store that wraps another should forward it.
-    fn reruns(&self) -> Option<&dyn RerunStore> {
+    fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {
         None
     }
 }

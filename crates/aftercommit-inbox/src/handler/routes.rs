@@ -221,7 +221,11 @@ impl<H, X> Routes<H, X> {
     }
 
     /// `stated` is the schema version, if the message has one.
-    pub(crate) fn find_route(&self, event_type: Option<&str>, stated: Option<&str>) -> Result<Match<'_, H>, Failure> {
+    pub(crate) fn find_route(
+        &self,
+        event_type: Option<&str>,
+        stated: Option<&str>,
+    ) -> Result<Match<'_, H>, Failure> {
         let fallback = self.fallback.as_ref().and_then(Route::handler).map(Match::Fallback);
         let Some(event_type) = event_type else { return fallback.ok_or_else(no_type) };
         let versions = self.versions.get(event_type);

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use aftercommit_core::{
-    ConsumerName, Delivery, Destination, Diagnostics, FailureClass, IdSource, Redelivery, Signal, Subscription, inert,
+    ConsumerName, Delivery, Destination, Diagnostics, FailureClass, IdSource, Redelivery, Signal,
+    Subscription, inert,
 };
 use rand::RngExt as _;
 use tokio::sync::Notify;

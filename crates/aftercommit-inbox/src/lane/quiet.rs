@@ -1,4 +1,4 @@
-//! A lane's steps for the messages that fail on a quiet source; see [`reruns`](crate::failures::reruns).
+//! A lane's steps for the messages that fail on a quiet source; see [`auto_replays`](crate::failures::auto_replays).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,8 +24,10 @@ impl<S: InboxStore> Lane<S> {
     pub(super) async fn is_source_quiet(&mut self, job: &Job) -> bool {
         let context = &*self.context;
         let storage = context.storage.as_deref().filter(|storage| storage.stores_failures);
-        let reruns = storage.and_then(|storage| storage.reruns.as_deref());
-        let Some((reruns, row)) = reruns.zip(stored_rows(&job.deliveries).next()) else { return false };
+        let auto_replays = storage.and_then(|storage| storage.auto_replays.as_deref());
+        let Some((auto_replays, row)) = auto_replays.zip(stored_rows(&job.deliveries).next()) else {
+            return false;
+        };
         let has_new_messages = context.dispatch.lock().unfinished() > row.loaded_rows();
         // Nothing is known about the backlog of a source that is not connected.
         let is_unknown = !context.source_health.is_up();
@@ -37,19 +39,24 @@ impl<S: InboxStore> Lane<S> {
         // The query needs a connection of its own.
         self.connection.release_for_call();
         // After an error the failure is uncounted, and storing it reports the database.
-        reruns.is_quiet(row.id, threshold, own_success).await.unwrap_or(false)
+        auto_replays.is_quiet(row.id, threshold, own_success).await.unwrap_or(false)
     }
 
     /// Where keys do not block, runs a row that waits for traffic before the new messages of its key, which are stored behind it. It may
     /// be hours older than they are, and would otherwise overwrite their effects.
-    pub(super) async fn store_behind_provisional(&mut self, storage: &Storage, deliveries: &mut Vec<Delivery>) {
-        let Some(reruns) = &storage.reruns else { return };
-        let provisional = reruns.provisional_keys();
+    pub(super) async fn store_behind_provisional(
+        &mut self,
+        storage: &Storage,
+        deliveries: &mut Vec<Delivery>,
+    ) {
+        let Some(auto_replays) = &storage.auto_replays else { return };
+        let provisional = auto_replays.provisional_keys();
         if provisional.is_empty() {
             return;
         }
         let key_id = |delivery: &Delivery| key_of(delivery).map(|key| storage.scope.key_id(key));
-        let is_behind = |it: &mut Delivery| is_new(it) && key_id(it).is_some_and(|id| provisional.contains(&id));
+        let is_behind =
+            |it: &mut Delivery| is_new(it) && key_id(it).is_some_and(|id| provisional.contains(&id));
         let behind = Vec::from_iter(deliveries.extract_if(.., is_behind));
         if behind.is_empty() {
             return;
@@ -59,7 +66,7 @@ impl<S: InboxStore> Lane<S> {
         let records = Vec::from_iter(behind.iter().map(|it| unhandled_record(&storage.scope, it, settings)));
         self.connection.release_for_call();
         let stored = async {
-            reruns.run_first(&keys).await?;
+            auto_replays.run_first(&keys).await?;
             storage.store.enqueue(&storage.scope, &records).await
         };
         if let Err(error) = stored.await {

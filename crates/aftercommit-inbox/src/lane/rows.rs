@@ -11,7 +11,9 @@ use crate::batch_members::ambiguity;
 use crate::consumer::settings::Settings;
 use crate::convert::convert;
 use crate::decide::{Reason, State};
-use crate::failures::{Attempt, MissingRoute, Record, Scope, Storage, StoredRow, Transition, Trigger, stored_rows};
+use crate::failures::{
+    Attempt, MissingRoute, Record, Scope, Storage, StoredRow, Transition, Trigger, stored_rows,
+};
 use crate::lane::Lane;
 use crate::lane::identify::identify;
 use crate::lane::job::Job;
@@ -121,9 +123,9 @@ impl<S: InboxStore> Lane<S> {
     pub(super) async fn has_lost_rows(&mut self, job: &Job) -> bool {
         for delivery in &job.deliveries {
             let Some(row) = StoredRow::of(delivery) else { return false };
-            let exists = self
-                .connection
-                .call_once(&row.id, |session, _, row| Box::pin(async { failures_of(session)?.contains(*row).await }));
+            let exists = self.connection.call_once(&row.id, |session, _, row| {
+                Box::pin(async { failures_of(session)?.contains(*row).await })
+            });
             if exists.await.unwrap_or(true) {
                 return false;
             }
@@ -149,8 +151,13 @@ impl<S: InboxStore> Lane<S> {
                     Box::pin(async { failures_of(session)?.store(scope, record, *row, transition).await })
                 })
                 .await?;
-            if let (Some(reruns), (_, record, Some(row), _)) = (&storage.reruns, &arguments) {
-                reruns.record_stored(*row, record.key_id, transition.state(), transition.trigger.as_ref());
+            if let (Some(auto_replays), (_, record, Some(row), _)) = (&storage.auto_replays, &arguments) {
+                auto_replays.record_stored(
+                    *row,
+                    record.key_id,
+                    transition.state(),
+                    transition.trigger.as_ref(),
+                );
             }
         }
         let blocks_key = match (transition.delay, &transition.gap) {
@@ -184,7 +191,7 @@ pub(super) fn is_new(delivery: &Delivery) -> bool {
 
 /// What makes a job's row run again by itself.
 fn trigger(storage: &Storage, job: &Job, reason: &Reason, transition: &Transition) -> Option<Trigger> {
-    let reruns = storage.reruns.as_deref()?;
+    let auto_replays = storage.auto_replays.as_deref()?;
     let Reason::Attempt(failed, _, Recorded::No) = reason else { return None };
     let is_dead = transition.delay.is_none();
     if failed.is_provisional {
@@ -193,7 +200,8 @@ fn trigger(storage: &Storage, job: &Job, reason: &Reason, transition: &Transitio
         return (is_dead || !has_named_delay).then_some(Trigger::Traffic);
     }
     let route = MissingRoute::new(job.message.event_type.clone(), job.message.schema_version.clone());
-    (is_dead && failed.class == FailureClass::Poison && reruns.lacks(&route)).then_some(Trigger::Route(route))
+    (is_dead && failed.class == FailureClass::Poison && auto_replays.lacks(&route))
+        .then_some(Trigger::Route(route))
 }
 
 fn transition(reason: &Reason, state: State) -> Option<Transition> {

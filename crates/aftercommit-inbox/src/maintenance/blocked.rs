@@ -67,7 +67,11 @@ struct Held {
 
 impl HeldWatch {
     /// Returns the condition to report, if the same message has blocked others for long enough.
-    pub(super) fn observe(&mut self, subscription: &Subscription, seen: Option<HeldBehind>) -> Option<Condition> {
+    pub(super) fn observe(
+        &mut self,
+        subscription: &Subscription,
+        seen: Option<HeldBehind>,
+    ) -> Option<Condition> {
         let now = Instant::now();
         self.current.take_if(|held| now - held.seen_at > MAX_CALL);
         if let Some(behind) = seen {
@@ -80,7 +84,8 @@ impl HeldWatch {
         };
         let waited = Some(now - *since).filter(|waited| *waited >= BLOCKED_AFTER)?;
         let id = behind.message.id.as_deref().map(|id| readable(&String::from_utf8_lossy(id), MAX_FIELD));
-        let blocker = id.map_or_else(|| "a failing message".to_owned(), |id| format!("the failing message {id:?}"));
+        let blocker =
+            id.map_or_else(|| "a failing message".to_owned(), |id| format!("the failing message {id:?}"));
         let reason = format!("{} unacknowledged in the client, first behind {blocker}", behind.messages);
         if self.log.is_due() {
             self.log.logged_at = Some(now);

@@ -3,7 +3,7 @@
 //! A bad message and an outage differ only in what happens to other messages. So a failure spends an attempt only if a message has
 //! succeeded since the failing one first failed, or last spent one. Other failures are *uncounted*, and a run of them opens the breaker.
 //!
-//! A quiet source has no other messages to compare with. Its few failing ones spend [provisional](crate::failures::reruns) attempts.
+//! A quiet source has no other messages to compare with. Its few failing ones spend [provisional](crate::failures::auto_replays) attempts.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher as _;

@@ -36,7 +36,11 @@ impl Prefetch {
         // Delayed redeliveries that the broker holds occupy no slot.
         if matches!(self.capabilities.delay, Delay::Held { .. }) {
             self.released.retain(|it| it.due > now);
-            self.released.push(Released { due: now + delay, bytes: message.size(), fingerprint: fingerprint(message) });
+            self.released.push(Released {
+                due: now + delay,
+                bytes: message.size(),
+                fingerprint: fingerprint(message),
+            });
         }
     }
 

@@ -50,7 +50,7 @@ impl<S: OutboxStore> Heartbeats<S> {
                     Ok(()) if sent.has_stopped => {}
                     Ok(()) => {
                         has_warned = false;
-                        others.compare(&*self.store).await;
+                        others.compare(&*self.store, &self.target).await;
                     }
                     Err(error) if error.fault() == Fault::Schema && !has_warned => {
                         has_warned = true;

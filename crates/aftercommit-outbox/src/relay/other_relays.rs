@@ -7,19 +7,15 @@ use aftercommit_core::{chain, inert};
 
 use crate::store::OutboxStore;
 
+#[derive(Default)]
 pub(crate) struct OtherRelays {
-    own: RelayTarget,
     /// The ids of the conflicting relays at the last comparison.
     reported: HashSet<String>,
 }
 
 impl OtherRelays {
-    pub(crate) fn new(own: RelayTarget) -> Self {
-        Self { own, reported: HashSet::new() }
-    }
-
     /// Warns once for each conflicting relay.
-    pub(crate) async fn compare(&mut self, store: &impl OutboxStore) {
+    pub(crate) async fn compare(&mut self, store: &impl OutboxStore, own: &RelayTarget) {
         let relays = match store.running_relays().await {
             Ok(relays) => relays,
             // The heartbeat reports a missing table, and the lanes an unavailable database.
@@ -29,7 +25,7 @@ impl OtherRelays {
         };
         let reported = std::mem::take(&mut self.reported);
         for relay in relays {
-            let Some(target) = relay.target.as_ref().filter(|it| it.conflicts_with(&self.own)) else {
+            let Some(target) = relay.target.as_ref().filter(|it| it.conflicts_with(own)) else {
                 continue;
             };
             if !reported.contains(&relay.id) {
@@ -38,7 +34,7 @@ impl OtherRelays {
                      the same broker and prefix, or limit each relay to its own destinations",
                     inert(relay.process()),
                     inert(target),
-                    inert(&self.own)
+                    inert(own)
                 );
             }
             self.reported.insert(relay.id);

@@ -1,11 +1,11 @@
 //! The SQL of `FailureStore::lease`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use aftercommit_core::{MessageId, StoreError};
-use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, Scope};
+use aftercommit_inbox::failures::{DueRow, KeyId, LeaseRequest, Leased, LeasedKey, PendingReplay, Scope};
 use time::OffsetDateTime;
 
 use super::keys::{
@@ -48,18 +48,27 @@ pub(super) async fn lease(
     acquire_and_commit(db, scope, request, &candidates, leased).await
 }
 
-/// Like [`lease`], for keys without an owner that the open transaction has locked.
-pub(super) async fn lease_keys(
+/// Like [`lease`], for these rows, whose keys have no owner and are locked by the open transaction.
+pub(super) async fn lease_rows(
     db: &mut dyn Executor,
     scope: &Scope,
     request: &LeaseRequest,
-    keys: &[KeyId],
+    rows: &[&PendingReplay],
 ) -> Result<Leased, StoreError> {
+    let keys = BTreeSet::from_iter(rows.iter().map(|row| row.key_id));
     let mut candidates = Vec::new();
     if !keys.is_empty() && request.limits.keys > 0 {
-        let sql = format!("{} {} WHERE {}", select_keys(db.dialect(), scope), db.dialect().using("PRIMARY"), has_key(keys));
-        let keys = Vec::from_iter(db.write(CALL, &sql, &[]).await?.iter().filter_map(|row| due_key(scope, row)));
+        let sql = format!(
+            "{} {} WHERE {}",
+            select_keys(db.dialect(), scope),
+            db.dialect().using("PRIMARY"),
+            has_key(&keys)
+        );
+        let keys =
+            Vec::from_iter(db.write(CALL, &sql, &[]).await?.iter().filter_map(|row| due_key(scope, row)));
         candidates = with_heads(db, &keys, request.limits.rows_per_key).await?;
+        let ids = Vec::from_iter(rows.iter().map(|row| row.id));
+        candidates.iter_mut().for_each(|candidate| candidate.limit_to(&ids));
     }
     acquire_and_commit(db, scope, request, &candidates, Leased::default()).await
 }

@@ -6,14 +6,14 @@
 //! An earlier release blocks a key only for a row that is not dead. So a dead letter that must block its key as a retry does gets a
 //! *placeholder*: a copy that is never due. Unlike the dead letter's own row, operators do not see it.
 
-use aftercommit_inbox::failures::{MissingRoute, Scope, State, Transition, Trigger};
+use aftercommit_inbox::failures::{MissingRoute, PendingReplay, Scope, State, Transition, Trigger};
 
 /// A retry that waits for traffic. It has its own mark, so that it loses its trigger when an operator dead-letters it.
 pub(crate) const PROVISIONAL_RETRY: i64 = -1;
 /// A dead letter that waits for traffic.
 pub(crate) const PROVISIONAL_DEAD: i64 = -2;
 /// A dead letter without a route, whose message has no version.
-pub(crate) const NO_VERSION: i64 = -16;
+const NO_VERSION: i64 = -16;
 /// The same with a version that is not a number.
 const OTHER_VERSION: i64 = NO_VERSION - 1;
 /// The same with version 0. Higher versions count down from here.
@@ -41,7 +41,9 @@ fn of_version(version: Option<&str>) -> i64 {
 /// The reverse of [`of`].
 pub(crate) fn trigger(mark: i64, state: State, event_type: Option<&str>) -> Option<Trigger> {
     let version = match (mark, state) {
-        (PROVISIONAL_RETRY, State::Retrying) | (PROVISIONAL_DEAD, State::Dead) => return Some(Trigger::Traffic),
+        (PROVISIONAL_RETRY, State::Retrying) | (PROVISIONAL_DEAD, State::Dead) => {
+            return Some(Trigger::Traffic);
+        }
         (NO_VERSION, State::Dead) => None,
         (OTHER_VERSION, State::Dead) => Some("other".to_owned()),
         (_, State::Dead) => Some(u32::try_from(VERSION_ZERO.checked_sub(mark)?).ok()?.to_string()),
@@ -59,6 +61,20 @@ pub(crate) fn after(transition: &Transition) -> Option<i64> {
 /// Whether the row of a message with a key needs a placeholder after this transition.
 pub(crate) fn needs_placeholder(scope: &Scope, transition: &Transition) -> bool {
     scope.blocks_keys && !scope.dead_letters_block && after(transition) == Some(PROVISIONAL_DEAD)
+}
+
+/// The state and the attempts with which a row runs again, or `None` if it is not its turn. `first` is its key's first unfinished row.
+pub(crate) fn replay(
+    row: &PendingReplay,
+    mark: i64,
+    attempts: u32,
+    first: Option<i64>,
+) -> Option<(State, u32)> {
+    if mark > NO_VERSION {
+        return Some((State::Retrying, attempts.saturating_sub(row.repeats_attempt().into())));
+    }
+    // It has not run yet, so the later rows of its key can be loaded with it.
+    first.is_none_or(|first| first > row.id).then_some((State::Waiting, 0))
 }
 
 /// Why a row with this mark runs again, for its history.
@@ -91,7 +107,9 @@ mod tests {
 
     #[test]
     fn other_values_are_no_triggers() {
-        for (mark, state) in [(PROVISIONAL_RETRY, State::Dead), (7, State::Dead), (PLACEHOLDER - 1, State::Dead)] {
+        for (mark, state) in
+            [(PROVISIONAL_RETRY, State::Dead), (7, State::Dead), (PLACEHOLDER - 1, State::Dead)]
+        {
             assert_eq!(trigger(mark, state, None), None);
         }
     }

@@ -6,7 +6,8 @@ use super::marks::{PLACEHOLDER, PROVISIONAL_DEAD};
 use crate::executor::{Dialect, list};
 
 /// What an earlier release's tools show as a placeholder's error.
-const EXPLANATION: &str = "this copy keeps the key of a dead letter blocked; discard it after replaying or discarding that";
+const EXPLANATION: &str =
+    "this copy keeps the key of a dead letter blocked; discard it after replaying or discarding that";
 
 /// Whether a row is a message of its own.
 pub(crate) fn is_message() -> String {
@@ -25,7 +26,8 @@ pub(super) fn dead_letter_of(mark: &str) -> String {
 
 /// Adds the placeholder of a dead letter whose key is locked. Its sequence puts it ahead of the rows that already wait.
 pub(super) fn insert(dialect: &Dialect, dead_letter: i64) -> String {
-    const COPIED: &str = "consumer_name, source, event_type, key_id, stored_at, size, message_key, envelope, body";
+    const COPIED: &str =
+        "consumer_name, source, event_type, key_id, stored_at, size, message_key, envelope, body";
     let (never, explanation) = (dialect.clock.after(MAX_AGE), (dialect.text)(EXPLANATION));
     let copied = list(COPIED.split(", ").map(|column| format!("d.{column}")));
     let fingerprint = format!("'placeholder-{dead_letter}'");
@@ -41,5 +43,9 @@ pub(super) fn insert(dialect: &Dialect, dead_letter: i64) -> String {
 /// Deletes the placeholders of these dead letters, whose keys are locked.
 pub(super) fn delete(dialect: &Dialect, dead_letters: &[i64]) -> String {
     let fingerprints = dead_letters.iter().map(|id| format!("'placeholder-{id}'"));
-    format!("{} AND NOT {}", dialect.delete("{failures}", "by_fingerprint", "fingerprint", fingerprints), is_message())
+    format!(
+        "{} AND NOT {}",
+        dialect.delete("{failures}", "by_fingerprint", "fingerprint", fingerprints),
+        is_message()
+    )
 }

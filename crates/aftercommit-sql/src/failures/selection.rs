@@ -64,6 +64,11 @@ impl Candidate {
         heads.truncate(runnable.count());
         Self { key, is_truncated: heads.len() == per_key, heads }
     }
+
+    /// Keeps its first rows while they are among these.
+    pub(super) fn limit_to(&mut self, rows: &[i64]) {
+        self.heads.truncate(self.heads.iter().take_while(|head| rows.contains(&head.id)).count());
+    }
 }
 
 /// Orders due keys so that partitions take turns, beginning after `last`. Otherwise a partition with few keys would fall behind.

@@ -64,7 +64,13 @@ impl Columns {
         self.set("key_id", format!("'{key}'"));
     }
 
-    pub(super) fn attempt(&mut self, dialect: &Dialect, attempt: &Attempt, is_tracked: bool, is_provisional: bool) {
+    pub(super) fn attempt(
+        &mut self,
+        dialect: &Dialect,
+        attempt: &Attempt,
+        is_tracked: bool,
+        is_provisional: bool,
+    ) {
         let Attempt { class, error, failures, .. } = attempt;
         let at = failures.last_at.format(&Rfc3339).ok();
         let mut entry = serde_json::json!({ "at": at, "attempt": failures.count, "class": class.as_str(), "error": error });
@@ -173,7 +179,9 @@ pub(crate) async fn store(
     if may_have_successor {
         successors::record_waiting(db, &[key]).await?;
     }
-    if let Some(row) = row.filter(|_| record.ordering_key.is_some() && marks::needs_placeholder(scope, transition)) {
+    if let Some(row) =
+        row.filter(|_| record.ordering_key.is_some() && marks::needs_placeholder(scope, transition))
+    {
         // The key's row is missing if the lease has expired and an operator has changed its last message.
         let lock = lock_key(dialect, scope, key, record.partition, None, None);
         db.write(CALL, &format!("{lock}; {}", placeholders::insert(dialect, row)), &[]).await?;

@@ -15,8 +15,10 @@ fn consumer_is_ready_once_its_failing_messages_are_removed() {
             in_virtual_time(async {
                 let database = Database::model().await;
                 let it = Harness::new(&database, subscription.clone()).await;
-                it.recorder.fail("a-1", 1000, Failure::transient);
-                it.send([message("a", 1)]).await;
+                for key in ["a", "b", "c", "d", "e"] {
+                    it.recorder.fail(&format!("{key}-1"), 1000, Failure::transient);
+                    it.send([message(key, 1)]).await;
+                }
                 let running = it.start(it.consumer(mode).await.circuit_breaker()).await;
                 let parts =
                     async || Vec::from_iter(running.health().not_ready().iter().map(|issue| issue.part));

@@ -4,6 +4,7 @@
 #[macro_use]
 mod database;
 
+mod auto_replays;
 mod breaker_readiness;
 mod broker_reports;
 mod claims;

@@ -157,6 +157,30 @@ async fn handler_without_a_router_gets_every_type_with_one_warning() {
     assert_eq!(["untyped-lease", "untyped-batch", "untyped-audit"].map(warnings), [1, 1, 0]);
 }
 
+#[tokio::test]
+async fn events_without_keys_are_warned_of_once_by_their_producer_and_an_ordered_consumer() {
+    logs::capture();
+    let it = shop().await;
+    let service = it
+        .service()
+        .consumer(orders("keyless-ordered").ordered(), Router::new().event(ship))
+        .consumer(orders("keyless-unordered"), Router::new().event(ship))
+        .consumer_with(orders("keyless-intended").ordered(), |store| {
+            Consumer::new(store, Router::new().event(ship)).ordered_keyless()
+        });
+    while_running(service.relay(), async {
+        let mut tx = it.store.begin().await.unwrap();
+        let events = [1, 2].map(|number| Event::of(&Placed(number)).unwrap());
+        it.store.outbox().append(&mut tx, &events).await.unwrap();
+        tx.commit().await.unwrap();
+        it.wait_for_rows("SELECT count(*) || '' FROM inbox_messages", &["6"]).await;
+    })
+    .await;
+    let warnings = |consumer| logs::count(&["WARN", consumer, "a message without a key"]);
+    assert_eq!(["keyless-ordered", "keyless-unordered", "keyless-intended"].map(warnings), [1, 0, 0]);
+    assert_eq!(logs::count(&["WARN", "an event was appended without a key"]), 1);
+}
+
 async fn ship(db: &mut SqliteConnection, order: Placed) -> anyhow::Result<()> {
     note(db, format!("shipped {}", order.0)).await
 }

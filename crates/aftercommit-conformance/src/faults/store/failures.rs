@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use aftercommit_core::ConsumerName;
 use aftercommit_inbox::StoreError;
-use aftercommit_inbox::failures::{Blockage, FailureStore, LeaseRequest, Leased, Pending, Record, RerunStore, Scope, Totals};
+use aftercommit_inbox::failures::{
+    AutoReplayStore, Blockage, FailureStore, LeaseRequest, Leased, Pending, Record, Scope, Totals,
+};
 use async_trait::async_trait;
 
 use super::outage::{Outage, unknown};
@@ -53,7 +55,7 @@ impl FailureStore for FaultyFailures {
         self.inner.blockage(scope).await
     }
 
-    fn reruns(&self) -> Option<&dyn RerunStore> {
-        self.inner.reruns()
+    fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {
+        self.inner.auto_replays()
     }
 }

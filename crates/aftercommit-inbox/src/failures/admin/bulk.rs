@@ -44,7 +44,8 @@ impl StoredFailures {
     pub(crate) async fn objections(&self, rows: Vec<i64>) -> Result<BTreeMap<i64, Objection>, StoreError> {
         let query = &Query { rows: Some(rows), ..Query::default() };
         let bulk = &Bulk::replay().keep(self.store.overtaken(query, usize::MAX).await?).dry_run(true);
-        let mut run = Run { failures: self, query, bulk, summary: Summary::default(), blocked: BTreeSet::new() };
+        let mut run =
+            Run { failures: self, query, bulk, summary: Summary::default(), blocked: BTreeSet::new() };
         let mut kept = BTreeMap::new();
         let collect = |letter: &Letter, outcome: Outcome, _: &Summary| {
             let row = letter.position.as_ref().and_then(|position| position.parse::<i64>().ok());

@@ -100,7 +100,10 @@ fn lock_rows(dialect: &Dialect, selected: &str, keys: &[KeyId]) -> String {
 }
 
 /// Creates or locks the rows' keys, sorted to avoid deadlocks, and makes them due. An owner reschedules its key when it releases it.
-pub(in crate::failures) async fn lock_keys(db: &mut dyn Executor, rows: &str) -> Result<Vec<KeyId>, StoreError> {
+pub(in crate::failures) async fn lock_keys(
+    db: &mut dyn Executor,
+    rows: &str,
+) -> Result<Vec<KeyId>, StoreError> {
     const CALL: &str = "locking the keys of stored messages";
     let (dialect, k) = (db.dialect(), "{failure_keys}");
     let select = format!(

@@ -47,8 +47,7 @@ impl History {
         };
         Self {
             successor: items.iter().find_map(|item| Some(item["successor"].as_str()?.to_owned())),
-            is_complete: items.first().is_some_and(is_tracked_attempt)
-                && items.iter().all(is_tracked),
+            is_complete: items.first().is_some_and(is_tracked_attempt) && items.iter().all(is_tracked),
         }
     }
 }
@@ -101,8 +100,10 @@ async fn dead_letters(admin: &Admin, keys: &BTreeSet<KeyId>, span: Span) -> Resu
 
 /// Looks up the successors of these dead letters.
 async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>) -> Result<(), StoreError> {
-    let sql =
-        format!("SELECT id, key_id, consumer_name, history, last_applied FROM {{failures}} WHERE id IN ({})", list(ids));
+    let sql = format!(
+        "SELECT id, key_id, consumer_name, history, last_applied FROM {{failures}} WHERE id IN ({})",
+        list(ids)
+    );
     let mut consumers = BTreeMap::<_, Vec<_>>::new();
     for row in admin.read_batch(&sql).await? {
         let history = History::of(row.text(3).unwrap_or_default(), row.int(4) == Some(PROVISIONAL_DEAD));

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use aftercommit_core::{StoreError, inert};
+use aftercommit_core::{Fault, StoreError, inert};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{
-    FailureStore, KeyId, LeaseRequest, MissingRoute, PendingRerun, RerunStore, Scope, State, StoredFailures,
-    Trigger,
+    AutoReplayStore, FailureStore, KeyId, LeaseRequest, MissingRoute, PendingReplay, Scope, State,
+    StoredFailures, Trigger,
 };
 use crate::control::ConsumerControl;
 use crate::panic::lock;
@@ -22,7 +23,7 @@ const MAX_PROVISIONAL: usize = 1000;
 /// See [`Handler::has_route`](crate::Handler::has_route).
 pub(crate) type HasRoute = Box<dyn Fn(&MissingRoute) -> bool + Send + Sync>;
 
-pub(crate) struct Reruns {
+pub(crate) struct AutoReplays {
     store: Arc<dyn FailureStore>,
     scope: Scope,
     admin: StoredFailures,
@@ -30,19 +31,21 @@ pub(crate) struct Reruns {
     has_route: HasRoute,
     /// The rows that wait for traffic, as last read or stored by this instance.
     provisional: Mutex<BTreeMap<i64, (KeyId, State)>>,
+    /// Notified when a lane has stored one.
+    pub(super) stored: Notify,
 }
 
 /// The rows whose trigger may have occurred.
 #[derive(Default)]
 pub(super) struct Triggered {
     /// Each with the time of its last failure.
-    pub(super) provisional: Vec<(PendingRerun, Instant)>,
+    pub(super) provisional: Vec<(PendingReplay, Instant)>,
     /// The missing routes that this instance has.
     pub(super) routes: Vec<Trigger>,
 }
 
-impl Reruns {
-    /// Returns `None` if the store has no [`RerunStore`].
+impl AutoReplays {
+    /// Returns `None` if the store has no [`AutoReplayStore`].
     pub(crate) fn new(
         store: Arc<dyn FailureStore>,
         scope: Scope,
@@ -50,13 +53,21 @@ impl Reruns {
         control: Option<Arc<dyn ConsumerControl>>,
         has_route: HasRoute,
     ) -> Option<Self> {
-        store.reruns()?;
-        Some(Self { store, scope, admin, control, has_route, provisional: Mutex::default() })
+        store.auto_replays()?;
+        Some(Self {
+            store,
+            scope,
+            admin,
+            control,
+            has_route,
+            provisional: Mutex::default(),
+            stored: Notify::new(),
+        })
     }
 
-    pub(super) fn store(&self) -> Result<&dyn RerunStore, StoreError> {
-        let gone = || StoreError::new(aftercommit_core::Fault::Schema, "the store no longer supports reruns");
-        self.store.reruns().ok_or_else(gone)
+    pub(super) fn store(&self) -> Result<&dyn AutoReplayStore, StoreError> {
+        let gone = || StoreError::new(Fault::Schema, "the store no longer supports automatic replays");
+        self.store.auto_replays().ok_or_else(gone)
     }
 
     pub(crate) fn lacks(&self, route: &MissingRoute) -> bool {
@@ -101,6 +112,7 @@ impl Reruns {
         let mut provisional = lock(&self.provisional);
         if trigger == Some(&Trigger::Traffic) {
             provisional.insert(row, (key, state));
+            self.stored.notify_one();
         } else {
             provisional.remove(&row);
         }
@@ -111,9 +123,8 @@ impl Reruns {
         lock(&self.provisional).values().map(|(key, _)| *key).collect()
     }
 
-    /// Follows a count that found no rows.
-    pub(super) fn forget_rows(&self) {
-        lock(&self.provisional).clear();
+    pub(super) fn has_provisional(&self) -> bool {
+        !lock(&self.provisional).is_empty()
     }
 
     /// Reads the triggers. Cancel safe.
@@ -136,10 +147,10 @@ impl Reruns {
         self.read().await.map(drop)
     }
 
-    async fn read_provisional(&self) -> Result<Vec<(PendingRerun, Instant)>, StoreError> {
+    async fn read_provisional(&self) -> Result<Vec<(PendingReplay, Instant)>, StoreError> {
         let rows = self.store()?.pending(&self.scope, &[Trigger::Traffic], 0, MAX_PROVISIONAL).await?;
         let read_at = Instant::now();
-        let with_time = |row: PendingRerun| {
+        let with_time = |row: PendingReplay| {
             // Older than this machine's clock, so any success that it knows is later.
             let oldest = || (1..).find_map(|halvings| read_at.checked_sub(row.failed_ago / (1 << halvings)));
             let failed_at = read_at.checked_sub(row.failed_ago).or_else(oldest).unwrap_or(read_at);
@@ -156,16 +167,16 @@ impl Reruns {
         if rows.is_empty() {
             return Ok(());
         }
-        self.store()?.rerun(&self.scope, &rows, &LeaseRequest::default()).await.map(drop)
+        self.store()?.replay(&self.scope, &rows, &LeaseRequest::default()).await.map(drop)
     }
 
     /// Leaves the dead letters that `dlq replay --skip-overtaken` would keep to the operator, and returns the other rows. `blocked`
     /// collects the keys of the kept ones, whose later dead letters are kept too.
     pub(super) async fn remove_kept(
         &self,
-        mut rows: Vec<PendingRerun>,
+        mut rows: Vec<PendingReplay>,
         blocked: &mut BTreeSet<KeyId>,
-    ) -> Result<Vec<PendingRerun>, StoreError> {
+    ) -> Result<Vec<PendingReplay>, StoreError> {
         let dead = Vec::from_iter(rows.iter().filter(|row| row.state == State::Dead).map(|row| row.id));
         if dead.is_empty() {
             return Ok(rows);

@@ -1,17 +1,16 @@
-//! [`RerunStore`].
+//! [`AutoReplayStore`].
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{
-    KeyId, LeaseRequest, Leased, PendingRerun, RerunStore, Scope, State, Trigger, Unfinished,
+    AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, State, Trigger, Unfinished,
 };
 use aftercommit_inbox::retention::MAX_AGE;
 use async_trait::async_trait;
 
-use super::marks::{self, NO_VERSION, PLACEHOLDER, PROVISIONAL_DEAD};
+use super::marks::{self, PLACEHOLDER, PROVISIONAL_DEAD};
 use super::{changes, keys, leasing, successors, table};
 use crate::engine::Engine;
 use crate::error::Executed;
@@ -43,10 +42,11 @@ fn stamp(db: &Engine, row: &FailureRow) -> Vec<Option<i64>> {
     ]
 }
 
-fn pending(db: &Engine, row: &FailureRow) -> PendingRerun {
-    let mut it = PendingRerun::new(row.id, row.key_id, row.state);
+fn pending(db: &Engine, row: &FailureRow) -> PendingReplay {
+    let mut it = PendingReplay::new(row.id, row.key_id, row.state);
     it.failed_ago = failed_ago(db, row).unwrap_or_default();
     it.has_waiting = table::rows_of(db, row.key_id).any(|other| other.state == State::Waiting);
+    it.size = row.size;
     it.stamp = stamp(db, row);
     it
 }
@@ -94,28 +94,28 @@ fn delete_orphans(db: &mut Engine) -> Executed {
     Ok(())
 }
 
-/// Returns the keys of the rows that it has changed.
-fn make_due(db: &mut Engine, rows: &[PendingRerun], locked: &[KeyId]) -> Executed<Vec<KeyId>> {
+/// Returns the rows that it has changed.
+fn make_due(db: &mut Engine, rows: &[PendingReplay], locked: &[KeyId]) -> Executed<Vec<(KeyId, i64)>> {
     let mut unchanged = Vec::new();
     for wanted in rows {
         let is_free = db.keys.get(&wanted.key_id).is_some_and(|key| key.owner.is_none());
         let row = db.failures.lock(&wanted.id)?;
-        unchanged.extend(row.filter(|row| is_free && stamp(db, row) == wanted.stamp));
+        unchanged
+            .extend(row.filter(|row| is_free && stamp(db, row) == wanted.stamp).map(|row| (wanted, row)));
     }
-    let keys = BTreeSet::from_iter(unchanged.iter().map(|row| row.key_id));
-    for row in unchanged {
+    let mut changed = Vec::new();
+    for (wanted, row) in unchanged {
+        let [_, Some(mark), _, _, first] = wanted.stamp[..] else { continue };
+        let Some((state, attempts)) = marks::replay(wanted, mark, row.attempts, first) else { continue };
+        changed.push((row.key_id, row.id));
         delete_placeholder(db, row.id)?;
-        return_attempt(db, row)?;
+        update(db, FailureRow { state, attempts, last_applied: None, ..row }, mark)?;
     }
     changes::delete_empty_keys(db, locked)?;
-    Ok(Vec::from_iter(keys))
+    Ok(changed)
 }
 
-fn return_attempt(db: &mut Engine, mut row: FailureRow) -> Executed {
-    let mark = row.last_applied.take().unwrap_or_default();
-    let has_run = mark > NO_VERSION;
-    row.state = if has_run { State::Retrying } else { State::Waiting };
-    row.attempts = if has_run { row.attempts.saturating_sub(1) } else { 0 };
+fn update(db: &mut Engine, mut row: FailureRow, mark: i64) -> Executed {
     row.due_at = db.now();
     let mut item = HistoryItem::action("replayed");
     item.reason = Some(marks::reason(mark).to_owned());
@@ -127,7 +127,7 @@ fn return_attempt(db: &mut Engine, mut row: FailureRow) -> Executed {
 }
 
 #[async_trait]
-impl RerunStore for Tables {
+impl AutoReplayStore for Tables {
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
         let find = |db: &Engine| {
             let waiting = rows(db, scope).filter(|row| row.is_waiting()).take(limit);
@@ -157,16 +157,19 @@ impl RerunStore for Tables {
         triggers: &[Trigger],
         from: i64,
         limit: usize,
-    ) -> Result<Vec<PendingRerun>, StoreError> {
-        let is_selected = |row: &&FailureRow| row.id >= from && trigger(row).is_some_and(|it| triggers.contains(&it));
-        let find = |db: &Engine| rows(db, scope).filter(is_selected).take(limit).map(|row| pending(db, row)).collect();
+    ) -> Result<Vec<PendingReplay>, StoreError> {
+        let is_selected =
+            |row: &&FailureRow| row.id >= from && trigger(row).is_some_and(|it| triggers.contains(&it));
+        let find = |db: &Engine| {
+            rows(db, scope).filter(is_selected).take(limit).map(|row| pending(db, row)).collect()
+        };
         self.0.read(SEARCHING, find).await
     }
 
-    async fn rerun(
+    async fn replay(
         &self,
         scope: &Scope,
-        rows: &[PendingRerun],
+        rows: &[PendingReplay],
         request: &LeaseRequest,
     ) -> Result<Leased, StoreError> {
         const CALL: &str = "running stored messages again";
@@ -174,15 +177,17 @@ impl RerunStore for Tables {
         let ids = Vec::from_iter(rows.iter().map(|row| row.id));
         let locked = session.write(CALL, move |db| changes::lock_keys(db, &ids)).await?;
         let rows = rows.to_vec();
-        let keys = session.write(CALL, move |db| make_due(db, &rows, &locked)).await?;
-        leasing::lease_keys(&mut session, scope, request, keys).await
+        let due = session.write(CALL, move |db| make_due(db, &rows, &locked)).await?;
+        leasing::lease_rows(&mut session, scope, request, &due).await
     }
 
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
         let rows = rows.to_vec();
         let remove = move |db: &mut Engine| {
             let is_dead = |row: &FailureRow| !row.is_waiting();
-            rows.iter().try_for_each(|id| db.failures.update_if(id, is_dead, |row| row.last_applied = None).map(drop))
+            rows.iter().try_for_each(|id| {
+                db.failures.update_if(id, is_dead, |row| row.last_applied = None).map(drop)
+            })
         };
         self.0.change_durably("leaving dead letters to an operator", remove).await
     }

@@ -1,17 +1,17 @@
-//! The SQL of `RerunStore`.
+//! The SQL of `AutoReplayStore`.
 
 use std::collections::BTreeSet;
 
 use aftercommit_core::StoreError;
 use aftercommit_inbox::failures::admin::HistoryItem;
 use aftercommit_inbox::failures::{
-    KeyId, LeaseRequest, Leased, PendingRerun, RerunStore, Scope, State, Trigger, Unfinished,
+    AutoReplayStore, KeyId, LeaseRequest, Leased, PendingReplay, Scope, State, Trigger, Unfinished,
 };
 use async_trait::async_trait;
 
 use super::admin::changes::{REPLAYED, lock_keys, noted_item};
 use super::keys::{IN_ORDER, delete_empty_keys, first_waiting, has_key, in_scope, key_ids};
-use super::marks::{self, NO_VERSION, PLACEHOLDER, PROVISIONAL_DEAD, PROVISIONAL_RETRY};
+use super::marks::{self, PLACEHOLDER, PROVISIONAL_DEAD, PROVISIONAL_RETRY};
 use super::{FailureTables, duration, leasing, placeholders, successors};
 use crate::executor::{Dialect, Durability, Executor, Row, list};
 
@@ -19,7 +19,7 @@ const SEARCHING: &str = "looking for stored messages that can run again";
 const RUNNING: &str = "running stored messages again";
 
 #[async_trait]
-impl RerunStore for FailureTables {
+impl AutoReplayStore for FailureTables {
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError> {
         let dialect = self.db.dialect();
         let sql = format!(
@@ -49,7 +49,8 @@ impl RerunStore for FailureTables {
         let mut triggers = Vec::new();
         for row in &rows {
             let state = row.text(1).and_then(State::parse);
-            let trigger = row.int(0).zip(state).and_then(|(mark, state)| marks::trigger(mark, state, row.text(2)));
+            let trigger =
+                row.int(0).zip(state).and_then(|(mark, state)| marks::trigger(mark, state, row.text(2)));
             triggers.extend(trigger.filter(|trigger| !triggers.contains(trigger)));
         }
         Ok(triggers)
@@ -61,7 +62,7 @@ impl RerunStore for FailureTables {
         triggers: &[Trigger],
         from: i64,
         limit: usize,
-    ) -> Result<Vec<PendingRerun>, StoreError> {
+    ) -> Result<Vec<PendingReplay>, StoreError> {
         let dialect = self.db.dialect();
         let conditions = Vec::from_iter(triggers.iter().map(|trigger| has_trigger(dialect, trigger)));
         if conditions.is_empty() {
@@ -74,7 +75,7 @@ impl RerunStore for FailureTables {
             "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.key_id = f.key_id AND w.state <> 'dead' AND w.state || '' = 'waiting')"
         };
         let sql = format!(
-            "SELECT id, key_id, state, {}, {has_waiting}, {} FROM {{failures}} AS f \
+            "SELECT id, key_id, state, {}, {has_waiting}, size, {} FROM {{failures}} AS f \
              WHERE {} AND state IN ({states}) AND id >= {from} AND ({}) ORDER BY id LIMIT {limit}",
             failed_ago(dialect),
             stamp(dialect),
@@ -82,24 +83,26 @@ impl RerunStore for FailureTables {
             conditions.join(" OR "),
         );
         let pending = |row: &Row| {
-            let mut it = PendingRerun::new(row.int(0)?, KeyId::parse(row.text(1)?)?, State::parse(row.text(2)?)?);
+            let mut it =
+                PendingReplay::new(row.int(0)?, KeyId::parse(row.text(1)?)?, State::parse(row.text(2)?)?);
             it.failed_ago = duration(row.int(3)?);
             it.has_waiting = row.is_true(4);
-            it.stamp = read_stamp(row, 5);
+            it.size = row.count(5).try_into().unwrap_or(usize::MAX);
+            it.stamp = read_stamp(row, 6);
             Some(it)
         };
         Ok(self.db.select(SEARCHING, &sql, &[]).await?.iter().filter_map(pending).collect())
     }
 
-    async fn rerun(
+    async fn replay(
         &self,
         scope: &Scope,
-        rows: &[PendingRerun],
+        rows: &[PendingReplay],
         request: &LeaseRequest,
     ) -> Result<Leased, StoreError> {
         let db = &mut *self.db.executor().await?;
-        let keys = make_due(db, scope, rows).await?;
-        leasing::lease_keys(db, scope, request, &keys).await
+        let due = make_due(db, scope, rows).await?;
+        leasing::lease_rows(db, scope, request, &due).await
     }
 
     async fn remove_triggers(&self, rows: &[i64]) -> Result<(), StoreError> {
@@ -158,7 +161,7 @@ fn has_trigger(dialect: &Dialect, trigger: &Trigger) -> String {
     )
 }
 
-/// The columns of the [stamp](PendingRerun::stamp) of row `f`. A message of a dead letter's key is recorded as a successor before it
+/// The columns of the [stamp](PendingReplay::stamp) of row `f`. A message of a dead letter's key is recorded as a successor before it
 /// runs, and leaves the key's rows when it ends.
 fn stamp(dialect: &Dialect) -> String {
     format!(
@@ -173,58 +176,64 @@ fn read_stamp(row: &Row, first_column: usize) -> Vec<Option<i64>> {
     (first_column..first_column + 5).map(|column| row.int(column)).collect()
 }
 
-/// Returns the keys of the rows that it has changed, and leaves them locked.
-async fn make_due(db: &mut dyn Executor, scope: &Scope, rows: &[PendingRerun]) -> Result<Vec<KeyId>, StoreError> {
+/// Returns the rows that it has changed, and leaves their keys locked.
+async fn make_due<'a>(
+    db: &mut dyn Executor,
+    scope: &Scope,
+    rows: &'a [PendingReplay],
+) -> Result<Vec<&'a PendingReplay>, StoreError> {
     let dialect = db.dialect();
     let by_id = dialect.using("PRIMARY");
     let source = (dialect.text)(&scope.source);
     let selected = format!("id IN ({}) AND source = {source}", list(rows.iter().map(|row| row.id)));
     let locked = lock_keys(db, &selected).await?;
-    let find = format!("SELECT key_id FROM {{failure_keys}} {by_id} WHERE {} AND owner IS NULL", has_key(&locked));
+    let find =
+        format!("SELECT key_id FROM {{failure_keys}} {by_id} WHERE {} AND owner IS NULL", has_key(&locked));
     let free = key_ids(&db.write(RUNNING, &find, &[]).await?);
-    let lock = format!(
-        "SELECT id FROM {{failures}} {by_id} WHERE {selected} {}; \
-         SELECT id, message_id, attempts, last_applied, {} FROM {{failures}} AS f {by_id} WHERE {selected}",
-        dialect.for_update,
-        stamp(dialect),
+    db.write(
+        RUNNING,
+        &format!("SELECT id FROM {{failures}} {by_id} WHERE {selected} {}", dialect.for_update),
+        &[],
+    )
+    .await?;
+    let read = format!(
+        "SELECT id, message_id, attempts, {} FROM {{failures}} AS f {by_id} WHERE {selected}",
+        stamp(dialect)
     );
+    let current = db.write(RUNNING, &read, &[]).await?;
     let mut sql = Vec::new();
-    let mut keys = BTreeSet::new();
     let mut changed = Vec::new();
-    for current in db.write(RUNNING, &lock, &[]).await?.iter().filter(|row| row.0.len() > 1) {
-        let is_unchanged = |row: &&PendingRerun| Some(row.id) == current.int(0) && row.stamp == read_stamp(current, 4);
-        let Some(row) = rows.iter().find(is_unchanged).filter(|row| free.contains(&row.key_id)) else { continue };
-        sql.extend(return_attempt(dialect, scope, row.id, current));
-        keys.insert(row.key_id);
-        changed.push(row.id);
+    for row in rows.iter().filter(|row| free.contains(&row.key_id)) {
+        let is_unchanged = |it: &&Row| it.int(0) == Some(row.id) && read_stamp(it, 3) == row.stamp;
+        let Some(current) = current.iter().find(is_unchanged) else { continue };
+        let [_, Some(mark), _, _, first] = row.stamp[..] else { continue };
+        let Some(next) = marks::replay(row, mark, current.small_count(2), first) else { continue };
+        sql.push(update_row(dialect, row.id, mark, next));
+        sql.extend(current.text(1).map(|message| set_attempts(dialect, scope, message, next.1)));
+        changed.push(row);
     }
-    sql.push(placeholders::delete(dialect, &changed));
+    sql.push(placeholders::delete(dialect, &Vec::from_iter(changed.iter().map(|row| row.id))));
     sql.push(delete_empty_keys(dialect, &locked, "owner IS NULL"));
     db.write(RUNNING, &sql.join("; "), &[]).await?;
-    Ok(Vec::from_iter(keys))
+    Ok(changed)
 }
 
-/// `row` has the id, the message id, the attempts and the mark.
-fn return_attempt(dialect: &Dialect, scope: &Scope, id: i64, row: &Row) -> Vec<String> {
-    let mark = row.int(3).unwrap_or_default();
-    // A message without a route has not run yet, so the later rows of its key can be loaded with it.
-    let (state, attempts) = if mark <= NO_VERSION {
-        (State::Waiting, 0)
-    } else {
-        (State::Retrying, row.count(2).saturating_sub(1))
-    };
+fn update_row(dialect: &Dialect, id: i64, mark: i64, (state, attempts): (State, u32)) -> String {
     let mut item = HistoryItem::action(REPLAYED);
     item.reason = Some(marks::reason(mark).to_owned());
-    let mut sql = vec![format!(
+    format!(
         "UPDATE {{failures}} {} SET state = '{}', due_at = {}, attempts = {attempts}, last_applied = NULL, {} WHERE id = {id}",
         dialect.using("PRIMARY"),
         state.as_str(),
         dialect.clock.now,
         noted_item(dialect, item),
-    )];
-    sql.extend(row.text(1).map(|message| {
-        let [consumer, message] = [scope.consumer.as_str(), message].map(dialect.text);
-        format!("UPDATE {{attempts}} SET failures = {attempts} WHERE consumer_name = {consumer} AND message_id = {message}")
-    }));
-    sql
+    )
+}
+
+/// A dead letter has reset the counter.
+fn set_attempts(dialect: &Dialect, scope: &Scope, message: &str, attempts: u32) -> String {
+    let [consumer, message] = [scope.consumer.as_str(), message].map(dialect.text);
+    format!(
+        "UPDATE {{attempts}} SET failures = {attempts} WHERE consumer_name = {consumer} AND message_id = {message}"
+    )
 }

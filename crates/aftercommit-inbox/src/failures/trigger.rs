@@ -39,7 +39,7 @@ impl MissingRoute {
 /// A row that has a [`Trigger`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct PendingRerun {
+pub struct PendingReplay {
     /// The row's id.
     pub id: i64,
     /// Its key.
@@ -48,17 +48,37 @@ pub struct PendingRerun {
     pub state: State,
     /// The time since its last failure.
     pub failed_ago: Duration,
+    /// The size of its message.
+    pub size: usize,
+    /// Set by the consumer: whether another message has succeeded since its last failure.
+    pub follows_success: bool,
     /// Whether a message of its key waits.
     pub has_waiting: bool,
     /// Changes when it fails again, or when another message of its key arrives or ends.
     pub stamp: Vec<Option<i64>>,
 }
 
-impl PendingRerun {
+impl PendingReplay {
     /// Creates an entry without the optional fields.
     #[must_use]
     pub const fn new(id: i64, key_id: KeyId, state: State) -> Self {
-        Self { id, key_id, state, failed_ago: Duration::ZERO, has_waiting: false, stamp: Vec::new() }
+        Self {
+            id,
+            key_id,
+            state,
+            failed_ago: Duration::ZERO,
+            size: 0,
+            follows_success: false,
+            has_waiting: false,
+            stamp: Vec::new(),
+        }
+    }
+
+    /// Whether its last attempt is repeated, rather than followed by the next. Otherwise a success would shorten the retry policy. A
+    /// retry that only a message of its key has made due repeats nothing, so that such messages cannot keep it from ending.
+    #[must_use]
+    pub fn repeats_attempt(&self) -> bool {
+        self.follows_success || self.state == State::Dead
     }
 }
 
@@ -82,7 +102,7 @@ impl Unfinished {
     }
 }
 
-/// Finds and runs the rows that were stored with a [`Trigger`]; see [`FailureStore::reruns`](super::FailureStore::reruns).
+/// Finds and runs the rows that were stored with a [`Trigger`]; see [`FailureStore::auto_replays`](super::FailureStore::auto_replays).
 ///
 /// Where a retry blocks its key, a dead letter with [`Trigger::Traffic`] must block it too, until it runs or an operator resolves it.
 ///
@@ -92,7 +112,7 @@ impl Unfinished {
 /// # Cancel safety
 /// Each call is atomic. The leases of a cancelled call expire.
 #[async_trait]
-pub trait RerunStore: Send + Sync {
+pub trait AutoReplayStore: Send + Sync {
     /// Returns any `limit` of the source's unfinished rows.
     async fn unfinished(&self, scope: &Scope, limit: usize) -> Result<Vec<Unfinished>, StoreError>;
 
@@ -106,15 +126,16 @@ pub trait RerunStore: Send + Sync {
         triggers: &[Trigger],
         from: i64,
         limit: usize,
-    ) -> Result<Vec<PendingRerun>, StoreError>;
+    ) -> Result<Vec<PendingReplay>, StoreError>;
 
-    /// Makes those of the rows due whose stamp is unchanged and whose key has no owner, and returns each one's last attempt to it.
+    /// Makes those of the rows due whose stamp is unchanged and whose key has no owner. One without a route also has to be next in
+    /// its key, after any earlier ones of these rows.
     ///
-    /// The same commit leases their keys within the request's limits, so that no instance without their route takes them.
-    async fn rerun(
+    /// Unless the request has no room, the same commit leases these rows, so that no instance without their route takes them.
+    async fn replay(
         &self,
         scope: &Scope,
-        rows: &[PendingRerun],
+        rows: &[PendingReplay],
         request: &LeaseRequest,
     ) -> Result<Leased, StoreError>;
 

@@ -10,6 +10,7 @@ use super::{DATABASE_FAULTS, RECOVERY_TIME, Rule, TICK, Violation};
 use crate::history::{CallEnd, Event, Kind, Step};
 use crate::scenario::faults::Fault;
 use crate::scenario::settings::{Blocking, RETENTION, Storage};
+use crate::scenario::traffic::Behaviour;
 
 /// A trigger is noticed within seconds, but its row may then wait for slow calls.
 const MAX_DELAY: Duration = Duration::from_mins(2);
@@ -23,27 +24,33 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
             was_quiet(view, instance, failure.at),
             "it spent a provisional attempt although the source was not quiet",
         ),
-        Step::Rerun => {
+        Step::AutoReplayed => {
             let has_trigger = if lacked_route(view, failure) {
                 instance.settings.has_route
             } else {
                 message.is_provisional && has_traffic_since(view, *number, failure.at)
             };
-            Rule::Reruns.require(has_trigger, "it ran again without a reason")?;
-            Rule::Reruns.require(!is_overtaken(view, *number), "it ran again although it was overtaken")
+            Rule::AutoReplays.require(has_trigger, "it ran again without a reason")?;
+            Rule::AutoReplays.require(!is_overtaken(view, *number), "it ran again although it was overtaken")
         }
-        Step::DecodingFailed if !instance.settings.has_route && view.scenario.traffic.is_of_new_type(*number) => {
-            let rerun = message.steps.0.last().filter(|it| it.step == Step::Rerun);
-            let has_lost_lease = |rerun: &Entry| {
-                view.had(&DATABASE_FAULTS, rerun.at)
-                    || view.had(&[Fault::Pause], rerun.at)
-                    || view.instances_since(rerun.at).any(|it| {
-                        Some(it.number) == rerun.instance && (it.exit.is_some() || it.stopping_at.is_some())
+        Step::Kept => {
+            Rule::AutoReplays.require(!may_run(view, *number), "it was left to the operator without a reason")
+        }
+        Step::DecodingFailed
+            if !instance.settings.has_route && view.scenario.traffic.is_of_new_type(*number) =>
+        {
+            let replay = message.steps.0.last().filter(|it| it.step == Step::AutoReplayed);
+            let has_lost_lease = |replay: &Entry| {
+                view.had(&DATABASE_FAULTS, replay.at)
+                    || view.had(&[Fault::Pause], replay.at)
+                    || view.instances_since(replay.at).any(|it| {
+                        Some(it.number) == replay.instance && (it.exit.is_some() || it.stopping_at.is_some())
                     })
                     // An earlier message of its key has failed.
-                    || view.predecessors(*number).any(|it| !view.messages[it].steps.since(rerun.at).is_empty())
+                    || view.predecessors(*number).any(|it| !view.messages[it].steps.since(replay.at).is_empty())
             };
-            Rule::Reruns.require(rerun.is_none_or(has_lost_lease), "an instance without its route took it back")
+            Rule::AutoReplays
+                .require(replay.is_none_or(has_lost_lease), "an instance without its route took it back")
         }
         _ => Ok(()),
     }
@@ -57,11 +64,14 @@ pub(super) fn tick(view: &View<'_>) -> Vec<Violation> {
     let is_late = |number: &usize| {
         let overdue = view.ago(MAX_DELAY + TICK)..view.ago(MAX_DELAY);
         triggered_at(view, *number).is_some_and(|at| {
-            overdue.contains(&at) && !view.had(&OBSTACLES, at.saturating_sub(RECOVERY_TIME)) && may_run(view, *number)
+            overdue.contains(&at)
+                && !view.had(&OBSTACLES, at.saturating_sub(RECOVERY_TIME))
+                && may_run(view, *number)
         })
     };
     let late = rows.filter(is_late);
-    late.map(|number| Rule::Reruns.violated("it did not run again by itself").involving(number)).collect()
+    late.map(|number| Rule::AutoReplays.violated("it did not run again by itself").involving(number))
+        .collect()
 }
 
 fn lacked_route(view: &View<'_>, failure: &Entry) -> bool {
@@ -71,20 +81,26 @@ fn lacked_route(view: &View<'_>, failure: &Entry) -> bool {
 }
 
 fn has_traffic_since(view: &View<'_>, number: usize, at: Duration) -> bool {
-    let has_same_key = |other: &usize| *other != number && view.key(*other).is_some() && view.key(*other) == view.key(number);
+    let has_same_key = |other: &usize| {
+        *other != number && view.key(*other).is_some() && view.key(*other) == view.key(number)
+    };
     // A delayed statement records a success as later than it was, and a duplicate of the key is not known to be one before it runs.
     !view.successes.since(at).is_empty()
         || view.had(&DATABASE_FAULTS, at)
         || view.unfinished_rows.iter().any(has_same_key)
-        || view.instances_since(at).any(|it| it.steps.since(at).iter().any(|entry| {
-            matches!(entry.step, Step::Delivered { .. }) && view.key(entry.number) == view.key(number)
-        }))
+        || view.instances_since(at).any(|it| {
+            it.steps.since(at).iter().any(|entry| {
+                matches!(entry.step, Step::Delivered { .. }) && view.key(entry.number) == view.key(number)
+            })
+        })
 }
 
 /// Whether a later message of its key was delivered and applied while it was a dead letter.
 fn is_overtaken(view: &View<'_>, number: usize) -> bool {
     let message = &view.messages[number];
-    let Some(dead) = message.steps.last(Step::is_dead_letter).filter(|_| message.is_dead) else { return false };
+    let Some(dead) = message.steps.last(Step::is_dead_letter).filter(|_| message.is_dead) else {
+        return false;
+    };
     let is_later = |it: &&Entry| it.number > number && view.key(it.number) == view.key(number);
     let mut applied = view.successes.since(dead.at).iter().filter(is_later);
     view.key(number).is_some()
@@ -106,10 +122,14 @@ fn triggered_at(view: &View<'_>, number: usize) -> Option<Duration> {
     }
     let failure = message.steps.last(Step::is_failure)?;
     if message.is_provisional {
-        let began_later = |it: &&Entry| view.messages[it.number].published_at() > failure.at + TICK;
-        return view.successes.since(failure.at).iter().find(began_later).map(|it| it.at);
+        let is_evidence = |it: &&Entry| {
+            view.scenario.traffic.messages[it.number].behaviour == Behaviour::Good
+                && view.messages[it.number].published_at() > failure.at + TICK
+        };
+        return view.successes.since(failure.at).iter().find(is_evidence).map(|it| it.at);
     }
-    let with_route = view.running().filter(|it| it.settings.has_route && it.settings.storage == Storage::Database);
+    let with_route =
+        view.running().filter(|it| it.settings.has_route && it.settings.storage == Storage::Database);
     let deployed_at = with_route.map(|it| it.launched_at).min().filter(|_| lacked_route(view, failure))?;
     Some(deployed_at.max(failure.at))
 }

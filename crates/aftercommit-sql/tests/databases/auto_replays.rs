@@ -1,0 +1,240 @@
+//! Messages that fail on a quiet source or have no route, and the messages that wait behind them.
+
+use std::time::Duration;
+
+use aftercommit_core::{Failure, Message, MessageId, RetryPolicy, Subscription};
+use aftercommit_inbox::failures::{Blockage, Query, Record, Scope, State, StoredFailures};
+use aftercommit_inbox::letters::{Bulk, DeadLetterFilter};
+use aftercommit_inbox::{Consumer, Outcome, Router, Running, Session as _};
+use aftercommit_model_store::Edit;
+
+use crate::database::{Database, Store};
+use crate::harness::{Harness, Mode, eventually, message, stop};
+
+on_each_database!(
+    with_model [
+        outage_on_a_quiet_source_ends_with_the_next_success,
+        new_message_of_its_key_runs_after_a_provisional_dead_letter,
+        bad_message_runs_once_more_and_stays_dead,
+        provisional_dead_letter_blocks_its_key_until_it_is_resolved,
+        deployment_with_the_route_runs_its_dead_letters_in_order,
+        overtaken_or_rejected_dead_letters_stay_after_a_deployment,
+    ],
+    retry_that_an_operator_dead_letters_stays_dead,
+    blocked_messages_are_counted_behind_their_blocker,
+);
+
+const DEAD: [(State, u64); 1] = [(State::Dead, 1)];
+/// The uncounted first failure, and the two attempts of [`retry`].
+const CALLS: usize = 3;
+
+fn retry() -> RetryPolicy {
+    RetryPolicy::new([Duration::from_millis(50)]).unwrap()
+}
+
+fn policies() -> [RetryPolicy; 3] {
+    [retry(), retry().blocking_keys(), retry().blocking_dead_letters()]
+}
+
+async fn harness<S: Store>(database: &Database<S>, retry: RetryPolicy) -> Harness<'_, S> {
+    let subscription = Subscription::new("billing", "orders").unwrap().with_retry(retry);
+    Harness::new(database, subscription.failures_in_database()).await
+}
+
+/// Starts an instance on which `a-1` fails this often, and waits until that is a dead letter.
+async fn dead_letter<S: Store>(it: &Harness<'_, S>, mode: Mode, failures: usize) -> Running {
+    it.recorder.fail("a-1", failures, Failure::transient);
+    let running = it.start(it.consumer(mode).await.circuit_breaker()).await;
+    it.send([message("a", 1)]).await;
+    it.expect(0, &DEAD).await;
+    assert_eq!(running.health().not_ready(), []);
+    running
+}
+
+fn by_id(id: &str) -> Query {
+    Query::new(DeadLetterFilter::new().message_id(id))
+}
+
+/// The history of a dead letter, without its successor.
+async fn history<S: Store>(database: &Database<S>, id: &str) -> Vec<String> {
+    let detail = StoredFailures::new(&database.store).unwrap().show(&by_id(id)).await.unwrap();
+    let items = detail.into_iter().flat_map(|detail| detail.history).filter(|item| item.successor.is_none());
+    let attempt = |number, is_provisional| format!("{number}{}", if is_provisional { "?" } else { "" });
+    items
+        .map(|item| item.action.unwrap_or_else(|| attempt(item.attempt.unwrap(), item.provisional)))
+        .collect()
+}
+
+async fn outage_on_a_quiet_source_ends_with_the_next_success<S: Store>(database: &Database<S>) {
+    for (retry, mode) in policies().into_iter().zip([Mode::Lease, Mode::Single, Mode::Batch]) {
+        let it = harness(database, retry).await;
+        let running = dead_letter(&it, mode, CALLS).await;
+        assert_eq!(history(database, "a-1").await, ["1?", "2?"]);
+        it.send([message("b", 1)]).await;
+        it.expect(2, &[]).await;
+        assert_eq!(it.recorder.succeeded(), ["b-1", "a-1"]);
+        stop(running).await;
+    }
+}
+
+async fn new_message_of_its_key_runs_after_a_provisional_dead_letter<S: Store>(database: &Database<S>) {
+    for retry in policies() {
+        let it = harness(database, retry).await;
+        stop(dead_letter(&it, Mode::Single, CALLS).await).await;
+        it.send([message("a", 2), message("a", 3)]).await;
+        let running = it.start(it.consumer(Mode::Single).await.circuit_breaker()).await;
+        it.expect(3, &[]).await;
+        assert_eq!(it.recorder.order_of("a"), [1, 2, 3]);
+        stop(running).await;
+    }
+}
+
+async fn bad_message_runs_once_more_and_stays_dead<S: Store>(database: &Database<S>) {
+    let it = harness(database, retry().blocking_keys()).await;
+    let running = dead_letter(&it, Mode::Single, CALLS + 1).await;
+    it.send([message("b", 1)]).await;
+    eventually(
+        async || history(database, "a-1").await,
+        ["1?", "2?", "replayed", "2"].map(String::from).into(),
+    )
+    .await;
+    it.send([message("a", 2)]).await;
+    it.expect(2, &DEAD).await;
+    assert_eq!(it.recorder.succeeded(), ["b-1", "a-2"]);
+    stop(running).await;
+}
+
+/// The lookup of a blocked key is that of the earlier releases, which know nothing of such dead letters.
+async fn provisional_dead_letter_blocks_its_key_until_it_is_resolved<S: Store>(database: &Database<S>) {
+    for is_deleted_with_sql in [false, true] {
+        let it = harness(database, retry().blocking_keys()).await;
+        stop(dead_letter(&it, Mode::Single, CALLS).await).await;
+        let failures = StoredFailures::new(&database.store).unwrap();
+        let listed = failures.list_in_any_state(&Query::default()).await.unwrap();
+        assert_eq!(Vec::from_iter(listed.iter().map(|entry| entry.state)), [State::Dead]);
+
+        let scope = Scope::of(&it.subscription);
+        let record = Record::new(&scope, message("a", 2).into(), MessageId::new("a-2").ok());
+        let mut session = database.store.open().await.unwrap();
+        assert!(session.failures().unwrap().append(&scope, &[record]).await.unwrap(), "the key is blocked");
+        drop(session);
+
+        if is_deleted_with_sql {
+            database.store.edit(Edit::DeleteDeadLetters).await;
+        } else {
+            failures.run(&by_id("a-1"), &Bulk::discard(), |_, _, _| {}).await.unwrap();
+        }
+        let running = it.start(it.consumer(Mode::Single).await.circuit_breaker()).await;
+        it.expect(1, &[]).await;
+        assert_eq!(it.recorder.succeeded(), ["a-2"]);
+        stop(running).await;
+    }
+}
+
+async fn retry_that_an_operator_dead_letters_stays_dead<S: Store>(database: &Database<S>) {
+    let it = harness(database, RetryPolicy::new([Duration::from_hours(1)]).unwrap().blocking_keys()).await;
+    it.recorder.fail("a-1", 2, Failure::transient);
+    let running = it.start(it.consumer(Mode::Single).await.circuit_breaker()).await;
+    it.send([message("a", 1)]).await;
+    it.expect(0, &[(State::Retrying, 1)]).await;
+    let (admin, store) = (database.store.failure_admin().unwrap(), database.store.failure_store().unwrap());
+    let scope = Scope::of(&it.subscription);
+    let triggers = async || store.auto_replays().unwrap().triggers(&scope).await.unwrap().len();
+    eventually(
+        async || {
+            database.store.edit(Edit::AgeDueTimes(Duration::from_secs(1))).await;
+            triggers().await
+        },
+        1,
+    )
+    .await;
+    stop(running).await;
+    let row = store.auto_replays().unwrap().unfinished(&scope, 1).await.unwrap()[0].id;
+    assert_eq!(admin.dead_letter(&[row]).await.unwrap(), [row]);
+    assert_eq!(triggers().await, 0);
+}
+
+fn refund(key: &str, number: u64) -> Message {
+    message(key, number).with_type("refund").with_schema_version(2)
+}
+
+fn order(key: &str, number: u64) -> Message {
+    message(key, number).with_type("order")
+}
+
+async fn deploy<S: Store>(it: &Harness<'_, S>, refund_version: u32) -> Running {
+    let router =
+        Router::new().on_type("order", it.recorder.clone()).on("refund", refund_version, it.recorder.clone());
+    it.start(Consumer::new(it.store().await, router)).await
+}
+
+async fn deployment_with_the_route_runs_its_dead_letters_in_order<S: Store>(database: &Database<S>) {
+    let blocking = [(retry().blocking_keys(), [(State::Dead, 3)].as_slice())];
+    let ordered = [(retry().blocking_dead_letters(), [(State::Dead, 2), (State::Waiting, 1)].as_slice())];
+    for (retry, rows) in blocking.into_iter().chain(ordered) {
+        let is_ordered = retry.dead_letters_block();
+        let it = harness(database, retry).await;
+        let old = deploy(&it, 1).await;
+        it.send([refund("a", 1), if is_ordered { order("a", 2) } else { refund("a", 2) }, refund("b", 1)])
+            .await;
+        it.expect(0, rows).await;
+        let new = deploy(&it, 2).await;
+        it.expect(3, &[]).await;
+        assert_eq!((it.recorder.order_of("a"), it.recorder.succeeded().len()), (vec![1, 2], 3));
+        assert_eq!(old.counts().get(Outcome::Parked), rows[0].1, "none was taken back");
+        stop(old).await;
+        stop(new).await;
+    }
+}
+
+async fn overtaken_or_rejected_dead_letters_stay_after_a_deployment<S: Store>(database: &Database<S>) {
+    // Where keys do not block, nothing shows that `c-1` was not overtaken.
+    for (retry, applied) in
+        [(retry().blocking_keys(), ["a-2", "c-1", "d-1"].as_slice()), (retry(), &["a-2", "d-1"])]
+    {
+        let it = harness(database, retry).await;
+        it.recorder.fail("b-1", 1, Failure::poison);
+        let old = deploy(&it, 1).await;
+        let mut keyless = refund("d", 1);
+        keyless.key = None;
+        it.send([refund("a", 1), order("a", 2), order("b", 1), refund("c", 1), keyless]).await;
+        it.expect(1, &[(State::Dead, 4)]).await;
+        stop(old).await;
+        let new = deploy(&it, 2).await;
+        it.expect(applied.len(), &[(State::Dead, 5 - applied.len() as u64)]).await;
+        let store = database.store.failure_store().unwrap();
+        assert_eq!(store.auto_replays().unwrap().triggers(&Scope::of(&it.subscription)).await.unwrap(), []);
+        let mut succeeded = it.recorder.succeeded();
+        succeeded.sort();
+        assert_eq!(succeeded, applied);
+        stop(new).await;
+    }
+}
+
+async fn blocked_messages_are_counted_behind_their_blocker<S: Store>(database: &Database<S>) {
+    let late = RetryPolicy::new([Duration::from_hours(1)]).unwrap();
+    let cases = [
+        (late.clone().blocking_dead_letters(), (4, 2, "a-1", 3, true), "dlq discard --position"),
+        (late.blocking_keys(), (1, 1, "b-1", 1, false), "dlq replay --state retrying --position"),
+    ];
+    for (retry, expected, command) in cases {
+        let it = harness(database, retry).await;
+        it.recorder.fail("b-1", 1, Failure::transient);
+        let running = deploy(&it, 1).await;
+        it.send([refund("a", 1), order("a", 2), order("a", 3), order("a", 4), order("b", 1), order("b", 2)])
+            .await;
+        let store = database.store.failure_store().unwrap();
+        let scope = Scope::of(&it.subscription);
+        let summary = |Blockage { messages, keys, blocker, .. }| {
+            (messages, keys, blocker.message_id.unwrap(), blocker.messages, blocker.is_dead)
+        };
+        let (messages, keys, id, behind, is_dead) = expected;
+        let expected = Some((messages, keys, id.to_owned(), behind, is_dead));
+        eventually(async || store.blockage(&scope).await.unwrap().map(summary), expected.clone()).await;
+        let control = database.store.consumer_control().unwrap();
+        let blocked = control.facts().unwrap().backlogs().await.unwrap().blocked.unwrap().remove(0);
+        assert_eq!(blocked.blocker.command(), format!("{command} {}", blocked.blocker.position));
+        assert_eq!(Some(summary(blocked)), expected);
+        stop(running).await;
+    }
+}

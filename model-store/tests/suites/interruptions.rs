@@ -1,0 +1,164 @@
+//! Slow calls that overlap with a crash, a pause, an outage or another instance's work.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use aftercommit_core::{
+    Broker, ConsumerName, Destination, Failure, Message, MessageId, Outgoing, Redelivery, Subscription,
+};
+use aftercommit_inbox::failures::{Query, State, StoredFailures};
+use aftercommit_inbox::letters::Bulk;
+use aftercommit_inbox::{
+    Consumer, Handled, InboxStore as _, Lease, Outcome, Session as _, handler_fn, lease_fn,
+};
+use aftercommit_model_store::{Database, ModelStore};
+use test_support::suites::{AnySession, AnyStore};
+use tokio::time::sleep;
+
+trials!(
+    dead_letter_is_not_reported_if_its_row_is_gone,
+    slow_message_has_its_last_start_alone,
+    reported_outage_outlasts_another_success_of_its_batch,
+    resumed_instance_does_not_take_over_its_own_lease,
+    idle_consumer_reports_a_database_outage,
+);
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn subscription() -> Subscription {
+    Subscription::new("billing", "orders").unwrap()
+}
+
+fn id_of(message: &Message) -> String {
+    String::from_utf8_lossy(message.id.as_deref().unwrap()).into_owned()
+}
+
+async fn broker_with(subscription: &Subscription, ids: &[&'static str]) -> Arc<dyn Broker> {
+    let broker = crate::new_broker();
+    broker.declare(subscription).await.unwrap();
+    let publisher = broker.publisher().await.unwrap();
+    for id in ids {
+        let message = Message::new("").with_id(*id);
+        publisher
+            .publish(Outgoing::new(Destination::new("").with_routing_key("orders"), message))
+            .await
+            .unwrap();
+    }
+    broker
+}
+
+async fn dead_letter_is_not_reported_if_its_row_is_gone(database: &Database, store: &ModelStore) {
+    let subscription = subscription().failures_in_database();
+    let broker = broker_with(&subscription, &["a"]).await;
+    let is_retry = AtomicBool::new(false);
+    let handler = handler_fn(move |_: &mut AnySession, _| {
+        let is_retry = is_retry.swap(true, Ordering::Relaxed);
+        Box::pin(async move {
+            sleep(SECOND * 10).await;
+            Err(if is_retry { Failure::poison("invalid") } else { Failure::transient("503") })
+        })
+    });
+    let reported = Arc::new(AtomicU32::new(0));
+    let counter = Arc::clone(&reported);
+    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).on_dead_letter(move |_| {
+        counter.fetch_add(1, Ordering::Relaxed);
+    });
+    let running = consumer.start(broker, subscription).await.unwrap();
+    sleep(SECOND * 45).await;
+    let retries = Query::default().state(State::Retrying);
+    let summary =
+        StoredFailures::new(store).unwrap().run(&retries, &Bulk::discard(), |_, _, _| {}).await.unwrap();
+    sleep(SECOND * 10).await;
+    let dead_letters = (reported.load(Ordering::Relaxed), running.counts().get(Outcome::Parked));
+    assert_eq!((summary.discarded, dead_letters), (1, (0, 0)));
+}
+
+async fn slow_message_has_its_last_start_alone(database: &Database, store: &ModelStore) {
+    let broker = broker_with(&subscription(), &["slow", "other"]).await;
+    let mut source = broker.source(&subscription()).await.unwrap();
+    for delivery in source.recv(2).await.unwrap().into_vec() {
+        delivery.release(Redelivery::Now).await.unwrap();
+    }
+    source.close().await.unwrap();
+    let mut session = store.open().await.unwrap();
+    for id in ["slow", "slow", "other"] {
+        session
+            .record_start(&ConsumerName::new("billing").unwrap(), &MessageId::new(id).unwrap())
+            .await
+            .unwrap();
+    }
+    let calls = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&calls);
+    let handler = handler_fn(move |_: &mut AnySession, message| {
+        let calls = Arc::clone(&recorded);
+        Box::pin(async move {
+            calls.lock().unwrap().push(format!("{} began", id_of(message)));
+            sleep(SECOND * if id_of(message) == "slow" { 100 } else { 1 }).await;
+            calls.lock().unwrap().push(format!("{} ended", id_of(message)));
+            Ok(Handled::Applied)
+        })
+    });
+    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).deadline(Some(SECOND * 200));
+    let _running = consumer.start(broker, subscription()).await.unwrap();
+    sleep(SECOND * 101).await;
+    assert_eq!(calls.lock().unwrap()[..2], ["slow began", "slow ended"]);
+}
+
+async fn reported_outage_outlasts_another_success_of_its_batch(database: &Database, _: &ModelStore) {
+    let broker = broker_with(&subscription(), &["independent", "dependent"]).await;
+    let handler = handler_fn(|_: &mut AnySession, message| {
+        Box::pin(async move {
+            if id_of(message) == "independent" {
+                return Ok(Handled::Applied);
+            }
+            sleep(SECOND * 8).await;
+            Err(Failure::infrastructure("the dependency is unavailable"))
+        })
+    });
+    let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler).lanes(1).max_batch(10);
+    let running = consumer.start(broker, subscription()).await.unwrap();
+    sleep(SECOND * 9).await;
+    for second in 9..90 {
+        assert!(!running.health().is_ready(), "after {second} s");
+        sleep(SECOND).await;
+    }
+    assert_eq!(running.counts().get(Outcome::Applied), 1);
+}
+
+async fn resumed_instance_does_not_take_over_its_own_lease(database: &Database, _: &ModelStore) {
+    let broker = broker_with(&subscription(), &["a"]).await;
+    let calls = Arc::new(AtomicU32::new(0));
+    let counter = Arc::clone(&calls);
+    let handler = lease_fn(move |_, _: Lease| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        async {
+            sleep(SECOND * 5).await;
+            Ok(Handled::Applied)
+        }
+    });
+    let running = Consumer::leased(database.connect(4), handler).start(broker, subscription()).await.unwrap();
+    sleep(SECOND).await;
+    running.pause();
+    database.set_available(false);
+    // The lease expires, and the completion's reconnects back off, so the new run reaches the database first.
+    sleep(SECOND * 200 + SECOND / 2).await;
+    database.set_available(true);
+    running.resume();
+    sleep(SECOND * 60).await;
+    assert_eq!((calls.load(Ordering::Relaxed), running.counts().get(Outcome::Applied)), (1, 1));
+}
+
+async fn idle_consumer_reports_a_database_outage(database: &Database, _: &ModelStore) {
+    for subscription in [subscription(), subscription().failures_in_database()] {
+        let handler = handler_fn(|_: &mut AnySession, _| Box::pin(async { Ok(Handled::Applied) }));
+        let consumer = Consumer::new(AnyStore::full(database.connect(4)), handler);
+        let running = consumer.start(broker_with(&subscription, &[]).await, subscription).await.unwrap();
+        for is_available in [false, true] {
+            database.set_available(is_available);
+            sleep(SECOND * 35).await;
+            let is_reported = running.health().not_ready().iter().any(|issue| issue.part == "database");
+            assert_eq!((is_reported, running.health().is_ready()), (!is_available, is_available));
+        }
+    }
+}
