@@ -27,7 +27,7 @@ use self::in_flight::InFlight;
 use self::prefetch::Prefetch;
 use self::queues::Queues;
 pub(crate) use self::queues::key_of;
-use crate::failures::Gap;
+use crate::failures::{Gap, StoredRow};
 use crate::lane::job::{Job, PreparedBatch};
 use crate::metrics::Metrics;
 use crate::settle::Action;
@@ -55,6 +55,8 @@ pub(crate) struct Scheduler {
 struct Batch {
     holds: Vec<Hold>,
     requeued: Vec<Delivery>,
+    /// Whether the lane has taken a delivery from the broker.
+    has_new_messages: bool,
 }
 
 struct Idle {
@@ -141,7 +143,9 @@ impl Scheduler {
         let place = self.idle.iter().position(|idle| idle.lane == lane);
         place.and_then(|place| self.idle.remove(place));
         if due.is_some_and(|due| due <= now) {
-            return Take::Batch(self.queues.take(lane, max, self.idle.len()));
+            let batch = self.queues.take(lane, max, self.idle.len());
+            self.batches[lane].has_new_messages = batch.iter().any(is_from_broker);
+            return Take::Batch(batch);
         }
         let timer = due.into_iter().chain(self.missing_timer()).min();
         self.idle.insert(place.unwrap_or(self.idle.len()), Idle { lane, is_woken: false, timer });
@@ -237,7 +241,8 @@ impl Scheduler {
         next: Option<&PreparedBatch>,
         now: Instant,
     ) {
-        let Batch { holds, requeued } = std::mem::take(&mut self.batches[lane]);
+        let Batch { holds, requeued, .. } = std::mem::take(&mut self.batches[lane]);
+        self.batches[lane].has_new_messages = next.is_some();
         self.put_back(requeued, now);
         // Otherwise the lane keeps its keys until it takes again, so that a single busy key wakes no other lane.
         if next.is_some() || !holds.is_empty() {
@@ -325,9 +330,10 @@ impl Scheduler {
         self.breaker.last_success()
     }
 
-    /// The number of messages that are queued, held or in a lane.
-    pub(crate) fn unfinished(&self) -> usize {
-        self.queues.len() + self.holds.size().0 + self.in_flight.len()
+    /// Whether a delivery from the broker is queued, held or in a lane.
+    pub(crate) fn has_new_messages(&self) -> bool {
+        self.batches.iter().any(|batch| batch.has_new_messages)
+            || self.queues.deliveries().chain(self.holds.deliveries()).any(is_from_broker)
     }
 
     /// The deliveries from the broker that wait behind a held one of their key.
@@ -416,4 +422,8 @@ impl Scheduler {
         left.extend(self.queues.take_all());
         left
     }
+}
+
+fn is_from_broker(delivery: &Delivery) -> bool {
+    StoredRow::of(delivery).is_none()
 }

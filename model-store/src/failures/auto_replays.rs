@@ -46,6 +46,7 @@ fn pending(db: &Engine, row: &FailureRow) -> PendingReplay {
     let mut it = PendingReplay::new(row.id, row.key_id, row.state);
     it.failed_ago = failed_ago(db, row).unwrap_or_default();
     it.has_waiting = table::rows_of(db, row.key_id).any(|other| other.state == State::Waiting);
+    it.stored_ago = (db.now() - row.stored_at).try_into().unwrap_or_default();
     it.size = row.size;
     it.stamp = stamp(db, row);
     it

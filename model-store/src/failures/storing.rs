@@ -103,11 +103,17 @@ impl FailureSession for ModelSession {
             }
             let id = row.id;
             table::put(db, row)?;
-            if is_copy || transition.delay.is_some() || !scope.blocks_keys {
+            if is_copy || transition.delay.is_some() {
                 return Ok(());
             }
-            successors::record_waiting(db, key)?;
-            if record.ordering_key.is_some() && marks::needs_placeholder(&scope, &transition) {
+            let is_provisional =
+                record.ordering_key.is_some() && marks::after(&transition) == Some(marks::PROVISIONAL_DEAD);
+            if scope.blocks_keys {
+                successors::record_waiting(db, key)?;
+            } else if is_provisional {
+                successors::record_all(db, id, key)?;
+            }
+            if is_provisional && scope.blocks_keys && !scope.dead_letters_block {
                 keys::lock(db, &scope, key, record.partition, None, None)?;
                 auto_replays::insert_placeholder(db, id)?;
             }

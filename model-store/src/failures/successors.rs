@@ -34,8 +34,14 @@ pub(super) fn record_waiting(db: &mut Engine, key: KeyId) -> Executed {
     record(db, id, successor)
 }
 
-fn successor(row: &FailureRow) -> Option<&str> {
-    row.history.iter().find_map(|item| item.successor.as_deref())
+pub(super) fn record_all(db: &mut Engine, dead_letter: i64, key: KeyId) -> Executed {
+    let later = keys::waiting(db, key, keys::Order::Sequence).into_iter().filter(|row| row.id > dead_letter);
+    let ids = Vec::from_iter(later.map(|row| row.message_id.as_ref().map(ToString::to_string)));
+    ids.into_iter().try_for_each(|id| record(db, dead_letter, id))
+}
+
+fn successors(row: &FailureRow) -> impl Iterator<Item = &str> {
+    row.history.iter().filter_map(|item| item.successor.as_deref())
 }
 
 /// Whether the next message would have been recorded with its id.
@@ -60,10 +66,10 @@ pub(super) fn objection(db: &Engine, row: &FailureRow) -> Option<Objection> {
         let mut copies = table::rows_of(db, row.key_id).filter(|it| it.message_id_text() == id);
         copies.any(|it| !it.is_waiting() || has_none(it))
     };
-    if dead.iter().filter_map(|it| successor(it)).any(is_applied) {
+    if dead.iter().flat_map(|it| successors(it)).any(is_applied) {
         return Some(Objection::Overtaken);
     }
-    let is_unknown = |it: &&FailureRow| !is_complete(it) || successor(it).is_some_and(|id| !is_stored(id));
+    let is_unknown = |it: &&FailureRow| !is_complete(it) || successors(it).any(|id| !is_stored(id));
     dead.iter().any(is_unknown).then_some(Objection::MaybeOvertaken)
 }
 

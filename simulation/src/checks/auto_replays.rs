@@ -46,8 +46,8 @@ pub(super) fn check(view: &View<'_>, event: &Event) -> Result<(), Violation> {
                     || view.instances_since(replay.at).any(|it| {
                         Some(it.number) == replay.instance && (it.exit.is_some() || it.stopping_at.is_some())
                     })
-                    // An earlier message of its key has failed.
-                    || view.predecessors(*number).any(|it| !view.messages[it].steps.since(replay.at).is_empty())
+                    // It has had to wait for another message of its key.
+                    || has_other_of_key(view, *number, replay.at)
             };
             Rule::AutoReplays
                 .require(replay.is_none_or(has_lost_lease), "an instance without its route took it back")
@@ -95,7 +95,7 @@ fn has_traffic_since(view: &View<'_>, number: usize, at: Duration) -> bool {
         })
 }
 
-/// Whether a later message of its key was delivered and applied while it was a dead letter.
+/// Whether a later message of its key was applied while it was a dead letter.
 fn is_overtaken(view: &View<'_>, number: usize) -> bool {
     let message = &view.messages[number];
     let Some(dead) = message.steps.last(Step::is_dead_letter).filter(|_| message.is_dead) else {
@@ -103,9 +103,20 @@ fn is_overtaken(view: &View<'_>, number: usize) -> bool {
     };
     let is_later = |it: &&Entry| it.number > number && view.key(it.number) == view.key(number);
     let mut applied = view.successes.since(dead.at).iter().filter(is_later);
+    // Of two messages that were published together, either may have been stored first.
+    let first_failure = message.steps.0.iter().find(|it| it.step.is_failure()).map_or(dead.at, |it| it.at);
+    let stored_at = message.steps.since(first_failure).iter().find(|it| matches!(it.step, Step::Stored(_)));
     view.key(number).is_some()
         && has_constant_settings(view, message)
-        && applied.any(|it| view.messages[it.number].published_at() > dead.at)
+        && applied.any(|it| Some(view.messages[it.number].published_at()) > stored_at.map(|it| it.at))
+}
+
+/// Whether another message of its key has been stored or replayed since this time.
+fn has_other_of_key(view: &View<'_>, number: usize, since: Duration) -> bool {
+    let mut others =
+        (0..view.messages.len()).filter(|other| *other != number && view.key(*other) == view.key(number));
+    let is_change = |step| matches!(step, Step::Stored(_) | Step::Replayed);
+    others.any(|other| view.messages[other].steps.since(since).iter().any(|it| is_change(it.step)))
 }
 
 fn has_constant_settings(view: &View<'_>, message: &MessageView) -> bool {
@@ -144,7 +155,12 @@ fn may_run(view: &View<'_>, number: usize) -> bool {
         _ if view.key(number).is_none() || message.row != Some(State::Dead) => true,
         Blocking::DeadLetters => true,
         Blocking::Retries => message.is_provisional,
-        Blocking::Nothing => message.steps.count(|step| step == Step::Provisional) == attempts,
+        Blocking::Nothing => {
+            let is_other_dead = |other: &usize| *other != number && view.key(*other) == view.key(number);
+            message.steps.count(|step| step == Step::Provisional) == attempts
+                && !view.dead_rows.iter().any(is_other_dead)
+                && !has_other_of_key(view, number, first_failure.at)
+        }
     };
     is_tracked
         && !message.is_applied

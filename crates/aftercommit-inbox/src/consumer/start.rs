@@ -211,7 +211,7 @@ async fn prepare<S: InboxStore>(
     }
     settings.ordered_keyless |= subscription.requires_order;
     let failures = Storage::open(consumer.store.failure_store(), &mut subscription, &settings).await?;
-    let failures = failures.map(|storage| storage.with_auto_replays(consumer));
+    let failures = failures.map(|storage| storage.with_auto_replays(consumer, &subscription.retry));
     // An unreadable inbox does not prevent the start: the lanes report it and wait.
     subscription.is_new_consumer =
         !has_inbox(&*consumer.store, &subscription.consumer).await.unwrap_or(false);

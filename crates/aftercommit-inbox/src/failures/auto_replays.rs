@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use aftercommit_core::{Fault, StoreError, inert};
 use tokio::sync::Notify;
@@ -26,6 +27,8 @@ pub(crate) type HasRoute = Box<dyn Fn(&MissingRoute) -> bool + Send + Sync>;
 pub(crate) struct AutoReplays {
     store: Arc<dyn FailureStore>,
     scope: Scope,
+    /// The total of the retry delays.
+    retry_time: Duration,
     admin: StoredFailures,
     control: Option<Arc<dyn ConsumerControl>>,
     has_route: HasRoute,
@@ -49,6 +52,7 @@ impl AutoReplays {
     pub(crate) fn new(
         store: Arc<dyn FailureStore>,
         scope: Scope,
+        retry_time: Duration,
         admin: StoredFailures,
         control: Option<Arc<dyn ConsumerControl>>,
         has_route: HasRoute,
@@ -57,6 +61,7 @@ impl AutoReplays {
         Some(Self {
             store,
             scope,
+            retry_time,
             admin,
             control,
             has_route,
@@ -150,7 +155,10 @@ impl AutoReplays {
     async fn read_provisional(&self) -> Result<Vec<(PendingReplay, Instant)>, StoreError> {
         let rows = self.store()?.pending(&self.scope, &[Trigger::Traffic], 0, MAX_PROVISIONAL).await?;
         let read_at = Instant::now();
-        let with_time = |row: PendingReplay| {
+        let with_time = |mut row: PendingReplay| {
+            // Otherwise traffic would shorten the retry policy. After its total time, messages of the key that never succeed must not
+            // keep a retry from ending.
+            row.repeats_attempt = row.state == State::Dead || row.stored_ago < self.retry_time;
             // Older than this machine's clock, so any success that it knows is later.
             let oldest = || (1..).find_map(|halvings| read_at.checked_sub(row.failed_ago / (1 << halvings)));
             let failed_at = read_at.checked_sub(row.failed_ago).or_else(oldest).unwrap_or(read_at);

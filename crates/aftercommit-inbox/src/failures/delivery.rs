@@ -110,11 +110,6 @@ impl StoredRow {
     pub(crate) fn abandon_key(&self) {
         self.lease.abandon();
     }
-
-    /// The number of rows that its instance has in memory.
-    pub(crate) fn loaded_rows(&self) -> usize {
-        self.lease.loaded.rows.load(Ordering::Acquire)
-    }
 }
 
 impl Drop for StoredRow {

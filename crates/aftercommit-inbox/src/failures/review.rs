@@ -79,6 +79,7 @@ impl Review<'_> {
         let mut rows = Vec::new();
         for (mut row, failed_at) in provisional {
             row.follows_success = success > Some(failed_at);
+            row.repeats_attempt |= row.follows_success;
             if row.follows_success || row.has_waiting {
                 rows.push(row);
             }
@@ -94,20 +95,23 @@ impl Review<'_> {
 
     async fn run_routed(&self, routes: &[Trigger]) -> Result<(), StoreError> {
         let mut blocked = BTreeSet::new();
+        // The keys that have other work first. The next review tries them again.
+        let mut busy = BTreeSet::new();
         let mut from = 0;
         while !routes.is_empty() && !self.context.stop.is_cancelled() {
-            let found =
+            let mut found =
                 self.auto_replays.store()?.pending(&self.storage.scope, routes, from, BATCH_ROWS).await?;
-            // A row that the poller leaves must come before the later ones of its key.
-            let Some(first) = found.first() else { break };
-            from = first.id;
+            let Some(last) = found.last() else { break };
+            from = last.id + 1;
+            found.retain(|row| !busy.contains(&row.key_id));
             let rows = self.auto_replays.remove_kept(found, &mut blocked).await?;
-            if rows.is_empty() {
-                continue;
-            }
+            let Some(first) = rows.first().cloned() else { continue };
+            // A row that the poller leaves must come before the later ones of its key.
+            from = first.id;
             let dead_letters = self.run(rows).await;
             if dead_letters == 0 {
-                break;
+                busy.insert(first.key_id);
+                continue;
             }
             let consumer = &self.context.consumer;
             tracing::info!(%consumer, dead_letters, "running dead letters again whose route was missing");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use aftercommit_core::budget::DEFAULT_MEMORY_BUDGET;
 use aftercommit_core::key_rule::{DeriveKeys, KeyRule};
-use aftercommit_core::{ConfigError, Delivery, Subscription};
+use aftercommit_core::{ConfigError, Delivery, RetryPolicy, Subscription};
 
 use super::auto_replays::AutoReplays;
 use super::blocked_keys::BlockedKeys;
@@ -79,7 +79,11 @@ impl Storage {
     }
 
     /// Lets stored messages run again by themselves, if the store can.
-    pub(crate) fn with_auto_replays<S: InboxStore>(self, consumer: &Consumer<S>) -> Self {
+    pub(crate) fn with_auto_replays<S: InboxStore>(
+        self,
+        consumer: &Consumer<S>,
+        retry: &RetryPolicy,
+    ) -> Self {
         // In a test, only the test runs a stored message again.
         let admin =
             StoredFailures::new(&*consumer.store).ok().filter(|_| consumer.settings.hooks.test.is_none());
@@ -93,8 +97,14 @@ impl Storage {
             catch(|| mode.has_route(route.event_type.as_deref(), route.version.as_deref())).unwrap_or(false)
         });
         let control = consumer.store.consumer_control();
-        let auto_replays =
-            AutoReplays::new(Arc::clone(&self.store), self.scope.clone(), admin, control, has_route);
+        let auto_replays = AutoReplays::new(
+            Arc::clone(&self.store),
+            self.scope.clone(),
+            retry.longest(),
+            admin,
+            control,
+            has_route,
+        );
         Self { auto_replays: auto_replays.map(Arc::new), ..self }
     }
 

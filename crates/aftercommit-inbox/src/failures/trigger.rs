@@ -50,8 +50,12 @@ pub struct PendingReplay {
     pub failed_ago: Duration,
     /// The size of its message.
     pub size: usize,
-    /// Set by the consumer: whether another message has succeeded since its last failure.
-    pub follows_success: bool,
+    /// The time since it was stored.
+    pub stored_ago: Duration,
+    /// Set by the consumer: whether it repeats its last attempt, rather than taking the next.
+    pub repeats_attempt: bool,
+    /// Whether another message has succeeded since its last failure.
+    pub(crate) follows_success: bool,
     /// Whether a message of its key waits.
     pub has_waiting: bool,
     /// Changes when it fails again, or when another message of its key arrives or ends.
@@ -68,17 +72,12 @@ impl PendingReplay {
             state,
             failed_ago: Duration::ZERO,
             size: 0,
+            stored_ago: Duration::ZERO,
+            repeats_attempt: false,
             follows_success: false,
             has_waiting: false,
             stamp: Vec::new(),
         }
-    }
-
-    /// Whether its last attempt is repeated, rather than followed by the next. Otherwise a success would shorten the retry policy. A
-    /// retry that only a message of its key has made due repeats nothing, so that such messages cannot keep it from ending.
-    #[must_use]
-    pub fn repeats_attempt(&self) -> bool {
-        self.follows_success || self.state == State::Dead
     }
 }
 

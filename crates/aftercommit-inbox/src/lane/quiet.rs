@@ -28,7 +28,7 @@ impl<S: InboxStore> Lane<S> {
         let Some((auto_replays, row)) = auto_replays.zip(stored_rows(&job.deliveries).next()) else {
             return false;
         };
-        let has_new_messages = context.dispatch.lock().unfinished() > row.loaded_rows();
+        let has_new_messages = context.dispatch.lock().has_new_messages();
         // Nothing is known about the backlog of a source that is not connected.
         let is_unknown = !context.source_health.is_up();
         if has_new_messages || is_unknown || job.admission.is_some_and(|it| it.follows_success) {

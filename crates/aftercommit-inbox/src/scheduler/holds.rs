@@ -150,9 +150,13 @@ impl Holds {
         others.into_iter().chain(by_key.into_values()).flat_map(|hold| hold.deliveries)
     }
 
+    pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
+        self.all().flat_map(|hold| &hold.deliveries)
+    }
+
     /// The number and the size of the deliveries that are not lost.
     pub(super) fn size(&self) -> (usize, usize) {
-        let live = self.all().flat_map(|hold| &hold.deliveries).filter(|delivery| !delivery.is_lost());
+        let live = self.deliveries().filter(|delivery| !delivery.is_lost());
         live.fold((0, 0), |(count, bytes), delivery| (count + 1, bytes + delivery.message.size()))
     }
 

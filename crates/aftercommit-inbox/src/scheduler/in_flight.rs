@@ -19,10 +19,6 @@ impl InFlight {
         self.0.is_empty()
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
     /// Registers a batch's ids. Jobs whose id is already in flight are removed from the batch and held.
     pub(super) fn enter(&mut self, batch: &mut PreparedBatch) {
         batch.ids.reserve_exact(batch.jobs.len());

@@ -119,6 +119,15 @@ impl Queues {
         queue.insert(index, queued);
     }
 
+    /// In no particular order.
+    pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
+        let keyless = self.ready.values().filter_map(|ready| match ready {
+            Ready::Keyless(queued) => Some(&**queued),
+            Ready::Key(_) => None,
+        });
+        self.by_key.values().flatten().chain(keyless).map(|queued| &queued.delivery)
+    }
+
     pub(super) fn keys(&self) -> Vec<Key> {
         self.by_key.keys().cloned().collect()
     }

@@ -75,9 +75,10 @@ impl AutoReplayStore for FailureTables {
             "EXISTS (SELECT 1 FROM {failures} AS w WHERE w.key_id = f.key_id AND w.state <> 'dead' AND w.state || '' = 'waiting')"
         };
         let sql = format!(
-            "SELECT id, key_id, state, {}, {has_waiting}, size, {} FROM {{failures}} AS f \
+            "SELECT id, key_id, state, {}, {has_waiting}, size, {}, {} FROM {{failures}} AS f \
              WHERE {} AND state IN ({states}) AND id >= {from} AND ({}) ORDER BY id LIMIT {limit}",
             failed_ago(dialect),
+            dialect.clock.micros_between("stored_at", dialect.clock.now),
             stamp(dialect),
             in_scope(dialect, scope),
             conditions.join(" OR "),
@@ -88,7 +89,8 @@ impl AutoReplayStore for FailureTables {
             it.failed_ago = duration(row.int(3)?);
             it.has_waiting = row.is_true(4);
             it.size = row.count(5).try_into().unwrap_or(usize::MAX);
-            it.stamp = read_stamp(row, 6);
+            it.stored_ago = duration(row.int(6)?);
+            it.stamp = read_stamp(row, 7);
             Some(it)
         };
         Ok(self.db.select(SEARCHING, &sql, &[]).await?.iter().filter_map(pending).collect())

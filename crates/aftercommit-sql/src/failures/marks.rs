@@ -6,7 +6,7 @@
 //! An earlier release blocks a key only for a row that is not dead. So a dead letter that must block its key as a retry does gets a
 //! *placeholder*: a copy that is never due. Unlike the dead letter's own row, operators do not see it.
 
-use aftercommit_inbox::failures::{MissingRoute, PendingReplay, Scope, State, Transition, Trigger};
+use aftercommit_inbox::failures::{MissingRoute, PendingReplay, State, Transition, Trigger};
 
 /// A retry that waits for traffic. It has its own mark, so that it loses its trigger when an operator dead-letters it.
 pub(crate) const PROVISIONAL_RETRY: i64 = -1;
@@ -58,11 +58,6 @@ pub(crate) fn after(transition: &Transition) -> Option<i64> {
     gap.or_else(|| of(transition.trigger.as_ref()?, transition.state()))
 }
 
-/// Whether the row of a message with a key needs a placeholder after this transition.
-pub(crate) fn needs_placeholder(scope: &Scope, transition: &Transition) -> bool {
-    scope.blocks_keys && !scope.dead_letters_block && after(transition) == Some(PROVISIONAL_DEAD)
-}
-
 /// The state and the attempts with which a row runs again, or `None` if it is not its turn. `first` is its key's first unfinished row.
 pub(crate) fn replay(
     row: &PendingReplay,
@@ -71,7 +66,7 @@ pub(crate) fn replay(
     first: Option<i64>,
 ) -> Option<(State, u32)> {
     if mark > NO_VERSION {
-        return Some((State::Retrying, attempts.saturating_sub(row.repeats_attempt().into())));
+        return Some((State::Retrying, attempts.saturating_sub(row.repeats_attempt.into())));
     }
     // It has not run yet, so the later rows of its key can be loaded with it.
     first.is_none_or(|first| first > row.id).then_some((State::Waiting, 0))

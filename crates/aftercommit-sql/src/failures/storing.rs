@@ -179,9 +179,11 @@ pub(crate) async fn store(
     if may_have_successor {
         successors::record_waiting(db, &[key]).await?;
     }
-    if let Some(row) =
-        row.filter(|_| record.ordering_key.is_some() && marks::needs_placeholder(scope, transition))
-    {
+    let is_provisional_dead = marks::after(transition) == Some(marks::PROVISIONAL_DEAD);
+    let provisional = row.filter(|_| is_provisional_dead && record.ordering_key.is_some());
+    if let Some(row) = provisional.filter(|_| !scope.blocks_keys) {
+        successors::record_all(db, row, key).await?;
+    } else if let Some(row) = provisional.filter(|_| !scope.dead_letters_block) {
         // The key's row is missing if the lease has expired and an operator has changed its last message.
         let lock = lock_key(dialect, scope, key, record.partition, None, None);
         db.write(CALL, &format!("{lock}; {}", placeholders::insert(dialect, row)), &[]).await?;

@@ -15,6 +15,8 @@ use crate::executor::{Dialect, Executor, list};
 
 const CALL: &str = "recording the message that follows a dead letter";
 
+const MAX_UNORDERED: usize = 20;
+
 /// The action of the history item.
 pub(super) const FOLLOWED: &str = "followed";
 
@@ -74,6 +76,23 @@ pub(super) async fn record_waiting(db: &mut dyn Executor, keys: &[KeyId]) -> Res
     let found = db.write(CALL, &find, &[]).await?;
     let behind = found.iter().filter(|row| row.int(0) < row.int(1));
     let sql = Vec::from_iter(behind.filter_map(|row| Some(record(dialect, row.int(0)?, row.text(2)))));
+    if sql.is_empty() { Ok(()) } else { db.write(CALL, &sql.join("; "), &[]).await.map(drop) }
+}
+
+/// Where keys do not block, records each later row of a provisional dead letter's key, because any of them may run first. Its source is
+/// quiet, so they are few. A new message makes the dead letter due before it runs, and needs no record.
+pub(super) async fn record_all(
+    db: &mut dyn Executor,
+    dead_letter: i64,
+    key: KeyId,
+) -> Result<(), StoreError> {
+    let dialect = db.dialect();
+    let find = first_waiting(dialect, "id, message_id", &format!("'{key}'"), IN_ORDER, MAX_UNORDERED);
+    let found = db.write(CALL, &find, &[]).await?;
+    let later = found.iter().filter(|row| row.int(0) > Some(dead_letter));
+    let mut sql = Vec::from_iter(later.map(|row| record(dialect, dead_letter, row.text(1))));
+    // A successor without an id stands for the unknown ones.
+    sql.extend((found.len() == MAX_UNORDERED).then(|| record(dialect, dead_letter, None)));
     if sql.is_empty() { Ok(()) } else { db.write(CALL, &sql.join("; "), &[]).await.map(drop) }
 }
 

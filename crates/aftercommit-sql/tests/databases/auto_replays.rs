@@ -15,6 +15,7 @@ on_each_database!(
     with_model [
         outage_on_a_quiet_source_ends_with_the_next_success,
         new_message_of_its_key_runs_after_a_provisional_dead_letter,
+        dead_letter_that_a_retry_of_its_key_overtakes_stays_dead,
         bad_message_runs_once_more_and_stays_dead,
         provisional_dead_letter_blocks_its_key_until_it_is_resolved,
         deployment_with_the_route_runs_its_dead_letters_in_order,
@@ -87,6 +88,23 @@ async fn new_message_of_its_key_runs_after_a_provisional_dead_letter<S: Store>(d
         assert_eq!(it.recorder.order_of("a"), [1, 2, 3]);
         stop(running).await;
     }
+}
+
+async fn dead_letter_that_a_retry_of_its_key_overtakes_stays_dead<S: Store>(database: &Database<S>) {
+    let it = harness(database, retry()).await;
+    it.recorder.fail("a-1", CALLS, Failure::transient);
+    it.recorder.fail("a-2", 1, |reason| Failure::transient(reason).retry_after(Duration::from_hours(1)));
+    it.send([message("a", 1), message("a", 2)]).await;
+    let running = it.start(it.consumer(Mode::Single).await.circuit_breaker()).await;
+    it.expect(0, &[(State::Retrying, 1), (State::Dead, 1)]).await;
+    it.make_due().await;
+    it.expect(1, &DEAD).await;
+    let store = database.store.failure_store().unwrap();
+    let scope = Scope::of(&it.subscription);
+    eventually(async || store.auto_replays().unwrap().triggers(&scope).await.unwrap(), vec![]).await;
+    it.expect(1, &DEAD).await;
+    assert_eq!(it.recorder.succeeded(), ["a-2"]);
+    stop(running).await;
 }
 
 async fn bad_message_runs_once_more_and_stays_dead<S: Store>(database: &Database<S>) {

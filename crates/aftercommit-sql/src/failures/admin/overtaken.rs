@@ -27,14 +27,15 @@ struct Highest {
 
 /// What a history shows about the later messages of its key.
 struct History {
-    successor: Option<String>,
+    /// Where keys block, there is at most one.
+    successors: Vec<String>,
     /// Whether the next message would have been recorded with its id.
     is_complete: bool,
 }
 
 impl History {
-    /// `is_provisional`: it still waits for traffic. If all its attempts were provisional, nothing has succeeded since the first, and
-    /// under any settings the next message of its key waits until it has run again.
+    /// `is_provisional`: it still waits for traffic. If all its attempts were provisional, nothing succeeded between them, and its
+    /// successors are [known](successors::record_all) even if keys do not block.
     fn of(history: &str, is_provisional: bool) -> Self {
         let items =
             Vec::from_iter(history.lines().map(|line| serde_json::from_str(line).unwrap_or(Value::Null)));
@@ -46,7 +47,10 @@ impl History {
             _ => is_tracked_attempt(item),
         };
         Self {
-            successor: items.iter().find_map(|item| Some(item["successor"].as_str()?.to_owned())),
+            successors: items
+                .iter()
+                .filter_map(|item| Some(item["successor"].as_str()?.to_owned()))
+                .collect(),
             is_complete: items.first().is_some_and(is_tracked_attempt) && items.iter().all(is_tracked),
         }
     }
@@ -110,13 +114,15 @@ async fn inspect(admin: &Admin, ids: &[i64], keys: &mut HashMap<KeyId, Highest>)
         consumers.entry(row.string(2)).or_default().extend(id_and_key(&row).map(|row| (row, history)));
     }
     for (consumer, dead_letters) in consumers {
-        let ids = Vec::from_iter(dead_letters.iter().filter_map(|(_, history)| history.successor.as_deref()));
+        let ids = Vec::from_iter(
+            dead_letters.iter().flat_map(|(_, history)| &history.successors).map(String::as_str),
+        );
         let Successors { applied, stored } = Successors::read(admin, &consumer, &ids).await?;
-        for ((id, key), History { successor, is_complete }) in dead_letters {
+        for ((id, key), History { successors, is_complete }) in dead_letters {
             let highest = keys.entry(key).or_default();
-            if successor.as_ref().is_some_and(|next| applied.contains(next)) {
+            if successors.iter().any(|next| applied.contains(next)) {
                 highest.overtaken = highest.overtaken.max(id);
-            } else if !is_complete || successor.is_some_and(|next| !stored.contains(&(next, key))) {
+            } else if !is_complete || successors.into_iter().any(|next| !stored.contains(&(next, key))) {
                 // A successor without a row or a record is running, or was discarded or pruned.
                 highest.maybe = highest.maybe.max(id);
             }
