@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aftercommit_core::{StoreError, chain, inert};
+use aftercommit_core::{Fault, StoreError, chain, inert};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -41,12 +41,22 @@ pub(crate) async fn review(context: Arc<Context>) {
     let Some(storage) = context.storage.as_deref().filter(|storage| storage.expects_rows) else { return };
     let Some(auto_replays) = storage.auto_replays.as_deref() else { return };
     let review = Review { context: &context, storage, auto_replays };
+    let mut has_warned = false;
     while !context.stop.is_cancelled() {
         let mut search_time = Duration::ZERO;
         let has_no_rows = context.health.status().has_no_stored_rows && !auto_replays.has_provisional();
-        if !has_no_rows && let Err(error) = review.run_triggered(&mut search_time).await {
+        let result = if has_no_rows { Ok(()) } else { review.run_triggered(&mut search_time).await };
+        match result {
+            Ok(()) => has_warned = false,
             // The poller's health reports an unavailable database.
-            tracing::debug!(error = %inert(chain(&error)), "failed to look for stored messages that can run again");
+            Err(error) if has_warned || error.fault() == Fault::Unavailable => {}
+            Err(error) => {
+                has_warned = true;
+                tracing::warn!(
+                    consumer = %context.consumer, error = %inert(chain(&error)),
+                    "failed to look for dead letters that can run again; until this works, replay them with `aftercommit dlq replay`"
+                );
+            }
         }
         context.stop.run_until_cancelled(review.wait(search_time)).await;
     }

@@ -76,7 +76,7 @@ impl AutoReplayStore for FailureTables {
         };
         let sql = format!(
             "SELECT id, key_id, state, {}, {has_waiting}, size, {}, {} FROM {{failures}} AS f \
-             WHERE {} AND state IN ({states}) AND id >= {from} AND ({}) ORDER BY id LIMIT {limit}",
+             WHERE {} AND state IN ({states}) AND id >= {from} AND ({}) ORDER BY f.id LIMIT {limit}",
             failed_ago(dialect),
             dialect.clock.micros_between("stored_at", dialect.clock.now),
             stamp(dialect),
