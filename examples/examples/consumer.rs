@@ -1,4 +1,4 @@
-//! Creates exactly one parcel for each order.
+//! Creates exactly one parcel for each order. The producer sets the key: `with_aggregate_id(order_id)`.
 use aftercommit::{EventType, Router, Service, Subscription, sql::PgInbox, sql::sqlx};
 
 #[derive(serde::Deserialize)]
@@ -19,9 +19,7 @@ async fn ship(db: &mut sqlx::PgConnection, order: &OrderPlaced) -> anyhow::Resul
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt().with_env_filter("info,lapin=off").init();
     let store = PgInbox::connect(&std::env::var("DATABASE_URL")?).await?;
-    // The order holds within a key, which the producer sets: `event.with_aggregate_id(order_id)`.
-    let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered();
-    let router = Router::new().event(ship).ignore_others();
+    let orders = Subscription::topic("shipping", OrderPlaced::TOPIC)?.ordered(); // Within each key.
     let service = Service::new(store, std::env::var("BROKER_URL")?);
-    Ok(service.consumer(orders, router).relay().run().await?)
+    Ok(service.consumer(orders, Router::new().event(ship).ignore_others()).relay().run().await?)
 }

@@ -38,7 +38,7 @@ async fn outage_is_survived_unless_the_consumer_replaces_the_breaker() {
     let once = |name| orders(name).with_retry(RetryPolicy::new([Duration::from_millis(1)]).unwrap());
     let service = it
         .service()
-        .consumer_with(once("default"), |store| Consumer::new(store, handler()).circuit_breaker_threshold(3))
+        .consumer_with(once("default"), |store| Consumer::new(store, handler()).circuit_breaker_threshold(1))
         .consumer_with(once("own"), |store| Consumer::new(store, handler()).circuit_breaker_if(|_| false));
     let handle = service.handle();
     while_running(service.relay(), async {

@@ -83,7 +83,9 @@ fn payments(it: &Fixture, provider: &Arc<Provider>) -> Service<SqliteInbox> {
         .ignore::<Refunded>()
         .with_state(Arc::clone(provider));
     let subscription = with_quick_retries(orders("payments"));
-    it.service().consumer_with(subscription, |store| Consumer::leased(store, router)).relay()
+    // With a higher threshold, one failing message would follow the retry policy.
+    let consumer = |store| Consumer::leased(store, router).circuit_breaker_threshold(1);
+    it.service().consumer_with(subscription, consumer).relay()
 }
 
 #[tokio::test]
