@@ -139,7 +139,7 @@ impl FailureStore for FailureTables {
 
     async fn blockage(&self, scope: &Scope) -> Result<Option<Blockage>, StoreError> {
         let sql = blockage::query(self.db.dialect(), &in_scope(self.db.dialect(), scope));
-        Ok(self.db.scan("counting blocked messages", &sql).await?.first().map(blockage::decode))
+        Ok(self.db.select("counting blocked messages", &sql, &[]).await?.first().map(blockage::decode))
     }
 
     fn auto_replays(&self) -> Option<&dyn AutoReplayStore> {

@@ -6,38 +6,55 @@ use aftercommit_inbox::failures::{Blockage, State, Trigger};
 use super::keys::{IN_ORDER, first_dead, first_waiting};
 use super::marks::{self, PLACEHOLDER};
 use super::{duration, placeholders};
-use crate::executor::{Dialect, Row};
+use crate::executor::{Dialect, Row, list};
+
+/// Keeps a planner from merging a subquery into its parent, which would repeat its lookups wherever their columns are used.
+const EVALUATE_ONCE: &str = "LIMIT 9223372036854775807";
 
 /// Returns one row for each consumer and source that has blocked messages among the `selected` rows.
 ///
-/// Whether a dead letter blocks its key is a setting of the consumer, which shows in the key's row: it has messages, but is not due.
+/// It has no join, only index lookups for each key. A planner would join these tables in quadratic time, because they grow faster than
+/// their statistics follow.
 pub(crate) fn query(dialect: &Dialect, selected: &str) -> String {
-    let [head, mark] =
-        ["id", "last_applied"].map(|column| first_waiting(dialect, column, "w.wanted", IN_ORDER, 1));
-    let dead = first_dead(dialect, "w.wanted");
-    let now = dialect.clock.now;
-    let waiting = format!(
-        "SELECT key_id AS wanted, count(*) AS behind, min(id) AS first_row, min(due_at) AS since FROM {{failures}} \
-         WHERE state = 'waiting' AND {selected} GROUP BY key_id"
-    );
-    let keys = format!(
-        "SELECT behind, since, CASE WHEN ({mark}) <= {PLACEHOLDER} THEN {} \
-         WHEN ({head}) < first_row THEN ({head}) \
-         WHEN k.owner IS NULL AND k.due_at > {now} AND {dead} < first_row THEN {dead} END AS blocker \
-         FROM ({waiting}) AS w JOIN {{failure_keys}} AS k ON k.key_id = w.wanted",
-        placeholders::dead_letter_of(&format!("({mark})"))
-    );
     let per_source = "PARTITION BY consumer_name, source";
     let ranked = format!(
-        "SELECT blocker, behind, {} AS messages, count(*) OVER ({per_source}) AS blocked_keys, \
+        "SELECT consumer_name, source, blocker, behind, {} AS messages, count(*) OVER ({per_source}) AS blocked_keys, \
          min(since) OVER ({per_source}) AS oldest, row_number() OVER ({per_source} ORDER BY behind DESC, blocker) AS place \
-         FROM ({keys}) AS x JOIN {{failures}} AS b ON b.id = x.blocker",
-        dialect.to_integer(&format!("sum(behind) OVER ({per_source})"))
+         FROM ({}) AS x WHERE blocker IS NOT NULL",
+        dialect.to_integer(&format!("sum(behind) OVER ({per_source})")),
+        blockers(dialect, selected),
     );
+    let of_blocker = ["message_id", "last_error", "state", "last_applied", "message_key"]
+        .map(|column| format!("(SELECT {column} FROM {{failures}} AS f WHERE f.id = r.blocker)"));
     format!(
-        "SELECT consumer_name, source, messages, blocked_keys, {}, id, message_id, last_error, behind, state, last_applied, message_key \
-         FROM ({ranked}) AS r JOIN {{failures}} AS f ON f.id = r.blocker WHERE place = 1 ORDER BY 1, 2",
-        dialect.clock.micros_between("oldest", now)
+        "SELECT consumer_name, source, messages, blocked_keys, {}, blocker, behind, {} FROM ({ranked}) AS r WHERE place = 1 ORDER BY 1, 2",
+        dialect.clock.micros_between("oldest", dialect.clock.now),
+        list(of_blocker),
+    )
+}
+
+/// A query for each key that has waiting rows, with the id of the failed message that blocks it, if any.
+///
+/// Whether a dead letter blocks its key is a setting of the consumer, which shows in the key's row: it has messages, but is not due.
+fn blockers(dialect: &Dialect, selected: &str) -> String {
+    let waiting = format!(
+        "SELECT consumer_name, source, key_id AS wanted, count(*) AS behind, min(id) AS first_row, min(due_at) AS since \
+         FROM {{failures}} WHERE state = 'waiting' AND {selected} GROUP BY 1, 2, 3"
+    );
+    let id_or_mark = format!("CASE WHEN last_applied <= {PLACEHOLDER} THEN last_applied ELSE id END");
+    let head = first_waiting(dialect, &id_or_mark, "g.wanted", IN_ORDER, 1);
+    let with_head = format!("SELECT g.*, ({head}) AS head FROM ({waiting}) AS g {EVALUATE_ONCE}");
+    let provisional =
+        format!("SELECT d.id FROM {{failures}} AS d WHERE d.id = {}", placeholders::dead_letter_of("w.head"));
+    let is_idle = format!(
+        "SELECT k.owner IS NULL AND k.due_at > {} FROM {{failure_keys}} AS k WHERE k.key_id = w.wanted",
+        dialect.clock.now
+    );
+    let dead = first_dead(dialect, "w.wanted");
+    format!(
+        "SELECT consumer_name, source, behind, since, CASE WHEN head <= {PLACEHOLDER} THEN ({provisional}) \
+         WHEN head < first_row THEN head WHEN ({is_idle}) AND {dead} < first_row THEN {dead} END AS blocker \
+         FROM ({with_head}) AS w {EVALUATE_ONCE}"
     )
 }
 
@@ -52,9 +69,9 @@ pub(crate) fn decode(row: &Row) -> Blockage {
     let trigger = row.int(10).and_then(|mark| marks::trigger(mark, state, None));
     let blocker = &mut it.blocker;
     blocker.position = row.int(5).unwrap_or_default();
-    blocker.message_id = row.text(6).map(str::to_owned);
-    blocker.error = row.text(7).map(str::to_owned);
-    blocker.messages = row.count(8);
+    blocker.message_id = row.text(7).map(str::to_owned);
+    blocker.error = row.text(8).map(str::to_owned);
+    blocker.messages = row.count(6);
     blocker.is_dead = state == State::Dead;
     blocker.lacks_route = matches!(trigger, Some(Trigger::Route(_)));
     blocker.is_keyless = row.bytes(11).is_some_and(|key| keyless_partition(&key).is_some());

@@ -1,4 +1,4 @@
-//! How much of the failure table a lease reads.
+//! How much of the failure table a lease and the status read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,5 +57,41 @@ async fn lease_beside_an_open_snapshot_reads_the_handled_rows_of_its_key_once() 
     };
     let read = within(Duration::from_secs(60), "the statistics", counted).await;
     assert_eq!(read / (LEASES * HANDLED_PER_KEY), 1, "{read} entries were read");
+    sandbox.tear_down().await.unwrap();
+}
+
+#[tokio::test]
+async fn blocked_messages_are_counted_with_a_few_lookups_for_each_key() {
+    const KEYS: i64 = 300;
+    const ALL_READ: &str = "SELECT sum(idx_tup_read)::bigint FROM pg_stat_user_indexes \
+        WHERE schemaname = $1 AND relname = 'inbox_failures'";
+    let sandbox = shared_sandbox().await;
+    let store = store(&sandbox, sandbox.options()).await;
+    let scope = Scope::of(&orders(hourly().blocking_keys()));
+    let messages = (0..4).flat_map(|n| (0..KEYS).map(move |key| message(&format!("k{key}"), n)));
+    let records = messages.map(|it| Record::new(&scope, Arc::new(it.clone()), it.resolved_id()));
+    store.failure_store().unwrap().enqueue(&scope, &Vec::from_iter(records)).await.unwrap();
+    let fail_first = format!(
+        "UPDATE {}.inbox_failures SET state = 'retrying' WHERE message_id LIKE '%-0'",
+        sandbox.schema()
+    );
+    sqlx::raw_sql(sqlx::AssertSqlSafe(fail_first)).execute(store.pool()).await.unwrap();
+
+    let backlogs = store.consumer_control().unwrap().facts().unwrap().backlogs().await.unwrap();
+    assert_eq!(backlogs.blocked.unwrap()[0].messages, 3 * KEYS.unsigned_abs());
+    store.pool().close().await;
+    let mut report = sandbox.server().connect().await.unwrap();
+    let counted = async {
+        let mut pacer = Pacer::start();
+        loop {
+            let query = sqlx::query_scalar::<_, i64>(ALL_READ).bind(sandbox.schema());
+            match query.fetch_one(&mut report).await.unwrap() {
+                read if read >= 4 * KEYS => return read,
+                _ => pacer.pause().await,
+            }
+        }
+    };
+    let read = within(Duration::from_secs(60), "the statistics", counted).await;
+    assert!(read < 30 * KEYS, "{read} entries were read");
     sandbox.tear_down().await.unwrap();
 }
