@@ -38,11 +38,17 @@ pub(crate) struct AutoReplays {
     pub(super) stored: Notify,
 }
 
+/// A row that waits for traffic.
+pub(super) struct Provisional {
+    pub(super) row: PendingReplay,
+    /// `None` if it failed before this machine's clock began, and so before any success that the instance knows of.
+    pub(super) failed_at: Option<Instant>,
+}
+
 /// The rows whose trigger may have occurred.
 #[derive(Default)]
 pub(super) struct Triggered {
-    /// Each with the time of its last failure.
-    pub(super) provisional: Vec<(PendingReplay, Instant)>,
+    pub(super) provisional: Vec<Provisional>,
     /// The missing routes that this instance has.
     pub(super) routes: Vec<Trigger>,
 }
@@ -142,7 +148,8 @@ impl AutoReplays {
                 Trigger::Route(_) => triggered.routes.push(trigger),
             }
         }
-        let rows = triggered.provisional.iter().map(|(row, _)| (row.id, (row.key_id, row.state)));
+        let rows =
+            triggered.provisional.iter().map(|Provisional { row, .. }| (row.id, (row.key_id, row.state)));
         *lock(&self.provisional) = rows.collect();
         Ok(triggered)
     }
@@ -152,24 +159,21 @@ impl AutoReplays {
         self.read().await.map(drop)
     }
 
-    async fn read_provisional(&self) -> Result<Vec<(PendingReplay, Instant)>, StoreError> {
+    async fn read_provisional(&self) -> Result<Vec<Provisional>, StoreError> {
         let rows = self.store()?.pending(&self.scope, &[Trigger::Traffic], 0, MAX_PROVISIONAL).await?;
         let read_at = Instant::now();
         let with_time = |mut row: PendingReplay| {
             // Otherwise traffic would shorten the retry policy. After its total time, messages of the key that never succeed must not
             // keep a retry from ending.
             row.repeats_attempt = row.state == State::Dead || row.stored_ago < self.retry_time;
-            // Older than this machine's clock, so any success that it knows is later.
-            let oldest = || (1..).find_map(|halvings| read_at.checked_sub(row.failed_ago / (1 << halvings)));
-            let failed_at = read_at.checked_sub(row.failed_ago).or_else(oldest).unwrap_or(read_at);
-            (row, failed_at)
+            Provisional { failed_at: read_at.checked_sub(row.failed_ago), row }
         };
         Ok(rows.into_iter().map(with_time).collect())
     }
 
     /// Makes the rows of these keys that wait for traffic due, so that the keys' new messages can be stored behind them.
     pub(crate) async fn run_first(&self, keys: &BTreeSet<KeyId>) -> Result<(), StoreError> {
-        let rows = self.read_provisional().await?.into_iter().map(|(row, _)| row);
+        let rows = self.read_provisional().await?.into_iter().map(|it| it.row);
         let rows = rows.filter(|row| keys.contains(&row.key_id)).collect();
         let rows = self.remove_kept(rows, &mut BTreeSet::new()).await?;
         if rows.is_empty() {

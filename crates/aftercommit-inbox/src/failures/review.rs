@@ -8,7 +8,7 @@ use aftercommit_core::{Fault, StoreError, chain, inert};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::auto_replays::AutoReplays;
+use super::auto_replays::{AutoReplays, Provisional};
 use super::{PendingReplay, Storage, Trigger};
 use crate::lane::context::Context;
 use crate::panic::lock;
@@ -80,15 +80,15 @@ impl Review<'_> {
         self.run_routed(&triggered.routes).await
     }
 
-    async fn run_provisional(&self, provisional: Vec<(PendingReplay, Instant)>) -> Result<(), StoreError> {
+    async fn run_provisional(&self, provisional: Vec<Provisional>) -> Result<(), StoreError> {
         if provisional.is_empty() {
             return Ok(());
         }
         let own_success = self.context.dispatch.lock().last_success();
         let success = self.auto_replays.last_success(own_success).await;
         let mut rows = Vec::new();
-        for (mut row, failed_at) in provisional {
-            row.follows_success = success > Some(failed_at);
+        for Provisional { mut row, failed_at } in provisional {
+            row.follows_success = success > failed_at;
             row.repeats_attempt |= row.follows_success;
             if row.follows_success || row.has_waiting {
                 rows.push(row);
